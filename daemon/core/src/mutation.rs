@@ -163,4 +163,6 @@ pub enum Mutation {
     TurnIgnored,
     /// Any lost node counts as ended by its watchdog, armed or not.
     UnarmedCounts,
+    /// The watchdog is only for what its own node has started.
+    GuestsUnwatched,
 }

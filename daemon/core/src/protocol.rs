@@ -20,8 +20,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// What this build speaks.
-    pub const OWN: Self = Self { oldest: 1, newest: 1 };
+    /// What this build speaks. Version 2 tells how far live migrations have come.
+    pub const OWN: Self = Self { oldest: 1, newest: 2 };
 
     /// Whether there is a version that both speak.
     pub const fn meet(self, other: Self) -> bool {

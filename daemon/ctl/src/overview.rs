@@ -6,7 +6,7 @@ use ringbeat_control::{ActReport, FailoverReport};
 use ringbeat_core::policy::desired::{Action, Desired};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::plan::{Placement, Plan, Task};
-use ringbeat_core::policy::status::{Instance, NodeState, Status};
+use ringbeat_core::policy::status::{Instance, Migration, NodeState, Status};
 use serde::Serialize;
 
 use crate::desired::edits::effective;
@@ -160,6 +160,7 @@ impl Scene<'_> {
             {
                 "failed"
             }
+            _ if instance.migration.is_some_and(Migration::is_partial) => "migrating",
             role => role.word(),
         };
         let reason = match place {

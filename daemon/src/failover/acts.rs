@@ -40,7 +40,8 @@ impl Worker {
         let (id, view, is_leased) = (act.id, act.view, act.fence == Fence::Lease);
         // Of a leased address the main loop looks at view and lease itself.
         let is_looked_at = act.resource.kind == Some(Kind::Address) && is_leased;
-        let brings = matches!(act.task, Task::Start | Task::MigrateFrom | Task::Promote) && !is_looked_at;
+        let brings = matches!(act.task, Task::Start | Task::MigrateTo | Task::MigrateFrom | Task::Promote)
+            && !is_looked_at;
         if brings && act.fence == Fence::Required && self.dangerous.insert(act.key.clone()) {
             // Said before it is asked for: the main loop hears both in this order.
             self.tell_watchdog();

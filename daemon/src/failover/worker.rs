@@ -406,8 +406,9 @@ impl Worker {
     /// Hands the machine an input, and carries out what it says.
     pub(super) fn give(&mut self, input: Input) {
         self.machine.handle(input, boot_ns());
-        if !self.is_searched && self.machine.is_searched() {
-            self.is_searched = true;
+        self.is_searched = self.is_searched || self.machine.is_searched();
+        // Before there is a desired state nobody knows what is wanted of the watchdog.
+        if self.wished.is_some() {
             self.tell_watchdog();
         }
         while let Some(output) = self.machine.poll_output() {
@@ -528,7 +529,7 @@ impl Worker {
 
     pub(super) fn tell_watchdog(&mut self) {
         let is_known = self.is_searched && self.left.is_empty();
-        let needs_fencing = !is_known || !self.dangerous.is_empty();
+        let needs_fencing = !is_known || !self.dangerous.is_empty() || self.machine.needs_fencing();
         let wish = (self.watchdog_ms, needs_fencing);
         if self.wished.replace(wish) != Some(wish) {
             self.teller.tell(Said::Watchdog { wanted_ms: self.watchdog_ms, needs_fencing });

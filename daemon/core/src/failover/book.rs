@@ -31,7 +31,7 @@ use super::wire::{Fact, Order, Standing, Terms, Update};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Fence, Health, Losses, Moment, Role, Value};
 use crate::policy::plan::Task;
-use crate::policy::status::{Changed, Failed, Instance, Lock, NodeState, NodeStatus, Status};
+use crate::policy::status::{Changed, Instance, Lock, NodeState, NodeStatus, Status};
 
 /// What news mean to whoever carries out a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -655,15 +655,6 @@ pub(super) fn clean(records: &mut BTreeMap<Key, Record>, resource: Option<&str>)
     }
 }
 
-impl Record {
-    /// Something is on its way to this node, alive. Until it has arrived it has to be cleared away if anything goes
-    /// wrong.
-    pub(super) fn expect(&mut self) {
-        self.role = Role::Started;
-        self.failed = Some(Failed { action: Action::MigrateFrom, interval_ms: 0 });
-    }
-}
-
 fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> Instance {
     let digest = catalogue.digest(&key.resource);
     let changed =
@@ -674,7 +665,8 @@ fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> In
         copy: key.copy,
         // What is being promoted may be so already: nobody else must be before that is known.
         role: if record.in_flight == Some(Action::Promote) { Role::Promoted } else { record.role },
-        failed: record.failed,
+        failed: record.failure(),
+        migration: record.migration,
         fail_count: record.fail_count,
         start_failed: record.start_failed,
         last_failure: record.last_failure,

@@ -12,7 +12,7 @@ use ringbeat_common::view::View;
 use crate::policy::desired::{Action, Moment, Role};
 use crate::policy::plan::Task;
 use crate::policy::score::Score;
-use crate::policy::status::{Failed, Lock};
+use crate::policy::status::{Failed, Lock, Migration};
 
 /// What can stand in a message.
 pub(super) trait Wire: Sized {
@@ -21,15 +21,15 @@ pub(super) trait Wire: Sized {
     fn take(bytes: &mut Bytes) -> Option<Self>;
 }
 
-/// A struct is its fields, in the order that is given here.
+/// A struct is its fields, in the order that is given here. Those that it is `without` are not written, and read as their default.
 macro_rules! wire_struct {
-    ($name:ty { $($field:ident),* $(,)? }) => {
+    ($name:ty { $($field:ident),* $(,)? } $(without { $($absent:ident),* })?) => {
         impl $crate::failover::codec::Wire for $name {
             fn put(&self, bytes: &mut bytes::BytesMut) {
                 $($crate::failover::codec::Wire::put(&self.$field, bytes);)*
             }
             fn take(bytes: &mut bytes::Bytes) -> Option<Self> {
-                Some(Self { $($field: $crate::failover::codec::Wire::take(bytes)?),* })
+                Some(Self { $($field: $crate::failover::codec::Wire::take(bytes)?,)* $($($absent: Default::default(),)*)? })
             }
         }
     };
@@ -65,6 +65,7 @@ macro_rules! wire_choice {
     };
 }
 wire_choice!(bool: false, true);
+wire_choice!(Migration: Migration::Ordered, Migration::Sent, Migration::Awaited, Migration::Arrived);
 wire_choice!(Role: Role::Stopped, Role::Started, Role::Unpromoted, Role::Promoted);
 wire_choice!(
     Action: Action::Start, Action::Stop, Action::Monitor, Action::Promote, Action::Demote, Action::Notify,

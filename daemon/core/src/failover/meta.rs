@@ -61,11 +61,15 @@ pub(super) fn of_step(
         put("notify_operation", action.word().to_string());
     }
     if matches!(step.task, Task::MigrateTo | Task::MigrateFrom) {
-        for (name, task) in [("migrate_source", Task::MigrateTo), ("migrate_target", Task::MigrateFrom)] {
+        let node = |task: Task| {
             let same = |other: &&Step| other.task == task && other.resource == step.resource;
-            if let Some(other) = plan.steps.iter().find(same) {
-                put(name, other.node.clone());
-            }
+            plan.steps.iter().find(same).map(|other| other.node.clone())
+        };
+        // Once it has been sent, all that is left to do at the source is the stop.
+        let source = node(Task::MigrateTo).or_else(|| node(Task::Stop));
+        if let Some((source, target)) = source.zip(node(Task::MigrateFrom)) {
+            put("migrate_source", source);
+            put("migrate_target", target);
         }
     }
     meta

@@ -596,8 +596,8 @@ impl Failover {
                 }
                 self.desk.is_stale = true;
             }
-            // What moves alive would start anew: another view does not know how far it was.
-            Message::Renew if self.is_over || self.may_migrate() => {}
+            // With an older build among the members no plan could go on with a migration.
+            Message::Renew if self.is_over || self.protocol < wire::MIGRATIONS && self.may_migrate() => {}
             Message::Renew => self.outputs.push_back(Output::Renew { view }),
             // The orders before it were void.
             Message::Heard { .. } if self.coordinator() != Some(from) => {}
@@ -626,11 +626,7 @@ impl Failover {
         self.book.order(&order);
         self.desk.ordered(&order);
         self.outputs.extend(self.journal.order(&order).map(Output::Told));
-        if let (Task::MigrateTo, Some(key)) = (order.task, &order.key)
-            && order.target == self.config.own
-        {
-            self.own.records.entry(key.clone()).or_default().expect();
-        }
+        self.own.note_migration(&order);
         // What was done stays true when the view ends, and nobody may say it again.
         let is_news = matches!(order.task, Task::NotifyAfter(_));
         let is_late = self.is_over && !is_news && self.mutation != Mutation::OldOrdersObeyed;

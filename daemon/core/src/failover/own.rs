@@ -18,7 +18,7 @@ use super::wire::{Fact, Message, Order, Standing, Terms, Update};
 use super::{Act, Output};
 use crate::policy::desired::{Action, Fence, Kind, Meta, Moment, OnFail, Resource, Role};
 use crate::policy::plan::Task;
-use crate::policy::status::Failed;
+use crate::policy::status::{Failed, Migration};
 
 /// Attributes of a node that agents may set, and the bytes of one with its name.
 const ATTRIBUTES_MAX: usize = 1024;
@@ -146,6 +146,16 @@ impl Own {
         }
         self.waiting.push(order);
         self.go_on(view, shelf, outputs)
+    }
+
+    /// A migration was ordered, on whichever node. Both ends note it even if it is too late to begin, for only together can they tell so.
+    pub(super) fn note_migration(&mut self, order: &Order) {
+        let (Task::MigrateTo, Some(key)) = (order.task, &order.key) else { return };
+        if order.target == self.slot {
+            self.records.entry(key.clone()).or_default().expect();
+        } else if order.slot == self.slot {
+            self.records.entry(key.clone()).or_default().migration = Some(Migration::Ordered);
+        }
     }
 
     /// What waits does not begin any more.
@@ -404,7 +414,7 @@ impl Own {
         let is_ignored = has_failed && wanted == Some(OnFail::Ignore) && !counts;
         let ended = if is_ignored { Ended::Well } else { ended };
         let plain = plain(catalogue, &key);
-        let failed = self.records.get(&key).and_then(|record| record.failed);
+        let failed = self.records.get(&key).and_then(Record::failure);
         let stays = |failed| matches!(self.on_fail(&key, failed), Some(OnFail::Stop | OnFail::Standby));
         let is_given_up = failed.is_some_and(stays);
         let record = self.records.entry(key.clone()).or_default();
@@ -443,8 +453,8 @@ impl Own {
         let record = self.records.entry(key.clone()).or_default();
         forget(record, key, catalogue, now);
         let before = record.clone();
-        // While something is done to it, that says what it is.
-        if record.in_flight.is_none() {
+        // While something is done to it, that says what it is. What migrates is missed at one end or at both.
+        if record.in_flight.is_none() && !record.migration.is_some_and(Migration::is_partial) {
             match ended {
                 Ended::Well | Ended::Promoted => {
                     record.find(ended, plain);
@@ -558,7 +568,7 @@ impl Own {
     }
 
     /// What keeps something single that is not configured any more, as far as this node knows.
-    fn fence(&self, key: &Key) -> Option<Fence> {
+    pub(super) fn fence(&self, key: &Key) -> Option<Fence> {
         let resource = self.definitions.get(key)?;
         resource.meta.fence.or(resource.kind.map(Kind::fence))
     }

@@ -10,7 +10,7 @@ use super::wire::Order;
 use crate::policy::desired::{Action, Failures, Moment, Role};
 use crate::policy::plan::Task;
 use crate::policy::score::Score;
-use crate::policy::status::Failed;
+use crate::policy::status::{Failed, Migration};
 
 /// A resource, or one copy of a globally unique clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +64,8 @@ pub(super) struct Record {
     pub(super) is_unleased: bool,
     /// What was last done to it, as long as others of its clone may not have heard of it.
     pub(super) untold: Option<Action>,
+    /// Not in all versions of messages: `wire` says where it stands.
+    pub(super) migration: Option<Migration>,
 }
 wire_struct!(Record {
     role,
@@ -80,7 +82,7 @@ wire_struct!(Record {
     is_refused,
     is_unleased,
     untold,
-});
+} without { migration });
 
 /// What others of a clone hear of.
 pub(super) fn is_told(task: Task) -> bool {
@@ -142,11 +144,26 @@ impl Record {
 
     /// A task that was ordered, as soon as that is known.
     pub(super) fn begin(&mut self, task: Task) {
+        if task == Task::MigrateTo {
+            self.migration = Some(Migration::Ordered);
+        }
         match task {
             Task::Monitor(interval) if !self.monitors.contains(&interval) => self.monitors.push(interval),
             Task::EndMonitor(interval) => self.monitors.retain(|other| *other != interval),
             _ => self.in_flight = action_of(task).or(self.in_flight),
         }
+    }
+
+    /// Something is on its way to this node, alive. To whoever knows nothing of [`Migration`] that is a failure until it has arrived.
+    pub(super) fn expect(&mut self) {
+        self.role = Role::Started;
+        self.failed = Some(Failed { action: Action::MigrateFrom, interval_ms: 0 });
+        self.migration = Some(Migration::Awaited);
+    }
+
+    /// The last operation that has really failed.
+    pub(super) fn failure(&self) -> Option<Failed> {
+        self.failed.filter(|_| self.migration != Some(Migration::Awaited))
     }
 
     /// If this starts it: it may hold the order's address from now on, and what keeps it single may be another thing. What was
@@ -172,6 +189,12 @@ impl Record {
         if ended == Ended::Cancelled {
             return false;
         }
+        self.migration = match task {
+            Task::MigrateTo if is_well => Some(Migration::Sent),
+            Task::MigrateFrom if is_well => Some(Migration::Arrived),
+            Task::Reload => self.migration,
+            _ => None,
+        };
         if task == Task::Stop {
             self.monitors.clear();
         }
@@ -214,11 +237,12 @@ impl Record {
                 self.failed = None;
             }
             Task::Start | Task::MigrateFrom => {
-                // Half of it may be there, unless it could not even begin.
-                self.role = if ended == Ended::Unable { Role::Stopped } else { plain };
+                // Half of it may be there, unless it could not even begin. What was sent is there all the same.
+                let is_absent = ended == Ended::Unable && task == Task::Start;
+                self.role = if is_absent { Role::Stopped } else { plain };
                 self.start_failed = true;
                 self.fail(action_of(task).unwrap_or(Action::Start), 0, now);
-                if ended == Ended::Unable {
+                if is_absent {
                     self.failed = None;
                 }
             }
@@ -256,6 +280,7 @@ impl Record {
 
     pub(super) fn fail(&mut self, action: Action, interval_ms: u64, now: Moment) {
         self.failed = Some(Failed { action, interval_ms });
+        self.migration = None;
         self.fail_count = self.fail_count.saturating_add(1);
         self.last_failure = Some(now);
     }

@@ -6,6 +6,7 @@ mod builds;
 mod deaths;
 mod left;
 mod memory;
+mod migrations;
 mod notices;
 mod operations;
 mod pair;
@@ -238,11 +239,6 @@ fn a_wish_for_another_view_is_for_the_view_in_which_it_was_said() {
     cluster.ring.extend(late);
     cluster.turn();
     assert_eq!(cluster.renewed.len(), 3);
-    // What moves alive would be started anew.
-    let mut cluster = Cluster::new(3, &format!("{DUMMY}meta = {{ allow_migrate = true }}"));
-    cluster.feed(1, Input::Renew);
-    cluster.turn();
-    assert_eq!(cluster.renewed, []);
 }
 
 #[test]

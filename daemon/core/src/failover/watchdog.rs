@@ -13,8 +13,9 @@ use ringbeat_common::view::View;
 
 use super::catalogue::Catalogue;
 use super::wire::Message;
-use super::{Failover, Peer, Timer};
+use super::{Failover, Key, Peer, Timer};
 use crate::mutation::Mutation;
+use crate::policy::desired::Fence;
 
 /// For what is between a lease that runs out and a machine that is off, beside the timeout, in ns.
 const MARGIN_NS: u64 = 500_000_000;
@@ -58,6 +59,17 @@ fn longer(time_ns: u64) -> u64 {
 }
 
 impl Failover {
+    /// Something may run on this node that fencing keeps single, whether it was started here or not: what migrates comes by the
+    /// action of another node, and a monitor may find what somebody has started by hand. Without a lease the watchdog must starve then.
+    pub fn needs_fencing(&self) -> bool {
+        let known = self.known();
+        let fence = |key: &Key| {
+            known.as_ref().and_then(|known| known.fence(&key.resource)).or_else(|| self.own.fence(key))
+        };
+        self.mutation != Mutation::GuestsUnwatched
+            && self.running().any(|key| fence(key) == Some(Fence::Required))
+    }
+
     /// The coordinator's part: tells whose end has come, or waits for it.
     pub(super) fn watch(&mut self, catalogue: &Catalogue, now_ns: u64) {
         let timeout_ms = catalogue.desired.cluster.stonith_watchdog_timeout_ms;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! byte 0   32        byte 1   the version that the ring speaks        bytes 2..26   the view that it is meant for
-//! byte 26  kind, then what the kind has
+//! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come
 //! ```
 //! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](crate::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
@@ -22,6 +22,8 @@ use crate::policy::plan::Task;
 use crate::policy::status::Lock;
 
 const MARK: u8 = 32;
+/// The first version in which records say how far a migration has come.
+pub(super) const MIGRATIONS: u8 = 2;
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_failover(bytes: &[u8]) -> bool {
@@ -199,6 +201,11 @@ impl Message {
                 bytes.put_u8(0);
                 is_last.put(&mut bytes);
                 facts.put(&mut bytes);
+                for fact in facts.iter().filter(|_| protocol >= MIGRATIONS) {
+                    if let Fact::Record(_, _, record) = fact {
+                        record.migration.put(&mut bytes);
+                    }
+                }
             }
             Self::Orders(orders) => {
                 bytes.put_u8(1);
@@ -208,6 +215,9 @@ impl Message {
                 bytes.put_u8(2);
                 heard.put(&mut bytes);
                 update.put(&mut bytes);
+                if protocol >= MIGRATIONS {
+                    update.record.migration.put(&mut bytes);
+                }
             }
             Self::Traits(traits) => {
                 bytes.put_u8(3);
@@ -260,9 +270,23 @@ impl Message {
         }
         let view = View::take(bytes)?;
         let message = match u8::take(bytes)? {
-            0 => Self::Report { is_last: bool::take(bytes)?, facts: Vec::take(bytes)? },
+            0 => {
+                let (is_last, mut facts) = (bool::take(bytes)?, Vec::take(bytes)?);
+                for fact in facts.iter_mut().filter(|_| protocol >= MIGRATIONS) {
+                    if let Fact::Record(_, _, record) = fact {
+                        record.migration = Wire::take(bytes)?;
+                    }
+                }
+                Self::Report { is_last, facts }
+            }
             1 => Self::Orders(Vec::take(bytes)?),
-            2 => Self::Update(u64::take(bytes)?, Box::new(Update::take(bytes)?)),
+            2 => {
+                let (heard, mut update) = (u64::take(bytes)?, Update::take(bytes)?);
+                if protocol >= MIGRATIONS {
+                    update.record.migration = Wire::take(bytes)?;
+                }
+                Self::Update(heard, Box::new(update))
+            }
             3 => Self::Traits(Traits::take(bytes)?),
             4 => Self::Fenced {
                 slot: u8::take(bytes)?,
@@ -294,9 +318,9 @@ mod tests {
     use super::*;
     use crate::policy::desired::{Moment, Role};
     use crate::policy::score::Score;
-    use crate::policy::status::Failed;
+    use crate::policy::status::{Failed, Migration};
 
-    fn samples() -> Vec<Message> {
+    fn samples(migration: Option<Migration>) -> Vec<Message> {
         let view = View::new(7, 1, 0b111, 5000, 1);
         let key = Key { resource: "web".to_string(), copy: Some(3) };
         let record = Record {
@@ -314,6 +338,7 @@ mod tests {
             is_refused: true,
             is_unleased: true,
             untold: Some(Action::Promote),
+            migration,
         };
         let traits = Traits {
             is_leaving: true,
@@ -392,13 +417,15 @@ mod tests {
     #[test]
     fn what_is_said_is_read_and_no_part_of_it_is() {
         let view = View::new(8, 0, 0b11, 5000, 1);
-        for message in samples() {
-            let bytes = message.to_bytes(1, view);
-            assert!(is_of_failover(&bytes));
-            assert_eq!(Message::from_bytes(1, bytes.clone()), Some((view, message)));
-            assert_eq!(Message::from_bytes(2, bytes.clone()), None);
-            for end in 0..bytes.len() {
-                assert_eq!(Message::from_bytes(1, bytes.slice(..end)), None);
+        for (protocol, read) in [(1, None), (2, Some(Migration::Sent))] {
+            for (said, read) in samples(Some(Migration::Sent)).into_iter().zip(samples(read)) {
+                let bytes = said.to_bytes(protocol, view);
+                assert!(is_of_failover(&bytes));
+                assert_eq!(Message::from_bytes(protocol, bytes.clone()), Some((view, read)));
+                assert_eq!(Message::from_bytes(protocol + 1, bytes.clone()), None);
+                for end in 0..bytes.len() {
+                    assert_eq!(Message::from_bytes(protocol, bytes.slice(..end)), None);
+                }
             }
         }
     }
@@ -412,10 +439,10 @@ mod tests {
 
         #[test]
         fn changed_messages_do_not_panic(which in 0usize..11, at in 26usize..400, to: u8) {
-            let mut bytes = samples()[which].to_bytes(1, View::NONE).to_vec();
+            let mut bytes = samples(Some(Migration::Sent))[which].to_bytes(2, View::NONE).to_vec();
             let at = at % bytes.len();
             bytes[at] = to;
-            let _ = Message::from_bytes(1, bytes.into());
+            let _ = Message::from_bytes(2, bytes.into());
         }
     }
 

@@ -141,6 +141,10 @@ pub(super) struct Unit {
     /// Where it is, on hosts that it may still run on; of what the lease keeps single, where it serves comes first.
     pub(super) active: Vec<HostId>,
     pub(super) role: Role,
+    /// It is on its way to this host, alive.
+    pub(super) bound_for: Option<HostId>,
+    /// A migration has left something of it on this host, which a stop clears away.
+    pub(super) remnant: Option<HostId>,
     /// It has to be stopped before it can be well.
     pub(super) failed: bool,
     /// It has to be demoted before it can be well.
@@ -218,6 +222,8 @@ pub(super) enum Reason {
     Only,
     /// It is active more than once, and serves there.
     Serves,
+    /// It is on its way there, alive.
+    Bound,
     /// Scores are equal: fewest resources, then the name.
     Even,
     Unmanaged,

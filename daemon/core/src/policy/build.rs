@@ -12,12 +12,13 @@ use super::desired::{
     Node, OnFail, Operation, Resource, Role,
 };
 use super::score::Score;
-use super::status::{Failed, Instance, NodeState, Status};
+use super::status::{Failed, Instance, Migration, NodeState, Status};
 
 const IN_STANDBY: &str = "is in standby";
 
 impl<'a> Board<'a> {
-    pub(super) fn new(desired: &'a Desired, status: &'a Status) -> Self {
+    /// The migrations of `stranded` are not gone on with.
+    pub(super) fn new(desired: &'a Desired, status: &'a Status, stranded: &[UnitId]) -> Self {
         let templates: BTreeMap<&str, &Resource> =
             desired.templates.iter().map(|template| (template.name.as_str(), template)).collect();
         let whole = |resource: &'a Resource| {
@@ -41,7 +42,7 @@ impl<'a> Board<'a> {
         board.add_records();
         board.add_units();
         board.judge_hosts();
-        board.add_activity();
+        board.add_activity(stranded);
         board
     }
 
@@ -185,6 +186,8 @@ impl<'a> Board<'a> {
         let unit = self.add_unit(&name, Shape::Single, &meta, parent, copy);
         self.units[unit].resource = Some(resource);
         self.units[unit].fence = fence;
+        // A group or the defaults may say it for all kinds, and only this one knows the actions.
+        self.units[unit].migrates &= self.resources[resource].kind == Some(Kind::Ocf);
         if self.units[unit].fence == Fence::Lease && meta.multiple_active.is_none() {
             // One at the most got past its gate, and that one did no harm.
             self.units[unit].multiple = MultipleActive::StopUnexpected;
@@ -231,6 +234,8 @@ impl<'a> Board<'a> {
             orphan: false,
             active: Vec::new(),
             role: Role::Stopped,
+            bound_for: None,
+            remnant: None,
             failed: false,
             demote: false,
             scores: vec![cluster.symmetric_cluster.then_some(Score::ZERO); hosts],
@@ -367,7 +372,7 @@ impl<'a> Board<'a> {
     }
 
     /// Tells units where they run, and what is wrong with them.
-    fn add_activity(&mut self) {
+    fn add_activity(&mut self, stranded: &[UnitId]) {
         for unit in 0..self.units.len() {
             if self.units[unit].parent.is_none() {
                 match self.units[unit].shape.clone() {
@@ -375,8 +380,10 @@ impl<'a> Board<'a> {
                     Shape::Clone(_) => self.add_alike(unit),
                     _ => {
                         for single in self.singles(unit) {
-                            for record in self.records_of(single) {
-                                self.add_record(single, record);
+                            let mut active = self.records_of(single);
+                            active.retain(|record| self.counts(single, *record));
+                            if stranded.contains(&single) || !self.add_migration(single, &active) {
+                                active.into_iter().for_each(|record| self.add_record(single, record));
                             }
                         }
                     }
@@ -465,6 +472,7 @@ impl<'a> Board<'a> {
         };
         unit.role = unit.role.max(role);
         unit.managed &= !maintained;
+        unit.failed |= instance.migration.is_some_and(Migration::is_partial);
         match on_fail {
             // One that is to stay stopped is kept from everywhere, wherever it failed.
             None | Some(OnFail::Ignore | OnFail::Stop) => {}

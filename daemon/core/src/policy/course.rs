@@ -263,7 +263,15 @@ impl Board<'_> {
         let well =
             found.managed && course.held.is_none() && !found.failed && !found.demote && found.copy.is_none();
         let source = self.is_here(from) && self.hosts[from].fence.is_none();
-        found.migrates && well && source && from != to && found.role == Role::Started && self.available(to)
+        // Alive it would keep the configuration that it was started with.
+        let is_current = self.record(unit, from).is_none_or(|it| it.changed != Some(Changed::Restart));
+        found.migrates
+            && well
+            && is_current
+            && source
+            && from != to
+            && found.role == Role::Started
+            && self.available(to)
     }
 
     /// Why a single is where it is, after all have been asked.

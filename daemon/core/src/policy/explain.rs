@@ -25,6 +25,7 @@ impl Board<'_> {
             Reason::Stays => "equal scores, and it is there",
             Reason::Only => "the only node that can run it",
             Reason::Serves => "it serves there, and is silent elsewhere",
+            Reason::Bound => "it is on its way there",
             Reason::Even => match self.desired.cluster.placement_strategy {
                 PlacementStrategy::Balanced => {
                     "equal scores; most room, then fewest resources, then the name"

@@ -35,7 +35,7 @@ impl Drawing<'_, '_> {
     fn add_lookout(&mut self, unit: UnitId, host: HostId, intervals: &[u64]) {
         let board = self.board;
         let (found, comes) = (&board.units[unit], self.courses[unit].host == Some(host));
-        let is_active = found.active.contains(&host);
+        let is_active = found.active.contains(&host) || found.remnant == Some(host);
         let leaves = self.deeds[unit].leaves.iter().find(|(from, _)| *from == host).map(|(_, step)| *step);
         if is_active && (comes || leaves.is_none()) {
             return;

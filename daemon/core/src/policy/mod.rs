@@ -13,6 +13,7 @@
 //! | `place`, `copies`, `capacity`, `promotion` | where does each go, and in which role? |
 //! | `turn`, `course` | who waits for whom, and can it be done? |
 //! | `address` | who has an address that another one is to have? |
+//! | `migration` | how far has a live migration come? |
 //! | `steps`, `notice`, `graph` | what is done, and in which order? |
 //! | `preference` | who should win if two halves fence each other? |
 //! | `explain` | why? |
@@ -34,6 +35,7 @@ mod explain;
 mod graph;
 mod lean;
 mod lookout;
+mod migration;
 mod notice;
 mod place;
 pub mod plan;
@@ -53,12 +55,11 @@ pub use plan::{Placement, Plan, Step, Task};
 pub use score::Score;
 pub use status::Status;
 use steps::Drawing;
+use turn::Turn;
 
 /// Plans for a desired state without [faults](Desired::check) from what is true now.
 pub fn plan(desired: &Desired, status: &Status) -> Plan {
-    let mut board = place(desired, status);
-    let turns = board.turns();
-    let courses = board.courses(&turns);
+    let (mut board, turns, courses) = place(desired, status);
     let (steps, broken) = Drawing::new(&board, &courses).finish(&turns);
     for constraint in broken {
         let name = desired.orders.get(constraint).map(|order| order.name.as_str());
@@ -78,17 +79,26 @@ pub fn plan(desired: &Desired, status: &Status) -> Plan {
 /// Says in lines of text why a resource, or all in a group or clone, is where the plan has it: the scores on each node,
 /// and where they come from. No lines: there is no such resource.
 pub fn explain(desired: &Desired, status: &Status, resource: &str) -> Vec<String> {
-    let board = place(desired, status);
-    let courses = board.courses(&board.turns());
+    let (board, _, courses) = place(desired, status);
     board.explain(resource, &courses)
 }
 
-fn place<'a>(desired: &'a Desired, status: &'a Status) -> Board<'a> {
-    let mut board = Board::new(desired, status);
-    board.apply_criteria();
-    board.add_bonds();
-    board.place_all();
-    board
+fn place<'a>(desired: &'a Desired, status: &'a Status) -> (Board<'a>, Vec<Turn>, Vec<Course>) {
+    // Whether a migration can go on shows only once all are placed. Each further round has one fewer at the least.
+    let mut stranded = Vec::new();
+    loop {
+        let mut board = Board::new(desired, status, &stranded);
+        board.apply_criteria();
+        board.add_bonds();
+        board.place_all();
+        let turns = board.turns();
+        let courses = board.courses(&turns);
+        let more = board.stranded(&courses);
+        if more.is_empty() {
+            return (board, turns, courses);
+        }
+        stranded.extend(more);
+    }
 }
 
 fn placements(board: &Board<'_>, courses: &[Course]) -> Vec<Placement> {

@@ -205,6 +205,11 @@ impl Board<'_> {
             return self.finish(unit, Some(host), Reason::Serves, false);
         }
         let prefer = prefer.or_else(|| self.fit_capacity(unit));
+        // A migration cannot be turned round. Where it would rather be is for the next plan to say.
+        let found = &self.units[unit];
+        if let Some(host) = found.bound_for.filter(|host| self.welcomes(*host, found.scores[*host])) {
+            return self.finish(unit, Some(host), Reason::Bound, false);
+        }
         let (host, reason) = self.choose(unit, prefer);
         let reason = stop.map_or(reason, |(reason, _)| reason);
         self.finish(unit, host, reason, false);

@@ -52,6 +52,9 @@ pub fn apply(desired: &Desired, status: &mut Status, step: &Step) {
     let promotable = is_promotable(desired, step.resource.as_deref().unwrap_or_default());
     let instance = instance(desired, status, step);
     instance.in_flight = None;
+    if matches!(step.task, Task::Start | Task::MigrateFrom | Task::Stop) {
+        instance.migration = None;
+    }
     match step.task {
         Task::Start | Task::MigrateFrom => {
             instance.role = if promotable { Role::Unpromoted } else { Role::Started };

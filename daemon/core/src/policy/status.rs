@@ -167,6 +167,9 @@ pub struct Instance {
     /// An action that was begun and whose result is not known yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_flight: Option<Action>,
+    /// How far a live migration has come at this end of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Migration>,
     /// How much the agent wants it promoted there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion_score: Option<Score>,
@@ -209,6 +212,27 @@ pub struct Failed {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
 fn is_zero_ms(value: &u64) -> bool {
     *value == 0
+}
+
+/// What one end knows of a live migration. A failure there, or a stop, takes it back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Migration {
+    /// At the source: `migrate_to` was ordered. Unless it is in flight it has never begun.
+    Ordered,
+    /// At the source: `migrate_to` has succeeded.
+    Sent,
+    /// At the target: it may come at any time, or be there, and `migrate_from` has yet to end.
+    Awaited,
+    /// At the target: `migrate_from` has succeeded.
+    Arrived,
+}
+
+impl Migration {
+    /// Something of the resource may be at this end, but it cannot be said to run there.
+    pub const fn is_partial(self) -> bool {
+        matches!(self, Self::Sent | Self::Awaited)
+    }
 }
 
 /// What a changed configuration asks of a running resource.

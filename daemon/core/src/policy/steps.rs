@@ -177,6 +177,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             return self.add_watch(unit, None);
         }
         let mut deeds = Deeds::default();
+        self.add_remnant(unit, &mut deeds);
         let goal = course.host;
         for host in found.active.iter().copied() {
             if goal != Some(host) || course.restart.is_some() {
@@ -202,17 +203,19 @@ impl<'b, 'a> Drawing<'b, 'a> {
         self.add_watch(unit, last);
     }
 
-    fn why(&self, unit: UnitId) -> String {
+    pub(super) fn why(&self, unit: UnitId) -> String {
         self.board.why_text(unit, &self.courses[unit])
     }
 
     /// A step that the node may have begun already.
-    fn act(&mut self, unit: UnitId, host: HostId, task: Task, reason: String) -> StepId {
+    pub(super) fn act(&mut self, unit: UnitId, host: HostId, task: Task, reason: String) -> StepId {
         let action = match task {
             Task::Start => Some(Action::Start),
             Task::Stop => Some(Action::Stop),
             Task::Promote => Some(Action::Promote),
             Task::Demote => Some(Action::Demote),
+            Task::MigrateTo => Some(Action::MigrateTo),
+            Task::MigrateFrom => Some(Action::MigrateFrom),
             _ => None,
         };
         let in_flight = self.board.record(unit, host).and_then(|instance| instance.in_flight);
@@ -266,17 +269,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         let there = found.active.contains(&host);
         let starting = there && record.is_some_and(|instance| instance.in_flight == Some(Action::Start));
         if let (true, Some(from)) = (course.migrates, found.active.first().copied()) {
-            let reason = self.why(unit);
-            let to = self.step(Some(unit), from, Task::MigrateTo, reason.clone());
-            let take = self.step(Some(unit), host, Task::MigrateFrom, reason.clone());
-            let stop = self.step(Some(unit), from, Task::Stop, "it has moved".to_string());
-            self.graph.firm(to, take);
-            self.graph.firm(take, stop);
-            deeds.stops.push(to);
-            deeds.starts.push(take);
-            deeds.leaves.push((from, stop));
-            self.wait_for_probes(unit, to);
-            self.wait_for_lost(unit, to, false);
+            self.add_way(unit, (from, host), deeds);
         } else if !there || course.restart.is_some() || starting {
             let reason = course.restart.clone().unwrap_or_else(|| self.why(unit));
             let start = self.act(unit, host, Task::Start, reason);
@@ -314,7 +307,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
 
     /// A node that is to be fenced, and has not said what it ran, may run anything. Without a majority here it may have a quorum too, and start
     /// what ran nowhere; but for what it knows to run here it waits in its turn, so that may start anew where it is.
-    fn wait_for_lost(&mut self, unit: UnitId, step: StepId, is_there: bool) {
+    pub(super) fn wait_for_lost(&mut self, unit: UnitId, step: StepId, is_there: bool) {
         let board = self.board;
         if board.units[unit].fence != Fence::Required {
             return;

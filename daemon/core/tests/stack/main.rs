@@ -76,6 +76,8 @@ use crate::world::World;
 
 /// Histories by default.
 const HISTORIES: u64 = 500;
+/// One history in so many is about live migrations, which are rare in the others.
+const GUESTS: u64 = 5;
 
 /// What a series has met.
 #[derive(Debug, Default)]
@@ -131,7 +133,11 @@ impl Seed {
     fn new(seed: u64) -> Self {
         let mut dice = SplitMix::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x7374_6163);
         let plan = story::plan(&mut dice);
-        let story = Story::new(&mut dice, &plan);
+        let story = if seed % GUESTS == GUESTS - 1 {
+            Story::of_a_guest(&mut dice, &plan)
+        } else {
+            Story::new(&mut dice, &plan)
+        };
         Self { plan, story, dice }
     }
 }

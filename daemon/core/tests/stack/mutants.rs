@@ -37,6 +37,7 @@ macro_rules! missed {
 missed! {
     opened_early: single_active by OpenedEarly;
     lost_is_clean: fence_before_start by LostIsClean;
+    guests_unwatched: fence_before_start by GuestsUnwatched;
     first_wins: kept by FirstWins;
     disk_unawaited: durable_first by DiskUnawaited;
     surprises_ignored: progress by SurprisesIgnored;

@@ -135,6 +135,9 @@ impl fmt::Debug for Story {
     }
 }
 
+/// So often a guest is wanted elsewhere in one history.
+const MOVES: usize = 12;
+
 impl Story {
     pub(crate) fn new(dice: &mut SplitMix, plan: &Plan) -> Self {
         let nodes = plan.nodes;
@@ -172,6 +175,27 @@ impl Story {
             late_ms: if dice.permille(300) { 2000 } else { 40 },
             desired,
         }
+    }
+
+    /// The same with nothing but a guest that is sent from node to node, alive. Fence devices mostly hang, so watchdogs decide.
+    pub(crate) fn of_a_guest(dice: &mut SplitMix, plan: &Plan) -> Self {
+        let mut story = Self::new(dice, plan);
+        let state = |node: usize| {
+            let text = format!(
+                "cluster = {{ stonith_watchdog_timeout_ms = 1000, stonith_timeout_ms = 2000, operation_timeout_ms = 1000 }}\n\
+                 fence_device = [{{ name = \"switch0\", agent = \"fence_dummy\" }}]\n\
+                 location = [{{ name = \"there\", resource = \"guest\", node = \"n{node}\", score = 200 }}]\n\
+                 [[resource]]\nname = \"guest\"\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\nmeta = {{ allow_migrate = true }}\n\
+                 operations = [{{ action = \"monitor\", interval_ms = 10000 }}]\n"
+            );
+            Arc::new(toml::from_str(&text).expect("a desired state"))
+        };
+        story.desired = (0..=MOVES + 1).map(|_| state(dice.index(usize::from(plan.nodes)))).collect();
+        story.deeds.retain(|(_, deed)| !matches!(deed, Deed::Apply(_)));
+        story.deeds.extend(
+            (1..=MOVES).map(|version| (dice.within(300 * MS, plan.trouble_ns), Deed::Apply(version))),
+        );
+        Self { armed: u64::MAX, agents_ms: 300, devices: Odds { fails: 0, hangs: 900, lies: 0 }, ..story }
     }
 
     /// The desired state that a committed value stands for.

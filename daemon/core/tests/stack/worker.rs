@@ -89,12 +89,20 @@ pub(crate) struct Worker {
     fencer: Fencer,
     /// What runs here, or may, and is kept single by fencing alone.
     dangerous: BTreeSet<Key>,
+    /// Whether something here needs fencing, as the main loop was last told.
+    told_need: Option<bool>,
     watchdog_ms: u64,
     /// The ring's, as the last regular configuration had it.
     view: View,
     /// What was found running at the start, until there is a desired state.
     left: Vec<Key>,
     messages: Vec<(Bytes, bool)>,
+}
+
+impl Worker {
+    fn needs_fencing(&self) -> bool {
+        !self.dangerous.is_empty() || self.machine.needs_fencing()
+    }
 }
 
 impl World {
@@ -116,6 +124,7 @@ impl World {
             reports: VecDeque::new(),
             fencer: Fencer::new(names, 1 << 62),
             dangerous: BTreeSet::new(),
+            told_need: None,
             watchdog_ms: 0,
             view: View::NONE,
             left: Vec::new(),
@@ -270,6 +279,10 @@ impl World {
             return;
         }
         self.part_of(slot).worker.machine.handle(input, now_ns);
+        let worker = &self.part_of(slot).worker;
+        if worker.told_need.is_some_and(|told| told != worker.needs_fencing()) {
+            self.tell_watchdog(slot);
+        }
         while let Some(output) = self.part_of(slot).worker.machine.poll_output() {
             match output {
                 Output::Submit { bytes, safe } => self.part_of(slot).worker.messages.push((bytes, safe)),
@@ -341,7 +354,8 @@ impl World {
     fn begin_act(&mut self, slot: u8, act: Act) {
         let (id, view, is_leased) = (act.id, act.view, act.fence == Fence::Lease);
         let is_looked_at = act.resource.kind == Some(Kind::Address) && is_leased;
-        let brings = matches!(act.task, Task::Start | Task::MigrateFrom | Task::Promote) && !is_looked_at;
+        let brings = matches!(act.task, Task::Start | Task::MigrateTo | Task::MigrateFrom | Task::Promote)
+            && !is_looked_at;
         let worker = &mut self.part_of(slot).worker;
         if brings && act.fence == Fence::Required && worker.dangerous.insert(act.key.clone()) {
             self.tell_watchdog(slot);
@@ -396,9 +410,10 @@ impl World {
     }
 
     fn tell_watchdog(&mut self, slot: u8) {
-        let worker = &self.part_of(slot).worker;
-        let said =
-            Said::Watchdog { wanted_ms: worker.watchdog_ms, needs_fencing: !worker.dangerous.is_empty() };
+        let worker = &mut self.part_of(slot).worker;
+        let needs_fencing = worker.needs_fencing();
+        worker.told_need = Some(needs_fencing);
+        let said = Said::Watchdog { wanted_ms: worker.watchdog_ms, needs_fencing };
         self.ask_main(slot, said);
     }
 

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, fs};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_control::Client;
 use ringbeat_core::policy::desired::Role;
 use rustix::process::Signal;
 
@@ -45,13 +46,19 @@ pub(super) const TESTS: &[Test] = &[
         name: "transitions/killed_amid_migrate_to",
         needs: ALL,
         timeout: LONG,
-        run: |ctx| killed_amid_a_migration(ctx, "n3", "migrate_to"),
+        run: |ctx| amid_a_migration(ctx, "n3", "migrate_to", coordinator_dies),
     },
     Test {
         name: "transitions/killed_amid_migrate_from",
         needs: ALL,
         timeout: LONG,
-        run: |ctx| killed_amid_a_migration(ctx, "n2", "migrate_from"),
+        run: |ctx| amid_a_migration(ctx, "n2", "migrate_from", coordinator_dies),
+    },
+    Test {
+        name: "transitions/applied_amid_a_migration",
+        needs: ALL,
+        timeout: LONG,
+        run: |ctx| amid_a_migration(ctx, "n3", "migrate_to", text_is_replaced),
     },
     Test { name: "transitions/killed_amid_a_reload", needs: ALL, timeout: LONG, run: killed_amid_a_reload },
     Test {
@@ -79,9 +86,23 @@ fn takes_over(lab: &Lab, node: &str) -> Result<()> {
 
 /// The coordinator dies while this lasts. The next one knows of it, and then it may go on.
 fn loses_coordinator(lab: &Lab, sheet: &Sheet, action: &str) -> Result<()> {
-    lab.node("n1")?.kill()?;
-    takes_over(lab, "n2")?;
+    coordinator_dies(lab)?;
     sheet.let_go(action)
+}
+
+fn coordinator_dies(lab: &Lab) -> Result<()> {
+    lab.node("n1")?.kill()?;
+    takes_over(lab, "n2")
+}
+
+/// The same desired state with a comment more, as `config apply` brings it: the view ends.
+fn text_is_replaced(lab: &Lab) -> Result<()> {
+    let mut client = Client::connect(&lab.node("n1")?.socket()?)?;
+    let (state, before) = (client.state(None)?, client.status()?.ring.epoch);
+    let text = format!("{}# again\n", state.value.unwrap_or_default());
+    client.replace(state.version.as_deref(), "test", "", &text)?;
+    wait("there is another view", || Ok(client.status()?.ring.epoch > before))?;
+    takes_over(lab, "n1")
 }
 
 /// A disk that wants to be there.
@@ -229,9 +250,8 @@ fn killed_amid_a_demotion(ctx: &Ctx, action: &str, reached: &[&str]) -> Result<(
     lab.down()
 }
 
-/// A disk is on its way from n3 to n2, alive, and this lasts at one of them. Neither half of the way is gone twice, and it runs at one
-/// end of it in the end, whatever the next coordinator makes of the rest.
-fn killed_amid_a_migration(ctx: &Ctx, node: &str, action: &str) -> Result<()> {
+/// A disk is on its way from n3 to n2, alive, and this lasts at one of them. It arrives alive, whatever happens meanwhile.
+fn amid_a_migration(ctx: &Ctx, node: &str, action: &str, happen: fn(&Lab) -> Result<()>) -> Result<()> {
     let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
     all_up(&lab)?;
     let n2 = lab.node("n2")?;
@@ -244,15 +264,18 @@ fn killed_amid_a_migration(ctx: &Ctx, node: &str, action: &str) -> Result<()> {
     sheet.hold(action)?;
     apply(&n2, &disk_with(more, &agent.name(), "n2"))?;
     sheet.wait(from, &format!("{node} begins {action} source [n3] target [n2]"))?;
-    loses_coordinator(&lab, &sheet, action)?;
+    happen(&lab)?;
+    sheet.let_go(action)?;
     wait("it runs on n2", || Ok(settled(&n2, "disk", Role::Started)? == ["n2"]))?;
     let lines = sheet.since(from)?;
     ctx.step(&format!("{lines:#?}"));
-    let begun = |what: &str| lines.iter().filter(|line| line.contains(&format!(" begins {what}"))).count();
-    ensure!(
-        begun("migrate_to") == 1 && begun("migrate_from") < 2 && begun("start") < 2,
-        "something was done twice: {lines:#?}"
-    );
+    let begun: Vec<&String> = lines.iter().filter(|line| line.contains(" begins ")).collect();
+    let wanted = [
+        "n3 begins migrate_to source [n3] target [n2]",
+        "n2 begins migrate_from source [n3] target [n2]",
+        "n3 begins stop",
+    ];
+    ensure!(begun == wanted, "it has not moved alive: {lines:#?}");
     sheet.one_started()?;
     // What the agent itself goes by.
     let is_there = |node: &Node<'_>| node.root().is_ok_and(|root| root.join("run/disk").exists());

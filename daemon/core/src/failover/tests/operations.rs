@@ -3,7 +3,7 @@
 use super::*;
 
 /// A new desired state, known to all at once.
-fn want(cluster: &mut Cluster, index: u64, desired: &str) {
+pub(super) fn want(cluster: &mut Cluster, index: u64, desired: &str) {
     let value: Arc<Desired> = Arc::new(toml::from_str(desired).expect("TOML"));
     for slot in 0..cluster.machines.len() as u8 {
         let version = Version { view: View::NONE, index };

@@ -1,0 +1,145 @@
+//! A live migration outlasts the plan that has begun it.
+
+use super::operations::want;
+use super::*;
+
+/// All that is done to a guest which goes from n1 to n2.
+const WAY: [(u8, Task); 3] = [(1, Task::MigrateTo), (2, Task::MigrateFrom), (1, Task::Stop)];
+
+/// A guest that likes this node best. A migration that seems to have failed would have its target fenced.
+fn guest(node: &str) -> String {
+    format!(
+        "{DUMMY}meta = {{ allow_migrate = true }}\n\
+         operations = [{{ action = \"monitor\", interval_ms = 1000 }}, {{ action = \"migrate_from\", on_fail = \"fence\" }}]\n\
+         [[location]]\nname = \"there\"\nresource = \"db\"\nnode = \"{node}\"\nscore = 100\n"
+    )
+}
+
+/// The guest runs on n1, and the order to migrate is on the ring.
+fn ordered() -> Cluster {
+    let mut cluster = Cluster::new(3, &guest("n1"));
+    assert_eq!(cluster.tasks(), [(1, Task::Start)]);
+    let value: Arc<Desired> = Arc::new(toml::from_str(&guest("n2")).expect("TOML"));
+    for slot in 0..3 {
+        let version = Version { view: View::NONE, index: 2 };
+        cluster.feed(slot, Input::Desired { version, value: value.clone() });
+    }
+    cluster
+}
+
+/// One thing happens: the token goes round, or an agent succeeds. False: nothing is left.
+fn advance(cluster: &mut Cluster) -> bool {
+    if !cluster.ring.is_empty() {
+        cluster.pass();
+        return true;
+    }
+    let next = cluster.acts.iter().position(|(_, act)| !matches!(act.task, Task::Monitor(_)));
+    let Some((slot, act)) = next.map(|at| cluster.acts.remove(at)) else { return false };
+    cluster.feed(slot, Input::Outcome { id: act.id, ended: Ended::Well, reason: String::new() });
+    true
+}
+
+/// What is done in all if this happens, for each moment of the way.
+fn at_each_moment(happen: impl Fn(&mut Cluster)) -> Vec<Vec<(u8, Task)>> {
+    let history = |moment: usize| {
+        let mut cluster = ordered();
+        (0..moment).all(|_| advance(&mut cluster)).then(|| {
+            happen(&mut cluster);
+            cluster.turn();
+            let tasks = cluster.tasks();
+            assert_eq!(cluster.fences, [], "at moment {moment}");
+            tasks
+        })
+    };
+    let all: Vec<_> = (0..).map_while(history).collect();
+    assert!(all.len() > 3 * WAY.len(), "each step is ordered, ends, and is told");
+    all
+}
+
+#[test]
+fn it_goes_on_whenever_there_is_a_new_plan() {
+    let news: [fn(&mut Cluster); 4] = [
+        |cluster| cluster.view(0b111),
+        |cluster| cluster.view(0b110),
+        |cluster| cluster.feed(0, Input::Cleanup { resource: None, slot: None }),
+        |cluster| cluster.feed(0, Input::Attribute { name: "rack".into(), value: Some("a".into()) }),
+    ];
+    for (number, happen) in news.into_iter().enumerate() {
+        let all = at_each_moment(happen);
+        assert!(all.iter().all(|tasks| *tasks == WAY), "news {number}: {all:?}");
+    }
+}
+
+#[test]
+fn an_order_that_comes_too_late_is_given_again() {
+    let all = at_each_moment(|cluster| {
+        (0..3).for_each(|slot| cluster.feed(slot, Input::Transitional));
+        cluster.pass();
+        cluster.view(0b111);
+    });
+    assert_eq!(all[0], [&[(2, Task::Stop)], &WAY[..]].concat(), "the target had awaited it");
+    assert!(all[1..].iter().all(|tasks| *tasks == WAY), "{all:?}");
+}
+
+#[test]
+fn who_is_wanted_back_arrives_first() {
+    let back = [(2, Task::MigrateTo), (1, Task::MigrateFrom), (2, Task::Stop)];
+    let all = at_each_moment(|cluster| want(cluster, 3, &guest("n1")));
+    assert!(all.iter().all(|tasks| *tasks == [WAY, back].concat()), "{all:?}");
+}
+
+#[test]
+fn the_monitor_at_the_source_may_miss_it() {
+    let mut cluster = ordered();
+    cluster.turn();
+    cluster.answer(Task::MigrateTo, Ended::Well);
+    cluster.answer(Task::Monitor(1000), Ended::Stopped);
+    assert_eq!(cluster.tasks(), WAY);
+}
+
+#[test]
+fn both_ends_are_told_of_one_another_by_the_next_coordinator() {
+    let mut cluster = ordered();
+    cluster.turn();
+    advance(&mut cluster);
+    cluster.view(0b110);
+    let (_, take) = cluster.acts.iter().find(|(_, act)| act.task == Task::MigrateFrom).expect("ordered");
+    assert_eq!([&take.meta["migrate_source"], &take.meta["migrate_target"]], ["n1", "n2"]);
+}
+
+#[test]
+fn what_was_sent_to_a_node_that_is_lost_starts_anew() {
+    let mut cluster = ordered();
+    cluster.turn();
+    cluster.answer(Task::MigrateTo, Ended::Well);
+    cluster.view(0b011);
+    assert_eq!(cluster.fences, [(0, 2)]);
+    assert_eq!(cluster.tasks(), WAY, "nothing starts before the target is off");
+    cluster.feed(0, Input::Fenced { slot: 2, is_dead: true, reason: String::new() });
+    cluster.turn();
+    assert!(matches!(cluster.tasks()[..], [(_, Task::Start)]));
+}
+
+#[test]
+fn the_watchdog_of_the_target_counts_before_anything_is_done_there() {
+    let needs = |cluster: &Cluster| -> Vec<bool> {
+        cluster.machines.iter().flatten().map(Failover::needs_fencing).collect()
+    };
+    let mut cluster = ordered();
+    assert_eq!(needs(&cluster), [false, true, false]);
+    cluster.turn();
+    assert_eq!(needs(&cluster), [false, true, true]);
+    cluster.run();
+    assert_eq!(needs(&cluster), [false, false, true]);
+}
+
+#[test]
+fn a_view_ends_on_request_unless_an_older_build_would_lose_a_migration() {
+    for (protocol, renewed) in [(1, 0), (2, 3)] {
+        let mut cluster = Cluster::new(3, &guest("n1"));
+        (0..3).for_each(|slot| cluster.feed(slot, Input::Speak { protocol }));
+        cluster.feed(1, Input::Renew);
+        cluster.turn();
+        assert_eq!(cluster.renewed.len(), renewed);
+    }
+}
