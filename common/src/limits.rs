@@ -13,6 +13,8 @@ pub const SLOTS_MAX: usize = NODES_MAX * LINKS_MAX;
 pub const KEYS_MAX: usize = 4;
 /// Gates of leased resources: the sets of what a node owns are 64-bit words.
 pub const GATES_MAX: usize = 64;
+/// Former tenures that a gate remembers.
+pub const TENURES_MAX: usize = 32;
 /// The gate of all that the desired state runs under a lease: each node opens its own, whoever else may have one open.
 pub const SERVICE_GATE: usize = GATES_MAX - 1;
 /// A gate that never opens: an address of the desired state is behind it on each node that does not run it.

@@ -5,7 +5,7 @@
 use crate::drops::DROPS_MAX;
 use crate::histogram::Histogram;
 use crate::lease::LEASE_WORDS;
-use crate::limits::{KEYS_MAX, SLOTS_MAX};
+use crate::limits::{KEYS_MAX, SLOTS_MAX, TENURES_MAX};
 use crate::slot::Slot;
 use crate::watch::{Credit, Watch};
 
@@ -13,8 +13,8 @@ use crate::watch::{Credit, Watch};
 ///
 /// 2 added `LEASE`, `GATE_LOGS`, `ADDRESSES` and `CGROUPS`; the view moved from `NODE` to `LEASE`. All else is as in 1,
 /// so its maps serve as they are. The words of that view are the cluster ids of further keys since: a build that knows
-/// nothing of them writes none, and none is what it accepts. `DESIRED` came later: a daemon that finds no pin of it
-/// makes one.
+/// nothing of them writes none, and none is what it accepts. `DESIRED` and `GATE_PASTS` came later: a daemon that finds
+/// no pin of them makes one.
 pub const ABI: u32 = 2;
 /// The oldest version whose pins a daemon of this build adopts: one back.
 pub const ABI_OLDEST: u32 = ABI - 1;
@@ -116,6 +116,16 @@ pub struct GateLog {
     pub first_pass_ns: u64,
     /// When the last one did.
     pub last_pass_ns: u64,
+}
+
+/// `GATE_PASTS`: the last tenures of a gate before the one in its log. Written by the daemon before it clears the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct GatePast {
+    /// How many there have been; written after the tenure.
+    pub count: u64,
+    /// First and last pass of tenure n, counted from 0, in place n modulo [`TENURES_MAX`].
+    pub passes_ns: [[u64; 2]; TENURES_MAX],
 }
 
 /// The key of `ADDRESSES`: an IPv6 address, or an IPv4 one in its mapped form (RFC 4291, section 2.5.5.2), as four words
@@ -254,6 +264,7 @@ const _: () = assert!(size_of::<Node>() == 104);
 const _: () = assert!(size_of::<Latch>() == 48);
 const _: () = assert!(size_of::<LeaseTable>() == LEASE_WORDS * 8);
 const _: () = assert!(size_of::<GateLog>() == 32);
+const _: () = assert!(size_of::<GatePast>() == 8 + TENURES_MAX * 16);
 const _: () = assert!(size_of::<Link>() == 16);
 const _: () = assert!(size_of::<Tick>() == 72);
 const _: () = assert!(size_of::<Counters>() == 40);

@@ -5,6 +5,9 @@
 use core::intrinsics::{AtomicOrdering, atomic_cxchg, atomic_xadd};
 use core::ptr;
 
+/// Tries of [`raise`]: the verifier wants an end.
+const RAISES_MAX: usize = 3;
+
 /// Compare and swap; true when `new` was written.
 ///
 /// # Safety
@@ -13,6 +16,23 @@ use core::ptr;
 pub(crate) unsafe fn swap(at: *mut u64, old: u64, new: u64) -> bool {
     // SAFETY: the caller's.
     unsafe { atomic_cxchg::<u64, { AtomicOrdering::SeqCst }, { AtomicOrdering::SeqCst }>(at, old, new).1 }
+}
+
+/// Raises a word to `value`, and never lowers it. After [`RAISES_MAX`] others have come in between, their values stand.
+///
+/// # Safety
+/// As [`swap`].
+#[inline(always)]
+pub(crate) unsafe fn raise(at: *mut u64, value: u64) {
+    for _ in 0..RAISES_MAX {
+        // SAFETY: the caller's.
+        unsafe {
+            let old = load(at);
+            if old >= value || swap(at, old, value) {
+                return;
+            }
+        }
+    }
 }
 
 /// Adds, and gives the sum.

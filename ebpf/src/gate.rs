@@ -192,11 +192,11 @@ fn passes(address: &AddressKey) -> bool {
     // SAFETY: a copy of one word. Entries are written while all gates are closed; in a hand-over none that stays is.
     let gate = match unsafe { maps::ADDRESSES.get(address) } {
         Some(gate) => *gate as usize,
-        // SAFETY: a copy of one word. A place that is given away while this run reads it says another gate, but only of
-        // the two that such addresses have: it is then as if the run had come before the change, or after it.
-        None => match unsafe { maps::DESIRED.get(address) } {
-            Some(desired) if Desired(*desired).is_fenced() => return is_fenced(address) && is_alive(now_ns),
-            Some(desired) => Desired(*desired).gate(),
+        // The kernel replaces an entry by putting the new one at the head of its chain and taking the old one out: who is between
+        // the two just then finds neither, and would let pass what is shut off.
+        None => match desired(address).or_else(|| desired(address)) {
+            Some(desired) if desired.is_fenced() => return is_fenced(address) && is_alive(now_ns),
+            Some(desired) => desired.gate(),
             None => return true,
         },
     };
@@ -207,8 +207,15 @@ fn passes(address: &AddressKey) -> bool {
 /// address while this run was held up.
 #[inline(always)]
 fn is_fenced(address: &AddressKey) -> bool {
-    // SAFETY: a copy of one word.
-    unsafe { maps::DESIRED.get(address) }.is_some_and(|desired| Desired(*desired).is_fenced())
+    desired(address).is_some_and(Desired::is_fenced)
+}
+
+/// What an address of the desired state is pointed at.
+#[inline(always)]
+fn desired(address: &AddressKey) -> Option<Desired> {
+    // SAFETY: a copy of one word. A place that is given away while this run reads it says another gate, but only of
+    // the two that such addresses have: it is then as if the run had come before the change, or after it.
+    unsafe { maps::DESIRED.get(address) }.map(|word| Desired(*word))
 }
 
 /// Whether the node's daemon lives, or is being replaced in time.
@@ -233,7 +240,7 @@ fn passes_gate(gate: usize, now_ns: u64) -> bool {
     let open =
         !Latch::is_gone(latch.state, latch.handover_until_ns, now_ns) && lease::is_open(&words, gate, now_ns);
     if let Some(log) = log {
-        // SAFETY: a valid map value; the adds are atomic, of two stores at once either is right.
+        // SAFETY: a valid map value; all writes are atomic.
         unsafe {
             if !open {
                 atomic::add(addr_of_mut!((*log).dropped), 1);
@@ -242,9 +249,11 @@ fn passes_gate(gate: usize, now_ns: u64) -> bool {
             atomic::add(addr_of_mut!((*log).passed), 1);
             let pass_ns = if is_first { clock::now_ns() } else { now_ns };
             if is_first {
-                atomic::store(addr_of_mut!((*log).first_pass_ns), pass_ns);
+                // Of two first ones the other may have left by now, so its time stands.
+                atomic::swap(addr_of_mut!((*log).first_pass_ns), 0, pass_ns);
             }
-            atomic::store(addr_of_mut!((*log).last_pass_ns), pass_ns);
+            // A run that was held up must not hide those that have overtaken it.
+            atomic::raise(addr_of_mut!((*log).last_pass_ns), pass_ns);
         }
     }
     open

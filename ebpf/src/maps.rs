@@ -12,7 +12,7 @@ use ringbeat_common::event::{Event, LEASE_CELL};
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, SLOTS_MAX};
 use ringbeat_common::maps::{
-    AddressKey, Counters, Drops, GateLog, Latch, LeaseTable, Link, Node, Tick, Trips, Watches,
+    AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips, Watches,
 };
 use ringbeat_common::slot::Slot;
 
@@ -56,6 +56,9 @@ pub(crate) static LEASE: Array<LeaseTable, 1, MAPPED> = Array::new();
 /// What has passed the gates. Added to by them.
 #[btf_map]
 pub(crate) static GATE_LOGS: Array<GateLog, GATES_MAX, MAPPED> = Array::new();
+/// What those logs said before they were cleared. Written by the daemon; a map so that it outlives the daemon as they do.
+#[btf_map]
+static GATE_PASTS: Array<GatePast, GATES_MAX, MAPPED> = Array::new();
 /// The gate of each leased address. Written by the daemon.
 #[btf_map]
 pub(crate) static ADDRESSES: HashMap<AddressKey, u64, GATES_MAX> = HashMap::new();

@@ -28,6 +28,7 @@ use super::desired::DesiredAddresses;
 use super::keys::Step;
 use super::lease::LeaseCells;
 use super::load::{LoadError, Loaded, Tried, chain};
+use super::logs::GateLogs;
 use super::pins::Pins;
 use super::{CellReading, FrameKeys, Gated, Identity, Mode, PlaneLink};
 use crate::agreed::digest_of;
@@ -49,7 +50,7 @@ pub struct KernelPlane {
     trips: Mapped<Trips>,
     drops: Mapped<Drops>,
     lease: Mapped<LeaseTable>,
-    gate_logs: Mapped<GateLog>,
+    gate_logs: GateLogs,
     addresses: HashMap<MapData, AddressKey, u64>,
     desired: DesiredAddresses,
     /// The keys of those in `addresses`, as this daemon has named them.
@@ -133,7 +134,7 @@ impl KernelPlane {
             trips: mapped(&mut loaded, "TRIPS", SLOTS_MAX)?,
             drops: mapped(&mut loaded, "DROPS", LINKS_MAX)?,
             lease: mapped(&mut loaded, "LEASE", 1)?,
-            gate_logs: mapped(&mut loaded, "GATE_LOGS", GATES_MAX)?,
+            gate_logs: GateLogs { present: mapped(&mut loaded, "GATE_LOGS", GATES_MAX)?, past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX)? },
             addresses: HashMap::try_from(loaded.take("ADDRESSES")?)
                 .map_err(|error| LoadError::Map { name: "ADDRESSES", why: chain(&error) })?,
             desired: HashMap::try_from(loaded.take("DESIRED")?)
@@ -568,12 +569,12 @@ impl KernelPlane {
 
     /// See [`super::Plane::gate_log`].
     pub fn gate_log(&self, gate: usize) -> GateLog {
-        self.gate_logs.copy(gate % GATES_MAX)
+        self.gate_logs.present.copy(gate % GATES_MAX)
     }
 
     /// See [`super::Plane::open_gate_log`].
     pub fn open_gate_log(&self, gate: usize) {
-        self.gate_logs.word(gate % GATES_MAX, offset_of!(GateLog, first_pass_ns)).store(0, Ordering::SeqCst);
+        self.gate_logs.begin_tenure(gate);
     }
 
     fn watch_word(&self, index: usize, offset: usize) -> &AtomicU64 {

@@ -9,6 +9,7 @@ pub mod kernel;
 pub mod keys;
 pub mod lease;
 pub mod load;
+pub mod logs;
 pub mod others;
 pub mod pins;
 mod programs;

@@ -14,7 +14,7 @@ use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use ringbeat_agents::Former;
 use ringbeat_common::limits::{DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, SLOTS_MAX};
 use ringbeat_common::maps::{
-    ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, Latch, LeaseTable, Link, Node, Tick, Trips,
+    ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips,
     Watches,
 };
 use ringbeat_common::slot::Slot;
@@ -30,7 +30,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 16] = [
+const LAYOUT: [(&str, usize, usize); 17] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -43,6 +43,7 @@ const LAYOUT: [(&str, usize, usize); 16] = [
     ("DROPS", size_of::<Drops>(), LINKS_MAX),
     ("LEASE", size_of::<LeaseTable>(), 1),
     ("GATE_LOGS", size_of::<GateLog>(), GATES_MAX),
+    ("GATE_PASTS", size_of::<GatePast>(), GATES_MAX),
     ("ADDRESSES", 8, GATES_MAX),
     ("DESIRED", 8, DESIRED_MAX),
     ("EVENTS", 0, EVENT_RING_BYTES),

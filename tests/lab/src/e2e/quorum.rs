@@ -95,7 +95,7 @@ impl Watch {
     pub(super) fn judge(self, lab: Lab) -> Result<()> {
         let answers = self.prober.answers();
         ensure!(!answers.is_empty(), "nobody ever answered: this shows nothing");
-        let verdict = self.tenures.judge(&answers);
+        let verdict = self.tenures.judge(&answers)?;
         ensure!(verdict.double() == 0, Broken(format!("two nodes served the address: {verdict:?}")));
         drop(self);
         lab.down()

@@ -19,7 +19,7 @@ use super::Node;
 /// Where the pins of the lab's cluster are, inside the node.
 const PINS: &str = "sys/fs/bpf/ringbeat-lab";
 /// What the newest version added.
-const ADDED: [&str; 4] = ["LEASE", "GATE_LOGS", "ADDRESSES", "DESIRED"];
+const ADDED: [&str; 5] = ["LEASE", "GATE_LOGS", "GATE_PASTS", "ADDRESSES", "DESIRED"];
 
 impl Node<'_> {
     /// The pins of this build's daemon, as seen from outside.
@@ -29,12 +29,18 @@ impl Node<'_> {
 
     /// A pinned map of one value. It stands in the kernel, also when its programs have no daemon.
     pub(crate) fn pinned<T: Copy>(&self, name: &str) -> Result<Mapped<T>> {
+        Ok(self.pinned_array(name, 1)?.1)
+    }
+
+    /// The same with so many values, and its number in the kernel.
+    pub(crate) fn pinned_array<T: Copy>(&self, name: &str, values: usize) -> Result<(u32, Mapped<T>)> {
         let pin = MapData::from_pin(self.pins()?.join(name))
             .with_context(|| format!("{} has pinned no {name}", self.name()))?;
+        let id = pin.info()?.id();
         let Map::Array(map) = Map::from_map_data(pin)? else {
             bail!("{name} of {} is no array", self.name())
         };
-        Ok(Mapped::new(map.fd().as_fd(), 1)?)
+        Ok((id, Mapped::new(map.fd().as_fd(), values)?))
     }
 
     /// Makes them those of the version before: without what came with this one, in a folder of that name. Gives the folder.

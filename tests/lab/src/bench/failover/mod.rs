@@ -201,8 +201,9 @@ impl Bench<'_> {
             let holder = self.settle()?;
             tenures.refresh(self.lab)?;
             drift(run);
-            prober.forget();
+            // In this order: no answer is to outlast its tenure.
             tenures.forget();
+            prober.forget();
             thread::sleep(LOOK_ON);
             all.push(self.one(&prober, &tenures, &holder)?);
         }
@@ -227,8 +228,8 @@ impl Bench<'_> {
         }
         thread::sleep(LOOK_ON);
         let silence = || (silence_ms(prober), prober.longest_unanswered_ns() as f64 / 1e6);
-        let moved = (silence(), tenures.last_pass_ns(held_by));
-        let next_ns = first.and_then(|first| tenures.first_pass_ns(first.node));
+        let moved = (silence(), tenures.last_pass_ns(held_by)?);
+        let next_ns = first.map(|first| tenures.first_pass_ns(first.node)).transpose()?.flatten();
         strike.mend(self.scenario, fault_ns)?;
         self.settle()?;
         tenures.refresh(self.lab)?;
@@ -238,8 +239,8 @@ impl Bench<'_> {
         let gap_ns = next_ns.zip(last_ns).map(|(next, last)| next as f64 - last as f64);
         let first = first.or_else(|| prober.first_of_others(held_by, fault_ns));
         let answers = prober.answers();
-        let verdict = tenures.judge(&answers);
-        let story = if verdict == Verdict::default() { String::new() } else { self.story() };
+        let verdict = tenures.judge(&answers)?;
+        let story = if verdict == Verdict::default() { String::new() } else { format!("{:?}; {}", tenures.all()?, self.story()) };
         Ok(Seen {
             story,
             fault_ns,
