@@ -134,7 +134,10 @@ impl KernelPlane {
             trips: mapped(&mut loaded, "TRIPS", SLOTS_MAX)?,
             drops: mapped(&mut loaded, "DROPS", LINKS_MAX)?,
             lease: mapped(&mut loaded, "LEASE", 1)?,
-            gate_logs: GateLogs { present: mapped(&mut loaded, "GATE_LOGS", GATES_MAX)?, past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX)? },
+            gate_logs: GateLogs {
+                present: mapped(&mut loaded, "GATE_LOGS", GATES_MAX)?,
+                past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX)?,
+            },
             addresses: HashMap::try_from(loaded.take("ADDRESSES")?)
                 .map_err(|error| LoadError::Map { name: "ADDRESSES", why: chain(&error) })?,
             desired: HashMap::try_from(loaded.take("DESIRED")?)

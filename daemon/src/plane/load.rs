@@ -464,7 +464,8 @@ impl Loaded {
         program.try_into().map_err(|source| LoadError::Program { name, source })
     }
 
-    fn classifier(&mut self, name: &'static str) -> Result<&mut SchedClassifier, LoadError> {
+    /// One of the gates, or the program of the probes.
+    pub fn classifier(&mut self, name: &'static str) -> Result<&mut SchedClassifier, LoadError> {
         let program = self.programs.program(name).ok_or(LoadError::NoMap(name))?;
         program.try_into().map_err(|source| LoadError::Program { name, source })
     }

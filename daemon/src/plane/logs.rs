@@ -23,7 +23,7 @@ pub struct GateLogs {
 }
 
 impl GateLogs {
-    /// What passes a gate from here on is another tenure. For the daemon alone.
+    /// What passes a gate from here on is another tenure. For one caller at a time.
     pub fn begin_tenure(&self, gate: usize) {
         // A daemon that dies in between leaves the tenure in both places, and never in none.
         if let Some(over) = self.standing(gate) {

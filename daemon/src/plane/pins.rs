@@ -14,8 +14,8 @@ use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use ringbeat_agents::Former;
 use ringbeat_common::limits::{DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, SLOTS_MAX};
 use ringbeat_common::maps::{
-    ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips,
-    Watches,
+    ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick,
+    Trips, Watches,
 };
 use ringbeat_common::slot::Slot;
 use rustix::fs::{FlockOperation, flock, statfs};

@@ -6,6 +6,7 @@ mod cgroup;
 #[path = "../common/mod.rs"]
 mod common;
 mod packets;
+mod races;
 
 use std::mem::offset_of;
 use std::net::IpAddr;
