@@ -240,7 +240,11 @@ impl Bench<'_> {
         let first = first.or_else(|| prober.first_of_others(held_by, fault_ns));
         let answers = prober.answers();
         let verdict = tenures.judge(&answers)?;
-        let story = if verdict == Verdict::default() { String::new() } else { format!("{:?}; {}", tenures.all()?, self.story()) };
+        let story = if verdict == Verdict::default() {
+            String::new()
+        } else {
+            format!("{:?}; {}", tenures.all()?, self.story())
+        };
         Ok(Seen {
             story,
             fault_ns,

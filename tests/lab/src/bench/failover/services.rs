@@ -1,8 +1,8 @@
 //! What the desired state runs, under faults: from the fault to the first connection that is accepted elsewhere, or to the end
 //! of the agent's start.
 //!
-//! The client tries to connect to every node at once, thousands of times a second. Deliberately not here: whether two ever
-//! answer; that is the address's bench, by the gates' own logs.
+//! The client tries to connect to every node at once, thousands of times a second. Whether two ever answer is judged by the logs of the gates
+//! on their cgroups. Deliberately not here: the same for an agent, which has no gate.
 
 use std::{
     io::{Read as _, Write as _},
@@ -16,15 +16,17 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_control::{Client, ClientError, EventRecord};
 use serde::Serialize;
 
-use super::{HEALING, PATIENCE, Scenario, options, scenario::Strike};
+use super::{HEALING, PATIENCE, Scenario, Tenures, options, scenario::Strike};
 use crate::{
     Lab, LabSpec, Node,
     bench::{
         BenchArgs, Quantiles,
         machine::{Machine, MachineReport, drift},
+        prober::Answer,
         watch::wait_for_peers,
     },
     boottime_ns,
@@ -64,6 +66,8 @@ pub(crate) struct Services {
     pub(crate) missed: usize,
     /// From the fault to the first connection that was accepted again; of an agent, to the end of its start.
     pub(crate) back_ms: Quantiles,
+    /// Of a service: tenures of two nodes that overlap, and connections that no tenure of their node covers.
+    double_answers: Option<usize>,
     /// From the fault to the coordinator's order.
     ordered_ms: Quantiles,
     machine: MachineReport,
@@ -103,6 +107,7 @@ impl Bench<'_> {
         }
         let mut version = apply(&self.lab.node("n1")?, &self.desired(0)?)?;
         let (mut back, mut ordered, mut missed) = (Vec::new(), Vec::new(), 0);
+        let mut double = 0;
         for run in 0..runs {
             if self.scenario.is_none() && run > 0 {
                 // Started by a new order: a process that dies again and again is left down for longer each time.
@@ -110,7 +115,8 @@ impl Bench<'_> {
             }
             let holder = self.settle(&version)?;
             drift(run);
-            let seen = self.one(&holder)?;
+            let seen = self.one(&holder, &version)?;
+            double += seen.double;
             match seen.back_ms {
                 Some(ms) => back.push(ms),
                 None => missed += 1,
@@ -124,6 +130,7 @@ impl Bench<'_> {
             runs,
             skewed: self.skewed,
             missed,
+            double_answers: (self.resource == Resource::Service).then_some(double),
             back_ms: Quantiles::of(back),
             ordered_ms: Quantiles::of(ordered),
             machine: machine.report()?,
@@ -135,7 +142,8 @@ impl Bench<'_> {
     }
 
     fn desired(&self, run: usize) -> Result<String> {
-        let cluster = "[cluster]\nstonith_enabled = false\n[[resource]]\n";
+        let cluster =
+            "[cluster]\nstonith_enabled = false\n[defaults]\nresource_stickiness = 1\n[[resource]]\n";
         Ok(match self.resource {
             Resource::Address | Resource::Desired => bail!("an address has a bench of its own"),
             Resource::Service => {
@@ -154,11 +162,14 @@ impl Bench<'_> {
     }
 
     /// One fault, and its mending.
-    fn one(&self, holder: &str) -> Result<Seen> {
+    fn one(&self, holder: &str, version: &str) -> Result<Seen> {
         let node = self.lab.node(holder)?;
         let witness = self.lab.nodes().find(|other| other.name() != holder).context("another node")?;
         let before = Client::connect(&witness.socket()?)?.stats()?.events_told;
-        let connector = Connector::start(self.lab)?;
+        let tenures = Tenures::watch(SERVICE_GATE, self.skewed);
+        tenures.refresh(self.lab)?;
+        tenures.begin_anew();
+        let (held_by, connector) = (node.id()?, Connector::start(self.lab)?);
         // A process that runs may not listen yet.
         let end = Instant::now() + PATIENCE;
         while self.resource == Resource::Service && connector.first_after(0, None).is_none() {
@@ -185,18 +196,25 @@ impl Bench<'_> {
             };
             let back_ms = match self.resource {
                 Resource::Ocf => of("resource_started"),
-                _ => connector.first_after(fault_ns, self.scenario.map(|_| holder)).map(since),
+                _ => connector.first_after(fault_ns, self.scenario.map(|_| held_by)).map(since),
             };
             if back_ms.is_some() || Instant::now() > end {
                 break (back_ms, of("ordered"));
             }
             thread::sleep(Duration::from_millis(2));
         };
-        drop(connector);
         if let Some(scenario) = self.scenario {
             strike.mend(scenario, fault_ns)?;
         }
-        Ok(Seen { back_ms, ordered_ms })
+        // A node that comes back still runs it.
+        self.settle(version)?;
+        let accepted = connector.accepted.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        tenures.refresh(self.lab)?;
+        let verdict = tenures.judge(&accepted)?;
+        if verdict.double() > 0 {
+            eprintln!("two nodes have served: {verdict:?}");
+        }
+        Ok(Seen { back_ms, ordered_ms, double: verdict.double() })
     }
 
     /// The web server ends itself; gives when that was seen.
@@ -238,6 +256,7 @@ impl Bench<'_> {
 struct Seen {
     back_ms: Option<f64>,
     ordered_ms: Option<f64>,
+    double: usize,
 }
 
 /// The node on which the resource runs, if that is one.
@@ -265,26 +284,27 @@ pub(crate) fn apply(node: &Node<'_>, desired: &str) -> Result<String> {
 /// Connects to all nodes again and again, until it is dropped.
 struct Connector {
     stop: Arc<AtomicBool>,
-    accepted: Arc<Mutex<Vec<(String, u64)>>>,
+    accepted: Arc<Mutex<Vec<Answer>>>,
     threads: Vec<thread::JoinHandle<()>>,
 }
 
 impl Connector {
     fn start(lab: &Lab) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
-        let accepted = Arc::<Mutex<Vec<(String, u64)>>>::default();
+        let accepted = Arc::<Mutex<Vec<Answer>>>::default();
         let mut threads = Vec::new();
         for node in lab.nodes() {
             let address = SocketAddr::new(node.service_address()?.parse::<Ipv4Addr>()?.into(), PORT);
-            let (name, stop, accepted) = (node.name().to_owned(), Arc::clone(&stop), Arc::clone(&accepted));
+            let (node, stop, accepted) = (node.id()?, Arc::clone(&stop), Arc::clone(&accepted));
             // The thread keeps the client's network that it is started in.
             threads.push(lab.client().in_network(move || {
                 thread::spawn(move || {
                     while !stop.load(Ordering::Relaxed) {
+                        let sent_ns = boottime_ns();
                         if TcpStream::connect_timeout(&address, MUTE).is_ok() {
-                            let now_ns = boottime_ns();
+                            let received_ns = boottime_ns();
                             let mut accepted = accepted.lock().unwrap_or_else(PoisonError::into_inner);
-                            accepted.push((name.clone(), now_ns));
+                            accepted.push(Answer { node, sent_ns, received_ns });
                         }
                         thread::sleep(EVERY);
                     }
@@ -295,10 +315,10 @@ impl Connector {
     }
 
     /// The first connection after that, of whoever is not `but`.
-    fn first_after(&self, since_ns: u64, but: Option<&str>) -> Option<u64> {
+    fn first_after(&self, since_ns: u64, but: Option<u8>) -> Option<u64> {
         let accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = accepted.iter().find(|(node, at_ns)| *at_ns > since_ns && but != Some(node.as_str()));
-        found.map(|(_, at_ns)| *at_ns)
+        let found = accepted.iter().find(|it| it.received_ns > since_ns && but != Some(it.node));
+        found.map(|it| it.received_ns)
     }
 }
 

@@ -63,7 +63,8 @@ impl Tenures {
     /// Takes up the logs that are pinned now, beside those that are known.
     pub(crate) fn refresh(&self, lab: &Lab) -> Result<()> {
         for node in lab.nodes() {
-            let pinned = (node.pinned_array("GATE_LOGS", GATES_MAX), node.pinned_array("GATE_PASTS", GATES_MAX));
+            let pinned =
+                (node.pinned_array("GATE_LOGS", GATES_MAX), node.pinned_array("GATE_PASTS", GATES_MAX));
             let (Ok((map, present)), Ok((_, past))) = pinned else { continue };
             let log = Log { node: node.id()?, gates: GateLogs { present, past }, forgotten_ns: 0 };
             self.logs.borrow_mut().entry(map).or_insert(log);
@@ -76,6 +77,12 @@ impl Tenures {
         for log in self.logs.borrow_mut().values_mut() {
             log.forgotten_ns = log.gates.present.copy(self.gate).last_pass_ns;
         }
+    }
+
+    /// Ends all tenures, and forgets them: a gate of services stays open when the last of them leaves. The daemons must be at rest.
+    pub(super) fn begin_anew(&self) {
+        self.logs.borrow().values().for_each(|log| log.gates.begin_tenure(self.gate));
+        self.forget();
     }
 
     /// The last packet that has passed on this node.
@@ -99,7 +106,9 @@ impl Tenures {
         for Log { node, gates, forgotten_ns } in self.logs.borrow().values() {
             let true_ns = |ns: &u64| if self.skewed { clock_of(*node).true_ns(*ns) } else { *ns };
             let tenures = gates.tenures(self.gate, *forgotten_ns).with_context(|| {
-                format!("node {node} has had {TENURES_MAX} tenures or more in one run, and forgotten the first")
+                format!(
+                    "node {node} has had {TENURES_MAX} tenures or more in one run, and forgotten the first"
+                )
             })?;
             all.extend(tenures.iter().map(|passes| Tenure {
                 node: *node,
