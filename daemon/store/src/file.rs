@@ -29,8 +29,10 @@ use crate::error::StoreError;
 pub(crate) const FORMAT: u32 = 2;
 /// Of files in which each change is in one piece.
 const FORMAT_WHOLE: u32 = 1;
-/// Bytes of a piece: with its key it fills 16 KiB of pages.
-const PIECE: usize = 16 * 1024 - 64;
+/// Bytes of a row beside its piece: the key, and the head of its page.
+const ROW_HEAD: usize = 64;
+/// A row of up to so many bytes is not cut: one more write would cost more than its empty pages.
+const ROW_WHOLE: usize = 16 * 1024;
 
 const ABOUT: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("ringbeat state");
 const CHANGES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("changes");
@@ -91,7 +93,7 @@ impl StoreFile {
                     }
                 }
                 for entry in entries.iter().filter(|entry| !self.versions.contains(&entry.version)) {
-                    for (number, piece) in (0..).zip(entry.to_bytes().chunks(PIECE)) {
+                    for (number, piece) in (0..).zip(pieces(&entry.to_bytes())) {
                         changes.insert(&*piece_key(&entry.version, number), piece)?;
                         is_in_pieces |= number > 0;
                     }
@@ -202,6 +204,15 @@ fn key(version: &Place) -> BytesMut {
     bytes
 }
 
+/// A change in few pieces that fill their pages, the longest first: each is one write for the disk, at a place of its own.
+fn pieces(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let row = bytes.len() + ROW_HEAD;
+        let length = if row <= ROW_WHOLE { bytes.len() } else { (1 << row.ilog2()) - ROW_HEAD };
+        bytes.split_off(..length).filter(|piece| !piece.is_empty())
+    })
+}
+
 /// The row of a change's piece; the first one has its version's.
 fn piece_key(version: &Place, number: u16) -> BytesMut {
     let mut bytes = key(version);
@@ -284,6 +295,14 @@ mod tests {
         file.write(&Record::default()).expect("written");
         drop(file);
         assert_eq!(StoreFile::open(&path).expect("again").1, Record::default());
+    }
+
+    #[test]
+    fn pieces_fill_their_pages() {
+        let rows = |bytes: usize| pieces(&vec![0; bytes]).map(|it| it.len() + ROW_HEAD).collect::<Vec<_>>();
+        assert_eq!(rows(9000), [9064]);
+        assert_eq!(rows(65_536), [65_536, 128]);
+        assert_eq!(rows(100_000), [65_536, 32_768, 1888]);
     }
 
     #[test]
