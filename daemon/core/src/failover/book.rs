@@ -471,8 +471,8 @@ impl Book {
     /// Failures are forgotten.
     pub(super) fn clean(&mut self, resource: Option<&str>, slot: Option<u8>) {
         self.fence_failures.clear();
-        for (_, node) in self.nodes.iter_mut().filter(|(of, _)| slot.is_none_or(|slot| slot == **of)) {
-            clean(&mut node.records, resource);
+        for (of, node) in self.nodes.iter_mut().filter(|(of, _)| slot.is_none_or(|slot| slot == **of)) {
+            clean(&mut node.records, resource, self.view.has(*of));
         }
         let losses = self
             .losses
@@ -647,11 +647,13 @@ pub(super) fn hear(records: &mut BTreeMap<Key, Record>, resource: &str, action: 
     found.for_each(|(_, record)| record.untold = None);
 }
 
-/// Forgets failures on one node.
-pub(super) fn clean(records: &mut BTreeMap<Key, Record>, resource: Option<&str>) {
+/// Forgets failures on one node. Whether something that was broken is well by now is for that node to say.
+fn clean(records: &mut BTreeMap<Key, Record>, resource: Option<&str>, is_member: bool) {
     for (_, record) in records.iter_mut().filter(|(key, _)| resource.is_none_or(|name| name == key.resource))
     {
+        let failed = record.failed.filter(|_| is_member && record.is_broken());
         record.clean();
+        record.failed = record.failed.or(failed);
     }
 }
 
@@ -666,6 +668,7 @@ fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> In
         // What is being promoted may be so already: nobody else must be before that is known.
         role: if record.in_flight == Some(Action::Promote) { Role::Promoted } else { record.role },
         failed: record.failure(),
+        cleaned: record.is_cleaned(),
         migration: record.migration,
         fail_count: record.fail_count,
         start_failed: record.start_failed,

@@ -167,7 +167,7 @@ impl Catalogue {
 
     /// Its node runs nothing as long as this failure counts.
     pub(super) fn is_standby(&self, key: &Key, record: &Record, now: Moment) -> bool {
-        let known = record.failed.and_then(|failed| on_fail(self.resource(&key.resource)?, failed));
+        let known = record.failure().and_then(|failed| on_fail(self.resource(&key.resource)?, failed));
         known == Some(OnFail::Standby) && !self.is_over(&key.resource, record.last_failure, now)
     }
 
@@ -202,19 +202,6 @@ impl Catalogue {
 }
 
 impl Failover {
-    /// Something here can move alive, or does.
-    pub(super) fn may_migrate(&self) -> bool {
-        let may = |desired: &Desired| {
-            let own = desired.resources.iter().chain(&desired.templates).map(|it| &it.meta);
-            let outer =
-                desired.groups.iter().map(|it| &it.meta).chain(desired.clones.iter().map(|it| &it.meta));
-            own.chain(outer).chain([&desired.defaults]).any(|meta| meta.allow_migrate == Some(true))
-        };
-        let mut records = self.book.nodes.values().flat_map(|node| node.records.values());
-        self.known().is_some_and(|known| may(&known.desired))
-            || records.any(|it| matches!(it.in_flight, Some(Action::MigrateTo | Action::MigrateFrom)))
-    }
-
     /// Somebody works on this node: what runs here is to be left alone, whatever is said of it.
     pub fn is_maintained(&self) -> bool {
         let known = self.known();

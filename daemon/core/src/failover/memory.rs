@@ -67,6 +67,14 @@ fn failures_of(records: &BTreeMap<Key, Record>) -> ByResource {
 }
 
 impl Failover {
+    /// Who is being fenced, by which member, and why, if this node has heard that.
+    pub fn pending_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
+        self.book
+            .fencing
+            .iter()
+            .map(|(slot, by)| (*slot, *by, self.past.why.get(slot).map_or("", String::as_str)))
+    }
+
     /// All fencings that are known, the oldest first.
     pub fn fencings(&self) -> Vec<Fencing> {
         let written = self.catalogue.iter().flat_map(|catalogue| &catalogue.desired.notes.memory.fencings);

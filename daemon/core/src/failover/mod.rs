@@ -42,6 +42,7 @@
 //! | `calls` | which orders had a node not heard of when it spoke? |
 //! | `transition` | what is next? |
 //! | `beginning` | does the view of an order still stand? |
+//! | `migration` | what do both ends of a live migration have to know? |
 //! | `gate` | may what runs here be reached? |
 //! | `watchdog` | which lost nodes have ended themselves? |
 //! | `memory` | what is to outlast all nodes? |
@@ -67,6 +68,7 @@ pub mod inspection;
 mod interface;
 mod memory;
 mod meta;
+mod migration;
 mod own;
 mod record;
 #[cfg(test)]
@@ -185,7 +187,9 @@ impl Failover {
     pub fn handle(&mut self, input: Input, now_ns: u64) {
         let now = self.moment(now_ns);
         match input {
-            Input::Speak { protocol } => self.protocol = protocol,
+            Input::Speak { protocol } => {
+                (self.protocol, self.own.is_migration_untold) = (protocol, protocol < wire::MIGRATIONS)
+            }
             Input::Nodes { peers, is_pair } => self.enrol(peers, is_pair),
             Input::Regular { view, quorate } => self.begin(view, quorate, now_ns),
             Input::Quorum { quorate } => {
@@ -203,7 +207,9 @@ impl Failover {
             Input::Unread { version, value, last } => self.misread((version, value), last),
             Input::Recalled { failures } => drop(self.own.recall(&failures, false)),
             Input::Outcome { id, ended, reason } => {
-                let news = self.own.outcome(id, ended, short(reason), self.known().as_deref(), now);
+                let (reason, known) = (short(reason), self.known());
+                let looked = self.own.looked(id, (ended, &reason), known.as_deref(), now, &mut self.outputs);
+                let news = looked.or_else(|| self.own.outcome(id, ended, reason, known.as_deref(), now));
                 self.go_on(news);
             }
             Input::Changed { key, ended, reason } => {
@@ -507,6 +513,7 @@ impl Failover {
                 let is_whole = self.book.report(from, is_last, facts);
                 self.desk.is_stale |= is_whole;
                 if is_whole {
+                    self.remind_targets();
                     let told = self.book.nodes.get(&self.config.own).map(|own| &own.records);
                     self.own.recall_untold(told.into_iter().flatten());
                     self.tell_coordinator();
@@ -590,7 +597,12 @@ impl Failover {
                 self.faults.clear();
                 if slot.is_none_or(|slot| slot == self.config.own) {
                     // News from before, on their way, would bring them back.
-                    for update in self.own.clean(resource.as_deref()) {
+                    for update in self.own.clean(
+                        resource.as_deref(),
+                        view,
+                        self.catalogue.as_deref(),
+                        &mut self.outputs,
+                    ) {
                         self.tell_news(Some(update));
                     }
                 }
@@ -626,7 +638,7 @@ impl Failover {
         self.book.order(&order);
         self.desk.ordered(&order);
         self.outputs.extend(self.journal.order(&order).map(Output::Told));
-        self.own.note_migration(&order);
+        self.note_migration(&order);
         // What was done stays true when the view ends, and nobody may say it again.
         let is_news = matches!(order.task, Task::NotifyAfter(_));
         let is_late = self.is_over && !is_news && self.mutation != Mutation::OldOrdersObeyed;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
-use super::book::{Traits, clean, hear};
+use super::book::{Traits, hear};
 use super::catalogue::{Catalogue, Shelf, Version, digest_of, on_fail, operation};
 use super::memory::ByResource;
 use super::record::{Ended, Key, Record, action_of};
@@ -19,6 +19,8 @@ use super::{Act, Output};
 use crate::policy::desired::{Action, Fence, Kind, Meta, Moment, OnFail, Resource, Role};
 use crate::policy::plan::Task;
 use crate::policy::status::{Failed, Migration};
+
+mod cleanup;
 
 /// Attributes of a node that agents may set, and the bytes of one with its name.
 const ATTRIBUTES_MAX: usize = 1024;
@@ -46,6 +48,12 @@ pub(super) struct Own {
     definitions: BTreeMap<Key, Arc<Resource>>,
     /// Actions that run, monitors with an interval too.
     acts: BTreeMap<u64, (Key, Task)>,
+    /// Looks that a clean-up has asked for, by the numbers of their actions.
+    looks: BTreeMap<u64, Key>,
+    /// What the agent of each was last told beside its parameters, without news of other copies: such a look says the same.
+    metas: BTreeMap<Key, BTreeMap<String, String>>,
+    /// The ring speaks a version of messages without [`Migration`]: what has left is known to be gone by its monitor alone.
+    pub(super) is_migration_untold: bool,
     last: u64,
     quorate: bool,
     /// Orders that follow from a desired state that has not come yet.
@@ -146,16 +154,6 @@ impl Own {
         }
         self.waiting.push(order);
         self.go_on(view, shelf, outputs)
-    }
-
-    /// A migration was ordered, on whichever node. Both ends note it even if it is too late to begin, for only together can they tell so.
-    pub(super) fn note_migration(&mut self, order: &Order) {
-        let (Task::MigrateTo, Some(key)) = (order.task, &order.key) else { return };
-        if order.target == self.slot {
-            self.records.entry(key.clone()).or_default().expect();
-        } else if order.slot == self.slot {
-            self.records.entry(key.clone()).or_default().migration = Some(Migration::Ordered);
-        }
     }
 
     /// What waits does not begin any more.
@@ -347,6 +345,14 @@ impl Own {
             if !is_lookout {
                 record.definition = catalogue.digest(&key.resource);
             }
+            let lasting = order.meta.iter().filter(|(name, _)| !name.starts_with("notify_"));
+            self.metas
+                .insert(key.clone(), lasting.map(|(name, value)| (name.clone(), value.clone())).collect());
+        }
+        if action_of(task).is_some_and(|action| action != Action::Notify) {
+            // What comes of this is newer.
+            self.looks.retain(|_, of| *of != key);
+            record.failed = record.failed.filter(|_| !record.is_cleaned());
         }
         record.claim(order);
         record.begin(task);
@@ -450,11 +456,13 @@ impl Own {
         let failed = Failed { action: Action::Monitor, interval_ms };
         let wanted = self.on_fail(key, failed);
         let plain = plain(catalogue, key);
+        let is_managed = self.definitions.get(key).is_none_or(|it| it.meta.is_managed != Some(false));
         let record = self.records.entry(key.clone()).or_default();
         forget(record, key, catalogue, now);
         let before = record.clone();
         // While something is done to it, that says what it is. What migrates is missed at one end or at both.
-        if record.in_flight.is_none() && !record.migration.is_some_and(Migration::is_partial) {
+        let migrates = record.migration.is_some_and(Migration::is_partial) && !self.is_migration_untold;
+        if record.in_flight.is_none() && !migrates {
             match ended {
                 Ended::Well | Ended::Promoted => {
                     record.find(ended, plain);
@@ -462,6 +470,16 @@ impl Own {
                     let is_mended =
                         record.failed == Some(failed) && matches!(wanted, None | Some(OnFail::Restart));
                     record.failed = record.failed.filter(|_| !is_mended);
+                    // Else a primary that gives up again and again would be promoted there for ever.
+                    let has_turned = before.role >= Role::Unpromoted
+                        && plain == Role::Unpromoted
+                        && record.role != before.role;
+                    if has_turned && is_managed && before.failed.is_none() && wanted != Some(OnFail::Ignore) {
+                        record.fail(Action::Monitor, interval_ms, now);
+                        // It counts, and is demoted already.
+                        let is_done = wanted == Some(OnFail::Demote) && record.role == Role::Unpromoted;
+                        record.failed = record.failed.filter(|_| !is_done);
+                    }
                 }
                 Ended::Cancelled => {}
                 // Nobody will start it again.
@@ -535,20 +553,6 @@ impl Own {
     /// All copies have been told what was done to some of them.
     pub(super) fn heard(&mut self, resource: &str, action: Action) {
         hear(&mut self.records, resource, action);
-    }
-
-    /// Forgets failures here: the news.
-    pub(super) fn clean(&mut self, resource: Option<&str>) -> Vec<Update> {
-        let before = self.records.clone();
-        clean(&mut self.records, resource);
-        let cleaned = self.records.iter().filter(|(key, record)| before.get(*key) != Some(*record));
-        let news = |(key, record): (&Key, &Record)| Update {
-            key: key.clone(),
-            record: record.clone(),
-            ended: None,
-            reason: String::new(),
-        };
-        cleaned.map(news).collect()
     }
 
     /// Only the lease keeps it single; so it is taken if nobody knows.

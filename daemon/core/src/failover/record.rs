@@ -66,6 +66,8 @@ pub(super) struct Record {
     pub(super) untold: Option<Action>,
     /// Not in all versions of messages: `wire` says where it stands.
     pub(super) migration: Option<Migration>,
+    /// The slot of the node that it was last ordered to migrate to; in messages it stands with that.
+    pub(super) target: u8,
 }
 wire_struct!(Record {
     role,
@@ -82,7 +84,7 @@ wire_struct!(Record {
     is_refused,
     is_unleased,
     untold,
-} without { migration });
+} without { migration, target });
 
 /// What others of a clone hear of.
 pub(super) fn is_told(task: Task) -> bool {
@@ -144,9 +146,6 @@ impl Record {
 
     /// A task that was ordered, as soon as that is known.
     pub(super) fn begin(&mut self, task: Task) {
-        if task == Task::MigrateTo {
-            self.migration = Some(Migration::Ordered);
-        }
         match task {
             Task::Monitor(interval) if !self.monitors.contains(&interval) => self.monitors.push(interval),
             Task::EndMonitor(interval) => self.monitors.retain(|other| *other != interval),
@@ -166,9 +165,25 @@ impl Record {
         self.failed.filter(|_| self.migration != Some(Migration::Awaited))
     }
 
+    /// It has failed, may still run, and nothing is being done about it.
+    pub(super) fn is_broken(&self) -> bool {
+        self.role.is_active() && self.failure().is_some() && self.in_flight.is_none()
+    }
+
+    /// A clean-up has left nothing of its failures but the last one, until its agent has looked. What only stands for a failure of
+    /// `migrate_from` was never counted either.
+    pub(super) fn is_cleaned(&self) -> bool {
+        self.is_broken()
+            && self.last_failure.is_none()
+            && self.failed.is_some_and(|it| it.action != Action::MigrateFrom)
+    }
+
     /// If this starts it: it may hold the order's address from now on, and what keeps it single may be another thing. What was
-    /// true before goes on until it has stopped.
+    /// true before goes on until it has stopped. If this sends it away: where to.
     pub(super) fn claim(&mut self, order: &Order) {
+        if order.task == Task::MigrateTo {
+            (self.migration, self.target) = (Some(Migration::Ordered), order.target);
+        }
         if !matches!(order.task, Task::Start | Task::MigrateFrom) {
             return;
         }
@@ -188,6 +203,10 @@ impl Record {
         let is_well = matches!(ended, Ended::Well | Ended::Promoted);
         if ended == Ended::Cancelled {
             return false;
+        }
+        if task == Task::Probe && self.migration == Some(Migration::Awaited) {
+            // It may come a moment later.
+            return true;
         }
         self.migration = match task {
             Task::MigrateTo if is_well => Some(Migration::Sent),
@@ -306,6 +325,7 @@ impl Record {
 
     /// Its failures are forgotten.
     pub(super) fn clean(&mut self) {
-        (self.failed, self.fail_count, self.start_failed, self.last_failure) = (None, 0, false, None);
+        self.failed = self.failed.filter(|_| self.migration == Some(Migration::Awaited));
+        (self.fail_count, self.start_failed, self.last_failure) = (0, false, None);
     }
 }

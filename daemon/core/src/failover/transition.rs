@@ -461,7 +461,7 @@ impl Failover {
         });
         let node = self.book.nodes.get(&slot);
         let is_busy = node.is_some_and(|node| node.records.values().any(|record| record.in_flight.is_some()));
-        !is_sought && !is_busy
+        !is_sought && !is_busy && !self.is_target(slot)
     }
 
     /// Without quorum a resource stays as it is if it would have to start where it was not.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! byte 0   32        byte 1   the version that the ring speaks        bytes 2..26   the view that it is meant for
-//! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come
+//! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come, and where to
 //! ```
 //! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](crate::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
@@ -203,7 +203,7 @@ impl Message {
                 facts.put(&mut bytes);
                 for fact in facts.iter().filter(|_| protocol >= MIGRATIONS) {
                     if let Fact::Record(_, _, record) = fact {
-                        record.migration.put(&mut bytes);
+                        (record.migration, record.target).put(&mut bytes);
                     }
                 }
             }
@@ -216,7 +216,7 @@ impl Message {
                 heard.put(&mut bytes);
                 update.put(&mut bytes);
                 if protocol >= MIGRATIONS {
-                    update.record.migration.put(&mut bytes);
+                    (update.record.migration, update.record.target).put(&mut bytes);
                 }
             }
             Self::Traits(traits) => {
@@ -274,7 +274,7 @@ impl Message {
                 let (is_last, mut facts) = (bool::take(bytes)?, Vec::take(bytes)?);
                 for fact in facts.iter_mut().filter(|_| protocol >= MIGRATIONS) {
                     if let Fact::Record(_, _, record) = fact {
-                        record.migration = Wire::take(bytes)?;
+                        (record.migration, record.target) = Wire::take(bytes)?;
                     }
                 }
                 Self::Report { is_last, facts }
@@ -283,7 +283,7 @@ impl Message {
             2 => {
                 let (heard, mut update) = (u64::take(bytes)?, Update::take(bytes)?);
                 if protocol >= MIGRATIONS {
-                    update.record.migration = Wire::take(bytes)?;
+                    (update.record.migration, update.record.target) = Wire::take(bytes)?;
                 }
                 Self::Update(heard, Box::new(update))
             }
@@ -339,6 +339,7 @@ mod tests {
             is_unleased: true,
             untold: Some(Action::Promote),
             migration,
+            target: migration.map_or(0, |_| 3),
         };
         let traits = Traits {
             is_leaving: true,

@@ -328,6 +328,9 @@ impl<'a> Board<'a> {
     /// What follows from the last operation, if it failed.
     pub(super) fn on_fail(&self, resource: usize, instance: &Instance) -> Option<OnFail> {
         let failed = instance.failed?;
+        if instance.cleaned {
+            return Some(OnFail::Block);
+        }
         let wanted = self.operation(resource, failed).and_then(|operation| operation.on_fail);
         let wanted = wanted.unwrap_or(match failed.action {
             Action::Stop if self.desired.cluster.stonith_enabled => OnFail::Fence,

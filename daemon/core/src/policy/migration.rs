@@ -9,14 +9,14 @@
 //! | ordered and in flight, or sent | awaited | its way | the rest of the way, then a stop at the source |
 //! | sent | arrived | the target | a stop at the source |
 //!
-//! In every other case (an end has failed, was lost or has forgotten; the target may not have it any more) what is in flight is
+//! In every other case (an end has failed or was lost, the source has forgotten, the target may not have it any more) what is in flight is
 //! waited for, and then it is stopped at both ends and started anew. Deliberately not here: whether something may migrate (`course`).
 
 use super::board::{Board, HostId, Record, UnitId};
 use super::course::Course;
 use super::desired::{Action, Role};
 use super::plan::Task;
-use super::status::{Migration, NodeState};
+use super::status::{Changed, Migration, NodeState};
 use super::steps::{Deeds, Drawing};
 
 impl Board<'_> {
@@ -90,6 +90,13 @@ impl Drawing<'_, '_> {
         let next = send.filter(|_| self.board.units[unit].bound_for.is_none()).unwrap_or(take);
         for remnant in &deeds.stops {
             self.graph.firm(*remnant, next);
+        }
+        // To `migrate_from` it would seem to have the present parameters already.
+        if next != take
+            && self.board.record(unit, source).is_some_and(|it| it.changed == Some(Changed::Reload))
+        {
+            let reload = self.step(Some(unit), source, Task::Reload, "its configuration changed".to_string());
+            self.graph.firm(reload, next);
         }
         self.wait_for_probes(unit, next);
         self.wait_for_lost(unit, next, false);

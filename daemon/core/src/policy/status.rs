@@ -155,6 +155,9 @@ pub struct Instance {
     /// demoted, or somebody cleans up: `on_fail` counts for so long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<Failed>,
+    /// Somebody has cleaned up, and its agent has yet to say whether it is well: until then it is left alone.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub cleaned: bool,
     /// Failures since the last cleanup.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub fail_count: u32,

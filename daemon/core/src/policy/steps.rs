@@ -133,7 +133,9 @@ impl<'b, 'a> Drawing<'b, 'a> {
             let found = &board.units[unit];
             let Some(resource) = found.resource else { continue };
             let foreign = !matches!(board.resources[resource].kind, Some(Kind::Address | Kind::Service));
-            if found.orphan || !foreign || !seen.insert(resource) {
+            // To their agent copies with numbers are resources of their own.
+            let copy = found.copy.filter(|_| board.copies(unit).is_some_and(|(_, copies)| copies.unique));
+            if found.orphan || !foreign || !seen.insert((resource, copy)) {
                 continue;
             }
             // What a daemon before the present one has left says that it runs, and not whether it is promoted.
@@ -141,8 +143,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             let is_sure =
                 |instance: &Instance| !instance.unsought && (!has_roles || instance.role != Role::Started);
             for host in &hosts {
-                let mut records = board.records[resource].iter();
-                let known = records.any(|record| record.host == *host && is_sure(record.instance));
+                let known = board.record(unit, *host).is_some_and(is_sure);
                 let top = &board.units[board.outermost(unit)];
                 let searched = match found.discovery[*host].max(top.discovery[*host]) {
                     Discovery::Always => !found.exclusive && !top.exclusive,
@@ -154,7 +155,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
                     let step = self.graph.add(Step {
                         task: Task::Probe,
                         resource: Some(found.name.clone()),
-                        copy: None,
+                        copy,
                         node: board.hosts[*host].name.to_string(),
                         after: Vec::new(),
                         in_flight: false,

@@ -132,9 +132,9 @@ struct Seed {
 impl Seed {
     fn new(seed: u64) -> Self {
         let mut dice = SplitMix::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x7374_6163);
-        let plan = story::plan(&mut dice);
+        let mut plan = story::plan(&mut dice);
         let story = if seed % GUESTS == GUESTS - 1 {
-            Story::of_a_guest(&mut dice, &plan)
+            Story::of_a_guest(&mut dice, &mut plan)
         } else {
             Story::new(&mut dice, &plan)
         };

@@ -136,7 +136,7 @@ impl fmt::Debug for Story {
 }
 
 /// So often a guest is wanted elsewhere in one history.
-const MOVES: usize = 12;
+const MOVES: usize = 6;
 
 impl Story {
     pub(crate) fn new(dice: &mut SplitMix, plan: &Plan) -> Self {
@@ -178,7 +178,7 @@ impl Story {
     }
 
     /// The same with nothing but a guest that is sent from node to node, alive. Fence devices mostly hang, so watchdogs decide.
-    pub(crate) fn of_a_guest(dice: &mut SplitMix, plan: &Plan) -> Self {
+    pub(crate) fn of_a_guest(dice: &mut SplitMix, plan: &mut Plan) -> Self {
         let mut story = Self::new(dice, plan);
         let state = |node: usize| {
             let text = format!(
@@ -190,11 +190,17 @@ impl Story {
             );
             Arc::new(toml::from_str(&text).expect("a desired state"))
         };
-        story.desired = (0..=MOVES + 1).map(|_| state(dice.index(usize::from(plan.nodes)))).collect();
+        let nodes: Vec<usize> = (0..=MOVES + 1).map(|_| dice.index(usize::from(plan.nodes))).collect();
+        story.desired = nodes.iter().copied().map(state).collect();
         story.deeds.retain(|(_, deed)| !matches!(deed, Deed::Apply(_)));
-        story.deeds.extend(
-            (1..=MOVES).map(|version| (dice.within(300 * MS, plan.trouble_ns), Deed::Apply(version))),
-        );
+        let mut at_ns = 1000 * MS;
+        for version in 1..=MOVES {
+            at_ns += dice.within(0, 900) * MS;
+            story.deeds.push((at_ns, Deed::Apply(version)));
+        }
+        // Its last target is cut off just then, for longer than a watchdog takes.
+        plan.faults.push((at_ns + dice.within(0, 200) * MS, 2500 * MS, Fault::Parted(1 << nodes[MOVES])));
+        plan.trouble_ns = plan.trouble_ns.max(at_ns + 2700 * MS);
         Self { armed: u64::MAX, agents_ms: 300, devices: Odds { fails: 0, hangs: 900, lies: 0 }, ..story }
     }
 

@@ -14,6 +14,7 @@ use ringbeat_core::failover::{
 };
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::plan::Task;
+use ringbeat_core::protocol::Versions;
 
 use crate::steps::{put, steps};
 
@@ -148,7 +149,12 @@ fn desired() -> Arc<Desired> {
 }
 
 pub(super) fn run(input: &[u8]) {
+    (Versions::OWN.oldest..=Versions::OWN.newest).for_each(|protocol| run_speaking(protocol, input));
+}
+
+fn run_speaking(protocol: u8, input: &[u8]) {
     let mut node = Node::new(0, &desired());
+    node.give(Input::Speak { protocol });
     let mut epoch = 1;
     node.view(epoch, 0b111);
     for (what, bytes) in steps(input) {

@@ -114,10 +114,10 @@ fn what_was_sent_to_a_node_that_is_lost_starts_anew() {
     cluster.answer(Task::MigrateTo, Ended::Well);
     cluster.view(0b011);
     assert_eq!(cluster.fences, [(0, 2)]);
-    assert_eq!(cluster.tasks(), WAY, "nothing starts before the target is off");
+    assert_eq!(cluster.tasks(), WAY[..2], "nothing is touched before the target is off");
     cluster.feed(0, Input::Fenced { slot: 2, is_dead: true, reason: String::new() });
     cluster.turn();
-    assert!(matches!(cluster.tasks()[..], [(_, Task::Start)]));
+    assert!(matches!(cluster.tasks()[..], [(1, Task::Stop), (_, Task::Start)]));
 }
 
 #[test]
@@ -142,4 +142,43 @@ fn a_view_ends_on_request_unless_an_older_build_would_lose_a_migration() {
         cluster.turn();
         assert_eq!(cluster.renewed.len(), renewed);
     }
+}
+
+#[test]
+fn a_target_that_has_started_anew_is_reminded() {
+    let mut cluster = ordered();
+    cluster.turn();
+    cluster.boot(2, &toml::from_str(&guest("n2")).expect("TOML"));
+    cluster.view(0b111);
+    want(&mut cluster, 3, &guest("n2"));
+    assert!(cluster.machines[2].as_ref().is_some_and(Failover::needs_fencing));
+    assert_eq!(cluster.tasks(), WAY);
+}
+
+#[test]
+fn a_target_leaves_only_once_nothing_can_arrive_any_more() {
+    let mut cluster = ordered();
+    cluster.turn();
+    cluster.feed(2, Input::Leaving);
+    cluster.turn();
+    assert_eq!(cluster.released, []);
+    assert!(cluster.tasks().contains(&(2, Task::Stop)));
+    assert_eq!(cluster.released, [2]);
+}
+
+#[test]
+fn to_be_awaited_puts_no_node_in_standby() {
+    let all = at_each_moment(|cluster| want(cluster, 3, &guest("n2").replace("\"fence\"", "\"standby\"")));
+    assert!(all.iter().all(|tasks| *tasks == WAY), "{all:?}");
+}
+
+#[test]
+fn among_older_builds_the_monitor_tells_that_it_has_left() {
+    let mut cluster = ordered();
+    cluster.turn();
+    (0..3).for_each(|slot| cluster.feed(slot, Input::Speak { protocol: 1 }));
+    cluster.answer(Task::MigrateTo, Ended::Well);
+    cluster.answer(Task::Monitor(1000), Ended::Stopped);
+    let status = cluster.coordinator().status(cluster.now_ns).expect("all have reported");
+    assert!(status.instances.iter().any(|it| it.node == "n1" && it.failed.is_some()));
 }

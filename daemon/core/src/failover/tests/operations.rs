@@ -100,3 +100,62 @@ fn no_more_move_alive_at_once_than_a_node_may_have() {
     }
     assert_eq!(moved, 4);
 }
+
+#[test]
+fn a_cleanup_asks_the_agent_before_anything_counts_on_what_had_failed() {
+    let text = format!(
+        "{DUMMY}operations = [{{ action = \"start\", on_fail = \"block\" }}]\n{WEB}\
+         [[order]]\nname = \"first\"\nfirst = \"db\"\nthen = \"web\"\n"
+    );
+    for (found, wanted) in [
+        (Ended::Well, &[][..]),
+        (Ended::Stopped, &[Task::Start]),
+        (Ended::Failed, &[Task::Stop, Task::Start]),
+    ] {
+        let mut cluster = Cluster::new(1, &text);
+        cluster.answer(Task::Probe, Ended::Stopped);
+        cluster.answer(Task::Start, Ended::Failed);
+        cluster.run();
+        cluster.feed(0, Input::Cleanup { resource: None, slot: None });
+        cluster.turn();
+        assert_eq!(std::mem::take(&mut cluster.begun), [(0, Task::Probe, "db".to_string())]);
+        cluster.answer(Task::Probe, found);
+        let done = cluster.run().into_iter().filter(|(_, _, of)| of == "db").map(|(_, task, _)| task);
+        assert_eq!(done.collect::<Vec<Task>>(), wanted, "{found:?}");
+        let status = cluster.coordinator().status(cluster.now_ns).expect("all have reported");
+        assert!(status.instances.iter().all(|it| it.role == Role::Started && it.failed.is_none()));
+    }
+}
+
+#[test]
+fn a_promoted_copy_that_is_found_unpromoted_has_failed() {
+    let text = format!(
+        "{DUMMY}meta = {{ migration_threshold = 1 }}\n\
+         operations = [{{ action = \"monitor\", interval_ms = 1000, role = \"promoted\" }}]\n\
+         [[clone]]\nname = \"all\"\nof = \"db\"\npromotable = true\n"
+    );
+    let mut cluster = Cluster::new(2, &text);
+    cluster.run();
+    for (slot, score) in [(0, "10"), (1, "5")] {
+        cluster.feed(slot, Input::Attribute { name: "master-db".into(), value: Some(score.into()) });
+    }
+    cluster.turn();
+    assert_eq!(cluster.tasks(), [(0, Task::Promote)]);
+    cluster.answer(Task::Monitor(1000), Ended::Well);
+    assert_eq!(cluster.tasks(), [(0, Task::Stop), (1, Task::Promote)]);
+}
+
+#[test]
+fn nobody_is_fenced_for_answering_a_cleanup_later_than_another() {
+    let text = format!("{DUMMY}[[clone]]\nname = \"all\"\nof = \"db\"\n");
+    let mut cluster = Cluster::new(2, &text);
+    cluster.run();
+    want(&mut cluster, 2, &format!("{text}meta = {{ target_role = \"stopped\" }}"));
+    cluster.answer(Task::Stop, Ended::Failed);
+    cluster.answer(Task::Stop, Ended::Failed);
+    cluster.feed(0, Input::Cleanup { resource: None, slot: None });
+    cluster.turn();
+    cluster.answer(Task::Probe, Ended::Stopped);
+    cluster.answer(Task::Probe, Ended::Stopped);
+    assert_eq!(cluster.fences, []);
+}

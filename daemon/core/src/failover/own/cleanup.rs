@@ -1,0 +1,95 @@
+//! Failures on this node are forgotten, and what they have left behind is looked at anew.
+//!
+//! What has failed and was left as it is (`on_fail = "block"`, not managed) may have been mended by hand, or stopped, or neither. It
+//! counts as failed until its agent has said which: else what needs it would start on the strength of a clean-up alone. Deliberately not
+//! here: other nodes than this one, where nothing has failed.
+
+use ringbeat_common::view::View;
+
+use super::{Own, plain};
+use crate::failover::catalogue::{Catalogue, operation};
+use crate::failover::record::{Ended, Key};
+use crate::failover::wire::Update;
+use crate::failover::{Act, Output};
+use crate::policy::desired::{Action, Moment};
+use crate::policy::plan::Task;
+
+impl Own {
+    /// Forgets failures of one resource, or of all: the news.
+    pub(in crate::failover) fn clean(
+        &mut self,
+        resource: Option<&str>,
+        view: View,
+        catalogue: Option<&Catalogue>,
+        outputs: &mut impl Extend<Output>,
+    ) -> Vec<Update> {
+        let is_meant = |key: &&Key| resource.is_none_or(|name| name == key.resource);
+        let mut news = Vec::new();
+        for key in self.records.keys().filter(is_meant).cloned().collect::<Vec<Key>>() {
+            let look = catalogue.and_then(|catalogue| self.look(&key, view, catalogue));
+            let Some(record) = self.records.get_mut(&key) else { continue };
+            let before = record.clone();
+            record.clean();
+            if let Some(look) = look {
+                record.failed = before.failed;
+                self.last = look.id;
+                self.looks.retain(|_, of| *of != key);
+                self.looks.insert(look.id, key.clone());
+                outputs.extend([Output::Act(look)]);
+            }
+            if *record != before {
+                news.push(Update { key, record: record.clone(), ended: None, reason: String::new() });
+            }
+        }
+        news
+    }
+
+    /// The question to the agent of what has failed and may still run; none: there is nothing to ask.
+    fn look(&self, key: &Key, view: View, catalogue: &Catalogue) -> Option<Act> {
+        let record =
+            self.records.get(key).filter(|it| it.is_broken() && catalogue.is_foreign(&key.resource))?;
+        let resource = self.definitions.get(key)?.clone();
+        let timeout_ms = operation(&resource, Action::Monitor, 0).and_then(|found| found.timeout_ms);
+        Some(Act {
+            id: self.last + 1,
+            view,
+            task: Task::Probe,
+            role: record.role,
+            depth: 0,
+            timeout_ms: timeout_ms.unwrap_or(catalogue.desired.cluster.operation_timeout_ms),
+            meta: self.metas.get(key).cloned().unwrap_or_default(),
+            fence: catalogue.fence(&key.resource)?,
+            target: None,
+            key: key.clone(),
+            resource,
+        })
+    }
+
+    /// The news, if this action was such a question. An agent that has not looked says nothing: then it is stopped like what has failed.
+    pub(in crate::failover) fn looked(
+        &mut self,
+        id: u64,
+        (ended, reason): (Ended, &str),
+        catalogue: Option<&Catalogue>,
+        now: Moment,
+        outputs: &mut impl Extend<Output>,
+    ) -> Option<Update> {
+        let key = self.looks.remove(&id)?;
+        let record = self.records.get_mut(&key)?;
+        if matches!(ended, Ended::Well | Ended::Promoted | Ended::Stopped) {
+            record.find(ended, plain(catalogue, &key));
+            record.failed = None;
+        } else {
+            record.fail(Action::Monitor, 0, now);
+        }
+        if ended == Ended::Stopped {
+            // No stop will end them.
+            record.monitors.clear();
+            let monitors =
+                self.acts.extract_if(.., |_, (of, task)| *of == key && matches!(task, Task::Monitor(_)));
+            outputs.extend(monitors.map(|(id, _)| Output::Cancel { id }));
+        }
+        record.hold(self.quorate);
+        Some(Update { key, record: record.clone(), ended: None, reason: reason.to_string() })
+    }
+}
