@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::agent::attributes::Slate;
 use crate::agent::{self, Call, Refusal};
 use crate::home::Home;
+use crate::metadata::Metadata;
 use crate::order::{Action, Agent, Code, Order, Outcome, RESOURCE_NAME_MAX, Report};
 use crate::process::Exit;
 use crate::repeat::repeat;
@@ -224,6 +225,9 @@ impl Desk {
         if !matches!(order.agent, Agent::Check(_)) && lane.is_new.replace(false) {
             lane.home.end_strays().await;
         }
+        if self.is_late(order) {
+            return self.cancelled(order);
+        }
         let mut outcome = match &order.agent {
             Agent::Check(check) => {
                 let mut outcome = Outcome::of(order, (self.settings.clock)());
@@ -241,6 +245,9 @@ impl Desk {
                 let done = agent::systemd::act(bus, unit, order.action, order.timeout);
                 self.finish(order, done, recalled).await
             }
+            Agent::Fence(_) if order.action == Action::OnAgain => {
+                self.end_reboot(lane, order, recalled).await
+            }
             _ => {
                 let outcome = self.call(lane, order, recalled).await;
                 let is_gone = order.action == Action::Stop && outcome.code == Code::Success;
@@ -252,6 +259,23 @@ impl Desk {
         };
         outcome.ended_ns = (self.settings.clock)();
         outcome
+    }
+
+    fn is_late(&self, order: &Order) -> bool {
+        order.begin_by_ns.is_some_and(|by_ns| (self.settings.clock)() > by_ns)
+    }
+
+    /// See [`Action::OnAgain`].
+    async fn end_reboot(&self, lane: &Lane, order: &Order, recalled: impl Future<Output = ()>) -> Outcome {
+        let ask = Order { action: Action::MetaData, ..order.clone() };
+        let told = self.call(lane, &ask, std::future::pending()).await;
+        if Metadata::parse(&told.output).is_ok_and(|agent| agent.can(Action::Reboot)) {
+            return self.call(lane, order, recalled).await;
+        }
+        let reason =
+            "its agent does not say that it can reboot, so the node may still run, and stays cut off"
+                .to_owned();
+        Outcome { code: Code::Unimplemented, reason, ..Outcome::of(order, told.started_ns) }
     }
 
     async fn serve(
@@ -325,11 +349,19 @@ impl Desk {
     async fn call(&self, lane: &Lane, order: &Order, recalled: impl Future<Output = ()>) -> Outcome {
         let places = if order.every.is_some() { &self.places_of_monitors } else { &self.places };
         let mut recalled = std::pin::pin!(recalled);
-        let _place = tokio::select! {
-            biased;
-            place = places.acquire() => place,
-            () = &mut recalled => return self.cancelled(order),
+        // Takeovers wait for fence devices, and so does the lead of one of two nodes. They are few, each with one order at a time.
+        let _place = if matches!(order.agent, Agent::Fence(_)) {
+            None
+        } else {
+            tokio::select! {
+                biased;
+                place = places.acquire() => Some(place),
+                () = &mut recalled => return self.cancelled(order),
+            }
         };
+        if self.is_late(order) {
+            return self.cancelled(order);
+        }
         let mut outcome = Outcome::of(order, (self.settings.clock)());
         let ran = match self.prepare(order) {
             // With its time, for the daemon before this one may have used the same numbers.

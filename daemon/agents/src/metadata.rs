@@ -72,6 +72,8 @@ pub struct Hint {
     pub depth: Option<u8>,
     /// Of a monitor: as the agent writes it.
     pub role: Option<String>,
+    /// Of a fence agent: it has to run on the node that it is about.
+    pub is_on_target: bool,
 }
 
 /// Why there is no description.
@@ -107,15 +109,19 @@ impl Metadata {
         })
     }
 
+    /// Whether it names an action.
+    pub fn can(&self, action: Action) -> bool {
+        self.actions.iter().any(|hint| hint.name == action.name())
+    }
+
     /// How it takes over changed parameters; none: not at all.
     ///
     /// DEVIATION from API 1.0, which does not say what `reload` is for: Pacemaker has it take over parameters that are not unique, and
     /// agents are written for that.
     pub fn reload(&self) -> Option<Reload> {
-        let has = |name: &str| self.actions.iter().any(|action| action.name == name);
         let (action, is_old) = match self.standard {
-            (1, 0) if has("reload") => (Action::Reload, true),
-            standard if standard > (1, 0) && has("reload-agent") => (Action::ReloadAgent, false),
+            (1, 0) if self.can(Action::Reload) => (Action::Reload, true),
+            standard if standard > (1, 0) && self.can(Action::ReloadAgent) => (Action::ReloadAgent, false),
             _ => return None,
         };
         let takes = |one: &&Parameter| if is_old { one.unique_group.is_none() } else { one.is_reloadable };
@@ -160,6 +166,7 @@ fn hint(node: Node<'_, '_>) -> Hint {
         interval: time("interval"),
         depth: attribute(node, "depth").and_then(|depth| depth.parse().ok()),
         role: attribute(node, "role"),
+        is_on_target: matches!(node.attribute("on_target"), Some("1" | "true")),
     }
 }
 

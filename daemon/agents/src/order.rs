@@ -31,6 +31,9 @@ pub struct Order {
     /// says the same; if that changes while it runs, a service is started anew with its next start, and what other
     /// agents have started is found where it is.
     pub is_gated: bool,
+    /// It does not begin later than this, by [`Settings::clock`](crate::Settings::clock), and is [`Code::Cancelled`] then: while it has
+    /// waited, or the process stood still, another node may have taken over.
+    pub begin_by_ns: Option<u64>,
 }
 
 impl Order {
@@ -46,6 +49,7 @@ impl Order {
             timeout: TIMEOUT,
             every: None,
             is_gated: false,
+            begin_by_ns: None,
         }
     }
 }
@@ -65,7 +69,7 @@ pub struct Every {
     pub failures: u32,
 }
 
-/// What agents can do; the names are those of the OCF resource agent API 1.1, the last five those of fence agents.
+/// What agents can do; the names are those of the OCF resource agent API 1.1, the last six those of fence agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are the standard's")]
 pub enum Action {
@@ -90,6 +94,9 @@ pub enum Action {
     /// The description of the agent comes as the outcome's output; see [`crate::metadata`].
     MetaData,
     On,
+    /// `on` as the second half of a reboot, if the agent says that it can `reboot`. One that cannot cuts a node off from its storage or
+    /// its network, and would give that back to a node that still runs.
+    OnAgain,
     Off,
     Reboot,
     /// 0: the node has power. 2: it has none.
@@ -114,7 +121,7 @@ impl Action {
             Self::MigrateFrom => "migrate_from",
             Self::ValidateAll => "validate-all",
             Self::MetaData => "meta-data",
-            Self::On => "on",
+            Self::On | Self::OnAgain => "on",
             Self::Off => "off",
             Self::Reboot => "reboot",
             Self::Status => "status",

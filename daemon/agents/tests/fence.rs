@@ -34,6 +34,8 @@ fn debians_agents_are_understood() {
         (Action::Status, Code::Success),
         (Action::Off, Code::Success),
         (Action::Status, Code::NotRunning),
+        (Action::OnAgain, Code::Success),
+        (Action::Status, Code::Success),
         (Action::Reboot, Code::Success),
         (Action::Status, Code::Success),
         (MONITOR, Code::Success),
@@ -42,6 +44,8 @@ fn debians_agents_are_understood() {
         let outcome = run(action);
         assert_eq!(outcome.code, code, "{outcome:#?}");
     }
+    let fabric = stand.run(order(&stand, Action::OnAgain, "fence_brocade", &[]));
+    assert!(fabric.code == Code::Unimplemented && fabric.reason.contains("stays cut off"), "{fabric:#?}");
     let described = Metadata::parse(&run(Action::MetaData).output).expect("meta-data");
     assert_eq!(described.name, "fence_dummy");
     assert!(described.parameters.iter().any(|parameter| parameter.name == "status_file"));

@@ -4,7 +4,7 @@ mod common;
 
 use std::time::{Duration, Instant};
 
-use common::{MONITOR, PATIENCE, Stand, count_processes, is_alive, odd_stand, until};
+use common::{MONITOR, PATIENCE, Stand, count_processes, is_alive, now_ns, odd_stand, until};
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Every, OUTPUT_MAX, Order, Report, Service};
 
@@ -180,6 +180,18 @@ fn a_hung_agent_harms_no_other() {
     let mut waiting = with(odd(&stand, "b", Action::Start, "exit"), "code", "0");
     waiting.timeout = Duration::from_secs(10);
     stand.agents.order(waiting.clone());
+    // Its leave runs out while it waits.
+    let late = Order {
+        begin_by_ns: Some(now_ns() + 200_000_000),
+        ..with(odd(&stand, "c", Action::Start, "exit"), "code", "0")
+    };
+    stand.agents.order(late.clone());
+    let fence = stand.new_order(
+        "power",
+        MONITOR,
+        Agent::Fence(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fence/odd").to_owned()),
+    );
+    assert_eq!(stand.run(fence).code, Code::Success, "a fence device needs no place");
     let is_told = |report: &Report| {
         matches!(report, Report::Outcome(outcome) if outcome.id == waiting.id).then_some(())
     };
@@ -187,6 +199,7 @@ fn a_hung_agent_harms_no_other() {
     stand.agents.cancel(last.id);
     assert_eq!(stand.outcome(last.id).code, Code::Cancelled);
     assert_eq!(stand.outcome(waiting.id).code, Code::Success);
+    assert_eq!(stand.outcome(late.id).code, Code::Cancelled);
     for order in hung {
         stand.agents.cancel(order.id);
         assert_eq!(stand.outcome(order.id).code, Code::Cancelled);

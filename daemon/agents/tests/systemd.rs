@@ -57,7 +57,7 @@ impl Played {
     }
 
     fn stop_unit(&self, name: &str, _mode: &str) -> Result<OwnedObjectPath, Refused> {
-        self.job(name, "inactive")
+        self.job(name, if name == "revived.service" { "active" } else { "inactive" })
     }
 
     fn get_job(&self, id: u32) -> Result<OwnedObjectPath, Refused> {
@@ -140,7 +140,7 @@ fn units_start_and_stop_by_jobs() {
     units
         .lock()
         .expect("nobody panics")
-        .extend(["web", "broken", "slow"].map(|name| (format!("{name}.service"), "inactive")));
+        .extend(["web", "broken", "slow", "revived"].map(|name| (format!("{name}.service"), "inactive")));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -152,7 +152,7 @@ fn units_start_and_stop_by_jobs() {
         let mut builder = connection::Builder::address(address.as_str()).expect("an address");
         builder = builder.name("org.freedesktop.systemd1").expect("a name");
         builder = builder.serve_at("/org/freedesktop/systemd1", played).expect("a place");
-        for name in ["web.service", "broken.service", "slow.service", "none.service"] {
+        for name in ["web.service", "broken.service", "slow.service", "revived.service", "none.service"] {
             let unit = PlayedUnit { name: name.to_owned(), units: Arc::clone(&units) };
             builder = builder.serve_at(path_of(name), unit).expect("a place");
         }
@@ -166,6 +166,11 @@ fn units_start_and_stop_by_jobs() {
     stand.must("web", MONITOR, &web);
     stand.must("web", Action::Stop, &web);
     assert_eq!(stand.act("web", MONITOR, &web).code, Code::NotRunning);
+    assert_eq!(
+        stand.act("web", Action::Stop, &unit("revived")).code,
+        Code::Generic,
+        "it runs after its stop"
+    );
     let outcome = stand.act("web", Action::Start, &unit("broken"));
     assert_eq!(outcome.code, Code::Generic);
     assert!(outcome.reason.contains("broken.service is failed"), "{}", outcome.reason);

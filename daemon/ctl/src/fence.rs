@@ -170,7 +170,7 @@ fn text(fencings: &[FencingReport], screen: Screen) -> String {
             _ => Tone::Warning,
         };
         table.push([
-            Cell::from(Moment(fencing.time_ms / 1000).to_string()),
+            Cell::maybe((fencing.time_ms != 0).then(|| Moment(fencing.time_ms / 1000).to_string()).as_ref()),
             Cell::from(&fencing.node),
             Cell::toned(&fencing.outcome, tone),
             Cell::from(&fencing.by),

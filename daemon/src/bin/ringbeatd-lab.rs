@@ -3,8 +3,9 @@
 //! `RINGBEAT_LAB_CLOCK=OFFSET_NS:RATE_PPM` makes its clock, and that of its kernel programs, the boot-time clock plus so
 //! many parts in a million of it plus the offset. The lease's proof allows for 11 % of drift; here it is tried.
 //!
-//! `RINGBEAT_LAB_PROTOCOL=OLDEST:NEWEST` makes it speak these versions of messages. They are all written alike, but for the
-//! version in them; that is what others go by. `RINGBEAT_LAB_UNKNOWN=WORD` makes it unable to read a desired state with this word in it.
+//! `RINGBEAT_LAB_PROTOCOL=OLDEST:NEWEST` makes it speak these versions of messages. Those above its own are written like
+//! that one, but for the version in them. `RINGBEAT_LAB_UNKNOWN=WORD` makes it unable to read a desired state with this word in it.
+//! A plain file may stand in for its watchdog.
 
 use std::process::ExitCode;
 
@@ -37,5 +38,6 @@ fn main() -> ExitCode {
     if let Ok(word) = std::env::var("RINGBEAT_LAB_UNKNOWN") {
         know_not(word);
     }
+    ringbeatd::sys::watchdog::take_stand_ins();
     ringbeatd::command::run()
 }

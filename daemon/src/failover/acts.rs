@@ -3,7 +3,7 @@
 //! What brings something up waits for the main loop's leave, and not for ever. What only fencing keeps single is kept account of:
 //! the watchdog is for that. Who carries an act out is told apart here: addresses are the daemon's own, the rest is for agents.
 
-use ringbeat_agents::{Care, Code, Outcome};
+use ringbeat_agents::{Care, Code, Order, Outcome};
 use ringbeat_core::failover::{Act, Ended, Input, Key};
 use ringbeat_core::policy::desired::{Fence, Kind};
 use ringbeat_core::policy::plan::Task;
@@ -13,6 +13,10 @@ use super::orders::{care_of, name_of, order_of, timeout_ms_of};
 use super::report::is_watch;
 use super::worker::Worker;
 use crate::sys::clock::boot_ns;
+
+/// For so long the main loop's leave holds, in ns. What has not begun by then, for it stood in a queue or the daemon stood still, asks
+/// again. Short beside `daemon_stall_ms` and any fencing, long beside the wait for a processor.
+const LEAVE_NS: u64 = 100_000_000;
 
 /// An act that is under way.
 pub(super) struct Running {
@@ -40,8 +44,7 @@ impl Worker {
         let (id, view, is_leased) = (act.id, act.view, act.fence == Fence::Lease);
         // Of a leased address the main loop looks at view and lease itself.
         let is_looked_at = act.resource.kind == Some(Kind::Address) && is_leased;
-        let brings = matches!(act.task, Task::Start | Task::MigrateTo | Task::MigrateFrom | Task::Promote)
-            && !is_looked_at;
+        let brings = brings_up(act.task) && !is_looked_at;
         if brings && act.fence == Fence::Required && self.dangerous.insert(act.key.clone()) {
             // Said before it is asked for: the main loop hears both in this order.
             self.tell_watchdog();
@@ -51,8 +54,16 @@ impl Worker {
         if brings {
             self.teller.tell(Said::MayBegin { id, view, is_leased });
         } else {
-            self.order(id);
+            self.order(id, None);
         }
+    }
+
+    /// The main loop has found at this time that an act may begin.
+    pub(super) fn let_begin(&mut self, id: u64, at_ns: u64) {
+        if let Some(running) = self.acts.get_mut(&id) {
+            running.waits = false;
+        }
+        self.order(id, Some(at_ns + LEAVE_NS));
     }
 
     /// A node that leaves does so once it has done what it was ordered to do, as long as that may take.
@@ -101,7 +112,7 @@ impl Worker {
         }
     }
 
-    pub(super) fn order(&mut self, id: u64) {
+    fn order(&mut self, id: u64, begin_by_ns: Option<u64>) {
         let Some(Running { act, .. }) = self.acts.get(&id) else { return };
         let ordered = if act.resource.kind == Some(Kind::Address) {
             self.addresses.order(act)
@@ -112,7 +123,7 @@ impl Worker {
                 // Whoever is told that another one was promoted has to find it so.
                 self.inform();
             }
-            let ordered = order.map(|order| self.agents.order(order));
+            let ordered = order.map(|order| self.agents.order(Order { begin_by_ns, ..order }));
             // It has waited for leave, and may have to be left alone by now.
             started.iter().for_each(|key| self.tell_restart(key));
             ordered
@@ -165,6 +176,10 @@ impl Worker {
     pub(super) fn finish(&mut self, outcome: Outcome) {
         let Outcome { id, code, reason, .. } = outcome;
         let Some(Running { act, .. }) = self.acts.get(&id) else { return };
+        if code == Code::Cancelled && brings_up(act.task) {
+            // Nobody calls these off: its leave has run out.
+            return self.begin(act.clone());
+        }
         // Without the right to go on, half of it may have been done.
         let is_partial = code == Code::Permission && act.task != Task::Probe;
         let ended = if is_partial { Ended::Failed } else { ended_by(code) };
@@ -175,6 +190,11 @@ impl Worker {
     pub(super) fn shown(running: &Running) -> (String, String) {
         (running.act.task.to_string(), name_of(&running.act.key))
     }
+}
+
+/// After it something serves that did not, here or on another node.
+const fn brings_up(task: Task) -> bool {
+    matches!(task, Task::Start | Task::MigrateTo | Task::MigrateFrom | Task::Promote)
 }
 
 /// What an agent's exit code means to the cluster.

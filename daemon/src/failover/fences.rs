@@ -103,7 +103,7 @@ impl Fences {
         let mut report = self.begun(slot, reason);
         let devices = self.machine.desired().fence_levels(&report.node).into_iter().flatten();
         let first = self.turning_on.last_key_value().map_or(FIRST_ON, |(id, _)| id + 1);
-        let orders = (first..).zip(devices).filter_map(|(id, it)| self.order(id, &it.name, Act::On, slot));
+        let orders = (first..).zip(devices).filter_map(|(id, it)| self.order(id, &it.name, Action::On, slot));
         let orders: Vec<Order> = orders.collect();
         self.turning_on.extend(orders.iter().map(|order| (order.id, slot)));
         if orders.is_empty() {
@@ -157,7 +157,7 @@ impl Fences {
             let text = format!("{}: {why}", outcome.resource);
             tracing::warn!(device = outcome.resource, why, "a fence device has failed");
             match target {
-                Some(slot) if outcome.action == Action::On => {
+                Some(slot) if outcome.action == Action::OnAgain => {
                     // It is fenced, and stays off: nobody else would say so.
                     let begun = self.begun(slot, "it was to come back");
                     let report = FencingReport { outcome: "failed".to_owned(), text, ..begun };
@@ -176,7 +176,12 @@ impl Fences {
         while let Some(step) = self.machine.poll(boot_ns()) {
             match step {
                 Step::Order { order: id, device, act, target } => {
-                    if let Some(order) = self.order(id, &device, act, target) {
+                    let action = match act {
+                        Act::Off => Action::Off,
+                        Act::On => Action::OnAgain,
+                        Act::Status => Action::Status,
+                    };
+                    if let Some(order) = self.order(id, &device, action, target) {
                         self.asked.insert(id, target);
                         orders.push(order);
                     } else {
@@ -210,20 +215,18 @@ impl Fences {
     }
 
     /// None: the node has left the configuration meanwhile.
-    fn order(&self, id: u64, device: &str, act: Act, target: u8) -> Option<Order> {
+    fn order(&self, id: u64, device: &str, action: Action, target: u8) -> Option<Order> {
         let desired = self.machine.desired();
         let device = desired.fence_devices.iter().find(|found| found.name == device)?;
         let node = self.names.get(&target)?;
-        let action = match act {
-            Act::Off => Action::Off,
-            Act::On => Action::On,
-            Act::Status => Action::Status,
-        };
         let mut parameters: BTreeMap<String, String> =
             device.parameters.iter().map(|(name, value)| (name.clone(), value.to_string())).collect();
-        // The first is the name by now, the second what older agents read.
-        for name in ["plug", "port"] {
-            parameters.entry(name.to_owned()).or_insert_with(|| device.plug(node).to_owned());
+        // The first is the name by now, the second what older agents read. To Debian's they are one option, and the last one wins.
+        let names = ["plug", "port"];
+        let given = names.iter().find_map(|name| parameters.get(*name)).cloned();
+        let plug = given.unwrap_or_else(|| device.plug(node).to_owned());
+        for name in names {
+            parameters.entry(name.to_owned()).or_insert_with(|| plug.clone());
         }
         parameters.entry("nodename".to_owned()).or_insert_with(|| node.clone());
         let timeout = Duration::from_millis(desired.cluster.stonith_timeout_ms);
@@ -300,7 +303,7 @@ mod tests {
         let (orders, _, fenced) = fences.poll();
         assert!(fenced[0].is_dead && fenced[0].slot == 1);
         assert_eq!(fenced[0].began, view(3), "not the one in which it has ended");
-        assert_eq!(orders[0].action, Action::On, "and it may come back");
+        assert_eq!(orders[0].action, Action::OnAgain, "and it may come back");
         assert_eq!((fenced[0].reason.as_str(), fences.pending().count()), ("", 0));
     }
 
@@ -316,7 +319,7 @@ mod tests {
             fences.answered(&outcome(&orders[0], Code::NotRunning, ""));
             let (orders, _, fenced) = fences.poll();
             assert!(fenced[0].is_dead);
-            assert_eq!(orders.iter().any(|order| order.action == Action::On), is_on_again);
+            assert_eq!(orders.iter().any(|order| order.action == Action::OnAgain), is_on_again);
         }
     }
 
@@ -337,6 +340,19 @@ mod tests {
         fences.configure(Arc::default());
         assert!(fences.turn_on(1, "once more").is_empty());
         assert_eq!(told(&fences), ["n2 failed: no fence device is configured for n2"]);
+    }
+
+    #[test]
+    fn a_plug_among_the_parameters_counts_under_both_names() {
+        for name in ["plug", "port"] {
+            let mut fences = fences();
+            let text = format!(
+                "[[fence_device]]\nname = \"pdu\"\nagent = \"fence_apc\"\nparameters = {{ {name} = 7 }}"
+            );
+            fences.configure(Arc::new(toml::from_str(&text).expect("a desired state")));
+            let parameters = &fences.turn_on(1, "mended")[0].parameters;
+            assert_eq!([&parameters["plug"], &parameters["port"]], ["7", "7"]);
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::parameters::flaws;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
 use ringbeat_core::failover::inspection::{Finding, Question};
@@ -139,6 +140,7 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
             Ok(described) => {
                 let flaws = flaws(described, &text_of(parameters), &GIVEN).into_iter();
                 findings.extend(flaws.map(|flaw| error(name, flaw.what, &flaw.hint)));
+                findings.extend(unfit(device, described));
             }
             // Another node may have it.
             Err(Silence::Missing) => findings.push(Finding {
@@ -151,6 +153,18 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
         }
     }
     Some(findings)
+}
+
+/// What is to be said of a device that takes something else than the power.
+fn unfit(device: &FenceDevice, described: &Metadata) -> Option<Finding> {
+    let FenceDevice { name, agent, .. } = device;
+    if described.actions.iter().any(|action| action.is_on_target) {
+        let what = format!("its agent {agent} needs each node to unfence itself, which Ringbeat does not do");
+        return Some(error(name, what, "use a device that takes the power or a port, or the watchdog"));
+    }
+    let what = format!("its agent {agent} cannot reboot: whom it fences stays cut off");
+    let hint = "restart such a node yourself, and then use `ringbeat fence --on`";
+    (!described.can(Action::Reboot)).then(|| Finding { is_error: false, ..error(name, what, hint) })
 }
 
 fn text_of(parameters: &BTreeMap<String, ringbeat_core::policy::desired::Value>) -> BTreeMap<String, String> {
@@ -223,6 +237,16 @@ mod tests {
 
     fn wanted(text: &str) -> Desired {
         toml::from_str(text).expect("a desired state")
+    }
+
+    #[test]
+    fn devices_that_do_not_take_the_power_are_told_of() {
+        let is_error = |action: &str| {
+            let text = format!("<resource-agent><actions><action {action}/></actions></resource-agent>");
+            unfit(&FenceDevice::default(), &Metadata::parse(&text).expect("XML")).map(|it| it.is_error)
+        };
+        let actions = ["name='reboot'", "name='on'", "name='on' on_target='1'"];
+        assert_eq!(actions.map(is_error), [None, Some(false), Some(true)]);
     }
 
     #[test]

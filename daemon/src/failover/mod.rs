@@ -92,6 +92,8 @@ pub enum News {
         id: u64,
         /// Whether its view still stands.
         may: bool,
+        /// When that was so, in ns.
+        at_ns: u64,
     },
     /// The watchdog of this node is armed, or is going to be disarmed.
     Watchdog {

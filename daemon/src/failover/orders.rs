@@ -77,6 +77,7 @@ pub(super) fn order_of(act: &Act, descriptions: &Descriptions) -> Result<Order, 
         timeout: Duration::from_millis(timeout_ms_of(act)),
         every,
         is_gated: act.fence == Fence::Lease,
+        begin_by_ns: None,
     })
 }
 

@@ -124,13 +124,26 @@ impl Worker {
         let slot = self.slot(node)?;
         let why = if !self.is_apart && self.view.has(slot) {
             "takes part in the view"
-        } else if self.fences.pending().any(|fencing| fencing.node == node) {
+        } else if self.pending().iter().any(|fencing| fencing.node == node) {
             "is being fenced"
         } else {
             self.fences.turn_on(slot, reason).into_iter().for_each(|order| self.agents.order(order));
             return Ok(());
         };
         Err(ErrorReply::new(code::WRONG_STATE, format!("{node} is not turned on: it {why}")))
+    }
+
+    /// Fencings that have not ended, whoever carries them out. Since when is known only there.
+    fn pending(&self) -> Vec<FencingReport> {
+        let others = self.machine.pending_fencings().filter(|(_, by, _)| *by != self.own);
+        let others = others.map(|(slot, by, why)| FencingReport {
+            node: self.node(slot),
+            by: self.node(by),
+            reason: why.to_owned(),
+            outcome: "pending".to_owned(),
+            ..FencingReport::default()
+        });
+        others.chain(self.fences.pending()).collect()
     }
 
     fn slot(&self, name: &str) -> Result<u8, ErrorReply> {
@@ -204,7 +217,7 @@ impl Worker {
             status: status.map(|status| toml::to_string(&status)).transpose().map_err(unwritten)?,
             acts: acts.collect(),
             trouble: self.trouble.clone().or_else(|| self.unfenced().filter(|_| standing == "working")),
-            fencings: self.machine.fencings().into_iter().map(told).chain(self.fences.pending()).collect(),
+            fencings: self.machine.fencings().into_iter().map(told).chain(self.pending()).collect(),
             turned_on: self.fences.turned_on().collect(),
         })
     }

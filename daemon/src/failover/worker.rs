@@ -130,7 +130,7 @@ pub(super) struct Worker {
     /// The same as the main loop was told it, and whether something here needs fencing.
     wished: Option<(u64, bool)>,
     sysrq: Option<Sysrq>,
-    own: u8,
+    pub(super) own: u8,
     pub(super) is_witness: bool,
     /// The ring's, as the last regular configuration had it.
     pub(super) view: View,
@@ -377,13 +377,8 @@ impl Worker {
             News::Ahead(entry) => self.ahead = Some((entry.version, self.read(&entry))),
             News::Committed(entry) => self.committed(&entry),
             News::Renew => self.give(Input::Renew),
-            News::MayBegin { id, may: true } => {
-                if let Some(running) = self.acts.get_mut(&id) {
-                    running.waits = false;
-                }
-                self.order(id);
-            }
-            News::MayBegin { id, may: false } => {
+            News::MayBegin { id, may: true, at_ns } => self.let_begin(id, at_ns),
+            News::MayBegin { id, may: false, .. } => {
                 self.ended(id, Ended::Cancelled, "its view is over".to_owned());
             }
             News::Watchdog { is_armed } => self.give(Input::Watchdog { is_armed }),

@@ -46,7 +46,7 @@ impl Runtime {
         self.beginnings.retain(|(id, beginning)| {
             let may = beginning.is_due(membership, &lease, now_ns);
             if let Some(may) = may {
-                self.started.failover.tell(News::MayBegin { id: *id, may });
+                self.started.failover.tell(News::MayBegin { id: *id, may, at_ns: now_ns });
             }
             may.is_none()
         });

@@ -7,7 +7,9 @@ use crate::run::{Command, PATH};
 
 pub(crate) fn call(order: &Order, agent: &str) -> Result<Call, Refusal> {
     let (name, code): (_, fn(i32) -> Code) = match order.action {
-        Action::On | Action::Off | Action::Reboot | Action::List => (order.action.name(), of_action),
+        Action::On | Action::OnAgain | Action::Off | Action::Reboot | Action::List => {
+            (order.action.name(), of_action)
+        }
         Action::Monitor { .. } => ("monitor", of_action),
         Action::Status => ("status", of_status),
         Action::ValidateAll => ("validate-all", of_action),

@@ -68,8 +68,10 @@ async fn attempt(bus: Option<&str>, unit: &str, action: Action) -> Result<(), Re
     let state = systemd.settled(unit).await?;
     match (action, state.as_str()) {
         // A unit that has failed does not run either.
-        (Action::Stop, "inactive" | "failed") | (_, "active") => Ok(()),
+        (Action::Stop, "inactive" | "failed") => Ok(()),
+        // A socket, a timer or another unit may have started it again.
         (Action::Stop, _) => Err((Code::Generic, format!("{unit} is {state} after its stop"))),
+        (_, "active") => Ok(()),
         (Action::Monitor { .. }, "inactive") => Err((Code::NotRunning, String::new())),
         (Action::Monitor { .. }, _) => Err((Code::NotRunning, format!("{unit} is {state}"))),
         _ => Err((Code::Generic, format!("{unit} is {state}; `systemctl status {unit}` says why"))),

@@ -74,6 +74,8 @@ impl Fence {
 while IFS='=' read -r option value; do
     case "$option" in action) action=$value ;; plug) plug=$value ;; does) does=$value ;; esac
 done
+[ "$action" = metadata ] && exec echo '<resource-agent><parameters><parameter name="does"/></parameters>
+    <actions><action name="reboot"/></actions></resource-agent>'
 cd "{}" || exit 1
 echo "$does $action" >> asked
 case "$action" in

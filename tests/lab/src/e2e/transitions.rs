@@ -74,6 +74,12 @@ pub(super) const TESTS: &[Test] = &[
         timeout: LONG,
         run: killed_before_a_release,
     },
+    Test {
+        name: "transitions/frozen_with_queued_starts",
+        needs: ALL,
+        timeout: LONG,
+        run: frozen_with_queued_starts,
+    },
 ];
 
 /// This node coordinates, and has planned: what is under way is known to it.
@@ -97,11 +103,12 @@ fn coordinator_dies(lab: &Lab) -> Result<()> {
 
 /// The same desired state with a comment more, as `config apply` brings it: the view ends.
 fn text_is_replaced(lab: &Lab) -> Result<()> {
-    let mut client = Client::connect(&lab.node("n1")?.socket()?)?;
+    let socket = lab.node("n1")?.socket()?;
+    let mut client = Client::connect(&socket)?;
     let (state, before) = (client.state(None)?, client.status()?.ring.epoch);
     let text = format!("{}# again\n", state.value.unwrap_or_default());
     client.replace(state.version.as_deref(), "test", "", &text)?;
-    wait("there is another view", || Ok(client.status()?.ring.epoch > before))?;
+    wait("there is another view", || Ok(Client::connect(&socket)?.status()?.ring.epoch > before))?;
     takes_over(lab, "n1")
 }
 
@@ -341,8 +348,13 @@ fn killed_amid_a_fencing(ctx: &mut Ctx) -> Result<()> {
     fence.hold("n5")?;
     lab.crash("n5")?;
     wait("n5 is to be fenced", || Ok(fence.wants("n5")))?;
-    let (by, _) = report(&n1)?;
-    ensure!(by.fencings.iter().any(|fencing| fencing.node == "n5"), "n1 does not do it: {:?}", by.fencings);
+    for node in [&n1, &n2] {
+        wait("all tell that n1 is at it", || {
+            let mut told = report(node)?.0.fencings.into_iter();
+            Ok(told.any(|it| it.node == "n5" && it.by == "n1" && it.outcome == "pending"))
+        })?;
+    }
+    ensure!(Client::connect(&n2.socket()?)?.turn_on("n5", "too early").is_err(), "it is turned on meanwhile");
     fence.hold("n5")?;
     n1.kill()?;
     wait("another one has it fenced", || Ok(fence.wants("n5")))?;
@@ -378,5 +390,55 @@ fn killed_before_a_release(ctx: &mut Ctx) -> Result<()> {
     wait("the next one lets n5 go", || Ok(n5.daemon_state()? == ProcessState::Dead))?;
     wait("it runs elsewhere", || Ok(settled(&n2, "disk", Role::Started)?.len() == 1))?;
     sheet.one_started()?;
+    lab.down()
+}
+
+/// A node has been ordered more starts than it has places for, and stands still until they are done elsewhere. Those that had waited
+/// never begin there; on the next node, whose view stands, they do, however long they have waited.
+fn frozen_with_queued_starts(ctx: &mut Ctx) -> Result<()> {
+    let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    all_up(&lab)?;
+    let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
+    let sheet = Sheet::new(&lab, "disk")?;
+    let agent = sheet.plain_agent(ctx)?;
+    let places = 2 * std::thread::available_parallelism()?.get();
+    let all = places + 2;
+    let desired = |node: &str, are_stopped: bool| {
+        let disk = |number| {
+            format!(
+                "[[resource]]\nname = \"d{number}\"\nkind = \"ocf\"\nagent = \"{}\"\n\
+                 [[location]]\nname = \"at{number}\"\nresource = \"d{number}\"\nnode = \"{node}\"\nscore = 100\n",
+                agent.name()
+            )
+        };
+        format!(
+            "[cluster]\nstonith_enabled = false\nsymmetric_cluster = false\nnode_action_limit = {all}\n\
+             stop_all_resources = {are_stopped}\n{}",
+            (0..all).map(disk).collect::<String>()
+        )
+    };
+    let count =
+        |wanted: &str| Ok::<_, anyhow::Error>(sheet.lines()?.iter().filter(|line| *line == wanted).count());
+    apply(&n1, &desired("n3", true))?;
+    wait("all were looked for", || is_at_rest(&n1))?;
+    sheet.hold("start")?;
+    apply(&n1, &desired("n3", false))?;
+    wait("all places are taken", || {
+        Ok(count("n3 begins start")? == places && report(&n3)?.0.acts.len() == all)
+    })?;
+    n3.pause()?;
+    apply(&n1, &desired("n2", false))?;
+    wait("n2 takes over", || Ok(count("n2 begins start")? == places))?;
+    // Longer than the leave of those that wait.
+    std::thread::sleep(std::time::Duration::from_millis(200));
+    sheet.let_go("start")?;
+    wait("all run on n2", || Ok(count("n2 ends start 0")? == all))?;
+    n3.resume()?;
+    all_up(&lab)?;
+    wait("all are there, and nothing is left to do", || is_at_rest(&n3))?;
+    ensure!(
+        count("n3 begins start")? == places,
+        Broken(format!("started by an old order: {:#?}", sheet.lines()?))
+    );
     lab.down()
 }

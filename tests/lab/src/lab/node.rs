@@ -192,7 +192,10 @@ impl Node<'_> {
             );
         }
         let log = OpenOptions::new().create(true).append(true).open(self.log_path())?;
-        let plays = options.clock.is_some() || options.speaks.is_some();
+        // No node of a lab has a real watchdog.
+        let is_watched = std::fs::read_to_string(self.etc().join("ringbeat.toml"))
+            .is_ok_and(|text| text.contains("\nwatchdog = "));
+        let plays = options.clock.is_some() || options.speaks.is_some() || is_watched;
         let name = if plays { PLAYING_DAEMON } else { DAEMON };
         let daemon = state::program(name)?.to_string_lossy().into_owned();
         let config = ["--config", "/etc/ringbeat/ringbeat.toml"].map(str::to_owned);
