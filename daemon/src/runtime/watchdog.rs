@@ -54,7 +54,8 @@ impl Watch {
         let text = std::fs::read_to_string(&mark).unwrap_or_default();
         let left =
             text.split_once(' ').and_then(|(seconds, path)| Some((path.into(), seconds.parse().ok()?)));
-        Self { mark, left, ..Self::default() }
+        // Until failover has looked, whatever the daemon before has left may run.
+        Self { mark, left, needs_fencing: true, ..Self::default() }
     }
 
     pub(super) const fn set_free(&mut self) {

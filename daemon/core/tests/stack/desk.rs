@@ -51,7 +51,8 @@ pub(crate) struct Desk {
     /// As it was told last.
     pub(crate) quorate: bool,
     wanted_ms: u64,
-    needs_fencing: bool,
+    /// Failover has said that nothing here needs fencing.
+    is_harmless: bool,
     is_told: bool,
     /// Nobody counts on the watchdog any more.
     is_free: bool,
@@ -82,7 +83,7 @@ impl World {
                 Said::Address(address) => asked.push(address),
                 Said::Watchdog { wanted_ms, needs_fencing } => {
                     let desk = &mut self.part_of(slot).desk;
-                    (desk.wanted_ms, desk.needs_fencing) = (wanted_ms, needs_fencing);
+                    (desk.wanted_ms, desk.is_harmless) = (wanted_ms, !needs_fencing);
                 }
                 Said::Renew { view } => {
                     self.nodes[usize::from(slot)].lost.get_or_insert((view, false));
@@ -191,9 +192,9 @@ impl World {
             (armed.timeout_ns, armed.fed_ns, desk.is_told) = (timeout_ns, true_ns, false);
             return self.news(slot, News::Watchdog { is_armed: false });
         }
-        if !is_wanted && (desk.is_free || !desk.needs_fencing) {
+        if !is_wanted && (desk.is_free || desk.is_harmless) {
             machine.watchdog = None;
-        } else if true_ns >= armed.fed_ns + armed.timeout_ns / MEALS && (has_lease || !desk.needs_fencing) {
+        } else if true_ns >= armed.fed_ns + armed.timeout_ns / MEALS && (has_lease || desk.is_harmless) {
             armed.fed_ns = true_ns;
         }
     }
@@ -228,7 +229,7 @@ impl World {
             desk.release_by_ns.is_some_and(|by_ns| desk.is_released || now_ns >= by_ns) && !node.is_leaving;
         if goes {
             self.note(|| format!("{slot} leaves"));
-            if !self.part_of(slot).desk.needs_fencing {
+            if self.part_of(slot).desk.is_harmless {
                 self.upper.machines[usize::from(slot)].watchdog = None;
             }
             self.befall(MS, Fault::Leave(slot));

@@ -229,3 +229,9 @@ fn the_stack_keeps_its_promises() {
     println!("{tally:?}; {rate:.0} a minute");
     assert!(tally.histories < HISTORIES || tally.met.has_all(), "not all was met");
 }
+
+/// The target of a migration is cut off, and its daemon restarted: the next one knows nothing of the guest, and must not feed the watchdog.
+#[test]
+fn a_new_daemon_takes_nothing_for_harmless() {
+    assert_eq!(history(&Seed::new(2674), Mutation::None, &mut Tally::default()).0, []);
+}

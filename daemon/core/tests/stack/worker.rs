@@ -91,6 +91,8 @@ pub(crate) struct Worker {
     dangerous: BTreeSet<Key>,
     /// Whether something here needs fencing, as the main loop was last told.
     told_need: Option<bool>,
+    /// All was looked for that may have run here before this daemon.
+    is_searched: bool,
     watchdog_ms: u64,
     /// The ring's, as the last regular configuration had it.
     view: View,
@@ -101,7 +103,7 @@ pub(crate) struct Worker {
 
 impl Worker {
     fn needs_fencing(&self) -> bool {
-        !self.dangerous.is_empty() || self.machine.needs_fencing()
+        !self.is_searched || !self.dangerous.is_empty() || self.machine.needs_fencing()
     }
 }
 
@@ -125,6 +127,7 @@ impl World {
             fencer: Fencer::new(names, 1 << 62),
             dangerous: BTreeSet::new(),
             told_need: None,
+            is_searched: false,
             watchdog_ms: 0,
             view: View::NONE,
             left: Vec::new(),
@@ -279,7 +282,8 @@ impl World {
             return;
         }
         self.part_of(slot).worker.machine.handle(input, now_ns);
-        let worker = &self.part_of(slot).worker;
+        let worker = &mut self.part_of(slot).worker;
+        worker.is_searched |= worker.machine.is_searched();
         if worker.told_need.is_some_and(|told| told != worker.needs_fencing()) {
             self.tell_watchdog(slot);
         }
