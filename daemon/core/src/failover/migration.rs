@@ -22,14 +22,12 @@ impl Failover {
     /// All have reported. A target whose daemon has started anew awaits again what is on its way there: no probe would find it yet.
     pub(super) fn remind_targets(&mut self) {
         for (source, target, key) in self.ways().collect::<Vec<_>>() {
-            let Some(node) = self.book.nodes.get_mut(&target).filter(|_| self.view.has(target)) else {
-                continue;
-            };
-            let record = node.records.entry(key.clone()).or_default();
-            if record.is_active() || node.standing.company >> source & 1 != 0 {
-                continue;
-            }
-            record.expect();
+            // What another one runs by now is on its way nowhere.
+            let is_known = self.book.runners(&key).any(|(slot, _)| slot != source);
+            let node = self.book.nodes.get_mut(&target).filter(|_| self.view.has(target) && !is_known);
+            // Who has been searched was in a view with somebody who remembers.
+            let Some(node) = node.filter(|node| node.standing.traits.searched == 0) else { continue };
+            node.records.entry(key.clone()).or_default().expect();
             if target == self.config.own {
                 let record = self.own.records.entry(key.clone()).or_default();
                 record.expect();
@@ -48,9 +46,9 @@ impl Failover {
             .any(|it| it.in_flight == Some(Action::MigrateTo) && it.migration.is_some() && it.target == slot)
     }
 
-    /// Source and target of all that is leaving a member, or has left it and is not stopped there yet.
+    /// Source and target of all that is leaving a node, be it lost, or has left it and is not stopped there yet.
     fn ways(&self) -> impl Iterator<Item = (u8, u8, Key)> {
-        self.book.nodes.iter().filter(|(source, _)| self.view.has(**source)).flat_map(|(source, node)| {
+        self.book.nodes.iter().flat_map(|(source, node)| {
             let leaving = node.records.iter().filter(|(_, it)| {
                 matches!(
                     (it.migration, it.in_flight),

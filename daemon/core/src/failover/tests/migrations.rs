@@ -182,3 +182,17 @@ fn among_older_builds_the_monitor_tells_that_it_has_left() {
     let status = cluster.coordinator().status(cluster.now_ns).expect("all have reported");
     assert!(status.instances.iter().any(|it| it.node == "n1" && it.failed.is_some()));
 }
+
+/// Found by the simulation of the stack: the guest arrived after the probe, and was started elsewhere, too.
+#[test]
+fn a_target_is_reminded_though_the_source_is_lost() {
+    let mut cluster = ordered();
+    cluster.turn();
+    cluster.boot(2, &toml::from_str(&guest("n2")).expect("TOML"));
+    cluster.view(0b101);
+    want(&mut cluster, 3, &guest("n0"));
+    assert_eq!(cluster.tasks(), WAY[..1]);
+    cluster.feed(0, Input::Fenced { slot: 1, is_dead: true, reason: String::new() });
+    cluster.turn();
+    assert_eq!(cluster.tasks(), [(2, Task::Stop), (0, Task::Start)]);
+}
