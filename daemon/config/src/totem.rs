@@ -218,7 +218,7 @@ impl Totem {
             merge_ms: check.number("ring.merge_ms", raw.merge_ms.as_ref(), 200, 10_000, 200)?,
             downcheck_ms: check.number("ring.downcheck_ms", raw.downcheck_ms.as_ref(), 100, 5000, 1000)?,
             fail_recv_const: fail_recv as u32,
-            seqno_unchanged_const: check.number("ring.seqno_unchanged_const", unchanged, 2, 10_000, 8)?,
+            seqno_unchanged_const: check.number("ring.seqno_unchanged_const", unchanged, 2, 10_000, 3)?,
             window_size: window_size as u32,
             max_messages: max_messages as u32,
             miss_count_const: miss_count as u32,

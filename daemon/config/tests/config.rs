@@ -160,7 +160,7 @@ fn the_resolved_view_has_all_values() {
             "cipher": "aes256gcm", "link_mode": "passive", "port": 5421, "token_ms": 12_500,
             "token_retransmits_before_loss_const": 20, "token_retransmit_us": 618_811, "hold_ms": 2500, "join_ms": 200,
             "send_join_ms": 0, "consensus_ms": 15_000, "merge_ms": 200, "downcheck_ms": 1000, "fail_recv_const": 2500,
-            "seqno_unchanged_const": 8, "window_size": 256, "max_messages": 64, "miss_count_const": 2,
+            "seqno_unchanged_const": 3, "window_size": 256, "max_messages": 64, "miss_count_const": 2,
             "max_network_delay_us": 625_000, "netmtu": 65_535,
         },
         "quorum": {

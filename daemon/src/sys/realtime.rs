@@ -30,8 +30,8 @@ const SHARE_PERIOD_MAX_NS: u64 = 2_500_000;
 pub const LOOP_PRIORITY: i32 = 70;
 /// The ring's thread: below the main loop, which it has to obey.
 pub const RING_PRIORITY: i32 = 60;
-/// Of the thread that writes the state: whoever acts by it waits for that. It sleeps while the disk works.
-pub const STORE_PRIORITY: i32 = 55;
+/// Of the thread that writes the state: above the ring, whose token has nothing to carry until that is done. It sleeps while the disk works.
+pub const STORE_PRIORITY: i32 = 62;
 /// Of failover's thread: a plan of a large cluster may take a tenth of a second, and the ring does not wait for it.
 pub const FAILOVER_PRIORITY: i32 = 50;
 /// CPU time without a pause after which real-time scheduling is given up, in µs.

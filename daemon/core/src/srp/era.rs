@@ -234,8 +234,8 @@ impl Era {
         let before = if self.mutation == Mutation::SafeOnce { token.aru } else { self.last_aru };
         self.safe = self.safe.max(token.aru.min(before));
         let quiet = token.seq == self.last_seq && before_seq == token.seq && token.aru == token.seq;
-        // Whoever had something would have sent one at the least.
-        let idle = quiet && token.requests.is_empty() && !token.recovers;
+        // Whoever had something would have sent one at the least. Safe messages wait for the token, too.
+        let idle = quiet && self.safe >= token.seq && token.requests.is_empty() && !token.recovers;
         self.unchanged = if idle { self.unchanged.saturating_add(1) } else { 0 };
         let stuck = token.aru == self.last_aru && token.aru < token.seq && token.aru_by != self.own;
         self.stuck = if stuck { self.stuck.saturating_add(1) } else { 0 };

@@ -47,7 +47,7 @@ impl Params {
             token_retransmit_ns: token_ns * 10 / (10 * (2 * token_ns / deadline_ns) + 2),
             hold_ns: token_ns / 5,
             fail_recv_const: 2500,
-            seqno_unchanged_const: 8,
+            seqno_unchanged_const: 3,
             window_size: 256,
             max_messages: 64,
             miss_count_const: 2,

@@ -247,6 +247,8 @@ impl Ring {
             Mutation::RingEarly => forming.finished >= 1,
             _ => forming.finished >= 3 && forming.era.safe >= forming.install_seq,
         };
+        // These rotations are no idle ones: messages may wait for their end, and nobody asks for the token on their behalf.
+        forming.era.unchanged = 0;
         let is_stuck = forming.era.stuck >= self.params.fail_recv_const;
         let bytes = forming.era.message(&token, &mut self.slab);
         self.hand_on(bytes, now_ns);

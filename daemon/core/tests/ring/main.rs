@@ -206,7 +206,7 @@ missed! {
     cut_kept: self_delivery by CutKept from 0;
     token_twice: agreement by TokenTwice from 0;
     visited_twice: safe_delivery by VisitedTwice from 1_900;
-    stay_is_visit: safe_delivery by StayIsVisit from 0;
+    stay_is_visit: safe_delivery by StayIsVisit from 35_200;
     ring_early: agreement by RingEarly from 0;
     nothing_given: agreement by NothingGiven from 0;
     any_ring: within_view by AnyRing from 0;
