@@ -213,6 +213,11 @@ impl Cgroup {
         &self.path
     }
 
+    /// Its number, which is never given again.
+    pub(crate) fn id(&self) -> Option<u64> {
+        rustix::fs::fstat(&self.folder).ok().map(|folder| folder.st_ino)
+    }
+
     /// Its folder, for a process that starts in it.
     pub(crate) fn folder(&self) -> io::Result<OwnedFd> {
         self.folder.try_clone()

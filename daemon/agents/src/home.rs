@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::cgroup::{Cgroup, KILL_PATIENCE, Tree};
+use crate::orphans::Orphans;
 use crate::run::AT_WORK;
 
 /// One resource's.
@@ -19,6 +20,7 @@ pub(crate) struct Home {
     places: Option<Places>,
     /// Whoever holds it runs the program that says whether the service is well.
     pub(crate) check: Mutex<()>,
+    pub(crate) orphans: Orphans,
 }
 
 struct Places {
@@ -42,7 +44,7 @@ impl Home {
                 Places { open: tree.resource(resource, false), gated: Some(tree.resource(resource, true)) }
             }
         });
-        Self { resource: resource.to_owned(), places, check: Mutex::new(()) }
+        Self { resource: resource.to_owned(), places, check: Mutex::new(()), orphans: Orphans::default() }
     }
 
     /// The place for one more cgroup of the resource. None where there are none.

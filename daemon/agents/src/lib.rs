@@ -23,6 +23,7 @@ mod dispatch;
 mod home;
 pub mod metadata;
 mod order;
+mod orphans;
 pub mod parameters;
 mod process;
 mod repeat;

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use common::{MONITOR, Stand, count_processes, free_port, is_alive, now_ns, skip, stand, stand_with, until};
-use ringbeat_agents::{Action, Agent, Backoff, Care, Check, Code, Exit, Limit, Report, Service};
+use ringbeat_agents::{Action, Agent, Backoff, Care, Check, Code, Exit, Limit, Order, Report, Service};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn shell(script: &str) -> Service {
@@ -458,4 +458,30 @@ fn what_needs_a_gate_runs_behind_it_or_not_at_all() {
     assert_eq!(outcome.reason, "there is no gate for it on this node: no program for it");
     assert_eq!(gated(&stand, Action::Stop).code, Code::Success, "a stop is always possible");
     stand.must("web", Action::Start, &service);
+}
+
+/// A client that does not read stands in for a closed gate: what the service has written is still in its socket when it is stopped.
+#[test]
+fn what_a_leased_service_has_written_does_not_leave_after_its_stop() {
+    let Some(stand) = stand_with(|settings| settings.gate = Ok(())) else { return };
+    for (is_gated, address) in [(true, "127.0.0.1"), (false, "127.0.0.1"), (true, "::ffff:127.0.0.1")] {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let script = format!(
+            "exec cat /dev/zero > /dev/tcp/{address}/{}",
+            listener.local_addr().expect("bound").port()
+        );
+        let service = agent(&Service::new(["/bin/bash", "-c", &script].map(str::to_owned).to_vec()));
+        let run =
+            |action| stand.run(Order { is_gated, ..stand.new_order("db", action, service.clone()) }).code;
+        assert_eq!(run(Action::Start), Code::Success);
+        let (mut client, _) = listener.accept().expect("it connects");
+        client.peek(&mut [0]).expect("it writes");
+        let state = format!("/proc/{}/stat", main_pid(&stand, "db"));
+        until("its socket is full", || {
+            std::fs::read_to_string(&state).is_ok_and(|it| it.contains("(cat) S"))
+        });
+        assert_eq!(run(Action::Stop), Code::Success);
+        let read = std::io::copy(&mut client, &mut std::io::sink()).map_err(|error| error.kind());
+        assert_eq!(read.err(), is_gated.then_some(std::io::ErrorKind::ConnectionReset), "{address}");
+    }
 }

@@ -255,6 +255,10 @@ impl Task {
                     // What agents have left is the resource's, too: it may have been of another kind.
                     let is_down = self.end(process, patience).await && self.home.clear().await;
                     self.home.tidy();
+                    if let Err(error) = self.home.orphans.end().await {
+                        let hint = "use a kernel with CONFIG_INET_DIAG_DESTROY";
+                        tracing::warn!(resource = self.resource, %error, hint, "its connections outlive it");
+                    }
                     self.tell(if is_down { State::Down } else { State::Stuck });
                     self.wish.changed().await
                 }
@@ -310,7 +314,9 @@ impl Task {
     /// Takes over what a former daemon has started, if its main process still runs; else what is left of it is ended.
     /// True when it was started under another configuration, or on the other side of the gate.
     async fn adopt(&mut self) -> bool {
-        let mut there = self.home.find(CGROUP).into_iter();
+        let there = self.home.find(CGROUP);
+        there.iter().filter(|(_, is_gated)| *is_gated).for_each(|(cgroup, _)| self.home.orphans.note(cgroup));
+        let mut there = there.into_iter();
         let Some((cgroup, is_gated)) = there.find(|(cgroup, _)| cgroup.is_populated()) else { return false };
         let label = cgroup.label().unwrap_or_default();
         let mut words = label.split(' ');
@@ -366,6 +372,7 @@ impl Task {
         let command = self.service.as_command().map_err(io::Error::other)?;
         let cgroup = self.home.room(CGROUP, self.is_gated)?.map(Cgroup::make).transpose()?;
         let cgroup = cgroup.map(|(cgroup, _)| cgroup);
+        cgroup.iter().filter(|_| self.is_gated).for_each(|cgroup| self.home.orphans.note(cgroup));
         let (pipe, output) = log::pipe()?;
         let input = std::fs::File::open("/dev/null")?;
         let program = command.program([input.into(), output.try_clone()?, output], cgroup.as_ref())?;
