@@ -466,7 +466,9 @@ impl<'a> Board<'a> {
         let forgotten = self.is_forgotten(self.units[single].failure_timeout_ms, instance);
         let maintained = self.hosts[host].maintenance;
         let promotable = self.copies(single).is_some_and(|(_, copies)| copies.promotable);
+        let is_superseded = self.is_superseded(single, host);
         let unit = &mut self.units[single];
+        let had_failed = unit.failed;
         unit.active.push(host);
         let role = match instance.role {
             Role::Stopped | Role::Started if promotable => Role::Unpromoted,
@@ -497,6 +499,20 @@ impl<'a> Board<'a> {
             Some(Action::Demote) => unit.demote = true,
             _ => {}
         }
+        if is_superseded {
+            // It is stopped there anyway, and that is no reason to touch the one that serves.
+            unit.failed = had_failed;
+        }
+    }
+
+    /// It is silent on this host, which was away, and serves on another one.
+    fn is_superseded(&self, single: UnitId, host: HostId) -> bool {
+        let unit = &self.units[single];
+        let yields = unit.fence == Fence::Lease
+            && unit.multiple == MultipleActive::StopUnexpected
+            && unit.copy.is_none();
+        let serves = |other: &Record<'_>| !self.hosts[other.host].silent && self.counts(single, *other);
+        yields && self.hosts[host].silent && self.records_of(single).iter().any(serves)
     }
 
     /// Groups and clones are where their members are.
