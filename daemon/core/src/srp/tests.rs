@@ -279,9 +279,9 @@ fn a_habit_of_answering_keeps_the_token() {
     // A hop takes 20 to 60 us: question, program and answer 165 at the most, and 200 at the least if the token goes round first.
     let is_quick = |world: &mut World| round(world, true) <= 165_000;
     assert_eq!((0..3).filter(|_| is_quick(&mut world)).count(), 0, "nobody knows that it will answer");
-    // Half of the time the token overtakes the question here.
-    let quick = (0..40).filter(|_| is_quick(&mut world)).count();
-    assert!(quick > 10, "{quick} of 40");
+    // Half of the time the token overtakes the question here. One round in five is quick on average, and none without the habit.
+    let quick = (0..200).filter(|_| is_quick(&mut world)).count();
+    assert!(quick > 20, "{quick} of 200");
     for _ in 0..4 {
         round(&mut world, false);
     }
