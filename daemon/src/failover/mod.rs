@@ -22,6 +22,7 @@ mod ledger;
 mod looks;
 mod orders;
 mod reach;
+mod reader;
 mod reading;
 mod report;
 mod worker;

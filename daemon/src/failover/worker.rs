@@ -16,7 +16,7 @@ use ringbeat_control::Request;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::failover::{self, Ended, Failover, Input, Key, Output, Peer, Version};
 use ringbeat_core::policy::desired::{Desired, Fence, Kind, Moment, Notes};
-use ringbeat_core::state::{Entry, Place};
+use ringbeat_core::state::Entry;
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::acts::{Running, ended_by};
@@ -29,7 +29,8 @@ use super::ledger::Ledger;
 use super::looks::Looks;
 use super::orders::{key_of, look_at};
 use super::reach::Reaches;
-use super::reading::{self, Reading};
+use super::reader::Reader;
+use super::reading;
 use super::report::{Cleaning, is_watch};
 use super::{FailoverDoor, Homes, News, Said, Seat};
 use crate::agreed::{config_id, digest_of};
@@ -99,8 +100,7 @@ pub(super) struct Worker {
     pub(super) acts: BTreeMap<u64, Running>,
     pub(super) version: Option<Version>,
     pub(super) desired: Option<Arc<Desired>>,
-    /// What was read of a state while the disks took it.
-    ahead: Option<(Place, Reading)>,
+    reader: Reader,
     /// Why the last committed state is not carried out.
     pub(super) trouble: Option<String>,
     pub(super) is_apart: bool,
@@ -192,7 +192,7 @@ impl Worker {
             acts: BTreeMap::new(),
             version: None,
             desired: None,
-            ahead: None,
+            reader: if own.witness() { Reader::default() } else { Reader::start()? },
             trouble: None,
             is_apart: true,
             own: own.slot(),
@@ -374,7 +374,7 @@ impl Worker {
             }
             News::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
             // Whoever has made the change waits for the disks anyway, and not for this after them.
-            News::Ahead(entry) => self.ahead = Some((entry.version, self.read(&entry))),
+            News::Ahead(entry) => self.reader.begin(entry),
             News::Committed(entry) => self.committed(&entry),
             News::Renew => self.give(Input::Renew),
             News::MayBegin { id, may: true, at_ns } => self.let_begin(id, at_ns),
@@ -429,18 +429,13 @@ impl Worker {
     }
 
     /// Another build may have proposed it.
-    fn read(&self, entry: &Entry) -> Reading {
+    fn committed(&mut self, entry: &Entry) {
         if self.is_witness {
             // Small machines are witnesses, and reading a state leaves twice its size behind. That it is not locked again costs nothing here.
             let _ = realtime::shed();
         }
-        reading::read(&entry.change.text())
-    }
-
-    fn committed(&mut self, entry: &Entry) {
         let version = version_of(entry);
-        let ahead = self.ahead.take().filter(|(found, _)| *found == entry.version);
-        match ahead.map_or_else(|| self.read(entry), |(_, reading)| reading) {
+        match self.reader.read(entry) {
             (desired, None) => {
                 let desired = Arc::new(desired);
                 (self.version, self.trouble) = (Some(version), None);
