@@ -247,4 +247,12 @@ fn a_real_systemd_does_what_it_is_asked() {
     stand.must("web", Action::Stop, &unit("brief"));
     stand.must("web", Action::Start, &unit("stubborn"));
     stand.must("web", Action::Stop, &unit("stubborn"));
+
+    let gone = unit("gone1.2");
+    stand.must("web", Action::Start, &gone);
+    until("its file is gone", || stand.path("dbus/gone").exists());
+    stand.must("web", MONITOR, &gone);
+    stand.must("web", Action::Stop, &gone);
+    assert_eq!(stand.act("web", MONITOR, &gone).code, Code::Installed);
+    stand.must("web", Action::Stop, &gone);
 }

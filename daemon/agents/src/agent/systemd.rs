@@ -25,6 +25,20 @@ const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
 const ROOT: &str = "/org/freedesktop/systemd1";
 /// It is there where systemd is the first process, as for sd_booted(3).
 const BOOTED: &str = "/run/systemd/system";
+/// What names of units end with (systemd.unit(5)). Any other dot is part of the name, as in `php8.2-fpm`.
+const TYPES: [&str; 11] = [
+    "service",
+    "socket",
+    "device",
+    "mount",
+    "automount",
+    "swap",
+    "target",
+    "path",
+    "timer",
+    "slice",
+    "scope",
+];
 /// How the errors begin by which a bus says that nobody has answered.
 const UNANSWERED: [&str; 6] =
     ["ServiceUnknown", "NameHasNoOwner", "NoReply", "Disconnected", "TimedOut", "Spawn."];
@@ -43,11 +57,14 @@ pub(crate) async fn act(
     if bus.is_none() && !Path::new(BOOTED).exists() {
         return Err((Code::Installed, "systemd does not run on this node".to_owned()));
     }
-    let unit = if unit.contains('.') { unit.to_owned() } else { format!("{unit}.service") };
+    let has_type = unit.rsplit_once('.').is_some_and(|(_, end)| TYPES.contains(&end));
+    let unit = if has_type { unit.to_owned() } else { format!("{unit}.service") };
     let (began, mut pause) = (Instant::now(), ASK_FIRST);
     loop {
         match attempt(bus, &unit, action).await {
             Err((Code::TimedOut, _)) if began.elapsed() + pause < timeout => sleep(pause).await,
+            // What systemd does not know, it does not run.
+            Err((Code::Installed, _)) if action == Action::Stop => return Ok(()),
             done => return done,
         }
         pause = (pause * 2).min(ASK_LAST);
@@ -106,15 +123,16 @@ impl Systemd {
     /// The unit's state once it is on its way nowhere.
     async fn settled(&self, unit: &str) -> Result<String, Refusal> {
         let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.map_err(refusal)?;
-        if self.property(&path, "LoadState").await? == "not-found" {
-            return Err((Code::Installed, format!("there is no unit {unit} on this node")));
-        }
         let mut pause = ASK_FIRST;
         loop {
             let state = self.property(&path, "ActiveState").await?;
             match state.as_str() {
                 "activating" | "deactivating" => sleep(pause).await,
                 "reloading" | "refreshing" | "maintenance" => return Ok("active".to_owned()),
+                // A unit runs on when its file is removed.
+                "inactive" | "failed" if self.property(&path, "LoadState").await? == "not-found" => {
+                    return Err((Code::Installed, format!("there is no unit {unit} on this node")));
+                }
                 _ => return Ok(state),
             }
             pause = (pause * 2).min(ASK_LAST);
