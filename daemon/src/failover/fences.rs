@@ -82,9 +82,22 @@ impl Fences {
         self.machine.vouch(slot, view);
     }
 
-    /// Somebody has said what is to become of a node by its fencing, to be ordered in this view.
-    pub(super) fn wish(&mut self, slot: u8, view: View, stays_off: bool) {
-        self.machine.wish(slot, view, if stays_off { Fate::Off } else { Fate::Reboot });
+    /// See [`Fencer::wish`].
+    pub(super) fn wish(&mut self, slot: u8, view: View, stays_off: Option<bool>) {
+        self.machine.wish(slot, view, stays_off.map(|off| if off { Fate::Off } else { Fate::Reboot }));
+    }
+
+    /// See [`Fencer::enter`].
+    pub(super) fn enter(&mut self, view: View) -> Vec<(u8, Option<View>)> {
+        let delayed = self.machine.enter(view, boot_ns());
+        let spared = delayed.iter().filter(|(_, begins)| begins.is_none());
+        for report in spared.filter_map(|(slot, _)| self.pending.remove(slot)) {
+            tracing::info!(
+                node = report.node,
+                "it is back within the delay of its fencing, which is called off"
+            );
+        }
+        delayed
     }
 
     /// Somebody wants a node to be fenced, in this view; a preferred one gets the priority delay.
@@ -311,7 +324,7 @@ mod tests {
     fn a_node_stays_off_if_somebody_wants_that_in_this_view() {
         for (wished_in, is_on_again) in [(3, false), (2, true)] {
             let mut fences = fences();
-            fences.wish(1, view(wished_in), true);
+            fences.wish(1, view(wished_in), Some(true));
             fences.fence(1, view(3), false, "its disk smokes");
             let (orders, ..) = fences.poll();
             fences.answered(&outcome(&orders[0], Code::Success, ""));

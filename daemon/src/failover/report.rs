@@ -84,9 +84,7 @@ impl Worker {
                 if confirmed {
                     self.vouch(slot, &node)?;
                 }
-                if let Some(stays_off) = stays_off {
-                    self.fences.wish(slot, self.view, stays_off);
-                }
+                self.fences.wish(slot, self.view, stays_off);
                 self.give(Input::Fence { slot, reason });
             }
             Request::TurnOn { node, reason } => self.turn_on(&node, &reason)?,

@@ -356,6 +356,9 @@ impl Worker {
                 }
                 self.give(Input::Silent { is_silent });
                 self.give(Input::Speak { protocol });
+                for (slot, begins) in self.fences.enter(view) {
+                    self.give(Input::Delayed { slot, begins });
+                }
                 self.give(Input::Regular { view, quorate });
                 self.inspect(inspection::Input::Regular { members: view.members });
             }

@@ -156,6 +156,13 @@ pub enum Input {
         /// Why not, for people.
         reason: String,
     },
+    /// Right before [`Input::Regular`]: no device has been asked yet for the [`Output::Fence`] of one of its members.
+    Delayed {
+        /// The slot.
+        slot: u8,
+        /// The view for which it will count; none: it is called off.
+        begins: Option<View>,
+    },
     /// Somebody wants a node to be fenced: this node does it.
     Fence {
         /// The slot.

@@ -245,6 +245,8 @@ impl Failover {
                     self.own.fenced.insert(slot, message);
                 }
             }
+            Input::Delayed { slot, begins: Some(view) } => drop(self.own.fencing.insert(slot, view)),
+            Input::Delayed { slot, begins: None } => drop(self.own.fencing.remove(&slot)),
             Input::Fence { slot, reason } => self.wish_fencing(slot, reason, now_ns),
             Input::Cleanup { resource, slot } => self.wish_cleanup((resource, slot)),
             Input::Renew => self.submit(&Message::Renew),

@@ -4,13 +4,16 @@
 //! What a fencing has come to is said of the view in which it *began*: a node that was in a later one came back, and it may be
 //! another life that runs now. Deliberately not here: how devices are tried, which is [`Fencing`]'s.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
 use super::{Act, Answer, Fate, Fencing, Input, Output};
 use crate::policy::desired::{Desired, FenceAction};
+
+/// A node is spared once within so long, in ns: a daemon that dies again after each start would else never be taken over from.
+const SPARE_NS: u64 = 600_000_000_000;
 
 /// What there is to do, or what has come of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +61,11 @@ pub struct Fencer {
     /// back brings another one.
     vouched: BTreeMap<u8, View>,
     /// What somebody wants to become of nodes, and in which view. Without it the desired state says so.
-    wished: BTreeMap<u8, (View, Fate)>,
+    wished: BTreeMap<u8, (View, Option<Fate>)>,
+    /// Fencings that have not ended, and that somebody has asked for.
+    by_hand: BTreeSet<u8>,
+    /// When nodes were last spared, in ns.
+    spared: BTreeMap<u8, u64>,
     /// Ended by such a word alone.
     confirmed: Vec<u8>,
 }
@@ -75,6 +82,8 @@ impl Fencer {
             begun: BTreeMap::new(),
             vouched: BTreeMap::new(),
             wished: BTreeMap::new(),
+            by_hand: BTreeSet::new(),
+            spared: BTreeMap::new(),
             confirmed: Vec::new(),
         }
     }
@@ -118,16 +127,18 @@ impl Fencer {
         self.vouched.insert(slot, view);
     }
 
-    /// Somebody has said what is to become of a node by its fencing, to be ordered in this view.
-    pub fn wish(&mut self, slot: u8, view: View, fate: Fate) {
+    /// Somebody asks for a fencing, to be ordered in this view, and may have said what is to become of the node.
+    pub fn wish(&mut self, slot: u8, view: View, fate: Option<Fate>) {
         self.wished.insert(slot, (view, fate));
     }
 
     /// Somebody wants a node to be fenced, in this view; a preferred one gets the priority delay. False: somebody's word is
     /// enough.
     pub fn fence(&mut self, slot: u8, view: View, is_preferred: bool, now_ns: u64) -> bool {
-        let fate = match (self.wished.remove(&slot), self.desired.cluster.stonith_action) {
-            (Some((wished_in, fate)), _) if wished_in == view => fate,
+        let wished = self.wished.remove(&slot);
+        self.by_hand.extend(wished.map(|_| slot));
+        let fate = match (wished, self.desired.cluster.stonith_action) {
+            (Some((wished_in, Some(fate))), _) if wished_in == view => fate,
             (_, FenceAction::Reboot) => Fate::Reboot,
             (_, FenceAction::Off) => Fate::Off,
         };
@@ -144,6 +155,25 @@ impl Fencer {
             self.confirmed.push(slot);
         }
         false
+    }
+
+    /// A view begins. Gives the members whose fencing still waits for its delay, each with the view for which that counts now; none: it
+    /// is called off. Whoever was lost and is back says what it runs, and need not die. Any other will lose the life that it has now:
+    /// if that did not count it would be fenced again, and for ever if it boots within the delay.
+    pub fn enter(&mut self, view: View, now_ns: u64) -> Vec<(u8, Option<View>)> {
+        self.spared.retain(|_, at_ns| now_ns < at_ns.saturating_add(SPARE_NS));
+        let delayed: Vec<u8> = self.machine.delayed().filter(|slot| view.has(*slot)).collect();
+        let judge = |slot| {
+            let was_lost = self.begun.insert(slot, view).is_some_and(|began| !began.has(slot));
+            if !was_lost || self.by_hand.contains(&slot) || self.spared.contains_key(&slot) {
+                return (slot, Some(view));
+            }
+            self.machine.handle(Input::Spared { target: slot }, now_ns);
+            self.begun.remove(&slot);
+            self.spared.insert(slot, now_ns);
+            (slot, None)
+        };
+        delayed.into_iter().map(judge).collect()
     }
 
     /// What a device has come to.
@@ -178,7 +208,67 @@ impl Fencer {
     }
 
     fn ended(&mut self, slot: u8, is_dead: bool) -> Step {
+        self.by_hand.remove(&slot);
         let began = self.begun.remove(&slot).unwrap_or(View::NONE);
         Step::Ended { slot, began, is_dead }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DELAY_NS: u64 = 10_000_000_000;
+
+    fn fencer() -> Fencer {
+        let desired =
+            "[[fence_device]]\nname = 'ipmi'\nagent = 'fence_dummy'\nis_blind = true\ndelay_ms = 10000";
+        let mut fencer = Fencer::new([(0, "n0".to_owned()), (1, "n1".to_owned())].into(), 0);
+        fencer.configure(Arc::new(toml::from_str(desired).expect("TOML")));
+        fencer
+    }
+
+    /// n1 is in those with an even number.
+    fn view(epoch: u64) -> View {
+        View::new(epoch, 0, if epoch.is_multiple_of(2) { 0b11 } else { 0b01 }, 5000, 1)
+    }
+
+    fn ends(fencer: &mut Fencer, began: View) {
+        fencer.answered(0, Answer::Done, DELAY_NS);
+        assert_eq!(fencer.poll(DELAY_NS), Some(Step::Ended { slot: 1, began, is_dead: true }));
+    }
+
+    #[test]
+    fn who_is_back_within_the_delay_is_spared_once() {
+        let mut fencer = fencer();
+        fencer.fence(1, view(1), false, 0);
+        assert_eq!(fencer.enter(view(3), 0), []);
+        assert_eq!(fencer.enter(view(4), 0), [(1, None)]);
+        assert_eq!(fencer.next_timeout(), None);
+        fencer.fence(1, view(5), false, 0);
+        assert_eq!(fencer.clone().enter(view(6), SPARE_NS), [(1, None)]);
+        assert_eq!(fencer.enter(view(6), 0), [(1, Some(view(6)))]);
+        assert!(fencer.poll(DELAY_NS).is_some());
+        ends(&mut fencer, view(6));
+    }
+
+    #[test]
+    fn a_member_is_not_spared_nor_whom_somebody_wants_off() {
+        let (mut member, mut by_hand) = (fencer(), fencer());
+        member.fence(1, view(2), false, 0);
+        by_hand.wish(1, view(1), None);
+        by_hand.fence(1, view(1), false, 0);
+        for mut fencer in [member, by_hand] {
+            assert_eq!(fencer.enter(view(4), 0), [(1, Some(view(4)))]);
+        }
+    }
+
+    #[test]
+    fn a_device_that_was_asked_may_have_ended_the_life_before() {
+        let mut fencer = fencer();
+        fencer.fence(1, view(1), false, 0);
+        assert!(fencer.poll(DELAY_NS).is_some());
+        assert_eq!(fencer.enter(view(2), DELAY_NS), []);
+        ends(&mut fencer, view(1));
     }
 }

@@ -101,6 +101,11 @@ pub enum Input {
         /// The node's slot.
         target: u8,
     },
+    /// A fencing that is still [delayed](Fencing::delayed) is not wanted any more; nothing more is said of it.
+    Spared {
+        /// The node's slot.
+        target: u8,
+    },
     /// `next_timeout()` has come.
     Timeout,
 }
@@ -183,6 +188,8 @@ struct Pending {
     device: usize,
     attempt: u32,
     at: At,
+    /// A device has been asked.
+    is_begun: bool,
 }
 
 /// The state machine. See the module, and the crate for the driver's contract.
@@ -222,6 +229,7 @@ impl Fencing {
                     self.end(target, End::Confirmed, now_ns);
                 }
             }
+            Input::Spared { target } => self.pending.retain(|of, pending| *of != target || pending.is_begun),
             Input::Timeout => {
                 let is_due = |pending: &Pending| matches!(pending.at, At::Until(at_ns) if at_ns <= now_ns);
                 let due =
@@ -252,6 +260,11 @@ impl Fencing {
         self.pending.iter().map(|(target, pending)| (*target, pending.fate))
     }
 
+    /// Those of them for whom no device has been asked yet.
+    pub fn delayed(&self) -> impl Iterator<Item = u8> {
+        self.pending.iter().filter(|(_, pending)| !pending.is_begun).map(|(target, _)| *target)
+    }
+
     /// What has ended, the oldest first.
     pub fn history(&self) -> impl Iterator<Item = &Entry> {
         self.history.iter()
@@ -263,7 +276,10 @@ impl Fencing {
             return;
         }
         let at = At::Until(now_ns);
-        self.pending.insert(target, Pending { fate, wanted_ns: now_ns, level: 0, device: 0, attempt: 0, at });
+        self.pending.insert(
+            target,
+            Pending { fate, wanted_ns: now_ns, level: 0, device: 0, attempt: 0, at, is_begun: false },
+        );
         let delay_ns = if is_preferred { self.priority_delay_ns } else { 0 };
         self.begin(target, delay_ns, now_ns);
     }
@@ -293,7 +309,7 @@ impl Fencing {
         let Some(device) = level.and_then(|level| level.get(pending.device)) else { return };
         let order = self.next_order;
         self.next_order += 1;
-        pending.at = At::Order(order, act);
+        (pending.at, pending.is_begun) = (At::Order(order, act), true);
         self.outputs.push_back(Output::Order { order, device: device.name.clone(), act, target });
     }
 

@@ -233,6 +233,10 @@ impl World {
             News::Regular { view, quorate, is_silent } => {
                 self.part_of(slot).worker.view = view;
                 self.give(slot, Input::Silent { is_silent });
+                let now_ns = self.local_ns(slot);
+                for (target, begins) in self.part_of(slot).worker.fencer.enter(view, now_ns) {
+                    self.give(slot, Input::Delayed { slot: target, begins });
+                }
                 self.give(slot, Input::Regular { view, quorate });
             }
             News::Quorum { quorate } => self.give(slot, Input::Quorum { quorate }),

@@ -22,7 +22,7 @@ use ringbeat_core::policy::desired::Role;
 use super::{
     ALL, Broken, Ctx, Test,
     expect::{all_up, quiet, wait},
-    services::{Agent, LONG},
+    services::{Agent, LONG, report},
     sheet::{Sheet, note, settled},
 };
 use crate::{Cut, Lab, LabSpec, StartOptions, bench::failover::services::apply};
@@ -49,6 +49,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "fencing/next_try_after_one_that_hangs", needs: ALL, timeout: LONG, run: next_try },
     Test { name: "fencing/a_blind_device_is_believed", needs: ALL, timeout: LONG, run: blind },
     Test { name: "fencing/off_and_on_by_hand", needs: ALL, timeout: LONG, run: by_hand },
+    Test { name: "fencing/back_within_the_delay", needs: ALL, timeout: LONG, run: back_within_the_delay },
 ];
 
 /// Between two looks of the switch at what is ordered.
@@ -313,5 +314,28 @@ fn by_hand(ctx: &mut Ctx) -> Result<()> {
     ensure!(on.status.success() && disk.fence.has_power("n3"), "{on:?}");
     n3.start(&StartOptions::default())?;
     all_up(&disk.lab)?;
+    disk.lab.down()
+}
+
+/// The first time the node is spared. The next time it is turned off, and that is the end of it.
+fn back_within_the_delay(ctx: &mut Ctx) -> Result<()> {
+    let disk = Disk::up(ctx, &["work"], "delay_ms = 8000")?;
+    let n1 = disk.lab.node("n1")?;
+    let is_pending = || Ok(report(&n1)?.0.fencings.iter().any(|it| it.outcome == "pending"));
+    let goes_and_comes = || {
+        disk.lab.cut(&Cut::node("n3"))?;
+        wait("it is to be fenced", is_pending)?;
+        disk.lab.heal(None)?;
+        all_up(&disk.lab)
+    };
+    goes_and_comes()?;
+    wait("that is called off", || Ok(!is_pending()?))?;
+    ensure!(!disk.fence.wants("n3"), "it was fenced, though it was back");
+    wait("it runs on", || Ok(disk.runs_on()? == ["n3"]))?;
+    goes_and_comes()?;
+    disk.goes_elsewhere()?;
+    let asked = disk.fence.asked()?;
+    ensure!(asked.iter().filter(|it| *it == "work off").count() == 1, "not once: {asked:?}");
+    disk.sheet.one_started()?;
     disk.lab.down()
 }
