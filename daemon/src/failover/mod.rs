@@ -170,6 +170,8 @@ pub enum Said {
         /// In ns; 0: nothing is under way any more.
         until_ns: u64,
     },
+    /// The watchdog is to end this node.
+    Starve,
     /// Nobody counts on this node's watchdog any more.
     Unwatched,
     /// This node may leave.

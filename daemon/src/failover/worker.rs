@@ -418,6 +418,11 @@ impl Worker {
                 Output::Fence { slot, is_preferred, reason } => {
                     self.fences.fence(slot, self.view, is_preferred, &reason)
                 }
+                Output::Starve { reason } if self.sysrq.is_some() => self.end(&reason),
+                Output::Starve { reason } => {
+                    tracing::error!(reason, "this node is fenced by its watchdog, which is not fed any more");
+                    self.teller.tell(Said::Starve);
+                }
                 Output::Open { view } => self.addresses.open(view),
                 Output::Remember(memory) => self.ledger.remember(memory),
                 Output::Renew { view } => self.teller.tell(Said::Renew { view }),

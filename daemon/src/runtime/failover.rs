@@ -38,6 +38,7 @@ impl Runtime {
                     self.to_renew.get_or_insert((view, false));
                 }
                 Said::Busy { until_ns } => self.release_by_ns = Some(release_by_ns(boot_ns(), until_ns)),
+                Said::Starve => self.watch.starve(),
                 Said::Unwatched => self.watch.set_free(),
                 Said::Released => self.is_released = true,
             }

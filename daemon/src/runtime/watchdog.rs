@@ -3,7 +3,7 @@
 //! | it is | when |
 //! |---|---|
 //! | armed | `stonith_watchdog_timeout_ms` is set, `watchdog` names a device, this node has its first valid lease, and is not one of two with equal votes: whoever is left of them has none |
-//! | fed | as long as the lease is valid, or nothing that needs fencing runs here |
+//! | fed | as long as the lease is valid, or nothing that needs fencing runs here; never again once it is to fence this node |
 //! | disarmed | at a planned stop, or when it is not wanted any more, and all have heard that or nothing that needs fencing runs here |
 //! | left armed | in a planned hand-over, for the next daemon to feed or to disarm; and when this daemon dies |
 //!
@@ -34,6 +34,8 @@ pub(super) struct Watch {
     wanted_ms: u64,
     /// Something that needs fencing runs here, or is being started.
     needs_fencing: bool,
+    /// It is to fence this node.
+    starves: bool,
     fed_ns: u64,
     again_ns: u64,
     /// Whether the others count on it.
@@ -56,6 +58,10 @@ impl Watch {
             text.split_once(' ').and_then(|(seconds, path)| Some((path.into(), seconds.parse().ok()?)));
         // Until failover has looked, whatever the daemon before has left may run.
         Self { mark, left, needs_fencing: true, ..Self::default() }
+    }
+
+    pub(super) const fn starve(&mut self) {
+        self.starves = self.device.is_some();
     }
 
     pub(super) const fn set_free(&mut self) {
@@ -112,7 +118,7 @@ impl Runtime {
             return;
         }
         let every_ns = u64::from(device.timeout_s()) * 1_000_000_000 / MEALS;
-        if now_ns >= watch.fed_ns + every_ns && (has_lease || !watch.needs_fencing) {
+        if now_ns >= watch.fed_ns + every_ns && (has_lease || !watch.needs_fencing) && !watch.starves {
             watch.fed_ns = now_ns;
             if let Err(error) = device.feed() {
                 tracing::error!(%error, "the watchdog cannot be fed: it is about to reset this machine");
@@ -148,6 +154,7 @@ impl Runtime {
     /// This node goes on without it, and the others were told so.
     pub(super) fn disarm(&mut self) {
         let Some(mut device) = self.watch.device.take() else { return };
+        self.watch.starves = false;
         match device.disarm() {
             Ok(()) => {
                 let _ = std::fs::remove_file(&self.watch.mark);

@@ -165,7 +165,13 @@ impl Failover {
             Task::Fence => {
                 self.own.fencing.insert(order.target, self.view);
                 let Order { target: slot, is_preferred, reason, .. } = order;
-                self.outputs.push_back(Output::Fence { slot, is_preferred, reason });
+                let starves =
+                    slot == self.config.own && self.own.traits.is_armed && self.is_left_to_watchdog(slot);
+                self.outputs.push_back(if starves {
+                    Output::Starve { reason }
+                } else {
+                    Output::Fence { slot, is_preferred, reason }
+                });
             }
             _ => {
                 let after = if self.mutation == Mutation::TurnIgnored { Vec::new() } else { order.after };

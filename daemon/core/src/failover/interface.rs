@@ -261,6 +261,12 @@ pub enum Output {
         /// Why.
         reason: String,
     },
+    /// This node is to be fenced, and only its watchdog can do that: it is not to be fed any more. To end the daemon would not do,
+    /// for the next one would feed it.
+    Starve {
+        /// Why.
+        reason: String,
+    },
     /// The gate of services on this node may open if this view is still the installed one: all members have said what
     /// they run, the view has quorum, and nothing that runs here under the lease runs or is being started elsewhere.
     /// Once in each view with quorum, as soon as that is so.

@@ -238,13 +238,7 @@ impl Failover {
                 self.submit(&Message::Attribute { slot, name: name.clone(), value: value.clone() });
                 self.own.wishes.insert((slot, name), value);
             }
-            Input::Fenced { slot, is_dead, reason } => {
-                if let Some(began) = self.own.fencing.get(&slot).copied() {
-                    let message = Message::Fenced { slot, began, is_dead, reason: short(reason) };
-                    self.submit(&message);
-                    self.own.fenced.insert(slot, message);
-                }
-            }
+            Input::Fenced { slot, is_dead, reason } => self.tell_fenced(slot, is_dead, reason),
             Input::Delayed { slot, begins: Some(view) } => drop(self.own.fencing.insert(slot, view)),
             Input::Delayed { slot, begins: None } => drop(self.own.fencing.remove(&slot)),
             Input::Fence { slot, reason } => self.wish_fencing(slot, reason, now_ns),
@@ -260,6 +254,13 @@ impl Failover {
                 let is_news = std::mem::replace(&mut self.own.traits.is_armed, is_armed) != is_armed;
                 if is_news || !is_armed {
                     self.say(&Message::Traits(self.own.traits.clone()), !is_armed);
+                }
+                if !is_armed {
+                    self.tell_fenced(
+                        self.config.own,
+                        false,
+                        "its watchdog is not armed any more".to_string(),
+                    );
                 }
             }
             Input::Leaving => {
@@ -483,6 +484,15 @@ impl Failover {
             more.into_iter().filter(|update| Some(&update.key) != about.as_ref() || update.ended.is_some())
         {
             self.tell_news(Some(update));
+        }
+    }
+
+    /// What has come of a fencing, if this node was at it.
+    fn tell_fenced(&mut self, slot: u8, is_dead: bool, reason: String) {
+        if let Some(began) = self.own.fencing.get(&slot).copied() {
+            let message = Message::Fenced { slot, began, is_dead, reason: short(reason) };
+            self.submit(&message);
+            self.own.fenced.insert(slot, message);
         }
     }
 

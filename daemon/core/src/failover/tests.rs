@@ -140,6 +140,7 @@ impl Cluster {
                     self.fences.push((slot, target));
                     self.preferred.push(is_preferred);
                 }
+                Output::Starve { .. } => self.fences.push((slot, slot)),
                 Output::Open { view } => self.opened.push((slot, view.epoch)),
                 Output::Remember(memory) => self.remembered = Some(*memory),
                 Output::Renew { view } => self.renewed.push((slot, view.epoch)),

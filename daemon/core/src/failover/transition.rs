@@ -505,6 +505,9 @@ impl Failover {
         if well.is_empty() && (!self.quorate || is_member && first != Some(slot)) {
             return None;
         }
+        if self.is_left_to_watchdog(slot) {
+            return Some(slot);
+        }
         let mut able = if well.is_empty() { others } else { well };
         // Who has just started does not know the devices yet.
         let knows =

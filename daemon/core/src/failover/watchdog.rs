@@ -70,6 +70,17 @@ impl Failover {
             && self.running().any(|key| fence(key) == Some(Fence::Required))
     }
 
+    /// A member that no device can turn off is fenced by its own watchdog. The others then wait for it as for any lost node.
+    pub(super) fn is_left_to_watchdog(&self, slot: u8) -> bool {
+        let (Some(known), Some(peer)) = (self.known(), self.config.peers.get(&slot)) else { return false };
+        let is_armed = self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_armed);
+        is_armed
+            && self.quorate
+            && self.view.has(slot)
+            && known.desired.cluster.stonith_watchdog_timeout_ms != 0
+            && known.desired.fence_levels(&peer.name).is_empty()
+    }
+
     /// The coordinator's part: tells whose end has come, or waits for it.
     pub(super) fn watch(&mut self, catalogue: &Catalogue, now_ns: u64) {
         let timeout_ms = catalogue.desired.cluster.stonith_watchdog_timeout_ms;

@@ -577,6 +577,7 @@ impl World {
                 let is_dead = self.is_calm || !self.dice.permille(self.plan.unfenced_permille);
                 self.after(5 * MS, 300 * MS, Event::Fenced(slot, life, target, is_dead));
             }
+            Output::Starve { .. } => self.nodes[usize::from(slot)].kernel.starves = true,
             Output::Open { view } => {
                 let ring = self.nodes[usize::from(slot)].ring.filter(|ring| self.rings[*ring].view == view);
                 self.after(0, MS / 5, Event::Opens(slot, life, ring.unwrap_or(usize::MAX)));

@@ -36,6 +36,7 @@ pub(crate) enum Said {
     Address(Asked),
     Watchdog { wanted_ms: u64, needs_fencing: bool },
     Renew { view: View },
+    Starve,
     Unwatched,
     Released,
 }
@@ -53,6 +54,8 @@ pub(crate) struct Desk {
     wanted_ms: u64,
     /// Failover has said that nothing here needs fencing.
     is_harmless: bool,
+    /// The watchdog is to fence this node.
+    starves: bool,
     is_told: bool,
     /// Nobody counts on the watchdog any more.
     is_free: bool,
@@ -89,6 +92,7 @@ impl World {
                     self.nodes[usize::from(slot)].lost.get_or_insert((view, false));
                     self.agree_anew(slot);
                 }
+                Said::Starve => self.part_of(slot).desk.starves = true,
                 Said::Unwatched => self.part_of(slot).desk.is_free = true,
                 Said::Released => self.part_of(slot).desk.is_released = true,
             }
@@ -177,6 +181,7 @@ impl World {
         let is_wanted = desk.wanted_ms != 0 && self.upper.story.witness != Some(slot);
         let timeout_ns = (desk.wanted_ms / 1000).max(1) * 1000 * MS;
         let Some(armed) = &mut machine.watchdog else {
+            desk.starves = false;
             if is_wanted && has_device && has_lease && desk.release_by_ns.is_none() {
                 machine.watchdog = Some(Armed { timeout_ns, fed_ns: true_ns });
                 let boot = machine.boot;
@@ -194,7 +199,10 @@ impl World {
         }
         if !is_wanted && (desk.is_free || desk.is_harmless) {
             machine.watchdog = None;
-        } else if true_ns >= armed.fed_ns + armed.timeout_ns / MEALS && (has_lease || desk.is_harmless) {
+        } else if true_ns >= armed.fed_ns + armed.timeout_ns / MEALS
+            && (has_lease || desk.is_harmless)
+            && !desk.starves
+        {
             armed.fed_ns = true_ns;
         }
     }

@@ -311,6 +311,7 @@ impl World {
                 }
                 Output::Open { view } => self.ask_main(slot, Said::Open { view }),
                 Output::Renew { view } => self.ask_main(slot, Said::Renew { view }),
+                Output::Starve { .. } => self.ask_main(slot, Said::Starve),
                 Output::Unwatched => self.ask_main(slot, Said::Unwatched),
                 Output::Released => self.ask_main(slot, Said::Released),
                 // The desired states are written before the history begins; `tests/failover` writes down what is remembered.

@@ -36,6 +36,7 @@ pub(super) const TESTS: &[Test] = &[
         run: watchdog_of_a_new_daemon,
     },
     Test { name: "services/ends_itself_without_quorum", needs: ALL, timeout: LONG, run: ends_itself },
+    Test { name: "stops/fail_and_starve_the_watchdog", needs: ALL, timeout: LONG, run: starved_for_a_stop },
 ];
 
 /// What the watchdogs are set to. They are fed five times within it.
@@ -69,6 +70,14 @@ fn written(lab: &Lab, node: &str) -> Result<Vec<u8>> {
 fn is_fed(lab: &Lab, node: &str) -> Result<()> {
     let before = written(lab, node)?.len();
     wait(&format!("{node} feeds its watchdog"), || Ok(written(lab, node)?.len() > before + 2))
+}
+
+fn starves(lab: &Lab, node: &str) -> Result<()> {
+    wait("nobody feeds its watchdog", || {
+        let before = written(lab, node)?;
+        quiet();
+        Ok(written(lab, node)? == before)
+    })
 }
 
 /// A disk that only fencing keeps single. Without quorum it runs on: whoever stops it may go on feeding the watchdog.
@@ -140,11 +149,7 @@ fn watchdog_of_a_new_daemon(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("n3 has no lease");
     lab.cut(&Cut::node("n3"))?;
-    wait("nobody feeds its watchdog", || {
-        let before = written(&lab, "n3")?;
-        quiet();
-        Ok(written(&lab, "n3")? == before)
-    })?;
+    starves(&lab, "n3")?;
     lab.heal(None)?;
     all_up(&lab)?;
     is_fed(&lab, "n3")?;
@@ -157,6 +162,27 @@ fn watchdog_of_a_new_daemon(ctx: &mut Ctx) -> Result<()> {
         Ok(ends.iter().all(|is_disarmed| *is_disarmed))
     })?;
     sheet.let_go("monitor")?;
+    lab.down()
+}
+
+/// There is no fence device. The node has its lease, and stops feeding all the same; the test is its hardware.
+fn starved_for_a_stop(ctx: &mut Ctx) -> Result<()> {
+    let lab = watched(ctx)?;
+    let sheet = Sheet::new(&lab, "disk")?;
+    let agent = sheet.plain_agent(ctx)?;
+    let desired = disk(&agent.name(), &armed());
+    apply(&lab.node("n1")?, &desired)?;
+    let (held, other) = holder(&lab, "disk")?;
+    is_fed(&lab, &held)?;
+    sheet.fails(&held, "stop", true)?;
+    apply(&lab.node(&other)?, &format!("{desired}[[node]]\nname = \"{held}\"\nstandby = true\n"))?;
+    starves(&lab, &held)?;
+    ensure!(lab.node(&held)?.daemon_state()? != ProcessState::Dead, "its next daemon would feed it");
+    is_fed(&lab, &other)?;
+    lab.turn_off(&held)?;
+    sheet.write(&format!("{held} dies"))?;
+    wait("it runs elsewhere", || Ok(runs_on(&lab.node(&other)?, "disk")?.iter().any(|node| *node != held)))?;
+    sheet.one_started()?;
     lab.down()
 }
 

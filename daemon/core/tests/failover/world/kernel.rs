@@ -18,6 +18,8 @@ pub(crate) struct Kernel {
     is_open: bool,
     /// The epoch of the last view with quorum that was installed here.
     pub(crate) front: u64,
+    /// The daemon lets the watchdog fence its node.
+    pub(super) starves: bool,
     leased_ns: u64,
     fed_ns: u64,
 }
@@ -77,7 +79,7 @@ impl World {
     /// The daemon has died: its gate is shut, and what it knew of views is forgotten.
     pub(super) fn shut(&mut self, slot: u8) {
         let kernel = &mut self.nodes[usize::from(slot)].kernel;
-        (kernel.is_open, kernel.front) = (false, 0);
+        (kernel.is_open, kernel.front, kernel.starves) = (false, 0, false);
     }
 
     /// An armed watchdog is fed by a daemon that has a lease, or that runs nothing that needs fencing.
@@ -94,7 +96,7 @@ impl World {
         if is_leased {
             kernel.leased_ns = now_ns;
         }
-        if is_awake && (is_idle || now_ns <= kernel.leased_ns + LEASE_NS) {
+        if is_awake && !kernel.starves && (is_idle || now_ns <= kernel.leased_ns + LEASE_NS) {
             kernel.fed_ns = now_ns;
         }
         // Its clock is a slow one.
