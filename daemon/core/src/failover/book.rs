@@ -33,6 +33,7 @@ use crate::policy::plan::Task;
 use crate::policy::status::Lock;
 
 mod status;
+mod strays;
 
 /// What news mean to whoever carries out a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

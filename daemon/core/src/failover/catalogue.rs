@@ -71,7 +71,7 @@ impl Catalogue {
         let templates: BTreeMap<&str, &Resource> =
             desired.templates.iter().map(|template| (template.name.as_str(), template)).collect();
         let grouped = |group: &str| desired.groups.iter().find(|found| found.name == group);
-        let (mut promotable, mut unique, mut notifies) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let (mut promotable, mut unique, mut notifies) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
         // What groups and clones say for those in them.
         let mut outer: BTreeMap<&str, Meta> = BTreeMap::new();
         let mut spread: BTreeMap<&str, Option<Role>> = BTreeMap::new();
@@ -91,7 +91,7 @@ impl Catalogue {
                     promotable.insert(name.clone());
                 }
                 if clone.globally_unique {
-                    unique.insert(name.clone());
+                    unique.insert(name.clone(), clone.clone_max);
                 }
                 if clone.notify {
                     notifies.insert(name.clone());
@@ -110,6 +110,10 @@ impl Catalogue {
             (whole.meta.is_managed, whole.meta.maintenance) = (meta.is_managed, Some(is_maintained));
             if !matches!(whole.kind, Some(Kind::Address | Kind::Service)) {
                 foreign.add(whole.name.as_bytes());
+                if let Some(copies) = unique.get(&whole.name) {
+                    // Each of them is looked for by its number.
+                    foreign.add(&copies.unwrap_or(0).to_le_bytes());
+                }
             }
             let fence = desired.fence(whole.kind, meta.fence, is_pair);
             let entry = Entry {
@@ -118,7 +122,7 @@ impl Catalogue {
                 lone: spread.get(found.name.as_str()).copied().unwrap_or(Some(Role::Started)),
                 digest: digest_of(&whole, fence, &[]),
                 promotable: promotable.contains(&whole.name),
-                unique: unique.contains(&whole.name),
+                unique: unique.contains_key(&whole.name),
                 notifies: notifies.contains(&whole.name),
                 resource: Arc::new(whole),
             };
@@ -192,6 +196,12 @@ impl Catalogue {
     /// Its copies hear of what is done to others.
     pub(super) fn notifies(&self, name: &str) -> bool {
         self.resources.get(name).is_some_and(|entry| entry.notifies)
+    }
+
+    /// It has a number, or none, by another desired state: its clone has become `globally_unique` since, or is not so any more, or
+    /// is gone. No plan knows it by that key.
+    pub(super) fn is_stray(&self, key: &Key) -> bool {
+        key.copy.is_some() != self.resources.get(&key.resource).is_some_and(|entry| entry.unique)
     }
 
     /// Copies that are all alike are known by their node alone.

@@ -361,6 +361,12 @@ impl Own {
         let action = action_of(task).unwrap_or(Action::Monitor);
         let described = operation(&resource, action, interval_ms);
         let timeout_ms = described.and_then(|found| found.timeout_ms);
+        let mut meta = order.meta.clone();
+        if catalogue.is_stray(&key) {
+            // Its agent knows it by what it was told at its start.
+            meta.retain(|name, _| name != "clone" && name != "globally_unique");
+            meta.extend(self.metas.get(&key).cloned().unwrap_or_default());
+        }
         self.last += 1;
         self.acts.insert(self.last, (key.clone(), task));
         outputs.extend([Output::Act(Act {
@@ -370,7 +376,7 @@ impl Own {
             role: record.role,
             depth: described.map_or(0, |found| found.depth),
             timeout_ms: timeout_ms.unwrap_or(catalogue.desired.cluster.operation_timeout_ms),
-            meta: order.meta.clone(),
+            meta,
             fence,
             target: (task == Task::MigrateTo).then_some(order.target),
             key,

@@ -11,6 +11,7 @@ mod notices;
 mod operations;
 mod pair;
 mod single;
+mod unique;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

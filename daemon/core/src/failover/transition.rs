@@ -292,7 +292,9 @@ impl Failover {
         let mut peers = self.config.peers.iter();
         let slot = peers.find(|(_, peer)| peer.name == step.node).map(|(slot, _)| *slot);
         let key = step.resource.as_deref().map(|resource| catalogue.key(resource, step.copy));
-        let record = slot.and_then(|slot| self.book.nodes.get(&slot)?.records.get(key.as_ref()?));
+        let node = slot.and_then(|slot| self.book.nodes.get(&slot));
+        let key = node.zip(key).map(|(node, key)| node.own_key(key, catalogue));
+        let record = node.and_then(|node| node.records.get(key.as_ref()?));
         let is_sought =
             step.task == Task::Probe && record.is_some_and(|it| it.in_flight == Some(Action::Monitor));
         let progress = if step.in_flight || is_sought { Progress::Ordered } else { Progress::Waits };
@@ -436,6 +438,9 @@ impl Failover {
         }
         let is_early = match step.task {
             Task::Promote => !is_alone(transition, &order, catalogue),
+            Task::Start | Task::Probe => {
+                order.key.as_ref().is_some_and(|key| self.book.has_strays(&key.resource, catalogue))
+            }
             Task::Release => !self.is_empty(transition, slot),
             _ => false,
         };

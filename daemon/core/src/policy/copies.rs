@@ -81,6 +81,10 @@ impl Board<'_> {
             if self.place_of(*copy) == Some(present) || self.has_failed_on(*copy, present) {
                 continue;
             }
+            let is_over = |single: &UnitId| self.units[*single].given_up || self.units[*single].orphan;
+            if self.singles(*copy).iter().any(is_over) {
+                continue;
+            }
             let comes = |other: &&UnitId| {
                 self.place_of(**other) == Some(present) && !self.units[**other].active.contains(&present)
             };

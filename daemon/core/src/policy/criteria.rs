@@ -143,7 +143,7 @@ impl Board<'_> {
                 continue;
             }
             if self.on_fail(resource, instance) == Some(OnFail::Stop) {
-                match self.copies(unit) {
+                match self.copies(unit).filter(|_| !unique) {
                     Some((clone, _)) => self.add(clone, record.host, Score::MINUS_INFINITY, Cause::GivenUp),
                     None => self.units[unit].given_up = true,
                 }

@@ -17,6 +17,7 @@ mod groups;
 mod hostile;
 mod interface;
 mod keys;
+mod kinds;
 mod lab;
 mod links;
 mod locks;
@@ -181,6 +182,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         upgrade::TESTS,
         transitions::TESTS,
         stops::TESTS,
+        kinds::TESTS,
         moves::TESTS,
         memory::TESTS,
         validation::TESTS,

@@ -78,7 +78,9 @@ impl Book {
                     let is_new = it.definition == 0 && !is_searched && catalogue.is_foreign(&key.resource);
                     it.in_flight == Some(Action::Monitor) || is_new && !it.is_active()
                 };
-                let sought = node.records.iter().filter(|(key, it)| is_sought(key, it) && !is_open(key, it));
+                let shown = node.shown(catalogue);
+                let sought =
+                    shown.iter().copied().filter(|(key, it)| is_sought(key, it) && !is_open(key, it));
                 let failed = sought.filter(|_| state == NodeState::Online).filter_map(|(key, record)| {
                     let failures = record.failures()?;
                     Some(Instance {
@@ -93,7 +95,7 @@ impl Book {
                     })
                 });
                 status.instances.extend(failed);
-                let known = node.records.iter().filter(|(key, it)| !is_sought(key, it));
+                let known = shown.iter().copied().filter(|(key, it)| !is_sought(key, it));
                 let known = known.filter(|(key, record)| !is_open(key, record));
                 // Nor is what somebody may have forgotten to have started.
                 let known = known.filter(|(_, it)| it.is_active() || !node.is_doubtful());
@@ -101,6 +103,10 @@ impl Book {
                     let mut instance = instance(catalogue, &peer.name, key, record);
                     if instance.changed.is_some() && self.is_reloadable(*slot, key, record, catalogue) {
                         instance.changed = Some(Changed::Reload);
+                    }
+                    if catalogue.is_stray(key) {
+                        instance.copy = catalogue.key(&key.resource, Some(0)).copy;
+                        instance.changed = Some(Changed::Restart);
                     }
                     // What was starting there when the node was lost may have started.
                     if state == NodeState::Unclean && record.is_active() && !record.role.is_active() {
