@@ -18,6 +18,7 @@ use super::record::{Key, Record};
 use super::{CLEANUPS_MAX, Failover, Output, Timer};
 use crate::policy::desired::{FENCINGS_MAX, Failures, Fence, Fencing, Memory, Moment};
 use crate::policy::plan::named;
+use crate::policy::status::{Instance, NodeState, Status};
 
 /// What happens within so long after something worth remembering is written down with it, in ns.
 const GATHER_NS: u64 = 100_000_000;
@@ -66,7 +67,44 @@ fn failures_of(records: &BTreeMap<Key, Record>) -> ByResource {
     records.iter().filter_map(|(key, record)| Some((key.name(), record.failures()?))).collect()
 }
 
+/// Failures alone: they say nothing of whether it runs there.
+pub(super) fn remembered(node: &str, key: &Key, failures: Failures) -> Instance {
+    Instance {
+        resource: key.resource.clone(),
+        node: node.to_string(),
+        copy: key.copy,
+        failed: failures.lasting,
+        fail_count: failures.count,
+        start_failed: failures.start_failed,
+        last_failure: failures.last,
+        unsought: true,
+        ..Instance::default()
+    }
+}
+
 impl Failover {
+    /// What the policy plans for: the book, and what was given up on nodes that have gone since.
+    pub(super) fn status_by(&self, catalogue: &Catalogue, now_ns: u64) -> Option<Status> {
+        let mut status =
+            self.book.status(catalogue, &self.config.peers, self.moment(now_ns), self.quorate)?;
+        for (slot, peer) in &self.config.peers {
+            if status.nodes.iter().any(|node| node.name == peer.name && node.state == NodeState::Online) {
+                continue;
+            }
+            for (name, failures) in self.failures_on(*slot).into_iter().filter(|(_, it)| it.lasting.is_some())
+            {
+                let key = Key::of(&name);
+                let is_it = |it: &Instance| {
+                    (&it.node, &it.resource, it.copy) == (&peer.name, &key.resource, key.copy)
+                };
+                if !catalogue.is_stray(&key) && !status.instances.iter().any(is_it) {
+                    status.instances.push(remembered(&peer.name, &key, failures));
+                }
+            }
+        }
+        Some(status)
+    }
+
     /// Who is being fenced, by which member, and why, if this node has heard that.
     pub fn pending_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
         self.book

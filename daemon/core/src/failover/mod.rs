@@ -302,7 +302,7 @@ impl Failover {
 
     /// What all members of the view know; none as long as not all have reported, or without a desired state.
     pub fn status(&self, now_ns: u64) -> Option<Status> {
-        self.book.status(&*self.known()?, &self.config.peers, self.moment(now_ns), self.quorate)
+        self.status_by(&*self.known()?, now_ns)
     }
 
     /// The attributes that this node has, and tells the others.

@@ -427,13 +427,18 @@ impl Own {
         let ended = if is_ignored { Ended::Well } else { ended };
         let plain = plain(catalogue, &key);
         let failed = self.records.get(&key).and_then(Record::failure);
-        let stays = |failed| matches!(self.on_fail(&key, failed), Some(OnFail::Stop | OnFail::Standby));
-        let is_given_up = failed.is_some_and(stays);
+        let outlasts = |failed| match task {
+            // It stays down, or its node in standby, until that is forgotten: the policy sees it by that.
+            Task::Stop => matches!(self.on_fail(&key, failed), Some(OnFail::Stop | OnFail::Standby)),
+            // The stop is still to come, also if there is another plan before it.
+            Task::Demote => self.on_fail(&key, failed) != Some(OnFail::Demote),
+            _ => false,
+        };
+        let stays_failed = failed.is_some_and(outlasts);
         let record = self.records.entry(key.clone()).or_default();
         forget(record, &key, catalogue, now);
         let is_well = record.end(task, ended, plain, now);
-        if matches!(task, Task::Stop | Task::Demote) && is_well && is_given_up {
-            // It stays down, or its node in standby, until that is forgotten: the policy sees it by that.
+        if is_well && stays_failed {
             record.failed = failed;
         }
         if task == Task::Probe && ended == Ended::Cancelled && !record.is_active() {

@@ -311,6 +311,7 @@ impl Record {
             count: self.fail_count,
             start_failed: self.start_failed,
             last: self.last_failure,
+            lasting: self.failure().filter(|_| !self.is_active()),
         })
     }
 
@@ -321,6 +322,9 @@ impl Record {
         self.fail_count = self.fail_count.saturating_sub(before.count).saturating_add(now.count);
         self.start_failed = now.start_failed || has_failed_since && self.start_failed;
         self.last_failure = if has_failed_since { self.last_failure.max(now.last) } else { now.last };
+        if !has_failed_since && !self.is_active() {
+            self.failed = now.lasting;
+        }
     }
 
     /// Its failures are forgotten.

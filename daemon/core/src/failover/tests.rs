@@ -10,6 +10,7 @@ mod migrations;
 mod notices;
 mod operations;
 mod pair;
+mod recovery;
 mod single;
 mod unique;
 

@@ -254,8 +254,7 @@ impl Failover {
     }
 
     fn plan_anew(&mut self, catalogue: &Catalogue, now_ns: u64) {
-        let now = self.moment(now_ns);
-        let Some(status) = self.book.status(catalogue, &self.config.peers, now, self.quorate) else { return };
+        let Some(status) = self.status_by(catalogue, now_ns) else { return };
         let plan = crate::policy::plan(&catalogue.desired, &status);
         (self.desk.is_stale, self.desk.is_outdated) = (false, false);
         self.desk.rounds = if plan.is_idle() { 0 } else { self.desk.rounds + 1 };

@@ -14,6 +14,8 @@ use super::desired::{
 use super::score::Score;
 use super::status::{Failed, Instance, Migration, NodeState, Status};
 
+/// A stop that fails, and is not to fence its node, is tried until the resource has failed so often there.
+const STOPS_MAX: u32 = 3;
 const IN_STANDBY: &str = "is in standby";
 
 impl<'a> Board<'a> {
@@ -341,6 +343,11 @@ impl<'a> Board<'a> {
             // Where it may be ignored it does not count as a failure.
             (Action::Stop, OnFail::Ignore) => OnFail::Block,
             (Action::Stop, OnFail::Fence) if self.resists_everywhere(resource) => OnFail::Block,
+            (Action::Stop, OnFail::Restart | OnFail::Stop | OnFail::Standby)
+                if instance.role.is_active() && instance.fail_count >= STOPS_MAX =>
+            {
+                OnFail::Block
+            }
             _ => wanted,
         })
     }

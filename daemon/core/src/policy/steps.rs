@@ -316,7 +316,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         for host in 0..board.hosts.len() {
             let lost = matches!(board.hosts[host].state, NodeState::Unclean | NodeState::Unseen);
             let unknown = board.hosts[host].state == NodeState::Unseen || !board.hosts[host].probed;
-            let may_run = unknown && board.record(unit, host).is_none();
+            let may_run = unknown && board.record(unit, host).is_none_or(|instance| instance.unsought);
             let may_start = !board.status.majority && !is_there;
             if let (true, Some(fence)) = (may_run || lost && may_start, self.fences[host]) {
                 self.graph.firm(fence, step);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Book, Node};
 use crate::failover::Peer;
 use crate::failover::catalogue::{Catalogue, Version, is_past};
+use crate::failover::memory::remembered;
 use crate::failover::record::{Key, Record};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Fence, Health, Moment, Role, Value};
@@ -81,19 +82,9 @@ impl Book {
                 let shown = node.shown(catalogue);
                 let sought =
                     shown.iter().copied().filter(|(key, it)| is_sought(key, it) && !is_open(key, it));
-                let failed = sought.filter(|_| state == NodeState::Online).filter_map(|(key, record)| {
-                    let failures = record.failures()?;
-                    Some(Instance {
-                        resource: key.resource.clone(),
-                        node: peer.name.clone(),
-                        copy: key.copy,
-                        fail_count: failures.count,
-                        start_failed: failures.start_failed,
-                        last_failure: failures.last,
-                        unsought: true,
-                        ..Instance::default()
-                    })
-                });
+                let failed = sought
+                    .filter(|_| state == NodeState::Online)
+                    .filter_map(|(key, record)| Some(remembered(&peer.name, key, record.failures()?)));
                 status.instances.extend(failed);
                 let known = shown.iter().copied().filter(|(key, it)| !is_sought(key, it));
                 let known = known.filter(|(key, record)| !is_open(key, record));

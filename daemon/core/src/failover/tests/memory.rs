@@ -73,7 +73,7 @@ fn failures_outlast_a_restart_of_all_nodes_until_somebody_cleans_up() {
 #[test]
 fn what_the_disk_has_missed_is_made_up_for_and_new_failures_are_counted_on_top() {
     let mut desired: Desired = toml::from_str(WEB).expect("TOML");
-    let failures = |count| Failures { count, start_failed: false, last: Some(Moment(1)) };
+    let failures = |count| Failures { count, last: Some(Moment(1)), ..Failures::default() };
     let mut cluster = Cluster::new(2, WEB);
     cluster.view(0b10);
     let config = cluster.coordinator().config.clone();
@@ -197,4 +197,52 @@ fn who_may_hold_something_without_a_lease_is_fenced_first_whoever_remembers() {
     cluster.pass_time(5 * S);
     cluster.commit(&mut desired, 4);
     assert!(desired.notes.memory.unleased.is_empty());
+}
+
+/// It has failed on n0, and that is written down.
+fn failed_with(on_fail: &str) -> (Cluster, Desired) {
+    let text =
+        format!("{DUMMY}operations = [{{ action = 'monitor', interval_ms = 1000, on_fail = '{on_fail}' }}]");
+    let (mut cluster, mut desired) = (Cluster::new(3, &text), toml::from_str(&text).expect("TOML"));
+    cluster.run();
+    cluster.answer(Task::Monitor(1000), Ended::Failed);
+    cluster.run();
+    cluster.pass_time(200 * MS);
+    cluster.commit(&mut desired, 2);
+    (cluster, desired)
+}
+
+#[test]
+fn what_was_given_up_stays_down_without_its_node() {
+    let (mut cluster, desired) = failed_with("stop");
+    cluster.feed(0, Input::Leaving);
+    cluster.turn();
+    cluster.view(0b110);
+    assert_eq!(cluster.tasks(), []);
+    for members in [0b111, 0b110] {
+        (0..3).for_each(|slot| cluster.boot(slot, &desired));
+        cluster.view(members);
+        assert_eq!(cluster.tasks(), []);
+    }
+    // Failures that are remembered of a node do not say that nothing runs there.
+    let mut forgiving = desired.clone();
+    forgiving.resources[0].operations.clear();
+    for (desired, is_fenced) in [(&forgiving, false), (&desired, true)] {
+        (1..3).for_each(|slot| cluster.boot(slot, desired));
+        cluster.view(0b110);
+        cluster.feed(1, Input::Fenced { slot: 0, is_dead: is_fenced, reason: String::new() });
+        cluster.turn();
+        assert_eq!(cluster.tasks(), []);
+    }
+    cluster.feed(1, Input::Cleanup { resource: None, slot: None });
+    cluster.turn();
+    assert_eq!(cluster.tasks(), [(1, Task::Start)]);
+}
+
+#[test]
+fn a_standby_for_a_failure_outlasts_a_restart() {
+    let (mut cluster, desired) = failed_with("standby");
+    (0..3).for_each(|slot| cluster.boot(slot, &desired));
+    cluster.view(0b111);
+    assert_eq!(cluster.tasks(), [(1, Task::Start)]);
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::resource::is_default;
 use super::value::Moment;
+use crate::policy::status::Failed;
 
 /// Fencings that are remembered, the last ones.
 pub const FENCINGS_MAX: usize = 128;
@@ -45,6 +46,9 @@ pub struct Failures {
     /// When it last failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Moment>,
+    /// The operation whose `on_fail` still holds, though the resource has been stopped: `stop`, or `standby`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lasting: Option<Failed>,
 }
 
 /// How often a node was lost since somebody cleaned up.
@@ -111,7 +115,10 @@ mod tests {
     #[test]
     fn the_last_ones_are_kept() {
         let failures = |number: u64| {
-            (format!("r{number:04}"), Failures { count: 1, start_failed: false, last: Some(Moment(number)) })
+            (
+                format!("r{number:04}"),
+                Failures { count: 1, last: Some(Moment(number)), ..Failures::default() },
+            )
         };
         let fencing = |number: usize| Fencing { id: number.to_string(), ..Fencing::default() };
         let mut memory = Memory {

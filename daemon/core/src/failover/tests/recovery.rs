@@ -1,0 +1,63 @@
+//! What follows a failure is done whole, and has an end.
+
+use super::*;
+
+/// One copy, which is promoted.
+fn primary(on_fail: &str) -> Cluster {
+    let desired = format!(
+        "{DUMMY}operations = [{{ action = 'monitor', interval_ms = 1000, role = 'promoted', on_fail = '{on_fail}' }}]\n\
+         [[clone]]\nname = 'all'\nof = 'db'\npromotable = true"
+    );
+    let mut cluster = Cluster::new(1, &desired);
+    cluster.run();
+    cluster.feed(0, Input::Attribute { name: "master-db".to_string(), value: Some("5".to_string()) });
+    cluster.turn();
+    assert_eq!(cluster.tasks(), [(0, Task::Promote)]);
+    cluster
+}
+
+#[test]
+fn a_new_plan_amid_the_recovery_of_a_primary_goes_on_with_it() {
+    for (on_fail, found, expected) in [
+        ("restart", Ended::Failed, &[Task::Demote, Task::Stop, Task::Start, Task::Promote][..]),
+        ("demote", Ended::Failed, &[Task::Demote, Task::Promote]),
+        // It has demoted itself.
+        ("demote", Ended::Well, &[Task::Promote]),
+    ] {
+        let mut cluster = primary(on_fail);
+        cluster.answer(Task::Monitor(1000), found);
+        // It ends before the next view is whole.
+        cluster.install(1);
+        cluster.answer(expected[0], Ended::Well);
+        cluster.view(1);
+        let tasks: Vec<Task> = cluster.tasks().into_iter().map(|(_, task)| task).collect();
+        assert_eq!(tasks, expected, "{on_fail}");
+    }
+}
+
+#[test]
+fn a_stop_is_not_tried_for_ever() {
+    for on_fail in ["restart", "stop", "standby"] {
+        let desired = format!("{DUMMY}operations = [{{ action = 'stop', on_fail = '{on_fail}' }}]");
+        let mut cluster = Cluster::new(3, &desired);
+        cluster.run();
+        cluster.feed(0, Input::Changed { key: Key::of("db"), ended: Ended::Failed, reason: String::new() });
+        cluster.turn();
+        cluster.answer(Task::Stop, Ended::Failed);
+        cluster.answer(Task::Stop, Ended::Failed);
+        assert!(cluster.acts.is_empty() && cluster.fences.is_empty(), "{on_fail}: {:?}", cluster.acts);
+    }
+}
+
+#[test]
+fn monitors_end_with_what_a_clean_up_finds_stopped() {
+    let desired =
+        format!("{DUMMY}operations = [{{ action = 'monitor', interval_ms = 1000, on_fail = 'block' }}]");
+    let mut cluster = Cluster::new(1, &desired);
+    cluster.run();
+    cluster.feed(0, Input::Changed { key: Key::of("db"), ended: Ended::Failed, reason: String::new() });
+    cluster.feed(0, Input::Cleanup { resource: None, slot: None });
+    cluster.turn();
+    assert_eq!(cluster.tasks(), [(0, Task::Start)]);
+    assert_eq!(cluster.acts.len(), 1, "{:?}", cluster.acts);
+}
