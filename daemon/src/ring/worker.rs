@@ -275,6 +275,7 @@ impl Worker {
         while let Some(output) = self.ring.poll_output() {
             match output {
                 srp::Output::Send { to, bytes } => self.links.send(to, &bytes, &mut self.sealer),
+                srp::Output::Flush => self.links.flush(),
                 srp::Output::Deliver { from, bytes } => {
                     self.counts.delivered += 1;
                     self.counts.bytes += bytes.len() as u64;
@@ -371,17 +372,16 @@ impl Worker {
 
     /// Messages of this daemon that had to wait.
     fn send_waiting(&mut self, now_ns: u64) {
-        while let Some((bytes, safe)) = self.waiting.pop_front() {
+        while let Some((bytes, _)) = self.waiting.front() {
             if bytes.len() > RING_MESSAGE_MAX {
                 // It would stand in front of all others for ever.
                 tracing::error!(bytes = bytes.len(), "a message is too long for the ring, and is dropped");
-                continue;
-            }
-            if let Err(bytes) = self.ring.submit(bytes, safe, now_ns) {
-                self.waiting.push_front((bytes, safe));
+                self.waiting.pop_front();
+            } else if self.ring.submit_all(&mut self.waiting, now_ns) {
+                self.carry_out();
+            } else {
                 return;
             }
-            self.carry_out();
         }
     }
 

@@ -102,6 +102,9 @@ pub enum Output {
         /// The message.
         bytes: Bytes,
     },
+    /// For a driver that gathers frames by peer: what was to be sent so far should have left for all, before what follows does. A token
+    /// that overtakes a safe message on its way to a later member costs that message up to two rotations. Only time depends on it.
+    Flush,
     /// A message, in the order of the configuration told last.
     Deliver {
         /// Who sent it.
@@ -241,8 +244,31 @@ impl Ring {
     pub fn submit(&mut self, bytes: Bytes, safe: bool, now_ns: u64) -> Result<(), Bytes> {
         let was_empty = self.outbox.is_empty();
         self.outbox.push(safe, bytes)?;
+        self.speak(was_empty, now_ns);
+        Ok(())
+    }
+
+    /// The same for as many from the front of these as there is room for; whether there was for any. They leave in one visit: a token
+    /// that rests here would be gone with the first of them, and the others would wait for a rotation.
+    pub fn submit_all(&mut self, messages: &mut VecDeque<(Bytes, bool)>, now_ns: u64) -> bool {
+        let (was_empty, before) = (self.outbox.is_empty(), messages.len());
+        while let Some((bytes, safe)) = messages.pop_front() {
+            if let Err(bytes) = self.outbox.push(safe, bytes) {
+                messages.push_front((bytes, safe));
+                break;
+            }
+        }
+        let has_taken = messages.len() < before;
+        if has_taken {
+            self.speak(was_empty, now_ns);
+        }
+        has_taken
+    }
+
+    /// There is something new in the outbox.
+    fn speak(&mut self, was_empty: bool, now_ns: u64) {
         if !matches!(self.phase, Phase::Operational) {
-            return Ok(());
+            return;
         }
         self.answers.speak(now_ns);
         self.followers.speak(was_empty, now_ns);
@@ -256,7 +282,6 @@ impl Ring {
             // The representative may hold the token. If this is it, one is on its way back.
             self.ask_for_token(1 << self.era.representative() & self.era.others(), now_ns);
         }
-        Ok(())
     }
 
     /// Asks these for the token, and all others until it comes: the question may be lost, and so may an idle token be that

@@ -114,6 +114,7 @@ impl World {
                 Output::Deliver { from, bytes } => told.push(Told::Message(from, bytes)),
                 Output::Transitional { members } => told.push(Told::Transitional(members)),
                 Output::Regular { view } => told.push(Told::Regular(view)),
+                Output::Flush => {}
                 Output::Lost { .. } => self.lost += 1,
             }
         }
@@ -399,4 +400,21 @@ fn a_crash_leaves_the_others_with_the_same() {
         }
         assert_eq!(world.lost, 0, "seed {seed}");
     }
+}
+
+#[test]
+fn a_resting_token_leaves_behind_all_that_was_said_at_once() {
+    let mut world = World::new(3, 7, 0);
+    world.form(0b111);
+    world.run(500);
+    let ring = world.rings.get_mut(&0).expect("a member");
+    assert!(ring.held.is_some());
+    let mut messages = [(Bytes::from_static(b"first"), false), (Bytes::from_static(b"last"), true)].into();
+    assert!(ring.submit_all(&mut messages, world.now_ns) && messages.is_empty());
+    let sent = std::iter::from_fn(|| ring.poll_output()).filter_map(|output| match output {
+        Output::Send { to, .. } => Some(format!("{to:03b}")),
+        Output::Flush => Some("flush".to_owned()),
+        _ => None,
+    });
+    assert_eq!(sent.collect::<Vec<_>>(), ["110", "110", "flush", "010"]);
 }

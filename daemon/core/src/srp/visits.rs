@@ -110,6 +110,9 @@ impl Ring {
     pub(super) fn leave(&mut self, visit: Visit, now_ns: u64) {
         self.timers.cancel(Timer::Follow);
         self.followers.leave();
+        if visit.has_safe && self.era.others().count_ones() > 1 {
+            self.outputs.push_back(Output::Flush);
+        }
         let mut token = self.era.leave(visit, &self.params, self.outbox.len() as u32);
         let idle = self.era.unchanged >= self.params.seqno_unchanged_const;
         if idle && self.era.representative() == self.own {

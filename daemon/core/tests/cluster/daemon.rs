@@ -221,6 +221,7 @@ impl World {
                     self.tell(slot, Told::Regular(view));
                     self.regular(slot, view);
                 }
+                srp::Output::Flush => {}
                 srp::Output::Lost { view } => {
                     self.counts.lost += 1;
                     self.note(|| format!("{slot} has lost {}.{}", view.epoch, view.proposer()));

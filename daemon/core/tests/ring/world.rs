@@ -534,6 +534,7 @@ impl World {
                     self.logs[log].told.push(Told::Regular(view));
                     self.snatch(slot, view);
                 }
+                Output::Flush => {}
                 Output::Lost { view } => {
                     self.lost += 1;
                     self.note(|| format!("{slot} has lost {}.{}", view.epoch, view.proposer()));

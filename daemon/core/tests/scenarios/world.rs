@@ -313,6 +313,7 @@ impl World {
                     let text = format!("operational: regular configuration {members}, ring {}", view.epoch);
                     self.say(slot, text);
                 }
+                Output::Flush => {}
                 Output::Lost { view } => {
                     let text = format!("the token of ring {} is lost", view.epoch);
                     self.say(slot, text);
