@@ -10,23 +10,24 @@
 //! Little-endian. A new file gets its name only once all of this is in it. The database gives a row pages for the next power of two of its
 //! bytes: in one row 64 KiB and a few would take 128.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::state::{Entry, Place, Record};
+use ringbeat_core::state::{Entry, History, Place, Record};
 
 use crate::error::StoreError;
 
-/// The latest format that this version reads. It writes that only where a change is in pieces: else the version before can read the
-/// file, too.
-pub(crate) const FORMAT: u32 = 2;
+/// The latest format that this version reads: there may be expired changes, which a build before it would never remove. Each format is
+/// written only once it is needed: until then the versions before can read the file, too.
+pub(crate) const FORMAT: u32 = 3;
+/// Of files in which a change may be in pieces.
+const FORMAT_PIECES: u32 = 2;
 /// Of files in which each change is in one piece.
 const FORMAT_WHOLE: u32 = 1;
 /// Bytes of a row beside its piece: the key, and the head of its page.
@@ -46,12 +47,22 @@ const MAGIC: &[u8] = b"redb";
 /// Pages that the database keeps, in bytes: the daemon has the state in its own memory already.
 const CACHE_BYTES: usize = 1 << 20;
 
+/// Changes that the history has let go of are removed so many at a time, in bytes and in number: one alone costs nearly as many pages.
+const EXPIRED_BYTES_MAX: usize = 1 << 20;
+const EXPIRED_MAX: usize = 16;
+/// So much room is laid out at a time, in bytes: a record may come meanwhile, and has to wait.
+const LAY_BYTES: u64 = 512 << 10;
+/// The database's smallest page, and so the smallest hole.
+const PAGE_BYTES: usize = 4096;
+
 /// The open file.
 pub(crate) struct StoreFile {
     path: PathBuf,
     database: Database,
-    /// The changes that it has.
-    versions: BTreeSet<Place>,
+    /// The changes that it has, the oldest first. Before the history there may be expired ones, which every reader lets go of again.
+    entries: Vec<Arc<Entry>>,
+    /// Up to here nothing is to be [laid out](Self::lay_out), in bytes.
+    laid: u64,
 }
 
 impl StoreFile {
@@ -71,28 +82,31 @@ impl StoreFile {
         let opened =
             Database::builder().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).open(path);
         let database = opened.map_err(|error| StoreError::of_database(path, error.into()))?;
-        let record = read(&database).map_err(|trouble| trouble.at(path))?;
-        let versions = record.history.entries().iter().map(|entry| entry.version).collect();
-        Ok((Self { path: path.to_owned(), database, versions }, record))
+        let (record, entries) = read(&database).map_err(|trouble| trouble.at(path))?;
+        let laid = fs::metadata(path).map_err(disk)?.len();
+        Ok((Self { path: path.to_owned(), database, entries, laid }, record))
     }
 
-    /// Has exactly this on disk when it returns. After an error the file must be opened anew.
+    /// Once it returns, exactly this is what a reader gets. After an error the file must be opened anew.
     pub(crate) fn write(&mut self, record: &Record) -> Result<(), StoreError> {
-        let entries = record.history.entries();
-        let next: BTreeSet<Place> = entries.iter().map(|entry| entry.version).collect();
+        // Short changes share their pages, and gain nothing by waiting.
+        let is_long = |entry: &Arc<Entry>| entry.change.value.len() > ROW_WHOLE;
+        let brings_long = without(record.history.entries(), &self.entries).any(is_long);
+        let expired = if brings_long { self.expired(&record.history) } else { &[] };
+        let next = [expired, record.history.entries()].concat();
         let write = || -> Result<(), redb::Error> {
             let transaction = self.database.begin_write()?;
             let mut is_in_pieces = false;
             {
                 let mut changes = transaction.open_table(CHANGES)?;
-                for gone in self.versions.difference(&next) {
+                for gone in without(&self.entries, &next) {
                     for number in 0.. {
-                        if changes.remove(&*piece_key(gone, number))?.is_none() {
+                        if changes.remove(&*piece_key(&gone.version, number))?.is_none() {
                             break;
                         }
                     }
                 }
-                for entry in entries.iter().filter(|entry| !self.versions.contains(&entry.version)) {
+                for entry in without(&next, &self.entries) {
                     for (number, piece) in (0..).zip(pieces(&entry.to_bytes())) {
                         changes.insert(&*piece_key(&entry.version, number), piece)?;
                         is_in_pieces |= number > 0;
@@ -103,15 +117,56 @@ impl StoreFile {
                 let mut about = transaction.open_table(ABOUT)?;
                 about.insert(MARK_KEY, &*mark(record))?;
                 if is_in_pieces {
-                    about.insert(FORMAT_KEY, &FORMAT.to_le_bytes()[..])?;
+                    let format = if expired.is_empty() { FORMAT_PIECES } else { FORMAT };
+                    about.insert(FORMAT_KEY, &format.to_le_bytes()[..])?;
                 }
             }
             Ok(transaction.commit()?)
         };
         write().map_err(|error| StoreError::of_database(&self.path, error))?;
-        self.versions = next;
+        self.entries = next;
         Ok(())
     }
+
+    /// What may stay before a history: few changes that lead up to it, and for which it has no room.
+    fn expired(&self, history: &History) -> &[Arc<Entry>] {
+        let from = history.entries().first().map(|first| first.change.from);
+        let Some(last) = self.entries.iter().position(|entry| Some(entry.version) == from) else {
+            return &[];
+        };
+        let before = &self.entries[..=last];
+        let bytes: usize = before.iter().map(|entry| entry.change.value.len()).sum();
+        let is_few = before.len() < EXPIRED_MAX && bytes < EXPIRED_BYTES_MAX;
+        if is_few && !history.has_room_for(&before[last]) { before } else { &[] }
+    }
+
+    /// Has the file system find blocks for some of the room by which the file has grown; whether there is more of that. The database only
+    /// sets a length, and each commit into a hole would wait for the file system's own records, too. Zeros are written where zeros are
+    /// read, so nothing changes, wherever this is cut short. After an error the file must be opened anew.
+    pub(crate) fn lay_out(&mut self) -> io::Result<bool> {
+        let length = fs::metadata(&self.path)?.len();
+        self.laid = self.laid.min(length);
+        if self.laid == length {
+            return Ok(false);
+        }
+        let file = OpenOptions::new().read(true).write(true).open(&self.path)?;
+        let mut page = [0; PAGE_BYTES];
+        let end = length.min(self.laid + LAY_BYTES);
+        for at in (self.laid..end).step_by(PAGE_BYTES) {
+            file.read_exact_at(&mut page, at)?;
+            if page == [0; PAGE_BYTES] {
+                file.write_all_at(&page, at)?;
+            }
+        }
+        file.sync_data()?;
+        self.laid = end;
+        Ok(end < length)
+    }
+}
+
+/// Those of some changes that are not among the others; both are in order.
+fn without<'e>(some: &'e [Arc<Entry>], others: &[Arc<Entry>]) -> impl Iterator<Item = &'e Arc<Entry>> {
+    some.iter().filter(|entry| others.binary_search_by_key(&entry.version, |other| other.version).is_err())
 }
 
 /// What a file can be found to be, before anybody says where.
@@ -164,7 +219,8 @@ fn create(path: &Path) -> Result<(), StoreError> {
     name().map_err(|source| StoreError::of_disk(path, source))
 }
 
-fn read(database: &Database) -> Result<Record, Trouble> {
+/// The record, and all changes that the file has.
+fn read(database: &Database) -> Result<(Record, Vec<Arc<Entry>>), Trouble> {
     let transaction = database.begin_read()?;
     let about = transaction.open_table(ABOUT)?;
     let format = about.get(FORMAT_KEY)?.ok_or(Trouble::Spoiled("it has no format"))?;
@@ -195,7 +251,7 @@ fn read(database: &Database) -> Result<Record, Trouble> {
         None => Some(Record::default()),
     };
     let record = record.ok_or(Trouble::Spoiled("what it says of itself cannot be read"))?;
-    Ok(Record { history: entries.into_iter().collect(), ..record })
+    Ok((Record { history: entries.iter().cloned().collect(), ..record }, entries))
 }
 
 fn key(version: &Place) -> BytesMut {
@@ -298,6 +354,35 @@ mod tests {
     }
 
     #[test]
+    fn expired_changes_are_few_and_never_come_back() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("state");
+        let mut most = 0;
+        // The last ones would have room for what is before them, and do not follow from it.
+        for changes in (64..=84).map(|last| 1..=last).chain([40..=85, 200..=263]) {
+            let record = record(changes);
+            StoreFile::open(&path).expect("a file").0.write(&record).expect("written");
+            let (file, found) = StoreFile::open(&path).expect("again");
+            assert!(found == record, "{:?}", record.place);
+            most = most.max(file.entries.len() - record.history.entries().len());
+        }
+        assert_eq!(most, EXPIRED_MAX - 1);
+    }
+
+    #[test]
+    fn to_lay_out_room_changes_no_byte() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("state");
+        let (mut file, _) = StoreFile::open(&path).expect("new");
+        file.write(&record(1..=64)).expect("written");
+        let before = fs::read(&path).expect("there");
+        assert!(file.lay_out().expect("room"), "it has grown by more than one step");
+        while file.lay_out().expect("room") {}
+        assert!(fs::read(&path).expect("there") == before);
+        assert!(matches!(StoreFile::open(&path), Err(StoreError::InUse { .. })), "its lock holds");
+    }
+
+    #[test]
     fn pieces_fill_their_pages() {
         let rows = |bytes: usize| pieces(&vec![0; bytes]).map(|it| it.len() + ROW_HEAD).collect::<Vec<_>>();
         assert_eq!(rows(9000), [9064]);
@@ -367,6 +452,8 @@ mod tests {
         file.write(&short).expect("written");
         assert_eq!(format(&file), FORMAT_WHOLE.to_le_bytes());
         file.write(&record(1..=2)).expect("written");
+        assert_eq!(format(&file), FORMAT_PIECES.to_le_bytes());
+        file.write(&record(1..=65)).expect("written");
         assert_eq!(format(&file), FORMAT.to_le_bytes());
     }
 

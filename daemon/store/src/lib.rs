@@ -31,6 +31,9 @@ pub const NAME: &str = "state.redb";
 /// Between two tries of a disk that refuses.
 const AGAIN: Duration = Duration::from_millis(500);
 
+/// Without a record for so long the thread has time for the file itself.
+const IDLE: Duration = Duration::from_millis(5);
+
 /// What the thread tells.
 #[derive(Default)]
 struct Told {
@@ -103,7 +106,7 @@ struct Writer<F> {
 
 impl<F: Fn()> Writer<F> {
     fn run(mut self, mut pace: impl FnMut()) {
-        while let Ok(mut record) = self.taken.recv() {
+        while let Some(mut record) = self.next() {
             pace();
             while let Err(error) = self.write(&record) {
                 self.tell(Some(error.to_string()));
@@ -117,6 +120,23 @@ impl<F: Fn()> Writer<F> {
             self.told.is_written.store(true, Ordering::Release);
             (self.wake)();
         }
+    }
+
+    /// Waits for a record, and makes room for it meanwhile; none: the store is closed.
+    fn next(&mut self) -> Option<Record> {
+        while let Some(file) = &mut self.file {
+            match self.taken.recv_timeout(IDLE) {
+                Err(RecvTimeoutError::Timeout) => {}
+                taken => return taken.ok(),
+            }
+            match file.lay_out() {
+                Ok(true) => {}
+                Ok(false) => break,
+                // Nothing is lost. If it lasts, the next record will tell of it.
+                Err(_) => self.file = None,
+            }
+        }
+        self.taken.recv().ok()
     }
 
     fn write(&mut self, record: &Record) -> Result<(), StoreError> {
