@@ -133,7 +133,7 @@ impl Worker {
 
     /// Fencings that have not ended, whoever carries them out. Since when is known only there.
     fn pending(&self) -> Vec<FencingReport> {
-        let others = self.machine.pending_fencings().filter(|(_, by, _)| *by != self.own);
+        let others = self.machine.pending_fencings().filter(|(slot, by, _)| *by != self.own || slot == by);
         let others = others.map(|(slot, by, why)| FencingReport {
             node: self.node(slot),
             by: self.node(by),

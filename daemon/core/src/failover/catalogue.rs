@@ -9,6 +9,7 @@ use ringbeat_common::view::View;
 use super::Failover;
 use super::book::News;
 use super::record::{Key, Record};
+use super::wire::COPIES_SOUGHT;
 use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
 use crate::policy::status::Failed;
 
@@ -67,7 +68,7 @@ struct Entry {
 }
 
 impl Catalogue {
-    pub(super) fn new(version: Version, desired: Arc<Desired>, is_pair: bool) -> Self {
+    pub(super) fn new(version: Version, desired: Arc<Desired>, is_pair: bool, protocol: u8) -> Self {
         let templates: BTreeMap<&str, &Resource> =
             desired.templates.iter().map(|template| (template.name.as_str(), template)).collect();
         let grouped = |group: &str| desired.groups.iter().find(|found| found.name == group);
@@ -110,7 +111,7 @@ impl Catalogue {
             (whole.meta.is_managed, whole.meta.maintenance) = (meta.is_managed, Some(is_maintained));
             if !matches!(whole.kind, Some(Kind::Address | Kind::Service)) {
                 foreign.add(whole.name.as_bytes());
-                if let Some(copies) = unique.get(&whole.name) {
+                if let Some(copies) = unique.get(&whole.name).filter(|_| protocol >= COPIES_SOUGHT) {
                     // Each of them is looked for by its number.
                     foreign.add(&copies.unwrap_or(0).to_le_bytes());
                 }
@@ -333,7 +334,7 @@ mod tests {
     fn meta(text: &str) -> Meta {
         let web = "[[resource]]\nname = \"web\"\nkind = \"service\"\n";
         let desired = Arc::new(toml::from_str(&format!("{text}{web}")).expect("TOML"));
-        let catalogue = Catalogue::new(Version::default(), desired, false);
+        let catalogue = Catalogue::new(Version::default(), desired, false, COPIES_SOUGHT);
         catalogue.resource("web").expect("it is there").meta.clone()
     }
 

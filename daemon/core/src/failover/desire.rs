@@ -17,7 +17,7 @@ impl Failover {
         self.watch.timeout_ms = self.watch.timeout_ms.max(value.cluster.stonith_watchdog_timeout_ms);
         let news = self.catalogue.as_ref().map_or(News::Fact, |last| last.news(&value));
         self.desk.hear(news);
-        let catalogue = Catalogue::new(version, value, self.config.is_pair);
+        let catalogue = Catalogue::new(version, value, self.config.is_pair, self.protocol);
         for news in self.own.learn(&catalogue, &mut self.outputs) {
             self.tell_news(Some(news));
         }
@@ -50,7 +50,8 @@ impl Failover {
             instead = before;
             // What agents have written down, and what has failed, is true whatever is wanted.
             let desired = Arc::new(Desired { notes: value.notes.clone(), ..Desired::clone(&last) });
-            self.catalogue = Some(Arc::new(Catalogue::new(before, desired, self.config.is_pair)));
+            self.catalogue =
+                Some(Arc::new(Catalogue::new(before, desired, self.config.is_pair, self.protocol)));
             self.note_written();
         }
         let traits = &mut self.own.traits;
@@ -58,7 +59,7 @@ impl Failover {
             (traits.unread, traits.instead) = (version, instead);
             self.submit(&Message::Traits(self.own.traits.clone()));
         }
-        let partial = Catalogue::new(version, value, self.config.is_pair);
+        let partial = Catalogue::new(version, value, self.config.is_pair, self.protocol);
         for news in self.own.adopt(&partial) {
             self.tell_news(Some(news));
         }

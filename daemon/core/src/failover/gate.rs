@@ -36,6 +36,9 @@ impl Failover {
             {
                 return true;
             }
+            if self.book.has_other_shape(self.config.own, key) {
+                return true;
+            }
             let lone = self.catalogue.as_ref().map_or(Some(Role::Started), |known| known.lone(&key.resource));
             let Some(lone) = lone.filter(|lone| record.reaches(*lone)) else { return false };
             self.book.runners(key).any(|(slot, other)| slot != self.config.own && other.reaches(lone))

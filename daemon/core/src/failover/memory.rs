@@ -89,6 +89,9 @@ impl Failover {
             self.book.status(catalogue, &self.config.peers, self.moment(now_ns), self.quorate)?;
         for (slot, peer) in &self.config.peers {
             if status.nodes.iter().any(|node| node.name == peer.name && node.state == NodeState::Online) {
+                let failed =
+                    status.instances.iter_mut().filter(|it| it.failed.is_some() && it.node == peer.name);
+                failed.filter(|it| self.is_forgiven(*slot, it)).for_each(|it| it.failed = None);
                 continue;
             }
             for (name, failures) in self.failures_on(*slot).into_iter().filter(|(_, it)| it.lasting.is_some())
@@ -97,12 +100,21 @@ impl Failover {
                 let is_it = |it: &Instance| {
                     (&it.node, &it.resource, it.copy) == (&peer.name, &key.resource, key.copy)
                 };
-                if !catalogue.is_stray(&key) && !status.instances.iter().any(is_it) {
+                let is_wanted = catalogue.resource(&key.resource).is_some() && !catalogue.is_stray(&key);
+                if is_wanted && !status.instances.iter().any(is_it) {
                     status.instances.push(remembered(&peer.name, &key, failures));
                 }
             }
         }
         Some(status)
+    }
+
+    /// A member knows of this failure by its own disk alone, which has missed a clean-up.
+    fn is_forgiven(&self, slot: u8, instance: &Instance) -> bool {
+        let key = Key { resource: instance.resource.clone(), copy: instance.copy };
+        let record = self.book.nodes.get(&slot).and_then(|node| node.records.get(&key));
+        let written = self.written_on(slot).and_then(|written| written.get(&key.name())?.lasting);
+        record.is_some_and(|it| it.definition == 0 && !it.is_active()) && written.is_none()
     }
 
     /// Who is being fenced, by which member, and why, if this node has heard that.

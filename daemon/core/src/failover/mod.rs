@@ -188,9 +188,7 @@ impl Failover {
     pub fn handle(&mut self, input: Input, now_ns: u64) {
         let now = self.moment(now_ns);
         match input {
-            Input::Speak { protocol } => {
-                (self.protocol, self.own.is_migration_untold) = (protocol, protocol < wire::MIGRATIONS)
-            }
+            Input::Speak { protocol } => self.speak(protocol),
             Input::Nodes { peers, is_pair } => self.enrol(peers, is_pair),
             Input::Regular { view, quorate } => self.begin(view, quorate, now_ns),
             Input::Quorum { quorate } => {
@@ -428,8 +426,25 @@ impl Failover {
     fn enrol(&mut self, peers: BTreeMap<u8, Peer>, is_pair: bool) {
         self.book.enrol(peers.iter().map(|(slot, peer)| (*slot, peer.votes)).collect());
         (self.config.peers, self.config.is_pair) = (peers, is_pair);
+        self.catalogue_anew();
+    }
+
+    fn speak(&mut self, protocol: u8) {
+        self.own.is_migration_untold = protocol < wire::MIGRATIONS;
+        if std::mem::replace(&mut self.protocol, protocol) != protocol {
+            self.catalogue_anew();
+        }
+    }
+
+    /// The same desired state means something else now.
+    fn catalogue_anew(&mut self) {
         for known in [&mut self.catalogue, &mut self.partial].into_iter().flatten() {
-            *known = Arc::new(Catalogue::new(known.version, Arc::clone(&known.desired), is_pair));
+            *known = Arc::new(Catalogue::new(
+                known.version,
+                Arc::clone(&known.desired),
+                self.config.is_pair,
+                self.protocol,
+            ));
         }
         self.desk.hear(News::Fact);
     }

@@ -360,6 +360,10 @@ impl Failover {
             }
             let Some(mut order) = self.order_for(&transition, number, slot, catalogue) else { continue };
             order.after = firsts.iter().filter_map(|first| transition.name(*first)).collect();
+            if order.after.iter().any(|(key, _)| catalogue.is_stray(key)) {
+                // There may be a second one, which only the next plan is shown.
+                continue;
+            }
             // What waits on the node has to come in the same message as what it waits for: else the node could tell that
             // one thing has ended before it knows of the next, and the others would take the next for ended too.
             let is_safe = needs_all(&order, catalogue) || firsts.iter().any(|first| leaving[first].0);
@@ -437,9 +441,7 @@ impl Failover {
         }
         let is_early = match step.task {
             Task::Promote => !is_alone(transition, &order, catalogue),
-            Task::Start | Task::Probe => {
-                order.key.as_ref().is_some_and(|key| self.book.has_strays(&key.resource, catalogue))
-            }
+            Task::Start | Task::Probe => self.waits_for_strays(transition, step, catalogue),
             Task::Release => !self.is_empty(transition, slot),
             _ => false,
         };
@@ -455,6 +457,18 @@ impl Failover {
             order.target = steps.find(takes).and_then(|(item, _)| item.slot)?;
         }
         self.view.has(slot).then_some(order)
+    }
+
+    /// Copies of another shape have to go first. A look does not wait for those that are left alone: no node could leave until then.
+    fn waits_for_strays(&self, transition: &Transition, step: &Step, catalogue: &Catalogue) -> bool {
+        let ends = |other: &Step| {
+            other.task == Task::Fence || other.task == Task::Stop && other.resource == step.resource
+        };
+        self.book.strays(step.resource.as_deref().unwrap_or_default(), catalogue).any(|slot| {
+            let mut steps = transition.items.iter().zip(&transition.plan.steps);
+            step.task == Task::Start && self.view.has(slot)
+                || steps.any(|(item, other)| item.slot == Some(slot) && ends(other))
+        })
     }
 
     /// Nothing is under way on a node that wants to leave, and everything was looked for there.

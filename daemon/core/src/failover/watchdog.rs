@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringbeat_common::view::View;
 
 use super::catalogue::Catalogue;
-use super::wire::Message;
+use super::wire::{Message, STARVING};
 use super::{Failover, Key, Peer, Timer};
 use crate::mutation::Mutation;
 use crate::policy::desired::Fence;
@@ -75,6 +75,7 @@ impl Failover {
         let (Some(known), Some(peer)) = (self.known(), self.config.peers.get(&slot)) else { return false };
         let is_armed = self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_armed);
         is_armed
+            && self.protocol >= STARVING
             && self.quorate
             && self.view.has(slot)
             && known.desired.cluster.stonith_watchdog_timeout_ms != 0

@@ -24,6 +24,10 @@ use crate::policy::status::Lock;
 const MARK: u8 = 32;
 /// The first version in which records say how far a migration has come.
 pub(super) const MIGRATIONS: u8 = 2;
+/// From this one on numbered copies are in the digest of [`Message::Searched`].
+pub(super) const COPIES_SOUGHT: u8 = 3;
+/// From this one on a member that is ordered to fence itself lets its watchdog do that.
+pub(super) const STARVING: u8 = 3;
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_failover(bytes: &[u8]) -> bool {

@@ -52,7 +52,9 @@ impl Book {
                 name: peer.name.clone(),
                 // Those who were with it have forgotten it; what it held without a lease was written down.
                 state: if unleased.is_some() { NodeState::Unclean } else { state },
-                standby: node.records.iter().any(|(key, record)| catalogue.is_standby(key, record, now)),
+                // Who fences itself is about to be reset, whatever has become of the reason.
+                standby: self.fencing.get(slot) == Some(slot)
+                    || node.records.iter().any(|(key, record)| catalogue.is_standby(key, record, now)),
                 flapping: self.losses.get(slot).is_some_and(|losses| {
                     let threshold = cluster.node_failure_threshold;
                     let is_over = is_past(losses.last, cluster.node_failure_timeout_ms, now);

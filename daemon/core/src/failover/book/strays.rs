@@ -2,7 +2,7 @@
 //!
 //! The policy is shown one of them on each node, as the resource's first copy with a definition that has changed. So it is stopped in
 //! the order that constraints ask for, or its lost node is fenced; then the next plan is shown the next one. Nothing of that resource
-//! starts, or is looked for, while a member has one left.
+//! starts while one is left, on a member or on a node that is being fenced.
 
 use super::{Book, Node};
 use crate::failover::catalogue::Catalogue;
@@ -27,17 +27,33 @@ impl Node {
 
     /// The first one of a resource that may run here.
     fn stray(&self, resource: &str, catalogue: &Catalogue) -> Option<&Key> {
+        self.active(resource).find(|key| catalogue.is_stray(key))
+    }
+
+    /// The keys under which a resource may run here.
+    fn active<'n>(&'n self, resource: &str) -> impl Iterator<Item = &'n Key> {
         let from = Key { resource: resource.to_string(), copy: None };
-        let mut copies = self.records.range(from..).take_while(|(key, _)| key.resource == resource);
-        copies.find(|(key, record)| record.is_active() && catalogue.is_stray(key)).map(|(key, _)| key)
+        let copies = self.records.range(from..).take_while(move |(key, _)| key.resource == resource);
+        copies.filter(|(_, record)| record.is_active()).map(|(key, _)| key)
     }
 }
 
 impl Book {
-    /// A member has one of this resource left.
-    pub(in crate::failover) fn has_strays(&self, resource: &str, catalogue: &Catalogue) -> bool {
-        self.nodes
-            .iter()
-            .any(|(slot, node)| self.view.has(*slot) && node.stray(resource, catalogue).is_some())
+    /// The nodes that may have one of this resource left.
+    pub(in crate::failover) fn strays(
+        &self,
+        resource: &str,
+        catalogue: &Catalogue,
+    ) -> impl Iterator<Item = u8> {
+        self.nodes.iter().filter(|(_, node)| node.stray(resource, catalogue).is_some()).map(|(slot, _)| *slot)
+    }
+
+    /// Another member runs this resource with numbers and this one without, or the other way round. Whoever was away may not know yet
+    /// which of the two is wanted.
+    pub(in crate::failover) fn has_other_shape(&self, own: u8, key: &Key) -> bool {
+        let mut others = self.nodes.iter().filter(|(slot, _)| **slot != own && self.view.has(**slot));
+        others.any(|(_, node)| {
+            node.active(&key.resource).any(|other| other.copy.is_some() != key.copy.is_some())
+        })
     }
 }

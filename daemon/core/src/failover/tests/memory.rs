@@ -201,8 +201,9 @@ fn who_may_hold_something_without_a_lease_is_fenced_first_whoever_remembers() {
 
 /// It has failed on n0, and that is written down.
 fn failed_with(on_fail: &str) -> (Cluster, Desired) {
-    let text =
-        format!("{DUMMY}operations = [{{ action = 'monitor', interval_ms = 1000, on_fail = '{on_fail}' }}]");
+    let text = format!(
+        "[defaults]\nresource_stickiness = 1\n{DUMMY}operations = [{{ action = 'monitor', interval_ms = 1000, on_fail = '{on_fail}' }}]"
+    );
     let (mut cluster, mut desired) = (Cluster::new(3, &text), toml::from_str(&text).expect("TOML"));
     cluster.run();
     cluster.answer(Task::Monitor(1000), Ended::Failed);
@@ -245,4 +246,19 @@ fn a_standby_for_a_failure_outlasts_a_restart() {
     (0..3).for_each(|slot| cluster.boot(slot, &desired));
     cluster.view(0b111);
     assert_eq!(cluster.tasks(), [(1, Task::Start)]);
+}
+
+#[test]
+fn a_disk_that_has_missed_a_clean_up_stops_nothing() {
+    let (mut cluster, mut desired) = failed_with("stop");
+    let failures = desired.notes.memory.failures["n0"].clone();
+    cluster.view(0b110);
+    cluster.feed(1, Input::Cleanup { resource: None, slot: None });
+    cluster.turn();
+    cluster.commit(&mut desired, 3);
+    assert_eq!(cluster.tasks(), [(1, Task::Start)]);
+    cluster.begin(0);
+    cluster.feed(0, Input::Recalled { failures });
+    cluster.view(0b111);
+    assert_eq!(cluster.tasks(), []);
 }

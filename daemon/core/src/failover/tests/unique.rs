@@ -44,14 +44,14 @@ fn all_of_one_shape_are_stopped_before_any_of_the_next_one_starts() {
 fn a_lost_node_with_copies_of_the_old_shape_is_fenced_first() {
     let mut cluster = Cluster::new(3, &numbered(6));
     cluster.run();
-    commit(&mut cluster, &[0, 1, 2], 2, DUMMY);
+    commit(&mut cluster, &[0, 1, 2], 2, &alike());
     cluster.view(0b011);
     cluster.run();
     assert_eq!((running(&cluster).as_str(), &cluster.fences[..]), ("", &[(0, 2)][..]));
     cluster.feed(0, Input::Fenced { slot: 2, is_dead: true, reason: String::new() });
     cluster.turn();
     cluster.run();
-    assert_eq!(running(&cluster), "db");
+    assert_eq!(running(&cluster), "db db");
 }
 
 #[test]
@@ -73,4 +73,22 @@ fn one_that_is_given_up_takes_no_other_with_it() {
     cluster.run();
     let slot = cluster.answer(Task::Monitor(1000), Ended::Failed);
     assert_eq!(cluster.tasks(), [(slot, Task::Stop)]);
+}
+
+#[test]
+fn a_node_that_was_away_with_the_old_shape_stays_silent() {
+    let mut cluster =
+        Cluster::new(3, &format!("{WEB}[[clone]]\nname = 'all'\nof = 'web'\nglobally_unique = true"));
+    cluster.run();
+    let away = cluster.machines[2].clone();
+    cluster.view(0b011);
+    commit(&mut cluster, &[0, 1], 2, WEB);
+    cluster.run();
+    cluster.machines[2] = away;
+    cluster.feed(2, Input::Silent { is_silent: true });
+    cluster.view(0b111);
+    assert!(!cluster.opened.contains(&(2, cluster.epoch)));
+    commit(&mut cluster, &[2], 2, WEB);
+    cluster.run();
+    assert!(cluster.opened.contains(&(2, cluster.epoch)) && running(&cluster) == "web");
 }
