@@ -60,8 +60,8 @@ pub enum News {
     Regular {
         /// Its view.
         view: View,
-        /// Whether that has quorum.
-        quorate: bool,
+        /// Whether that has quorum; none: the quorum device has yet to say.
+        quorate: Option<bool>,
         /// Whether the gate of services was shut when it was installed.
         is_silent: bool,
         /// The version of messages that its ring speaks.

@@ -359,7 +359,10 @@ impl Worker {
                 for (slot, begins) in self.fences.enter(view) {
                     self.give(Input::Delayed { slot, begins });
                 }
-                self.give(Input::Regular { view, quorate });
+                self.give(Input::Regular { view, quorate: quorate == Some(true) });
+                if quorate.is_none() {
+                    self.give(Input::Undecided);
+                }
                 self.inspect(inspection::Input::Regular { members: view.members });
             }
             News::Quorum { quorate } => self.give(Input::Quorum { quorate }),

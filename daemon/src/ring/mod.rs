@@ -87,8 +87,8 @@ enum Order {
 /// How this node stood when a view was installed; failover hears it with the ring.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Standing {
-    /// The view has quorum.
-    pub quorate: bool,
+    /// The view has quorum; none: the quorum device has yet to say.
+    pub quorate: Option<bool>,
     /// The gate of services is shut.
     pub is_silent: bool,
 }

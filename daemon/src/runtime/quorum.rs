@@ -16,11 +16,15 @@ use crate::sys::clock::boot_ns;
 impl Runtime {
     /// The installed view is judged anew.
     pub(super) fn judged(&mut self, verdict: &Verdict) {
-        if verdict.is_open() || std::mem::replace(&mut self.views.quorate, verdict.quorate) == verdict.quorate
-        {
+        let was_undecided = std::mem::replace(&mut self.views.is_undecided, verdict.is_open());
+        let Some(quorate) = verdict.decided() else { return };
+        let has_changed = std::mem::replace(&mut self.views.quorate, quorate) != quorate;
+        if has_changed || was_undecided {
+            self.started.failover.tell(News::Quorum { quorate });
+        }
+        if !has_changed {
             return;
         }
-        self.started.failover.tell(News::Quorum { quorate: verdict.quorate });
         let view = self.views.membership.installed().view;
         let kind = if verdict.quorate { "quorum_gained" } else { "quorum_lost" };
         let mut text = format!(

@@ -26,8 +26,9 @@ impl Runtime {
             match said {
                 Said::Regular { view, stamp_ns } => {
                     // What was judged while it formed came to failover before the ring did.
-                    let quorate = self.views.membership.is_quorate();
-                    self.started.failover.tell(News::Quorum { quorate });
+                    if let Some(quorate) = self.views.membership.quorum().verdict().decided() {
+                        self.started.failover.tell(News::Quorum { quorate });
+                    }
                     self.tell_view("ring_formed", &view, stamp_ns, None);
                 }
                 Said::Lost { view } => {

@@ -78,6 +78,8 @@ pub struct Views {
     lease_differs: bool,
     /// Whether the installed view was told to be quorate.
     pub(super) quorate: bool,
+    /// The quorum device is being asked.
+    pub(super) is_undecided: bool,
     /// Messages that were not taken, whatever the reason.
     pub refused: u64,
     /// Peers with which this build has no version of messages in common, and what they speak.
@@ -165,6 +167,7 @@ impl Views {
             ceiling: started.reserve.found().ceiling,
             lease_differs: false,
             quorate: false,
+            is_undecided: false,
             refused: 0,
             apart: BTreeMap::new(),
         }
@@ -356,7 +359,8 @@ impl Runtime {
         }
         // The addresses first: they are what somebody waits for.
         let is_silent = !self.started.plane.lease().serves();
-        self.started.ring.form(view, Standing { quorate: self.views.membership.is_quorate(), is_silent });
+        let quorate = self.views.membership.quorum().verdict().decided();
+        self.started.ring.form(view, Standing { quorate, is_silent });
     }
 
     /// Opens the gate of what the desired state runs here, all members of `view` having said what they run, and nothing that

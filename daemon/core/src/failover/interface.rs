@@ -156,6 +156,9 @@ pub enum Input {
         /// Why not, for people.
         reason: String,
     },
+    /// Right behind [`Input::Regular`]: the quorum device may still give this view its quorum. Nothing is planned, so nothing is stopped,
+    /// until [`Input::Quorum`].
+    Undecided,
     /// Right before [`Input::Regular`]: no device has been asked yet for the [`Output::Fence`] of one of its members.
     Delayed {
         /// The slot.

@@ -130,6 +130,8 @@ pub struct Failover {
     protocol: u8,
     view: View,
     quorate: bool,
+    /// See [`Input::Undecided`].
+    is_undecided: bool,
     /// The configuration is transitional: what comes is heard, and nothing is done.
     is_over: bool,
     book: Book,
@@ -169,6 +171,7 @@ impl Failover {
             protocol: Versions::OWN.newest,
             view: View::NONE,
             quorate: false,
+            is_undecided: false,
             is_over: true,
             desk: Desk::default(),
             catalogue: None,
@@ -191,7 +194,9 @@ impl Failover {
             Input::Speak { protocol } => self.speak(protocol),
             Input::Nodes { peers, is_pair } => self.enrol(peers, is_pair),
             Input::Regular { view, quorate } => self.begin(view, quorate, now_ns),
+            Input::Undecided => self.is_undecided = true,
             Input::Quorum { quorate } => {
+                self.is_undecided = false;
                 self.desk.is_stale |= quorate != self.quorate;
                 self.quorate = quorate;
                 self.own.set_quorate(quorate);
@@ -359,6 +364,7 @@ impl Failover {
 
     fn begin(&mut self, view: View, quorate: bool, now_ns: u64) {
         self.count_losses(view, quorate, now_ns);
+        self.is_undecided = false;
         let company = self.view.members;
         let has_coordinated = self.coordinator() == Some(self.config.own);
         (self.view, self.quorate, self.is_over, self.is_open) = (view, quorate, false, false);

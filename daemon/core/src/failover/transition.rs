@@ -226,7 +226,7 @@ impl Failover {
     /// Plans and orders, if that is this node's part.
     pub(super) fn coordinate(&mut self, now_ns: u64) {
         let may = self.book.is_whole() || self.mutation == Mutation::PlannedEarly;
-        let leads = may && !self.is_over && self.coordinator() == Some(self.config.own);
+        let leads = may && !self.is_over && !self.is_undecided && self.coordinator() == Some(self.config.own);
         // Whoever cannot read the last state plans again only once all know that, and nobody else can.
         let is_known = self.cannot_read(self.config.own) == (self.own.traits.unread != Version::default());
         let Some(catalogue) = self.catalogue.clone().filter(|_| leads && is_known) else { return };

@@ -209,6 +209,8 @@ impl Quorum {
     /// Goes on where a daemon before this one stopped in a planned hand-over, under the view that is installed.
     pub fn take_over(&mut self, said: Said, now_ns: u64) {
         *self.own_mut() = said;
+        // The members are the same, but what the device has said of them went with that daemon.
+        self.answer_until_ns = self.config.rule.device.map(|device| after_ms(now_ns, device.sync_timeout_ms));
         self.handle(Input::View { epoch: said.epoch, members: said.members }, now_ns);
     }
 

@@ -123,6 +123,11 @@ impl Verdict {
         self.why == Why::DeviceAsked
     }
 
+    /// Whether they are quorate; none while that [is open](Self::is_open).
+    pub fn decided(&self) -> Option<bool> {
+        (!self.is_open()).then_some(self.quorate)
+    }
+
     /// How they may take over from others.
     pub const fn takeover(&self) -> Takeover {
         match (self.quorate, self.majority) {

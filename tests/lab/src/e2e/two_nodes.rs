@@ -25,6 +25,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "two_nodes/parted", needs: ALL, timeout: LONG, run: parted },
     Test { name: "two_nodes/left_in_order", needs: ALL, timeout: LONG, run: left_in_order },
     Test { name: "two_nodes/changed_alone", needs: ALL, timeout: LONG, run: changed_alone },
+    Test { name: "two_nodes/with_a_quorum_device", needs: ALL, timeout: LONG, run: with_a_device },
 ];
 
 const NODES: [&str; 2] = ["n1", "n2"];
@@ -39,9 +40,13 @@ struct Pair {
 
 impl Pair {
     fn up(ctx: &Ctx) -> Result<Self> {
+        Self::under(ctx, "two_node = true")
+    }
+
+    fn under(ctx: &Ctx, rule: &str) -> Result<Self> {
         let lab = Lab::up(LabSpec { nodes: 2, addresses: Vec::new(), ..ctx.spec() })?;
         for node in lab.nodes() {
-            configure(&node, |text| format!("{text}\n[quorum]\ntwo_node = true\n"))?;
+            configure(&node, |text| format!("{text}\n[quorum]\n{rule}\n"))?;
         }
         lab.start_all()?;
         all_up(&lab)?;
@@ -197,5 +202,28 @@ fn changed_alone(ctx: &mut Ctx) -> Result<()> {
         Ok(client(&back)?.state(None)?.value.is_some_and(|wanted| wanted.contains("standby = true")))
     })?;
     pair.judge()?;
+    pair.down()
+}
+
+/// The idle one dies. Nothing is done while the device is asked, and what it answers is acted on.
+fn with_a_device(ctx: &mut Ctx) -> Result<()> {
+    let pair =
+        Pair::under(ctx, "device.votes = 1\ndevice.timeout_ms = 60000\ndevice.sync_timeout_ms = 60000")?;
+    let (held, other) = pair.roles()?;
+    let node = pair.lab.node(&held)?;
+    let says = |word| {
+        let view = client(&node)?.quorum()?.view.context("no view")?;
+        node.output("ringbeat", &["quorum", "device", word, "--view", &view.epoch.to_string()])
+    };
+    pair.lab.crash(&other)?;
+    wait("it is alone", || Ok(!client(&node)?.quorum()?.quorate))?;
+    stays(&pair.lab, &Some(held.clone()))?;
+    ensure!(!pair.fence.wants(&other), "it fences without a quorum");
+    says("yes")?;
+    wait("the other one is to be fenced", || Ok(pair.fence.wants(&other)))?;
+    pair.fence.let_go(&other)?;
+    stays(&pair.lab, &Some(held.clone()))?;
+    says("no")?;
+    wait("it stops", || Ok(answers(&pair.lab)?.is_none()))?;
     pair.down()
 }
