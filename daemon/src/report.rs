@@ -16,6 +16,7 @@ use ringbeat_core::detector;
 use ringbeat_core::membership::{NOBODY, choice::bits};
 use ringbeat_core::protocol::Versions;
 use ringbeat_core::quorum::Takeover;
+use ringbeat_core::state::{Short, Standing};
 
 use crate::agreed::version_of;
 use crate::control::Reply;
@@ -83,6 +84,15 @@ fn handover(runtime: &mut Runtime, ms: u32) -> Reply {
     }
     if runtime.started.pins.is_none() {
         let text = "nothing is pinned, so there is nothing to hand over; restart the daemon as it is";
+        return Reply::Error(ErrorReply::new(code::WRONG_STATE, text));
+    }
+    let state = runtime.started.ring.state().now();
+    if state.standing == Standing::Short(Short::Votes)
+        && state.committed.is_some()
+        && runtime.quorum_report().quorate
+    {
+        let text = "too few nodes are here for the next daemon to get the desired state; start the others, or, of two nodes, \
+                    turn the other one off and say so with `ringbeat fence NODE --confirm`";
         return Reply::Error(ErrorReply::new(code::WRONG_STATE, text));
     }
     Reply::Handover(HandoverReport { ms, until_ns: runtime.hand_over(ms) })

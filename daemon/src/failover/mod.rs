@@ -13,6 +13,7 @@
 
 mod acts;
 mod addresses;
+mod bequest;
 mod descriptions;
 mod fences;
 mod inherited;
@@ -100,6 +101,11 @@ pub enum News {
     Watchdog {
         /// It is armed.
         is_armed: bool,
+    },
+    /// Another daemon is to go on for this one.
+    HandOver {
+        /// Until then, in ns.
+        until_ns: u64,
     },
     /// This node wants to leave.
     Leaving,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 
@@ -130,6 +131,8 @@ pub(super) struct Worker {
     /// The same as the main loop was told it, and whether something here needs fencing.
     wished: Option<(u64, bool)>,
     sysrq: Option<Sysrq>,
+    /// The file of attributes for the next daemon.
+    pub(super) bequest: PathBuf,
     pub(super) own: u8,
     pub(super) is_witness: bool,
     /// The ring's, as the last regular configuration had it.
@@ -186,6 +189,7 @@ impl Worker {
             watchdog_ms: 0,
             wished: None,
             sysrq,
+            bequest: config.cluster().control().with_extension("attributes"),
             machine,
             next,
             names,
@@ -210,6 +214,7 @@ impl Worker {
             looked: BTreeMap::new(),
         };
         worker.recall();
+        worker.take_bequest();
         worker.report_left(&open);
         Ok(worker)
     }
@@ -388,6 +393,7 @@ impl Worker {
                 self.ended(id, Ended::Cancelled, "its view is over".to_owned());
             }
             News::Watchdog { is_armed } => self.give(Input::Watchdog { is_armed }),
+            News::HandOver { until_ns } => self.bequeath(until_ns),
             News::Leaving => {
                 self.leaving = Some(0);
                 self.give(Input::Leaving);

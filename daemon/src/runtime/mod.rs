@@ -454,6 +454,7 @@ impl Runtime {
         let until_ns = boot_ns() + u64::from(ms) * 1_000_000;
         self.handover_until_ns = until_ns;
         self.started.plane.hand_over(until_ns);
+        self.started.failover.tell(crate::failover::News::HandOver { until_ns });
         self.say();
         let mut event = self.record("handover", boot_ns());
         event.text = Some(format!("this daemon may be away for {ms} ms"));

@@ -179,6 +179,8 @@ fn left_in_order(ctx: &mut Ctx) -> Result<()> {
     pair.lab.node(&held)?.stop(LONG)?;
     pair.serves(&other)?;
     ensure!(!pair.fence.wants(&held), "it is fenced, though it has left");
+    let refused = pair.lab.node(&other)?.output("ringbeat", &["handover", "--ms", "100"])?;
+    ensure!(String::from_utf8_lossy(&refused.stderr).contains("too few nodes"), "{refused:?}");
     pair.judge()?;
     pair.down()
 }

@@ -21,6 +21,7 @@ use crate::{
 };
 
 pub(super) const TESTS: &[Test] = &[
+    Test { name: "upgrade/keeps_what_it_reaches", needs: ALL, timeout: LONG, run: keeps_what_it_reaches },
     Test { name: "upgrade/one_node_at_a_time", needs: ALL, timeout: LONG, run: one_at_a_time },
     Test { name: "upgrade/what_runs_stays", needs: ALL, timeout: LONG, run: what_runs_stays },
     Test { name: "upgrade/too_far_apart", needs: ALL, timeout: LONG, run: too_far_apart },
@@ -211,5 +212,26 @@ fn state_of_a_later_build(ctx: &mut Ctx) -> Result<()> {
     n1.stop(PATIENCE)?;
     n1.start(&StartOptions::default())?;
     wait("the build of the others brings it back", || is_on("n1"))?;
+    lab.down()
+}
+
+/// A service that may run only where clients are reached goes on, though its node's new daemon has not looked yet.
+fn keeps_what_it_reaches(ctx: &mut Ctx) -> Result<()> {
+    let lab = of_build(ctx, (1, 2))?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    let desired = "[[reach]]\nname = 'clients'\naddresses = ['10.78.0.250']\n\
+        [[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', 'infinity'] }\n\
+        [[location]]\nname = 'there'\nresource = 'web'\nnode = 'n2'\nscore = 10\n\
+        [[location]]\nname = 'near'\nresource = 'web'\nscore = '-INFINITY'\n\
+        rule = { all = [{ attribute = { name = 'clients', is = 'not_defined' } }] }";
+    apply(&n1, desired)?;
+    wait("it runs on n2", || Ok(runs_on(&n1, "web")? == ["n2"]))?;
+    quiet();
+    let since = client(&n1)?.stats()?.events_told;
+    upgrade(&n2, (1, 2))?;
+    all_up(&lab)?;
+    quiet();
+    let events = client(&n1)?.events(Some(since), None)?;
+    ensure!(events.iter().all(|event| event.kind != "ordered"), "something was done: {events:#?}");
     lab.down()
 }

@@ -1,0 +1,39 @@
+//! What a node reaches and how well it is, across a planned restart of its daemon.
+//!
+//! The next daemon needs a moment to find that out again, and by the first plan its node would have lost what rules keep there. So it
+//! begins with what this one knew. Deliberately not here: other attributes. Agents set theirs anew, and some only if they find none.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use ringbeat_core::failover::Input;
+
+use super::worker::Worker;
+use crate::sys::clock::boot_ns;
+
+impl Worker {
+    /// Leaves them for a daemon that starts until then, in ns. The file is beside the control socket, and goes with the machine's boot.
+    pub(super) fn bequeath(&self, until_ns: u64) {
+        let is_reach = |name: &str| self.desired.iter().flat_map(|it| &it.reaches).any(|it| it.name == name);
+        let mut attributes = self.machine.attributes().clone();
+        attributes.retain(|name, _| name.starts_with("#health") || is_reach(name));
+        let text = toml::to_string(&attributes).unwrap_or_default();
+        if let Err(error) = fs::write(&self.bequest, format!("{until_ns}\n{text}")) {
+            tracing::warn!(%error, file = %self.bequest.display(), "the next daemon begins without this node's attributes");
+        }
+    }
+
+    /// Takes them, before the first view. What is late or cannot be read is as much as nothing.
+    pub(super) fn take_bequest(&mut self) {
+        let text = fs::read_to_string(&self.bequest).unwrap_or_default();
+        let _ = fs::remove_file(&self.bequest);
+        let fresh = text
+            .split_once('\n')
+            .filter(|(until_ns, _)| until_ns.parse().is_ok_and(|it: u64| boot_ns() < it));
+        let attributes: Option<BTreeMap<String, String>> =
+            fresh.and_then(|(_, text)| toml::from_str(text).ok());
+        for (name, value) in attributes.unwrap_or_default() {
+            self.machine.handle(Input::Attribute { name, value: Some(value) }, boot_ns());
+        }
+    }
+}
