@@ -47,6 +47,8 @@ pub(super) struct Host<'a> {
     /// It cannot read the desired state.
     pub(super) outdated: bool,
     pub(super) leaving: bool,
+    /// It is in maintenance and has left in good order: what runs there is left alone, and so is the host.
+    pub(super) excused: bool,
     pub(super) probed: bool,
     pub(super) silent: bool,
     /// It has to be fenced, for this reason.

@@ -292,6 +292,7 @@ impl<'a> Board<'a> {
                         }
                         _ => {}
                     },
+                    NodeState::Unclean if self.hosts[host].excused && !is_orphan => {}
                     NodeState::Unclean
                         if can_fence && instance.role.is_active() && self.outlives_loss(unit, instance) =>
                     {
@@ -311,7 +312,7 @@ impl<'a> Board<'a> {
             if lost && !host.probed || host.state == NodeState::Unseen && cluster.startup_fencing {
                 let reason = format!("nobody knows whether it runs {required}");
                 host.fence.get_or_insert(reason);
-            } else if lost && !self.status.majority {
+            } else if lost && !self.status.majority && !host.excused {
                 let reason = format!("it is lost, and may have a quorum too, and start {required}");
                 host.fence.get_or_insert(reason);
             }
@@ -562,6 +563,7 @@ fn hosts<'a>(desired: &'a Desired, status: &'a Status) -> Vec<Host<'a>> {
             maintenance: settings.is_some_and(|node| node.maintenance),
             outdated: node.outdated,
             leaving: node.leaving,
+            excused: node.released && settings.is_some_and(|node| node.maintenance),
             probed: node.probed,
             silent: node.silent,
             fence: None,

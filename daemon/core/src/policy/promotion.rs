@@ -59,7 +59,9 @@ impl Board<'_> {
         for copy in self.units[clone].members.clone() {
             self.rate(clone, copy);
         }
-        let order = self.by_rank(clone);
+        let mut order = self.by_rank(clone);
+        // Those that are left as they are have their places already, whatever their rank.
+        order.sort_by_cached_key(|copy| self.singles(*copy).iter().all(|single| self.units[*single].managed));
         let mut promoted = vec![0; self.hosts.len()];
         let mut count = 0;
         for copy in order {

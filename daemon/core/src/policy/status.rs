@@ -79,6 +79,9 @@ pub struct NodeStatus {
     /// It wants to leave, and waits until nothing runs on it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub leaving: bool,
+    /// It is unclean only for what it was told to leave running when it left.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub released: bool,
     /// Whatever is not in [`Status::instances`] is known not to run there. False: it has to be looked for.
     #[serde(default = "yes")]
     pub probed: bool,
@@ -111,6 +114,7 @@ impl NodeStatus {
             flapping: false,
             outdated: false,
             leaving: false,
+            released: false,
             probed: true,
             silent: false,
             notes: BTreeMap::new(),

@@ -64,6 +64,7 @@ impl Book {
                 outdated: traits.unread != Version::default()
                     && (traits.unread <= catalogue.version || traits.instead < catalogue.version),
                 leaving: traits.is_leaving && state == NodeState::Online,
+                released: traits.is_released && state == NodeState::Unclean && !node.is_doubtful(),
                 probed: is_searched && !node.records.iter().any(|(key, record)| is_open(key, record)),
                 silent: traits.is_silent && state == NodeState::Online,
                 notes: catalogue.desired.notes.nodes.get(&peer.name).map(values).unwrap_or_default(),

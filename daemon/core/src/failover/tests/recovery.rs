@@ -1,5 +1,6 @@
 //! What follows a failure is done whole, and has an end.
 
+use super::single::commit;
 use super::*;
 
 /// One copy, which is promoted.
@@ -60,4 +61,17 @@ fn monitors_end_with_what_a_clean_up_finds_stopped() {
     cluster.turn();
     assert_eq!(cluster.tasks(), [(0, Task::Start)]);
     assert_eq!(cluster.acts.len(), 1, "{:?}", cluster.acts);
+}
+
+#[test]
+fn a_node_in_maintenance_may_leave_with_what_it_runs() {
+    let mut cluster = Cluster::new(3, DUMMY);
+    cluster.run();
+    commit(&mut cluster, &[0, 1, 2], 2, &format!("{DUMMY}[[node]]\nname = 'n0'\nmaintenance = true"));
+    cluster.feed(0, Input::Leaving);
+    cluster.turn();
+    cluster.view(0b110);
+    assert!(cluster.tasks().is_empty() && cluster.fences.is_empty(), "{:?}", cluster.fences);
+    commit(&mut cluster, &[1, 2], 3, DUMMY);
+    assert_eq!((cluster.tasks(), &cluster.fences[..]), (vec![], &[(1, 0)][..]));
 }
