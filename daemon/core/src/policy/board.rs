@@ -130,6 +130,7 @@ pub(super) struct Unit {
     pub(super) multiple: MultipleActive,
     pub(super) migrates: bool,
     pub(super) critical: bool,
+    pub(super) minds_health: bool,
     pub(super) managed: bool,
     /// It is not even watched.
     pub(super) maintained: bool,

@@ -228,6 +228,7 @@ impl<'a> Board<'a> {
             fence: Fence::Required,
             multiple: meta.multiple_active.unwrap_or(MultipleActive::StopStart),
             migrates: meta.allow_migrate.unwrap_or(false),
+            minds_health: meta.allow_unhealthy_nodes != Some(true),
             critical: meta.critical.unwrap_or(true),
             managed: !maintenance && meta.is_managed.unwrap_or(true),
             maintained: maintenance,

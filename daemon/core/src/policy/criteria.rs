@@ -106,7 +106,9 @@ impl Board<'_> {
             let sum = all.values().fold(base, |sum, health| sum.plus(worth(health)));
             if sum != Score::ZERO {
                 for top in self.top.clone() {
-                    self.prefer(top, &[(host, sum)], Cause::Health, Discovery::Always);
+                    if self.singles(top).iter().any(|single| self.units[*single].minds_health) {
+                        self.prefer(top, &[(host, sum)], Cause::Health, Discovery::Always);
+                    }
                 }
             }
         }

@@ -176,6 +176,9 @@ pub struct Meta {
     /// False: colocations in which it follows do not move what it follows. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub critical: Option<bool>,
+    /// The health of nodes does not count for it: for the agents that watch that health. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_unhealthy_nodes: Option<bool>,
     /// What keeps it single. Default: `lease` for addresses and services, else `required`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<Fence>,
@@ -291,6 +294,7 @@ impl Meta {
             multiple_active: self.multiple_active.or(outer.multiple_active),
             allow_migrate: self.allow_migrate.or(outer.allow_migrate),
             critical: self.critical.or(outer.critical),
+            allow_unhealthy_nodes: self.allow_unhealthy_nodes.or(outer.allow_unhealthy_nodes),
             fence: self.fence.or(outer.fence),
         }
     }
