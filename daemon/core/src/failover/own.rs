@@ -354,6 +354,10 @@ impl Own {
             self.looks.retain(|_, of| *of != key);
             record.failed = record.failed.filter(|_| !record.is_cleaned());
         }
+        if task == Task::Reload {
+            // They would go on with the parameters before; the next plan has them begin anew.
+            end_monitors(&mut self.acts, (&key, record), outputs);
+        }
         record.claim(order);
         record.begin(task);
         record.hold(self.quorate);
@@ -591,6 +595,17 @@ impl Own {
     fn on_fail(&self, key: &Key, failed: Failed) -> Option<OnFail> {
         self.definitions.get(key).and_then(|resource| on_fail(resource, failed))
     }
+}
+
+/// Ends all monitors of a resource, where no stop does that.
+fn end_monitors(
+    acts: &mut BTreeMap<u64, (Key, Task)>,
+    (key, record): (&Key, &mut Record),
+    outputs: &mut impl Extend<Output>,
+) {
+    record.monitors.clear();
+    let monitors = acts.extract_if(.., |_, (of, task)| of == key && matches!(task, Task::Monitor(_)));
+    outputs.extend(monitors.map(|(id, _)| Output::Cancel { id }));
 }
 
 /// The kernel's gate can isolate it.

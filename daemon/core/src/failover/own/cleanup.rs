@@ -6,7 +6,7 @@
 
 use ringbeat_common::view::View;
 
-use super::{Own, plain};
+use super::{Own, end_monitors, plain};
 use crate::failover::catalogue::{Catalogue, operation};
 use crate::failover::record::{Ended, Key};
 use crate::failover::wire::Update;
@@ -83,11 +83,7 @@ impl Own {
             record.fail(Action::Monitor, 0, now);
         }
         if ended == Ended::Stopped {
-            // No stop will end them.
-            record.monitors.clear();
-            let monitors =
-                self.acts.extract_if(.., |_, (of, task)| *of == key && matches!(task, Task::Monitor(_)));
-            outputs.extend(monitors.map(|(id, _)| Output::Cancel { id }));
+            end_monitors(&mut self.acts, (&key, record), outputs);
         }
         record.hold(self.quorate);
         Some(Update { key, record: record.clone(), ended: None, reason: reason.to_string() })

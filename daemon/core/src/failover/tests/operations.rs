@@ -159,3 +159,23 @@ fn nobody_is_fenced_for_answering_a_cleanup_later_than_another() {
     cluster.answer(Task::Probe, Ended::Stopped);
     assert_eq!(cluster.fences, []);
 }
+
+#[test]
+fn monitors_have_the_parameters_of_a_reload() {
+    let with = |fake| {
+        format!(
+            "{DUMMY}parameters = {{ fake = '{fake}' }}\noperations = [{{ action = 'monitor', interval_ms = 1000 }}]"
+        )
+    };
+    let mut cluster = Cluster::new(1, &with("old"));
+    cluster.feed(
+        0,
+        Input::Reloadable { agent: "heartbeat:Dummy".to_string(), parameters: vec!["fake".to_string()] },
+    );
+    cluster.run();
+    single::commit(&mut cluster, &[0], 2, &with("new"));
+    assert_eq!(cluster.tasks(), [(0, Task::Reload)]);
+    let told: Vec<String> =
+        cluster.acts.iter().map(|(_, act)| act.resource.parameters["fake"].to_string()).collect();
+    assert_eq!(told, ["new"]);
+}
