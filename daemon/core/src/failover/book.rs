@@ -470,6 +470,12 @@ impl Book {
         }
     }
 
+    /// One resource, or all, need not wait for this node any more.
+    pub(super) fn unlock(&mut self, resource: Option<&str>, node: &str) {
+        self.locks.0 = self.view;
+        self.locks.1.retain(|lock| lock.node != node || resource.is_some_and(|name| name != lock.resource));
+    }
+
     /// Failures are forgotten.
     pub(super) fn clean(&mut self, resource: Option<&str>, slot: Option<u8>) {
         self.fence_failures.clear();

@@ -105,6 +105,11 @@ impl Failover {
                 }
                 self.note_cleanup(resource.as_deref(), slot);
                 self.book.clean(resource.as_deref(), slot);
+                if let Some(peer) =
+                    slot.and_then(|slot| self.config.peers.get(&slot)).filter(|_| self.quorate)
+                {
+                    self.book.unlock(resource.as_deref(), &peer.name);
+                }
                 self.faults.clear();
                 if slot.is_none_or(|slot| slot == self.config.own) {
                     // News from before, on their way, would bring them back.

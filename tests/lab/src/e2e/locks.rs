@@ -59,6 +59,13 @@ fn waits_for_its_node(ctx: &mut Ctx) -> Result<()> {
     let lines = sheet.lines()?;
     ensure!(lines.iter().all(|line| line.starts_with("n3 ")), "it was elsewhere meanwhile: {lines:#?}");
 
+    ctx.step("somebody says that it need not wait");
+    waits()?;
+    let cleaned = n1.output("ringbeat", &["resource", "cleanup", "disk", "--node", "n3"])?;
+    ensure!(cleaned.status.success(), "{cleaned:?}");
+    runs_elsewhere()?;
+    comes_back()?;
+
     ctx.step("another one takes it after a while");
     lock(LIMIT)?;
     let began = Instant::now();
