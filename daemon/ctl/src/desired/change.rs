@@ -18,7 +18,7 @@ use super::draft::{self, Draft};
 use super::edits::Ground;
 use super::inspection::{Remark, inspect};
 use super::outlook::Outlook;
-use super::{current, parse, refused};
+use super::{current, parse_edited, refused};
 use crate::cluster::{Cluster, status_of};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -193,7 +193,7 @@ impl Change<'_> {
         is_whole: bool,
     ) -> Result<Applied, Failure> {
         let Manner { check, force, .. } = *self.manner;
-        let desired = parse(after, NAME, &self.cluster.nodes()?)?;
+        let desired = parse_edited(after, if is_whole { "" } else { before }, NAME, &self.cluster.nodes()?)?;
         if before == after && !(check && is_whole) {
             return Ok(Applied::new(None, (before, after), None));
         }

@@ -90,10 +90,31 @@ pub(crate) fn parse(text: &str, name: &str, nodes: &[String]) -> Result<Desired,
     Ok(desired)
 }
 
+/// The same for what was made of a state that is in force. That may name nodes which have left the configuration since, and nobody
+/// should have to mend that first to move a service.
+pub(crate) fn parse_edited(
+    text: &str,
+    before: &str,
+    name: &str,
+    nodes: &[String],
+) -> Result<Desired, Failure> {
+    let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
+    let desired: Desired = toml::from_str(text).map_err(|error| refused(name, text, &error))?;
+    let (old, fatal) =
+        (toml::from_str::<Desired>(before).unwrap_or_default().check(&nodes), desired.check(&[]));
+    let mut faults = desired.check(&nodes);
+    faults.retain(|fault| fatal.contains(fault) || old.iter().all(|old| old.what != fault.what));
+    refuse_any(&faults, name).map(|()| desired)
+}
+
 /// Refuses a desired state with faults, and tells all of them.
 pub(crate) fn faultless(desired: &Desired, name: &str, nodes: &[String]) -> Result<(), Failure> {
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    let faults: Vec<String> = desired.check(&nodes).iter().map(ToString::to_string).collect();
+    refuse_any(&desired.check(&nodes), name)
+}
+
+fn refuse_any(faults: &[impl ToString], name: &str) -> Result<(), Failure> {
+    let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
     if faults.is_empty() { Ok(()) } else { Err(Failure::Desired { file: name.to_owned(), faults }) }
 }
 
@@ -138,6 +159,15 @@ fn changes(report: &StateReport, screen: Screen) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_has_left_does_not_stand_in_the_way_of_an_edit() {
+        let standby = |node| format!("[[node]]\nname = '{node}'\nstandby = true\n");
+        let is_taken = |node| {
+            parse_edited(&(standby("n3") + &standby(node)), &standby("n3"), "", &["n1".to_owned()]).is_ok()
+        };
+        assert_eq!(["n1", "n7"].map(is_taken), [true, false]);
+    }
 
     #[test]
     fn what_is_refused_says_where() {

@@ -128,7 +128,8 @@ impl Source {
     fn load(&self, cluster: &Cluster<'_>) -> Result<(Desired, Status), Failure> {
         let Some(file) = &self.file else {
             let (text, _) = desired::current(cluster.socket)?;
-            let desired = desired::parse(&text, "the cluster's desired state", &cluster.nodes()?)?;
+            let desired =
+                desired::parse_edited(&text, &text, "the cluster's desired state", &cluster.nodes()?)?;
             return Ok((desired, cluster.known_present()?.1));
         };
         let (text, name) = (read(file)?, file.to_string_lossy());
