@@ -47,6 +47,8 @@ pub(super) struct Measured {
     three_fdatasync_ms: Quantiles,
     /// The median for all three, less that of the disk with three at once.
     beyond_of_three_ms: f64,
+    /// As `all_three_ms`, with resources instead of comments: each daemon reads and plans them beside it, on the same cores.
+    all_three_with_resources_ms: Quantiles,
     runs: usize,
     machine: MachineReport,
 }
@@ -56,16 +58,17 @@ pub(super) fn run(args: &BenchArgs, runs: usize) -> Result<Measured> {
     let spec = LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() };
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
     let (majority_ms, all_ms, fdatasync_ms, both_fdatasync_ms) = in_lab(spec.clone(), |lab| {
-        let majority_ms = changes(lab, runs)?;
+        let majority_ms = changes(lab, runs, text)?;
         lab.node("n3")?.stop(PATIENCE)?;
-        Ok((majority_ms, changes(lab, runs)?, disk(lab, runs, 1)?, disk(lab, runs, 2)?))
+        Ok((majority_ms, changes(lab, runs, text)?, disk(lab, runs, 1)?, disk(lab, runs, 2)?))
     })?;
-    let (all_three_ms, three_fdatasync_ms) = in_lab(LabSpec { nodes: 4, ..spec }, |lab| {
-        // At the first start a change needs all four.
-        settled(&mut Client::connect(&lab.node("n1")?.socket()?)?)?;
-        lab.node("n4")?.stop(PATIENCE)?;
-        Ok((changes(lab, runs)?, disk(lab, runs, 3)?))
-    })?;
+    let (all_three_ms, three_fdatasync_ms, all_three_with_resources_ms) =
+        in_lab(LabSpec { nodes: 4, ..spec }, |lab| {
+            // At the first start a change needs all four.
+            settled(&mut Client::connect(&lab.node("n1")?.socket()?)?)?;
+            lab.node("n4")?.stop(PATIENCE)?;
+            Ok((changes(lab, runs, text)?, disk(lab, runs, 3)?, changes(lab, runs, resources)?))
+        })?;
     let beyond_ms = all_ms.p50 - both_fdatasync_ms.p50;
     let beyond_of_three_ms = all_three_ms.p50 - three_fdatasync_ms.p50;
     Ok(Measured {
@@ -78,6 +81,7 @@ pub(super) fn run(args: &BenchArgs, runs: usize) -> Result<Measured> {
         all_three_ms,
         three_fdatasync_ms,
         beyond_of_three_ms,
+        all_three_with_resources_ms,
         runs,
         machine: machine.report()?,
     })
@@ -97,7 +101,7 @@ fn settled(client: &mut Client) -> Result<Option<String>> {
 }
 
 /// So many changes of all of the state, one after the other, each until it was told.
-fn changes(lab: &Lab, runs: usize) -> Result<Quantiles> {
+fn changes(lab: &Lab, runs: usize, text: fn(usize) -> String) -> Result<Quantiles> {
     let mut client = Client::connect(&lab.node("n1")?.socket()?)?;
     let mut version = settled(&mut client)?;
     let mut took_ms = Vec::with_capacity(runs);
@@ -119,6 +123,17 @@ fn text(run: usize) -> String {
     let mut text = lines.take(STATE_BYTES / 19).collect::<String>();
     text.extend(std::iter::repeat_n('\n', STATE_BYTES - text.len()));
     text
+}
+
+/// As many bytes of services that are not to run, each with another command than in the run before.
+fn resources(run: usize) -> String {
+    let one = |number: usize| {
+        format!(
+            "[[resource]]\nname = \"r{number:04}\"\nkind = \"service\"\nmeta = {{ target_role = \"stopped\" }}\n\
+             parameters = {{ command = [\"/bin/sleep\", \"{run:08}\"] }}\n"
+        )
+    };
+    (0..STATE_BYTES / one(0).len()).map(one).collect()
 }
 
 /// How long so many files take at once, again and again.
