@@ -466,7 +466,9 @@ impl Failover {
         };
         self.book.strays(step.resource.as_deref().unwrap_or_default(), catalogue).any(|slot| {
             let mut steps = transition.items.iter().zip(&transition.plan.steps);
-            step.task == Task::Start && self.view.has(slot)
+            // Who has left in maintenance is not fenced.
+            let is_left = self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_released);
+            step.task == Task::Start && (self.view.has(slot) || is_left)
                 || steps.any(|(item, other)| item.slot == Some(slot) && ends(other))
         })
     }

@@ -4,7 +4,7 @@
 //! with the view that the node is not in; what needs fencing is still there until the node is fenced.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::board::{Board, Copies, Host, HostId, Reason, Record, Shape, Unit, UnitId};
 use super::desired::{
@@ -87,7 +87,7 @@ impl<'a> Board<'a> {
             .enumerate()
             .map(|(number, resource)| (resource.name.as_str(), number))
             .collect();
-        let mut done = std::collections::BTreeSet::new();
+        let mut done = BTreeSet::new();
         for (number, resource) in desired.resources.iter().enumerate() {
             let group = groups.get(resource.name.as_str()).copied();
             let inner = group.map_or(resource.name.as_str(), |group| group.name.as_str());
@@ -133,13 +133,16 @@ impl<'a> Board<'a> {
         let meta = clone.meta.or(&self.desired.defaults).or(&sticky);
         // Copies that run beyond the wanted number have to be stopped, and so need a unit.
         let singles = group.map_or(vec![resource], |(_, members)| members.clone());
-        let running = singles.iter().map(|single| {
-            let records = self.records[*single].iter().filter(|record| record.instance.role.is_active());
-            let last = records.clone().filter_map(|record| record.instance.copy).max();
-            let unique = last.and_then(|last| usize::try_from(last).ok()).map_or(0, |last| last + 1);
-            if copies.unique { unique } else { records.count() }
-        });
-        let count = running.max().unwrap_or(0).max(copies.most);
+        let records = singles.iter().flat_map(|single| &self.records[*single]);
+        let records =
+            records.filter(|it| it.instance.role.is_active() || it.instance.in_flight == Some(Action::Start));
+        let running = if copies.unique {
+            records.filter_map(|record| record.instance.copy).max().map_or(0, |last| last as usize + 1)
+        } else {
+            // The members of a group may be found apart.
+            records.map(|record| record.host).collect::<BTreeSet<HostId>>().len()
+        };
+        let count = running.max(copies.most);
         // Of copies that are all alike the best are kept, whatever their numbers.
         let most = if copies.unique { copies.most } else { count };
         let unit = self.add_unit(&clone.name, Shape::Clone(copies), &meta, None, None);
@@ -309,11 +312,11 @@ impl<'a> Board<'a> {
         });
         let Some(required) = required.map(|unit| unit.name.clone()).filter(|_| can_fence) else { return };
         for host in &mut self.hosts {
-            let lost = host.state == NodeState::Unclean;
+            let lost = host.state == NodeState::Unclean && !host.excused;
             if lost && !host.probed || host.state == NodeState::Unseen && cluster.startup_fencing {
                 let reason = format!("nobody knows whether it runs {required}");
                 host.fence.get_or_insert(reason);
-            } else if lost && !self.status.majority && !host.excused {
+            } else if lost && !self.status.majority {
                 let reason = format!("it is lost, and may have a quorum too, and start {required}");
                 host.fence.get_or_insert(reason);
             }
@@ -455,6 +458,8 @@ impl<'a> Board<'a> {
         let there = match host.state {
             NodeState::Online | NodeState::Pending => true,
             NodeState::Offline => false,
+            // It is known to run there, whether anybody would be fenced for it or not.
+            NodeState::Unclean if host.excused && self.units[single].fence != Fence::Lease => true,
             // What the lease keeps single is over with the view; what needs fencing is there until it is fenced.
             NodeState::Unclean | NodeState::Unseen => self.outlives_loss(single, record.instance),
         };

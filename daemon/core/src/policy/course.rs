@@ -71,7 +71,11 @@ impl Board<'_> {
             let waited =
                 turns.iter().fold(false, |changed, turn| self.apply_turn(turn, &mut courses) | changed);
             // Who has an address is asked once the others have been: they may have to let go of it.
-            if !self.apply_bonds(&mut courses) && !waited && !self.apply_addresses(&mut courses) {
+            if !self.apply_bonds(&mut courses)
+                && !waited
+                && !self.apply_addresses(&mut courses)
+                && !self.apply_limits(&mut courses)
+            {
                 break;
             }
         }
@@ -225,6 +229,32 @@ impl Board<'_> {
                 let free = self.units[single].managed && courses[single].held.is_none();
                 if free && courses[single].host.is_some() {
                     changed |= bar(&mut courses[single], leaders.first().copied(), promotes);
+                }
+            }
+        }
+        changed
+    }
+
+    /// Copies were counted as wholes, and members that nobody may touch stay as they are all the same. So each resource of a clone is
+    /// counted once more: nothing is started or promoted beyond what it may have. Says whether something changed.
+    fn apply_limits(&self, courses: &mut [Course]) -> bool {
+        let mut changed = false;
+        for clone in &self.top {
+            let Shape::Clone(copies) = &self.units[*clone].shape else { continue };
+            let mut singles = self.singles(*clone);
+            singles.sort_by_key(|single| self.units[*single].resource);
+            for same in singles.chunk_by(|one, two| self.units[*one].resource == self.units[*two].resource) {
+                for (role, most) in [(Role::Started, copies.most), (Role::Promoted, copies.promoted as usize)]
+                {
+                    let all = same
+                        .iter()
+                        .copied()
+                        .filter(|it| courses[*it].host.is_some() && courses[*it].role >= role);
+                    let (stay, come): (Vec<UnitId>, Vec<UnitId>) =
+                        all.partition(|it| !self.units[*it].managed || self.stays(*it, &courses[*it], role));
+                    for surplus in come.into_iter().skip(most.saturating_sub(stay.len())) {
+                        changed |= bar(&mut courses[surplus], stay.first().copied(), role == Role::Promoted);
+                    }
                 }
             }
         }

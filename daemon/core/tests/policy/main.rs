@@ -11,3 +11,4 @@ mod golden;
 mod page;
 mod properties;
 mod speed;
+mod untouched;
