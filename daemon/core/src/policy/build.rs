@@ -312,11 +312,12 @@ impl<'a> Board<'a> {
         });
         let Some(required) = required.map(|unit| unit.name.clone()).filter(|_| can_fence) else { return };
         for host in &mut self.hosts {
-            let lost = host.state == NodeState::Unclean && !host.excused;
+            let lost = host.state == NodeState::Unclean;
+            // Also one that is excused: what nobody has looked for may run there under its former name.
             if lost && !host.probed || host.state == NodeState::Unseen && cluster.startup_fencing {
                 let reason = format!("nobody knows whether it runs {required}");
                 host.fence.get_or_insert(reason);
-            } else if lost && !self.status.majority {
+            } else if lost && !self.status.majority && !host.excused {
                 let reason = format!("it is lost, and may have a quorum too, and start {required}");
                 host.fence.get_or_insert(reason);
             }
