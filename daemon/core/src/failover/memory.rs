@@ -87,13 +87,19 @@ impl Failover {
     pub(super) fn status_by(&self, catalogue: &Catalogue, now_ns: u64) -> Option<Status> {
         let mut status =
             self.book.status(catalogue, &self.config.peers, self.moment(now_ns), self.quorate)?;
-        for (slot, peer) in &self.config.peers {
-            if status.nodes.iter().any(|node| node.name == peer.name && node.state == NodeState::Online) {
-                let failed =
-                    status.instances.iter_mut().filter(|it| it.failed.is_some() && it.node == peer.name);
-                failed.filter(|it| self.is_forgiven(*slot, it)).for_each(|it| it.failed = None);
-                continue;
+        let is_online =
+            |name: &str| status.nodes.iter().any(|it| it.name == name && it.state == NodeState::Online);
+        let (online, away): (Vec<_>, Vec<_>) =
+            self.config.peers.iter().partition(|(_, peer)| is_online(&peer.name));
+        for instance in status.instances.iter_mut().filter(|it| it.failed.is_some()) {
+            if online
+                .iter()
+                .any(|(slot, peer)| peer.name == instance.node && self.is_forgiven(**slot, instance))
+            {
+                instance.failed = None;
             }
+        }
+        for (slot, peer) in away {
             for (name, failures) in self.failures_on(*slot).into_iter().filter(|(_, it)| it.lasting.is_some())
             {
                 let key = Key::of(&name);

@@ -59,6 +59,8 @@ struct Transition {
     items: Vec<Item>,
     /// What all steps of a clone's resource tell their agents.
     metas: BTreeMap<String, Meta>,
+    /// Some node had copies of another shape when it was planned. Else no step has to ask all nodes for them, with each input.
+    has_strays: bool,
 }
 
 impl Transition {
@@ -283,7 +285,8 @@ impl Failover {
         let mut items: Vec<Item> = plan.steps.iter().map(|step| self.item(step, catalogue)).collect();
         skip_late_notices(&plan, &mut items);
         let metas = meta::of_plan(catalogue, &plan, &status);
-        self.desk.transition = Some(Transition { plan, items, metas });
+        let has_strays = self.book.nodes.values().any(|node| node.has_strays(catalogue));
+        self.desk.transition = Some(Transition { plan, items, metas, has_strays });
     }
 
     /// A step as it is to begin with: what is under way already is waited for.
@@ -441,7 +444,9 @@ impl Failover {
         }
         let is_early = match step.task {
             Task::Promote => !is_alone(transition, &order, catalogue),
-            Task::Start | Task::Probe => self.waits_for_strays(transition, step, catalogue),
+            Task::Start | Task::Probe => {
+                transition.has_strays && self.waits_for_strays(transition, step, catalogue)
+            }
             Task::Release => !self.is_empty(transition, slot),
             _ => false,
         };

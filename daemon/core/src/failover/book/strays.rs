@@ -17,9 +17,14 @@ impl Node {
             .unwrap_or(planned)
     }
 
+    /// It has a record of one, whether that still runs or not.
+    pub(in crate::failover) fn has_strays(&self, catalogue: &Catalogue) -> bool {
+        self.records.keys().any(|key| catalogue.is_stray(key))
+    }
+
     /// The records that the policy is shown.
     pub(super) fn shown(&self, catalogue: &Catalogue) -> Vec<(&Key, &Record)> {
-        let has_strays = self.records.keys().any(|key| catalogue.is_stray(key));
+        let has_strays = self.has_strays(catalogue);
         let is_shown =
             |key: &Key| *key == self.own_key(catalogue.key(&key.resource, key.copy.or(Some(0))), catalogue);
         self.records.iter().filter(|(key, _)| !has_strays || is_shown(key)).collect()
