@@ -13,9 +13,9 @@
 
 mod acts;
 mod addresses;
-mod bequest;
 mod descriptions;
 mod fences;
+mod handover;
 mod inherited;
 mod inspect;
 mod known;
@@ -23,7 +23,7 @@ mod ledger;
 mod looks;
 mod orders;
 mod reach;
-mod reader;
+mod read_ahead;
 mod reading;
 mod report;
 mod worker;

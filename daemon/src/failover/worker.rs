@@ -30,7 +30,7 @@ use super::ledger::Ledger;
 use super::looks::Looks;
 use super::orders::{key_of, look_at};
 use super::reach::Reaches;
-use super::reader::Reader;
+use super::read_ahead::Reader;
 use super::reading;
 use super::report::{Cleaning, is_watch};
 use super::{FailoverDoor, Homes, News, Said, Seat};
