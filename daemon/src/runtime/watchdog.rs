@@ -14,7 +14,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ringbeat_core::failover::has_lease;
+use ringbeat_core::failover::{has_lease, watchdog_timeout_s};
 
 use super::Runtime;
 use crate::failover::News;
@@ -36,6 +36,8 @@ pub(super) struct Watch {
     needs_fencing: bool,
     /// It is to fence this node.
     starves: bool,
+    /// It could not be disarmed, so it is fed as long as this daemon lives.
+    never_stops: bool,
     fed_ns: u64,
     again_ns: u64,
     /// Whether the others count on it.
@@ -73,6 +75,10 @@ impl Watch {
         (self.wanted_ms, self.needs_fencing) = (wanted_ms, needs_fencing);
     }
 
+    const fn may_feed(&self, has_lease: bool) -> bool {
+        (has_lease || !self.needs_fencing) && !self.starves
+    }
+
     /// It is armed, and something that needs fencing runs here.
     pub(super) const fn guards(&self) -> bool {
         self.device.is_some() && self.needs_fencing
@@ -105,7 +111,7 @@ impl Runtime {
             (watch.is_told, watch.is_free) = (is_wanted, false);
             self.started.failover.tell(News::Watchdog { is_armed: is_wanted });
         }
-        let wanted_s = timeout_s(watch.wanted_ms);
+        let wanted_s = watchdog_timeout_s(watch.wanted_ms);
         if is_wanted && has_lease && device.timeout_s() != wanted_s {
             // Closed like this it stays armed until it is opened again, at once.
             (watch.device, watch.is_told) = (None, false);
@@ -113,14 +119,16 @@ impl Runtime {
             self.arm(true, now_ns);
             return;
         }
-        if !is_wanted && (watch.is_free || !watch.needs_fencing) {
+        let is_idle = !is_wanted && (watch.is_free || !watch.needs_fencing);
+        if is_idle && !watch.never_stops {
             self.disarm();
             return;
         }
         let every_ns = u64::from(device.timeout_s()) * 1_000_000_000 / MEALS;
-        if now_ns >= watch.fed_ns + every_ns && (has_lease || !watch.needs_fencing) && !watch.starves {
+        watch.starves &= !is_idle;
+        if now_ns >= watch.fed_ns + every_ns && (is_idle || watch.may_feed(has_lease)) {
             watch.fed_ns = now_ns;
-            if let Err(error) = device.feed() {
+            if let Some(Err(error)) = watch.device.as_mut().map(Watchdog::feed) {
                 tracing::error!(%error, "the watchdog cannot be fed: it is about to reset this machine");
             }
         }
@@ -129,7 +137,7 @@ impl Runtime {
     fn arm(&mut self, is_wanted: bool, now_ns: u64) {
         let left = self.watch.left.take().filter(|_| !is_wanted);
         let configured = self.started.config.cluster().watchdog().map(Path::to_path_buf);
-        let wanted_s = timeout_s(self.watch.wanted_ms);
+        let wanted_s = watchdog_timeout_s(self.watch.wanted_ms);
         let Some((path, timeout_s)) = left.or_else(|| Some((configured?, wanted_s))) else {
             self.watch.again_ns = u64::MAX;
             tracing::warn!("stonith_watchdog_timeout_ms is set, and `watchdog` in [cluster] names no device");
@@ -161,14 +169,16 @@ impl Runtime {
                 self.tell_watchdog("watchdog_disarmed", String::new());
             }
             Err(error) => {
-                tracing::error!(%error, "the watchdog cannot be disarmed: it will reset this machine")
+                tracing::error!(%error, "the watchdog cannot be disarmed: it resets this machine once the daemon has ended");
+                (self.watch.device, self.watch.never_stops) = (Some(device), true);
             }
         }
     }
 
     /// Another daemon is to feed it from here on.
     pub(super) fn hand_over_watchdog(&mut self) {
-        if let Some(mut device) = self.watch.device.take() {
+        let may_feed = self.watch.may_feed(has_lease(&self.started.plane.lease(), boot_ns()));
+        if let Some(mut device) = self.watch.device.take().filter(|_| may_feed) {
             let _ = device.feed();
         }
     }
@@ -181,9 +191,4 @@ impl Runtime {
         event.text = Some(text).filter(|text| !text.is_empty());
         self.started.journal.tell(event);
     }
-}
-
-/// The device counts whole seconds; the others wait a quarter longer than what is configured.
-fn timeout_s(wanted_ms: u64) -> u32 {
-    u32::try_from(wanted_ms / 1000).unwrap_or(u32::MAX).max(1)
 }

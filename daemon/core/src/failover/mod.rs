@@ -95,6 +95,7 @@ pub use self::record::{Ended, Key};
 use self::record::{action_of, higher};
 pub use self::told::Told;
 use self::transition::Desk;
+pub use self::watchdog::watchdog_timeout_s;
 pub use self::wire::is_of_failover;
 use self::wire::{Message, Order, Update};
 use crate::limits::RING_MESSAGE_MAX;

@@ -53,6 +53,12 @@ impl Watch {
     }
 }
 
+/// What a node sets its device to for a `stonith_watchdog_timeout_ms`, in seconds: half of it. Linux feeds a watchdog once more when it is
+/// closed (`watchdog_release`), so a daemon that dies just before the reset doubles the time. The next one opens it only with a lease.
+pub fn watchdog_timeout_s(wanted_ms: u64) -> u32 {
+    u32::try_from(wanted_ms / 2000).unwrap_or(u32::MAX).max(1)
+}
+
 /// What another clock may take for this time.
 fn longer(time_ns: u64) -> u64 {
     time_ns.saturating_add(time_ns / 4)

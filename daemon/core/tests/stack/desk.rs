@@ -179,7 +179,7 @@ impl World {
         let machine = &mut self.upper.machines[usize::from(slot)];
         let has_device = self.upper.story.armed >> slot & 1 == 1 && self.plan.nodes > 2;
         let is_wanted = desk.wanted_ms != 0 && self.upper.story.witness != Some(slot);
-        let timeout_ns = (desk.wanted_ms / 1000).max(1) * 1000 * MS;
+        let timeout_ns = u64::from(ringbeat_core::failover::watchdog_timeout_s(desk.wanted_ms)) * 1000 * MS;
         let Some(armed) = &mut machine.watchdog else {
             desk.starves = false;
             if is_wanted && has_device && has_lease && desk.release_by_ns.is_none() {

@@ -143,7 +143,7 @@ impl Story {
         let nodes = plan.nodes;
         let witness = (nodes > 2 && dice.permille(150)).then(|| dice.index(usize::from(nodes)) as u8);
         let often = |dice: &mut SplitMix, most| if dice.permille(500) { 0 } else { dice.within(0, most) };
-        let watchdog_ms = if dice.permille(350) { 1000 * dice.within(1, 3) } else { 0 };
+        let watchdog_ms = if dice.permille(350) { 2000 * dice.within(1, 3) } else { 0 };
         let desired = states(dice, nodes, watchdog_ms);
         let mut deeds: Vec<(u64, Deed)> = (1..desired.len() - 1)
             .map(|version| (dice.within(300 * MS, plan.trouble_ns), Deed::Apply(version)))
@@ -182,7 +182,7 @@ impl Story {
         let mut story = Self::new(dice, plan);
         let state = |node: usize| {
             let text = format!(
-                "cluster = {{ stonith_watchdog_timeout_ms = 1000, stonith_timeout_ms = 2000, operation_timeout_ms = 1000 }}\n\
+                "cluster = {{ stonith_watchdog_timeout_ms = 2000, stonith_timeout_ms = 2000, operation_timeout_ms = 1000 }}\n\
                  fence_device = [{{ name = \"switch0\", agent = \"fence_dummy\" }}]\n\
                  location = [{{ name = \"there\", resource = \"guest\", node = \"n{node}\", score = 200 }}]\n\
                  [[resource]]\nname = \"guest\"\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\nmeta = {{ allow_migrate = true }}\n\
@@ -199,8 +199,8 @@ impl Story {
             story.deeds.push((at_ns, Deed::Apply(version)));
         }
         // Its last target is cut off just then, for longer than a watchdog takes.
-        plan.faults.push((at_ns + dice.within(0, 200) * MS, 2500 * MS, Fault::Parted(1 << nodes[MOVES])));
-        plan.trouble_ns = plan.trouble_ns.max(at_ns + 2700 * MS);
+        plan.faults.push((at_ns + dice.within(0, 200) * MS, 3750 * MS, Fault::Parted(1 << nodes[MOVES])));
+        plan.trouble_ns = plan.trouble_ns.max(at_ns + 3950 * MS);
         Self { armed: u64::MAX, agents_ms: 300, devices: Odds { fails: 0, hangs: 900, lies: 0 }, ..story }
     }
 
@@ -369,7 +369,7 @@ fn alter(desired: &mut Desired, dice: &mut SplitMix, nodes: u8) {
         8 => {
             // A watchdog is armed with another time, or not wanted any more.
             let armed_ms = &mut desired.cluster.stonith_watchdog_timeout_ms;
-            *armed_ms = if *armed_ms == 0 { 0 } else { 1000 * dice.within(0, 4) };
+            *armed_ms = if *armed_ms == 0 { 0 } else { 2000 * dice.within(0, 4) };
         }
         9 | 10 => {
             // It is to move.

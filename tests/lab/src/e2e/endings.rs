@@ -5,6 +5,7 @@
 use std::{
     fs,
     net::Ipv4Addr,
+    os::unix::fs::PermissionsExt as _,
     path::PathBuf,
     thread,
     time::{Duration, Instant},
@@ -15,7 +16,7 @@ use ringbeat_core::policy::desired::Role;
 
 use super::{
     ALL, Broken, Ctx, Test,
-    expect::{all_up, quiet, wait},
+    expect::{all_up, client, quiet, wait},
     services::{LONG, answers, double, holder, runs_on, stays},
     sheet::{Sheet, settled},
     views::{configure, restart},
@@ -35,12 +36,13 @@ pub(super) const TESTS: &[Test] = &[
         timeout: LONG,
         run: watchdog_of_a_new_daemon,
     },
+    Test { name: "services/watchdog_that_never_stops", needs: ALL, timeout: LONG, run: never_stops },
     Test { name: "services/ends_itself_without_quorum", needs: ALL, timeout: LONG, run: ends_itself },
     Test { name: "stops/fail_and_starve_the_watchdog", needs: ALL, timeout: LONG, run: starved_for_a_stop },
 ];
 
-/// What the watchdogs are set to. They are fed five times within it.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// What the desired state says of the watchdogs.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A lab whose nodes have such watchdogs.
 fn watched(ctx: &Ctx) -> Result<Lab> {
@@ -64,6 +66,14 @@ fn device(lab: &Lab, node: &str) -> PathBuf {
 /// All that was written to it: a line for each meal, and a V where it was disarmed.
 fn written(lab: &Lab, node: &str) -> Result<Vec<u8>> {
     Ok(fs::read(device(lab, node))?)
+}
+
+/// The time that a node has given its device.
+fn set_to(lab: &Lab, node: &str) -> Result<Duration> {
+    let events = client(&lab.node(node)?)?.events(None, None)?;
+    let text = events.into_iter().rfind(|it| it.kind == "watchdog_armed").and_then(|it| it.text);
+    let seconds = text.as_deref().and_then(|text| text.rsplit(' ').nth(1)).context("it was never armed")?;
+    Ok(Duration::from_secs(seconds.parse()?))
 }
 
 /// Waits until it was fed some more times.
@@ -118,7 +128,11 @@ fn ended_by_its_watchdog(ctx: &mut Ctx) -> Result<()> {
     }
     let hungry = since.elapsed();
     ctx.step(&format!("started elsewhere {hungry:?} after the last meal was seen"));
-    ensure!(hungry >= TIMEOUT, Broken(format!("its machine may run: it was fed {hungry:?} ago")));
+    // Its daemon may die in the last moment, and then the kernel feeds it once more.
+    ensure!(
+        hungry >= 2 * set_to(&lab, &held)?,
+        Broken(format!("its machine may run: it was fed {hungry:?} ago"))
+    );
     lab.crash(&held)?;
     let next = on(&other)?.into_iter().find(|node| *node != held).context("it runs")?;
     lab.node(&next)?.stop(LONG)?;
@@ -162,6 +176,22 @@ fn watchdog_of_a_new_daemon(ctx: &mut Ctx) -> Result<()> {
         Ok(ends.iter().all(|is_disarmed| *is_disarmed))
     })?;
     sheet.let_go("monitor")?;
+    lab.down()
+}
+
+/// Else a file without the timeout would reset all such machines at once.
+fn never_stops(ctx: &mut Ctx) -> Result<()> {
+    let lab = watched(ctx)?;
+    apply(&lab.node("n1")?, &disk("heartbeat:Dummy", &armed()))?;
+    let (held, other) = holder(&lab, "disk")?;
+    fs::set_permissions(device(&lab, &held), fs::Permissions::from_mode(0o1600))?;
+    is_fed(&lab, &held)?;
+    apply(&lab.node("n1")?, &disk("heartbeat:Dummy", ""))?;
+    wait("another one is disarmed", || Ok(written(&lab, &other)?.ends_with(b"V")))?;
+    is_fed(&lab, &held)?;
+    ctx.step("nobody counts on it, so it is fed without a lease, too");
+    lab.cut(&Cut::node(&held))?;
+    is_fed(&lab, &held)?;
     lab.down()
 }
 

@@ -33,7 +33,7 @@ pub const OPERATIONS_MAX: usize = 64;
 /// Conditions within conditions.
 pub const RULE_DEPTH_MAX: usize = 8;
 /// The shortest time of a watchdog, in ms: devices count whole seconds.
-const WATCHDOG_MS_MIN: u64 = 1000;
+const WATCHDOG_MS_MIN: u64 = 2000;
 
 /// One fault of a desired state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,14 +150,13 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Others take over once this time has passed, and a device resets its node no earlier than after a second.
+    /// Others take over once this time has passed, and a device is set to half of it, in whole seconds.
     fn watchdog(&mut self) {
         let wanted_ms = self.desired.cluster.stonith_watchdog_timeout_ms;
         if self.is_new() && (1..WATCHDOG_MS_MIN).contains(&wanted_ms) {
             let what = format!("no watchdog ends a node within {wanted_ms} ms");
             let hint = format!(
-                "stonith_watchdog_timeout_ms is in ms, {WATCHDOG_MS_MIN} at the least: for {wanted_ms} s write {}",
-                wanted_ms * 1000
+                "stonith_watchdog_timeout_ms is in ms, {WATCHDOG_MS_MIN} at the least: for 10 s write 10000"
             );
             self.fault("cluster", what, hint);
         }
@@ -460,7 +459,7 @@ mod tests {
         for timeout_ms in [0, 1000, 10_000] {
             assert_eq!(of(timeout_ms, &["n1"]), [""; 0]);
         }
-        let told = "cluster: no watchdog ends a node within 10 ms; stonith_watchdog_timeout_ms is in ms, 1000 at the least: \
+        let told = "cluster: no watchdog ends a node within 10 ms; stonith_watchdog_timeout_ms is in ms, 2000 at the least: \
                     for 10 s write 10000";
         assert_eq!(of(10, &["n1"]), [told]);
         assert_eq!(of(999, &["n1"]).len(), 1);
