@@ -94,7 +94,7 @@ impl Replica {
     pub(super) fn goes_alone(&mut self) -> bool {
         let Some(other) = self.voters.other() else { return false };
         let is_fenced =
-            self.fenced > self.company || self.mutation == Mutation::FenceKept && self.fenced.is_some();
+            self.fenced.is_some() && (self.fenced >= self.company || self.mutation == Mutation::FenceKept);
         let is_abreast = self.is_abreast || self.mutation == Mutation::AnyoneAlone;
         let is_without = self.stay.view.is_some() && !self.stay.view.has(other) && !self.stay.is_over;
         if !is_fenced || !is_abreast || !is_without || self.stay.merge.is_some() {

@@ -262,16 +262,27 @@ fn with_most_stores_lost_somebody_has_to_decide() {
     assert_eq!((nodes.standing(2), nodes.value(2)), (Standing::Settled, None));
 }
 
+/// After a stop that has failed, for instance. Nobody fences it a second time.
+#[test]
+fn of_two_nodes_the_fencing_of_a_member_counts() {
+    let mut nodes = Nodes::new(2);
+    let both = nodes.view(&[0, 1]);
+    nodes.replicas[0].handle(Input::Fenced { slot: 1, view: both });
+    nodes.view(&[0]);
+    assert_eq!(nodes.standing(0), Standing::Settled);
+}
+
 #[test]
 fn of_two_nodes_one_goes_on_once_the_other_is_fenced() {
     let mut nodes = Nodes::new(2);
-    let both = nodes.view(&[0, 1]);
+    let earlier = nodes.view(&[0, 1]);
+    nodes.view(&[0, 1]);
     let alone = nodes.view(&[0]);
     let number = nodes.propose(0, b"one", &[0]);
     assert_eq!((nodes.standing(0), nodes.answer(0, number)), (Standing::Short(Short::Votes), None));
-    nodes.replicas[0].handle(Input::Fenced { slot: 1, view: both });
+    nodes.replicas[0].handle(Input::Fenced { slot: 1, view: earlier });
     nodes.turn(&[0]);
-    assert_eq!(nodes.standing(0), Standing::Short(Short::Votes), "that was before they were together");
+    assert_eq!(nodes.standing(0), Standing::Short(Short::Votes), "that was before they were last together");
     nodes.replicas[0].handle(Input::Fenced { slot: 1, view: alone });
     nodes.turn(&[0]);
     assert!(nodes.is_committed(0, number));

@@ -131,7 +131,7 @@ impl World {
         let (by, slot) = if self.dice.permille(500) { (one, other) } else { (other, one) };
         let node = &self.nodes[usize::from(by)];
         let Some(view) = node.ring.map(|ring| self.rings[ring].view) else { return };
-        if node.replica.is_none() || view.has(slot) {
+        if node.replica.is_none() {
             return;
         }
         self.tally.fenced += 1;
