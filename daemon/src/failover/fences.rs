@@ -237,9 +237,12 @@ impl Fences {
         // The first is the name by now, the second what older agents read. To Debian's they are one option, and the last one wins.
         let names = ["plug", "port"];
         let given = names.iter().find_map(|name| parameters.get(*name)).cloned();
-        let plug = given.unwrap_or_else(|| device.plug(node).to_owned());
+        // What is said of this node goes before what is said of all: the wrong outlet would be off, and say so.
+        let plug = given
+            .filter(|_| !device.plugs.contains_key(node))
+            .unwrap_or_else(|| device.plug(node).to_owned());
         for name in names {
-            parameters.entry(name.to_owned()).or_insert_with(|| plug.clone());
+            parameters.insert(name.to_owned(), plug.clone());
         }
         parameters.entry("nodename".to_owned()).or_insert_with(|| node.clone());
         let timeout = Duration::from_millis(desired.cluster.stonith_timeout_ms);
@@ -318,6 +321,26 @@ mod tests {
         assert_eq!(fenced[0].began, view(3), "not the one in which it has ended");
         assert_eq!(orders[0].action, Action::OnAgain, "and it may come back");
         assert_eq!((fenced[0].reason.as_str(), fences.pending().count()), ("", 0));
+    }
+
+    #[test]
+    fn a_word_is_about_the_last_life() {
+        let mut fences = fences();
+        fences.fence(1, view(3), false, "lost");
+        fences.poll();
+        fences.machine.vouch(1, view(5));
+        fences.fence(1, view(5), false, "unplugged");
+        assert_eq!(fences.poll().2[0].began, view(5));
+    }
+
+    #[test]
+    fn the_plug_of_a_node_goes_before_that_of_its_device() {
+        let text = "[[fence_device]]\nname = 'pdu'\nagent = 'fence_apc'\nplugs = { n2 = '2' }\nparameters = { port = '1' }";
+        let mut fences = fences();
+        fences.configure(Arc::new(toml::from_str(text).expect("a state")));
+        fences.fence(1, view(3), false, "lost");
+        let parameters = &fences.poll().0[0].parameters;
+        assert_eq!([&parameters["plug"], &parameters["port"]], ["2", "2"]);
     }
 
     #[test]

@@ -159,7 +159,8 @@ pub enum Input {
     /// Right behind [`Input::Regular`]: the quorum device may still give this view its quorum. Nothing is planned, so nothing is stopped,
     /// until [`Input::Quorum`].
     Undecided,
-    /// Right before [`Input::Regular`]: no device has been asked yet for the [`Output::Fence`] of one of its members.
+    /// Right before [`Input::Regular`]: no device has been asked yet for the [`Output::Fence`] of one of its members. Right before
+    /// [`Input::Fenced`]: they were asked in this view.
     Delayed {
         /// The slot.
         slot: u8,

@@ -148,6 +148,8 @@ impl Fencer {
             self.machine.handle(Input::Wanted { target: slot, fate, is_preferred }, now_ns);
             return true;
         }
+        // The word is about its last life.
+        self.begun.insert(slot, view);
         if self.pending().any(|pending| pending == slot) {
             self.machine.handle(Input::Confirmed { target: slot }, now_ns);
         } else {
