@@ -1,7 +1,7 @@
 //! The transition graph: steps, and what each waits for.
 //!
 //! Edges that safety asks for (nothing starts before its former place is stopped or fenced) are firm. Those that users
-//! ask for can contradict one another; a circle is broken by leaving out the youngest of them, and a remark says so.
+//! ask for can contradict one another; a circle is broken by leaving out one of those in it, and a remark says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,25 +74,15 @@ impl Graph {
         let mut ready: BTreeSet<StepId> = (0..self.steps.len()).filter(|step| waits[*step] == 0).collect();
         while order.len() < self.steps.len() {
             let Some(step) = ready.pop_first() else {
-                let left = (0..self.steps.len()).filter(|step| place[*step].is_none());
-                // The one with the fewest wishes in its way, and nothing firm.
-                let candidates = left.filter_map(|step| {
-                    let open = self.edges[step].iter().filter(|(first, _)| place[**first].is_none());
-                    let wishes: Option<Vec<(usize, StepId)>> =
-                        open.map(|(first, wish)| Some(((*wish)?, *first))).collect();
-                    Some((wishes?, step))
-                });
-                let Some((wishes, step)) = candidates.min_by_key(|(wishes, step)| (wishes.len(), *step))
-                else {
-                    break;
-                };
-                for (constraint, first) in wishes {
-                    broken.insert(constraint);
-                    self.edges[step].remove(&first);
-                    followers[first].retain(|then| *then != step);
-                }
-                waits[step] = 0;
-                ready.insert(step);
+                let wish = self.wish_in_a_circle(&place);
+                debug_assert!(wish.is_some(), "a circle of firm edges: {:?} {:?}", self.steps, self.edges);
+                // To do nothing of it is safe.
+                let Some((then, first, constraint)) = wish else { break };
+                broken.insert(constraint);
+                self.edges[then].remove(&first);
+                followers[first].retain(|other| *other != then);
+                waits[then] -= 1;
+                ready.extend((waits[then] == 0).then_some(then));
                 continue;
             };
             place[step] = Some(order.len());
@@ -117,6 +107,19 @@ impl Graph {
             Step { after, ..self.steps[*step].clone() }
         });
         (steps.collect(), broken)
+    }
+
+    /// Each step without a place waits for another such one, so going back from any leads into a circle. Of that the oldest step that
+    /// waits by a wish, for which one, and the constraint. What only hangs on the circle keeps its order.
+    fn wish_in_a_circle(&self, place: &[Option<usize>]) -> Option<(StepId, StepId, usize)> {
+        let (mut path, mut met) = (Vec::new(), BTreeMap::new());
+        let mut then = place.iter().position(Option::is_none)?;
+        while *met.entry(then).or_insert(path.len()) == path.len() {
+            let (first, wish) = self.edges[then].iter().find(|(first, _)| place[**first].is_none())?;
+            path.push(wish.map(|constraint| (then, *first, constraint)));
+            then = *first;
+        }
+        path.drain(met[&then]..).flatten().min()
     }
 }
 

@@ -175,10 +175,14 @@ fn torn(attracts: i64, repels: i64, is_mutual: bool) -> (Desired, Status) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(5), ..ProptestConfig::default() })]
 
-    /// A step waits only for steps before it: there is no circle.
+    /// A step waits only for steps before it. That none was left out for a circle the graph asserts itself.
     #[test]
-    fn no_circle(seed: u64) {
-        let (desired, status) = fenced(seed, MENU);
+    fn no_circle(seed: u64, utilization: bool, notify: bool, migrates: bool) {
+        let (mut desired, status) = fenced(seed, Menu { utilization, ..MENU });
+        desired.clones.iter_mut().for_each(|clone| clone.notify = notify);
+        for resource in desired.resources.iter_mut().filter(|it| it.kind == Some(Kind::Ocf)) {
+            resource.meta.allow_migrate = Some(migrates);
+        }
         let plan = plan(&desired, &status);
         for (number, step) in plan.steps.iter().enumerate() {
             prop_assert!(step.after.iter().all(|first| (*first as usize) < number), "{plan}");
