@@ -276,7 +276,11 @@ impl Failover {
                     self.outputs.push_back(Output::Released);
                 }
             }
-            Input::Calendar { now } => self.calendar = (now, now_ns),
+            Input::Calendar { now } => {
+                self.calendar = (now, now_ns);
+                // The time until the next ban ends was reckoned by the clock before.
+                self.desk.hear(News::Preference);
+            }
             Input::Timeout => {
                 while let Some(timer) = self.timers.pop(now_ns) {
                     self.past.is_due |= timer == Timer::Remember;

@@ -75,3 +75,13 @@ fn a_node_in_maintenance_may_leave_with_what_it_runs() {
     commit(&mut cluster, &[1, 2], 3, DUMMY);
     assert_eq!((cluster.tasks(), &cluster.fences[..]), (vec![], &[(1, 0)][..]));
 }
+
+#[test]
+fn a_ban_ends_when_the_clock_is_set_past_it() {
+    let ban = "[[location]]\nname = 'ban'\nresource = 'db'\nnode = 'n0'\nscore = '-INFINITY'\nexpires = '2090-01-01T00:00:00Z'";
+    let mut cluster = Cluster::new(1, &format!("{DUMMY}\n{ban}"));
+    assert_eq!(cluster.tasks(), []);
+    cluster.feed(0, Input::Calendar { now: crate::policy::desired::Moment(4_000_000_000) });
+    cluster.turn();
+    assert_eq!(cluster.tasks(), [(0, Task::Start)]);
+}
