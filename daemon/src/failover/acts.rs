@@ -137,7 +137,11 @@ impl Worker {
     pub(super) fn ended(&mut self, id: u64, ended: Ended, reason: String) {
         let goes_on =
             |running: &Running| matches!(running.act.task, Task::Monitor(_)) && ended != Ended::Cancelled;
-        let refused = self.acts.get(&id).filter(|_| ended == Ended::Refused).map(|it| it.act.key.clone());
+        let refused = self
+            .acts
+            .get(&id)
+            .filter(|_| matches!(ended, Ended::Refused | Ended::Unable))
+            .map(|it| it.act.key.clone());
         if !self.acts.get(&id).is_some_and(goes_on)
             && let Some(Running { act, .. }) = self.acts.remove(&id)
         {
@@ -180,9 +184,14 @@ impl Worker {
             // Nobody calls these off: its leave has run out.
             return self.begin(act.clone());
         }
-        // Without the right to go on, half of it may have been done.
-        let is_partial = code == Code::Permission && act.task != Task::Probe;
-        let ended = if is_partial { Ended::Failed } else { ended_by(code) };
+        let is_script = matches!(act.resource.kind, Some(Kind::Ocf | Kind::Lsb));
+        let ended = match code {
+            // Without the right to go on, half of it may have been done.
+            Code::Permission if act.task != Task::Probe => Ended::Failed,
+            // A script may miss a program half-way, so it is asked to stop.
+            Code::Installed if act.task == Task::Start && is_script => Ended::Refused,
+            _ => ended_by(code),
+        };
         self.ended(id, ended, reason);
     }
 

@@ -243,7 +243,11 @@ impl Record {
                 self.failed = None;
             }
             // Who would not start it, and will not stop it for the same reason, has not begun anything.
-            Task::Stop if is_well || ended == Ended::Stopped || ended == Ended::Refused && was_refused => {
+            Task::Stop
+                if is_well
+                    || ended == Ended::Stopped
+                    || matches!(ended, Ended::Refused | Ended::Unable) && was_refused =>
+            {
                 self.role = Role::Stopped;
                 self.failed = None;
                 self.addresses.clear();

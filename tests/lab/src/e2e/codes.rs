@@ -31,7 +31,7 @@ const FLOOD: &str = "flood";
 
 /// It is well but for one action, `at`, which ends with `code`.
 const SCRIPT: &str = r#"
-state="$HA_RSCTMP/$OCF_RESOURCE_INSTANCE.up"
+state="$folder/$OCF_RESOURCE_INSTANCE.$OCF_RESKEY_CRM_meta_on_node.up"
 case "$1" in
 start) touch "$state" ;;
 stop) rm -f "$state" ;;
@@ -72,7 +72,8 @@ fn each_exit_code(ctx: &mut Ctx) -> Result<()> {
     all_up(&lab)?;
     let n1 = lab.node("n1")?;
     let sheet = Sheet::new(&lab, "well")?;
-    let (well, agent) = (sheet.plain_agent(ctx)?, Agent::new(ctx, SCRIPT)?);
+    let (well, agent) =
+        (sheet.plain_agent(ctx)?, Agent::new(ctx, &format!("folder={:?}{SCRIPT}", lab.dir()))?);
     let desired = format!(
         "[cluster]\nstonith_enabled = false\n[defaults]\nresource_stickiness = 1\nmigration_threshold = 1\n\
          [[resource]]\nname = \"well\"\nkind = \"ocf\"\nagent = \"{}\"\n\
@@ -96,6 +97,11 @@ fn each_exit_code(ctx: &mut Ctx) -> Result<()> {
         wait(&format!("{what}, and stays so"), || Ok(outcomes()? == [Some(wanted); 2]))?;
         let events = client(&n1)?.events(None, None)?;
         for name in &names {
+            let up = lab
+                .nodes()
+                .filter(|node| lab.dir().join(format!("{name}.{}.up", node.name())).exists())
+                .count();
+            ensure!(up == wanted.1, "{name} is really up on {up} nodes");
             let told = events.iter().filter(|event| {
                 event.kind == "resource_failed"
                     && event.resource.as_ref() == Some(name)
