@@ -485,3 +485,18 @@ fn what_a_leased_service_has_written_does_not_leave_after_its_stop() {
         assert_eq!(read.err(), is_gated.then_some(std::io::ErrorKind::ConnectionReset), "{address}");
     }
 }
+
+#[test]
+fn what_cannot_be_started_again_is_told() {
+    let Some(stand) = stand() else { return };
+    let program = stand.path("sleep");
+    std::os::unix::fs::symlink("/bin/sleep", &program).expect("a link");
+    stand.must(
+        "web",
+        Action::Start,
+        &agent(&Service::new(vec![program.display().to_string(), "1000".to_owned()])),
+    );
+    std::fs::remove_file(program).expect("gone");
+    kill(main_pid(&stand, "web"));
+    assert_eq!(stand.wait(changed), Code::Generic);
+}

@@ -360,10 +360,12 @@ impl Task {
                 }
             }
             Err(error) => {
-                self.deaths += 1;
-                let pause = self.care.borrow().backoff().unwrap_or_default().pause(self.deaths + 1);
-                self.start_at = Instant::now() + pause;
                 self.tell(State::Failed(error.to_string()));
+                self.start_at = Instant::now() + NEVER;
+                // Of its first start he hears who has ordered it.
+                if self.deaths > 0 {
+                    self.give_up(format!("it cannot be started again: {error}"));
+                }
             }
         }
     }
@@ -419,9 +421,16 @@ impl Task {
                     self.died(Exit::Unanswering, wish);
                 } else {
                     self.tell(State::Stuck);
+                    self.give_up(stuck().1);
                 }
             }
         }
+    }
+
+    /// Nothing here can mend it: the cluster has to, perhaps on another node.
+    fn give_up(&mut self, why: String) {
+        self.start_at = Instant::now() + NEVER;
+        self.tell_change(Code::Generic, why);
     }
 
     /// Another one cares for it from now on. What has died stays down, whatever was to follow, and he has to know.
