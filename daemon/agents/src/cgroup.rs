@@ -173,9 +173,12 @@ fn mount_point(mounts: &str) -> Option<PathBuf> {
     })
 }
 
-fn populated(path: &Path) -> bool {
-    // What cannot be read is gone.
-    fs::read_to_string(path.join("cgroup.events")).is_ok_and(|events| events.contains("populated 1"))
+/// What cannot be read for another reason than that it is gone, for want of a descriptor for instance, may have processes.
+pub(crate) fn populated(path: &Path) -> bool {
+    match fs::read_to_string(path.join("cgroup.events")) {
+        Ok(events) => events.contains("populated 1"),
+        Err(error) => !matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV | libc::ENOTDIR)),
+    }
 }
 
 /// A cgroup that is there.
@@ -314,6 +317,14 @@ mod tests {
         }
         tree.tidy();
         assert!(!tree.path().exists());
+    }
+
+    #[test]
+    fn only_what_is_gone_is_empty_unread() {
+        let folder = tempfile::tempdir().expect("a folder");
+        assert!(!populated(folder.path()));
+        fs::create_dir(folder.path().join("cgroup.events")).expect("what cannot be read");
+        assert!(populated(folder.path()));
     }
 
     #[test]

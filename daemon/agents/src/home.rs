@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::cgroup::{Cgroup, KILL_PATIENCE, Tree};
+use crate::cgroup::{Cgroup, KILL_PATIENCE, Tree, populated};
 use crate::orphans::Orphans;
 use crate::run::AT_WORK;
 
@@ -82,7 +82,8 @@ impl Home {
         for (cgroup, _) in self.find(name) {
             is_clear &= cgroup.clear().await;
         }
-        is_clear
+        // What could not be opened was not found.
+        is_clear && !self.places.iter().flat_map(Places::all).any(|path| populated(&path.join(name)))
     }
 
     /// Ends all that runs of the resource, whoever has started it. True when nothing is left.
