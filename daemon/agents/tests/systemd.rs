@@ -67,6 +67,10 @@ impl Played {
         Ok(ObjectPath::from_static_str_unchecked("/org/freedesktop/systemd1/job/77").into())
     }
 
+    fn get_unit_processes(&self, _name: &str) -> Vec<(String, u32, String)> {
+        Vec::new()
+    }
+
     fn load_unit(&self, name: &str) -> OwnedObjectPath {
         path_of(name)
     }
@@ -79,6 +83,11 @@ struct PlayedUnit {
 
 #[interface(name = "org.freedesktop.systemd1.Unit")]
 impl PlayedUnit {
+    #[zbus(property)]
+    fn job(&self) -> (u32, OwnedObjectPath) {
+        (0, ObjectPath::from_static_str_unchecked("/").into())
+    }
+
     #[zbus(property)]
     fn active_state(&self) -> String {
         (*self.units.lock().expect("nobody panics").get(&self.name).unwrap_or(&"inactive")).to_owned()
@@ -247,6 +256,13 @@ fn a_real_systemd_does_what_it_is_asked() {
     stand.must("web", Action::Stop, &unit("brief"));
     stand.must("web", Action::Start, &unit("stubborn"));
     stand.must("web", Action::Stop, &unit("stubborn"));
+    stand.must("web", Action::Start, &unit("immortal"));
+    assert_eq!(stand.act("web", Action::Stop, &unit("immortal")).code, Code::Generic, "systemd has given up");
+
+    // Nobody waits for this start any more, and systemd goes on with it.
+    stand.must("web", Action::Stop, &unit("slow"));
+    stand.must("web", Action::Start, &unit("hasty"));
+    stand.must("web", MONITOR, &unit("late"));
 
     let gone = unit("gone1.2");
     stand.must("web", Action::Start, &gone);

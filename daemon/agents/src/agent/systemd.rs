@@ -21,6 +21,7 @@ use crate::order::{Action, Code};
 const NAME: &str = "org.freedesktop.systemd1";
 const MANAGER: &str = "org.freedesktop.systemd1.Manager";
 const UNIT: &str = "org.freedesktop.systemd1.Unit";
+const SERVICE: &str = "org.freedesktop.systemd1.Service";
 const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
 const ROOT: &str = "/org/freedesktop/systemd1";
 /// It is there where systemd is the first process, as for sd_booted(3).
@@ -129,19 +130,50 @@ impl Systemd {
             match state.as_str() {
                 "activating" | "deactivating" => sleep(pause).await,
                 "reloading" | "refreshing" | "maintenance" => return Ok("active".to_owned()),
+                // Its start waits for another unit, and will come.
+                "inactive" | "failed" if self.has_job(&path).await? => sleep(pause).await,
+                "failed" if self.has_survivors(&path, unit).await? => {
+                    return Err((Code::Generic, format!("{unit} has failed, and processes of it still run")));
+                }
                 // A unit runs on when its file is removed.
                 "inactive" | "failed" if self.property(&path, "LoadState").await? == "not-found" => {
                     return Err((Code::Installed, format!("there is no unit {unit} on this node")));
                 }
+                // The job may have ended between the questions.
+                _ if self.property(&path, "ActiveState").await? != state => {}
                 _ => return Ok(state),
             }
             pause = (pause * 2).min(ASK_LAST);
         }
     }
 
+    async fn has_job(&self, path: &str) -> Result<bool, Refusal> {
+        let (number, _): (u32, OwnedObjectPath) = self.get(path, UNIT, "Job").await?;
+        Ok(number != 0)
+    }
+
+    /// systemd gives up on processes that do not end. Some units leave theirs on purpose (systemd.kill(5)).
+    async fn has_survivors(&self, path: &str, unit: &str) -> Result<bool, Refusal> {
+        if !unit.ends_with(".service") {
+            return Ok(false);
+        }
+        let left: Vec<(String, u32, String)> =
+            self.ask(ROOT, MANAGER, "GetUnitProcesses", &unit).await.map_err(refusal)?;
+        Ok(!left.is_empty()
+            && matches!(&*self.get::<String>(path, SERVICE, "KillMode").await?, "control-group" | "mixed"))
+    }
+
     async fn property(&self, path: &str, name: &str) -> Result<String, Refusal> {
-        let value: OwnedValue = self.ask(path, PROPERTIES, "Get", &(UNIT, name)).await.map_err(refusal)?;
-        String::try_from(value).map_err(|error| (Code::Generic, format!("{name}: {error}")))
+        self.get(path, UNIT, name).await
+    }
+
+    async fn get<T>(&self, path: &str, interface: &str, name: &str) -> Result<T, Refusal>
+    where
+        T: TryFrom<OwnedValue, Error = zbus::zvariant::Error>,
+    {
+        let value: OwnedValue =
+            self.ask(path, PROPERTIES, "Get", &(interface, name)).await.map_err(refusal)?;
+        T::try_from(value).map_err(|error| (Code::Generic, format!("{name}: {error}")))
     }
 
     async fn ask<A>(
