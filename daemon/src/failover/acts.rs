@@ -118,6 +118,7 @@ impl Worker {
             self.addresses.order(act)
         } else {
             let (order, asks) = (order_of(act, &self.descriptions), act.resource.kind == Some(Kind::Ocf));
+            self.starts.begin(act);
             let started = (act.task == Task::Start).then(|| act.key.clone());
             if asks {
                 // Whoever is told that another one was promoted has to find it so.
@@ -137,23 +138,21 @@ impl Worker {
     pub(super) fn ended(&mut self, id: u64, ended: Ended, reason: String) {
         let goes_on =
             |running: &Running| matches!(running.act.task, Task::Monitor(_)) && ended != Ended::Cancelled;
-        let refused = self
-            .acts
-            .get(&id)
-            .filter(|_| matches!(ended, Ended::Refused | Ended::Unable))
-            .map(|it| it.act.key.clone());
+        let key = self.acts.get(&id).map(|it| it.act.key.clone());
         if !self.acts.get(&id).is_some_and(goes_on)
             && let Some(Running { act, .. }) = self.acts.remove(&id)
         {
+            self.starts.end(&act, ended);
             self.note_danger(&act, ended);
             self.describe(&act, ended);
         }
         self.give(Input::Outcome { id, ended, reason });
         // What was refused may have come to nothing: the machine knows.
-        if let Some(key) = refused.filter(|key| !self.machine.may_run(key))
-            && self.dangerous.remove(&key)
-        {
-            self.tell_watchdog();
+        if let Some(key) = key.filter(|key| !self.machine.may_run(key)) {
+            self.starts.forget(&key);
+            if self.dangerous.remove(&key) {
+                self.tell_watchdog();
+            }
         }
     }
 

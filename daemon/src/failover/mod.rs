@@ -20,12 +20,14 @@ mod inherited;
 mod inspect;
 mod known;
 mod ledger;
+mod left;
 mod looks;
 mod orders;
 mod reach;
 mod read_ahead;
 mod reading;
 mod report;
+mod starts;
 mod worker;
 
 use std::collections::BTreeSet;

@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 
 use bytes::Bytes;
-use ringbeat_agents::{
-    Action, Agent, Agents, Attribute, Code, Order, Outcome, Report, Scope, Service, Settings, Tree,
-};
+use ringbeat_agents::{Action, Agents, Attribute, Code, Outcome, Report, Scope, Settings};
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::Request;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::failover::{self, Ended, Failover, Input, Key, Output, Peer, Version};
-use ringbeat_core::policy::desired::{Desired, Fence, Kind, Moment, Notes};
+use ringbeat_core::policy::desired::{Desired, Kind, Moment, Notes, Resource};
 use ringbeat_core::state::Entry;
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -28,11 +26,12 @@ use super::inspect::InspectionReply;
 use super::known::known;
 use super::ledger::Ledger;
 use super::looks::Looks;
-use super::orders::{key_of, look_at};
+use super::orders::key_of;
 use super::reach::Reaches;
 use super::read_ahead::Reader;
 use super::reading;
 use super::report::{Cleaning, is_watch};
+use super::starts::Starts;
 use super::{FailoverDoor, Homes, News, Said, Seat};
 use crate::agreed::{config_id, digest_of};
 use crate::ring::Submitter;
@@ -49,8 +48,6 @@ const CLOCK_STEP_NS: u64 = 1_000_000_000;
 const OCF_ROOT: &str = "/usr/lib/ocf";
 /// What agents are answered when they ask is no older than this, in ns, and never older than what they are ordered.
 const KNOWN_NS: u64 = 100_000_000;
-/// Orders about what was left running have numbers from here on: above those of resources, below those of fence devices.
-const FIRST_STRAY: u64 = 1 << 61;
 /// A daemon that has to end waits no longer for the reset of its machine, in ns: its gates close only then.
 const RESET_NS: u64 = 10_000_000;
 
@@ -147,10 +144,11 @@ pub(super) struct Worker {
     pub(super) teller: Teller,
     /// The wall clock less the boot-time clock, as the machine was told, in ns.
     wall_ahead_ns: u64,
-    /// What was found running at the start, until there is a desired state.
-    left: Vec<String>,
+    pub(super) starts: Starts,
+    /// What was found running at the start, until there is a desired state, and how it was started, if that is known.
+    pub(super) left: Vec<(String, Option<Arc<Resource>>)>,
     /// What of that was looked at or ended, by the numbers of the orders.
-    looked: BTreeMap<u64, Key>,
+    pub(super) looked: BTreeMap<u64, Key>,
 }
 
 impl Worker {
@@ -167,10 +165,7 @@ impl Worker {
             actions_max: 2 * processors as u32,
             is_pair,
         });
-        let left: Vec<String> = homes.cgroups.iter().flat_map(Tree::running).collect();
-        let in_the_open =
-            |name: &String| homes.cgroups.as_ref().is_some_and(|tree| tree.is_in_the_open(name));
-        let open: Vec<bool> = left.iter().map(in_the_open).collect();
+        let cgroups = homes.cgroups.clone();
         let mut worker = Self {
             fences: Fences::new(own.slot(), names.clone()),
             addresses: Addresses::new(face),
@@ -210,12 +205,13 @@ impl Worker {
             messages: Vec::new(),
             teller: Teller { say, main },
             wall_ahead_ns: 0,
-            left,
+            starts: Starts::new(config.cluster().control()),
+            left: Vec::new(),
             looked: BTreeMap::new(),
         };
         worker.recall();
         worker.take_bequest();
-        worker.report_left(&open);
+        worker.report_left(cgroups.as_ref());
         Ok(worker)
     }
 
@@ -233,41 +229,6 @@ impl Worker {
         if let (partial, Some(why)) = reading::read(&text) {
             self.misread(version_of(last), partial, &why);
         }
-    }
-
-    /// What a daemon before this one has left running is said before the first view: whoever is told that nothing runs here may
-    /// start it elsewhere, and open our gate.
-    fn report_left(&mut self, open: &[bool]) {
-        for (name, is_open) in self.left.iter().zip(open) {
-            let left = Input::Left { key: key_of(name), is_gated: !is_open, definition: None };
-            self.machine.handle(left, boot_ns());
-        }
-    }
-
-    /// What was left running: services are watched from here on, and what is not configured any more is ended.
-    fn take_left(&mut self) {
-        for (name, id) in std::mem::take(&mut self.left).into_iter().zip(FIRST_STRAY..) {
-            let key = key_of(&name);
-            let order = if let Some((resource, fence)) = self.machine.definition(&key.resource) {
-                if fence == Fence::Required {
-                    self.dangerous.insert(key.clone());
-                }
-                look_at(id, &name, &resource, fence)
-            } else {
-                tracing::warn!(
-                    resource = name,
-                    "it was left running, and is not configured any more: it is ended"
-                );
-                // Its agent is not known any more: all its processes are ended, whoever has started them.
-                let service = Agent::Service(Box::new(Service::new(Vec::new())));
-                Some(Order::new(id, &name, Action::Stop, service))
-            };
-            if let Some(order) = order {
-                self.looked.insert(id, key);
-                self.agents.order(order);
-            }
-        }
-        self.tell_watchdog();
     }
 
     /// Runs until the main loop has gone.

@@ -97,6 +97,9 @@ impl Failover {
                 self.book.searched(slots, foreign);
                 if slots >> self.config.own & 1 != 0 {
                     self.own.traits.searched = foreign;
+                    for news in self.known().map(|known| self.own.adopt(&known)).unwrap_or_default() {
+                        self.tell_news(Some(news));
+                    }
                 }
             }
             Message::Cleanup { resource, slot } => {

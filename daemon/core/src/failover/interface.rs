@@ -131,6 +131,11 @@ pub enum Input {
         /// As it was started, with what its template says; none: nobody knows, and it is taken for what is configured.
         definition: Option<Arc<Resource>>,
     },
+    /// Right behind [`Input::Left`]: that daemon has not seen its start end.
+    Unfinished {
+        /// Which.
+        key: Key,
+    },
     /// An agent has set an attribute of this node, or taken it back.
     Attribute {
         /// Its name.

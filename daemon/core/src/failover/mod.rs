@@ -229,6 +229,7 @@ impl Failover {
                 self.tell_news(news);
             }
             Input::Left { key, is_gated, definition } => self.own.find_left(key, is_gated, definition),
+            Input::Unfinished { key } => self.own.find_unfinished(&key),
             Input::Reloadable { agent, parameters } => {
                 for key in self.own.set_reloadable(agent, parameters) {
                     self.tell_terms(&key);

@@ -21,13 +21,11 @@ use crate::policy::plan::Task;
 use crate::policy::status::{Failed, Migration};
 
 mod cleanup;
+mod left;
 
 /// Attributes of a node that agents may set, and the bytes of one with its name.
 const ATTRIBUTES_MAX: usize = 1024;
 const ATTRIBUTE_BYTES_MAX: usize = 256;
-
-/// The digest of a definition that nobody knows, and that is not the present one.
-const OTHER: u64 = 1;
 
 /// Attributes by which agents say how much they want to be promoted, as `crm_master` writes them.
 const PROMOTION: [&str; 2] = ["master-", "promotion-"];
@@ -46,6 +44,8 @@ pub(super) struct Own {
     pub(super) records: BTreeMap<Key, Record>,
     /// What each was started with: a stop needs it when it is not configured any more.
     definitions: BTreeMap<Key, Arc<Resource>>,
+    /// The same of what a daemon before this one has left, until a probe has said whether it still runs.
+    unverified: BTreeMap<Key, Arc<Resource>>,
     /// Actions that run, monitors with an interval too.
     acts: BTreeMap<u64, (Key, Task)>,
     /// Looks that a clean-up has asked for, by the numbers of their actions.
@@ -128,7 +128,8 @@ impl Own {
 
     /// What can change of a resource while it runs here; none: nothing.
     pub(super) fn terms(&self, key: &Key) -> Option<Message> {
-        let record = self.records.get(key).filter(|record| record.role.is_active())?;
+        let record =
+            self.records.get(key).filter(|record| record.role.is_active() && record.definition > UNKNOWN)?;
         let definition = self.definitions.get(key).filter(|resource| resource.kind == Some(Kind::Ocf))?;
         let reloadable =
             self.reloadable.get(definition.agent.as_ref()?).filter(|all| !all.is_empty())?.clone();
@@ -198,44 +199,11 @@ impl Own {
         })
     }
 
-    /// A daemon before this one has left it running, behind the gate or in the open. If it is known how it was started, it is held
-    /// against what is wanted like anything that this daemon has started itself.
-    pub(super) fn find_left(&mut self, key: Key, is_gated: bool, definition: Option<Arc<Resource>>) {
-        let record = self.records.entry(key.clone()).or_default();
-        (record.role, record.is_unleased) = (Role::Started, !is_gated);
-        if let Some(definition) = definition {
-            let fence = if is_gated { Fence::Lease } else { Fence::Required };
-            record.definition = digest_of(&definition, fence, &[]);
-            record.addresses = definition.address().into_iter().collect();
-            self.definitions.insert(key, definition);
-        }
-        record.hold(self.quorate);
-    }
-
     /// What was left running is known by what is configured now: it has to be stopped one day, perhaps when nobody wants it any
     /// more. The news of it.
     pub(super) fn learn(&mut self, catalogue: &Catalogue, outputs: &mut impl Extend<Output>) -> Vec<Update> {
         let mut news = self.renew(catalogue, outputs);
         news.extend(self.adopt(catalogue));
-        news
-    }
-
-    /// The part of it that changes nothing of what this node knows.
-    pub(super) fn adopt(&mut self, catalogue: &Catalogue) -> Vec<Update> {
-        let mut news = Vec::new();
-        for (key, record) in self.records.iter_mut().filter(|(_, record)| record.is_active()) {
-            let Some(resource) = catalogue.resource(&key.resource) else { continue };
-            if self.definitions.contains_key(key) {
-                continue;
-            }
-            self.definitions.insert(key.clone(), Arc::clone(resource));
-            let is_leased = catalogue.fence(&key.resource) == Some(Fence::Lease);
-            // On the wrong side of the gate it was started by another definition.
-            let is_other = can_be_leased(resource) && is_leased == record.is_unleased;
-            record.definition = if is_other { OTHER } else { catalogue.digest(&key.resource) };
-            let reason = "it was left running".to_string();
-            news.push(Update { key: key.clone(), record: record.clone(), ended: None, reason });
-        }
         news
     }
 
@@ -342,7 +310,9 @@ impl Own {
         };
         if brings {
             self.definitions.insert(key.clone(), resource.clone());
-            if !is_lookout {
+            // What has to start anew has to, whatever a probe finds.
+            let is_due = task == Task::Probe && record.is_active() && record.definition == UNKNOWN;
+            if !is_lookout && !is_due {
                 record.definition = catalogue.digest(&key.resource);
             }
             let lasting = order.meta.iter().filter(|(name, _)| !name.starts_with("notify_"));
@@ -429,6 +399,7 @@ impl Own {
         let counts = task == Task::Stop && self.is_leased(&key, catalogue);
         let is_ignored = has_failed && wanted == Some(OnFail::Ignore) && !counts;
         let ended = if is_ignored { Ended::Well } else { ended };
+        let ended = self.verify(&key, task, ended);
         let plain = plain(catalogue, &key);
         let failed = self.records.get(&key).and_then(Record::failure);
         let outlasts = |failed| match task {
@@ -445,7 +416,10 @@ impl Own {
         if is_well && stays_failed {
             record.failed = failed;
         }
-        if task == Task::Probe && ended == Ended::Cancelled && !record.is_active() {
+        if task == Task::Probe
+            && ended == Ended::Cancelled
+            && (!record.is_active() || self.unverified.contains_key(&key))
+        {
             // Nobody has looked.
             record.definition = 0;
         }

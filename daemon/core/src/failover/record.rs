@@ -126,6 +126,11 @@ impl Record {
         self.role.is_active() || begun
     }
 
+    /// A daemon before the present one has left it, and nobody has looked at it since.
+    pub(super) fn is_unverified(&self) -> bool {
+        self.role.is_active() && self.definition == 0 && self.in_flight.is_none() && self.failed.is_none()
+    }
+
     /// It may be in this role there, or in a higher one.
     pub(super) fn reaches(&self, role: Role) -> bool {
         let rises = self.in_flight == Some(Action::Promote);

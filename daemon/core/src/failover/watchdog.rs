@@ -72,8 +72,14 @@ impl Failover {
         let fence = |key: &Key| {
             known.as_ref().and_then(|known| known.fence(&key.resource)).or_else(|| self.own.fence(key))
         };
-        self.mutation != Mutation::GuestsUnwatched
-            && self.running().any(|key| fence(key) == Some(Fence::Required))
+        // What was started without a lease stays so, whatever is wanted by now.
+        let is_unleased = |key: &Key| self.own.records.get(key).is_some_and(|record| record.is_unleased);
+        let needs = |key: &Key| match fence(key) {
+            Some(Fence::Required) => true,
+            Some(Fence::Lease) => is_unleased(key),
+            Some(Fence::None) | None => false,
+        };
+        self.mutation != Mutation::GuestsUnwatched && self.running().any(needs)
     }
 
     /// A member that no device can turn off is fenced by its own watchdog. The others then wait for it as for any lost node.

@@ -1,11 +1,12 @@
 //! What outlives a daemon: the processes of a machine, what keeps each from serving twice, its disk and its watchdog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ringbeat_common::lease::{GATES, Words as _};
 use ringbeat_common::limits::SERVICE_GATE;
-use ringbeat_core::failover::{Act, Key};
-use ringbeat_core::policy::desired::{Fence, Kind, Role};
+use ringbeat_core::failover::{Act, Ended, Key};
+use ringbeat_core::policy::desired::{Fence, Kind, Resource, Role};
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::state::Record;
 
@@ -45,6 +46,8 @@ pub(crate) struct Machine {
     /// The cluster's state, and how often it was lost.
     pub(crate) record: Record,
     pub(crate) disk: u32,
+    /// How each was started, and whether a daemon has seen that end.
+    pub(crate) starts: BTreeMap<Key, (Arc<Resource>, bool)>,
     pub(crate) watchdog: Option<Armed>,
 }
 
@@ -105,7 +108,24 @@ impl Machine {
     pub(crate) fn left(&self) -> impl Iterator<Item = &Key> {
         let has_processes = |key: &Key| key.resource.as_bytes().last().is_some_and(|last| last % 2 == 0);
         let running = self.agents.running.iter();
-        running.filter(move |(key, process)| process.is_own || has_processes(key)).map(|(key, _)| key)
+        let seen =
+            running.filter(move |(key, process)| process.is_own || has_processes(key)).map(|(key, _)| key);
+        let noted =
+            self.starts.iter().filter(|(_, (it, _))| it.kind != Some(Kind::Service)).map(|(key, _)| key);
+        seen.chain(noted).collect::<BTreeSet<_>>().into_iter()
+    }
+
+    /// An act begins, or has ended. On every other boot nothing is noted, as by an older build.
+    pub(crate) fn note_start(&mut self, act: &Act, ended: Option<Ended>) {
+        match (act.task, ended) {
+            _ if act.resource.kind == Some(Kind::Address) || self.boot % 2 == 1 => {}
+            (Task::Start, _)
+            | (Task::Probe | Task::MigrateFrom | Task::Reload, Some(Ended::Well | Ended::Promoted)) => {
+                self.starts.insert(act.key.clone(), (Arc::clone(&act.resource), ended.is_some()));
+            }
+            (Task::MigrateTo, None) => drop(self.starts.remove(&act.key)),
+            _ => {}
+        }
     }
 
     /// It runs no more.
@@ -120,6 +140,7 @@ impl Machine {
     /// It is off: nothing runs, and the disk stays.
     pub(crate) fn crash(&mut self) {
         self.boot += 1;
+        self.starts.clear();
         (self.agents, self.watchdog) = (Agents::default(), None);
         self.gates.clear();
         self.last.clear();

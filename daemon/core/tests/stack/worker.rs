@@ -143,6 +143,7 @@ impl World {
         let machine = &mut self.upper.machines[usize::from(slot)];
         let is_gated = |key: &Key| machine.gate(key) == Gate::Leased;
         let left: Vec<(Key, bool)> = machine.left().map(|key| (key.clone(), is_gated(key))).collect();
+        let starts = machine.starts.clone();
         for (key, held, _) in &inherited {
             machine.take_over(key, *held);
         }
@@ -150,8 +151,11 @@ impl World {
         let worker = &mut self.part_of(slot).worker;
         worker.machine.handle(Input::Calendar { now: NOW }, now_ns);
         for (key, is_gated) in &left {
-            let left = Input::Left { key: key.clone(), is_gated: *is_gated, definition: None };
-            worker.machine.handle(left, now_ns);
+            let (definition, is_finished) = starts.get(key).cloned().unzip();
+            worker.machine.handle(Input::Left { key: key.clone(), is_gated: *is_gated, definition }, now_ns);
+            if is_finished == Some(false) {
+                worker.machine.handle(Input::Unfinished { key: key.clone() }, now_ns);
+            }
         }
         worker.left = left.into_iter().map(|(key, _)| key).collect();
         for (key, (_, gate), definition) in inherited {
@@ -345,13 +349,12 @@ impl World {
     fn take_left(&mut self, slot: u8) {
         for key in std::mem::take(&mut self.part_of(slot).worker.left) {
             let worker = &mut self.part_of(slot).worker;
-            let Some((resource, fence)) = worker.machine.definition(&key.resource) else {
-                self.look_at_left(slot, key, true);
+            let Some((resource, _)) = worker.machine.definition(&key.resource) else {
+                if !self.upper.machines[usize::from(slot)].starts.contains_key(&key) {
+                    self.look_at_left(slot, key, true);
+                }
                 continue;
             };
-            if fence == Fence::Required {
-                worker.dangerous.insert(key.clone());
-            }
             if resource.kind == Some(Kind::Service) {
                 self.look_at_left(slot, key, false);
             }
@@ -382,6 +385,7 @@ impl World {
         if act.resource.kind == Some(Kind::Address) {
             self.ask_main(slot, Said::Address(Asked { act: Box::new(act) }));
         } else {
+            self.upper.machines[usize::from(slot)].note_start(&act, None);
             self.act(slot, act);
         }
     }
@@ -389,14 +393,22 @@ impl World {
     /// An act has come to its end; a monitor with an interval has something to tell.
     pub(crate) fn ended(&mut self, slot: u8, id: u64, ended: Ended) {
         let worker = &mut self.part_of(slot).worker;
+        let key = worker.acts.get(&id).map(|act| act.key.clone());
         let goes_on = |act: &Act| matches!(act.task, Task::Monitor(_)) && ended != Ended::Cancelled;
         if !worker.acts.get(&id).is_some_and(goes_on)
             && let Some(act) = worker.acts.remove(&id)
         {
             self.note(|| format!("{slot} has done {} {}: {ended:?}", act.task, act.key.resource));
+            self.upper.machines[usize::from(slot)].note_start(&act, Some(ended));
             self.note_danger(slot, &act, ended);
         }
         self.give(slot, Input::Outcome { id, ended, reason: "as the dice would have it".to_owned() });
+        if let Some(key) = key.filter(|key| !self.part_of(slot).worker.machine.may_run(key)) {
+            self.upper.machines[usize::from(slot)].starts.remove(&key);
+            if self.part_of(slot).worker.dangerous.remove(&key) {
+                self.tell_watchdog(slot);
+            }
+        }
     }
 
     /// Keeps account of what only fencing keeps single: the watchdog is for that.

@@ -14,6 +14,7 @@ mod fencing;
 mod forge;
 mod frame;
 mod groups;
+mod heirs;
 mod hostile;
 mod interface;
 mod keys;
@@ -174,6 +175,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         codes::TESTS,
         locks::TESTS,
         endings::TESTS,
+        heirs::TESTS,
         sysrq::TESTS,
         fencing::TESTS,
         two_nodes::TESTS,

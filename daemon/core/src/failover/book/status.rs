@@ -80,7 +80,14 @@ impl Book {
                 // What is just being looked for is not known, nor what this life has only heard of from those before it.
                 let is_sought = |key: &Key, it: &Record| {
                     let is_new = it.definition == 0 && !is_searched && catalogue.is_foreign(&key.resource);
-                    it.in_flight == Some(Action::Monitor) || is_new && !it.is_active()
+                    // What has roles is probed anyway, and its copies count meanwhile.
+                    let is_unverified = || {
+                        state == NodeState::Online
+                            && it.is_unverified()
+                            && catalogue.is_probed(key)
+                            && catalogue.plain(&key.resource) == Role::Started
+                    };
+                    it.in_flight == Some(Action::Monitor) || is_new && (!it.is_active() || is_unverified())
                 };
                 let shown = node.shown(catalogue);
                 let sought =

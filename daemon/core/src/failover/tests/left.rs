@@ -137,3 +137,27 @@ fn a_new_daemon_is_searched_once_its_probes_have_ended() {
     cluster.run();
     assert!(is_searched(&cluster));
 }
+
+/// The process in its cgroup may be that of a probe.
+#[test]
+fn an_agent_is_asked_before_what_was_left_counts() {
+    let mut cluster = Cluster::new(2, DUMMY);
+    assert_eq!(cluster.tasks(), [(0, Task::Start)]);
+    cluster.begin(1);
+    cluster.feed(1, Input::Left { key: Key::of("db"), is_gated: false, definition: None });
+    commit(&mut cluster, &[1], 1, DUMMY);
+    cluster.view(0b11);
+    assert_eq!(cluster.tasks(), [], "the one that runs is left alone");
+    assert!(!cluster.machines[1].as_ref().is_some_and(Failover::needs_fencing));
+}
+
+#[test]
+fn the_watchdog_guards_what_was_left_in_the_open() {
+    for is_gated in [true, false] {
+        let mut cluster = Cluster::new(3, WEB);
+        cluster.begin(0);
+        cluster.feed(0, Input::Left { key: Key::of("web"), is_gated, definition: None });
+        commit(&mut cluster, &[0], 1, WEB);
+        assert_eq!(cluster.machines[0].as_ref().is_some_and(Failover::needs_fencing), !is_gated);
+    }
+}
