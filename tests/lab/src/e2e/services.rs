@@ -377,7 +377,8 @@ fn no_start_anywhere(ctx: &mut Ctx) -> Result<()> {
 fn hung_agent(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
     all_up(&lab)?;
-    let agent = agent(ctx, "trap '' TERM; while :; do sleep 1; done")?;
+    let pulse = lab.dir().join("pulse");
+    let agent = agent(ctx, &format!("trap '' TERM; while :; do touch {pulse:?}; sleep 0.05; done"))?;
     let desired = format!(
         "[cluster]\nstonith_enabled = false\n\
          [[resource]]\nname = \"hung\"\nkind = \"ocf\"\nagent = \"{}:scripted\"\n\
@@ -392,6 +393,9 @@ fn hung_agent(ctx: &mut Ctx) -> Result<()> {
         let failed = status.iter().flat_map(|status| &status.instances).filter(|it| it.start_failed).count();
         Ok(failed == lab.nodes().count() && report.standing == "idle")
     })?;
+    fs::remove_file(&pulse)?;
+    quiet();
+    ensure!(!pulse.exists(), "the agent lives on");
     lab.down()
 }
 

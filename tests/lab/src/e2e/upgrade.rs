@@ -6,6 +6,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_core::protocol::Versions;
 
 use super::{
     ALL, Broken, Ctx, Test,
@@ -77,11 +78,11 @@ fn one_at_a_time(ctx: &mut Ctx) -> Result<()> {
     wait("it answers", || Ok(!prober.answers().is_empty()))?;
     let nodes: Vec<Node<'_>> = lab.nodes().collect();
     for (done, node) in nodes.iter().enumerate() {
-        upgrade(node, (1, 2))?;
+        upgrade(node, (1, Versions::OWN.newest))?;
         ensure!(status(node)?.adopted.is_some(), "{} took nothing over", node.name());
         all_up(&lab)?;
         whole(&lab)?;
-        let spoken = if done + 1 == nodes.len() { 2 } else { 1 };
+        let spoken = if done + 1 == nodes.len() { Versions::OWN.newest.into() } else { 1 };
         wait(&format!("all speak version {spoken}"), || {
             let all = nodes.iter().map(status).collect::<Result<Vec<_>>>()?;
             Ok(all.iter().all(|it| it.ring.state == "operational" && it.ring.protocol == spoken))
@@ -98,6 +99,8 @@ fn one_at_a_time(ctx: &mut Ctx) -> Result<()> {
         Broken(format!("two nodes served the address: {:?}", double(&answers)))
     );
     ensure!(holder(&lab)? == held, "the address has left {held}");
+    let silent_ms = prober.longest_unanswered_ns() / 1_000_000;
+    ensure!(silent_ms <= SILENT_MS, "nobody answered for {silent_ms} ms");
     drop(prober);
     lab.down()
 }
