@@ -183,7 +183,7 @@ impl World {
         let Some(armed) = &mut machine.watchdog else {
             desk.starves = false;
             if is_wanted && has_device && has_lease && desk.release_by_ns.is_none() {
-                machine.watchdog = Some(Armed { timeout_ns, fed_ns: true_ns });
+                machine.watchdog = Some(Armed { timeout_ns, fed_ns: true_ns, is_open: true });
                 let boot = machine.boot;
                 self.after(timeout_ns, Event::Above(Happening::Watchdog { slot, boot }));
             }
@@ -203,7 +203,7 @@ impl World {
             && (has_lease || desk.is_harmless)
             && !desk.starves
         {
-            armed.fed_ns = true_ns;
+            (armed.fed_ns, armed.is_open) = (true_ns, true);
         }
     }
 

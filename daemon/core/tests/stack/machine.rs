@@ -33,6 +33,8 @@ pub(crate) enum Gate {
 pub(crate) struct Armed {
     pub(crate) timeout_ns: u64,
     pub(crate) fed_ns: u64,
+    /// A daemon has it open: the kernel feeds it when that one ends.
+    pub(crate) is_open: bool,
 }
 
 #[derive(Debug, Default)]

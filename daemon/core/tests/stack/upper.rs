@@ -404,6 +404,10 @@ impl Above for World {
 
     /// What its disk was writing is there, or is not.
     fn died(&mut self, slot: u8) {
+        if let Some(armed) = self.upper.machines[usize::from(slot)].watchdog.as_mut().filter(|it| it.is_open)
+        {
+            (armed.fed_ns, armed.is_open) = (self.now_ns, false);
+        }
         self.upper.machines[usize::from(slot)].agents.monitors.clear();
         let is_written = self.dice.permille(500);
         if let Some(record) = self.part_of(slot).writing.take().filter(|_| is_written) {

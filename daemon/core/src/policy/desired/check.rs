@@ -452,17 +452,17 @@ mod tests {
     }
 
     #[test]
-    fn a_watchdog_has_a_second_at_the_least() {
+    fn a_watchdog_has_two_seconds_at_the_least() {
         let of = |timeout_ms: u64, nodes: &[&str]| {
             faults(&format!("[cluster]\nstonith_watchdog_timeout_ms = {timeout_ms}\n"), nodes)
         };
-        for timeout_ms in [0, 1000, 10_000] {
+        for timeout_ms in [0, 2000, 10_000] {
             assert_eq!(of(timeout_ms, &["n1"]), [""; 0]);
         }
         let told = "cluster: no watchdog ends a node within 10 ms; stonith_watchdog_timeout_ms is in ms, 2000 at the least: \
                     for 10 s write 10000";
         assert_eq!(of(10, &["n1"]), [told]);
-        assert_eq!(of(999, &["n1"]).len(), 1);
+        assert_eq!(of(1999, &["n1"]).len(), 1);
         assert_eq!(of(10, &[]), [""; 0], "it is in force");
     }
 
