@@ -376,9 +376,12 @@ mod tests {
         let (mut file, _) = StoreFile::open(&path).expect("new");
         file.write(&record(1..=64)).expect("written");
         let before = fs::read(&path).expect("there");
+        let sparse = std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&path).expect("there"));
         assert!(file.lay_out().expect("room"), "it has grown by more than one step");
         while file.lay_out().expect("room") {}
         assert!(fs::read(&path).expect("there") == before);
+        let blocks = std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&path).expect("there"));
+        assert!(blocks > sparse, "no hole was filled");
         assert!(matches!(StoreFile::open(&path), Err(StoreError::InUse { .. })), "its lock holds");
     }
 
