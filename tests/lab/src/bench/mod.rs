@@ -16,7 +16,7 @@ mod ring;
 mod scale;
 pub(crate) mod soak;
 mod softirqs;
-mod state;
+pub(crate) mod state;
 pub(crate) mod watch;
 
 pub use awake::keep_awake;

@@ -126,7 +126,7 @@ fn text(run: usize) -> String {
 }
 
 /// As many bytes of services that are not to run, each with another command than in the run before.
-fn resources(run: usize) -> String {
+pub(crate) fn resources(run: usize) -> String {
     let one = |number: usize| {
         format!(
             "[[resource]]\nname = \"r{number:04}\"\nkind = \"service\"\nmeta = {{ target_role = \"stopped\" }}\n\

@@ -192,11 +192,33 @@ fn witness(ctx: &mut Ctx) -> Result<()> {
     ensure!(holder(&lab)? == held, "the address has moved");
     let silent_ms = watch.prober.longest_unanswered_ns() / 1_000_000;
     ensure!(silent_ms <= SILENCE_MS, "nobody answered for {silent_ms} ms");
+    is_small(ctx, &lab)?;
     ctx.step("the holder's daemon dies");
+    let held = holder(&lab)?;
     lab.node(&held)?.kill()?;
     let other = if held == "n1" { "n2" } else { "n1" };
     wait("the other one serves", || Ok(holder(&lab)? == other))?;
     watch.judge(lab)
+}
+
+/// The witness, as it is installed, with as much history as is kept.
+fn is_small(ctx: &mut Ctx, lab: &Lab) -> Result<()> {
+    const RSS_MAX_BYTES: u64 = 15_000_000;
+    let mut author = client(&lab.node("n1")?)?;
+    let mut version = author.state(None)?.version;
+    let rss_bytes = || -> Result<u64> { Ok(client(&lab.node("n3")?)?.stats()?.rss_kib << 10) };
+    let before = rss_bytes()?;
+    for run in 0..100 {
+        let text = crate::bench::state::resources(run);
+        version = Some(author.propose(version.as_deref(), "test", "history", &text)?.version);
+    }
+    wait("the witness has it", || Ok(client(&lab.node("n3")?)?.state(None)?.version == version))?;
+    quiet();
+    ctx.step(&format!(
+        "the witness has {} bytes in memory, and had {before} without a desired state",
+        rss_bytes()?
+    ));
+    wait("the witness is small", || Ok(rss_bytes()? <= RSS_MAX_BYTES))
 }
 
 /// The desired state names a node that is new, and goes on naming it when that has gone: on every disk, and after a restart of all.
