@@ -2,8 +2,9 @@
 //!
 //! It stays in the foreground and logs to standard error, for systemd to keep.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
@@ -16,12 +17,16 @@ use crate::{runtime, start};
 
 /// Lines that wait to be written; more are lost. Each has its place in memory from the start on, 32 bytes.
 const LOG_LINES_MAX: usize = 8192;
+/// A disk with less room is full, in bytes: a new store needs about as much.
+const ROOM_BYTES_MIN: u64 = 2 << 20;
+/// Before it ends for a full disk: systemd gives up after five starts within ten seconds.
+const FULL_PAUSE: Duration = Duration::from_secs(3);
 
 /// The Ringbeat daemon.
 ///
 /// Exit codes:
 ///   0  stopped
-///   1  failed while running
+///   1  failed while running, or the disk is full
 ///   4  configuration refused
 ///   5  already running
 ///   6  no such interface or address
@@ -78,7 +83,18 @@ pub fn run() -> ExitCode {
         Ok(()) => ExitCode::from(Exit::Stopped as u8),
         Err(refusal) => {
             tracing::error!("{}", refusal.message);
+            if refusal.exit == Exit::State && is_disk_full(&arguments.config) {
+                // Unlike all else that is wrong with the state this passes, and then the node has to come back by itself.
+                std::thread::sleep(FULL_PAUSE);
+                return ExitCode::from(Exit::Failed as u8);
+            }
             ExitCode::from(refusal.exit as u8)
         }
     }
+}
+
+fn is_disk_full(config: &Path) -> bool {
+    let disk =
+        start::load(config).ok().and_then(|(config, ..)| rustix::fs::statvfs(config.cluster().state()).ok());
+    disk.is_some_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_BYTES_MIN)
 }

@@ -6,7 +6,7 @@
 pub enum Exit {
     /// It was asked to stop.
     Stopped = 0,
-    /// Something failed while running.
+    /// Something failed while running, or the disk is full: another start may help.
     Failed = 1,
     /// The configuration or the key was refused; no interface was touched.
     Configuration = 4,

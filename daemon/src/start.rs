@@ -457,7 +457,7 @@ pub fn clear_pins(path: &Path) -> Result<(), Refusal> {
         .map_err(|error| Refusal::because(Exit::Pins, format!("the pins in {BPFFS}: {error}")))
 }
 
-fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
+pub(crate) fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
     Config::load_with_keys(path, hostname().as_deref()).map_err(|error| refuse(&error))
 }
 

@@ -452,6 +452,11 @@ fn disk_refuses(ctx: &mut Ctx) -> Result<()> {
     wait("it ends by itself", || Ok(n3.daemon_state()? == ProcessState::Dead))?;
     ensure!(n3.log_tail(5)?.contains("ead-only"), "it does not say why: {}", n3.log_tail(5)?);
     shell(&n3, &format!("mount -o remount,rw {FOLDER}"))?;
+    ctx.step("full at a start: whoever runs it is to try again");
+    shell(&n3, &format!("! cat /dev/zero > {FOLDER}/filler"))?;
+    let ended = n3.output("timeout", &["20", "ringbeatd"])?;
+    ensure!(ended.status.code() == Some(1), "{ended:?}");
+    shell(&n3, &format!("rm {FOLDER}/filler"))?;
     start(&n3)?;
     ensure!(agreed(&lab)?.value == Some(text(4)), "{:?}", agreed(&lab)?);
     lab.down()
