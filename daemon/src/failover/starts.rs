@@ -20,7 +20,7 @@ use super::orders::name_of;
 /// One file.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Start {
-    /// Its end was seen, good or bad.
+    /// It was seen to run.
     pub(super) is_finished: bool,
     pub(super) resource: Resource,
 }
@@ -55,10 +55,13 @@ impl Starts {
     /// It has ended.
     pub(super) fn end(&self, act: &Act, ended: Ended) {
         let runs = matches!(ended, Ended::Well | Ended::Promoted);
-        if act.task == Task::Start
+        if act.task == Task::Start && ended == Ended::Refused {
+            // Its agent would refuse the stop, too, and the next daemon would not know that that is harmless.
+            self.forget(&act.key);
+        } else if act.task == Task::Start
             || runs && matches!(act.task, Task::Probe | Task::MigrateFrom | Task::Reload)
         {
-            self.write(act, true);
+            self.write(act, runs);
         }
     }
 

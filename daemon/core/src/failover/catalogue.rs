@@ -10,10 +10,7 @@ use super::Failover;
 use super::book::News;
 use super::record::{Key, Record};
 use super::wire::COPIES_SOUGHT;
-use crate::policy::desired::{
-    Action, Desired, Discovery, Fence, Kind, Location, Meta, Moment, OnFail, Operation, Resource, Role,
-};
-use crate::policy::score::Score;
+use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
 use crate::policy::status::Failed;
 
 /// The version of the desired state: the view in which it was committed, and its number there.
@@ -187,14 +184,10 @@ impl Catalogue {
 
     /// A node that has run it is asked for it when its daemon is new.
     pub(super) fn is_probed(&self, key: &Key) -> bool {
-        let is_blind = |it: &Location| {
-            it.resource_discovery == Discovery::Never && it.score != Some(Score::MINUS_INFINITY)
-        };
         self.resources.contains_key(&key.resource)
             && self.is_foreign(&key.resource)
             && !self.is_stray(key)
             && self.desired.cluster.enable_startup_probes
-            && !self.desired.locations.iter().any(is_blind)
     }
 
     /// The least role in which it may be active only once; none: there is no such role. What is not configured any more

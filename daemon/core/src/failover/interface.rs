@@ -131,7 +131,7 @@ pub enum Input {
         /// As it was started, with what its template says; none: nobody knows, and it is taken for what is configured.
         definition: Option<Arc<Resource>>,
     },
-    /// Right behind [`Input::Left`]: that daemon has not seen its start end.
+    /// Right behind [`Input::Left`]: that daemon has not seen its start succeed.
     Unfinished {
         /// Which.
         key: Key,

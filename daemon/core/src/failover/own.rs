@@ -310,9 +310,10 @@ impl Own {
         };
         if brings {
             self.definitions.insert(key.clone(), resource.clone());
-            // What has to start anew has to, whatever a probe finds.
-            let is_due = task == Task::Probe && record.is_active() && record.definition == UNKNOWN;
-            if !is_lookout && !is_due {
+            // What has to start anew has to, whatever a probe finds; and what was left is unverified until that has ended.
+            let is_left = record.definition == UNKNOWN || self.unverified.contains_key(&key);
+            let is_kept = task == Task::Probe && record.is_active() && is_left;
+            if !is_lookout && !is_kept {
                 record.definition = catalogue.digest(&key.resource);
             }
             let lasting = order.meta.iter().filter(|(name, _)| !name.starts_with("notify_"));
@@ -416,10 +417,7 @@ impl Own {
         if is_well && stays_failed {
             record.failed = failed;
         }
-        if task == Task::Probe
-            && ended == Ended::Cancelled
-            && (!record.is_active() || self.unverified.contains_key(&key))
-        {
+        if task == Task::Probe && ended == Ended::Cancelled && !record.is_active() {
             // Nobody has looked.
             record.definition = 0;
         }

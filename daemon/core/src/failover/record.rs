@@ -128,7 +128,10 @@ impl Record {
 
     /// A daemon before the present one has left it, and nobody has looked at it since.
     pub(super) fn is_unverified(&self) -> bool {
-        self.role.is_active() && self.definition == 0 && self.in_flight.is_none() && self.failed.is_none()
+        self.role.is_active()
+            && self.definition == 0
+            && matches!(self.in_flight, None | Some(Action::Monitor))
+            && self.failed.is_none()
     }
 
     /// It may be in this role there, or in a higher one.

@@ -61,6 +61,8 @@ struct Transition {
     metas: BTreeMap<String, Meta>,
     /// Some node had copies of another shape when it was planned. Else no step has to ask all nodes for them, with each input.
     has_strays: bool,
+    /// It takes something for running that has yet to be probed.
+    has_unverified: bool,
 }
 
 impl Transition {
@@ -192,8 +194,10 @@ impl Desk {
             Some((task, true)) => self.finish(from, Some(&update.key), task),
             _ => false,
         };
-        // A probe that finds something has succeeded, and the plan did not know of it.
-        let found = matches!(update.ended, Some((Task::Probe, _))) && update.record.is_active();
+        // A probe that finds something has succeeded, and the plan did not know of it; nor that what it took for running may not.
+        let has_unverified = self.transition.as_ref().is_some_and(|it| it.has_unverified);
+        let found =
+            matches!(update.ended, Some((Task::Probe, _))) && (update.record.is_active() || has_unverified);
         self.is_stale |= !planned || found;
     }
 
@@ -285,8 +289,9 @@ impl Failover {
         let mut items: Vec<Item> = plan.steps.iter().map(|step| self.item(step, catalogue)).collect();
         skip_late_notices(&plan, &mut items);
         let metas = meta::of_plan(catalogue, &plan, &status);
+        let has_unverified = status.instances.iter().any(|it| it.unverified);
         let has_strays = self.book.nodes.values().any(|node| node.has_strays(catalogue));
-        self.desk.transition = Some(Transition { plan, items, metas, has_strays });
+        self.desk.transition = Some(Transition { plan, items, metas, has_strays, has_unverified });
     }
 
     /// A step as it is to begin with: what is under way already is waited for.

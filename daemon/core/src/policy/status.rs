@@ -198,6 +198,9 @@ pub struct Instance {
     /// Only its failures are known, from before the node started anew: whether it runs there has still to be looked for.
     #[serde(default, skip_serializing_if = "is_false")]
     pub unsought: bool,
+    /// A daemon before the present one has left it so. It is probed, and nothing is done to it or built on it until then.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub unverified: bool,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]

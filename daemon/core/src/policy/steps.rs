@@ -52,6 +52,8 @@ pub(super) struct Drawing<'b, 'a> {
     probes: Vec<Vec<StepId>>,
     /// Those of them that ask in which role a resource runs: nobody else is promoted before that.
     doubts: Vec<(usize, StepId)>,
+    /// Those that ask whether what is taken for running does, by resource.
+    checks: Vec<Vec<StepId>>,
     pub(super) deeds: Vec<Deeds>,
 }
 
@@ -64,6 +66,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             fences: vec![None; board.hosts.len()],
             probes: vec![Vec::new(); board.resources.len()],
             doubts: Vec::new(),
+            checks: vec![Vec::new(); board.resources.len()],
             deeds: vec![Deeds::default(); board.units.len()],
         };
         drawing.add_fences();
@@ -84,6 +87,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         self.add_heirs();
         let apart = self.add_turns(turns);
         self.add_places();
+        self.add_checks(turns);
         self.add_notices();
         self.add_releases();
         self.graph.sorted(&apart)
@@ -150,7 +154,10 @@ impl<'b, 'a> Drawing<'b, 'a> {
                     Discovery::Never => false,
                     Discovery::Exclusive => true,
                 };
-                if !known && searched {
+                let is_it = |it: &Instance| it.unverified && (copy.is_none() || it.copy == copy);
+                let is_unverified =
+                    board.records[resource].iter().any(|it| it.host == *host && is_it(it.instance));
+                if !known && searched || is_unverified {
                     let reason = "nobody knows whether it runs there".to_string();
                     let step = self.graph.add(Step {
                         task: Task::Probe,
@@ -163,6 +170,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
                         reason,
                     });
                     self.probes[resource].push(step);
+                    self.checks[resource].extend(is_unverified.then_some(step));
                     if board.records[resource].iter().any(|record| record.host == *host) {
                         self.doubts.push((resource, step));
                     }
@@ -439,6 +447,29 @@ impl<'b, 'a> Drawing<'b, 'a> {
             // A node is fenced whatever happens to those that still run well.
             if self.graph.task(two) != Task::Fence {
                 self.graph.wish(one, two, number);
+            }
+        }
+    }
+
+    /// What a probe may yet find gone is not acted on, and nothing follows it.
+    fn add_checks(&mut self, turns: &[Turn]) {
+        if self.checks.iter().all(Vec::is_empty) {
+            return;
+        }
+        let mut followers = vec![Vec::new(); self.board.units.len()];
+        for turn in turns {
+            turn.firsts.iter().flatten().for_each(|first| followers[*first].extend(&turn.thens));
+        }
+        for (first, unit) in self.board.units.iter().enumerate() {
+            let Some(probes) = unit.resource.map(|it| &self.checks[it]).filter(|it| !it.is_empty()) else {
+                continue;
+            };
+            let (mut open, mut met) = (vec![first], BTreeSet::from([first]));
+            while let Some(then) = open.pop() {
+                open.extend(followers[then].iter().copied().filter(|next| met.insert(*next)));
+                for step in self.deeds[then].all() {
+                    probes.iter().for_each(|probe| self.graph.firm_unless_fence(*probe, step));
+                }
             }
         }
     }

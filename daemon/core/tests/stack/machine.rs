@@ -48,7 +48,7 @@ pub(crate) struct Machine {
     /// The cluster's state, and how often it was lost.
     pub(crate) record: Record,
     pub(crate) disk: u32,
-    /// How each was started, and whether a daemon has seen that end.
+    /// How each was started, and whether a daemon has seen it run.
     pub(crate) starts: BTreeMap<Key, (Arc<Resource>, bool)>,
     pub(crate) watchdog: Option<Armed>,
 }
@@ -123,7 +123,10 @@ impl Machine {
             _ if act.resource.kind == Some(Kind::Address) || self.boot % 2 == 1 => {}
             (Task::Start, _)
             | (Task::Probe | Task::MigrateFrom | Task::Reload, Some(Ended::Well | Ended::Promoted)) => {
-                self.starts.insert(act.key.clone(), (Arc::clone(&act.resource), ended.is_some()));
+                self.starts.insert(
+                    act.key.clone(),
+                    (Arc::clone(&act.resource), matches!(ended, Some(Ended::Well | Ended::Promoted))),
+                );
             }
             (Task::MigrateTo, None) => drop(self.starts.remove(&act.key)),
             _ => {}

@@ -77,17 +77,13 @@ impl Book {
                 status.instances.push(instance(catalogue, &peer.name, &key, &record));
             }
             if !matches!(state, NodeState::Offline | NodeState::Unseen) {
+                let is_unverified =
+                    |key: &Key, it: &Record| !is_searched && it.is_unverified() && catalogue.is_probed(key);
                 // What is just being looked for is not known, nor what this life has only heard of from those before it.
                 let is_sought = |key: &Key, it: &Record| {
                     let is_new = it.definition == 0 && !is_searched && catalogue.is_foreign(&key.resource);
-                    // What has roles is probed anyway, and its copies count meanwhile.
-                    let is_unverified = || {
-                        state == NodeState::Online
-                            && it.is_unverified()
-                            && catalogue.is_probed(key)
-                            && catalogue.plain(&key.resource) == Role::Started
-                    };
-                    it.in_flight == Some(Action::Monitor) || is_new && (!it.is_active() || is_unverified())
+                    (it.in_flight == Some(Action::Monitor) || is_new && !it.is_active())
+                        && !is_unverified(key, it)
                 };
                 let shown = node.shown(catalogue);
                 let sought =
@@ -102,6 +98,9 @@ impl Book {
                 let known = known.filter(|(_, it)| it.is_active() || !node.is_doubtful());
                 status.instances.extend(known.map(|(key, record)| {
                     let mut instance = instance(catalogue, &peer.name, key, record);
+                    if is_unverified(key, record) {
+                        (instance.unverified, instance.in_flight) = (true, None);
+                    }
                     if instance.changed.is_some() && self.is_reloadable(*slot, key, record, catalogue) {
                         instance.changed = Some(Changed::Reload);
                     }
@@ -194,5 +193,6 @@ fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> In
             && catalogue.fence(&key.resource) != Some(Fence::Required),
         untold: record.untold.filter(|_| catalogue.notifies(&key.resource)),
         unsought: false,
+        unverified: false,
     }
 }

@@ -36,7 +36,7 @@ impl Own {
         self.definitions.insert(key, definition);
     }
 
-    /// Nobody has seen its start end, so it starts anew. No probe would find half of it.
+    /// Nobody has seen its start succeed, so it starts anew. No probe would find half of it.
     pub(in crate::failover) fn find_unfinished(&mut self, key: &Key) {
         if let Some(record) = self.records.get_mut(key) {
             record.definition = UNKNOWN;
@@ -76,19 +76,29 @@ impl Own {
     /// What the end of an action says of something that was left. A probe asks by the present definition: what it does not find may run
     /// by the former one all the same, and has to be stopped by that.
     pub(super) fn verify(&mut self, key: &Key, task: Task, ended: Ended) -> Ended {
-        if ended == Ended::Cancelled || matches!(task, Task::NotifyBefore(_) | Task::NotifyAfter(_)) {
+        let is_void = matches!(task, Task::NotifyBefore(_) | Task::NotifyAfter(_));
+        let Some(former) = self.unverified.get(key).filter(|_| !is_void).cloned() else { return ended };
+        if ended == Ended::Cancelled {
+            self.definitions.insert(key.clone(), former);
             return ended;
         }
-        let (former, Some(record)) = (self.unverified.remove(key), self.records.get_mut(key)) else {
+        self.unverified.remove(key);
+        let (Some(asked), Some(record)) = (self.definitions.get(key), self.records.get_mut(key)) else {
             return ended;
         };
-        let is_missed = task == Task::Probe && !matches!(ended, Ended::Well | Ended::Promoted);
-        let Some(former) = former.filter(|former| is_missed && digest(former) != record.definition) else {
-            return ended;
-        };
-        record.definition = UNKNOWN;
-        self.definitions.insert(key.clone(), former);
-        Ended::Well
+        record.definition = digest(asked);
+        match ended {
+            _ if task != Task::Probe => ended,
+            Ended::Well | Ended::Promoted => ended,
+            _ if digest(&former) != record.definition => {
+                record.definition = UNKNOWN;
+                self.definitions.insert(key.clone(), former);
+                Ended::Well
+            }
+            // An agent that cannot look has not seen it stopped.
+            Ended::Unable | Ended::Refused => Ended::Failed,
+            _ => ended,
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::single::{address, commit};
 use super::{Cluster, DUMMY, WEB};
-use crate::failover::{Failover, Input, Key};
+use crate::failover::{Ended, Failover, Input, Key};
 use crate::policy::desired::Desired;
 use crate::policy::plan::Task;
 
@@ -160,4 +160,44 @@ fn the_watchdog_guards_what_was_left_in_the_open() {
         commit(&mut cluster, &[0], 1, WEB);
         assert_eq!(cluster.machines[0].as_ref().is_some_and(Failover::needs_fencing), !is_gated);
     }
+}
+
+/// The holder's next daemon has found `db`, and this is wanted by now.
+fn heir(wanted: &str) -> Cluster {
+    let mut cluster = Cluster::new(2, DUMMY);
+    assert_eq!(cluster.tasks(), [(0, Task::Start)]);
+    cluster.begin(0);
+    cluster.feed(0, Input::Left { key: Key::of("db"), is_gated: false, definition: None });
+    cluster.feed(1, Input::Transitional);
+    commit(&mut cluster, &[0, 1], 2, wanted);
+    cluster.view(0b11);
+    cluster
+}
+
+#[test]
+fn what_follows_something_that_was_left_waits_for_its_probe() {
+    let group = format!("{DUMMY}\n{WEB}[[group]]\nname = 'all'\nmembers = ['db', 'web']");
+    let (db, web) = ((Task::Start, "db"), (Task::Start, "web"));
+    for (found, expected) in [
+        (Ended::Well, vec![web]),
+        (Ended::Stopped, vec![db, web]),
+        (Ended::Unable, vec![(Task::Stop, "db"), db, web]),
+    ] {
+        let mut cluster = heir(&group);
+        cluster.answer(Task::Probe, found);
+        let done = cluster.run();
+        let done = done.iter().map(|(_, task, name)| (*task, name.as_str()));
+        assert_eq!(
+            done.filter(|(task, _)| matches!(task, Task::Start | Task::Stop)).collect::<Vec<_>>(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn what_was_left_is_probed_also_where_nobody_is_to_look() {
+    let ban = "[[location]]\nname = 'ban'\nresource = 'db'\nnode = 'n0'\nscore = '-INFINITY'\nresource_discovery = 'never'";
+    let mut cluster = heir(&format!("{DUMMY}\n{ban}"));
+    assert_eq!(cluster.answer(Task::Probe, Ended::Well), 0);
+    assert_eq!(cluster.tasks(), [(0, Task::Stop), (1, Task::Start)]);
 }
