@@ -19,12 +19,12 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::state::{Entry, History, Place, Record};
+use ringbeat_core::state::{Entry, Place, Record};
 
 use crate::error::StoreError;
 
-/// The latest format that this version reads: there may be expired changes, which a build before it would never remove. Each format is
-/// written only once it is needed: until then the versions before can read the file, too.
+/// The latest format that this version reads: there may be expired changes, which the next write removes. It is not written any more,
+/// and format 2 only once it is needed: until then the versions before can read the file, too.
 pub(crate) const FORMAT: u32 = 3;
 /// Of files in which a change may be in pieces.
 const FORMAT_PIECES: u32 = 2;
@@ -45,11 +45,8 @@ const SOLE: u8 = 2;
 /// What every database of this kind begins with.
 const MAGIC: &[u8] = b"redb";
 /// Pages that the database keeps, in bytes: the daemon has the state in its own memory already.
-const CACHE_BYTES: usize = 1 << 20;
+const CACHE_BYTES: usize = 384 << 10;
 
-/// Changes that the history has let go of are removed so many at a time, in bytes and in number: one alone costs nearly as many pages.
-const EXPIRED_BYTES_MAX: usize = 1 << 20;
-const EXPIRED_MAX: usize = 16;
 /// So much room is laid out at a time, in bytes: a record may come meanwhile, and has to wait.
 const LAY_BYTES: u64 = 512 << 10;
 /// The database's smallest page, and so the smallest hole.
@@ -89,11 +86,7 @@ impl StoreFile {
 
     /// Once it returns, exactly this is what a reader gets. After an error the file must be opened anew.
     pub(crate) fn write(&mut self, record: &Record) -> Result<(), StoreError> {
-        // Short changes share their pages, and gain nothing by waiting.
-        let is_long = |entry: &Arc<Entry>| entry.change.value.len() > ROW_WHOLE;
-        let brings_long = without(record.history.entries(), &self.entries).any(is_long);
-        let expired = if brings_long { self.expired(&record.history) } else { &[] };
-        let next = [expired, record.history.entries()].concat();
+        let next = record.history.entries().to_vec();
         let write = || -> Result<(), redb::Error> {
             let transaction = self.database.begin_write()?;
             let mut is_in_pieces = false;
@@ -117,8 +110,7 @@ impl StoreFile {
                 let mut about = transaction.open_table(ABOUT)?;
                 about.insert(MARK_KEY, &*mark(record))?;
                 if is_in_pieces {
-                    let format = if expired.is_empty() { FORMAT_PIECES } else { FORMAT };
-                    about.insert(FORMAT_KEY, &format.to_le_bytes()[..])?;
+                    about.insert(FORMAT_KEY, &FORMAT_PIECES.to_le_bytes()[..])?;
                 }
             }
             Ok(transaction.commit()?)
@@ -126,18 +118,6 @@ impl StoreFile {
         write().map_err(|error| StoreError::of_database(&self.path, error))?;
         self.entries = next;
         Ok(())
-    }
-
-    /// What may stay before a history: few changes that lead up to it, and for which it has no room.
-    fn expired(&self, history: &History) -> &[Arc<Entry>] {
-        let from = history.entries().first().map(|first| first.change.from);
-        let Some(last) = self.entries.iter().position(|entry| Some(entry.version) == from) else {
-            return &[];
-        };
-        let before = &self.entries[..=last];
-        let bytes: usize = before.iter().map(|entry| entry.change.value.len()).sum();
-        let is_few = before.len() < EXPIRED_MAX && bytes < EXPIRED_BYTES_MAX;
-        if is_few && !history.has_room_for(&before[last]) { before } else { &[] }
     }
 
     /// Has the file system find blocks for some of the room by which the file has grown; whether there is more of that. The database only
@@ -354,19 +334,20 @@ mod tests {
     }
 
     #[test]
-    fn expired_changes_are_few_and_never_come_back() {
+    fn expired_changes_of_format_3_are_let_go() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("state");
-        let mut most = 0;
-        // The last ones would have room for what is before them, and do not follow from it.
-        for changes in (64..=84).map(|last| 1..=last).chain([40..=85, 200..=263]) {
-            let record = record(changes);
-            StoreFile::open(&path).expect("a file").0.write(&record).expect("written");
-            let (file, found) = StoreFile::open(&path).expect("again");
-            assert!(found == record, "{:?}", record.place);
-            most = most.max(file.entries.len() - record.history.entries().len());
-        }
-        assert_eq!(most, EXPIRED_MAX - 1);
+        let (mut file, _) = StoreFile::open(&path).expect("new");
+        file.write(&record(1..=6)).expect("written");
+        // So they stay.
+        file.entries.clear();
+        file.write(&record(1..=70)).expect("written");
+        drop(file);
+        let (mut file, found) = StoreFile::open(&path).expect("again");
+        assert!(found == record(1..=70) && file.entries.len() == 70);
+        file.write(&found).expect("written");
+        drop(file);
+        assert_eq!(StoreFile::open(&path).expect("again").0.entries.len(), 64);
     }
 
     #[test]
@@ -456,8 +437,6 @@ mod tests {
         assert_eq!(format(&file), FORMAT_WHOLE.to_le_bytes());
         file.write(&record(1..=2)).expect("written");
         assert_eq!(format(&file), FORMAT_PIECES.to_le_bytes());
-        file.write(&record(1..=65)).expect("written");
-        assert_eq!(format(&file), FORMAT.to_le_bytes());
     }
 
     /// Wherever a byte is changed, or the end is cut off: it is as before, or it is refused.

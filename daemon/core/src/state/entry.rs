@@ -244,12 +244,6 @@ impl History {
         self.0.drain(..gone);
     }
 
-    /// Whether it would keep one more change, older than all that it has.
-    pub fn has_room_for(&self, older: &Entry) -> bool {
-        let bytes: usize = self.0.iter().map(|entry| entry.change.len()).sum();
-        self.0.len() < STATE_HISTORY_MAX && bytes + older.change.len() <= STATE_HISTORY_BYTES_MAX
-    }
-
     /// What a node lacks whose last change is one of these; everything if it is none of them.
     pub(super) fn since(&self, versions: impl Iterator<Item = Place>) -> Bytes {
         let known = versions.map(|version| self.position(version)).min().flatten();
