@@ -48,6 +48,8 @@ const CLOCK_STEP_NS: u64 = 1_000_000_000;
 const OCF_ROOT: &str = "/usr/lib/ocf";
 /// What agents are answered when they ask is no older than this, in ns, and never older than what they are ordered.
 const KNOWN_NS: u64 = 100_000_000;
+/// Small machines are witnesses: so long after a view or a change they give back the memory that it has taken, in ns.
+const SHED_NS: u64 = 200_000_000;
 /// A daemon that has to end waits no longer for the reset of its machine, in ns: its gates close only then.
 const RESET_NS: u64 = 10_000_000;
 
@@ -132,6 +134,8 @@ pub(super) struct Worker {
     pub(super) bequest: PathBuf,
     pub(super) own: u8,
     pub(super) is_witness: bool,
+    /// When memory is to be given back, in ns.
+    shed_ns: Option<u64>,
     /// The ring's, as the last regular configuration had it.
     pub(super) view: View,
     pub(super) state: StateDoor,
@@ -196,6 +200,7 @@ impl Worker {
             is_apart: true,
             own: own.slot(),
             is_witness: own.witness(),
+            shed_ns: None,
             view: View::NONE,
             state: ring.state().clone(),
             agents: agents(config, homes, 2 * processors)?,
@@ -266,6 +271,10 @@ impl Worker {
             if self.outdated_ns.is_some_and(|since_ns| boot_ns() >= since_ns + KNOWN_NS) {
                 self.inform();
             }
+            if self.shed_ns.take_if(|at_ns| *at_ns <= boot_ns()).is_some() {
+                // That it is not locked again costs nothing here.
+                let _ = realtime::shed();
+            }
             self.tell_busy();
             self.wait();
         }
@@ -278,6 +287,7 @@ impl Worker {
             self.inspection.next_timeout(),
             self.fences.next_timeout(),
             self.reaches.next_timeout(),
+            self.shed_ns,
             self.ledger.next_timeout(now_ns),
             self.cleanups.iter().map(|cleaning| cleaning.until_ns).min(),
             self.outdated_ns.map(|since_ns| since_ns + KNOWN_NS),
@@ -308,6 +318,9 @@ impl Worker {
         );
         if !is_old {
             self.outdated_ns.get_or_insert_with(boot_ns);
+        }
+        if self.is_witness && matches!(news, News::Regular { .. } | News::Committed(_)) {
+            self.shed_ns.get_or_insert_with(|| boot_ns() + SHED_NS);
         }
         match news {
             News::Regular { view, quorate, is_silent, protocol } => {
@@ -408,10 +421,6 @@ impl Worker {
 
     /// Another build may have proposed it.
     fn committed(&mut self, entry: &Entry) {
-        if self.is_witness {
-            // Small machines are witnesses, and reading a state leaves twice its size behind. That it is not locked again costs nothing here.
-            let _ = realtime::shed();
-        }
         let version = version_of(entry);
         match self.reader.read(entry) {
             (desired, None) => {

@@ -2,10 +2,16 @@
 
 use std::fs;
 
+/// So much may be free at the end of a heap, in bytes.
+const SPARE_BYTES_MAX: i32 = 128 << 10;
+
 /// Gives back what only a start has needed: free memory between what is used, which came from reading kernel programs and types,
 /// and what of the program's files was read once. What is needed again comes from those. Of locked memory nothing can be given
 /// back.
 pub fn shed() {
+    // A trim does not shorten the heaps of other threads, and by itself the library lets them keep more with each large block that it has seen.
+    // SAFETY: no memory is passed.
+    unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, SPARE_BYTES_MAX) };
     // SAFETY: it takes free memory only.
     unsafe { libc::malloc_trim(0) };
     for (start, length) in unchanged(&fs::read_to_string("/proc/self/smaps").unwrap_or_default()) {
