@@ -44,12 +44,12 @@ impl Slab {
     /// Puts another allocation in the place of one that is full, with what is written in it and room for so many bytes more.
     pub fn refill(&mut self, buffer: &mut BytesMut, more: usize) {
         let bytes = (buffer.len() + more).max(SLAB_BYTES);
-        let mut next = BytesMut::new();
+        // Any that is free, so a quiet ring gets by with few.
+        let free = self.full.iter_mut().position(|full| full.try_reclaim(bytes));
+        let mut next =
+            free.and_then(|at| self.full.remove(at)).unwrap_or_else(|| BytesMut::with_capacity(bytes));
         if self.full.len() > KEPT {
-            next = self.full.pop_front().unwrap_or_default();
-        }
-        if !next.try_reclaim(bytes) {
-            next = BytesMut::with_capacity(bytes);
+            self.full.pop_front();
         }
         next.extend_from_slice(buffer);
         let mut full = std::mem::replace(buffer, next);
@@ -89,7 +89,7 @@ mod tests {
         for _ in 0..20_000 {
             places.insert(write(&mut slab, 7, 1400).as_ptr() as usize / SLAB_BYTES);
         }
-        assert!(places.len() <= 2 * (KEPT + 2), "{} places", places.len());
+        assert!(places.len() <= 4, "{} places", places.len());
     }
 
     #[test]
