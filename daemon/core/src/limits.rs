@@ -118,6 +118,8 @@ pub const STATE_TEXT_MAX: usize = 256;
 pub const STATE_HISTORY_MAX: usize = 64;
 /// Bytes of them.
 pub const STATE_HISTORY_BYTES_MAX: usize = 4 << 20;
+/// Bytes of them on a witness, which may be a small machine. The last change is kept however long it is.
+pub const STATE_HISTORY_BYTES_OF_WITNESS: usize = 256 << 10;
 /// A change, or a history for those that lag, goes in pieces of so many bytes, so that other messages come between them.
 pub const STATE_PIECE: usize = 64 << 10;
 /// Pieces of one node that are on their way at once.

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
+use ringbeat_core::limits::STATE_HISTORY_BYTES_OF_WITNESS;
 use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::state::{
     self, Change, Entry, History, Input, Outcome, Output, Place, ProposeError, Replica, Standing,
@@ -139,8 +140,11 @@ impl StateSeat {
         // A daemon that goes on for another one has its incarnation, and counts its proposals anew.
         let life = getrandom::u64().map_err(RingError::Life)?;
         let own = config.own().slot();
-        let replica =
-            Replica::new(state::Config { next, ..state::Config::new(own, life, electorate) }, record);
+        let mut seat = state::Config { next, ..state::Config::new(own, life, electorate) };
+        if config.own().witness() {
+            seat.history_bytes = STATE_HISTORY_BYTES_OF_WITNESS;
+        }
+        let replica = Replica::new(seat, record);
         let now = Arc::new(Mutex::new(now(&replica, &store)));
         let failover = spec.failover.clone();
         Ok(Self { replica, store, waiting: BTreeMap::new(), now, failover, ahead: Place::NONE })

@@ -235,12 +235,19 @@ impl History {
             Arc::make_mut(&mut entry).change.from = before.change.from;
         }
         self.0.push(entry);
+        self.shorten(STATE_HISTORY_BYTES_MAX);
+    }
+
+    /// Lets go of the oldest until the rest has no more than so many bytes; never of the last.
+    pub(super) fn shorten(&mut self, bytes_max: usize) {
         let mut bytes = 0;
         let kept = self.0.iter().rev().take(STATE_HISTORY_MAX).take_while(|entry| {
             bytes += entry.change.len();
-            bytes <= STATE_HISTORY_BYTES_MAX
+            bytes <= bytes_max
         });
-        let gone = self.0.len() - kept.count().max(1);
+        // People know a text by the version that has brought it.
+        let least = 1 + usize::from(self.head().is_some_and(|last| last.change.is_own()));
+        let gone = self.0.len().saturating_sub(kept.count().max(least));
         self.0.drain(..gone);
     }
 
@@ -257,7 +264,9 @@ impl History {
     /// With what [`History::since`] gave: what does not stand in it goes. None if that cannot be.
     pub(super) fn with(&self, mut bytes: Bytes) -> Option<Self> {
         let since = Place::take(&mut bytes)?;
-        let kept = if since == Place::NONE { 0 } else { self.position(since)? + 1 };
+        // It is given for whoever lacks most, and a short history may begin after that.
+        let is_older = self.0.first().is_some_and(|first| since < first.version);
+        let kept = if since == Place::NONE || is_older { 0 } else { self.position(since)? + 1 };
         let mut next = Self(self.0[..kept].to_vec());
         while !bytes.is_empty() {
             let entry = Entry::take(&mut bytes)?;

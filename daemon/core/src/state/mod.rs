@@ -121,7 +121,9 @@ use self::proposals::Proposals;
 use self::stay::Stay;
 pub use self::wire::is_of_state;
 use self::wire::{Acknowledged, Message};
-use crate::limits::{STATE_PIECE, STATE_PROPOSALS_MAX, STATE_TEXT_MAX, STATE_VALUE_MAX};
+use crate::limits::{
+    STATE_HISTORY_BYTES_MAX, STATE_PIECE, STATE_PROPOSALS_MAX, STATE_TEXT_MAX, STATE_VALUE_MAX,
+};
 use crate::membership::electorate::Electorate;
 use crate::mutation::Mutation;
 
@@ -138,12 +140,14 @@ pub struct Config {
     pub next: Option<(u32, Electorate)>,
     /// Bytes of a long message that go at once; [`STATE_PIECE`] unless a test wants less.
     pub piece: usize,
+    /// Bytes of changes that it remembers, [`STATE_HISTORY_BYTES_MAX`] at the most. Whoever gets the state from it gets no more.
+    pub history_bytes: usize,
 }
 
 impl Config {
-    /// With pieces of the usual length.
+    /// With pieces and a history of the usual length.
     pub const fn new(own: u8, life: u64, electorate: Electorate) -> Self {
-        Self { own, life, electorate, next: None, piece: STATE_PIECE }
+        Self { own, life, electorate, next: None, piece: STATE_PIECE, history_bytes: STATE_HISTORY_BYTES_MAX }
     }
 }
 
@@ -243,6 +247,7 @@ pub struct Replica {
     voters: Voters,
     next: Option<(u32, Electorate)>,
     piece: usize,
+    history_bytes: usize,
     mutation: Mutation,
     /// What this node has taken; its disk may be behind.
     record: Record,
@@ -276,6 +281,7 @@ impl Replica {
             voters,
             next: config.next,
             piece: config.piece,
+            history_bytes: config.history_bytes,
             mutation,
             record,
             writing: None,

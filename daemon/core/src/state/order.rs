@@ -169,6 +169,10 @@ impl Replica {
             self.committed = Some(Arc::clone(entry));
             self.outputs.push_back(Output::Committed { version });
         }
+        if index == self.record.place.index {
+            // Not before: each change is looked up once it is committed. The disk follows with the next write.
+            self.record.history.shorten(self.history_bytes);
+        }
         self.answer(place);
     }
 

@@ -37,8 +37,7 @@ impl Nodes {
 
     fn born(&mut self, own: u8) -> Replica {
         self.epoch += 1;
-        let config =
-            Config { own, life: self.epoch, electorate: self.electorate.clone(), next: None, piece: 100 };
+        let config = Config { piece: 100, ..Config::new(own, self.epoch, self.electorate.clone()) };
         Replica::mutated(config, self.disks[usize::from(own)].clone(), self.mutation)
     }
 

@@ -220,7 +220,11 @@ impl World {
         self.lives += 1;
         let (life, piece, mutation) = (self.lives, self.plan.piece, self.mutation);
         let node = &mut self.nodes[usize::from(slot)];
-        let config = Config { own: slot, life, electorate: node.electorate.clone(), next: None, piece };
+        let mut config = Config { piece, ..Config::new(slot, life, node.electorate.clone()) };
+        if life % 4 == 0 {
+            // Like a witness with long changes.
+            config.history_bytes = 0;
+        }
         node.life = life;
         node.replica = Some(Replica::mutated(config, node.disk.record.clone(), mutation));
         node.announced = node.disk.announced;
