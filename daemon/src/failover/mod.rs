@@ -28,6 +28,7 @@ mod read_ahead;
 mod reading;
 mod report;
 mod starts;
+mod witness;
 mod worker;
 
 use std::collections::BTreeSet;

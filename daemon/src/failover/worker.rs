@@ -29,15 +29,16 @@ use super::looks::Looks;
 use super::orders::key_of;
 use super::reach::Reaches;
 use super::read_ahead::Reader;
-use super::reading;
+use super::reading::{self, Reading};
 use super::report::{Cleaning, is_watch};
 use super::starts::Starts;
+use super::witness::Thrift;
 use super::{FailoverDoor, Homes, News, Said, Seat};
 use crate::agreed::{config_id, digest_of};
 use crate::ring::Submitter;
 use crate::ring::state::StateDoor;
 use crate::sys::clock::{boot_ns, timespec, wall_ns};
-use crate::sys::realtime::{self, Courtesy};
+use crate::sys::realtime::Courtesy;
 use crate::sys::sysrq::Sysrq;
 
 /// The longest sleep, in ns: the calendar is looked at so often.
@@ -48,8 +49,6 @@ const CLOCK_STEP_NS: u64 = 1_000_000_000;
 const OCF_ROOT: &str = "/usr/lib/ocf";
 /// What agents are answered when they ask is no older than this, in ns, and never older than what they are ordered.
 const KNOWN_NS: u64 = 100_000_000;
-/// Small machines are witnesses: so long after a view or a change they give back the memory that it has taken, in ns.
-const SHED_NS: u64 = 200_000_000;
 /// A daemon that has to end waits no longer for the reset of its machine, in ns: its gates close only then.
 const RESET_NS: u64 = 10_000_000;
 
@@ -134,8 +133,7 @@ pub(super) struct Worker {
     pub(super) bequest: PathBuf,
     pub(super) own: u8,
     pub(super) is_witness: bool,
-    /// When memory is to be given back, in ns.
-    shed_ns: Option<u64>,
+    pub(super) thrift: Thrift,
     /// The ring's, as the last regular configuration had it.
     pub(super) view: View,
     pub(super) state: StateDoor,
@@ -200,7 +198,7 @@ impl Worker {
             is_apart: true,
             own: own.slot(),
             is_witness: own.witness(),
-            shed_ns: None,
+            thrift: Thrift::default(),
             view: View::NONE,
             state: ring.state().clone(),
             agents: agents(config, homes, 2 * processors)?,
@@ -223,7 +221,7 @@ impl Worker {
     /// Failures here in lives before this one, as this node's disk has them. Whether that is committed is known later.
     fn recall(&mut self) {
         let history = self.state.now().history;
-        let Some(last) = history.head() else { return };
+        let Some(last) = history.head().filter(|_| !self.is_witness) else { return };
         let text = last.change.text();
         let notes: Notes = toml::from_str(Notes::split(&text).1).unwrap_or_default();
         let own = self.names.get(&self.own);
@@ -271,10 +269,7 @@ impl Worker {
             if self.outdated_ns.is_some_and(|since_ns| boot_ns() >= since_ns + KNOWN_NS) {
                 self.inform();
             }
-            if self.shed_ns.take_if(|at_ns| *at_ns <= boot_ns()).is_some() {
-                // That it is not locked again costs nothing here.
-                let _ = realtime::shed();
-            }
+            self.shed_if_due();
             self.tell_busy();
             self.wait();
         }
@@ -287,7 +282,7 @@ impl Worker {
             self.inspection.next_timeout(),
             self.fences.next_timeout(),
             self.reaches.next_timeout(),
-            self.shed_ns,
+            self.thrift.shed_ns,
             self.ledger.next_timeout(now_ns),
             self.cleanups.iter().map(|cleaning| cleaning.until_ns).min(),
             self.outdated_ns.map(|since_ns| since_ns + KNOWN_NS),
@@ -319,9 +314,7 @@ impl Worker {
         if !is_old {
             self.outdated_ns.get_or_insert_with(boot_ns);
         }
-        if self.is_witness && matches!(news, News::Regular { .. } | News::Committed(_)) {
-            self.shed_ns.get_or_insert_with(|| boot_ns() + SHED_NS);
-        }
+        let Some(news) = self.take_as_witness(news) else { return };
         match news {
             News::Regular { view, quorate, is_silent, protocol } => {
                 self.is_apart = false;
@@ -360,7 +353,10 @@ impl Worker {
             News::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
             // Whoever has made the change waits for the disks anyway, and not for this after them.
             News::Ahead(entry) => self.reader.begin(entry),
-            News::Committed(entry) => self.committed(&entry),
+            News::Committed(entry) => {
+                let read = self.reader.read(&entry);
+                self.committed(&entry, read);
+            }
             News::Renew => self.give(Input::Renew),
             News::MayBegin { id, may: true, at_ns } => self.let_begin(id, at_ns),
             News::MayBegin { id, may: false, .. } => {
@@ -420,9 +416,9 @@ impl Worker {
     }
 
     /// Another build may have proposed it.
-    fn committed(&mut self, entry: &Entry) {
+    pub(super) fn committed(&mut self, entry: &Entry, read: Reading) {
         let version = version_of(entry);
-        match self.reader.read(entry) {
+        match read {
             (desired, None) => {
                 let desired = Arc::new(desired);
                 (self.version, self.trouble) = (Some(version), None);

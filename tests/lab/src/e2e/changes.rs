@@ -13,7 +13,7 @@ use super::{
     address::{LONG, holder},
     expect::{PATIENCE, client, quiet, status, wait},
     quorum::Watch,
-    services::{report, runs_on},
+    services::{is_at_rest, report, runs_on},
     views::configure,
 };
 use crate::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::failover::services::apply, web};
@@ -21,6 +21,7 @@ use crate::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::failover::ser
 pub(super) const TESTS: &[Test] = &[
     Test { name: "changes/nodes", needs: ALL, timeout: LONG, run: nodes },
     Test { name: "changes/votes", needs: ALL, timeout: LONG, run: votes },
+    Test { name: "changes/small_witness", needs: ALL, timeout: LONG, run: small_witness },
     Test { name: "changes/witness", needs: ALL, timeout: LONG, run: witness },
     Test { name: "changes/desired", needs: ALL, timeout: LONG, run: desired },
     Test { name: "changes/refused", needs: ALL, timeout: LONG, run: refused },
@@ -192,33 +193,50 @@ fn witness(ctx: &mut Ctx) -> Result<()> {
     ensure!(holder(&lab)? == held, "the address has moved");
     let silent_ms = watch.prober.longest_unanswered_ns() / 1_000_000;
     ensure!(silent_ms <= SILENCE_MS, "nobody answered for {silent_ms} ms");
-    is_small(ctx, &lab)?;
     ctx.step("the holder's daemon dies");
-    let held = holder(&lab)?;
     lab.node(&held)?.kill()?;
     let other = if held == "n1" { "n2" } else { "n1" };
     wait("the other one serves", || Ok(holder(&lab)? == other))?;
     watch.judge(lab)
 }
 
-/// The witness, as it is installed, with as much history as is kept.
-fn is_small(ctx: &mut Ctx, lab: &Lab) -> Result<()> {
+/// A hundred changes of 64 KiB, and a question about them.
+fn small_witness(ctx: &mut Ctx) -> Result<()> {
     const RSS_MAX_BYTES: u64 = 15_000_000;
-    let mut author = client(&lab.node("n1")?)?;
-    let mut version = author.state(None)?.version;
-    let rss_bytes = || -> Result<u64> { Ok(client(&lab.node("n3")?)?.stats()?.rss_kib << 10) };
-    let before = rss_bytes()?;
-    for run in 0..100 {
-        let text = crate::bench::state::resources(run);
-        version = Some(author.propose(version.as_deref(), "test", "history", &text)?.version);
+    const WEB: &str =
+        "[[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
+    let lab = Lab::up(ctx.spec())?;
+    let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
+    // Its program comes from the disk, as after a boot. Of a file that was just written the kernel maps megabytes that nobody has touched.
+    let program = lab.dir().join("ringbeatd");
+    let install = format!(
+        "strip -o {program:?} $(command -v ringbeatd) && sync {program:?} && dd if={program:?} iflag=nocache count=0"
+    );
+    let installed = n3.output("sh", &["-c", &install])?;
+    ensure!(installed.status.success(), "{installed:?}");
+    for node in lab.nodes() {
+        configure(&node, |text| text.replace("name = \"n3\"", "name = \"n3\"\nwitness = true"))?;
+        let prefix = ["sh", "-c", &format!("exec {program:?} --witness \"$@\"")].map(str::to_owned).to_vec();
+        node.start(&StartOptions {
+            prefix: if node.name() == "n3" { prefix } else { Vec::new() },
+            ..StartOptions::default()
+        })?;
+        node.wait_ready(PATIENCE)?;
     }
-    wait("the witness has it", || Ok(client(&lab.node("n3")?)?.state(None)?.version == version))?;
+    apply(&n1, WEB)?;
+    let mut version = client(&n1)?.state(None)?.version;
+    for run in 0..100 {
+        let text = crate::bench::state::resources(run) + WEB;
+        version = Some(client(&n1)?.propose(version.as_deref(), "test", "history", &text)?.version);
+    }
+    wait("the witness has it", || Ok(client(&n3)?.state(None)?.version == version))?;
+    wait("it knows that all is as it is wanted", || Ok(runs_on(&n3, "web")?.len() == 1 && is_at_rest(&n3)?))?;
+    let rss_bytes = || -> Result<u64> { Ok(client(&n3)?.stats()?.rss_kib << 10) };
+    let asked = rss_bytes()?;
     quiet();
-    ctx.step(&format!(
-        "the witness has {} bytes in memory, and had {before} without a desired state",
-        rss_bytes()?
-    ));
-    wait("the witness is small", || Ok(rss_bytes()? <= RSS_MAX_BYTES))
+    ctx.step(&format!("the witness has {} bytes in memory, and had {asked} when it was asked", rss_bytes()?));
+    wait("the witness is small", || Ok(rss_bytes()? <= RSS_MAX_BYTES))?;
+    lab.down()
 }
 
 /// The desired state names a node that is new, and goes on naming it when that has gone: on every disk, and after a restart of all.
