@@ -61,8 +61,8 @@ struct Transition {
     metas: BTreeMap<String, Meta>,
     /// Some node had copies of another shape when it was planned. Else no step has to ask all nodes for them, with each input.
     has_strays: bool,
-    /// It takes something for running that has yet to be probed.
-    has_unverified: bool,
+    /// Resources that it takes for running, and that have yet to be probed.
+    unverified: BTreeSet<String>,
 }
 
 impl Transition {
@@ -195,9 +195,13 @@ impl Desk {
             _ => false,
         };
         // A probe that finds something has succeeded, and the plan did not know of it; nor that what it took for running may not.
-        let has_unverified = self.transition.as_ref().is_some_and(|it| it.has_unverified);
-        let found =
-            matches!(update.ended, Some((Task::Probe, _))) && (update.record.is_active() || has_unverified);
+        let verifies = update.ended == Some((Task::Probe, true))
+            && self.transition.as_ref().is_some_and(|it| it.unverified.contains(&update.key.resource));
+        if verifies {
+            // That is progress, however many plans it takes.
+            self.rounds = 0;
+        }
+        let found = verifies || matches!(update.ended, Some((Task::Probe, _))) && update.record.is_active();
         self.is_stale |= !planned || found;
     }
 
@@ -289,9 +293,10 @@ impl Failover {
         let mut items: Vec<Item> = plan.steps.iter().map(|step| self.item(step, catalogue)).collect();
         skip_late_notices(&plan, &mut items);
         let metas = meta::of_plan(catalogue, &plan, &status);
-        let has_unverified = status.instances.iter().any(|it| it.unverified);
+        let unverified =
+            status.instances.iter().filter(|it| it.unverified).map(|it| it.resource.clone()).collect();
         let has_strays = self.book.nodes.values().any(|node| node.has_strays(catalogue));
-        self.desk.transition = Some(Transition { plan, items, metas, has_strays, has_unverified });
+        self.desk.transition = Some(Transition { plan, items, metas, has_strays, unverified });
     }
 
     /// A step as it is to begin with: what is under way already is waited for.

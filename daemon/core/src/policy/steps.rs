@@ -460,6 +460,11 @@ impl<'b, 'a> Drawing<'b, 'a> {
         for turn in turns {
             turn.firsts.iter().flatten().for_each(|first| followers[*first].extend(&turn.thens));
         }
+        for bond in &self.board.bonds {
+            for leader in self.board.singles(bond.leader) {
+                followers[leader].extend(self.board.singles(bond.follower));
+            }
+        }
         for (first, unit) in self.board.units.iter().enumerate() {
             let Some(probes) = unit.resource.map(|it| &self.checks[it]).filter(|it| !it.is_empty()) else {
                 continue;

@@ -201,3 +201,12 @@ fn what_was_left_is_probed_also_where_nobody_is_to_look() {
     assert_eq!(cluster.answer(Task::Probe, Ended::Well), 0);
     assert_eq!(cluster.tasks(), [(0, Task::Stop), (1, Task::Start)]);
 }
+
+#[test]
+fn what_is_with_something_that_was_left_waits_for_its_probe() {
+    let with = "[[colocation]]\nname = 'with'\nresource = 'web'\nwith = 'db'\nscore = 'INFINITY'";
+    let cluster = heir(&format!("{DUMMY}\n{WEB}{with}"));
+    let plan = cluster.coordinator().plan().expect("a plan");
+    let start = plan.steps.iter().find(|step| step.task == Task::Start).expect("that of web");
+    assert!(start.after.iter().any(|first| plan.steps[*first as usize].task == Task::Probe), "{plan}");
+}
