@@ -202,7 +202,7 @@ impl StateSeat {
                         self.ahead = last.version;
                         self.failover.tell(News::Ahead(Arc::clone(last)));
                     }
-                    self.store.write(record);
+                    self.store.write(record, self.replica.may_pack());
                 }
                 Output::Committed { .. } => {
                     if let Some(entry) = self.replica.committed() {

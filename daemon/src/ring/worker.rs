@@ -298,7 +298,7 @@ impl Worker {
                     self.failover.tell(News::Regular { view, quorate, is_silent, protocol });
                     self.tell_main(Said::Regular { view, stamp_ns: boot_ns() });
                     self.groups.regular(view.members);
-                    self.tell_state(state::Input::Regular { view });
+                    self.tell_state(state::Input::Regular { view, protocol });
                 }
                 srp::Output::Lost { view } => {
                     self.counts.lost += 1;

@@ -4,7 +4,7 @@
 //! about     "format"   a number of 32 bits
 //!           "mark"     place (32 bytes), lineage (8); flags (1 has a vote, 2 decides alone);
 //!                      then of its electorate slot and votes, a byte each
-//! changes   version (32 bytes) -> the change, as the ring carries it; of a long one the first piece
+//! changes   version (32 bytes) -> the change, as the ring carries it, or packed from format 4 on; of a long one the first piece
 //!           version, number from 1 on (16 bits, big-endian) -> its other pieces, from format 2 on
 //! ```
 //! Little-endian. A new file gets its name only once all of this is in it. The database gives a row pages for the next power of two of its
@@ -23,9 +23,9 @@ use ringbeat_core::state::{Entry, Place, Record};
 
 use crate::error::StoreError;
 
-/// The latest format that this version reads: there may be expired changes, which the next write removes. It is not written any more,
-/// and format 2 only once it is needed: until then the versions before can read the file, too.
-pub(crate) const FORMAT: u32 = 3;
+/// The latest format that this version reads: a change may be packed. Each format is written only once it is needed: until then the
+/// versions before can read the file, too. From format 3 on there may be expired changes, which the next write removes.
+pub(crate) const FORMAT: u32 = 4;
 /// Of files in which a change may be in pieces.
 const FORMAT_PIECES: u32 = 2;
 /// Of files in which each change is in one piece.
@@ -85,11 +85,11 @@ impl StoreFile {
     }
 
     /// Once it returns, exactly this is what a reader gets. After an error the file must be opened anew.
-    pub(crate) fn write(&mut self, record: &Record) -> Result<(), StoreError> {
+    pub(crate) fn write(&mut self, record: &Record, may_pack: bool) -> Result<(), StoreError> {
         let next = record.history.entries().to_vec();
         let write = || -> Result<(), redb::Error> {
             let transaction = self.database.begin_write()?;
-            let mut is_in_pieces = false;
+            let mut format = FORMAT_WHOLE;
             {
                 let mut changes = transaction.open_table(CHANGES)?;
                 for gone in without(&self.entries, &next) {
@@ -100,17 +100,23 @@ impl StoreFile {
                     }
                 }
                 for entry in without(&next, &self.entries) {
-                    for (number, piece) in (0..).zip(pieces(&entry.to_bytes())) {
+                    let mut bytes = entry.to_bytes();
+                    if may_pack && let Some(packed) = Entry::packed(&bytes) {
+                        (bytes, format) = (packed, FORMAT);
+                    }
+                    for (number, piece) in (0..).zip(pieces(&bytes)) {
                         changes.insert(&*piece_key(&entry.version, number), piece)?;
-                        is_in_pieces |= number > 0;
+                        if number > 0 {
+                            format = format.max(FORMAT_PIECES);
+                        }
                     }
                 }
             }
             {
                 let mut about = transaction.open_table(ABOUT)?;
                 about.insert(MARK_KEY, &*mark(record))?;
-                if is_in_pieces {
-                    about.insert(FORMAT_KEY, &FORMAT_PIECES.to_le_bytes()[..])?;
+                if format_of(&about)? < Some(format) {
+                    about.insert(FORMAT_KEY, &format.to_le_bytes()[..])?;
                 }
             }
             Ok(transaction.commit()?)
@@ -203,11 +209,10 @@ fn create(path: &Path) -> Result<(), StoreError> {
 fn read(database: &Database) -> Result<(Record, Vec<Arc<Entry>>), Trouble> {
     let transaction = database.begin_read()?;
     let about = transaction.open_table(ABOUT)?;
-    let format = about.get(FORMAT_KEY)?.ok_or(Trouble::Spoiled("it has no format"))?;
-    match <[u8; 4]>::try_from(format.value()).map(u32::from_le_bytes) {
-        Ok(1..=FORMAT) => {}
-        Ok(found) if found > FORMAT => return Err(Trouble::Newer(found)),
-        _ => return Err(Trouble::Spoiled("its format is no number")),
+    match format_of(&about)? {
+        Some(1..=FORMAT) => {}
+        Some(found) if found > FORMAT => return Err(Trouble::Newer(found)),
+        _ => return Err(Trouble::Spoiled("it has no format")),
     }
     let mut changes: Vec<(Vec<u8>, BytesMut)> = Vec::new();
     for row in transaction.open_table(CHANGES)?.iter()? {
@@ -232,6 +237,10 @@ fn read(database: &Database) -> Result<(Record, Vec<Arc<Entry>>), Trouble> {
     };
     let record = record.ok_or(Trouble::Spoiled("what it says of itself cannot be read"))?;
     Ok((Record { history: entries.iter().cloned().collect(), ..record }, entries))
+}
+
+fn format_of(about: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<Option<u32>, redb::Error> {
+    Ok(about.get(FORMAT_KEY)?.and_then(|row| row.value().try_into().ok()).map(u32::from_le_bytes))
 }
 
 fn key(version: &Place) -> BytesMut {
@@ -314,21 +323,31 @@ mod tests {
         }
     }
 
+    fn set_format(file: &StoreFile, format: u32) {
+        let transaction = file.database.begin_write().expect("a transaction");
+        transaction
+            .open_table(ABOUT)
+            .expect("a table")
+            .insert(FORMAT_KEY, &format.to_le_bytes()[..])
+            .expect("in");
+        transaction.commit().expect("written");
+    }
+
     #[test]
     fn what_is_written_is_read() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("state");
         let (mut file, found) = StoreFile::open(&path).expect("new");
         assert_eq!(found, Record::default());
-        for changes in [1..=3, 1..=9, 4..=9, 4..=6] {
+        for (changes, may_pack) in [(1..=3, false), (1..=7, true), (4..=9, false), (4..=6, true)] {
             let record = record(changes);
-            file.write(&record).expect("written");
+            file.write(&record, may_pack).expect("written");
             drop(file);
             let (again, found) = StoreFile::open(&path).expect("again");
             assert_eq!(found, record);
             file = again;
         }
-        file.write(&Record::default()).expect("written");
+        file.write(&Record::default(), false).expect("written");
         drop(file);
         assert_eq!(StoreFile::open(&path).expect("again").1, Record::default());
     }
@@ -338,14 +357,15 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("state");
         let (mut file, _) = StoreFile::open(&path).expect("new");
-        file.write(&record(1..=6)).expect("written");
+        file.write(&record(1..=6), false).expect("written");
         // So they stay.
         file.entries.clear();
-        file.write(&record(1..=70)).expect("written");
+        file.write(&record(1..=70), false).expect("written");
+        set_format(&file, 3);
         drop(file);
         let (mut file, found) = StoreFile::open(&path).expect("again");
         assert!(found == record(1..=70) && file.entries.len() == 70);
-        file.write(&found).expect("written");
+        file.write(&found, false).expect("written");
         drop(file);
         assert_eq!(StoreFile::open(&path).expect("again").0.entries.len(), 64);
     }
@@ -355,7 +375,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("state");
         let (mut file, _) = StoreFile::open(&path).expect("new");
-        file.write(&record(1..=64)).expect("written");
+        file.write(&record(1..=64), false).expect("written");
         let before = fs::read(&path).expect("there");
         let sparse = std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&path).expect("there"));
         assert!(file.lay_out().expect("room"), "it has grown by more than one step");
@@ -409,10 +429,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("state");
         let (file, _) = StoreFile::open(&path).expect("new");
-        let transaction = file.database.begin_write().expect("a transaction");
-        let later = (FORMAT + 1).to_le_bytes();
-        transaction.open_table(ABOUT).expect("a table").insert(FORMAT_KEY, &later[..]).expect("in");
-        transaction.commit().expect("written");
+        set_format(&file, FORMAT + 1);
         drop(file);
         let error = StoreFile::open(&path).map(drop).expect_err("a later one");
         let expected = format!("has format {}, and this version knows {FORMAT}", FORMAT + 1);
@@ -421,7 +438,7 @@ mod tests {
 
     /// A version before this one goes on with the file where it can, and else is told that it cannot.
     #[test]
-    fn the_format_says_whether_a_change_is_in_pieces() {
+    fn the_format_says_whether_a_change_is_in_pieces_or_packed() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("state");
         let (mut file, _) = StoreFile::open(&path).expect("new");
@@ -433,10 +450,13 @@ mod tests {
         let entry = Arc::clone(&short.history.entries()[0]);
         let change = Change { value: vec![1; 9].into(), ..entry.change.clone() };
         short.history = std::iter::once(Arc::new(Entry { change, ..Entry::clone(&entry) })).collect();
-        file.write(&short).expect("written");
+        file.write(&short, true).expect("written");
         assert_eq!(format(&file), FORMAT_WHOLE.to_le_bytes());
-        file.write(&record(1..=2)).expect("written");
+        file.write(&record(1..=2), false).expect("written");
         assert_eq!(format(&file), FORMAT_PIECES.to_le_bytes());
+        file.write(&record(1..=3), true).expect("written");
+        file.write(&record(1..=4), false).expect("written");
+        assert_eq!(format(&file), FORMAT.to_le_bytes(), "the packed one is still there");
     }
 
     /// Wherever a byte is changed, or the end is cut off: it is as before, or it is refused.
@@ -446,7 +466,7 @@ mod tests {
         let path = folder.path().join("state");
         let (mut file, _) = StoreFile::open(&path).expect("new");
         let before = record(1..=5);
-        file.write(&before).expect("written");
+        file.write(&before, false).expect("written");
         drop(file);
         let whole = fs::read(&path).expect("there");
         let mut refused = 0;

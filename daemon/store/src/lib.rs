@@ -34,6 +34,12 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// Without a record for so long the thread has time for the file itself.
 const IDLE: Duration = Duration::from_millis(5);
 
+/// What the thread is to write.
+struct Order {
+    record: Record,
+    may_pack: bool,
+}
+
 /// What the thread tells.
 #[derive(Default)]
 struct Told {
@@ -43,7 +49,7 @@ struct Told {
 
 /// The store, and the thread that writes it. The thread ends with it.
 pub struct Store {
-    orders: Sender<Record>,
+    orders: Sender<Order>,
     told: Arc<Told>,
     thread: JoinHandle<()>,
 }
@@ -70,9 +76,11 @@ impl Store {
     }
 
     /// Has a record written. The next one is to wait until [`Store::take_written`] has said that this one is.
-    pub fn write(&self, record: Record) {
+    ///
+    /// With `may_pack` long changes are packed, and builds that do not know that refuse the file from then on.
+    pub fn write(&self, record: Record, may_pack: bool) {
         // The thread lives as long as this.
-        let _ = self.orders.send(record);
+        let _ = self.orders.send(Order { record, may_pack });
     }
 
     /// Whether the record has become durable; says so once.
@@ -99,19 +107,19 @@ struct Writer<F> {
     path: PathBuf,
     /// None after an error.
     file: Option<StoreFile>,
-    taken: Receiver<Record>,
+    taken: Receiver<Order>,
     told: Arc<Told>,
     wake: F,
 }
 
 impl<F: Fn()> Writer<F> {
     fn run(mut self, mut pace: impl FnMut()) {
-        while let Some(mut record) = self.next() {
+        while let Some(mut order) = self.next() {
             pace();
-            while let Err(error) = self.write(&record) {
+            while let Err(error) = self.write(&order) {
                 self.tell(Some(error.to_string()));
                 match self.taken.recv_timeout(AGAIN) {
-                    Ok(later) => record = later,
+                    Ok(later) => order = later,
                     Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
@@ -123,7 +131,7 @@ impl<F: Fn()> Writer<F> {
     }
 
     /// Waits for a record, and makes room for it meanwhile; none: the store is closed.
-    fn next(&mut self) -> Option<Record> {
+    fn next(&mut self) -> Option<Order> {
         while let Some(file) = &mut self.file {
             match self.taken.recv_timeout(IDLE) {
                 Err(RecvTimeoutError::Timeout) => {}
@@ -139,12 +147,12 @@ impl<F: Fn()> Writer<F> {
         self.taken.recv().ok()
     }
 
-    fn write(&mut self, record: &Record) -> Result<(), StoreError> {
+    fn write(&mut self, order: &Order) -> Result<(), StoreError> {
         let mut file = match self.file.take() {
             Some(file) => file,
             None => StoreFile::open(&self.path)?.0,
         };
-        file.write(record)?;
+        file.write(&order.record, order.may_pack)?;
         self.file = Some(file);
         Ok(())
     }

@@ -104,9 +104,9 @@ fn a_full_disk_is_told_and_waited_for() {
     mount(folder.path(), "size=3m");
     let (store, found, woken) = open(folder.path()).expect("room for an empty one");
     assert_eq!(found, Record::default());
-    store.write(record(1));
+    store.write(record(1), false);
     wait(&store, &woken).expect("room for a megabyte");
-    store.write(record(4));
+    store.write(record(4), false);
     let trouble = wait(&store, &woken).expect_err("no room for four");
     assert!(trouble.contains("the disk is full") && trouble.contains("make room"), "{trouble}");
     mount(folder.path(), "remount,size=64m");
@@ -124,7 +124,7 @@ fn a_disk_that_can_only_be_read_is_told_and_waited_for() {
     let folder = tempfile::tempdir().expect("a folder");
     mount(folder.path(), "size=64m");
     let (store, _, woken) = open(folder.path()).expect("a new one");
-    store.write(record(1));
+    store.write(record(1), false);
     wait(&store, &woken).expect("written");
     store.close().expect("closed");
     mount(folder.path(), "remount,ro");

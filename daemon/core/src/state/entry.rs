@@ -4,6 +4,7 @@
 //! place    epoch, members, rest of the view, index: four words
 //! change   the place that it was made from; time in ms; bytes of author (16 bits), reason (16), value (32); then these
 //! entry    its version, a place; its origin: slot, life, number, a word each; then the change
+//! packed   on the disk only: a place of zeros, which no entry has; then an entry, packed
 //! ```
 //! Little-endian words of 64 bits.
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringbeat_common::view::View;
 
+use super::packing::{pack, unpack};
 use crate::limits::{STATE_HISTORY_BYTES_MAX, STATE_HISTORY_MAX, STATE_TEXT_MAX, STATE_VALUE_MAX};
 use crate::membership::electorate::Electorate;
 
@@ -24,6 +26,10 @@ pub const OWN_AUTHOR: &str = "ringbeat";
 pub(super) const PLACE: usize = 32;
 /// Bytes of a change before its texts.
 const CHANGE: usize = PLACE + 16;
+/// Bytes of an entry before its change.
+const ENTRY: usize = PLACE + 24;
+/// What a packed entry begins with.
+const PACKED: &[u8] = &[0; PLACE];
 /// The most bytes of a change.
 pub(super) const CHANGE_MAX: usize = CHANGE + 2 * STATE_TEXT_MAX + STATE_VALUE_MAX;
 
@@ -185,13 +191,21 @@ impl Entry {
 
     /// As bytes, for the disk.
     pub fn to_bytes(&self) -> Bytes {
-        let mut bytes = BytesMut::with_capacity(PLACE + 24 + self.change.len());
+        let mut bytes = BytesMut::with_capacity(ENTRY + self.change.len());
         self.put(&mut bytes);
         bytes.freeze()
     }
 
-    /// From bytes; none if they are not exactly an entry.
+    /// What [`Entry::to_bytes`] gave, in fewer bytes; none if that is not worth it.
+    pub fn packed(bytes: &[u8]) -> Option<Bytes> {
+        Some([PACKED, &pack(bytes)?].concat().into())
+    }
+
+    /// From bytes, packed or not; none if they are not exactly an entry.
     pub fn from_bytes(mut bytes: Bytes) -> Option<Self> {
+        if let Some(packed) = bytes.strip_prefix(PACKED) {
+            bytes = unpack(packed, ENTRY + CHANGE_MAX)?;
+        }
         Self::take(&mut bytes).filter(|_| bytes.is_empty())
     }
 }

@@ -99,6 +99,7 @@
 mod entry;
 mod merge;
 mod order;
+mod packing;
 mod proposals;
 mod stay;
 #[cfg(test)]
@@ -120,7 +121,7 @@ pub use self::proposals::Outcome;
 use self::proposals::Proposals;
 use self::stay::Stay;
 pub use self::wire::is_of_state;
-use self::wire::{Acknowledged, Message};
+use self::wire::{Acknowledged, Message, PACKING};
 use crate::limits::{
     STATE_HISTORY_BYTES_MAX, STATE_PIECE, STATE_PROPOSALS_MAX, STATE_TEXT_MAX, STATE_VALUE_MAX,
 };
@@ -158,6 +159,8 @@ pub enum Input {
     Regular {
         /// Its view.
         view: View,
+        /// The [version](crate::protocol) of messages that all members speak.
+        protocol: u8,
     },
     /// The ring is in a transitional configuration until the next regular one.
     Transitional,
@@ -286,7 +289,7 @@ impl Replica {
             record,
             writing: None,
             is_dirty: false,
-            stay: Stay::new(View::NONE),
+            stay: Stay::new(View::NONE, 0),
             company: View::NONE,
             fenced: View::NONE,
             committed: None,
@@ -298,7 +301,7 @@ impl Replica {
     /// Takes one input.
     pub fn handle(&mut self, input: Input) {
         match input {
-            Input::Regular { view } => self.begin(view),
+            Input::Regular { view, protocol } => self.begin(view, protocol),
             Input::Transitional => self.stay.is_over = true,
             Input::Deliver { from, bytes } => self.deliver(from, bytes),
             Input::Stored => self.stored(),
@@ -353,6 +356,12 @@ impl Replica {
         self.stay.standing
     }
 
+    /// Whether all members read what is packed. So long as one does not, the disk should get nothing packed either: this node may
+    /// yet go back to that one's build.
+    pub const fn may_pack(&self) -> bool {
+        self.stay.protocol >= PACKING
+    }
+
     /// Whether the disk has yet to say that something is durable.
     pub const fn is_writing(&self) -> bool {
         self.writing.is_some()
@@ -364,7 +373,8 @@ impl Replica {
     }
 
     fn submit(&mut self, message: &Message, safe: bool) {
-        self.outputs.push_back(Output::Submit { bytes: message.to_bytes(&self.stay.view), safe });
+        self.outputs
+            .push_back(Output::Submit { bytes: message.to_bytes(&self.stay.view, self.may_pack()), safe });
     }
 
     fn deliver(&mut self, from: u8, bytes: Bytes) {

@@ -18,6 +18,8 @@ const GIVEN_MAX: usize = STATE_HISTORY_BYTES_MAX + STATE_HISTORY_MAX * 64 + CHAN
 #[derive(Clone, Debug)]
 pub(super) struct Stay {
     pub(super) view: View,
+    /// What its members speak.
+    pub(super) protocol: u8,
     pub(super) standing: Standing,
     /// A transitional configuration has begun.
     pub(super) is_over: bool,
@@ -38,9 +40,10 @@ pub(super) struct Stay {
 }
 
 impl Stay {
-    pub(super) fn new(view: View) -> Self {
+    pub(super) fn new(view: View, protocol: u8) -> Self {
         Self {
             view,
+            protocol,
             standing: if view.is_some() { Standing::Merging } else { Standing::Apart },
             is_over: false,
             tells: Vec::new(),
@@ -66,8 +69,8 @@ impl Stay {
 
 impl Replica {
     /// A view begins: all tell what they have.
-    pub(super) fn begin(&mut self, view: View) {
-        self.stay = Stay::new(view);
+    pub(super) fn begin(&mut self, view: View, protocol: u8) {
+        self.stay = Stay::new(view, protocol);
         self.proposals.begin_anew();
         if let Some((_, electorate)) = self.next.take_if(|(config, _)| view.config() == *config)
             && electorate != self.voters.electorate

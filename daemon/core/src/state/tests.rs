@@ -15,6 +15,9 @@ struct Nodes {
     /// Disks that take their time for ever.
     stuck: u64,
     pieces: usize,
+    /// Of all messages.
+    bytes: usize,
+    protocol: u8,
     mutation: Mutation,
 }
 
@@ -29,6 +32,8 @@ impl Nodes {
             epoch: 0,
             stuck: 0,
             pieces: 0,
+            bytes: 0,
+            protocol: PACKING,
             mutation: Mutation::None,
         };
         nodes.replicas = (0..count).map(|slot| nodes.born(slot)).collect();
@@ -52,7 +57,7 @@ impl Nodes {
         let view = View::new(self.epoch, members[0], set, 5, 1);
         for slot in members {
             self.replicas[usize::from(*slot)].handle(Input::Transitional);
-            self.replicas[usize::from(*slot)].handle(Input::Regular { view });
+            self.replicas[usize::from(*slot)].handle(Input::Regular { view, protocol: self.protocol });
         }
         self.turn(members);
         view
@@ -68,6 +73,7 @@ impl Nodes {
                     match output {
                         Output::Submit { bytes, .. } => {
                             self.pieces += 1;
+                            self.bytes += bytes.len();
                             for to in members {
                                 let input = Input::Deliver { from: *slot, bytes: bytes.clone() };
                                 self.replicas[usize::from(*to)].handle(input);
@@ -127,6 +133,23 @@ fn a_change_is_committed_once_a_majority_has_it() {
     nodes.turn(&[0, 1, 2]);
     assert!(nodes.is_committed(0, number));
     assert!((0..3).all(|slot| nodes.value(slot).as_deref() == Some(b"one")));
+}
+
+#[test]
+fn long_changes_are_packed_once_all_can_read_that() {
+    static LONG: [u8; 3 * STATE_PIECE] = [b'x'; 3 * STATE_PIECE];
+    let sent = |protocol| {
+        let mut nodes = Nodes { protocol, ..Nodes::new(3) };
+        nodes.replicas[0] = Replica::new(Config::new(0, 1, nodes.electorate.clone()), Record::default());
+        nodes.view(&[0, 1, 2]);
+        nodes.view(&[0, 1]);
+        nodes.propose(0, &LONG, &[0, 1]);
+        nodes.view(&[0, 1, 2]);
+        assert!((0..3).all(|slot| nodes.value(slot).as_deref() == Some(&LONG)));
+        nodes.bytes
+    };
+    assert!(sent(PACKING - 1) > 2 * LONG.len(), "proposed, and given to who lagged");
+    assert!(sent(PACKING) < LONG.len() / 10);
 }
 
 #[test]
@@ -374,7 +397,7 @@ fn no_message_makes_it_panic() {
                 Message::Acknowledge(Acknowledged { index: u64::MAX, has_vote: true, is_sole: false }),
             ];
             for message in messages {
-                let bytes = message.to_bytes(&view);
+                let bytes = message.to_bytes(&view, false);
                 nodes.replicas[0].handle(Input::Deliver { from, bytes });
             }
         }

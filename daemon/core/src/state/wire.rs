@@ -9,6 +9,8 @@
 //! propose       life of the node, number of the proposal (8 bytes each), then a piece of the change
 //! acknowledge   index (8 bytes)
 //! ```
+//! A piece may be [packed](super::packing), which a flag says, where all members speak version 4 of the messages.
+//!
 //! Little-endian. The sender's slot is the ring's to tell. The kinds are none of [`cpg`](crate::cpg)'s, which shares
 //! the ring.
 
@@ -17,7 +19,12 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 
 use super::entry::{PLACE, Place, take_view};
+use super::packing::{pack, unpack};
+use crate::limits::STATE_PIECE;
 use crate::membership::electorate::Electorate;
+
+/// From this [version](crate::protocol) on a build reads what is packed.
+pub(super) const PACKING: u8 = 4;
 
 const VERSION: u8 = 1;
 const TELL: u8 = 16;
@@ -28,6 +35,7 @@ const HEAD: usize = 32;
 /// Flags of pieces.
 const MORE: u8 = 1;
 const GOES_ON: u8 = 2;
+const PACKED: u8 = 4;
 /// Flags of what a store says of itself.
 const SOLE: u8 = 1;
 const ABREAST: u8 = 2;
@@ -103,8 +111,14 @@ pub(super) enum Message {
 
 impl Message {
     /// As bytes.
-    pub(super) fn to_bytes(&self, view: &View) -> Bytes {
+    pub(super) fn to_bytes(&self, view: &View, may_pack: bool) -> Bytes {
         let flag = |is: bool, flag: u8| if is { flag } else { 0 };
+        let plain = match self {
+            Self::Give(piece) | Self::Propose { piece, .. } => &piece.bytes[..],
+            Self::Tell(_) | Self::Acknowledge(_) => &[],
+        };
+        let packed = if may_pack { pack(plain) } else { None };
+        let body = packed.as_deref().unwrap_or(plain);
         let (kind, flags) = match self {
             Self::Tell(tell) => {
                 let flags = flag(tell.is_sole, SOLE) | flag(tell.is_abreast, ABREAST);
@@ -116,12 +130,12 @@ impl Message {
         };
         let more = match self {
             Self::Tell(tell) => 2 * PLACE + 16 + 2 * tell.electorate.votes().len(),
-            Self::Give(piece) => piece.bytes.len(),
-            Self::Propose { piece, .. } => 16 + piece.bytes.len(),
+            Self::Give(_) => body.len(),
+            Self::Propose { .. } => 16 + body.len(),
             Self::Acknowledge(_) => 8,
         };
         let mut bytes = BytesMut::with_capacity(HEAD + more);
-        bytes.put_slice(&[kind, VERSION, flags, 0, 0, 0, 0, 0]);
+        bytes.put_slice(&[kind, VERSION, flags | flag(packed.is_some(), PACKED), 0, 0, 0, 0, 0]);
         for word in [view.epoch, view.members, view.rest] {
             bytes.put_u64_le(word);
         }
@@ -133,11 +147,11 @@ impl Message {
                 bytes.put_u64_le(tell.life);
                 tell.electorate.votes().iter().for_each(|(slot, votes)| bytes.put_slice(&[*slot, *votes]));
             }
-            Self::Give(piece) => bytes.put_slice(&piece.bytes),
-            Self::Propose { life, number, piece } => {
+            Self::Give(_) => bytes.put_slice(body),
+            Self::Propose { life, number, .. } => {
                 bytes.put_u64_le(*life);
                 bytes.put_u64_le(*number);
-                bytes.put_slice(&piece.bytes);
+                bytes.put_slice(body);
             }
             Self::Acknowledge(all) => bytes.put_u64_le(all.index),
         }
@@ -153,7 +167,10 @@ impl Message {
         bytes.advance(8);
         let view = take_view(&mut bytes);
         let has = |flag: u8| flags & flag != 0;
-        let piece = |bytes: Bytes| Piece { goes_on: has(GOES_ON), more: has(MORE), bytes };
+        let piece = |bytes: Bytes| {
+            let bytes = if has(PACKED) { unpack(&bytes, STATE_PIECE)? } else { bytes };
+            Some(Piece { goes_on: has(GOES_ON), more: has(MORE), bytes })
+        };
         let message = match (kind, flags) {
             (TELL, 0..=7) => {
                 let (place, version) = (Place::take(&mut bytes)?, Place::take(&mut bytes)?);
@@ -166,10 +183,10 @@ impl Message {
                 let (has_vote, is_sole, is_abreast) = (has(VOTES), has(SOLE), has(ABREAST));
                 Self::Tell(Tell { place, version, lineage, life, electorate, has_vote, is_sole, is_abreast })
             }
-            (GIVE, 0..=3) => Self::Give(piece(bytes)),
-            (PROPOSE, 0..=3) => {
+            (GIVE, 0..=7) => Self::Give(piece(bytes)?),
+            (PROPOSE, 0..=7) => {
                 let (life, number) = (word(&mut bytes)?, word(&mut bytes)?);
-                Self::Propose { life, number, piece: piece(bytes) }
+                Self::Propose { life, number, piece: piece(bytes)? }
             }
             (ACKNOWLEDGE, 0 | SOLE | VOTES | 5) => {
                 let index = word(&mut bytes).filter(|_| bytes.is_empty())?;
@@ -217,6 +234,7 @@ mod tests {
         );
         let piece = || {
             let bytes = proptest::collection::vec(any::<u8>(), 0..99);
+            let bytes = (bytes, 1usize..200).prop_map(|(bytes, times)| bytes.repeat(times));
             (any::<[bool; 2]>(), bytes).prop_map(|([goes_on, more], bytes)| Piece {
                 goes_on,
                 more,
@@ -236,9 +254,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_said_is_read(message in message(), words in any::<[u64; 3]>()) {
+        fn what_is_said_is_read(message in message(), words in any::<[u64; 3]>(), may_pack: bool) {
             let view = View { epoch: words[0], members: words[1], rest: words[2] };
-            let bytes = message.to_bytes(&view);
+            let bytes = message.to_bytes(&view, may_pack);
             prop_assert!(is_of_state(&bytes));
             prop_assert_eq!(Message::from_bytes(bytes), Some((view, message)));
         }

@@ -18,6 +18,7 @@ use ringbeat_common::view::View;
 use ringbeat_core::failover::{Act, is_of_failover};
 use ringbeat_core::fencing;
 use ringbeat_core::membership::electorate::Electorate;
+use ringbeat_core::protocol::Versions;
 use ringbeat_core::quorum::Verdict;
 use ringbeat_core::srp;
 use ringbeat_core::state::{self, Record, Replica, is_of_state};
@@ -374,7 +375,7 @@ impl Above for World {
         self.moment(slot);
         self.part_of(slot).desk.has_formed = true;
         self.wake(slot, Thread::Main);
-        self.state(slot, state::Input::Regular { view });
+        self.state(slot, state::Input::Regular { view, protocol: Versions::OWN.newest });
     }
 
     fn send_more(&mut self, slot: u8) {

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use ringbeat_common::view::View;
 use ringbeat_core::membership::electorate::Electorate;
+use ringbeat_core::protocol::Versions;
 use ringbeat_core::state::{Change, Config, Input, Outcome, Output, Place, Record, Replica};
 
 use crate::steps::{put, steps};
@@ -71,7 +72,10 @@ impl Node {
 
     fn view(&mut self, epoch: u64, members: u64) {
         self.give(Input::Transitional);
-        self.give(Input::Regular { view: View::new(epoch, 0, members, 5000, 1) });
+        self.give(Input::Regular {
+            view: View::new(epoch, 0, members, 5000, 1),
+            protocol: Versions::OWN.newest,
+        });
     }
 
     fn propose(&mut self, value: &[u8]) {

@@ -89,7 +89,8 @@ fn one_at_a_time(ctx: &mut Ctx) -> Result<()> {
         })?;
         let hint = status(node)?.warnings.iter().any(|warning| warning.contains("finish the upgrade"));
         ensure!(hint == (spoken == 1), "{:?}", status(node)?.warnings);
-        apply(node, &service(done))?;
+        // Long enough to be packed, once all can read that.
+        apply(node, &(service(done) + &"# a comment\n".repeat(1000)))?;
         let resource = format!("round-{done}");
         wait("what was planned runs", || Ok(runs_on(node, &resource)?.len() == 1))?;
     }
