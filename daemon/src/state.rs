@@ -122,7 +122,8 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
     }
 }
 
-fn is_same_text(one: &Arc<Entry>, other: &Arc<Entry>) -> bool {
+/// Whatever is noted beside them.
+pub(crate) fn is_same_text(one: &Arc<Entry>, other: &Arc<Entry>) -> bool {
     Arc::ptr_eq(one, other) || Notes::split(&one.change.text()).0 == Notes::split(&other.change.text()).0
 }
 

@@ -4,6 +4,8 @@
 //! before, and what it can read of this one is enough to find what runs here, and to stop it. Deliberately not here: what follows from that
 //! (`ringbeat_core::failover`).
 
+use std::sync::Arc;
+
 use ringbeat_core::policy::desired::{Desired, Notes};
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
@@ -29,22 +31,26 @@ const OWN_KEYS: [&str; 3] = ["parameters", "attributes", "utilization"];
 const UNKNOWN_MAX: usize = 64;
 
 /// A state; or what can be read of it, and why it cannot be carried out.
-pub(super) type Reading = (Desired, Option<String>);
+pub(super) type Reading = (Arc<Desired>, Option<String>);
 
 /// Reads a state that was proposed.
 pub(super) fn read(state: &str) -> Reading {
-    let (text, notes) = Notes::split(state);
-    let notes = toml::from_str(notes).map_err(|error| error.message().to_owned());
-    let wrong = notes.as_ref().err().cloned();
-    let notes = notes.unwrap_or_default();
+    let (text, _) = Notes::split(state);
     match parse(text) {
         Ok(desired) => {
             // Whoever proposed it was told of nodes that there are not. Here it may speak of one that comes, or has just gone.
             let fault = desired.check(&[]).first().map(ToString::to_string);
-            (Desired { notes, ..desired }, wrong.or(fault))
+            with_notes(desired, fault, state)
         }
-        Err(why) => (Desired { notes, ..in_part(text) }, Some(why)),
+        Err(why) => with_notes(in_part(text), Some(why), state),
     }
+}
+
+/// Reads the rest of a state whose text was read already, with or without a fault.
+pub(super) fn with_notes(desired: Desired, fault: Option<String>, state: &str) -> Reading {
+    let notes = toml::from_str(Notes::split(state).1);
+    let why = fault.or_else(|| notes.as_ref().err().map(|error| error.message().to_owned()));
+    (Arc::new(Desired { notes: notes.unwrap_or_default(), ..desired }), why)
 }
 
 /// A text that somebody wants, or why this build cannot read it.
@@ -152,6 +158,6 @@ mod tests {
         let (partial, why) = read(&format!("{WEB}{WEB}"));
         assert!(partial.resources.len() == 2 && why.is_some_and(|why| why.contains("web")));
         let (nothing, why) = read("\u{fffd} = [");
-        assert!(nothing == Desired::default() && why.is_some());
+        assert!(*nothing == Desired::default() && why.is_some());
     }
 }

@@ -420,7 +420,6 @@ impl Worker {
         let version = version_of(entry);
         match read {
             (desired, None) => {
-                let desired = Arc::new(desired);
                 (self.version, self.trouble) = (Some(version), None);
                 self.fences.configure(Arc::clone(&desired));
                 self.addresses.prepare(&desired, self.view);
@@ -446,7 +445,7 @@ impl Worker {
     }
 
     /// What this build cannot read is as much as nothing, but for what runs here, and for what was written down.
-    fn misread(&mut self, version: Version, partial: Desired, why: &str) {
+    fn misread(&mut self, version: Version, partial: Arc<Desired>, why: &str) {
         self.trouble = Some(format!("this build cannot carry out the desired state: {why}"));
         self.watchdog_ms = partial.cluster.stonith_watchdog_timeout_ms;
         self.tell_watchdog();
@@ -457,7 +456,7 @@ impl Worker {
         let known = self.desired.take().or_else(|| last.as_ref().map(|(_, desired)| Arc::clone(desired)));
         self.desired =
             known.map(|known| Arc::new(Desired { notes: partial.notes.clone(), ..Desired::clone(&known) }));
-        self.give(Input::Unread { version, value: Arc::new(partial), last });
+        self.give(Input::Unread { version, value: partial, last });
     }
 
     /// The last state before this one that can be read, if this node's disk still has it.
@@ -466,7 +465,7 @@ impl Worker {
         let before = history.entries().iter().rev().map(|entry| (version_of(entry), entry));
         before.filter(|(found, _)| *found < version).find_map(|(found, entry)| {
             match reading::read(&entry.change.text()) {
-                (desired, None) => Some((found, Arc::new(desired))),
+                (desired, None) => Some((found, desired)),
                 _ => None,
             }
         })

@@ -14,7 +14,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use rustix::thread::{CapabilitySet, capabilities};
+use rustix::thread::{CapabilitySet, Pid, capabilities};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The probe thread's priority: above the main loop, below the kernel's own threads that matter.
@@ -43,6 +43,8 @@ pub const LOCKED_MAX: u64 = 64 << 20;
 const THREADS_MAX: usize = 6;
 
 static THREADS: [AtomicI32; THREADS_MAX] = [const { AtomicI32::new(0) }; THREADS_MAX];
+/// The thread that has a priority on [loan](lend): it goes back with the others.
+static LENT: AtomicI32 = AtomicI32::new(0);
 static OVER_BUDGET: AtomicBool = AtomicBool::new(false);
 static BREATHLESS: AtomicBool = AtomicBool::new(false);
 static LOCKED: AtomicBool = AtomicBool::new(false);
@@ -115,6 +117,21 @@ pub fn enter(priority: i32) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Waits for a normal thread of this process, which meanwhile comes right behind the calling one, if that is in SCHED_FIFO.
+pub fn lend<T>(to: Pid, wait: impl FnOnce() -> T) -> T {
+    let (tid, mut own) = (to.as_raw_nonzero().get(), libc::sched_param { sched_priority: 0 });
+    // SAFETY: a plain system call on a valid struct; 0 is the calling thread.
+    unsafe { libc::sched_getparam(0, &raw mut own) };
+    LENT.store(tid, Ordering::Release);
+    let is_lent = own.sched_priority > 1 && schedule(tid, libc::SCHED_FIFO, own.sched_priority - 1).is_ok();
+    let waited = wait();
+    if is_lent {
+        let _ = schedule(tid, libc::SCHED_OTHER, 0);
+    }
+    LENT.store(0, Ordering::Release);
+    waited
 }
 
 /// Bounds what real-time threads may use, and prepares the way back.
@@ -209,7 +226,7 @@ fn thread_cpu_ns() -> u64 {
 
 extern "C" fn give_up(_signal: i32) {
     OVER_BUDGET.store(true, Ordering::Release);
-    for place in &THREADS {
+    for place in THREADS.iter().chain([&LENT]) {
         let tid = place.load(Ordering::Acquire);
         if tid != 0 {
             let _ = schedule(tid, libc::SCHED_OTHER, 0);
