@@ -135,7 +135,7 @@ impl Catalogue {
     /// What it means that this is the state from now on.
     pub(super) fn news(&self, next: &Desired) -> News {
         let notes = &self.desired.notes;
-        if *self.desired != (Desired { notes: notes.clone(), ..next.clone() }) {
+        if !self.desired.wants_the_same(next) {
             News::Fact
         } else if (&notes.cluster, &notes.nodes) == (&next.notes.cluster, &next.notes.nodes) {
             // What the cluster remembers was true before it was written down.

@@ -7,6 +7,7 @@
 mod constraints;
 mod operations;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -253,14 +254,14 @@ impl<'a> Check<'a> {
 
     fn resource(&mut self, word: &str, resource: &'a Resource) {
         let place = format!("{word} {}", resource.name);
-        let mut whole = resource.clone();
+        let mut whole = Cow::Borrowed(resource);
         if let Some(name) = &resource.template {
             match self.desired.templates.iter().find(|template| template.name == *name) {
                 Some(_) if word == "template" => {
                     self.fault(&place, "a template of a template", "write it out; templates do not nest");
                 }
                 Some(template) => {
-                    whole = resource.over(template);
+                    whole = Cow::Owned(resource.over(template));
                     self.inherited(&place, resource, template, &whole);
                 }
                 None => self.fault(

@@ -90,3 +90,32 @@ pub struct Desired {
     #[serde(skip)]
     pub notes: Notes,
 }
+
+impl Desired {
+    /// Whether they differ in their notes at the most.
+    pub fn wants_the_same(&self, other: &Self) -> bool {
+        let Self {
+            cluster,
+            defaults,
+            nodes,
+            templates,
+            resources,
+            groups,
+            clones,
+            tags,
+            locations,
+            colocations,
+            orders,
+            fence_devices,
+            fence_levels,
+            reaches,
+            notes: _,
+        } = self;
+        (cluster, defaults, nodes) == (&other.cluster, &other.defaults, &other.nodes)
+            && (templates, resources) == (&other.templates, &other.resources)
+            && (groups, clones, tags) == (&other.groups, &other.clones, &other.tags)
+            && (locations, colocations, orders) == (&other.locations, &other.colocations, &other.orders)
+            && (fence_devices, fence_levels, reaches)
+                == (&other.fence_devices, &other.fence_levels, &other.reaches)
+    }
+}
