@@ -81,6 +81,8 @@ impl Reader {
 }
 
 fn work((entry, claim, reply): Job) {
+    // Else the flush and the answer to the author wait for the end of this thread's slice. Before the claim: it would undo a loan.
+    let _ = realtime::stand_back();
     if claim.set(gettid()).is_ok() {
         let _ = reply.send(reading::read(&entry.change.text()));
     }

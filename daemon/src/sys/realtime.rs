@@ -34,6 +34,8 @@ pub const RING_PRIORITY: i32 = 60;
 pub const STORE_PRIORITY: i32 = 62;
 /// Of failover's thread: a plan of a large cluster may take a tenth of a second, and the ring does not wait for it.
 pub const FAILOVER_PRIORITY: i32 = 50;
+/// Several times what the kernel gives by itself, in ns.
+const LONG_SLICE_NS: u64 = 20_000_000;
 /// CPU time without a pause after which real-time scheduling is given up, in µs.
 const BUDGET_US: u64 = 200_000;
 /// CPU time after which the kernel ends the process, in µs: the last line, should the handler not run.
@@ -99,6 +101,25 @@ fn schedule_deadline(share: Share) -> io::Result<()> {
         sched_deadline: share.period_ns,
         sched_period: share.period_ns,
     };
+    set_attributes(attributes)
+}
+
+/// Lets normal threads that wake up go before the calling one, which keeps its share of the processor: it asks for long slices, and
+/// the earliest end of a slice comes first (`sched_runtime` in sched_setattr(2)). Kernels before 6.12 ignore it.
+pub fn stand_back() -> io::Result<()> {
+    set_attributes(libc::sched_attr {
+        size: size_of::<libc::sched_attr>() as u32,
+        sched_policy: libc::SCHED_OTHER as u32,
+        sched_flags: libc::SCHED_FLAG_RESET_ON_FORK as u64,
+        sched_nice: rustix::process::getpriority_process(None)?,
+        sched_priority: 0,
+        sched_runtime: LONG_SLICE_NS,
+        sched_deadline: 0,
+        sched_period: 0,
+    })
+}
+
+fn set_attributes(attributes: libc::sched_attr) -> io::Result<()> {
     // SAFETY: a plain system call on a valid struct that tells its own size; 0 is the calling thread.
     if unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } == 0 {
         Ok(())
@@ -322,6 +343,23 @@ mod tests {
     fn shares(interval_us: u64, probes: usize) -> Vec<(u64, u64)> {
         let us = |share: Share| (share.runtime_ns / 1000, share.period_ns / 1000);
         Share::of_beats(interval_us * 1000, probes).map(us).collect()
+    }
+
+    #[test]
+    fn a_priority_is_lent_while_it_is_waited_for() {
+        let tid = rustix::thread::gettid();
+        // proc_pid_stat(5): field 40, `rt_priority`.
+        let priority = move || {
+            let stat = std::fs::read_to_string(format!("/proc/self/task/{tid}/stat")).expect("a thread");
+            stat.split(' ').nth(39).and_then(|field| field.parse::<i32>().ok())
+        };
+        super::stand_back().expect("anybody may");
+        let lender = std::thread::spawn(move || {
+            assert_eq!(super::lend(tid, priority), Some(0), "it has none to lend");
+            let lent = if super::schedule(0, libc::SCHED_FIFO, 9).is_ok() { 8 } else { 0 };
+            assert_eq!([super::lend(tid, priority), priority()], [Some(lent), Some(0)]);
+        });
+        lender.join().expect("it holds");
     }
 
     #[test]
