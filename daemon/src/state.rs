@@ -46,6 +46,7 @@ pub fn report(now: &StateNow, at: Option<&str>) -> Result<StateReport, ErrorRepl
         // What agents and the cluster have written down is for them.
         value: entry.as_deref().map(|entry| Notes::split(&entry.change.text()).0.to_owned()),
         changes: texts(&now.history).map(|entry| change(entry)).collect(),
+        durable_ns: now.durable_ns,
         trouble: now.trouble.clone(),
     })
 }
@@ -198,6 +199,7 @@ mod tests {
             standing: Standing::Settled,
             committed: Some(Arc::clone(&entry)),
             history: std::iter::once(entry).collect(),
+            durable_ns: None,
             trouble: None,
         };
         let report = super::report(&now, None).expect("there is one");

@@ -39,6 +39,8 @@ pub struct StateNow {
     pub committed: Option<Arc<Entry>>,
     /// That one and those before it, as far as they are kept; perhaps some after it that are not committed yet.
     pub history: History,
+    /// When the store has last written, in ns of the boot-time clock.
+    pub durable_ns: Option<u64>,
     /// What keeps the store from writing.
     pub trouble: Option<String>,
 }
@@ -61,6 +63,7 @@ impl StateDoor {
             standing: Standing::Apart,
             committed: None,
             history: History::default(),
+            durable_ns: None,
             trouble: None,
         };
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
@@ -130,7 +133,7 @@ impl StateSeat {
             courtesy.iter_mut().for_each(|courtesy| courtesy.look(boot_ns()));
         };
         let (store, mut record) =
-            Store::open(config.cluster().state(), pace, woken).map_err(RingError::State)?;
+            Store::open(config.cluster().state(), boot_ns, pace, woken).map_err(RingError::State)?;
         if record.place.view.epoch > spec.ceiling {
             tracing::warn!(
                 "the epochs beside the cluster's state were lost: its store has no vote until it has synced"
@@ -232,6 +235,7 @@ fn now(replica: &Replica, store: &Store) -> StateNow {
         standing: replica.standing(),
         committed: replica.committed().cloned(),
         history: replica.record().history.clone(),
+        durable_ns: store.durable_ns(),
         trouble: store.trouble(),
     }
 }

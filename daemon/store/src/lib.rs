@@ -15,7 +15,7 @@ mod file;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -44,6 +44,7 @@ struct Order {
 #[derive(Default)]
 struct Told {
     is_written: AtomicBool,
+    durable_ns: AtomicU64,
     trouble: Mutex<Option<String>>,
 }
 
@@ -56,12 +57,13 @@ pub struct Store {
 
 impl Store {
     /// Opens the store of a state folder, or makes a new one, and gives what it holds. Its thread calls `pace` before each write, for its
-    /// own scheduling, and `wake` each time that there is something to be asked for.
+    /// own scheduling, and `wake` each time that there is something to be asked for. `clock` gives ns.
     ///
     /// # Errors
     /// It cannot be read or written, or it is not one: the daemon should not start, for it may have had a vote.
     pub fn open(
         folder: &Path,
+        clock: fn() -> u64,
         pace: impl FnMut() + Send + 'static,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Self, Record), StoreError> {
@@ -71,7 +73,7 @@ impl Store {
         let told = Arc::new(Told::default());
         let writer = Writer { path, file: Some(file), taken, told: Arc::clone(&told), wake };
         let named = thread::Builder::new().name("ringbeat-store".to_owned());
-        let thread = named.spawn(move || writer.run(pace)).map_err(StoreError::Thread)?;
+        let thread = named.spawn(move || writer.run(clock, pace)).map_err(StoreError::Thread)?;
         Ok((Self { orders, told, thread }, record))
     }
 
@@ -86,6 +88,11 @@ impl Store {
     /// Whether the record has become durable; says so once.
     pub fn take_written(&self) -> bool {
         self.told.is_written.swap(false, Ordering::AcqRel)
+    }
+
+    /// When a record last became durable, by the clock that it was opened with; none before the first.
+    pub fn durable_ns(&self) -> Option<u64> {
+        Some(self.told.durable_ns.load(Ordering::Relaxed)).filter(|at_ns| *at_ns > 0)
     }
 
     /// Why the record is not durable yet, if there is more to say than that a disk takes its time.
@@ -113,7 +120,7 @@ struct Writer<F> {
 }
 
 impl<F: Fn()> Writer<F> {
-    fn run(mut self, mut pace: impl FnMut()) {
+    fn run(mut self, clock: fn() -> u64, mut pace: impl FnMut()) {
         while let Some(mut order) = self.next() {
             pace();
             while let Err(error) = self.write(&order) {
@@ -124,6 +131,7 @@ impl<F: Fn()> Writer<F> {
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
             }
+            self.told.durable_ns.store(clock(), Ordering::Relaxed);
             self.tell(None);
             self.told.is_written.store(true, Ordering::Release);
             (self.wake)();

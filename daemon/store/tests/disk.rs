@@ -66,7 +66,7 @@ fn open(folder: &Path) -> Result<(Store, Record, Receiver<()>), StoreError> {
     let woken_by = move || {
         let _ = wake.send(());
     };
-    let (store, record) = Store::open(folder, || {}, woken_by)?;
+    let (store, record) = Store::open(folder, || 7, || {}, woken_by)?;
     Ok((store, record, woken))
 }
 
@@ -126,6 +126,7 @@ fn a_disk_that_can_only_be_read_is_told_and_waited_for() {
     let (store, _, woken) = open(folder.path()).expect("a new one");
     store.write(record(1), false);
     wait(&store, &woken).expect("written");
+    assert_eq!(store.durable_ns(), Some(7));
     store.close().expect("closed");
     mount(folder.path(), "remount,ro");
     let error = open(folder.path()).map(drop).expect_err("it cannot be written");

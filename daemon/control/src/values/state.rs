@@ -19,6 +19,9 @@ pub struct StateReport {
     pub written: Option<String>,
     /// The changes that are remembered, the oldest first.
     pub changes: Vec<ChangeReport>,
+    /// When this node's disk has last taken something, in ns of its boot-time clock; none since this daemon's start.
+    #[serde(default)]
+    pub durable_ns: Option<u64>,
     /// Why this node's disk does not take it.
     pub trouble: Option<String>,
 }

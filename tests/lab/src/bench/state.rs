@@ -4,6 +4,9 @@
 //! what is measured then is the time until both members have it, or all three. It is told with the time of an `fdatasync` of as
 //! many bytes on the same disk: by one, and by two and three at once, as the stores of the members do it. Nodes that are machines
 //! of their own do not share a disk; those of the lab do.
+//!
+//! The answer needs a turn of the ring and two wake-ups more than the disks. So for three members both are told: when the author had it,
+//! and when the last store's commit had returned, by the stores' own stamps.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -18,6 +21,7 @@ use serde::Serialize;
 use super::machine::{Machine, MachineReport};
 use super::ring::in_lab;
 use super::{BenchArgs, Quantiles};
+use crate::sys::clock::boottime_ns;
 use crate::{Lab, LabSpec};
 
 /// A desired state is so long, in bytes.
@@ -49,8 +53,19 @@ pub(super) struct Measured {
     beyond_of_three_ms: f64,
     /// As `all_three_ms`, with resources instead of comments: each daemon reads and plans them beside it, on the same cores.
     all_three_with_resources_ms: Quantiles,
+    /// Of the changes of `all_three_ms`: until the last store had it, without the way back to the author.
+    durable_on_three_ms: Quantiles,
+    /// The same of those with resources.
+    durable_on_three_with_resources_ms: Quantiles,
     runs: usize,
     machine: MachineReport,
+}
+
+/// From the requests for changes.
+struct Took {
+    told_ms: Quantiles,
+    /// On the stores that were asked.
+    durable_ms: Quantiles,
 }
 
 /// Measures it.
@@ -58,19 +73,19 @@ pub(super) fn run(args: &BenchArgs, runs: usize) -> Result<Measured> {
     let spec = LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() };
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
     let (majority_ms, all_ms, fdatasync_ms, both_fdatasync_ms) = in_lab(spec.clone(), |lab| {
-        let majority_ms = changes(lab, runs, text)?;
+        let majority_ms = changes(lab, runs, text, &[])?.told_ms;
         lab.node("n3")?.stop(PATIENCE)?;
-        Ok((majority_ms, changes(lab, runs, text)?, disk(lab, runs, 1)?, disk(lab, runs, 2)?))
+        Ok((majority_ms, changes(lab, runs, text, &[])?.told_ms, disk(lab, runs, 1)?, disk(lab, runs, 2)?))
     })?;
-    let (all_three_ms, three_fdatasync_ms, all_three_with_resources_ms) =
-        in_lab(LabSpec { nodes: 4, ..spec }, |lab| {
-            // At the first start a change needs all four.
-            settled(&mut Client::connect(&lab.node("n1")?.socket()?)?)?;
-            lab.node("n4")?.stop(PATIENCE)?;
-            Ok((changes(lab, runs, text)?, disk(lab, runs, 3)?, changes(lab, runs, resources)?))
-        })?;
+    let (comments, three_fdatasync_ms, with_resources) = in_lab(LabSpec { nodes: 4, ..spec }, |lab| {
+        // At the first start a change needs all four.
+        settled(&mut Client::connect(&lab.node("n1")?.socket()?)?)?;
+        lab.node("n4")?.stop(PATIENCE)?;
+        let three = ["n1", "n2", "n3"];
+        Ok((changes(lab, runs, text, &three)?, disk(lab, runs, 3)?, changes(lab, runs, resources, &three)?))
+    })?;
     let beyond_ms = all_ms.p50 - both_fdatasync_ms.p50;
-    let beyond_of_three_ms = all_three_ms.p50 - three_fdatasync_ms.p50;
+    let beyond_of_three_ms = comments.told_ms.p50 - three_fdatasync_ms.p50;
     Ok(Measured {
         bytes: STATE_BYTES,
         majority_ms,
@@ -78,10 +93,12 @@ pub(super) fn run(args: &BenchArgs, runs: usize) -> Result<Measured> {
         fdatasync_ms,
         both_fdatasync_ms,
         beyond_ms,
-        all_three_ms,
+        all_three_ms: comments.told_ms,
         three_fdatasync_ms,
         beyond_of_three_ms,
-        all_three_with_resources_ms,
+        all_three_with_resources_ms: with_resources.told_ms,
+        durable_on_three_ms: comments.durable_ms,
+        durable_on_three_with_resources_ms: with_resources.durable_ms,
         runs,
         machine: machine.report()?,
     })
@@ -100,20 +117,29 @@ fn settled(client: &mut Client) -> Result<Option<String>> {
     }
 }
 
-/// So many changes of all of the state, one after the other, each until it was told.
-fn changes(lab: &Lab, runs: usize, text: fn(usize) -> String) -> Result<Quantiles> {
-    let mut client = Client::connect(&lab.node("n1")?.socket()?)?;
+/// So many changes of all of the state, one after the other. Each is on these `stores` by the time that it is told.
+fn changes(lab: &Lab, runs: usize, text: fn(usize) -> String, stores: &[&str]) -> Result<Took> {
+    let connect = |name: &str| -> Result<Client> { Ok(Client::connect(&lab.node(name)?.socket()?)?) };
+    let mut client = connect("n1")?;
+    let mut stores = stores.iter().map(|name| connect(name)).collect::<Result<Vec<_>>>()?;
     let mut version = settled(&mut client)?;
-    let mut took_ms = Vec::with_capacity(runs);
+    let (mut told_ms, mut durable_ms) = (Vec::new(), Vec::new());
+    let mut told_ns = boottime_ns();
     for run in 0..runs {
         let text = text(run);
-        thread::sleep(PAUSE);
-        let begun = Instant::now();
-        let told = client.propose(version.as_deref(), "bench", "another text", &text)?;
-        took_ms.push(begun.elapsed().as_secs_f64() * 1e3);
-        version = Some(told.version);
+        thread::sleep(PAUSE.saturating_sub(Duration::from_nanos(boottime_ns() - told_ns)));
+        let begun_ns = boottime_ns();
+        version = Some(client.propose(version.as_deref(), "bench", "another text", &text)?.version);
+        told_ns = boottime_ns();
+        let mut last_ns = begun_ns;
+        for store in &mut stores {
+            let durable_ns = store.state(None)?.durable_ns.filter(|at_ns| *at_ns > begun_ns);
+            last_ns = last_ns.max(durable_ns.context("a change was told that a store does not have")?);
+        }
+        told_ms.push((told_ns - begun_ns) as f64 / 1e6);
+        durable_ms.push((last_ns - begun_ns) as f64 / 1e6);
     }
-    Ok(Quantiles::of(took_ms))
+    Ok(Took { told_ms: Quantiles::of(told_ms), durable_ms: Quantiles::of(durable_ms) })
 }
 
 /// Comments that have nothing in common with those of another run.
