@@ -37,7 +37,12 @@ impl Worker {
             }
             self.addresses.know(it.address, key.clone());
             kept.insert(it.address.addr());
-            let left = Input::Left { key, is_gated: it.is_leased, definition: Some(Arc::new(definition)) };
+            let left = Input::Left {
+                key,
+                is_gated: it.is_leased,
+                definition: Some(Arc::new(definition)),
+                is_unfinished: false,
+            };
             self.machine.handle(left, boot_ns());
         }
         kept

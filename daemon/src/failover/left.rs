@@ -35,15 +35,9 @@ impl Worker {
             let (key, start) = (key_of(&name), starts.remove(&name));
             let is_unfinished = start.as_ref().is_some_and(|start| !start.is_finished);
             let definition = start.map(|start| Arc::new(start.resource));
-            let left = Input::Left {
-                key: key.clone(),
-                is_gated: gated.contains(&name),
-                definition: definition.clone(),
-            };
+            let is_gated = gated.contains(&name);
+            let left = Input::Left { key, is_gated, definition: definition.clone(), is_unfinished };
             self.machine.handle(left, boot_ns());
-            if is_unfinished {
-                self.machine.handle(Input::Unfinished { key }, boot_ns());
-            }
             self.left.push((name, definition));
         }
     }

@@ -592,10 +592,8 @@ impl Worker {
         for Fenced { slot, began, is_dead, reason } in fenced {
             if is_dead {
                 self.state.fenced(slot, began);
-                // It may have been ordered again since, for a later life.
-                self.give(Input::Delayed { slot, begins: Some(began) });
             }
-            self.give(Input::Fenced { slot, is_dead, reason });
+            self.give(Input::Fenced { slot, began: Some(began), is_dead, reason });
         }
     }
 

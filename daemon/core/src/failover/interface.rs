@@ -130,11 +130,8 @@ pub enum Input {
         is_gated: bool,
         /// As it was started, with what its template says; none: nobody knows, and it is taken for what is configured.
         definition: Option<Arc<Resource>>,
-    },
-    /// Right behind [`Input::Left`]: that daemon has not seen its start succeed.
-    Unfinished {
-        /// Which.
-        key: Key,
+        /// That daemon has not seen its start succeed.
+        is_unfinished: bool,
     },
     /// An agent has set an attribute of this node, or taken it back.
     Attribute {
@@ -156,6 +153,8 @@ pub enum Input {
     Fenced {
         /// The slot.
         slot: u8,
+        /// The view in which devices were asked; none: that of the last order. It may have been ordered again since, for a later life.
+        began: Option<View>,
         /// The life that the node had is over for certain.
         is_dead: bool,
         /// Why not, for people.
@@ -164,8 +163,7 @@ pub enum Input {
     /// Right behind [`Input::Regular`]: the quorum device may still give this view its quorum. Nothing is planned, so nothing is stopped,
     /// until [`Input::Quorum`].
     Undecided,
-    /// Right before [`Input::Regular`]: no device has been asked yet for the [`Output::Fence`] of one of its members. Right before
-    /// [`Input::Fenced`]: they were asked in this view.
+    /// Right before [`Input::Regular`]: no device has been asked yet for the [`Output::Fence`] of one of its members.
     Delayed {
         /// The slot.
         slot: u8,

@@ -228,8 +228,9 @@ impl Failover {
                 let news = self.own.seen(&key, interval_ms, ended, short(reason), catalogue.as_deref(), now);
                 self.tell_news(news);
             }
-            Input::Left { key, is_gated, definition } => self.own.find_left(key, is_gated, definition),
-            Input::Unfinished { key } => self.own.find_unfinished(&key),
+            Input::Left { key, is_gated, definition, is_unfinished } => {
+                self.own.find_left(key, is_gated, definition, is_unfinished)
+            }
             Input::Reloadable { agent, parameters } => {
                 for key in self.own.set_reloadable(agent, parameters) {
                     self.tell_terms(&key);
@@ -243,7 +244,7 @@ impl Failover {
                 self.submit(&Message::Attribute { slot, name: name.clone(), value: value.clone() });
                 self.own.wishes.insert((slot, name), value);
             }
-            Input::Fenced { slot, is_dead, reason } => self.tell_fenced(slot, is_dead, reason),
+            Input::Fenced { slot, began, is_dead, reason } => self.tell_fenced(slot, began, is_dead, reason),
             Input::Delayed { slot, begins: Some(view) } => drop(self.own.fencing.insert(slot, view)),
             Input::Delayed { slot, begins: None } => drop(self.own.fencing.remove(&slot)),
             Input::Fence { slot, reason } => self.wish_fencing(slot, reason, now_ns),
@@ -263,6 +264,7 @@ impl Failover {
                 if !is_armed {
                     self.tell_fenced(
                         self.config.own,
+                        None,
                         false,
                         "its watchdog is not armed any more".to_string(),
                     );
@@ -515,7 +517,10 @@ impl Failover {
     }
 
     /// What has come of a fencing, if this node was at it.
-    fn tell_fenced(&mut self, slot: u8, is_dead: bool, reason: String) {
+    fn tell_fenced(&mut self, slot: u8, began: Option<View>, is_dead: bool, reason: String) {
+        if is_dead && let Some(began) = began {
+            self.own.fencing.insert(slot, began);
+        }
         if let Some(began) = self.own.fencing.get(&slot).copied() {
             let message = Message::Fenced { slot, began, is_dead, reason: short(reason) };
             self.submit(&message);

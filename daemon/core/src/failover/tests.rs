@@ -300,12 +300,12 @@ fn what_needs_fencing_waits_for_it_whoever_does_it() {
     assert_eq!(cluster.fences, [(1, 0)]);
     assert!(cluster.begun.is_empty());
     // Once it has failed it is tried again.
-    cluster.feed(1, Input::Fenced { slot: 0, is_dead: false, reason: "no answer".to_string() });
+    cluster.feed(1, Input::Fenced { slot: 0, began: None, is_dead: false, reason: "no answer".to_string() });
     cluster.turn();
     assert_eq!(cluster.fences, [(1, 0), (2, 0)]);
     let told = |slot: usize| cluster.machines[slot].iter().flat_map(Failover::unfenced).collect::<Vec<_>>();
     assert_eq!(told(3), [(0, "no answer")], "anybody can say what stands in the way");
-    cluster.feed(2, Input::Fenced { slot: 0, is_dead: true, reason: String::new() });
+    cluster.feed(2, Input::Fenced { slot: 0, began: None, is_dead: true, reason: String::new() });
     cluster.turn();
     assert_eq!(cluster.tasks(), [(1, Task::Start)]);
     assert_eq!(cluster.coordinator().unfenced().count(), 0);
@@ -485,7 +485,7 @@ fn a_node_is_fenced_when_somebody_wants_it() {
     cluster.feed(2, Input::Fence { slot: 0, reason: "é".repeat(999) });
     cluster.turn();
     assert_eq!(cluster.fences, [(2, 0)]);
-    cluster.feed(2, Input::Fenced { slot: 0, is_dead: true, reason: String::new() });
+    cluster.feed(2, Input::Fenced { slot: 0, began: None, is_dead: true, reason: String::new() });
     cluster.view(0b110);
     assert_eq!(cluster.fences, [(2, 0)], "once is enough");
     assert_eq!(cluster.tasks(), [(1, Task::Start)]);

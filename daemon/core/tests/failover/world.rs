@@ -387,7 +387,7 @@ impl World {
                 }
                 if self.nodes[usize::from(by)].life == life {
                     let reason = "as the dice would have it".to_string();
-                    self.feed(by, Input::Fenced { slot, is_dead, reason }, None);
+                    self.feed(by, Input::Fenced { slot, began: None, is_dead, reason }, None);
                 }
             }
             Event::Start(slot, life) => self.start(slot, life),

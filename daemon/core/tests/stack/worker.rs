@@ -152,10 +152,15 @@ impl World {
         worker.machine.handle(Input::Calendar { now: NOW }, now_ns);
         for (key, is_gated) in &left {
             let (definition, is_finished) = starts.get(key).cloned().unzip();
-            worker.machine.handle(Input::Left { key: key.clone(), is_gated: *is_gated, definition }, now_ns);
-            if is_finished == Some(false) {
-                worker.machine.handle(Input::Unfinished { key: key.clone() }, now_ns);
-            }
+            worker.machine.handle(
+                Input::Left {
+                    key: key.clone(),
+                    is_gated: *is_gated,
+                    definition,
+                    is_unfinished: is_finished == Some(false),
+                },
+                now_ns,
+            );
         }
         worker.left = left.into_iter().map(|(key, _)| key).collect();
         for (key, (_, gate), definition) in inherited {
@@ -163,7 +168,10 @@ impl World {
             if !is_gated {
                 worker.dangerous.insert(key.clone());
             }
-            worker.machine.handle(Input::Left { key, is_gated, definition: Some(definition) }, now_ns);
+            worker.machine.handle(
+                Input::Left { key, is_gated, definition: Some(definition), is_unfinished: false },
+                now_ns,
+            );
         }
         if !worker.dangerous.is_empty() {
             // Here the watchdog stays in the hands of the main loop, which must not disarm it.
@@ -453,7 +461,7 @@ impl World {
                         self.wake(slot, Thread::Ring);
                     }
                     let reason = "the device".to_owned();
-                    self.give(slot, Input::Fenced { slot: target, is_dead, reason });
+                    self.give(slot, Input::Fenced { slot: target, began: Some(began), is_dead, reason });
                 }
             }
         }

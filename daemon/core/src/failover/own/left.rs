@@ -21,6 +21,7 @@ impl Own {
         key: Key,
         is_gated: bool,
         definition: Option<Arc<Resource>>,
+        is_unfinished: bool,
     ) {
         let record = self.records.entry(key.clone()).or_default();
         (record.role, record.is_unleased) = (Role::Started, !is_gated);
@@ -30,18 +31,14 @@ impl Own {
             let fence = if is_gated { Fence::Lease } else { Fence::Required };
             record.definition = digest_of(&definition, fence, &[]);
             record.addresses = definition.address().into_iter().collect();
-        } else {
+        } else if !is_unfinished {
             self.unverified.insert(key.clone(), Arc::clone(&definition));
         }
-        self.definitions.insert(key, definition);
-    }
-
-    /// Nobody has seen its start succeed, so it starts anew. No probe would find half of it.
-    pub(in crate::failover) fn find_unfinished(&mut self, key: &Key) {
-        if let Some(record) = self.records.get_mut(key) {
+        if is_unfinished {
+            // It starts anew: no probe would find half of it.
             record.definition = UNKNOWN;
-            self.unverified.remove(key);
         }
+        self.definitions.insert(key, definition);
     }
 
     /// What was left without a definition is known by what is configured now, and what nobody is going to probe is believed. The news.

@@ -113,7 +113,8 @@ fn whoever_cannot_reach_a_device_is_not_the_only_one_to_try() {
     cluster.view(0b110);
     let fails = |cluster: &mut Cluster| {
         let (by, slot) = *cluster.fences.last().expect("there is one");
-        cluster.feed(by, Input::Fenced { slot, is_dead: false, reason: "no answer".to_string() });
+        cluster
+            .feed(by, Input::Fenced { slot, began: None, is_dead: false, reason: "no answer".to_string() });
         cluster.turn();
     };
     for _ in 0..3 {

@@ -12,7 +12,7 @@ use crate::policy::plan::Task;
 fn restart(cluster: &mut Cluster, slot: u8) {
     cluster.boot(slot, &Desired::default());
     let key = Key { resource: "web".to_string(), copy: None };
-    cluster.feed(slot, Input::Left { key, is_gated: true, definition: None });
+    cluster.feed(slot, Input::Left { key, is_gated: true, definition: None, is_unfinished: false });
 }
 
 /// An address and a web server behind it.
@@ -28,7 +28,7 @@ fn hand_over(cluster: &mut Cluster, slot: u8, desired: &str) {
     for resource in desired.resources {
         let key = Key { resource: resource.name.clone(), copy: None };
         let definition = resource.address().map(|_| Arc::new(resource));
-        cluster.feed(slot, Input::Left { key, is_gated: true, definition });
+        cluster.feed(slot, Input::Left { key, is_gated: true, definition, is_unfinished: false });
     }
 }
 
@@ -144,7 +144,8 @@ fn an_agent_is_asked_before_what_was_left_counts() {
     let mut cluster = Cluster::new(2, DUMMY);
     assert_eq!(cluster.tasks(), [(0, Task::Start)]);
     cluster.begin(1);
-    cluster.feed(1, Input::Left { key: Key::of("db"), is_gated: false, definition: None });
+    cluster
+        .feed(1, Input::Left { key: Key::of("db"), is_gated: false, definition: None, is_unfinished: false });
     commit(&mut cluster, &[1], 1, DUMMY);
     cluster.view(0b11);
     assert_eq!(cluster.tasks(), [], "the one that runs is left alone");
@@ -156,7 +157,8 @@ fn the_watchdog_guards_what_was_left_in_the_open() {
     for is_gated in [true, false] {
         let mut cluster = Cluster::new(3, WEB);
         cluster.begin(0);
-        cluster.feed(0, Input::Left { key: Key::of("web"), is_gated, definition: None });
+        cluster
+            .feed(0, Input::Left { key: Key::of("web"), is_gated, definition: None, is_unfinished: false });
         commit(&mut cluster, &[0], 1, WEB);
         assert_eq!(cluster.machines[0].as_ref().is_some_and(Failover::needs_fencing), !is_gated);
     }
@@ -167,7 +169,8 @@ fn heir(wanted: &str) -> Cluster {
     let mut cluster = Cluster::new(2, DUMMY);
     assert_eq!(cluster.tasks(), [(0, Task::Start)]);
     cluster.begin(0);
-    cluster.feed(0, Input::Left { key: Key::of("db"), is_gated: false, definition: None });
+    cluster
+        .feed(0, Input::Left { key: Key::of("db"), is_gated: false, definition: None, is_unfinished: false });
     cluster.feed(1, Input::Transitional);
     commit(&mut cluster, &[0, 1], 2, wanted);
     cluster.view(0b11);

@@ -151,11 +151,11 @@ fn fencings_are_remembered_with_who_and_why() {
     cluster.run();
     cluster.feed(2, Input::Fence { slot: 0, reason: "it smokes".to_string() });
     cluster.turn();
-    cluster.feed(2, Input::Fenced { slot: 0, is_dead: false, reason: "no answer".to_string() });
+    cluster.feed(2, Input::Fenced { slot: 0, began: None, is_dead: false, reason: "no answer".to_string() });
     cluster.turn();
     cluster.feed(2, Input::Fence { slot: 0, reason: "it burns".to_string() });
     cluster.turn();
-    cluster.feed(2, Input::Fenced { slot: 0, is_dead: true, reason: String::new() });
+    cluster.feed(2, Input::Fenced { slot: 0, began: None, is_dead: true, reason: String::new() });
     cluster.view(0b110);
     cluster.pass_time(2 * S);
     cluster.commit(&mut desired, 2);
@@ -191,7 +191,7 @@ fn who_may_hold_something_without_a_lease_is_fenced_first_whoever_remembers() {
     cluster.boot(2, &desired);
     cluster.view(0b110);
     assert_eq!((cluster.tasks(), &cluster.fences[..]), (vec![], &[(1, 0)][..]));
-    cluster.feed(1, Input::Fenced { slot: 0, is_dead: true, reason: String::new() });
+    cluster.feed(1, Input::Fenced { slot: 0, began: None, is_dead: true, reason: String::new() });
     cluster.turn();
     assert_eq!(cluster.tasks(), [(1, Task::Start)]);
     cluster.pass_time(5 * S);
@@ -231,7 +231,7 @@ fn what_was_given_up_stays_down_without_its_node() {
     for (desired, is_fenced) in [(&forgiving, false), (&desired, true)] {
         (1..3).for_each(|slot| cluster.boot(slot, desired));
         cluster.view(0b110);
-        cluster.feed(1, Input::Fenced { slot: 0, is_dead: is_fenced, reason: String::new() });
+        cluster.feed(1, Input::Fenced { slot: 0, began: None, is_dead: is_fenced, reason: String::new() });
         cluster.turn();
         assert_eq!(cluster.tasks(), []);
     }

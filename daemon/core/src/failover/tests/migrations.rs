@@ -115,7 +115,7 @@ fn what_was_sent_to_a_node_that_is_lost_starts_anew() {
     cluster.view(0b011);
     assert_eq!(cluster.fences, [(0, 2)]);
     assert_eq!(cluster.tasks(), WAY[..2], "nothing is touched before the target is off");
-    cluster.feed(0, Input::Fenced { slot: 2, is_dead: true, reason: String::new() });
+    cluster.feed(0, Input::Fenced { slot: 2, began: None, is_dead: true, reason: String::new() });
     cluster.turn();
     assert!(matches!(cluster.tasks()[..], [(1, Task::Stop), (_, Task::Start)]));
 }
@@ -192,7 +192,7 @@ fn a_target_is_reminded_though_the_source_is_lost() {
     cluster.view(0b101);
     want(&mut cluster, 3, &guest("n0"));
     assert_eq!(cluster.tasks(), WAY[..1]);
-    cluster.feed(0, Input::Fenced { slot: 1, is_dead: true, reason: String::new() });
+    cluster.feed(0, Input::Fenced { slot: 1, began: None, is_dead: true, reason: String::new() });
     cluster.turn();
     assert_eq!(cluster.tasks(), [(2, Task::Stop), (0, Task::Start)]);
 }

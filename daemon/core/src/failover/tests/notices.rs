@@ -124,7 +124,7 @@ fn a_dead_primary_is_none_any_more() {
         cluster.view(0b110);
         // Of a fenced one they are told afterwards.
         for (by, slot) in std::mem::take(&mut cluster.fences) {
-            cluster.feed(by, Input::Fenced { slot, is_dead: true, reason: String::new() });
+            cluster.feed(by, Input::Fenced { slot, began: None, is_dead: true, reason: String::new() });
             cluster.turn();
         }
         let mut told = cluster

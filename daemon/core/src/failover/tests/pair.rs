@@ -7,7 +7,7 @@ use crate::policy::desired::Fence;
 use crate::policy::plan::Task;
 
 fn fenced(cluster: &mut Cluster, by: u8, slot: u8, is_dead: bool) {
-    cluster.feed(by, Input::Fenced { slot, is_dead, reason: String::new() });
+    cluster.feed(by, Input::Fenced { slot, began: None, is_dead, reason: String::new() });
     cluster.turn();
 }
 
@@ -31,6 +31,22 @@ fn the_one_that_is_left_serves_once_the_other_one_is_off() {
     let is_unleased = cluster.acts.iter().all(|(_, act)| act.fence == Fence::Required);
     assert!(is_unleased, "no lease is waited for");
     assert_eq!(cluster.tasks(), [(1, Task::Start); 2]);
+}
+
+#[test]
+fn the_fencing_of_a_former_life_does_not_count() {
+    let mut cluster = pair(WEB);
+    cluster.view(0b10);
+    let began = Some(cluster.coordinator().view);
+    cluster.boot(0, &toml::from_str(WEB).expect("a state"));
+    cluster.view(0b11);
+    cluster.run();
+    cluster.view(0b10);
+    cluster.feed(1, Input::Fenced { slot: 0, began, is_dead: true, reason: String::new() });
+    cluster.turn();
+    assert!(cluster.run().is_empty(), "it has been back since");
+    fenced(&mut cluster, 1, 0, true);
+    assert_eq!(cluster.tasks(), [(1, Task::Start)]);
 }
 
 #[test]

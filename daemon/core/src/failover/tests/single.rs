@@ -158,7 +158,7 @@ fn without_a_majority_nothing_is_started_that_needs_a_lease() {
     assert!(cluster.run().contains(&(0, Task::Start, "db".to_string())));
     cluster.quorate = true;
     cluster.view(0b10);
-    cluster.feed(1, Input::Fenced { slot: 0, is_dead: true, reason: String::new() });
+    cluster.feed(1, Input::Fenced { slot: 0, began: None, is_dead: true, reason: String::new() });
     cluster.turn();
     assert_eq!(cluster.run().last(), Some(&(1, Task::Start, "db".to_string())));
     assert!(cluster.acts.is_empty(), "nothing waits for a lease: {:?}", cluster.acts);

@@ -48,7 +48,7 @@ fn a_lost_node_with_copies_of_the_old_shape_is_fenced_first() {
     cluster.view(0b011);
     cluster.run();
     assert_eq!((running(&cluster).as_str(), &cluster.fences[..]), ("", &[(0, 2)][..]));
-    cluster.feed(0, Input::Fenced { slot: 2, is_dead: true, reason: String::new() });
+    cluster.feed(0, Input::Fenced { slot: 2, began: None, is_dead: true, reason: String::new() });
     cluster.turn();
     cluster.run();
     assert_eq!(running(&cluster), "db db");
