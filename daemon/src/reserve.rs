@@ -23,7 +23,8 @@ use crate::incarnation::write_durably;
 
 /// Between two tries of a disk that refuses.
 const AGAIN: Duration = Duration::from_millis(500);
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// Another text after each boot (random(4)).
+pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Why what was reserved cannot be known.
 #[derive(Debug, Error)]

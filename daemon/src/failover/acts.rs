@@ -118,7 +118,7 @@ impl Worker {
             self.addresses.order(act)
         } else {
             let (order, asks) = (order_of(act, &self.descriptions), act.resource.kind == Some(Kind::Ocf));
-            self.starts.begin(act);
+            self.starts.note(act, None);
             let started = (act.task == Task::Start).then(|| act.key.clone());
             if asks {
                 // Whoever is told that another one was promoted has to find it so.
@@ -142,7 +142,7 @@ impl Worker {
         if !self.acts.get(&id).is_some_and(goes_on)
             && let Some(Running { act, .. }) = self.acts.remove(&id)
         {
-            self.starts.end(&act, ended);
+            self.starts.note(&act, Some(ended));
             self.note_danger(&act, ended);
             self.describe(&act, ended);
         }

@@ -1,8 +1,8 @@
 //! What was started on this node, and by which definition, for the next daemon.
 //!
 //! A cgroup tells that processes are left, and not how to stop them in good order; a mounted file system has none at all. So each
-//! resource has a file beside the control socket, which goes with the machine's boot as the resource does. Whoever finds none, or cannot
-//! read it, has cgroups and probes to go by. Deliberately not here: addresses, which end with their daemon or are handed over.
+//! resource has a file beside the control socket, which counts until the machine's next boot. Whoever finds none, or cannot
+//! read it, has cgroups and probes to go by. Deliberately not here: what is noted when ([`StartNote`]).
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -10,58 +10,51 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use ringbeat_core::failover::{Act, Ended, Key};
-use ringbeat_core::policy::desired::{Kind, Resource};
-use ringbeat_core::policy::plan::Task;
+use ringbeat_core::failover::{Act, Ended, Key, StartNote};
+use ringbeat_core::policy::desired::Resource;
 use serde::{Deserialize, Serialize};
 
 use super::orders::name_of;
+use crate::reserve::BOOT_ID;
 
 /// One file.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Start {
     /// It was seen to run.
     pub(super) is_finished: bool,
+    /// In which boot of the machine, if that is known.
+    boot: Option<String>,
     pub(super) resource: Resource,
 }
 
 /// The folder.
-pub(super) struct Starts(PathBuf);
+pub(super) struct Starts {
+    folder: PathBuf,
+    boot: Option<String>,
+}
 
 impl Starts {
     pub(super) fn new(control: &Path) -> Self {
-        Self(control.with_extension("starts"))
+        Self { folder: control.with_extension("starts"), boot: fs::read_to_string(BOOT_ID).ok() }
     }
 
     /// All that can be read, by the names that agents know.
     pub(super) fn read(&self) -> BTreeMap<String, Start> {
         let one = |file: fs::DirEntry| {
             let name = file.file_name().to_str()?.strip_suffix(".toml")?.to_owned();
-            Some((name, toml::from_str(&fs::read_to_string(file.path()).ok()?).ok()?))
+            let start: Start = toml::from_str(&fs::read_to_string(file.path()).ok()?).ok()?;
+            let is_over = matches!((&start.boot, &self.boot), (Some(then), Some(now)) if then != now);
+            (!is_over).then_some((name, start))
         };
-        fs::read_dir(&self.0).into_iter().flatten().flatten().filter_map(one).collect()
+        fs::read_dir(&self.folder).into_iter().flatten().flatten().filter_map(one).collect()
     }
 
-    /// An act is about to begin.
-    pub(super) fn begin(&self, act: &Act) {
-        match act.task {
-            Task::Start => self.write(act, false),
-            // From here on only a probe can tell where it is.
-            Task::MigrateTo => self.forget(&act.key),
-            _ => {}
-        }
-    }
-
-    /// It has ended.
-    pub(super) fn end(&self, act: &Act, ended: Ended) {
-        let runs = matches!(ended, Ended::Well | Ended::Promoted);
-        if act.task == Task::Start && ended == Ended::Refused {
-            // Its agent would refuse the stop, too, and the next daemon would not know that that is harmless.
-            self.forget(&act.key);
-        } else if act.task == Task::Start
-            || runs && matches!(act.task, Task::Probe | Task::MigrateFrom | Task::Reload)
-        {
-            self.write(act, runs);
+    /// An act has ended so; none: it is about to begin.
+    pub(super) fn note(&self, act: &Act, ended: Option<Ended>) {
+        match StartNote::of(act, ended) {
+            StartNote::Keep => {}
+            StartNote::Write { is_finished } => self.write(&act.key, &act.resource, is_finished),
+            StartNote::Forget => self.forget(&act.key),
         }
     }
 
@@ -70,25 +63,37 @@ impl Starts {
         let _ = fs::remove_file(self.path(key));
     }
 
-    fn write(&self, act: &Act, is_finished: bool) {
-        if act.resource.kind == Some(Kind::Address) {
-            return;
-        }
-        let (start, fresh) =
-            (Start { is_finished, resource: Resource::clone(&act.resource) }, self.0.join("new"));
+    fn write(&self, key: &Key, resource: &Resource, is_finished: bool) {
+        let start = Start { is_finished, boot: self.boot.clone(), resource: resource.clone() };
+        let fresh = self.folder.join("new");
         let write = || {
             // Parameters may be secrets.
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
             fs::write(&fresh, toml::to_string(&start).map_err(io::Error::other)?)?;
-            fs::rename(&fresh, self.path(&act.key))
+            fs::rename(&fresh, self.path(key))
         };
         if let Err(error) = write() {
-            self.forget(&act.key);
-            tracing::warn!(%error, resource = act.key.resource, folder = %self.0.display(), "the next daemon will not know how it was started");
+            self.forget(key);
+            tracing::warn!(%error, resource = key.resource, folder = %self.folder.display(), "the next daemon will not know how it was started");
         }
     }
 
     fn path(&self, key: &Key) -> PathBuf {
-        self.0.join(format!("{}.toml", name_of(key)))
+        self.folder.join(format!("{}.toml", name_of(key)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_counts_unless_it_is_of_another_boot() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let starts = || Starts::new(&folder.path().join("control"));
+        for (name, boot) in [("this", starts().boot), ("former", Some("1".to_owned())), ("unknown", None)] {
+            Starts { boot, ..starts() }.write(&Key::of(name), &Resource::default(), false);
+        }
+        assert_eq!(starts().read().into_keys().collect::<Vec<_>>(), ["this", "unknown"]);
     }
 }

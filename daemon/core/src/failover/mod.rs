@@ -73,6 +73,7 @@ mod meta;
 mod migration;
 mod own;
 mod record;
+mod start_note;
 #[cfg(test)]
 mod tests;
 mod told;
@@ -93,6 +94,7 @@ pub use self::interface::{Act, Config, Input, Output, Peer};
 use self::own::Own;
 pub use self::record::{Ended, Key};
 use self::record::{action_of, higher};
+pub use self::start_note::StartNote;
 pub use self::told::Told;
 use self::transition::Desk;
 pub use self::watchdog::watchdog_timeout_s;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringbeat_common::lease::{GATES, Words as _};
 use ringbeat_common::limits::SERVICE_GATE;
-use ringbeat_core::failover::{Act, Ended, Key};
+use ringbeat_core::failover::{Act, Ended, Key, StartNote};
 use ringbeat_core::policy::desired::{Fence, Kind, Resource, Role};
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::state::Record;
@@ -119,17 +119,13 @@ impl Machine {
 
     /// An act begins, or has ended. On every other boot nothing is noted, as by an older build.
     pub(crate) fn note_start(&mut self, act: &Act, ended: Option<Ended>) {
-        match (act.task, ended) {
-            _ if act.resource.kind == Some(Kind::Address) || self.boot % 2 == 1 => {}
-            (Task::Start, _)
-            | (Task::Probe | Task::MigrateFrom | Task::Reload, Some(Ended::Well | Ended::Promoted)) => {
-                self.starts.insert(
-                    act.key.clone(),
-                    (Arc::clone(&act.resource), matches!(ended, Some(Ended::Well | Ended::Promoted))),
-                );
+        match StartNote::of(act, ended) {
+            _ if self.boot % 2 == 1 => {}
+            StartNote::Keep => {}
+            StartNote::Write { is_finished } => {
+                self.starts.insert(act.key.clone(), (Arc::clone(&act.resource), is_finished));
             }
-            (Task::MigrateTo, None) => drop(self.starts.remove(&act.key)),
-            _ => {}
+            StartNote::Forget => drop(self.starts.remove(&act.key)),
         }
     }
 
