@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringbeat_client::Error as Cpg;
 use ringbeat_config::{ConfigError, KeyError};
-use ringbeat_control::{ClientError, ErrorReply};
+use ringbeat_control::{ClientError, ErrorReply, FailoverReport};
 use serde::Serialize;
 use thiserror::Error;
 
@@ -194,6 +194,9 @@ impl Failure {
             Self::NoSuchNode { known, .. } => Some(format!("the nodes are: {}", known.join(", "))),
             Self::NoSuchResource { nearest: Some(nearest), .. } => Some(format!("did you mean {nearest}?")),
             Self::NoSuchResource { .. } => Some("`ringbeat resources` names them all".to_owned()),
+            Self::NotKnownYet { standing } if standing == FailoverReport::UNSEEN => {
+                Some("this is a witness: ask a node that runs resources".to_owned())
+            }
             Self::NotKnownYet { .. } => {
                 Some("ask again in a moment; `ringbeat status` says how the ring is".to_owned())
             }

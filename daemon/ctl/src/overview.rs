@@ -62,7 +62,7 @@ impl Row {
 impl Overview {
     pub(crate) fn new(desired: &Desired, report: FailoverReport, status: Option<&Status>) -> Self {
         Self {
-            resources: status.map_or_else(|| unknown(desired), |status| rows(desired, status)),
+            resources: status.map_or_else(|| unknown(desired, &report), |status| rows(desired, status)),
             is_known: status.is_some(),
             standing: report.standing,
             coordinator: report.coordinator,
@@ -78,7 +78,11 @@ impl Overview {
     }
 }
 
-fn unknown(desired: &Desired) -> Vec<Row> {
+fn unknown(desired: &Desired, report: &FailoverReport) -> Vec<Row> {
+    let why = match report.standing.as_str() {
+        FailoverReport::UNSEEN => "this is a witness",
+        _ => "not all members have said yet what they run",
+    };
     let row = |name: &String| Row {
         resource: name.clone(),
         within: around(desired, name),
@@ -86,7 +90,7 @@ fn unknown(desired: &Desired) -> Vec<Row> {
         state: "unknown",
         failures: 0,
         next: None,
-        why: "not all members have said yet what they run".to_owned(),
+        why: why.to_owned(),
         is_well: false,
     };
     desired.resources.iter().map(|resource| row(&resource.name)).collect()

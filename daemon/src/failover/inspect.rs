@@ -69,12 +69,15 @@ impl Worker {
             match output {
                 inspection::Output::Submit { bytes } => self.ring.submit(vec![(bytes, false)]),
                 inspection::Output::Answer { number, findings } => self.answer_inspection(number, findings),
+                // A witness carries out nothing.
+                inspection::Output::Look { question, .. } if self.is_witness => {
+                    self.inspect(inspection::Input::Looked { question, findings: Vec::new() });
+                }
                 inspection::Output::Look { question, subject } => {
                     let wanted = match read(&subject) {
-                        Ok(wanted) if !self.is_witness => wanted,
-                        // A witness runs nothing, and has nothing to look at.
-                        other => {
-                            let findings = other.err().into_iter().collect();
+                        Ok(wanted) => wanted,
+                        Err(finding) => {
+                            let findings = vec![finding];
                             self.inspect(inspection::Input::Looked { question, findings });
                             continue;
                         }

@@ -184,7 +184,9 @@ impl Worker {
 
     fn report(&self) -> Result<FailoverReport, ErrorReply> {
         let now_ns = boot_ns();
+        let excuse = self.thrift.excuse();
         let status = match self.version {
+            _ if excuse.is_some() => None,
             Some(_) => self.machine.status(now_ns),
             None => Some(self.blank()),
         };
@@ -192,6 +194,8 @@ impl Worker {
             "apart"
         } else if self.version.is_none() {
             "empty"
+        } else if excuse.is_some() {
+            FailoverReport::UNSEEN
         } else if status.is_none() {
             "reporting"
         } else if status.as_ref().is_some_and(|status| self.is_idle(status)) {
@@ -214,7 +218,11 @@ impl Worker {
             }),
             status: status.map(|status| toml::to_string(&status)).transpose().map_err(unwritten)?,
             acts: acts.collect(),
-            trouble: self.trouble.clone().or_else(|| self.unfenced().filter(|_| standing == "working")),
+            trouble: self
+                .trouble
+                .clone()
+                .or(excuse)
+                .or_else(|| self.unfenced().filter(|_| standing == "working")),
             fencings: self.machine.fencings().into_iter().map(told).chain(self.pending()).collect(),
             turned_on: self.fences.turned_on().collect(),
         })

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailoverReport {
     /// `idle`: all is as it is wanted; `working`: it is being brought there; `reporting`: not all members have said yet what
-    /// they run; `apart`: there is no ring; `empty`: there is no desired state.
+    /// they run; `apart`: there is no ring; `empty`: there is no desired state; or [`Self::UNSEEN`].
     pub standing: String,
     /// The node that plans.
     pub coordinator: Option<String>,
@@ -23,6 +23,11 @@ pub struct FailoverReport {
     pub turned_on: Vec<FencingReport>,
     /// Why this node runs nothing, or which nodes could not be fenced while something waits for that.
     pub trouble: Option<String>,
+}
+
+impl FailoverReport {
+    /// The standing on a witness for which the desired state is too long. To ask it again does not help.
+    pub const UNSEEN: &str = "unseen";
 }
 
 /// An action that is under way on this node.

@@ -197,6 +197,13 @@ impl Change<'_> {
         if before == after && !(check && is_whole) {
             return Ok(Applied::new(None, (before, after), None));
         }
+        if !check
+            && self.manner.wait.is_some()
+            && let Ok(report) = self.cluster.client()?.failover()
+        {
+            // Before anything is changed.
+            can_be_watched(&report)?;
+        }
         let outlook = if before == after { None } else { self.outlook(&desired)? };
         let mut applied = Applied::new(None, (before, after), outlook);
         // What was there may be of another build, or have no form at all.
@@ -296,6 +303,7 @@ pub(crate) fn wait(
     }
     loop {
         let report = client.failover()?;
+        can_be_watched(&report)?;
         let is_carried_out = match (version, &report.version) {
             (None, _) => true,
             (Some(wanted), Some(there)) => numbers(there) >= numbers(wanted),
@@ -309,6 +317,13 @@ pub(crate) fn wait(
         cluster.output.progress(&doing(&report));
         thread::sleep(LOOK);
     }
+}
+
+fn can_be_watched(report: &FailoverReport) -> Result<(), Failure> {
+    if report.standing == FailoverReport::UNSEEN {
+        return Err(Failure::NotKnownYet { standing: report.standing.clone() });
+    }
+    Ok(())
 }
 
 /// A version's epoch, node and number: later ones are greater.

@@ -224,18 +224,49 @@ fn small_witness(ctx: &mut Ctx) -> Result<()> {
         node.wait_ready(PATIENCE)?;
     }
     apply(&n1, WEB)?;
+    let status = format!("/proc/{}/status", n3.daemon()?.map_or(0, |daemon| daemon.pid));
+    quiet();
+    // proc_pid_clear_refs(5): the peak counts from here. A start takes more, to load the kernel's programs.
+    std::fs::write(status.replace("status", "clear_refs"), "5")?;
+    let memory = |after: &str| -> Result<(u64, u64)> {
+        let status = std::fs::read_to_string(&status)?;
+        let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
+        let peak = peak.unwrap_or_default().parse::<u64>()? << 10;
+        quiet();
+        let rest = client(&n3)?.stats()?.rss_kib << 10;
+        ctx.step(&format!(
+            "after {after} the witness has {rest} bytes in memory, and had {peak} at the most"
+        ));
+        Ok((rest, peak))
+    };
+    let text = |run| crate::bench::state::resources(run) + WEB;
     let mut version = client(&n1)?.state(None)?.version;
     for run in 0..100 {
-        let text = crate::bench::state::resources(run) + WEB;
-        version = Some(client(&n1)?.propose(version.as_deref(), "test", "history", &text)?.version);
+        version = Some(client(&n1)?.propose(version.as_deref(), "test", "history", &text(run))?.version);
+        wait("the witness has it", || Ok(client(&n3)?.state(None)?.version == version))?;
     }
-    wait("the witness has it", || Ok(client(&n3)?.state(None)?.version == version))?;
-    wait("it knows that all is as it is wanted", || Ok(runs_on(&n3, "web")?.len() == 1 && is_at_rest(&n3)?))?;
-    let rss_bytes = || -> Result<u64> { Ok(client(&n3)?.stats()?.rss_kib << 10) };
-    let asked = rss_bytes()?;
-    quiet();
-    ctx.step(&format!("the witness has {} bytes in memory, and had {asked} when it was asked", rss_bytes()?));
-    wait("the witness is small", || Ok(rss_bytes()? <= RSS_MAX_BYTES))?;
+    apply(&n1, &text(100))?;
+    wait("it has the last one", || Ok(client(&n3)?.state(None)?.version != version))?;
+    for words in [&["resources"][..], &["node", "standby", "n1", "--wait"]] {
+        let (code, told) = super::state::command(&n3, words)?;
+        ensure!(code != 0 && told.contains("ask a node that runs resources"), "{words:?}: {told}");
+    }
+    ensure!(!client(&n1)?.state(None)?.value.unwrap_or_default().contains("standby"));
+    ensure!(super::state::command(&n3, &["fence", "history"])?.0 == 0);
+    ensure!(memory("a hundred changes of 64 KiB")?.1 <= RSS_MAX_BYTES);
+    let long = text(0);
+    let short = long[..(8 << 10) - WEB.len()].rsplit_once("[[resource]]").unwrap_or_default().0;
+    apply(&n1, &format!("{short}{WEB}"))?;
+    wait("it knows that all is as it is wanted", || {
+        Ok(client(&n3)?.failover()?.status.is_some() && runs_on(&n3, "web")?.len() == 1 && is_at_rest(&n3)?)
+    })?;
+    ensure!(memory("questions about 8 KiB")?.1 <= RSS_MAX_BYTES);
+    // What it has yet to take waits in memory, and how much that is is a matter of timing.
+    version = client(&n1)?.state(None)?.version;
+    for run in 0..100 {
+        version = Some(client(&n1)?.propose(version.as_deref(), "test", "flood", &text(run))?.version);
+    }
+    wait("it is small again", || Ok(memory("a hundred changes without a pause")?.0 <= RSS_MAX_BYTES))?;
     lab.down()
 }
 

@@ -89,7 +89,7 @@ fn text(limit: u32) -> String {
 }
 
 /// What the command says and its exit code.
-fn command(node: &Node<'_>, args: &[&str]) -> Result<(i32, String)> {
+pub(super) fn command(node: &Node<'_>, args: &[&str]) -> Result<(i32, String)> {
     let output = node.output("ringbeat", args)?;
     let code = output.status.code().context("ended by a signal")?;
     Ok((code, String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()))
