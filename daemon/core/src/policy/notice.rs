@@ -67,6 +67,7 @@ impl Drawing<'_, '_> {
         for (single, host) in copies.into_iter().filter(|(_, host)| is_well(*host)) {
             let notice = self.step(Some(single), host, task, "others of its clone change".to_string());
             steps[..firsts].iter().for_each(|step| self.graph.firm(*step, notice));
+            self.wait_for_checks(single, notice);
             steps.push(notice);
         }
         steps

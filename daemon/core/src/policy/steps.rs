@@ -307,6 +307,12 @@ impl<'b, 'a> Drawing<'b, 'a> {
         }
     }
 
+    /// What a probe may yet find gone is neither watched nor told anything.
+    pub(super) fn wait_for_checks(&mut self, unit: UnitId, step: StepId) {
+        let Some(resource) = self.board.units[unit].resource else { return };
+        self.checks[resource].iter().for_each(|probe| self.graph.firm(*probe, step));
+    }
+
     pub(super) fn wait_for_probes(&mut self, unit: UnitId, step: StepId) {
         let Some(resource) = self.board.units[unit].resource else { return };
         for probe in self.probes[resource].clone() {
@@ -373,6 +379,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         for interval in wanted.iter().filter(|interval| !running.contains(interval)) {
             let reason = "it is to be watched".to_string();
             let begin = self.step(Some(unit), host, Task::Monitor(*interval), reason);
+            self.wait_for_checks(unit, begin);
             if let Some(last) = last {
                 self.graph.firm(last, begin);
             }
