@@ -465,8 +465,9 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("state");
         let (mut file, _) = StoreFile::open(&path).expect("new");
-        let before = record(1..=5);
-        file.write(&before, false).expect("written");
+        file.write(&record(1..=5), false).expect("written");
+        let before = record(1..=30);
+        file.write(&before, true).expect("written");
         drop(file);
         let whole = fs::read(&path).expect("there");
         let mut refused = 0;

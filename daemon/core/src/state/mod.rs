@@ -257,6 +257,7 @@ pub struct Replica {
     /// What is being written, and whether there is more to write since.
     writing: Option<Mark>,
     is_dirty: bool,
+    may_pack: bool,
     stay: Stay,
     /// Of two nodes: the other one cannot have gone on without this life.
     is_abreast: bool,
@@ -289,6 +290,7 @@ impl Replica {
             record,
             writing: None,
             is_dirty: false,
+            may_pack: false,
             stay: Stay::new(View::NONE, 0),
             company: View::NONE,
             fenced: View::NONE,
@@ -356,10 +358,10 @@ impl Replica {
         self.stay.standing
     }
 
-    /// Whether all members read what is packed. So long as one does not, the disk should get nothing packed either: this node may
-    /// yet go back to that one's build.
+    /// Whether the disk may get changes [packed](Entry::packed): all voters were seen together with builds that read that, and no older one
+    /// since. Until then this node may yet have to go back to the build before.
     pub const fn may_pack(&self) -> bool {
-        self.stay.protocol >= PACKING
+        self.may_pack
     }
 
     /// Whether the disk has yet to say that something is durable.
@@ -373,8 +375,10 @@ impl Replica {
     }
 
     fn submit(&mut self, message: &Message, safe: bool) {
-        self.outputs
-            .push_back(Output::Submit { bytes: message.to_bytes(&self.stay.view, self.may_pack()), safe });
+        self.outputs.push_back(Output::Submit {
+            bytes: message.to_bytes(&self.stay.view, self.stay.protocol >= PACKING),
+            safe,
+        });
     }
 
     fn deliver(&mut self, from: u8, bytes: Bytes) {

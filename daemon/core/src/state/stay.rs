@@ -6,7 +6,7 @@ use ringbeat_common::view::View;
 
 use super::entry::{CHANGE_MAX, Place, Record};
 use super::merge::{Merge, Short, Voters, merge};
-use super::wire::{Acknowledged, Message, Piece, Tell};
+use super::wire::{Acknowledged, Message, PACKING, Piece, Tell};
 use super::{Outcome, Output, Replica, Standing};
 use crate::limits::{STATE_HISTORY_BYTES_MAX, STATE_HISTORY_MAX, STATE_PIECES_AHEAD};
 use crate::mutation::Mutation;
@@ -82,6 +82,8 @@ impl Replica {
         if self.voters.other().is_some_and(|other| view.has(other)) {
             self.company = view;
         }
+        let has_all = self.voters.is_all(self.voters.sum(|slot| view.has(slot)));
+        self.may_pack = protocol >= PACKING && (self.may_pack || has_all);
         self.goes_alone();
         self.tell();
     }

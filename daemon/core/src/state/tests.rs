@@ -153,6 +153,31 @@ fn long_changes_are_packed_once_all_can_read_that() {
 }
 
 #[test]
+fn no_disk_is_packed_while_the_last_old_build_is_only_away() {
+    let mut nodes = Nodes::new(3);
+    let (old, all) = (PACKING - 1, [0, 1, 2]);
+    let packs = [(old, 3), (PACKING, 2), (PACKING, 3), (PACKING, 2), (old, 2)].map(|(protocol, members)| {
+        nodes.protocol = protocol;
+        nodes.view(&all[..members]);
+        nodes.replicas[0].may_pack()
+    });
+    assert_eq!(packs, [false, false, true, true, false]);
+}
+
+#[test]
+fn a_packed_change_on_its_way_is_sent_anew_when_an_old_build_joins() {
+    static LONG: [u8; 9000] = [b'x'; 9000];
+    let mut nodes = Nodes::new(3);
+    nodes.replicas[0] = Replica::new(Config::new(0, 1, nodes.electorate.clone()), Record::default());
+    nodes.view(&[0, 1, 2]);
+    let number = nodes.propose(0, &LONG, &[]);
+    nodes.protocol = PACKING - 1;
+    nodes.view(&[0, 1, 2]);
+    assert!(nodes.is_committed(0, number) && nodes.bytes > LONG.len());
+    assert!(nodes.disks.iter().all(|disk| disk.history.entries().len() == 1));
+}
+
+#[test]
 fn the_first_start_takes_all_voters() {
     let mut nodes = Nodes::new(3);
     nodes.view(&[0, 1]);
