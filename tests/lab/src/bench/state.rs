@@ -9,6 +9,7 @@
 //! and when the last store's commit had returned, by the stores' own stamps.
 
 use std::fs::File;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::thread;
@@ -151,18 +152,21 @@ fn text(run: usize) -> String {
     text
 }
 
-/// As many bytes of services that are not to run, each with another command than in the run before.
+/// As many bytes of services that are not to run, each with another command than in the run before. Names and commands have noise in
+/// them: with counters alone the text would be packed far better than anybody's.
 pub(crate) fn resources(run: usize) -> String {
+    let noise = |of: [usize; 3]| BuildHasherDefault::<DefaultHasher>::default().hash_one(of);
     let one = |number: usize| {
+        let (name, word) = (noise([0, number, 0]) >> 16, noise([1, number, run]));
         format!(
-            "[[resource]]\nname = \"r{number:04}\"\nkind = \"service\"\nmeta = {{ target_role = \"stopped\" }}\n\
-             parameters = {{ command = [\"/bin/sleep\", \"{run:08}\"] }}\n"
+            "[[resource]]\nname = \"r{name:012x}\"\nkind = \"service\"\nmeta = {{ target_role = \"stopped\" }}\n\
+             parameters = {{ command = [\"/bin/echo\", \"{word:016x}\"] }}\n"
         )
     };
     (0..STATE_BYTES / one(0).len()).map(one).collect()
 }
 
-/// How long so many files take at once, again and again.
+/// How long so many files take at once, again and again: from the first write to the last return, without the making of threads.
 fn disk(lab: &Lab, runs: usize, files: usize) -> Result<Quantiles> {
     let bytes = text(0).into_bytes();
     let make = |number: usize| -> Result<File> {
@@ -173,17 +177,23 @@ fn disk(lab: &Lab, runs: usize, files: usize) -> Result<Quantiles> {
         Ok(file)
     };
     let files = (0..files).map(make).collect::<Result<Vec<_>>>()?;
-    let write = |file: &File| file.write_all_at(&bytes, 0).and_then(|()| file.sync_data());
+    let write = |file: &File| -> Result<[u64; 2]> {
+        let begun_ns = boottime_ns();
+        file.write_all_at(&bytes, 0)?;
+        file.sync_data()?;
+        Ok([begun_ns, boottime_ns()])
+    };
     let took_ms = (0..runs).map(|_| {
         thread::sleep(PAUSE);
-        let begun = Instant::now();
         thread::scope(|scope| {
             let writers: Vec<_> = files.iter().map(|file| scope.spawn(move || write(file))).collect();
-            writers.into_iter().try_for_each(|writer| {
-                writer.join().unwrap_or_else(|_| Err(std::io::Error::other("a writer has died")))
-            })
-        })?;
-        Ok(begun.elapsed().as_secs_f64() * 1e3)
+            let (mut first_ns, mut last_ns) = (u64::MAX, 0);
+            for writer in writers {
+                let [begun_ns, ended_ns] = writer.join().ok().context("a writer has died")??;
+                (first_ns, last_ns) = (first_ns.min(begun_ns), last_ns.max(ended_ns));
+            }
+            Ok(last_ns.saturating_sub(first_ns) as f64 / 1e6)
+        })
     });
     Ok(Quantiles::of(took_ms.collect::<Result<Vec<_>>>()?))
 }
@@ -191,6 +201,14 @@ fn disk(lab: &Lab, runs: usize, files: usize) -> Result<Quantiles> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn packing_is_not_flattered() {
+        let packed = |text: String| ringbeat_core::state::Entry::packed(text.as_bytes()).map(|it| it.len());
+        assert_eq!(packed(text(3)), None);
+        let bytes = packed(resources(3)).expect("resources shrink");
+        assert!((STATE_BYTES / 5..STATE_BYTES / 3).contains(&bytes), "{bytes}");
+    }
 
     #[test]
     fn texts_are_as_long_as_they_say_and_differ() {
