@@ -52,6 +52,7 @@ pub fn apply(desired: &Desired, status: &mut Status, step: &Step) {
     let promotable = is_promotable(desired, step.resource.as_deref().unwrap_or_default());
     let instance = instance(desired, status, step);
     instance.in_flight = None;
+    instance.unverified &= step.task != Task::Probe;
     if matches!(step.task, Task::Start | Task::MigrateFrom | Task::Stop) {
         instance.migration = None;
     }
