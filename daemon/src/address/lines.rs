@@ -44,7 +44,7 @@ impl Lines {
     /// Tells the neighbours on the interface that the address is here.
     pub(super) fn announce(&mut self, address: IpAddr, ifindex: u32) -> io::Result<()> {
         let voice = &self.line(ifindex)?.voice;
-        wire::announcements(address, voice.mac()).iter().try_for_each(|frame| voice.send(frame))
+        wire::announcements(address, voice.mac()?).iter().try_for_each(|frame| voice.send(frame))
     }
 
     /// Listens to what others say of an address. If it `is_first` of its family on the interface, nobody has listened
@@ -76,7 +76,7 @@ impl Lines {
 
     /// The hardware address that this node announces with there.
     pub(super) fn mac(&self, ifindex: u32) -> Option<[u8; 6]> {
-        self.0.get(&ifindex).map(|line| line.voice.mac())
+        self.0.get(&ifindex)?.voice.mac().ok()
     }
 
     /// The socket by which strangers are heard who claim an address of this one's family there.

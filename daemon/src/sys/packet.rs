@@ -7,7 +7,6 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 #[derive(Debug)]
 pub struct PacketSocket {
     socket: OwnedFd,
-    mac: [u8; 6],
 }
 
 impl PacketSocket {
@@ -27,23 +26,25 @@ impl PacketSocket {
         address.sll_family = libc::AF_PACKET as u16;
         address.sll_protocol = protocol.to_be();
         address.sll_ifindex = i32::try_from(ifindex).map_err(|_| io::ErrorKind::InvalidInput)?;
-        let mut length = size_of_val(&address) as libc::socklen_t;
-        // SAFETY: the address and its length; the second call writes no more than that.
-        unsafe {
-            if libc::bind(socket.as_raw_fd(), (&raw const address).cast(), length) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            if libc::getsockname(socket.as_raw_fd(), (&raw mut address).cast(), &raw mut length) != 0 {
-                return Err(io::Error::last_os_error());
-            }
+        let length = size_of_val(&address) as libc::socklen_t;
+        // SAFETY: the address and its length.
+        if unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), length) } != 0 {
+            return Err(io::Error::last_os_error());
         }
-        let [a, b, c, d, e, f, ..] = address.sll_addr;
-        Ok(Self { socket, mac: [a, b, c, d, e, f] })
+        Ok(Self { socket })
     }
 
-    /// The interface's own address.
-    pub const fn mac(&self) -> [u8; 6] {
-        self.mac
+    /// The interface's own address, as it is now: that of a bond or a bridge changes with its ports.
+    pub fn mac(&self) -> io::Result<[u8; 6]> {
+        // SAFETY: all zeros is a valid address.
+        let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
+        let mut length = size_of_val(&address) as libc::socklen_t;
+        // SAFETY: the address and its length; no more than that is written.
+        if unsafe { libc::getsockname(self.as_raw_fd(), (&raw mut address).cast(), &raw mut length) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        let [mac @ .., _, _] = address.sll_addr;
+        Ok(mac)
     }
 
     /// Sends a frame, Ethernet header and all.
@@ -67,5 +68,26 @@ impl AsFd for PacketSocket {
 impl AsRawFd for PacketSocket {
     fn as_raw_fd(&self) -> i32 {
         self.socket.as_raw_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hardware_address_is_the_present_one() {
+        let apart = std::thread::spawn(|| {
+            // SAFETY: no memory is passed, and only this thread's network changes.
+            if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
+                assert!(std::env::var_os("CI").is_none(), "no network namespace");
+                return;
+            }
+            let socket = PacketSocket::open(1, 0).expect("on the loopback");
+            let words = ["link", "set", "lo", "address", "02:00:00:00:00:07"];
+            assert!(std::process::Command::new("ip").args(words).status().expect("ip").success());
+            assert_eq!(socket.mac().ok(), Some([2, 0, 0, 0, 0, 7]));
+        });
+        apart.join().expect("it holds");
     }
 }
