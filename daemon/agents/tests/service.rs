@@ -227,7 +227,8 @@ fn a_server_that_hangs_is_started_anew() {
     kill_process(Pid::from_raw(pid).expect("a number"), Signal::STOP).expect("it runs");
     assert_eq!(stand.wait(died).0, Exit::Unanswering);
     assert_ne!(stand.wait(restarted).0, pid);
-    until("it serves again", || stand.act("web", MONITOR, &agent(&service)).code == Code::Success);
+    let check = Agent::Check(service.check.clone().expect("it has one"));
+    until("it serves again", || stand.act("look", MONITOR, &check).code == Code::Success);
     // Who wants to look at it in peace says so; a monitor tells it then.
     service.check_interval = Duration::ZERO;
     service.check_patience = Duration::from_millis(1);
@@ -238,6 +239,42 @@ fn a_server_that_hangs_is_started_anew() {
     order.timeout = Duration::from_millis(500);
     assert_eq!(stand.run(order).code, Code::TimedOut);
     assert_eq!(main_pid(&stand, "web"), pid);
+}
+
+#[test]
+fn a_server_that_answers_slowly_starts() {
+    let Some(stand) = stand() else { return };
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("its address");
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = std::io::Read::read(&mut stream, &mut [0; 999]);
+            std::thread::sleep(Duration::from_millis(700));
+            let _ = std::io::Write::write_all(&mut stream, b"HTTP/1.1 200 So\r\n\r\n");
+        }
+    });
+    let mut service = shell("exec sleep 1000");
+    service.check = Some(Check::Http { address, path: "/".to_owned(), host: None, statuses: Vec::new() });
+    stand.must("web", Action::Start, &agent(&service));
+}
+
+#[test]
+fn a_monitor_leaves_a_new_life_the_time_of_a_start() {
+    let Some(stand) = stand() else { return };
+    let file = stand.path("pid");
+    let names = |pid: u32| std::fs::write(&file, pid.to_string()).expect("a file");
+    let mut service = shell("exec sleep 1000");
+    service.check = Some(Check::Process { pid_file: file.clone() });
+    let service = agent(&service);
+    names(std::process::id());
+    stand.must("web", Action::Start, &service);
+    kill_process(Pid::from_raw(main_pid(&stand, "web")).expect("a number"), Signal::KILL).expect("it runs");
+    stand.wait(restarted);
+    let codes = [0, std::process::id(), 0].map(|pid| {
+        names(pid);
+        stand.act("web", MONITOR, &service).code
+    });
+    assert_eq!(codes, [Code::Success, Code::Success, Code::Generic]);
 }
 
 /// It leaves something behind each time, and hangs in the end.

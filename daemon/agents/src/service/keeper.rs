@@ -26,6 +26,8 @@ const START_PATIENCE: Duration = Duration::from_secs(5);
 /// Between two looks whether a service that starts is ready; twice as long each time.
 const READY_FIRST: Duration = Duration::from_millis(1);
 const READY_LAST: Duration = Duration::from_millis(50);
+/// What the first of them may take: it may ask a socket that nobody serves yet. Later ones have up to as long as while it runs.
+const READY_LOOK: Duration = Duration::from_millis(500);
 /// So far away that it stays down until somebody orders a start.
 const NEVER: Duration = Duration::from_secs(1 << 30);
 
@@ -59,6 +61,8 @@ enum State {
 struct Answer {
     wish: u64,
     state: State,
+    /// Of a life that nobody has waited for: until when it may take to answer for the first time.
+    ready_by: Option<Instant>,
 }
 
 /// The face of the task.
@@ -66,7 +70,7 @@ pub(crate) struct Keeper {
     /// Numbered.
     wish: watch::Sender<(u64, Wish)>,
     answer: watch::Receiver<Answer>,
-    /// The process that whoever waited for its start has seen well.
+    /// The process that a monitor, or whoever waited for its start, has seen well.
     answered: Rc<Cell<i32>>,
     service: Service,
     home: Rc<Home>,
@@ -87,7 +91,7 @@ impl Keeper {
         resource: &str,
     ) -> Self {
         let (wish, wished) = watch::channel((0, Wish::Watched));
-        let (answer, answered) = watch::channel(Answer { wish: 0, state: State::Down });
+        let (answer, answered) = watch::channel(Answer { wish: 0, state: State::Down, ready_by: None });
         let answered_by = Rc::new(Cell::new(0));
         let mut task = Task {
             resource: resource.to_owned(),
@@ -163,7 +167,7 @@ impl Keeper {
 
     async fn ready(&mut self, pid: i32) -> Result<(), (Code, String)> {
         let Some(check) = &self.service.check else { return Ok(()) };
-        let mut pause = READY_FIRST;
+        let (mut pause, mut timeout) = (READY_FIRST, READY_LOOK);
         loop {
             tokio::select! {
                 changed = self.answer.wait_for(|answer| answer.state != State::Up(pid)) => {
@@ -171,10 +175,13 @@ impl Keeper {
                     let why = if let State::Failed(why) = state { why } else { "it is down".to_owned() };
                     return Err((Code::Generic, format!("{why}, before it was ready")));
                 }
-                seen = look(check, &self.service, &self.home, self.is_gated, READY_LAST * 10) => {
+                seen = look(check, &self.service, &self.home, self.is_gated, timeout) => {
                     if seen.code == Code::Success {
                         self.answered.set(pid);
                         return Ok(());
+                    }
+                    if seen.code == Code::TimedOut {
+                        timeout = (timeout * 2).min(self.service.check_patience / 2).max(READY_LOOK);
                     }
                 }
             }
@@ -185,7 +192,7 @@ impl Keeper {
 
     /// Whether it runs, and is well.
     pub(crate) async fn monitor(&self, timeout: Duration) -> (Code, String) {
-        let state = self.answer.borrow().state.clone();
+        let Answer { state, ready_by, .. } = self.answer.borrow().clone();
         match (state, &self.service.check) {
             (State::Down, _) => (Code::NotRunning, String::new()),
             (State::Failed(why), _) => (Code::NotRunning, why),
@@ -195,8 +202,17 @@ impl Keeper {
                 (Code::Generic, "it runs as it was configured before: it has to be started anew".to_owned())
             }
             (State::Up(_), None) => (Code::Success, String::new()),
-            (State::Up(_), Some(check)) => {
+            (State::Up(pid), Some(check)) => {
+                let is_starting =
+                    self.answered.get() != pid && ready_by.is_some_and(|by| Instant::now() < by);
+                // Its excuse has to come before the monitor's own time is over.
+                let timeout = if is_starting { timeout / 2 } else { timeout };
                 let seen = look(check, &self.service, &self.home, self.is_gated, timeout).await;
+                if seen.code == Code::Success {
+                    self.answered.set(pid);
+                } else if is_starting {
+                    return (Code::Success, String::new());
+                }
                 // Its process is there: what does not answer is ill, and not absent.
                 let code = if seen.code == Code::NotRunning { Code::Generic } else { seen.code };
                 (code, seen.reason)
@@ -355,6 +371,7 @@ impl Task {
                 self.process = Some(process);
                 self.tell(State::Up(pid));
                 if self.deaths > 0 {
+                    self.answer.send_modify(|answer| answer.ready_by = Some(self.up_since + patience));
                     let at_ns = (self.settings.clock)();
                     self.teller.tell(Report::Restarted { resource: self.resource.clone(), pid, at_ns });
                 }
@@ -470,7 +487,7 @@ impl Task {
     }
 
     fn tell(&self, state: State) {
-        self.answer.send_replace(Answer { wish: self.answers, state });
+        self.answer.send_replace(Answer { wish: self.answers, state, ready_by: None });
     }
 
     /// Asks it to end, then makes it. True when nothing is left.
