@@ -276,7 +276,8 @@ impl Cgroup {
 
 /// When a process started, in ticks since boot: with its number it names one process for good. None: it has ended.
 pub(crate) fn started_at(pid: i32) -> Option<u64> {
-    let text = io::read_to_string(File::open(format!("/proc/{pid}/stat")).ok()?).ok()?;
+    let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
     // proc_pid_stat(5): the name, in brackets, may hold anything; the state is the third field, the start the 22nd.
     let (_, fields) = text.rsplit_once(')')?;
     let mut fields = fields.split_whitespace();
@@ -289,6 +290,15 @@ mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
     use super::*;
+
+    #[test]
+    fn a_name_may_end_within_a_character() {
+        let lives = std::thread::spawn(|| {
+            fs::write("/proc/thread-self/comm", b"caf\xc3").expect("its own name");
+            started_at(rustix::thread::gettid().as_raw_nonzero().get())
+        });
+        assert!(lives.join().expect("a thread").is_some());
+    }
 
     #[test]
     fn only_version_2_and_only_as_a_whole() {

@@ -51,7 +51,9 @@ fn a_server_is_well_if_its_status_is_right() {
             let mut question = String::new();
             let _ = BufReader::new(&stream).read_line(&mut question);
             let status = question.split(['/', ' ']).nth(2).unwrap_or_default();
-            let _ = stream.write_all(format!("HTTP/1.1 {status} So\r\n\r\n").as_bytes());
+            let hint = if status == "304" { "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" } else { "" };
+            let _ = stream
+                .write_all(&[format!("{hint}HTTP/1.1 {status} ").as_bytes(), b"Sch\xf6n\r\n\r\n"].concat());
         }
     });
     let told = |status: u16, statuses: &[RangeInclusive<u16>]| {

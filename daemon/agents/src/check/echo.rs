@@ -33,7 +33,11 @@ struct Ear {
 pub(super) async fn reach(addresses: &[IpAddr], attempts: u32, timeout: Duration) -> io::Result<Vec<IpAddr>> {
     let addresses = &addresses[..addresses.len().min(REACH_MAX)];
     let four = addresses.iter().any(IpAddr::is_ipv4).then(|| Ear::open(true)).transpose()?;
-    let six = addresses.iter().any(IpAddr::is_ipv6).then(|| Ear::open(false)).transpose()?;
+    let six = match addresses.iter().any(IpAddr::is_ipv6).then(|| Ear::open(false)).transpose() {
+        // A kernel without IPv6 reaches none of these, and the others all the same.
+        Err(error) if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => None,
+        six => six?,
+    };
     let mark = mark();
     let attempts = attempts.max(1);
     let mut reached = vec![false; addresses.len()];

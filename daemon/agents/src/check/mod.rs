@@ -16,14 +16,14 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::cgroup::started_at;
 use crate::order::Code;
 
 /// Of an answer so much is read to find its status.
-const STATUS_LINE_MAX: usize = 512;
+const ANSWER_MAX: u64 = 16 << 10;
 /// So much of a pid file is read: its first word is the number, and some have more.
 const PID_TEXT_MAX: usize = 32;
 
@@ -150,15 +150,17 @@ async fn ask(address: SocketAddr, path: &str, host: Option<&str>) -> io::Result<
     let question =
         format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: ringbeat\r\nConnection: close\r\n\r\n");
     stream.write_all(question.as_bytes()).await?;
-    let mut answer = Vec::new();
-    while answer.len() < STATUS_LINE_MAX && !answer.contains(&b'\n') {
-        if stream.read_buf(&mut answer).await? == 0 {
+    let mut lines = BufReader::new(stream.take(ANSWER_MAX)).split(b'\n');
+    let mut last = None;
+    while let Some(line) = lines.next_segment().await? {
+        // RFC 9112, section 4: HTTP-version SP status-code SP, then any bytes.
+        let line = String::from_utf8_lossy(&line);
+        last = line.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)?.trim().parse().ok());
+        // RFC 9110, section 15.2: after these, and their fields, comes the answer itself.
+        if !matches!(last, Some(100 | 102..=199)) {
             break;
         }
+        while lines.next_segment().await?.is_some_and(|field| !field.trim_ascii().is_empty()) {}
     }
-    let line = answer.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    // RFC 9112, section 4: HTTP-version SP status-code SP.
-    let status = std::str::from_utf8(line).ok().and_then(|line| line.strip_prefix("HTTP/1."));
-    let status = status.and_then(|rest| rest.split(' ').nth(1)).and_then(|status| status.trim().parse().ok());
-    status.ok_or_else(|| io::Error::other("no answer in HTTP/1"))
+    last.ok_or_else(|| io::Error::other("no answer in HTTP/1"))
 }

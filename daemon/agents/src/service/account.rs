@@ -12,7 +12,9 @@ pub(super) fn find(user: Option<&str>, group: Option<&str>) -> Result<Option<Ide
     if user.is_none() && group.is_none() {
         return Ok(None);
     }
-    let read = |path: &str| fs::read_to_string(path).map_err(|error| format!("{path}: {error}"));
+    // Somebody's full name may be in any encoding.
+    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+    let read = |path: &str| fs::read(path).map(text).map_err(|error| format!("{path}: {error}"));
     find_in(&read("/etc/passwd")?, &read("/etc/group")?, user, group).map(Some)
 }
 
