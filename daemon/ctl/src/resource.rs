@@ -322,10 +322,13 @@ fn restart(cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
     let stopped = change.commit(stop)?;
     let is_stopped = wait(&cluster, stopped.version.as_deref(), patience);
     // Whatever came of it, it is not left disabled.
-    let exit =
-        change.edit(|draft, _| edits::set_role(draft, name, before)).map_err(|failure| Failure::Wish {
+    let unwatched = Manner { wait: None, ..manner.clone() };
+    let again = Change { cluster, manner: &unwatched, words: change.words.clone(), about: Vec::new() };
+    let started =
+        again.commit(|draft, _| edits::set_role(draft, name, before)).map_err(|failure| Failure::Wish {
             what: format!("{name} was stopped, and not started again: {}", failure.message()),
             help: format!("`ringbeat resource enable {name}` starts it"),
         })?;
+    let exit = change.finish(started)?;
     Ok(if is_stopped?.0 { exit } else { Exit::NotAsWanted })
 }

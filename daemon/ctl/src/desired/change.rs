@@ -243,7 +243,8 @@ impl Change<'_> {
         reason
     }
 
-    fn finish(&self, mut applied: Applied) -> Result<Exit, Failure> {
+    /// Tells what was committed, and waits for it where that is wanted.
+    pub(crate) fn finish(&self, mut applied: Applied) -> Result<Exit, Failure> {
         let output = self.cluster.output;
         let Some(patience) = self.manner.wait.filter(|_| !self.manner.check) else {
             output.value(&applied, text)?;
