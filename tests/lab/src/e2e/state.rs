@@ -75,7 +75,9 @@ fn said(node: &Node<'_>) -> Result<StateReport> {
 /// Waits until all nodes tell the same, and gives it.
 fn agreed(lab: &Lab) -> Result<StateReport> {
     ready(lab)?;
-    let all = || lab.nodes().map(|node| said(&node)).collect::<Result<Vec<_>>>();
+    // When its disk has written is each node's own.
+    let shared = |node| Ok(StateReport { durable_ns: None, ..said(&node)? });
+    let all = || lab.nodes().map(shared).collect::<Result<Vec<_>>>();
     wait("all nodes have the same state and history", || {
         let all = all()?;
         Ok(all.iter().all(|said| *said == all[0]))
