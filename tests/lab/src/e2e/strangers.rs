@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::{
     ALL, Ctx, Test,
     address::{LONG, holder, runs, whole},
-    expect::{Ear, all_up, status, wait},
+    expect::{Ear, all_up, quiet, status, wait},
 };
 use crate::{Lab, LabSpec, Node, PacketSocket, bench::prober::checksum, lab::SERVICE};
 
@@ -23,8 +23,8 @@ pub(super) const TESTS: &[Test] = &[
 const ADDRESS: Ipv6Addr = Ipv6Addr::new(0xfd78, 0, 0, 0, 0, 0, 0, 0x100);
 /// For how long the holder is watched: it does not answer back.
 const WATCH: Duration = Duration::from_millis(300);
-/// Whoever has the address anew announces it for so long.
-const ANNOUNCED: Duration = Duration::from_millis(3200);
+/// Whoever has the address anew announces it for 3 s, from when it is on its interface. Beside other labs that can take 400 ms more.
+const ANNOUNCED: Duration = Duration::from_secs(4);
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
@@ -99,6 +99,8 @@ impl Scene {
 
     /// Whether the holder's gate has opened since this was asked last.
     fn holds_anew(&mut self) -> Result<bool> {
+        // The announcement leaves before the event does.
+        quiet();
         let opened = self.tenures.told()?.iter().any(|event| event.kind == "gate_opened");
         self.tenures.forget()?;
         Ok(opened)
