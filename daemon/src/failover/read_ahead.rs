@@ -84,7 +84,9 @@ fn work((entry, claim, reply): Job) {
     // Else the flush and the answer to the author wait for the end of this thread's slice. Before the claim: it would undo a loan.
     let _ = realtime::stand_back();
     if claim.set(gettid()).is_ok() {
-        let _ = reply.send(reading::read(&entry.change.text()));
+        let reading = reading::read(&entry.change.text());
+        realtime::settle_loan();
+        let _ = reply.send(reading);
     }
 }
 

@@ -12,6 +12,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CapabilitySet, Pid, capabilities};
@@ -36,6 +37,8 @@ pub const STORE_PRIORITY: i32 = 62;
 pub const FAILOVER_PRIORITY: i32 = 50;
 /// Several times what the kernel gives by itself, in ns.
 const LONG_SLICE_NS: u64 = 20_000_000;
+/// A sleep that is not over before it has begun.
+const NAP: Duration = Duration::from_micros(50);
 /// CPU time without a pause after which real-time scheduling is given up, in µs.
 const BUDGET_US: u64 = 200_000;
 /// CPU time after which the kernel ends the process, in µs: the last line, should the handler not run.
@@ -140,7 +143,8 @@ pub fn enter(priority: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits for a normal thread of this process, which meanwhile comes right behind the calling one, if that is in SCHED_FIFO.
+/// Waits for a normal thread of this process, which meanwhile comes right behind the calling one, if that is in SCHED_FIFO. The
+/// other one has to [`settle_loan`] before it ends the wait.
 pub fn lend<T>(to: Pid, wait: impl FnOnce() -> T) -> T {
     let (tid, mut own) = (to.as_raw_nonzero().get(), libc::sched_param { sched_priority: 0 });
     // SAFETY: a plain system call on a valid struct; 0 is the calling thread.
@@ -153,6 +157,16 @@ pub fn lend<T>(to: Pid, wait: impl FnOnce() -> T) -> T {
     }
     LENT.store(0, Ordering::Release);
     waited
+}
+
+/// For a thread that may have been [lent](lend) a priority, when its work is done.
+///
+/// The kernel counts a thread's real time against the budget until it wakes up as a real-time thread (RLIMIT_RTTIME in getrlimit(2)), which
+/// a borrower never does by itself: its loans would add up over the weeks, and cost the whole daemon its priorities.
+pub fn settle_loan() {
+    if LENT.load(Ordering::Acquire) == rustix::thread::gettid().as_raw_nonzero().get() {
+        std::thread::sleep(NAP);
+    }
 }
 
 /// Bounds what real-time threads may use, and prepares the way back.
