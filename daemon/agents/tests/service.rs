@@ -277,6 +277,55 @@ fn a_monitor_leaves_a_new_life_the_time_of_a_start() {
     assert_eq!(codes, [Code::Success, Code::Success, Code::Generic]);
 }
 
+/// Else one whose lives all end before they answer would be well for ever.
+#[test]
+fn lives_that_never_answer_share_the_time_of_one_start() {
+    const START: Duration = Duration::from_secs(3);
+    let Some(stand) = stand() else { return };
+    let file = stand.path("pid");
+    let names = |pid: u32| std::fs::write(&file, pid.to_string()).expect("a file");
+    let mut service = shell("exec sleep 1000");
+    service.check = Some(Check::Process { pid_file: file.clone() });
+    service.check_patience = Duration::from_secs(1000);
+    let service = agent(&service);
+    let monitor = || stand.act("web", MONITOR, &service).code;
+    let dies = || {
+        kill_process(Pid::from_raw(main_pid(&stand, "web")).expect("a number"), Signal::KILL)
+            .expect("it runs");
+        stand.wait(restarted);
+    };
+    names(std::process::id());
+    let start = Order { timeout: START, ..stand.new_order("web", Action::Start, service.clone()) };
+    assert_eq!(stand.run(start).code, Code::Success);
+    names(0);
+    dies();
+    std::thread::sleep(START);
+    dies();
+    assert_eq!(monitor(), Code::Generic);
+    names(std::process::id());
+    assert_eq!(monitor(), Code::Success);
+    names(0);
+    dies();
+    assert_eq!(monitor(), Code::Success, "the life before this one has answered");
+}
+
+#[test]
+fn a_monitor_does_not_wait_for_the_check_of_a_new_life() {
+    let Some(stand) = stand() else { return };
+    let hangs = stand.path("hangs");
+    let script = format!("[ ! -e {} ] || sleep 1000", hangs.display());
+    let mut service = shell("exec sleep 1000");
+    service.check = Some(Check::Program(["/bin/sh", "-c", &script].map(str::to_owned).into()));
+    service.check_patience = Duration::from_secs(1000);
+    let service = agent(&service);
+    stand.must("web", Action::Start, &service);
+    std::fs::write(&hangs, "").expect("a file");
+    kill_process(Pid::from_raw(main_pid(&stand, "web")).expect("a number"), Signal::KILL).expect("it runs");
+    stand.wait(restarted);
+    let monitor = Order { timeout: Duration::from_secs(2), ..stand.new_order("web", MONITOR, service) };
+    assert_eq!(stand.run(monitor).code, Code::Success);
+}
+
 /// It leaves something behind each time, and hangs in the end.
 #[test]
 fn a_program_that_checks_it_runs_beside_it() {

@@ -37,6 +37,11 @@ impl Health {
         Self { ready_by: None, failing: None, is_told: false, next: Instant::now() }
     }
 
+    /// Whether it was seen well in this life.
+    pub(super) const fn has_answered(&self) -> bool {
+        self.ready_by.is_none()
+    }
+
     /// What was seen so far is of no interest to whoever cares for it from now on.
     pub(super) fn forget(&mut self) {
         (self.failing, self.is_told) = (None, false);

@@ -110,6 +110,7 @@ impl Keeper {
             up_since: Instant::now(),
             health: Health::go_on(),
             answered: Rc::clone(&answered_by),
+            excused: None,
             is_outdated: false,
         };
         task.is_outdated = task.adopt().await;
@@ -205,13 +206,18 @@ impl Keeper {
             (State::Up(pid), Some(check)) => {
                 let is_starting =
                     self.answered.get() != pid && ready_by.is_some_and(|by| Instant::now() < by);
-                // Its excuse has to come before the monitor's own time is over.
-                let timeout = if is_starting { timeout / 2 } else { timeout };
-                let seen = look(check, &self.service, &self.home, self.is_gated, timeout).await;
+                let looks = look(check, &self.service, &self.home, self.is_gated, timeout);
+                if is_starting {
+                    // Its excuse has to come before the monitor's own time is over, however long a program may look.
+                    let seen = tokio::time::timeout(timeout / 2, looks).await;
+                    if seen.is_ok_and(|seen| seen.code == Code::Success) {
+                        self.answered.set(pid);
+                    }
+                    return (Code::Success, String::new());
+                }
+                let seen = looks.await;
                 if seen.code == Code::Success {
                     self.answered.set(pid);
-                } else if is_starting {
-                    return (Code::Success, String::new());
                 }
                 // Its process is there: what does not answer is ill, and not absent.
                 let code = if seen.code == Code::NotRunning { Code::Generic } else { seen.code };
@@ -250,6 +256,8 @@ struct Task {
     up_since: Instant,
     health: Health,
     answered: Rc<Cell<i32>>,
+    /// The last life, if it followed a death: its process, and until when monitors wait for its first answer.
+    excused: Option<(i32, Instant)>,
     /// It runs as it was configured before, and the check may be another one's.
     is_outdated: bool,
 }
@@ -367,11 +375,16 @@ impl Task {
             Ok(process) => {
                 let pid = process.pid();
                 self.up_since = Instant::now();
+                // Lives that end before they answer share one time, or monitors would wait for ever.
+                let is_silent = |last: i32| self.answered.get() != last && !self.health.has_answered();
+                let shared = self.excused.filter(|(last, _)| is_silent(*last)).map(|(_, by)| by);
+                let ready_by = shared.unwrap_or(self.up_since + patience);
+                self.excused = (self.deaths > 0).then_some((pid, ready_by));
                 (self.health, self.is_outdated) = (Health::begin(patience), false);
                 self.process = Some(process);
                 self.tell(State::Up(pid));
                 if self.deaths > 0 {
-                    self.answer.send_modify(|answer| answer.ready_by = Some(self.up_since + patience));
+                    self.answer.send_modify(|answer| answer.ready_by = Some(ready_by));
                     let at_ns = (self.settings.clock)();
                     self.teller.tell(Report::Restarted { resource: self.resource.clone(), pid, at_ns });
                 }
