@@ -162,7 +162,7 @@ impl Runtime {
         let keyring = Keyring::new(others.fold(0, |set, slot| set | 1 << slot), started.keys.held());
         let now_ns = boot_ns();
         let views = Views::new(&started, 1 << own, now_ns);
-        let watch = watchdog::Watch::new(started.config.cluster().control());
+        let watch = watchdog::Watch::new(&started.config);
         let (faults, refused, flow) = (vec![None; links], vec![false; links], vec![(0, 0); links]);
         Self {
             started,

@@ -5,7 +5,7 @@
 //! | armed | `stonith_watchdog_timeout_ms` is set, `watchdog` names a device, this node has its first valid lease, and is not one of two with equal votes: whoever is left of them has none |
 //! | fed | as long as the lease is valid, or nothing that needs fencing runs here; never again once it is to fence this node |
 //! | disarmed | at a planned stop, or when it is not wanted any more, and all have heard that or nothing that needs fencing runs here |
-//! | left armed | in a planned hand-over, for the next daemon to feed or to disarm; and when this daemon dies |
+//! | left armed | in a planned hand-over, for the next daemon to feed, or to disarm once it knows that it is not wanted; and when this daemon dies |
 //!
 //! As long as it may be armed a file beside the control socket says so: the next daemon may not want it, and has to disarm it all the same.
 //!
@@ -14,6 +14,7 @@
 
 use std::path::{Path, PathBuf};
 
+use ringbeat_config::Config;
 use ringbeat_core::failover::{has_lease, watchdog_timeout_s};
 
 use super::Runtime;
@@ -49,17 +50,21 @@ pub(super) struct Watch {
     /// What stands in `mark` since before this daemon: which device was left armed, and with how many seconds.
     left: Option<(PathBuf, u32)>,
     mark: PathBuf,
+    /// What was left armed is the configured one, and the desired state is not known yet: most likely it is still wanted.
+    awaits_wish: bool,
 }
 
 impl Watch {
     /// The file beside the control socket goes with the machine's boot, as what it speaks of does.
-    pub(super) fn new(control: &Path) -> Self {
-        let mark = control.with_extension("watchdog");
+    pub(super) fn new(config: &Config) -> Self {
+        let mark = config.cluster().control().with_extension("watchdog");
         let text = std::fs::read_to_string(&mark).unwrap_or_default();
-        let left =
+        let left: Option<(PathBuf, u32)> =
             text.split_once(' ').and_then(|(seconds, path)| Some((path.into(), seconds.parse().ok()?)));
+        let own = config.cluster().watchdog().filter(|_| !config.own().witness());
+        let awaits_wish = left.as_ref().is_some_and(|(path, _)| own == Some(path));
         // Until failover has looked, whatever the daemon before has left may run.
-        Self { mark, left, needs_fencing: true, ..Self::default() }
+        Self { mark, left, awaits_wish, needs_fencing: true, ..Self::default() }
     }
 
     pub(super) const fn starve(&mut self) {
@@ -72,7 +77,7 @@ impl Watch {
 
     /// What failover's thread says of it.
     pub(super) const fn wish(&mut self, wanted_ms: u64, needs_fencing: bool) {
-        (self.wanted_ms, self.needs_fencing) = (wanted_ms, needs_fencing);
+        (self.wanted_ms, self.needs_fencing, self.awaits_wish) = (wanted_ms, needs_fencing, false);
     }
 
     const fn may_feed(&self, has_lease: bool) -> bool {
@@ -107,11 +112,12 @@ impl Runtime {
             }
             return;
         };
-        if is_wanted != watch.is_told {
+        let wanted_s = watchdog_timeout_s(watch.wanted_ms);
+        // One that was left armed may have a longer time than the others would wait.
+        if is_wanted != watch.is_told && (!is_wanted || device.timeout_s() <= wanted_s) {
             (watch.is_told, watch.is_free) = (is_wanted, false);
             self.started.failover.tell(News::Watchdog { is_armed: is_wanted });
         }
-        let wanted_s = watchdog_timeout_s(watch.wanted_ms);
         if is_wanted && has_lease && device.timeout_s() != wanted_s {
             // Closed like this it stays armed until it is opened again, at once.
             (watch.device, watch.is_told) = (None, false);
@@ -120,7 +126,7 @@ impl Runtime {
             return;
         }
         let is_idle = !is_wanted && (watch.is_free || !watch.needs_fencing);
-        if is_idle && !watch.never_stops {
+        if is_idle && !watch.never_stops && !watch.awaits_wish {
             self.disarm();
             return;
         }
@@ -148,8 +154,10 @@ impl Runtime {
         match Watchdog::arm(&path, timeout_s) {
             Ok(device) => {
                 (self.watch.device, self.watch.fed_ns) = (Some(device), now_ns);
-                // That nobody is to count on it has to be said.
-                self.watch.is_told |= !is_wanted;
+                if !is_wanted {
+                    // All have to hear that before it is disarmed.
+                    self.started.failover.tell(News::Watchdog { is_armed: false });
+                }
                 self.tell_watchdog("watchdog_armed", format!("{}, {timeout_s} s", path.display()));
             }
             Err(error) => {

@@ -25,8 +25,8 @@ const FOOD: &[u8] = b"\n";
 
 static HAS_STAND_INS: AtomicBool = AtomicBool::new(false);
 
-/// Lets a plain file pass for a watchdog in this process: it records what it is fed, and resets nothing. With the sticky bit it is one that
-/// never stops. For the lab's daemon.
+/// Lets a plain file pass for a watchdog in this process: it records its time and what it is fed, and resets nothing. With the sticky bit it is
+/// one that never stops. For the lab's daemon.
 pub fn take_stand_ins() {
     HAS_STAND_INS.store(true, Ordering::Relaxed);
 }
@@ -50,7 +50,9 @@ impl Watchdog {
         let answer = unsafe { ioctl(&device, Updater::<SET_TIMEOUT, i32>::new(&mut granted)) };
         let mut watchdog = Self { device, timeout_s };
         match answer {
-            Err(Errno::NOTTY) if HAS_STAND_INS.load(Ordering::Relaxed) => {}
+            Err(Errno::NOTTY) if HAS_STAND_INS.load(Ordering::Relaxed) => {
+                writeln!(watchdog.device, "{timeout_s} s")?;
+            }
             // The others would take over from a node that nothing resets.
             Err(Errno::NOTTY) => {
                 return Err(io::Error::other("it is no watchdog: correct `watchdog` in [cluster]"));

@@ -28,7 +28,7 @@ pub(super) const TESTS: &[Test] = &[
 ];
 
 /// A daemon may be away for so long while it is replaced: the machine has other things to do.
-const AWAY_MS: u32 = 5000;
+pub(super) const AWAY_MS: u32 = 5000;
 /// The longest that nobody may answer: no view of a change, and no hand-over, costs a lease.
 const SILENCE_MS: u64 = 20;
 const OLD: [&str; 3] = ["n1", "n2", "n3"];
@@ -45,7 +45,7 @@ fn version(text: &str, from: u32, to: u32) -> String {
 }
 
 /// Has the daemon replaced, as it is configured now.
-fn hand_over(node: &Node<'_>) -> Result<()> {
+pub(super) fn hand_over(node: &Node<'_>) -> Result<()> {
     client(node)?.handover(AWAY_MS)?;
     node.stop(PATIENCE)?;
     node.start(&StartOptions::default())?;

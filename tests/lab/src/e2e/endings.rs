@@ -1,6 +1,6 @@
 //! Nodes that end themselves: by a watchdog that nobody feeds, and by their own hand where there is no quorum.
 //!
-//! Plain files stand in for the watchdogs. They show when they were fed, and reset nothing.
+//! Plain files stand in for the watchdogs. They show their time and when they were fed, and reset nothing.
 
 use std::{
     fs,
@@ -16,8 +16,9 @@ use ringbeat_core::policy::desired::Role;
 
 use super::{
     ALL, Broken, Ctx, Test,
-    expect::{all_up, client, quiet, wait},
-    services::{LONG, answers, double, holder, runs_on, stays},
+    changes::{AWAY_MS, hand_over},
+    expect::{all_up, quiet, status, wait},
+    services::{LONG, answers, double, holder, is_at_rest, runs_on, stays},
     sheet::{Sheet, settled},
     views::{configure, restart},
 };
@@ -36,6 +37,8 @@ pub(super) const TESTS: &[Test] = &[
         timeout: LONG,
         run: watchdog_of_a_new_daemon,
     },
+    Test { name: "services/watchdog_handed_over", needs: ALL, timeout: LONG, run: handed_over },
+    Test { name: "services/watchdog_of_an_idle_node", needs: ALL, timeout: LONG, run: of_an_idle_node },
     Test { name: "services/watchdog_that_never_stops", needs: ALL, timeout: LONG, run: never_stops },
     Test { name: "services/ends_itself_without_quorum", needs: ALL, timeout: LONG, run: ends_itself },
     Test { name: "stops/fail_and_starve_the_watchdog", needs: ALL, timeout: LONG, run: starved_for_a_stop },
@@ -46,7 +49,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A lab whose nodes have such watchdogs.
 fn watched(ctx: &Ctx) -> Result<Lab> {
-    let lab = Lab::up(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    let mut spec = LabSpec { addresses: Vec::new(), ..ctx.spec() };
+    spec.cluster_extra.insert("daemon_stall_ms".to_owned(), AWAY_MS.to_string());
+    let lab = Lab::up(spec)?;
     for node in lab.nodes() {
         let path = device(&lab, node.name());
         fs::write(&path, "")?;
@@ -63,16 +68,16 @@ fn device(lab: &Lab, node: &str) -> PathBuf {
     lab.dir().join(format!("{node}.watchdog"))
 }
 
-/// All that was written to it: a line for each meal, and a V where it was disarmed.
+/// All that was written to it: its time where it was armed, a line for each meal, and a V where it was disarmed.
 fn written(lab: &Lab, node: &str) -> Result<Vec<u8>> {
     Ok(fs::read(device(lab, node))?)
 }
 
 /// The time that a node has given its device.
 fn set_to(lab: &Lab, node: &str) -> Result<Duration> {
-    let events = client(&lab.node(node)?)?.events(None, None)?;
-    let text = events.into_iter().rfind(|it| it.kind == "watchdog_armed").and_then(|it| it.text);
-    let seconds = text.as_deref().and_then(|text| text.rsplit(' ').nth(1)).context("it was never armed")?;
+    let text = String::from_utf8(written(lab, node)?)?;
+    let seconds =
+        text.rsplit(['\n', 'V']).find_map(|line| line.strip_suffix(" s")).context("it was never armed")?;
     Ok(Duration::from_secs(seconds.parse()?))
 }
 
@@ -176,6 +181,54 @@ fn watchdog_of_a_new_daemon(ctx: &mut Ctx) -> Result<()> {
         Ok(ends.iter().all(|is_disarmed| *is_disarmed))
     })?;
     sheet.let_go("monitor")?;
+    lab.down()
+}
+
+/// It stays armed through a planned restart, and guards what runs there afterwards as it did before.
+fn handed_over(ctx: &mut Ctx) -> Result<()> {
+    let lab = watched(ctx)?;
+    let sheet = Sheet::new(&lab, "disk")?;
+    let agent = sheet.plain_agent(ctx)?;
+    apply(&lab.node("n1")?, &disk(&agent.name(), &armed()))?;
+    let (held, other) = holder(&lab, "disk")?;
+    let node = lab.node(&held)?;
+    let runs = || wait("it runs there", || Ok(settled(&node, "disk", Role::Started)? == [held.as_str()]));
+    runs()?;
+    is_fed(&lab, &held)?;
+    let lines = sheet.lines()?;
+    hand_over(&node)?;
+    is_fed(&lab, &held)?;
+    runs()?;
+    ensure!(sheet.lines()? == lines, "the disk was not left alone: {:#?}", sheet.lines()?);
+    lab.cut(&Cut::node(&held))?;
+    starves(&lab, &held)?;
+    ensure!(!written(&lab, &held)?.contains(&b'V'), "{held} has disarmed its watchdog");
+    lab.turn_off(&held)?;
+    wait("the others count on it", || {
+        Ok(runs_on(&lab.node(&other)?, "disk")?.iter().any(|node| *node != held))
+    })?;
+    lab.down()
+}
+
+/// A machine on which nothing needs fencing is not reset for being alone, and one that starts alone arms nothing.
+fn of_an_idle_node(ctx: &mut Ctx) -> Result<()> {
+    let lab = watched(ctx)?;
+    apply(&lab.node("n1")?, &disk("heartbeat:Dummy", &armed()))?;
+    let (_, idle) = holder(&lab, "disk")?;
+    let node = lab.node(&idle)?;
+    wait("it has looked for the disk", || is_at_rest(&node))?;
+    is_fed(&lab, &idle)?;
+    lab.cut(&Cut::node(&idle))?;
+    wait("it has no lease", || Ok(!status(&node)?.lease.valid))?;
+    is_fed(&lab, &idle)?;
+
+    ctx.step("its daemon dies, and the next one has no lease to begin with");
+    restart(&node)?;
+    let before = written(&lab, &idle)?;
+    quiet();
+    ensure!(written(&lab, &idle)? == before, "{idle} has touched its watchdog");
+    lab.heal(None)?;
+    is_fed(&lab, &idle)?;
     lab.down()
 }
 
