@@ -29,8 +29,8 @@ pub(super) struct Addresses {
 pub(super) enum Heard {
     /// The gate of services is open, in the view that was asked about.
     Open,
-    /// An act has ended.
-    Ended { id: u64, ended: Ended, reason: String },
+    /// An act has ended; `is_down`: because its interface is.
+    Ended { id: u64, ended: Ended, reason: String, is_down: bool },
     /// Something has become of an address that nobody had asked for.
     Lost { key: Key, reason: String },
     /// A stranger uses it.
@@ -117,13 +117,14 @@ impl Addresses {
             }
             ServiceSaid::Done(ServiceDone { id: LOOK, .. }) => None,
             ServiceSaid::Done(ServiceDone { id, result }) => {
+                let is_down = matches!(result, Err(ServiceError::Down { .. }));
                 let (ended, reason) = match result {
                     Ok(Found::Here | Found::Open(_)) => (Ended::Well, String::new()),
                     Ok(Found::Gone) => (Ended::Stopped, String::new()),
                     Ok(Found::Stale) => (Ended::Cancelled, "its view is over".to_owned()),
                     Err(error) => (ended_by(&error), error.to_string()),
                 };
-                Some(Heard::Ended { id, ended, reason })
+                Some(Heard::Ended { id, ended, reason, is_down })
             }
             ServiceSaid::News(News::Lost { address, why }) => {
                 let key = self.keys.get(&address)?.clone();
@@ -137,9 +138,10 @@ impl Addresses {
 /// What is missing on this node is no failure: it goes to another one.
 const fn ended_by(error: &ServiceError) -> Ended {
     match error {
-        ServiceError::Unsuited { .. } | ServiceError::Ungated(_) | ServiceError::Interface { .. } => {
-            Ended::Unable
-        }
+        ServiceError::Unsuited { .. }
+        | ServiceError::Ungated(_)
+        | ServiceError::Interface { .. }
+        | ServiceError::Down { .. } => Ended::Unable,
         ServiceError::Elsewhere { .. }
         | ServiceError::Failed(_)
         | ServiceError::Superseded
@@ -166,7 +168,8 @@ fn places(desired: &Desired) -> impl Iterator<Item = (IpNet, String)> {
     addresses.filter_map(|resource| place_of(&resource).ok())
 }
 
-fn place_of(resource: &Resource) -> Result<(IpNet, String), String> {
+/// An address and the name of its interface, or what is wrong with it.
+pub(super) fn place_of(resource: &Resource) -> Result<(IpNet, String), String> {
     let parameter =
         |name: &str| resource.parameters.get(name).and_then(|value| value.text()).unwrap_or_default();
     let address = parameter("address");

@@ -23,6 +23,7 @@ mod ledger;
 mod left;
 mod looks;
 mod orders;
+mod outages;
 mod reach;
 mod read_ahead;
 mod reading;

@@ -347,7 +347,8 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_known_by_its_pid_file() {
+    fn a_process_is_known_by_its_socket_or_its_pid_file() {
+        assert_eq!(check(&"unix:/run/web.sock".into()), Ok(Check::Unix("/run/web.sock".into())));
         let wanted = Check::Process { pid_file: "/run/web.pid".into() };
         assert_eq!(check(&"pidfile:/run/web.pid".into()), Ok(wanted));
     }

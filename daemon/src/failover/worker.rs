@@ -15,6 +15,7 @@ use ringbeat_control::Request;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::failover::{self, Ended, Failover, Input, Key, Output, Peer, Version};
 use ringbeat_core::policy::desired::{Desired, Kind, Moment, Notes, Resource};
+use ringbeat_core::policy::plan::Task;
 use ringbeat_core::state::Entry;
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -27,6 +28,7 @@ use super::known::known;
 use super::ledger::Ledger;
 use super::looks::Looks;
 use super::orders::key_of;
+use super::outages::Outages;
 use super::reach::Reaches;
 use super::read_ahead::Reader;
 use super::reading::{self, Reading};
@@ -105,6 +107,7 @@ pub(super) struct Worker {
     pub(super) is_apart: bool,
     pub(super) fences: Fences,
     pub(super) addresses: Addresses,
+    pub(super) outages: Outages,
     reaches: Reaches,
     ledger: Ledger,
     pub(super) descriptions: Descriptions,
@@ -171,6 +174,7 @@ impl Worker {
         let mut worker = Self {
             fences: Fences::new(own.slot(), names.clone()),
             addresses: Addresses::new(face),
+            outages: Outages::default(),
             reaches: Reaches::new(own.witness()),
             ledger: Ledger::default(),
             descriptions: Descriptions::default(),
@@ -266,6 +270,7 @@ impl Worker {
             }
             self.look_at_fences();
             self.look_at_reaches();
+            self.look_at_outages(boot_ns());
             if self.outdated_ns.is_some_and(|since_ns| boot_ns() >= since_ns + KNOWN_NS) {
                 self.inform();
             }
@@ -282,6 +287,7 @@ impl Worker {
             self.inspection.next_timeout(),
             self.fences.next_timeout(),
             self.reaches.next_timeout(),
+            self.outages.next_timeout(),
             self.thrift.shed_ns,
             self.ledger.next_timeout(now_ns),
             self.cleanups.iter().map(|cleaning| cleaning.until_ns).min(),
@@ -511,7 +517,13 @@ impl Worker {
     fn heard(&mut self, heard: Heard) {
         match heard {
             Heard::Open => self.give(Input::Silent { is_silent: false }),
-            Heard::Ended { id, ended, reason } => self.ended(id, ended, reason),
+            Heard::Ended { id, ended, reason, is_down } => {
+                if let Some(Running { act, .. }) = self.acts.get(&id).filter(|it| it.act.task == Task::Start)
+                {
+                    self.outages.start_ended(act.key.clone(), is_down);
+                }
+                self.ended(id, ended, reason);
+            }
             Heard::Lost { key, reason } => self.give(Input::Changed { key, ended: Ended::Failed, reason }),
             Heard::Conflict { address, mac } => tracing::warn!(%address, mac, "a stranger uses an address"),
         }

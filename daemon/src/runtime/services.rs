@@ -391,8 +391,8 @@ impl Runtime {
         if started.links.iter().any(|link| link.interface == interface) {
             return Err(fail("heartbeats have this interface for themselves".to_owned()));
         }
-        if let Some(fault) = carrier::fault(interface) {
-            return Err(fail(fault.to_owned()));
+        if let Some(why) = carrier::fault(interface) {
+            return Err(ServiceError::Down { interface: interface.to_owned(), why });
         }
         let ifindex = interface_index(interface).map_err(|error| fail(error.to_string()))?;
         // Where addresses of the configuration file are, the main loop keeps the gates itself.

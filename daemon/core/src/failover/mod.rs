@@ -339,6 +339,11 @@ impl Failover {
         self.own.records.iter().filter(|(_, record)| record.is_active()).map(|(key, _)| key)
     }
 
+    /// What is kept from this node because it did not start here, in this life or in one before.
+    pub fn failed_starts(&self) -> impl Iterator<Item = &Key> {
+        self.own.records.iter().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
+    }
+
     /// All that this node does not know of by itself was looked for here since it started.
     pub fn is_searched(&self) -> bool {
         self.known().is_some_and(|catalogue| self.own.traits.searched == catalogue.foreign)

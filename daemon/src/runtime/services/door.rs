@@ -156,6 +156,14 @@ pub enum ServiceError {
         /// Why.
         why: String,
     },
+    /// That interface is missing, down or without carrier, which may pass.
+    #[error("{interface}: {why}")]
+    Down {
+        /// Which.
+        interface: String,
+        /// Which of them.
+        why: &'static str,
+    },
     /// It is held here otherwise.
     #[error("{address} is held on {interface}: release it first")]
     Elsewhere {

@@ -1,0 +1,124 @@
+//! Addresses that did not start here because their interface was down: once it is back, the node cleans up after them by itself.
+//!
+//! A start that has failed keeps a resource from its node until somebody cleans up. For a switch that was restarted that would be every
+//! node, and for good. Deliberately not here: starts that have failed for any other reason, and addresses whose failures somebody counts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringbeat_agents::Care;
+use ringbeat_core::failover::{Input, Key};
+use ringbeat_core::policy::desired::Kind;
+
+use super::addresses::place_of;
+use super::orders::care_of;
+use super::worker::Worker;
+use crate::carrier;
+
+/// Between two looks at the interfaces, in ns.
+const LOOK_NS: u64 = 100_000_000;
+/// For so long an interface has to be back, in ns: one that comes and goes takes nothing from a node that serves.
+const STEADY_NS: u64 = 500_000_000;
+
+/// What is known of the addresses whose start has failed here.
+#[derive(Debug, Default)]
+pub(super) struct Outages {
+    /// Their interface was not why. Of a failure before this daemon nobody knows that, so it costs one more try.
+    otherwise: BTreeSet<Key>,
+    /// The others, and since when their interface is back, in ns.
+    awaited: BTreeMap<Key, Option<u64>>,
+    look_ns: u64,
+}
+
+impl Outages {
+    /// A start has ended; if it `was_down`, for its interface.
+    pub(super) fn start_ended(&mut self, key: Key, was_down: bool) {
+        if was_down {
+            self.otherwise.remove(&key);
+            self.awaited.insert(key, None);
+        } else {
+            self.otherwise.insert(key);
+        }
+    }
+
+    /// When to look next; where nothing is awaited, whenever the thread wakes up anyway.
+    pub(super) fn next_timeout(&self) -> Option<u64> {
+        (!self.awaited.is_empty()).then_some(self.look_ns)
+    }
+
+    /// Of all that have `failed`, each with whether its interface is up: those to clean up after. They are given again as long as that has no effect.
+    fn look(&mut self, mut failed: BTreeMap<Key, bool>, now_ns: u64) -> Vec<Key> {
+        self.look_ns = now_ns + LOOK_NS;
+        self.otherwise.retain(|key| failed.remove(key).is_some());
+        self.awaited.retain(|key, _| failed.contains_key(key));
+        let mut over = Vec::new();
+        for (key, is_up) in failed {
+            let since_ns = self.awaited.entry(key.clone()).or_default();
+            *since_ns = since_ns.or(Some(now_ns)).filter(|_| is_up);
+            if since_ns.take_if(|since_ns| now_ns >= *since_ns + STEADY_NS).is_some() {
+                over.push(key);
+            }
+        }
+        over
+    }
+}
+
+impl Worker {
+    /// To be called in each round.
+    pub(super) fn look_at_outages(&mut self, now_ns: u64) {
+        if now_ns < self.outages.look_ns {
+            return;
+        }
+        let mut interfaces = BTreeMap::new();
+        let failed = self.machine.failed_starts().filter_map(|key| {
+            let (resource, _) = self.machine.definition(&key.resource)?;
+            let is_ours =
+                resource.kind == Some(Kind::Address) && matches!(care_of(&resource), Care::Restart(_));
+            let (_, interface) = place_of(&resource).ok().filter(|_| is_ours)?;
+            let is_up = interfaces.entry(interface).or_insert_with_key(|name| carrier::fault(name).is_none());
+            Some((key.clone(), *is_up))
+        });
+        for Key { resource, .. } in self.outages.look(failed.collect(), now_ns) {
+            tracing::info!(resource, "its interface is up: it may be started here again");
+            self.give(Input::Cleanup { resource: Some(resource), slot: Some(self.own) });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::orders::key_of;
+    use super::*;
+
+    /// The looks at which an address that has failed is cleaned up after, of those at which its interface is up (`#`) or down.
+    fn cleaned(outages: &mut Outages, looks: &str) -> Vec<u64> {
+        let is_over = |(number, look): &(u64, char)| {
+            !outages.look([(key_of("ip"), *look == '#')].into(), number * LOOK_NS).is_empty()
+        };
+        (0..).zip(looks.chars()).filter(is_over).map(|(number, _)| number).collect()
+    }
+
+    #[test]
+    fn an_interface_has_to_stay_and_a_lost_clean_up_is_repeated() {
+        let mut outages = Outages::default();
+        outages.start_ended(key_of("ip"), true);
+        assert!(outages.next_timeout().is_some());
+        assert_eq!(cleaned(&mut outages, "..#####.############"), [13, 19]);
+        outages.look(BTreeMap::new(), 0);
+        assert_eq!(outages.next_timeout(), None);
+    }
+
+    #[test]
+    fn another_fault_is_tried_once_by_a_new_daemon_and_never_again() {
+        let mut outages = Outages::default();
+        assert_eq!(cleaned(&mut outages, "######"), [5]);
+        outages.start_ended(key_of("ip"), false);
+        assert_eq!(cleaned(&mut outages, "..############"), [0; 0]);
+        assert_eq!(outages.next_timeout(), None);
+        outages.start_ended(key_of("ip"), true);
+        assert_eq!(
+            cleaned(&mut outages, ".######"),
+            [6],
+            "somebody has cleaned up, and now it is the interface"
+        );
+    }
+}
