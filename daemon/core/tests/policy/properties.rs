@@ -6,12 +6,12 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use ringbeat_core::policy::desired::{Colocation, Desired, Fence, Kind, Meta, Resource, Role};
 use ringbeat_core::policy::plan;
-use ringbeat_core::policy::plan::{Plan, Task};
+use ringbeat_core::policy::plan::{Plan, Step, Task};
 use ringbeat_core::policy::scene::beginning;
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::{NodeState, Status};
 
-use crate::carry_out::{apply, carry_out, is_cloned};
+use crate::carry_out::{apply, carry_out, is_cloned, is_unique};
 use crate::generate::{Dice, Menu, cluster};
 
 const MENU: Menu = Menu {
@@ -212,6 +212,25 @@ proptest! {
                     first.task == Task::Fence && first.node == node.name
                 });
                 prop_assert!(!runs || !required || fenced, "{name} starts while {} may run it\n{plan}", node.name);
+            }
+        }
+    }
+
+    /// What runs on a member, and each copy with a number, starts nowhere before it has stopped there.
+    #[test]
+    fn stop_before_move(seed: u64) {
+        let (desired, status) = fenced(seed, MENU);
+        let plan = plan(&desired, &status);
+        let is_member = |name: &str| status.nodes.iter().any(|node| node.name == name && node.state == NodeState::Online);
+        let running = status.instances.iter().filter(|it| it.role != Role::Stopped && is_member(&it.node));
+        for instance in running.filter(|it| !is_cloned(&desired, &it.resource) || is_unique(&desired, &it.resource)) {
+            let is = |task, step: &Step| {
+                step.task == task && step.resource.as_ref() == Some(&instance.resource) && step.copy == instance.copy
+            };
+            for (_, before) in plan.steps.iter().zip(before(&plan)).filter(|(step, _)| is(Task::Start, step)) {
+                let mut there = before.iter().map(|first| &plan.steps[*first as usize]).filter(|first| first.node == instance.node);
+                let has_ended = there.any(|first| is(Task::Stop, first) || first.task == Task::Fence);
+                prop_assert!(has_ended, "{instance:?}\n{plan}");
             }
         }
     }

@@ -390,6 +390,7 @@ fn benches(ctx: &mut Ctx) -> Result<()> {
     for line in [
         "detect --scenario kill --runs 1",
         "failover --scenario kill --runs 1",
+        "failover --resource ocf --scenario crash --runs 1",
         "calm --seconds 1",
         "datapath --seconds 1",
         "ring --seconds 0.3 --runs 1 --cuts 1",
@@ -404,7 +405,9 @@ fn benches(ctx: &mut Ctx) -> Result<()> {
         ensure!(said.status.success(), "{line}: {}", text_of(&said.stderr));
         let result: BTreeMap<String, Value> = serde_json::from_slice(&said.stdout)?;
         let real: BTreeSet<&str> = result.keys().map(String::as_str).collect();
-        let shown = fields_of(&page, line.split(' ').next().unwrap_or_default());
+        let bench =
+            if line.contains("ocf") { "--resource" } else { line.split(' ').next().unwrap_or_default() };
+        let shown = fields_of(&page, bench);
         let difference: Vec<_> = shown.symmetric_difference(&real).collect();
         ensure!(difference.is_empty(), "{line}: only in the page, or only in the result: {difference:?}");
     }

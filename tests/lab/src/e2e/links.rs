@@ -325,7 +325,7 @@ fn wall_clock_step(ctx: &mut Ctx) -> Result<()> {
 }
 
 /// Sets interfaces of a node up or down, all in one go.
-fn set_links(node: &Node<'_>, links: &[u8], state: &str) -> Result<()> {
+pub(super) fn set_links(node: &Node<'_>, links: &[u8], state: &str) -> Result<()> {
     let script: Vec<String> = links.iter().map(|link| format!("ip link set hb{link} {state}")).collect();
     let output = node.output("sh", &["-ec", &script.join("\n")])?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

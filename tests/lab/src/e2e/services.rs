@@ -22,11 +22,15 @@ use super::{
     expect::{all_up, client, quiet, wait},
     fencing::Fence,
     state::{DISK, FOLDER, shell},
+    views::restart,
 };
 use crate::{
     Cut, Lab, LabSpec, Node, ProcessState, StartOptions,
     bench::{
-        failover::{Scenario, run_desired_in, services::apply},
+        failover::{
+            Scenario, run_desired_in,
+            services::{Resource, apply, run_in},
+        },
         prober::{Answer, Prober},
     },
     boottime_ns,
@@ -48,6 +52,10 @@ pub(super) const TESTS: &[Test] = &[
     fault!("services/address_deaf", Scenario::Deaf, false),
     fault!("services/address_frozen", Scenario::Freeze, false),
     fault!("services/address_frozen_with_all", Scenario::FreezeAll, false),
+    fault!("services/address_stalled", Scenario::Stall, false),
+    fault!("services/address_without_its_interface", Scenario::Nic, false),
+    fault!("services/address_beside_older_pins", Scenario::OlderPins, false),
+    fault!("services/address_on_foreign_pins", Scenario::ForeignPins, false),
     fault!("services/address_paused", Scenario::Pause, false),
     fault!("services/address_parted_from_one", Scenario::Peer, false),
     fault!("services/address_restarted", Scenario::Restart, false),
@@ -58,6 +66,13 @@ pub(super) const TESTS: &[Test] = &[
     fault!("services/address_crashed_with_wrong_clocks", Scenario::Crash, true),
     fault!("services/address_of_another_node", Scenario::Other, false),
     fault!("services/address_in_another_view", Scenario::Apply, false),
+    Test { name: "services/server_cut", needs: ALL, timeout: LONG, run: |ctx| is_single(ctx, Scenario::Cut) },
+    Test {
+        name: "services/server_killed",
+        needs: ALL,
+        timeout: LONG,
+        run: |ctx| is_single(ctx, Scenario::Kill),
+    },
     Test { name: "services/moves_when_its_node_dies", needs: ALL, timeout: LONG, run: node_dies },
     Test { name: "services/move_when_all_disks_are_full", needs: ALL, timeout: LONG, run: disks_are_full },
     Test { name: "services/started_again_where_it_was", needs: ALL, timeout: LONG, run: process_dies },
@@ -70,6 +85,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "services/hung_agent", needs: ALL, timeout: LONG, run: hung_agent },
     Test { name: "services/wrong_parameter", needs: ALL, timeout: LONG, run: wrong_parameter },
     Test { name: "services/addresses_renamed", needs: ALL, timeout: LONG, run: addresses_renamed },
+    Test { name: "services/back_with_the_switch", needs: ALL, timeout: LONG, run: back_with_the_switch },
     Test { name: "services/follows_its_clients", needs: ALL, timeout: LONG, run: follows_its_clients },
 ];
 
@@ -83,6 +99,15 @@ fn survives(ctx: &mut Ctx, scenario: Scenario, skewed: bool) -> Result<()> {
     ensure!(seen.double_answers == 0, Broken(format!("two nodes served the address: {:?}", seen.wrong)));
     ensure!(seen.missed == 0, "nobody took over in {} runs", seen.missed);
     ensure!(seen.moved == 0, "the address moved in {} runs, without need", seen.moved);
+    Ok(())
+}
+
+/// The same of a server without an address, which only the gate of its cgroup keeps single.
+fn is_single(ctx: &mut Ctx, scenario: Scenario) -> Result<()> {
+    let seen = run_in(ctx.spec(), Resource::Service, scenario, runs())?;
+    ctx.step(&serde_json::to_string(&seen)?);
+    ensure!(seen.double_answers == Some(0), Broken("two nodes accepted connections".to_owned()));
+    ensure!(seen.missed == 0, "nobody took over in {} runs", seen.missed);
     Ok(())
 }
 
@@ -465,6 +490,35 @@ fn addresses_renamed(ctx: &mut Ctx) -> Result<()> {
             ensure!(double.is_none(), Broken(format!("{what}: two nodes answered: {double:?}")));
         }
         ctx.step(what);
+    }
+    lab.down()
+}
+
+/// All nodes lose the carrier of the service network at once. Nobody has to clean up, nor if the daemons were restarted meanwhile.
+fn back_with_the_switch(ctx: &mut Ctx) -> Result<()> {
+    let lab = web(ctx)?;
+    let (n1, switch) = (lab.node("n1")?, lab.node("switch")?);
+    let ports = |state: &str| {
+        lab.nodes().try_for_each(|node| shell(&switch, &format!("ip link set {}s {state}", node.name())))
+    };
+    let is_given_up = || {
+        let (report, status) = report(&n1)?;
+        let failed = status.iter().flat_map(|status| &status.instances).filter(|it| it.start_failed);
+        Ok(failed.count() == lab.nodes().count() && report.standing == "idle")
+    };
+    for restarts in [false, true] {
+        ports("down")?;
+        wait("each node has tried", is_given_up)?;
+        if restarts {
+            quiet();
+            lab.nodes().try_for_each(|node| restart(&node))?;
+            wait("they remember", is_given_up)?;
+        }
+        ports("up")?;
+        wait("the service answers", || Ok(answers(&lab)?.is_some()))?;
+        wait("all could have it", || {
+            Ok(report(&n1)?.1.is_some_and(|status| status.instances.iter().all(|it| !it.start_failed)))
+        })?;
     }
     lab.down()
 }

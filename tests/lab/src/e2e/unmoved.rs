@@ -17,12 +17,14 @@ use super::{
     fencing::Fence,
     forge::{drops, frame_in, record_all},
     hostile::flood_n1,
-    services::{Agent, LONG, answers, stays},
+    links::set_links,
+    services::{Agent, LONG, answers, is_at_rest, stays},
     sheet::{Sheet, settled},
+    state::{FOLDER, shell},
     views::restart,
 };
 use crate::{
-    Cut, Lab, LabSpec, Node, PacketSocket,
+    Cut, Lab, LabSpec, Node, PacketSocket, ProcessState, StartOptions,
     bench::{failover::services::apply, prober::checksum},
     web::{PROCESS, ask, shop},
 };
@@ -33,6 +35,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "services/unmoved_by_a_flood", needs: ALONE, timeout: LONG, run: flood },
     Test { name: "services/unmoved_by_another_key", needs: ALL, timeout: LONG, run: another_key },
     Test { name: "services/unmoved_by_a_cut_link", needs: ALL, timeout: LONG, run: cut_link },
+    Test { name: "services/unmoved_by_an_own_link", needs: ALL, timeout: LONG, run: own_link },
+    Test { name: "services/unmoved_by_a_restored_disk", needs: ALL, timeout: LONG, run: restored_disk },
 ];
 
 /// Where the payload of a UDP packet over IPv4 begins.
@@ -58,7 +62,12 @@ struct Scene {
 impl Scene {
     /// All of it runs on n1.
     fn up(ctx: &Ctx) -> Result<Self> {
-        let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+        Self::of(ctx, ctx.spec())
+    }
+
+    /// The same in a lab of this kind.
+    fn of(ctx: &Ctx, spec: LabSpec) -> Result<Self> {
+        let lab = ctx.running(LabSpec { addresses: Vec::new(), ..spec })?;
         all_up(&lab)?;
         let (fence, sheet) = (Fence::new(&lab)?, Sheet::new(&lab, "disk")?);
         let agent = sheet.agent(ctx, "heartbeat/Dummy")?;
@@ -70,6 +79,15 @@ impl Scene {
     /// Has all of it run there.
     fn send(&self, node: &str) -> Result<()> {
         let n1 = self.lab.node("n1")?;
+        apply(&n1, &self.desired(node)?)?;
+        wait(&format!("all of it runs on {node}"), || {
+            let is_served = answers(&self.lab)?.as_deref() == Some(node);
+            Ok(is_served && settled(&n1, "disk", Role::Started)? == [node])
+        })
+    }
+
+    /// All of it is to run there.
+    fn desired(&self, node: &str) -> Result<String> {
         let (agent, device) = (self.agent.name(), self.fence.agent());
         let disk = format!(
             "[[resource]]\nname = \"disk\"\nkind = \"ocf\"\nagent = \"{agent}\"\n\
@@ -83,11 +101,7 @@ impl Scene {
             )
         });
         let shop = shop()?.replace("stonith_enabled = false", "");
-        apply(&n1, &format!("{shop}\n{disk}{}", there.concat()))?;
-        wait(&format!("all of it runs on {node}"), || {
-            let is_served = answers(&self.lab)?.as_deref() == Some(node);
-            Ok(is_served && settled(&n1, "disk", Role::Started)? == [node])
-        })
+        Ok(format!("{shop}\n{disk}{}", there.concat()))
     }
 
     /// Does this, and nothing is moved, started anew or fenced for it.
@@ -201,6 +215,43 @@ fn cut_link(ctx: &mut Ctx) -> Result<()> {
             lab.heal(None).map(drop)
         })?;
     }
+    scene.lab.down()
+}
+
+/// The links are of IPv6, and n1 takes down the interface of one after the other.
+fn own_link(ctx: &mut Ctx) -> Result<()> {
+    let scene = Scene::of(ctx, LabSpec { ipv6: true, ..ctx.spec() })?;
+    let (n1, n2) = (scene.lab.node("n1")?, scene.lab.node("n2")?);
+    for id in 0..scene.lab.spec().links {
+        scene.is_unmoved_by(|| {
+            set_links(&n1, &[id], "down")?;
+            wait("n2 has lost n1 there", || Ok(edge(&n2, id, "n1")?.state == EdgeState::Down))?;
+            stays(&scene.lab, &Some("n1".to_owned()))?;
+            set_links(&n1, &[id], "up")
+        })?;
+    }
+    scene.lab.down()
+}
+
+/// n2 comes back with the disk that it had before the last changes, and in an earlier life: there all was to run on n2.
+fn restored_disk(ctx: &mut Ctx) -> Result<()> {
+    let scene = Scene::up(ctx)?;
+    let (n1, n2) = (scene.lab.node("n1")?, scene.lab.node("n2")?);
+    let while_it_is_down = |script: String| {
+        n2.kill()?;
+        wait("its daemon is dead", || Ok(n2.daemon_state()? == ProcessState::Dead))?;
+        shell(&n2, &script)?;
+        n2.start(&StartOptions::default())?;
+        all_up(&scene.lab)?;
+        wait("it takes part", || is_at_rest(&n2))
+    };
+    let on_n2 = scene.desired("n2")?;
+    apply(&n1, &on_n2.replacen("[cluster]", "[cluster]\nmaintenance_mode = true", 1))?;
+    wait("n2 has it", || Ok(client(&n2)?.state(None)?.version == client(&n1)?.state(None)?.version))?;
+    while_it_is_down(format!("cp -a {FOLDER} /run/backup"))?;
+    scene.send("n1")?;
+    scene.is_unmoved_by(|| while_it_is_down(format!("cp -a /run/backup/. {FOLDER}")))?;
+    ensure!(client(&n2)?.state(None)?.value == Some(scene.desired("n1")?), "n2 has another desired state");
     scene.lab.down()
 }
 

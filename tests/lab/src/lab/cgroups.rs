@@ -51,7 +51,8 @@ fn remove_all(group: &Path) {
     let _ = fs::remove_dir(group);
 }
 
-fn group(home: &Path) -> Option<PathBuf> {
+/// The folder of a node's group.
+pub(super) fn group(home: &Path) -> Option<PathBuf> {
     Some(mount()?.join(home.display().to_string().trim_matches('/').replace('/', "_")))
 }
 

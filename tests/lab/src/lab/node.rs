@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use ringbeat_common::clock::{RATE_SHIFT, rate_of_ppm};
 
-use super::{Lab, launch::launch, state, topology};
+use super::{Lab, cgroups, launch::launch, state, topology};
 use crate::{
     control::{self, Line},
     sys::{
@@ -121,6 +121,11 @@ impl Node<'_> {
     #[must_use]
     pub fn var(&self) -> PathBuf {
         self.home().join("var")
+    }
+
+    /// The folder of its control group, the same inside and outside.
+    pub fn cgroup(&self) -> Result<PathBuf> {
+        cgroups::group(&self.home()).context("there are no control groups of version 2")
     }
 
     /// Its whole file tree, as seen from outside: `root()?.join("run/ringbeat")`.

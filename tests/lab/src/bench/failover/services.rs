@@ -67,7 +67,7 @@ pub(crate) struct Services {
     /// From the fault to the first connection that was accepted again; of an agent, to the end of its start.
     pub(crate) back_ms: Quantiles,
     /// Of a service: tenures of two nodes that overlap, and connections that no tenure of their node covers.
-    double_answers: Option<usize>,
+    pub(crate) double_answers: Option<usize>,
     /// From the fault to the coordinator's order.
     ordered_ms: Quantiles,
     machine: MachineReport,
@@ -86,6 +86,15 @@ pub(in crate::bench) fn run(
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
     let bench = Bench { lab: &lab, resource, scenario, skewed };
     let result = bench.measure(&machine, runs);
+    lab.down()?;
+    result
+}
+
+/// The same in a lab of the caller's, on a machine as it is, with wrong clocks.
+pub(crate) fn run_in(spec: LabSpec, resource: Resource, scenario: Scenario, runs: usize) -> Result<Services> {
+    let lab = Lab::up(spec)?;
+    let bench = Bench { lab: &lab, resource, scenario: Some(scenario), skewed: true };
+    let result = bench.measure(&Machine::start(false, 0, 0)?, runs);
     lab.down()?;
     result
 }
