@@ -354,6 +354,13 @@ impl Book {
         }
     }
 
+    /// It has not failed on that node before, or not at a start, as far as that is remembered.
+    pub(super) fn is_first_failure(&self, slot: u8, update: &Update) -> bool {
+        let gravity = |record: &Record| record.failures().map(|failures| failures.start_failed);
+        let before = self.nodes.get(&slot).and_then(|node| node.records.get(&update.key));
+        gravity(&update.record) > before.and_then(gravity)
+    }
+
     /// A member's agent wants more or less to be promoted, and nothing else is new.
     pub(super) fn is_score(&mut self, from: u8, update: &Update) -> bool {
         let known = self.page(from).and_then(|node| node.records.get(&update.key));

@@ -46,6 +46,9 @@ impl Failover {
                 {
                     self.desk.update(from, &update);
                 }
+                if self.book.is_first_failure(from, &update) {
+                    self.desk.progress();
+                }
                 // The plan knew it by another key, and knew of no second one.
                 let is_stray = self.catalogue.as_ref().is_some_and(|known| known.is_stray(&update.key));
                 self.desk.is_stale |= is_stray && !update.record.is_active();

@@ -198,11 +198,15 @@ impl Desk {
         let verifies = update.ended == Some((Task::Probe, true))
             && self.transition.as_ref().is_some_and(|it| it.unverified.contains(&update.key.resource));
         if verifies {
-            // That is progress, however many plans it takes.
-            self.rounds = 0;
+            self.progress();
         }
         let found = verifies || matches!(update.ended, Some((Task::Probe, _))) && update.record.is_active();
         self.is_stale |= !planned || found;
+    }
+
+    /// Something has happened that happens once to a resource on a node: however many plans that takes, they go in no circle.
+    pub(super) const fn progress(&mut self) {
+        self.rounds = 0;
     }
 
     pub(super) fn fenced(&mut self, slot: u8, counts: bool) {

@@ -85,3 +85,22 @@ fn a_ban_ends_when_the_clock_is_set_past_it() {
     cluster.turn();
     assert_eq!(cluster.tasks(), [(0, Task::Start)]);
 }
+
+/// How many starts are tried while the clock stands still, and each fails.
+fn starts_without_a_pause(resources: usize, cluster: &str) -> usize {
+    let one = |number| format!("[[resource]]\nname = 'r{number}'\nkind = 'ocf'\nagent = 'heartbeat:Dummy'\n");
+    let mut cluster = Cluster::new(2, &((0..resources).map(one).collect::<String>() + cluster));
+    let mut starts = 0;
+    while let Some(task) = cluster.acts.first().map(|(_, act)| act.task).filter(|_| starts < 1000) {
+        starts += usize::from(task == Task::Start);
+        cluster.answer(task, if task == Task::Start { Ended::Unable } else { Ended::Stopped });
+    }
+    starts
+}
+
+#[test]
+fn plans_wait_for_what_fails_again_and_not_for_many_that_fail_once() {
+    assert_eq!(starts_without_a_pause(100, ""), 200);
+    let again = starts_without_a_pause(1, "[cluster]\nstart_failure_is_fatal = false");
+    assert!((10..40).contains(&again), "{again}");
+}
