@@ -33,9 +33,12 @@ const OVER: &str = "the thread of gates has ended: restart this daemon";
 enum News {
     /// Why a gate is missing on some interface, if one is.
     Fault(Option<String>),
-    /// Whether all gates stand on an interface that was asked for, and on which one, by its number.
-    Whole(String, Result<u32, String>),
+    /// Of an interface that was asked for.
+    Whole(String, Whole),
 }
+
+/// The number that an interface had, 0 if it was missing, and whether all gates stand on it. It says nothing of the next one of that name.
+type Whole = (u32, Result<(), String>);
 
 /// The face of the thread.
 pub struct Others {
@@ -45,7 +48,7 @@ pub struct Others {
     news: Receiver<News>,
     fault: Option<String>,
     /// What was asked for; none as long as there is no answer.
-    whole: BTreeMap<String, Option<Result<u32, String>>>,
+    whole: BTreeMap<String, Option<Whole>>,
 }
 
 impl Others {
@@ -93,14 +96,14 @@ impl Others {
         self.take_news();
         match self.whole.get(interface) {
             Some(None) => return None,
-            Some(Some(Ok(there))) if *there == ifindex => return Some(Ok(())),
-            Some(Some(Err(why))) => {
+            Some(Some((there, Ok(())))) if *there == ifindex => return Some(Ok(())),
+            Some(Some((there, Err(why)))) if *there == ifindex => {
                 let why = why.clone();
                 self.whole.remove(interface);
                 return Some(Err(why));
             }
             // Or another interface has the name by now.
-            None | Some(Some(Ok(_))) => {}
+            None | Some(Some(_)) => {}
         }
         if self.orders.send(interface.to_owned()).is_err() {
             return Some(Err(OVER.to_owned()));
@@ -224,6 +227,7 @@ impl Keeper {
             if *told != 0 && !is_interface(*told) {
                 gates.iter().for_each(|gate| drop(fs::remove_file(gate.pin(*told))));
             }
+            let tried = index.as_ref().copied().unwrap_or(0);
             let stands = index.and_then(|ifindex| {
                 if let Some(why) = carrier::unsuited(ifindex) {
                     return Err(why);
@@ -233,10 +237,10 @@ impl Keeper {
                     return Err("it has been replaced by another one".to_owned());
                 }
                 *told = ifindex;
-                Ok(ifindex)
+                Ok(())
             });
             let keeps = stands.is_ok();
-            is_heard &= line.tell(News::Whole(interface.clone(), stands));
+            is_heard &= line.tell(News::Whole(interface.clone(), (tried, stands)));
             keeps
         });
         is_heard
