@@ -84,9 +84,9 @@ impl Watch {
         (has_lease || !self.needs_fencing) && !self.starves
     }
 
-    /// It is armed, and something that needs fencing runs here.
+    /// It is armed, and something that needs fencing runs here. One that is only kept until it may be wanted guards nothing.
     pub(super) const fn guards(&self) -> bool {
-        self.device.is_some() && self.needs_fencing
+        self.device.is_some() && self.needs_fencing && !(self.awaits_wish && self.is_free)
     }
 }
 

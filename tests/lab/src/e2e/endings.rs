@@ -39,6 +39,7 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test { name: "services/watchdog_handed_over", needs: ALL, timeout: LONG, run: handed_over },
     Test { name: "services/watchdog_of_an_idle_node", needs: ALL, timeout: LONG, run: of_an_idle_node },
+    Test { name: "services/watchdog_without_a_state", needs: ALL, timeout: LONG, run: without_a_state },
     Test { name: "services/watchdog_that_never_stops", needs: ALL, timeout: LONG, run: never_stops },
     Test { name: "services/ends_itself_without_quorum", needs: ALL, timeout: LONG, run: ends_itself },
     Test { name: "stops/fail_and_starve_the_watchdog", needs: ALL, timeout: LONG, run: starved_for_a_stop },
@@ -83,8 +84,10 @@ fn set_to(lab: &Lab, node: &str) -> Result<Duration> {
 
 /// Waits until it was fed some more times.
 fn is_fed(lab: &Lab, node: &str) -> Result<()> {
-    let before = written(lab, node)?.len();
-    wait(&format!("{node} feeds its watchdog"), || Ok(written(lab, node)?.len() > before + 2))
+    // The one that comes with the arming does not count.
+    let meals = || anyhow::Ok(written(lab, node)?.windows(3).filter(|bytes| bytes == b"\n\n\n").count());
+    let before = meals()?;
+    wait(&format!("{node} feeds its watchdog"), || Ok(meals()? > before + 2))
 }
 
 fn starves(lab: &Lab, node: &str) -> Result<()> {
@@ -229,6 +232,24 @@ fn of_an_idle_node(ctx: &mut Ctx) -> Result<()> {
     ensure!(written(&lab, &idle)? == before, "{idle} has touched its watchdog");
     lab.heal(None)?;
     is_fed(&lab, &idle)?;
+    lab.down()
+}
+
+/// The stores are gone, so the next daemons never learn whether it is wanted. They feed it, and a planned stop resets no machine.
+fn without_a_state(ctx: &mut Ctx) -> Result<()> {
+    let lab = watched(ctx)?;
+    apply(&lab.node("n1")?, &format!("[cluster]\n{}", armed()))?;
+    lab.nodes().try_for_each(|node| is_fed(&lab, node.name()))?;
+    for node in lab.nodes() {
+        node.kill()?;
+        wait("its daemon is dead", || Ok(node.daemon_state()? == ProcessState::Dead))?;
+        fs::remove_file(node.var().join("state.redb"))?;
+    }
+    lab.start_all()?;
+    all_up(&lab)?;
+    is_fed(&lab, "n3")?;
+    lab.node("n3")?.stop(LONG)?;
+    ensure!(written(&lab, "n3")?.ends_with(b"V"), "n3 has left its watchdog armed");
     lab.down()
 }
 
