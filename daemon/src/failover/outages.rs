@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_agents::Care;
-use ringbeat_core::failover::{Input, Key};
+use ringbeat_core::failover::{Act, Input, Key};
 use ringbeat_core::policy::desired::Kind;
 
 use super::addresses::place_of;
@@ -18,6 +18,8 @@ use crate::carrier;
 const LOOK_NS: u64 = 100_000_000;
 /// For so long an interface has to be back, in ns: one that comes and goes takes nothing from a node that serves.
 const STEADY_NS: u64 = 500_000_000;
+/// Clean-ups in one look: each may cost the coordinator a plan and the disks a write.
+const CLEANUPS_MAX: usize = 8;
 
 /// What is known of the addresses whose start has failed here.
 #[derive(Debug, Default)]
@@ -54,12 +56,19 @@ impl Outages {
         for (key, is_up) in failed {
             let since_ns = self.awaited.entry(key.clone()).or_default();
             *since_ns = since_ns.or(Some(now_ns)).filter(|_| is_up);
-            if since_ns.take_if(|since_ns| now_ns >= *since_ns + STEADY_NS).is_some() {
+            if over.len() < CLEANUPS_MAX
+                && since_ns.take_if(|since_ns| now_ns >= *since_ns + STEADY_NS).is_some()
+            {
                 over.push(key);
             }
         }
         over
     }
+}
+
+/// Its interface is down by now. One that goes amid a start has that fail in other ways.
+pub(super) fn has_no_interface(act: &Act) -> bool {
+    place_of(&act.resource).is_ok_and(|(_, interface)| carrier::fault(&interface).is_some())
 }
 
 impl Worker {
@@ -105,6 +114,14 @@ mod tests {
         assert_eq!(cleaned(&mut outages, "..#####.############"), [13, 19]);
         outages.look(BTreeMap::new(), 0);
         assert_eq!(outages.next_timeout(), None);
+    }
+
+    #[test]
+    fn many_take_turns() {
+        let mut outages = Outages::default();
+        let all: BTreeMap<Key, bool> = (0..10).map(|number| (key_of(&format!("ip{number}")), true)).collect();
+        let over = [0, 5, 6].map(|look| outages.look(all.clone(), look * LOOK_NS).len());
+        assert_eq!(over, [0, CLEANUPS_MAX, 10 - CLEANUPS_MAX]);
     }
 
     #[test]

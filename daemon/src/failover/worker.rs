@@ -28,7 +28,7 @@ use super::known::known;
 use super::ledger::Ledger;
 use super::looks::Looks;
 use super::orders::key_of;
-use super::outages::Outages;
+use super::outages::{Outages, has_no_interface};
 use super::reach::Reaches;
 use super::read_ahead::Reader;
 use super::reading::{self, Reading};
@@ -252,6 +252,8 @@ impl Worker {
                     return;
                 }
                 self.take(news);
+                // There may be no end to them, and each may cost a plan.
+                courtesy.look(boot_ns());
             }
             committed.into_iter().for_each(|outcome| self.finish(outcome));
             self.answer_cleanups();
@@ -520,7 +522,10 @@ impl Worker {
             Heard::Ended { id, ended, reason, is_down } => {
                 if let Some(Running { act, .. }) = self.acts.get(&id).filter(|it| it.act.task == Task::Start)
                 {
-                    self.outages.start_ended(act.key.clone(), is_down);
+                    self.outages.start_ended(
+                        act.key.clone(),
+                        is_down || ended != Ended::Well && has_no_interface(act),
+                    );
                 }
                 self.ended(id, ended, reason);
             }

@@ -24,6 +24,7 @@ mod links;
 mod locks;
 mod memory;
 mod moves;
+mod outages;
 mod pins;
 mod postgres;
 mod programs;
@@ -170,6 +171,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         interface::TESTS,
         services::TESTS,
         unmoved::TESTS,
+        outages::TESTS,
         ungated::TESTS,
         twins::TESTS,
         codes::TESTS,

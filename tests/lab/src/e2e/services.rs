@@ -22,7 +22,6 @@ use super::{
     expect::{all_up, client, quiet, wait},
     fencing::Fence,
     state::{DISK, FOLDER, shell},
-    views::restart,
 };
 use crate::{
     Cut, Lab, LabSpec, Node, ProcessState, StartOptions,
@@ -85,7 +84,6 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "services/hung_agent", needs: ALL, timeout: LONG, run: hung_agent },
     Test { name: "services/wrong_parameter", needs: ALL, timeout: LONG, run: wrong_parameter },
     Test { name: "services/addresses_renamed", needs: ALL, timeout: LONG, run: addresses_renamed },
-    Test { name: "services/back_with_the_switch", needs: ALL, timeout: LONG, run: back_with_the_switch },
     Test { name: "services/follows_its_clients", needs: ALL, timeout: LONG, run: follows_its_clients },
 ];
 
@@ -112,7 +110,7 @@ fn is_single(ctx: &mut Ctx, scenario: Scenario) -> Result<()> {
 }
 
 /// A lab that runs the web server behind its address.
-fn web(ctx: &Ctx) -> Result<Lab> {
+pub(super) fn web(ctx: &Ctx) -> Result<Lab> {
     let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
     all_up(&lab)?;
     apply(&lab.node("n1")?, &shop()?)?;
@@ -490,35 +488,6 @@ fn addresses_renamed(ctx: &mut Ctx) -> Result<()> {
             ensure!(double.is_none(), Broken(format!("{what}: two nodes answered: {double:?}")));
         }
         ctx.step(what);
-    }
-    lab.down()
-}
-
-/// All nodes lose the carrier of the service network at once. Nobody has to clean up, nor if the daemons were restarted meanwhile.
-fn back_with_the_switch(ctx: &mut Ctx) -> Result<()> {
-    let lab = web(ctx)?;
-    let (n1, switch) = (lab.node("n1")?, lab.node("switch")?);
-    let ports = |state: &str| {
-        lab.nodes().try_for_each(|node| shell(&switch, &format!("ip link set {}s {state}", node.name())))
-    };
-    let is_given_up = || {
-        let (report, status) = report(&n1)?;
-        let failed = status.iter().flat_map(|status| &status.instances).filter(|it| it.start_failed);
-        Ok(failed.count() == lab.nodes().count() && report.standing == "idle")
-    };
-    for restarts in [false, true] {
-        ports("down")?;
-        wait("each node has tried", is_given_up)?;
-        if restarts {
-            quiet();
-            lab.nodes().try_for_each(|node| restart(&node))?;
-            wait("they remember", is_given_up)?;
-        }
-        ports("up")?;
-        wait("the service answers", || Ok(answers(&lab)?.is_some()))?;
-        wait("all could have it", || {
-            Ok(report(&n1)?.1.is_some_and(|status| status.instances.iter().all(|it| !it.start_failed)))
-        })?;
     }
     lab.down()
 }
