@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_agents::Care;
-use ringbeat_core::failover::{Act, Input, Key};
+use ringbeat_core::failover::{Ended, Input, Key};
 use ringbeat_core::policy::desired::Kind;
+use ringbeat_core::policy::plan::Task;
 
+use super::acts::Running;
 use super::addresses::place_of;
 use super::orders::care_of;
 use super::worker::Worker;
@@ -19,7 +21,7 @@ const LOOK_NS: u64 = 100_000_000;
 /// For so long an interface has to be back, in ns: one that comes and goes takes nothing from a node that serves.
 const STEADY_NS: u64 = 500_000_000;
 /// Clean-ups in one look: each may cost the coordinator a plan and the disks a write.
-const CLEANUPS_MAX: usize = 8;
+const CLEANUPS_PER_LOOK: usize = 8;
 
 /// What is known of the addresses whose start has failed here.
 #[derive(Debug, Default)]
@@ -33,7 +35,7 @@ pub(super) struct Outages {
 
 impl Outages {
     /// A start has ended; if it `was_down`, for its interface.
-    pub(super) fn start_ended(&mut self, key: Key, was_down: bool) {
+    fn start_ended(&mut self, key: Key, was_down: bool) {
         if was_down {
             self.otherwise.remove(&key);
             self.awaited.insert(key, None);
@@ -56,7 +58,7 @@ impl Outages {
         for (key, is_up) in failed {
             let since_ns = self.awaited.entry(key.clone()).or_default();
             *since_ns = since_ns.or(Some(now_ns)).filter(|_| is_up);
-            if over.len() < CLEANUPS_MAX
+            if over.len() < CLEANUPS_PER_LOOK
                 && since_ns.take_if(|since_ns| now_ns >= *since_ns + STEADY_NS).is_some()
             {
                 over.push(key);
@@ -66,12 +68,18 @@ impl Outages {
     }
 }
 
-/// Its interface is down by now. One that goes amid a start has that fail in other ways.
-pub(super) fn has_no_interface(act: &Act) -> bool {
-    place_of(&act.resource).is_ok_and(|(_, interface)| carrier::fault(&interface).is_some())
-}
-
 impl Worker {
+    /// An act of an address has ended; `is_down`: the main loop has found its interface so.
+    pub(super) fn note_outage(&mut self, id: u64, ended: Ended, is_down: bool) {
+        let Some(Running { act, .. }) = self.acts.get(&id).filter(|it| it.act.task == Task::Start) else {
+            return;
+        };
+        // One that goes amid a start has that fail in other ways.
+        let has_gone =
+            || place_of(&act.resource).is_ok_and(|(_, interface)| carrier::fault(&interface).is_some());
+        self.outages.start_ended(act.key.clone(), is_down || ended != Ended::Well && has_gone());
+    }
+
     /// To be called in each round.
     pub(super) fn look_at_outages(&mut self, now_ns: u64) {
         if now_ns < self.outages.look_ns {
@@ -121,7 +129,7 @@ mod tests {
         let mut outages = Outages::default();
         let all: BTreeMap<Key, bool> = (0..10).map(|number| (key_of(&format!("ip{number}")), true)).collect();
         let over = [0, 5, 6].map(|look| outages.look(all.clone(), look * LOOK_NS).len());
-        assert_eq!(over, [0, CLEANUPS_MAX, 10 - CLEANUPS_MAX]);
+        assert_eq!(over, [0, CLEANUPS_PER_LOOK, 10 - CLEANUPS_PER_LOOK]);
     }
 
     #[test]

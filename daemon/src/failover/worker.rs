@@ -15,7 +15,6 @@ use ringbeat_control::Request;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::failover::{self, Ended, Failover, Input, Key, Output, Peer, Version};
 use ringbeat_core::policy::desired::{Desired, Kind, Moment, Notes, Resource};
-use ringbeat_core::policy::plan::Task;
 use ringbeat_core::state::Entry;
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -28,7 +27,7 @@ use super::known::known;
 use super::ledger::Ledger;
 use super::looks::Looks;
 use super::orders::key_of;
-use super::outages::{Outages, has_no_interface};
+use super::outages::Outages;
 use super::reach::Reaches;
 use super::read_ahead::Reader;
 use super::reading::{self, Reading};
@@ -520,13 +519,7 @@ impl Worker {
         match heard {
             Heard::Open => self.give(Input::Silent { is_silent: false }),
             Heard::Ended { id, ended, reason, is_down } => {
-                if let Some(Running { act, .. }) = self.acts.get(&id).filter(|it| it.act.task == Task::Start)
-                {
-                    self.outages.start_ended(
-                        act.key.clone(),
-                        is_down || ended != Ended::Well && has_no_interface(act),
-                    );
-                }
+                self.note_outage(id, ended, is_down);
                 self.ended(id, ended, reason);
             }
             Heard::Lost { key, reason } => self.give(Input::Changed { key, ended: Ended::Failed, reason }),
