@@ -13,7 +13,7 @@ use tracing_subscriber::EnvFilter;
 
 use crate::exit::Exit;
 use crate::sys::realtime;
-use crate::{runtime, start};
+use crate::{runtime, start, witness};
 
 /// Lines that wait to be written; more are lost. Each has its place in memory from the start on, 32 bytes.
 const LOG_LINES_MAX: usize = 8192;
@@ -71,7 +71,7 @@ pub fn run() -> ExitCode {
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
         tracing::warn!(%error, "a core dump of this process would hold the cluster's keys: allow none");
     }
-    let is_meant = if arguments.witness { start::check_witness(&arguments.config) } else { Ok(()) };
+    let is_meant = if arguments.witness { witness::check(&arguments.config) } else { Ok(()) };
     let ended = is_meant.and_then(|()| {
         if arguments.clear_pins {
             start::clear_pins(&arguments.config)

@@ -30,3 +30,4 @@ pub mod start;
 pub mod state;
 pub mod stop;
 pub mod sys;
+mod witness;

@@ -42,6 +42,7 @@ use crate::sys::clock::boot_ns;
 use crate::sys::realtime::{self, FAILOVER_PRIORITY, LOOP_PRIORITY, RING_PRIORITY, STORE_PRIORITY};
 use crate::sys::socket::interface_index;
 use crate::sys::sysrq::Sysrq;
+use crate::witness;
 
 /// All that the main loop runs on.
 pub struct Started {
@@ -146,7 +147,9 @@ pub fn start_with(
     let standing = KeptStanding::open(config.cluster().state(), rules)
         .map_err(|error| Refusal::new(Exit::State, &error))?;
     let actions = actions(&config)?;
-    nothing_left(&config)?;
+    witness::nothing_left(&config)?;
+    // Between the steps, so that what they take does not add up.
+    let mut relocked = witness::shed(&config);
     let (mut plane, pins, kept) = plane(
         &config,
         (identity, electorate.before()),
@@ -208,6 +211,7 @@ pub fn start_with(
         wake: Arc::clone(&wake),
         failover: door.0.clone(),
     };
+    relocked = relocked.and(witness::shed(&config));
     let ring = start_ring(&spec)?;
     let asked = door.0.clone();
     let main = Arc::clone(&wake);
@@ -231,10 +235,7 @@ pub fn start_with(
         probe::start(beating, Arc::clone(&book), enter)
             .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for the probes: {error}")))?;
     }
-    // Whoever serves keeps the code in memory by which it takes an address off, and on again.
-    if config.own().witness()
-        && let Err(error) = realtime::shed()
-    {
+    if let Err(error) = relocked.and(witness::shed(&config)) {
         let mut said = granted.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         (said.memory, said.granted) = (format!("not locked: {error}"), false);
     }
@@ -337,29 +338,8 @@ fn homes(config: &Config, plane: &mut Plane, pins: Option<&Pins>) -> Homes {
     Homes { cgroups: Some(tree), gate }
 }
 
-/// Refuses to be a witness where something of the cluster runs: the others count on it that there is nothing, and start it
-/// elsewhere.
-fn nothing_left(config: &Config) -> Result<(), Refusal> {
-    if !config.own().witness() {
-        return Ok(());
-    }
-    // Where there can be no cgroups, nothing was started.
-    let Ok(tree) = Tree::find(&cgroup_name(config)) else { return Ok(()) };
-    let running = tree.running();
-    tree.tidy();
-    if running.is_empty() {
-        return Ok(());
-    }
-    let (running, path) = (running.join(", "), tree.path().display());
-    let text = format!(
-        "a witness runs nothing, and a daemon before this one has left {running} running: end that (`echo 1 > \
-         {path}/cgroup.kill`), and try again"
-    );
-    Err(Refusal::because(Exit::Failed, text))
-}
-
 /// Several daemons may run on one machine.
-fn cgroup_name(config: &Config) -> String {
+pub(crate) fn cgroup_name(config: &Config) -> String {
     format!("ringbeat-{}-{}", config.cluster().name(), config.own().id())
 }
 
@@ -428,22 +408,6 @@ fn no_gated_services(config: &Config) -> Result<(), Refusal> {
         "leased services run in {path}, and their gate would go: end them (`echo 1 > {path}/cgroup.kill`), and try again"
     );
     Err(Refusal::because(Exit::Failed, text))
-}
-
-/// Refuses a configuration in which this node is no witness.
-pub fn check_witness(path: &Path) -> Result<(), Refusal> {
-    let (config, _keys, _text) = load(path)?;
-    let own = config.own();
-    if own.witness() {
-        return Ok(());
-    }
-    let text = format!(
-        "--witness: {} is no witness in {}. Give its [[node]] `witness = true`, on every node, or start it without \
-         --witness",
-        own.name(),
-        path.display()
-    );
-    Err(Refusal::because(Exit::Configuration, text))
 }
 
 /// Removes the pins of the configured cluster, unless a daemon is running on them.

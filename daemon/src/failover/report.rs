@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::acts::Running;
 use super::ledger::is_held_up;
+use super::witness::EXCUSE;
 use super::worker::Worker;
 use crate::state::{text_version, version};
 use crate::sys::clock::boot_ns;
@@ -184,7 +185,7 @@ impl Worker {
 
     fn report(&self) -> Result<FailoverReport, ErrorReply> {
         let now_ns = boot_ns();
-        let excuse = self.thrift.excuse();
+        let excuse = (self.is_witness && self.version.is_some()).then(|| EXCUSE.to_owned());
         let status = match self.version {
             _ if excuse.is_some() => None,
             Some(_) => self.machine.status(now_ns),

@@ -1,13 +1,11 @@
-//! A witness may be a small machine, and plans nothing: it reads the desired state only while somebody asks about it, and only a short one.
+//! A witness plans nothing, and may be a small machine: it never reads the text of the desired state, which takes some ninety times its bytes.
 //!
-//! Else it goes by a state of the same version, with the cluster's notes and without a text, and gives back what memory it has used.
+//! It goes by a state of the same version, with the cluster's notes and without a text: so it reports, and remembers lost nodes, as
+//! every member has to. After each piece of work it gives back what memory that has used.
 //! Deliberately not here: its store, which has all of the text, and a vote.
-
-use std::sync::Arc;
 
 use ringbeat_core::failover::inspection::is_of_inspection;
 use ringbeat_core::policy::desired::Notes;
-use ringbeat_core::state::Entry;
 
 use super::worker::Worker;
 use super::{News, reading};
@@ -17,35 +15,8 @@ use crate::sys::realtime;
 /// So long after a view, a change or a question memory is given back, in ns.
 const SHED_NS: u64 = 200_000_000;
 
-/// The longest state that it reads, in bytes: to read and plan one takes some ninety times as many.
-const READ_BYTES_MAX: usize = 8 << 10;
-
-/// What a witness has put off.
-#[derive(Default)]
-pub(super) struct Thrift {
-    committed: Option<Arc<Entry>>,
-    /// The machine has its text.
-    is_read: bool,
-    pub(super) shed_ns: Option<u64>,
-}
-
-impl Thrift {
-    /// Why this node cannot tell what runs, if it is a witness that cannot.
-    pub(super) fn excuse(&self) -> Option<String> {
-        let most = READ_BYTES_MAX >> 10;
-        (!self.may_read()).then(|| {
-            format!(
-                "a witness reads no desired state of more than {most} KiB: ask a node that runs resources"
-            )
-        })
-    }
-
-    fn may_read(&self) -> bool {
-        self.committed
-            .as_ref()
-            .is_none_or(|entry| Notes::split(&entry.change.text()).0.len() <= READ_BYTES_MAX)
-    }
-}
+/// Why a witness cannot tell what runs.
+pub(super) const EXCUSE: &str = "a witness does not read the desired state: ask a node that runs resources";
 
 impl Worker {
     /// Gives back what is still to be taken as on any node.
@@ -53,47 +24,21 @@ impl Worker {
         match &news {
             _ if !self.is_witness => return Some(news),
             News::Committed(entry) => {
-                self.thrift.committed = Some(Arc::clone(entry));
-                self.read_as_witness(self.thrift.is_read && self.thrift.may_read());
+                let notes = Notes::join("", Notes::split(&entry.change.text()).1);
+                self.committed(entry, reading::read(&notes));
             }
-            News::Asked { .. } if !self.thrift.is_read && self.thrift.may_read() => {
-                // The code that reads and plans takes the place of what the last change has needed.
-                let _ = realtime::shed();
-                self.read_as_witness(true);
-            }
-            News::Regular { .. } => {}
+            News::Regular { .. } | News::Asked { .. } => {}
             News::Deliver { bytes, .. } if is_of_inspection(bytes) => {}
             _ => return Some(news),
         }
-        self.thrift.shed_ns.get_or_insert_with(|| boot_ns() + SHED_NS);
+        self.shed_ns.get_or_insert_with(|| boot_ns() + SHED_NS);
         Some(news).filter(|news| !matches!(news, News::Committed(_)))
     }
 
     pub(super) fn shed_if_due(&mut self) {
-        if self.thrift.shed_ns.take_if(|at_ns| *at_ns <= boot_ns()).is_none() {
-            return;
+        if self.shed_ns.take_if(|at_ns| *at_ns <= boot_ns()).is_some() {
+            // That it is not locked again costs nothing here.
+            let _ = realtime::shed();
         }
-        if !self.cleanups.is_empty() {
-            // Somebody waits for an answer.
-            self.thrift.shed_ns = Some(boot_ns() + SHED_NS);
-            return;
-        }
-        if self.thrift.is_read {
-            self.read_as_witness(false);
-        }
-        // That it is not locked again costs nothing here.
-        let _ = realtime::shed();
-    }
-
-    fn read_as_witness(&mut self, is_whole: bool) {
-        self.thrift.is_read = is_whole;
-        let Some(entry) = self.thrift.committed.clone() else { return };
-        let text = entry.change.text();
-        let read = if is_whole {
-            reading::read(&text)
-        } else {
-            reading::read(&Notes::join("", Notes::split(&text).1))
-        };
-        self.committed(&entry, read);
     }
 }

@@ -33,7 +33,6 @@ use super::read_ahead::Reader;
 use super::reading::{self, Reading};
 use super::report::{Cleaning, is_watch};
 use super::starts::Starts;
-use super::witness::Thrift;
 use super::{FailoverDoor, Homes, News, Said, Seat};
 use crate::agreed::{config_id, digest_of};
 use crate::ring::Submitter;
@@ -135,7 +134,8 @@ pub(super) struct Worker {
     pub(super) bequest: PathBuf,
     pub(super) own: u8,
     pub(super) is_witness: bool,
-    pub(super) thrift: Thrift,
+    /// When a witness gives back memory, in ns.
+    pub(super) shed_ns: Option<u64>,
     /// The ring's, as the last regular configuration had it.
     pub(super) view: View,
     pub(super) state: StateDoor,
@@ -201,7 +201,7 @@ impl Worker {
             is_apart: true,
             own: own.slot(),
             is_witness: own.witness(),
-            thrift: Thrift::default(),
+            shed_ns: None,
             view: View::NONE,
             state: ring.state().clone(),
             agents: agents(config, homes, 2 * processors)?,
@@ -289,7 +289,7 @@ impl Worker {
             self.fences.next_timeout(),
             self.reaches.next_timeout(),
             self.outages.next_timeout(),
-            self.thrift.shed_ns,
+            self.shed_ns,
             self.ledger.next_timeout(now_ns),
             self.cleanups.iter().map(|cleaning| cleaning.until_ns).min(),
             self.outdated_ns.map(|since_ns| since_ns + KNOWN_NS),

@@ -26,6 +26,7 @@ use thiserror::Error;
 use super::pins::{GATE_CGROUP, Pins, cgroup_pin, gated_cgroup};
 use super::programs::{self, Programs, Store};
 use super::{Mode, PlaneLink};
+use crate::sys::blindfold::without_files;
 use crate::sys::clock::skewed_by;
 
 /// The gate that stands where no service address is meant to be.
@@ -148,7 +149,9 @@ impl Loaded {
             let cgroup_gate = if is_there { Ok(()) } else { Err("as to the daemon before".to_owned()) };
             return Ok(Self { programs, kept, cgroup_gate, held: Vec::new(), said: None });
         }
-        let mut loader = EbpfLoader::new();
+        // The programs look into no type of the kernel.
+        let mut loader = without_files(EbpfLoader::new).unwrap_or_default();
+        loader.btf(None);
         if let Some(pins) = pins {
             for name in Pins::maps() {
                 loader.map_pin_path(name, pins.path(name));
@@ -503,4 +506,14 @@ fn xdp_pin(link: &PlaneLink, mode: Mode) -> String {
 fn pinned(pins: Option<&Pins>, name: &str) -> Option<FdLink> {
     let path = pins?.path(name);
     if path.exists() { PinnedLink::from_pin(path).ok().map(FdLink::from) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    /// They are loaded without those.
+    #[test]
+    fn the_programs_need_no_types_of_the_kernel() {
+        let Some(object) = ringbeat_ebpf_object::KERNEL else { return };
+        assert!(!aya_obj::Object::parse(object).expect("an object").has_btf_relocations());
+    }
 }

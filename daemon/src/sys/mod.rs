@@ -3,6 +3,7 @@
 //! Each thing here has a safe face; the rest of the daemon forbids `unsafe`.
 #![allow(unsafe_code, reason = "this is the room for it")]
 
+pub mod blindfold;
 pub mod clock;
 pub mod mapped;
 pub mod packet;

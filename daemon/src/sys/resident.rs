@@ -3,15 +3,28 @@
 use std::fs;
 
 /// So much may be free at the end of a heap, in bytes.
-const SPARE_BYTES_MAX: i32 = 128 << 10;
+const SPARE_BYTES_MAX: i32 = 32 << 10;
+/// A block of so many bytes has pages of its own.
+const OWN_PAGES_FROM: i32 = 32 << 10;
 
-/// Gives back what only a start has needed: free memory between what is used, which came from reading kernel programs and types,
+/// From now on long blocks go back to the system when they are freed, at the price of two system calls each. By itself the library keeps
+/// more with each long block that it has seen, in the heap of each thread, and a trim does not shorten those of other threads (mallopt(3)).
+pub fn keep_little() {
+    let settings = [
+        (libc::M_MMAP_THRESHOLD, OWN_PAGES_FROM),
+        (libc::M_TRIM_THRESHOLD, SPARE_BYTES_MAX),
+        (libc::M_TOP_PAD, 0),
+    ];
+    for (setting, bytes) in settings {
+        // SAFETY: no memory is passed.
+        unsafe { libc::mallopt(setting, bytes) };
+    }
+}
+
+/// Gives back what only a start has needed: free memory between what is used, which came from reading kernel programs,
 /// and what of the program's files was read once. What is needed again comes from those. Of locked memory nothing can be given
 /// back.
 pub fn shed() {
-    // A trim does not shorten the heaps of other threads, and by itself the library lets them keep more with each large block that it has seen.
-    // SAFETY: no memory is passed.
-    unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, SPARE_BYTES_MAX) };
     // SAFETY: it takes free memory only.
     unsafe { libc::malloc_trim(0) };
     for (start, length) in unchanged(&fs::read_to_string("/proc/self/smaps").unwrap_or_default()) {

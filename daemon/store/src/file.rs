@@ -56,8 +56,8 @@ const PAGE_BYTES: usize = 4096;
 pub(crate) struct StoreFile {
     path: PathBuf,
     database: Database,
-    /// The changes that it has, the oldest first. Before the history there may be expired ones, which every reader lets go of again.
-    entries: Vec<Arc<Entry>>,
+    /// The versions of the changes that it has, the oldest first. Before the history there may be expired ones, which every reader lets go of again.
+    versions: Vec<Place>,
     /// Up to here nothing is to be [laid out](Self::lay_out), in bytes.
     laid: u64,
 }
@@ -79,27 +79,28 @@ impl StoreFile {
         let opened =
             Database::builder().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).open(path);
         let database = opened.map_err(|error| StoreError::of_database(path, error.into()))?;
-        let (record, entries) = read(&database).map_err(|trouble| trouble.at(path))?;
+        let (record, versions) = read(&database).map_err(|trouble| trouble.at(path))?;
         let laid = fs::metadata(path).map_err(disk)?.len();
-        Ok((Self { path: path.to_owned(), database, entries, laid }, record))
+        Ok((Self { path: path.to_owned(), database, versions, laid }, record))
     }
 
     /// Once it returns, exactly this is what a reader gets. After an error the file must be opened anew.
     pub(crate) fn write(&mut self, record: &Record, may_pack: bool) -> Result<(), StoreError> {
-        let next = record.history.entries().to_vec();
+        let next = record.history.entries();
         let write = || -> Result<(), redb::Error> {
             let transaction = self.database.begin_write()?;
             let mut format = FORMAT_WHOLE;
             {
                 let mut changes = transaction.open_table(CHANGES)?;
-                for gone in without(&self.entries, &next) {
+                for gone in self.versions.iter().filter(|version| record.history.at(**version).is_none()) {
                     for number in 0.. {
-                        if changes.remove(&*piece_key(&gone.version, number))?.is_none() {
+                        if changes.remove(&*piece_key(gone, number))?.is_none() {
                             break;
                         }
                     }
                 }
-                for entry in without(&next, &self.entries) {
+                for entry in next.iter().filter(|entry| self.versions.binary_search(&entry.version).is_err())
+                {
                     let mut bytes = entry.to_bytes();
                     if may_pack && let Some(packed) = Entry::packed(&bytes) {
                         (bytes, format) = (packed, FORMAT);
@@ -122,7 +123,7 @@ impl StoreFile {
             Ok(transaction.commit()?)
         };
         write().map_err(|error| StoreError::of_database(&self.path, error))?;
-        self.entries = next;
+        self.versions = next.iter().map(|entry| entry.version).collect();
         Ok(())
     }
 
@@ -148,11 +149,6 @@ impl StoreFile {
         self.laid = end;
         Ok(end < length)
     }
-}
-
-/// Those of some changes that are not among the others; both are in order.
-fn without<'e>(some: &'e [Arc<Entry>], others: &[Arc<Entry>]) -> impl Iterator<Item = &'e Arc<Entry>> {
-    some.iter().filter(|entry| others.binary_search_by_key(&entry.version, |other| other.version).is_err())
 }
 
 /// What a file can be found to be, before anybody says where.
@@ -205,8 +201,8 @@ fn create(path: &Path) -> Result<(), StoreError> {
     name().map_err(|source| StoreError::of_disk(path, source))
 }
 
-/// The record, and all changes that the file has.
-fn read(database: &Database) -> Result<(Record, Vec<Arc<Entry>>), Trouble> {
+/// The record, and the versions of all changes that the file has.
+fn read(database: &Database) -> Result<(Record, Vec<Place>), Trouble> {
     let transaction = database.begin_read()?;
     let about = transaction.open_table(ABOUT)?;
     match format_of(&about)? {
@@ -236,7 +232,8 @@ fn read(database: &Database) -> Result<(Record, Vec<Arc<Entry>>), Trouble> {
         None => Some(Record::default()),
     };
     let record = record.ok_or(Trouble::Spoiled("what it says of itself cannot be read"))?;
-    Ok((Record { history: entries.iter().cloned().collect(), ..record }, entries))
+    let versions = entries.iter().map(|entry| entry.version).collect();
+    Ok((Record { history: entries.into_iter().collect(), ..record }, versions))
 }
 
 fn format_of(about: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<Option<u32>, redb::Error> {
@@ -359,15 +356,15 @@ mod tests {
         let (mut file, _) = StoreFile::open(&path).expect("new");
         file.write(&record(1..=6), false).expect("written");
         // So they stay.
-        file.entries.clear();
+        file.versions.clear();
         file.write(&record(1..=70), false).expect("written");
         set_format(&file, 3);
         drop(file);
         let (mut file, found) = StoreFile::open(&path).expect("again");
-        assert!(found == record(1..=70) && file.entries.len() == 70);
+        assert!(found == record(1..=70) && file.versions.len() == 70);
         file.write(&found, false).expect("written");
         drop(file);
-        assert_eq!(StoreFile::open(&path).expect("again").0.entries.len(), 64);
+        assert_eq!(StoreFile::open(&path).expect("again").0.versions.len(), 64);
     }
 
     #[test]

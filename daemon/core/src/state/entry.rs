@@ -179,7 +179,17 @@ impl Entry {
         self.change.put(bytes);
     }
 
-    fn take(bytes: &mut Bytes) -> Option<Self> {
+    /// Bytes of the entry that begins so, as far as these tell: first those of its head. None: no entry is so long.
+    pub(super) fn length(beginning: &[u8]) -> Option<usize> {
+        let Some(mut lengths) = beginning.get(ENTRY + CHANGE - 8..ENTRY + CHANGE) else {
+            return Some(ENTRY + CHANGE);
+        };
+        let texts = usize::from(lengths.get_u16_le()) + usize::from(lengths.get_u16_le());
+        let change = (lengths.get_u32_le() as usize).saturating_add(CHANGE + texts);
+        (change <= CHANGE_MAX).then(|| ENTRY + change)
+    }
+
+    pub(super) fn take(bytes: &mut Bytes) -> Option<Self> {
         let version = Place::take(bytes)?;
         if bytes.len() < 24 {
             return None;
@@ -275,20 +285,12 @@ impl History {
         bytes.freeze()
     }
 
-    /// With what [`History::since`] gave: what does not stand in it goes. None if that cannot be.
-    pub(super) fn with(&self, mut bytes: Bytes) -> Option<Self> {
-        let since = Place::take(&mut bytes)?;
+    /// What stays of it beside what [`History::since`] gave from this place on. None if that does not go on from here.
+    pub(super) fn up_to(&self, since: Place) -> Option<Self> {
         // It is given for whoever lacks most, and a short history may begin after that.
         let is_older = self.0.first().is_some_and(|first| since < first.version);
         let kept = if since == Place::NONE || is_older { 0 } else { self.position(since)? + 1 };
-        let mut next = Self(self.0[..kept].to_vec());
-        while !bytes.is_empty() {
-            let entry = Entry::take(&mut bytes)?;
-            // A slice would keep all that came with it.
-            let value = Bytes::copy_from_slice(&entry.change.value);
-            next.push(Arc::new(Entry { change: Change { value, ..entry.change }, ..entry }));
-        }
-        Some(next)
+        Some(Self(self.0[..kept].to_vec()))
     }
 }
 
@@ -330,6 +332,20 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::state::arrival::Arrival;
+
+    impl History {
+        /// With what was given, in one piece.
+        fn with(&self, given: Bytes) -> Option<Self> {
+            self.with_pieces(&given, usize::MAX, STATE_HISTORY_BYTES_MAX)
+        }
+
+        fn with_pieces(&self, given: &[u8], piece: usize, bytes_max: usize) -> Option<Self> {
+            let mut arrival = Arrival::default();
+            given.chunks(piece).try_for_each(|piece| arrival.take(piece, self, bytes_max))?;
+            arrival.end()
+        }
+    }
 
     fn place(index: u64) -> Place {
         Place { view: View::new(7, 1, 3, 5, 1), index }
@@ -368,6 +384,23 @@ mod tests {
             let _ = (Change::from_bytes(bytes.clone().into()), Entry::from_bytes(bytes.clone().into()));
             let _ = history(1..=3).with(bytes.into());
         }
+    }
+
+    #[test]
+    fn a_history_comes_in_any_pieces_and_only_whole() {
+        let all: History = [9, 0, 300, 1].into_iter().zip(1..).map(|(bytes, at)| entry(at, bytes)).collect();
+        let (given, lagging) = (all.since([place(1)].into_iter()), history(1..=1));
+        for piece in 1..=given.len() {
+            assert_eq!(lagging.with_pieces(&given, piece, usize::MAX), Some(all.clone()), "{piece}");
+        }
+        let is_read = |length: &usize| lagging.with(given.slice(..*length)).is_some();
+        assert_eq!((0..=given.len()).filter(is_read).count(), 4, "behind the place, and behind each change");
+        let short = lagging.with_pieces(&given, 7, 100).expect("it is read");
+        assert_eq!(short.entries(), [entry(4, 1)]);
+        // Nobody collects a megabyte for what cannot be.
+        let mut huge = given[..PLACE + ENTRY + CHANGE].to_vec();
+        huge[PLACE + ENTRY + CHANGE - 1] = 1;
+        assert_eq!(Arrival::default().take(&huge, &lagging, usize::MAX), None);
     }
 
     #[test]

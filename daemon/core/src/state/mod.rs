@@ -96,6 +96,7 @@
 //! only. Rules that make fewer votes a quorum (last man standing, a quorum device) do not count: the state is changed
 //! by a majority of the configured votes, or not at all.
 
+mod arrival;
 mod entry;
 mod merge;
 mod order;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ringbeat_common::view::View;
 
 use super::entry::{CHANGE_MAX, Change, Entry, Origin, Place, Record};
@@ -32,9 +32,10 @@ impl Replica {
         }
         let part = &mut self.stay.parts[usize::from(from)];
         let whole = match (piece.goes_on, part.take()) {
-            (false, _) if !piece.more => Some(piece.bytes),
+            // A slice would keep all that came with it.
+            (false, _) if !piece.more => Some(Bytes::copy_from_slice(&piece.bytes)),
             (false, _) => {
-                *part = Some(BytesMut::from(&piece.bytes[..]));
+                *part = Some(piece.bytes.to_vec());
                 None
             }
             (true, Some(mut bytes)) if bytes.len() + piece.bytes.len() <= CHANGE_MAX => {
@@ -43,7 +44,7 @@ impl Replica {
                     *part = Some(bytes);
                     None
                 } else {
-                    Some(bytes.freeze())
+                    Some(bytes.into_boxed_slice().into())
                 }
             }
             _ => None,
@@ -59,8 +60,6 @@ impl Replica {
         let last = self.record.history.version();
         let outcome = if change.from == last || self.mutation == Mutation::BaseIgnored {
             let version = Place { view: self.stay.view, index: self.record.place.index + 1 };
-            // A slice would keep all that came with it.
-            let change = Change { value: Bytes::copy_from_slice(&change.value), ..change };
             self.record.history.push(Arc::new(Entry { version, origin, change }));
             self.record.place = version;
             self.write();

@@ -1,18 +1,16 @@
 //! A view begins: its members tell what they have, and go on from one state.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 
-use super::entry::{CHANGE_MAX, Place, Record};
+use super::arrival::Arrival;
+use super::entry::{Place, Record};
 use super::merge::{Merge, Short, Voters, merge};
 use super::wire::{Acknowledged, Message, PACKING, Piece, Tell};
 use super::{Outcome, Output, Replica, Standing};
-use crate::limits::{STATE_HISTORY_BYTES_MAX, STATE_HISTORY_MAX, STATE_PIECES_AHEAD};
+use crate::limits::STATE_PIECES_AHEAD;
 use crate::mutation::Mutation;
-
-/// What a history takes on the wire at the most: its values, and the heads of its changes.
-const GIVEN_MAX: usize = STATE_HISTORY_BYTES_MAX + STATE_HISTORY_MAX * 64 + CHANGE_MAX;
 
 /// The present view.
 #[derive(Clone, Debug)]
@@ -28,11 +26,11 @@ pub(super) struct Stay {
     /// What the giver sends: all of it at the giver, what has come at the others.
     given: Bytes,
     sent: usize,
-    received: BytesMut,
+    received: Arrival,
     /// The state that was taken over.
     pub(super) taken_over: Place,
     /// Changes of which not all pieces have come, by their senders.
-    pub(super) parts: Vec<Option<BytesMut>>,
+    pub(super) parts: Vec<Option<Vec<u8>>>,
     /// What each store holds.
     pub(super) durable: Vec<Option<Acknowledged>>,
     /// The last index that is committed.
@@ -50,7 +48,7 @@ impl Stay {
             merge: None,
             given: Bytes::new(),
             sent: 0,
-            received: BytesMut::new(),
+            received: Arrival::default(),
             taken_over: Place::NONE,
             parts: vec![None; NODES_MAX],
             durable: vec![None; NODES_MAX],
@@ -163,22 +161,22 @@ impl Replica {
         }
         let winner = stay.tells.iter().find(|(slot, _)| *slot == from).map(|(_, tell)| tell.version);
         let lacks = winner != Some(self.record.history.version());
-        if lacks {
-            stay.received.extend_from_slice(&piece.bytes);
-        }
+        let is_read =
+            !lacks || stay.received.take(&piece.bytes, &self.record.history, self.history_bytes).is_some();
         if from == self.own {
             self.give();
         }
-        if self.stay.received.len() > GIVEN_MAX {
+        if !is_read {
             self.stay.standing = Standing::Short(Short::Unreadable);
         } else if !piece.more {
             if lacks {
-                let received = std::mem::take(&mut self.stay.received).freeze();
-                match self.record.history.with(received).filter(|history| Some(history.version()) == winner) {
+                let received = std::mem::take(&mut self.stay.received).end();
+                match received.filter(|history| Some(history.version()) == winner) {
                     Some(history) => self.record.history = history,
                     None => return self.stay.standing = Standing::Short(Short::Unreadable),
                 }
             }
+            self.stay.given = Bytes::new();
             self.agree();
         }
     }
