@@ -22,13 +22,18 @@ use rustix::time::{Timespec, clock_gettime};
 use crate::{
     Lab, PacketSocket,
     lab::{SERVICE, mac},
-    sys::{clock::boottime_ns, sched::enter_fifo},
+    sys::{
+        clock::boottime_ns,
+        sched::{cores, enter_fifo, pin_to},
+    },
 };
 
 /// Between two requests to one node.
 const EVERY_NS: u64 = 190_000;
 /// Above the load, below the daemons.
 const PRIORITY: i32 = 20;
+/// Above the daemons, below the monitor of stalls.
+const INSISTENT_PRIORITY: i32 = 90;
 /// How long the receiver waits before it looks whether it shall end.
 const PATIENCE: Duration = Duration::from_millis(50);
 /// Marks our requests.
@@ -54,48 +59,78 @@ pub(crate) struct Answer {
 
 /// Asks until it is dropped.
 pub(crate) struct Prober {
-    stop: Arc<AtomicBool>,
-    asked: Arc<Mutex<Vec<u64>>>,
-    answers: Arc<Mutex<Vec<Answer>>>,
-    rounds: Arc<AtomicU64>,
+    shared: Arc<Shared>,
     since: Instant,
     threads: Vec<JoinHandle<()>>,
 }
 
+/// What its threads have together.
+struct Shared {
+    address: Ipv4Addr,
+    nodes: Vec<u8>,
+    out: PacketSocket,
+    into: PacketSocket,
+    stop: AtomicBool,
+    asked: Mutex<Vec<u64>>,
+    answers: Mutex<Vec<Answer>>,
+    rounds: AtomicU64,
+}
+
 impl Prober {
-    /// Asks all nodes of the lab for this address.
+    /// Asks all nodes of the lab for this address, when the daemons leave it a processor.
     pub(crate) fn start(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
+        let mut prober = Self::idle(lab, address)?;
+        prober.spawn(PRIORITY, |shared| shared.ask(EVERY_NS, || {}));
+        prober.spawn(PRIORITY, Shared::hear);
+        Ok(prober)
+    }
+
+    /// The same as a client with a machine of its own would: it goes before the daemons, and asks and hears on two cores, for
+    /// a kernel that is not preempted keeps one for milliseconds when it takes a crashed node's network down.
+    pub(crate) fn insist(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
+        let mut prober = Self::idle(lab, address)?;
+        let cores = cores().min(2);
+        for core in 0..cores {
+            prober.spawn(INSISTENT_PRIORITY, move |shared| {
+                let _ = pin_to(core);
+                shared.ask(EVERY_NS * cores as u64, || shared.hear_at_once());
+            });
+        }
+        Ok(prober)
+    }
+
+    fn idle(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
         let client = lab.node("client")?;
-        let (out, into) = (client.packets("svc0")?, client.packets("svc0")?);
-        into.set_patience(PATIENCE)?;
-        let stop = Arc::new(AtomicBool::new(false));
-        let (asked, answers) = (Arc::<Mutex<Vec<u64>>>::default(), Arc::<Mutex<Vec<Answer>>>::default());
-        let nodes = (1..=lab.spec().nodes).collect::<Vec<_>>();
-        let (asking, hearing) = (Arc::clone(&stop), Arc::clone(&stop));
-        let (sent, heard) = (Arc::clone(&asked), Arc::clone(&answers));
-        let rounds = Arc::<AtomicU64>::default();
-        let counted = Arc::clone(&rounds);
-        let threads = vec![
-            thread::spawn(move || {
-                let _ = enter_fifo(PRIORITY);
-                ask(&out, address, &nodes, &sent, &counted, &asking);
-            }),
-            thread::spawn(move || {
-                let _ = enter_fifo(PRIORITY);
-                hear(&into, address, &heard, &hearing);
-            }),
-        ];
-        Ok(Self { stop, asked, answers, rounds, since: Instant::now(), threads })
+        let shared = Shared {
+            address,
+            nodes: (1..=lab.spec().nodes).collect(),
+            out: client.packets("svc0")?,
+            into: client.packets("svc0")?,
+            stop: AtomicBool::new(false),
+            asked: Mutex::default(),
+            answers: Mutex::default(),
+            rounds: AtomicU64::new(0),
+        };
+        shared.into.set_patience(PATIENCE)?;
+        Ok(Self { shared: Arc::new(shared), since: Instant::now(), threads: Vec::new() })
+    }
+
+    fn spawn(&mut self, priority: i32, work: impl FnOnce(&Shared) + Send + 'static) {
+        let shared = Arc::clone(&self.shared);
+        self.threads.push(thread::spawn(move || {
+            let _ = enter_fifo(priority);
+            work(&shared);
+        }));
     }
 
     /// How often each node was asked in a second, from the start on.
     pub(crate) fn asked_per_s(&self) -> f64 {
-        self.rounds.load(Ordering::Relaxed) as f64 / self.since.elapsed().as_secs_f64()
+        self.shared.rounds.load(Ordering::Relaxed) as f64 / self.since.elapsed().as_secs_f64()
     }
 
     /// The answers so far, in the order in which they came.
     pub(crate) fn answers(&self) -> Vec<Answer> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.answers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The longest time in which no request was answered by anybody, from the first of them to the first that was again.
@@ -106,26 +141,39 @@ impl Prober {
         let answers = self.answers();
         let Some(newest_ns) = answers.iter().map(|answer| answer.sent_ns).max() else { return u64::MAX };
         let answered: HashSet<u64> = answers.iter().map(|answer| answer.sent_ns).collect();
-        let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clone();
         longest_unanswered_ns(asked.into_iter().filter(|sent_ns| *sent_ns <= newest_ns), &answered)
+    }
+
+    /// The longest time between two requests: so long nobody knows whether the address would have answered.
+    pub(crate) fn longest_unasked_ns(&self) -> u64 {
+        let asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        asked.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
+    }
+
+    /// The longest that a request has waited for the next answer to come, its own or another.
+    pub(crate) fn longest_wait_ns(&self) -> u64 {
+        let received: Vec<u64> = self.answers().iter().map(|answer| answer.received_ns).collect();
+        let asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        longest_wait_ns(&asked, &received)
     }
 
     /// Forgets the requests and answers so far.
     pub(crate) fn forget(&self) {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.shared.answers.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// The first answer of another node than this to come after `since_ns`.
     pub(crate) fn first_of_others(&self, than: u8, since_ns: u64) -> Option<Answer> {
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let answers = self.shared.answers.lock().unwrap_or_else(PoisonError::into_inner);
         answers.iter().find(|answer| answer.node != than && answer.received_ns > since_ns).copied()
     }
 }
 
 impl Drop for Prober {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -144,48 +192,60 @@ fn longest_unanswered_ns(asked: impl Iterator<Item = u64>, answered: &HashSet<u6
     longest_ns
 }
 
-fn ask(
-    socket: &PacketSocket,
-    address: Ipv4Addr,
-    nodes: &[u8],
-    asked: &Mutex<Vec<u64>>,
-    rounds: &AtomicU64,
-    stop: &AtomicBool,
-) {
-    let mut number = 0u16;
-    let mut at = clock_gettime(ClockId::Monotonic);
-    while !stop.load(Ordering::Relaxed) {
-        number = number.wrapping_add(1);
-        rounds.fetch_add(1, Ordering::Relaxed);
-        // One stamp for all: it is what tells the requests of one round.
-        let sent_ns = boottime_ns();
-        asked.lock().unwrap_or_else(PoisonError::into_inner).push(sent_ns);
-        for node in nodes {
-            let _ = socket.send(&request(address, *node, number, sent_ns));
-        }
-        at = after(at, EVERY_NS);
-        let now = clock_gettime(ClockId::Monotonic);
-        if (now.tv_sec, now.tv_nsec) > (at.tv_sec, at.tv_nsec) {
-            // What was missed is missed.
-            at = now;
-        }
-        let _ = clock_nanosleep_absolute(ClockId::Monotonic, &at);
-    }
+/// Both are in order. What still waits does not count.
+fn longest_wait_ns(asked: &[u64], received: &[u64]) -> u64 {
+    let wait_ns =
+        |sent_ns: &u64| Some(received.get(received.partition_point(|at_ns| at_ns < sent_ns))? - sent_ns);
+    asked.iter().filter_map(wait_ns).max().unwrap_or(0)
 }
 
-fn hear(socket: &PacketSocket, address: Ipv4Addr, answers: &Mutex<Vec<Answer>>, stop: &AtomicBool) {
-    let mut buffer = [0; 256];
-    while !stop.load(Ordering::Relaxed) {
-        match socket.recv(&mut buffer) {
-            Ok(frame) => {
-                let received_ns = boottime_ns();
-                if let Some((node, sent_ns)) = answer(frame, address) {
-                    let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
-                    answers.push(Answer { node, sent_ns, received_ns });
-                }
+impl Shared {
+    fn ask(&self, every_ns: u64, then: impl Fn()) {
+        let mut at = clock_gettime(ClockId::Monotonic);
+        while !self.stop.load(Ordering::Relaxed) {
+            let number = self.rounds.fetch_add(1, Ordering::Relaxed) as u16;
+            let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+            // One stamp for all: it is what tells the requests of one round.
+            let sent_ns = boottime_ns();
+            asked.push(sent_ns);
+            drop(asked);
+            for node in &self.nodes {
+                let _ = self.out.send(&request(self.address, *node, number, sent_ns));
             }
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-            Err(_) => return,
+            then();
+            at = after(at, every_ns);
+            let now = clock_gettime(ClockId::Monotonic);
+            if (now.tv_sec, now.tv_nsec) > (at.tv_sec, at.tv_nsec) {
+                // What was missed is missed.
+                at = now;
+            }
+            let _ = clock_nanosleep_absolute(ClockId::Monotonic, &at);
+        }
+    }
+
+    fn hear(&self) {
+        let mut buffer = [0; 256];
+        while !self.stop.load(Ordering::Relaxed) {
+            match self.into.recv(&mut buffer) {
+                Ok(frame) => self.note(frame),
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// In the lab an answer is there when the request has left, unless the kernel has put that off.
+    fn hear_at_once(&self) {
+        let mut buffer = [0; 256];
+        while let Some(frame) = self.into.try_recv(&mut buffer) {
+            self.note(frame);
+        }
+    }
+
+    fn note(&self, frame: &[u8]) {
+        if let Some((node, sent_ns)) = answer(frame, self.address) {
+            let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+            answers.push(Answer { node, sent_ns, received_ns: boottime_ns() });
         }
     }
 }
@@ -274,6 +334,14 @@ mod tests {
         assert_eq!(longest(&[1, 2, 3, 900, 901], &[1, 2, 3, 900, 901]), 0, "nothing was asked in between");
         assert_eq!(longest(&[1, 2, 3, 4, 5, 6], &[1, 4, 6]), 2);
         assert_eq!(longest(&[1, 2, 3], &[1]), 0, "not over yet");
+    }
+
+    #[test]
+    fn a_late_answer_is_a_wait_and_a_late_request_is_none() {
+        assert_eq!(longest_wait_ns(&[10, 20, 900], &[11, 22, 901]), 2);
+        assert_eq!(longest_wait_ns(&[10, 20, 30], &[11, 900, 901]), 880);
+        assert_eq!(longest_wait_ns(&[10, 20, 30, 40], &[11, 41]), 21, "two were lost");
+        assert_eq!(longest_wait_ns(&[10, 20], &[11]), 1, "not over yet");
     }
 
     #[test]

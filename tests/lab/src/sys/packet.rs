@@ -73,6 +73,12 @@ impl PacketSocket {
         Ok(&buffer[..length])
     }
 
+    /// Receives one frame, if one is there.
+    pub fn try_recv<'b>(&self, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
+        let (length, _) = recv(&self.socket, &mut *buffer, RecvFlags::DONTWAIT).ok()?;
+        Some(&buffer[..length])
+    }
+
     /// How long [`PacketSocket::recv`] waits; at first, forever.
     pub fn set_patience(&self, patience: Duration) -> io::Result<()> {
         Ok(set_socket_timeout(self.socket.as_fd(), Timeout::Recv, Some(patience))?)

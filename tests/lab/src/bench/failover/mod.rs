@@ -65,6 +65,10 @@ pub(crate) struct Failover {
     longest_silence_ms: Quantiles,
     /// The longest time in a run in which no request was answered: the same without what the machine stood still.
     pub(crate) longest_unanswered_ms: Quantiles,
+    /// The longest time in a run from a request to the next answer: late answers count, too.
+    longest_wait_ms: Quantiles,
+    /// The longest time in a run in which the client did not come to ask.
+    longest_unasked_ms: Quantiles,
     /// From the last packet that passed the former holder's gate to the first that passed the next one's.
     gate_gap_ms: Quantiles,
     gate_dropped: u64,
@@ -84,7 +88,7 @@ impl Failover {
     /// In ms, for how long nobody answered in each run in which that was longer, and the monitor names no stall.
     pub(crate) fn unexcused_above(&self, most_ms: f64) -> Vec<f64> {
         let unexcused = self.outliers.iter().filter(|outlier| outlier.stall_ms.is_none());
-        unexcused.map(|outlier| outlier.unanswered_ms).filter(|ms| *ms > most_ms).collect()
+        unexcused.map(|outlier| outlier.gaps.unanswered_ms).filter(|ms| *ms > most_ms).collect()
     }
 }
 
@@ -92,9 +96,32 @@ impl Failover {
 struct Outlier {
     run: usize,
     answered_ms: Option<f64>,
+    #[serde(flatten)]
+    gaps: Gaps,
+    stall_ms: Option<f64>,
+}
+
+/// The longest of a run, as [`Failover`] tells them.
+#[derive(Clone, Copy, Debug, Serialize)]
+struct Gaps {
     silence_ms: f64,
     unanswered_ms: f64,
-    stall_ms: Option<f64>,
+    wait_ms: f64,
+    unasked_ms: f64,
+}
+
+impl Gaps {
+    fn of(prober: &Prober) -> Self {
+        let answers = prober.answers();
+        let silence_ns = answers.windows(2).map(|pair| pair[1].received_ns - pair[0].received_ns).max();
+        let ms = |ns: u64| ns as f64 / 1e6;
+        Self {
+            silence_ms: ms(silence_ns.unwrap_or(0)),
+            unanswered_ms: ms(prober.longest_unanswered_ns()),
+            wait_ms: ms(prober.longest_wait_ns()),
+            unasked_ms: ms(prober.longest_unasked_ns()),
+        }
+    }
 }
 
 /// Runs the scenario so often.
@@ -172,8 +199,7 @@ struct Seen {
     fault_ns: u64,
     end_ns: u64,
     answered_ms: Option<f64>,
-    silence_ms: f64,
-    unanswered_ms: f64,
+    gaps: Gaps,
     gap_ms: Option<f64>,
     dropped: u64,
     lapses: u64,
@@ -194,7 +220,9 @@ impl Bench<'_> {
             }
             services::apply(&self.lab.node("n1")?, &web::address())?;
         }
-        let prober = Prober::start(self.lab, self.address)?;
+        // Where the daemons' own pace is what counts, the client must not take their processors.
+        let start = if self.scenario == Scenario::Other { Prober::insist } else { Prober::start };
+        let prober = start(self.lab, self.address)?;
         let tenures = Tenures::watch(if self.is_desired { SERVICE_GATE } else { 0 }, self.skewed);
         let mut all = Vec::new();
         for run in 0..runs {
@@ -227,15 +255,13 @@ impl Bench<'_> {
             first = prober.first_of_others(held_by, fault_ns);
         }
         thread::sleep(LOOK_ON);
-        let silence = || (silence_ms(prober), prober.longest_unanswered_ns() as f64 / 1e6);
-        let moved = (silence(), tenures.last_pass_ns(held_by)?);
+        let moved = (Gaps::of(prober), tenures.last_pass_ns(held_by)?);
         let next_ns = first.map(|first| tenures.first_pass_ns(first.node)).transpose()?.flatten();
         strike.mend(self.scenario, fault_ns)?;
         self.settle()?;
         tenures.refresh(self.lab)?;
         thread::sleep(LOOK_ON);
-        let ((silence_ms, unanswered_ms), last_ns) =
-            if expected == Expected::Stays { (silence(), None) } else { moved };
+        let (gaps, last_ns) = if expected == Expected::Stays { (Gaps::of(prober), None) } else { moved };
         let gap_ns = next_ns.zip(last_ns).map(|(next, last)| next as f64 - last as f64);
         let first = first.or_else(|| prober.first_of_others(held_by, fault_ns));
         let answers = prober.answers();
@@ -250,8 +276,7 @@ impl Bench<'_> {
             fault_ns,
             end_ns: boottime_ns(),
             answered_ms: first.map(|first| (first.received_ns - fault_ns) as f64 / 1e6),
-            silence_ms,
-            unanswered_ms,
+            gaps,
             gap_ms: gap_ns.map(|ns| ns / 1e6),
             dropped: grown(&dropped, &self.dropped()?),
             lapses: grown(&lapses, &self.lapses()),
@@ -265,7 +290,7 @@ impl Bench<'_> {
         let of = |value: fn(&Seen) -> Option<f64>| Quantiles::of(all.iter().filter_map(value).collect());
         let answered_ms = of(|seen| seen.answered_ms);
         let odd = |seen: &&(usize, &Seen)| match expected {
-            Expected::Stays => seen.1.silence_ms > SILENCE_TOLD_MS,
+            Expected::Stays => seen.1.gaps.silence_ms > SILENCE_TOLD_MS,
             _ => seen.1.answered_ms.is_some_and(|ms| ms > 2.0 * answered_ms.p50),
         };
         let numbered: Vec<(usize, &Seen)> = all.iter().enumerate().collect();
@@ -274,8 +299,7 @@ impl Bench<'_> {
             Outlier {
                 run,
                 answered_ms: seen.answered_ms,
-                silence_ms: seen.silence_ms,
-                unanswered_ms: seen.unanswered_ms,
+                gaps: seen.gaps,
                 stall_ms: machine.stalled_ms(seen.fault_ns, until_ns),
             }
         });
@@ -291,8 +315,10 @@ impl Bench<'_> {
             moved: if expected == Expected::Stays { moved } else { 0 },
             answered_ms,
             double_answers: all.iter().map(|seen| seen.verdict.double()).sum(),
-            longest_silence_ms: of(|seen| Some(seen.silence_ms)),
-            longest_unanswered_ms: of(|seen| Some(seen.unanswered_ms)),
+            longest_silence_ms: of(|seen| Some(seen.gaps.silence_ms)),
+            longest_unanswered_ms: of(|seen| Some(seen.gaps.unanswered_ms)),
+            longest_wait_ms: of(|seen| Some(seen.gaps.wait_ms)),
+            longest_unasked_ms: of(|seen| Some(seen.gaps.unasked_ms)),
             gate_gap_ms: of(|seen| seen.gap_ms),
             gate_dropped: all.iter().map(|seen| seen.dropped).sum(),
             lease_lapses: all.iter().map(|seen| seen.lapses).sum(),
@@ -407,14 +433,6 @@ fn holder_of(all: &[Status]) -> Option<String> {
 /// By how much the counts of those that are in both have grown.
 fn grown(before: &BTreeMap<String, u64>, after: &BTreeMap<String, u64>) -> u64 {
     after.iter().filter_map(|(name, count)| Some(count.saturating_sub(*before.get(name)?))).sum()
-}
-
-/// The longest time between two answers.
-fn silence_ms(prober: &Prober) -> f64 {
-    let answers = prober.answers();
-    let received = answers.iter().map(|answer| answer.received_ns);
-    let longest_ns = received.clone().zip(received.skip(1)).map(|(one, next)| next - one).max();
-    longest_ns.unwrap_or(0) as f64 / 1e6
 }
 
 /// How a node's daemon is started.
