@@ -12,7 +12,7 @@ use tracing_appender::non_blocking::NonBlockingBuilder;
 use tracing_subscriber::EnvFilter;
 
 use crate::exit::Exit;
-use crate::sys::realtime;
+use crate::sys::{realtime, resident};
 use crate::{runtime, start, witness};
 
 /// Lines that wait to be written; more are lost. Each has its place in memory from the start on, 32 bytes.
@@ -67,6 +67,10 @@ pub fn run() -> ExitCode {
         .with_writer(log)
         .with_ansi(false)
         .init();
+    if arguments.witness {
+        // Else only once the configuration has said so.
+        resident::keep_little();
+    }
     // A core dump would hold the cluster's keys.
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
         tracing::warn!(%error, "a core dump of this process would hold the cluster's keys: allow none");

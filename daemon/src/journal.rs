@@ -11,22 +11,24 @@ use crate::sys::clock::wall_ns;
 
 /// Events that are kept.
 const KEPT_MAX: usize = 10_000;
+/// The same on a witness: each takes some 400 bytes.
+const KEPT_MAX_OF_WITNESS: usize = 1_000;
 
 /// The daemon's events.
 pub struct Journal {
     kept: VecDeque<Arc<EventRecord>>,
+    kept_max: usize,
     news: broadcast::Sender<Arc<EventRecord>>,
     told: u64,
 }
 
-impl Default for Journal {
-    /// An empty one.
-    fn default() -> Self {
-        Self { kept: VecDeque::new(), news: broadcast::channel(LAG_MAX).0, told: 0 }
-    }
-}
-
 impl Journal {
+    /// An empty one.
+    pub fn new(is_witness: bool) -> Self {
+        let kept_max = if is_witness { KEPT_MAX_OF_WITNESS } else { KEPT_MAX };
+        Self { kept: VecDeque::new(), kept_max, news: broadcast::channel(LAG_MAX).0, told: 0 }
+    }
+
     /// Where followers listen.
     pub fn news(&self) -> broadcast::Sender<Arc<EventRecord>> {
         self.news.clone()
@@ -38,7 +40,7 @@ impl Journal {
         event.seq = self.told;
         event.wall = rfc3339(wall_ns());
         let event = Arc::new(event);
-        if self.kept.len() == KEPT_MAX {
+        if self.kept.len() == self.kept_max {
             self.kept.pop_front();
         }
         self.kept.push_back(Arc::clone(&event));
@@ -109,7 +111,7 @@ mod tests {
 
     #[test]
     fn keeps_the_newest() {
-        let mut journal = Journal::default();
+        let mut journal = Journal::new(false);
         for _ in 0..KEPT_MAX + 5 {
             journal.tell(event("peer_up"));
         }

@@ -219,7 +219,7 @@ pub fn start_with(
     let failover = failover(seat)
         .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for failover: {error}")))?;
     warnings.extend(ring::warning(&config));
-    let journal = Journal::default();
+    let journal = Journal::new(config.own().witness());
     let socket = config.cluster().control();
     let source = KeySource {
         files: KeyFiles::of(config.cluster().authkey()),

@@ -19,8 +19,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// Nothing here takes longer, on a machine that has much else to do.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What a witness may have in memory. Code that is compiled for tests is larger than what is installed.
-const RSS_MAX_BYTES: u64 = if cfg!(debug_assertions) { 20_000_000 } else { 15_000_000 };
+/// What a witness may have in memory.
+const RSS_MAX_BYTES: u64 = 15_000_000;
 /// Services that are described, and changes of all of them.
 const SERVICES: usize = 50;
 const CHANGES: usize = 20;

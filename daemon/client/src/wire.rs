@@ -108,7 +108,7 @@ pub enum Code {
     Exists,
     /// The process is not in the group.
     NotMember,
-    /// There is no room in the group, or on this node.
+    /// There is no room in the group, or on this node; on a witness there never is.
     Full,
     /// Longer than may be.
     TooLong,

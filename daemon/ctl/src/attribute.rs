@@ -123,7 +123,7 @@ pub(crate) fn set(
 /// Prints them, the lasting ones first.
 pub(crate) fn list(cluster: &Cluster<'_>, node: Option<&str>) -> Result<Exit, Failure> {
     let node = node.map(|node| known(cluster, node)).transpose()?;
-    let (desired, (_, status)) = (cluster.desired()?, cluster.present()?);
+    let (status, desired) = (cluster.seen()?, cluster.desired()?);
     let lasting = desired.nodes.iter().map(|node| (&node.name, &node.attributes, false));
     let known = || status.iter().flat_map(|status| &status.nodes);
     // What agents have written down for good stands in no file.

@@ -51,7 +51,17 @@ impl Cluster<'_> {
         Ok((report, status))
     }
 
-    /// The same where nothing can be said without it.
+    /// What is true now, if that is known yet. A witness will never know, and that must not look like nothing.
+    pub(crate) fn seen(&self) -> Result<Option<Status>, Failure> {
+        match self.present()? {
+            (report, _) if report.standing == FailoverReport::UNSEEN => {
+                Err(Failure::NotKnownYet { standing: report.standing })
+            }
+            (_, status) => Ok(status),
+        }
+    }
+
+    /// The report and what is true, where nothing can be said without that.
     pub(crate) fn known_present(&self) -> Result<(FailoverReport, Status), Failure> {
         match self.present()? {
             (report, Some(status)) => Ok((report, status)),

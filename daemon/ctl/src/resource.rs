@@ -207,11 +207,11 @@ struct Shown {
 }
 
 fn show(cluster: &Cluster<'_>, name: &str) -> Result<Exit, Failure> {
-    let desired = cluster.desired()?;
+    let (status, desired) = (cluster.seen()?, cluster.desired()?);
     let (text, _) = crate::desired::current(cluster.socket)?;
     let mut draft = Draft::parse(&text).map_err(|error| refused(&error))?;
     let list = draft.list_of(name).ok_or_else(|| Failure::no_such_resource(name, &draft.names()))?;
-    let mut places = cluster.present()?.1.map(|status| rows(&desired, &status)).unwrap_or_default();
+    let mut places = status.map(|status| rows(&desired, &status)).unwrap_or_default();
     places.retain(|row| row.is_of(name));
     let constraints = crate::constraint::about(&desired, name).into_iter().map(|row| row.name).collect();
     let shown = Shown { places, text: draft.excerpt(list, name), constraints };
@@ -274,7 +274,7 @@ fn cleanup(
         None => drop(cluster.client()?.cleanup(None, node)?),
         Some(name) => {
             // What is not configured any more may have failed too.
-            let (desired, (_, status)) = (cluster.desired()?, cluster.known_present()?);
+            let ((_, status), desired) = (cluster.known_present()?, cluster.desired()?);
             let mut own: Vec<String> =
                 rows(&desired, &status).iter().filter(|row| row.is_of(name)).map(Row::own).collect();
             own.dedup();

@@ -48,6 +48,10 @@ impl Cleaning {
 impl Worker {
     /// Failures are forgotten at once; that they stay so takes the disks.
     pub(super) fn clean_up(&mut self, resource: Option<String>, node: Option<String>, reply: Reply) {
+        if self.is_witness {
+            // It could not tell when that is written down.
+            return drop(reply.send(Err(ErrorReply::new(code::WRONG_STATE, EXCUSE))));
+        }
         let slot = match node.as_ref().map(|node| self.slot(node)).transpose() {
             Ok(slot) => slot,
             Err(error) => return drop(reply.send(Err(error))),

@@ -414,6 +414,8 @@ impl Worker {
                 Output::Renew { view } => self.teller.tell(Said::Renew { view }),
                 Output::Unwatched => self.teller.tell(Said::Unwatched),
                 Output::Released => self.teller.tell(Said::Released),
+                // What others run would crowd its own events out.
+                Output::Told(told) if self.is_witness && !matches!(told, failover::Told::Fenced { .. }) => {}
                 Output::Told(told) => self.teller.tell(Said::Told(told)),
             }
         }

@@ -236,6 +236,7 @@ impl RingPlane {
         }));
         let worker = Worker {
             node: config.own().id(),
+            is_witness: config.own().witness(),
             ring: Ring::new(
                 own,
                 Params { payload, ..params(config.ring().totem(), most, config.nodes().len() - 1) },

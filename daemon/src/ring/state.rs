@@ -105,6 +105,8 @@ pub(super) struct StateSeat {
     failover: FailoverDoor,
     /// The last version that was shown there before it was committed.
     ahead: Place,
+    /// Its disk gets changes as they are: to pack one takes more memory than the change.
+    is_witness: bool,
 }
 
 impl StateSeat {
@@ -144,13 +146,14 @@ impl StateSeat {
         let life = getrandom::u64().map_err(RingError::Life)?;
         let own = config.own().slot();
         let mut seat = state::Config { next, ..state::Config::new(own, life, electorate) };
-        if config.own().witness() {
+        let is_witness = config.own().witness();
+        if is_witness {
             seat.history_bytes = STATE_HISTORY_BYTES_OF_WITNESS;
         }
         let replica = Replica::new(seat, record);
         let now = Arc::new(Mutex::new(now(&replica, &store)));
         let failover = spec.failover.clone();
-        Ok(Self { replica, store, waiting: BTreeMap::new(), now, failover, ahead: Place::NONE })
+        Ok(Self { replica, store, waiting: BTreeMap::new(), now, failover, ahead: Place::NONE, is_witness })
     }
 
     /// The copy for readers.
@@ -205,7 +208,7 @@ impl StateSeat {
                         self.ahead = last.version;
                         self.failover.tell(News::Ahead(Arc::clone(last)));
                     }
-                    self.store.write(record, self.replica.may_pack());
+                    self.store.write(record, self.replica.may_pack() && !self.is_witness);
                 }
                 Output::Committed { .. } => {
                     if let Some(entry) = self.replica.committed() {

@@ -48,6 +48,8 @@ const PAUSE: Duration = Duration::from_micros(50);
 /// What the thread works on.
 pub(super) struct Worker {
     pub(super) node: u8,
+    /// It hands on what is said in groups, and has nobody in one.
+    pub(super) is_witness: bool,
     pub(super) ring: Ring,
     pub(super) groups: Groups,
     pub(super) state: StateSeat,
@@ -462,6 +464,11 @@ impl Worker {
         }
         match request {
             Request::Hello { .. } => {}
+            Request::Join { .. } if self.is_witness => {
+                let text =
+                    "this node is a witness, and serves no process groups: run the program on another node";
+                refuse(client, kind::JOIN, Code::Full, text.to_owned());
+            }
             Request::Join { group } => {
                 let Some(group) = Name::new(group) else { return };
                 match self.groups.join(&group, pid) {

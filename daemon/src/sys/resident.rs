@@ -1,15 +1,30 @@
 //! What the process holds in memory, and what it gives back of it.
 
-use std::fs;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::OnceLock;
+use std::{fs, io};
+
+use rustix::ioctl::opcode::read_write;
+use rustix::mm::{UserfaultfdFlags, userfaultfd};
 
 /// So much may be free at the end of a heap, in bytes.
 const SPARE_BYTES_MAX: i32 = 32 << 10;
 /// A block of so many bytes has pages of its own.
 const OWN_PAGES_FROM: i32 = 32 << 10;
 
-/// From now on long blocks go back to the system when they are freed, at the price of two system calls each. By itself the library keeps
-/// more with each long block that it has seen, in the heap of each thread, and a trim does not shorten those of other threads (mallopt(3)).
+/// From now on the process holds little more than it uses, at the price of more system calls and page faults.
 pub fn keep_little() {
+    static WATCHED: OnceLock<Option<OwnedFd>> = OnceLock::new();
+    WATCHED.get_or_init(|| {
+        return_long_blocks();
+        let watched = map_by_pages();
+        watched.inspect_err(|error| tracing::info!(%error, "some megabytes more of code stay in memory")).ok()
+    });
+}
+
+/// Long blocks go back to the system when they are freed. By itself the library keeps more with each one that it has seen, in the heap of each
+/// thread, and a trim does not shorten those of other threads (mallopt(3)).
+fn return_long_blocks() {
     let settings = [
         (libc::M_MMAP_THRESHOLD, OWN_PAGES_FROM),
         (libc::M_TRIM_THRESHOLD, SPARE_BYTES_MAX),
@@ -19,6 +34,36 @@ pub fn keep_little() {
         // SAFETY: no memory is passed.
         unsafe { libc::mallopt(setting, bytes) };
     }
+}
+
+/// For as long as the descriptor lives, only those pages of the program's files are mapped that are touched. By itself the kernel maps 64 KiB
+/// to 2 MiB around each, and where memory is locked all of that stays.
+///
+/// It leaves that out where writes are tracked (ioctl_userfaultfd(2), Linux 6.7 on). There are none, so nothing is ever told or waited for.
+fn map_by_pages() -> io::Result<OwnedFd> {
+    // Of <linux/userfaultfd.h>.
+    const API: u8 = 0xaa;
+    const USER_MODE_ONLY: u32 = 1;
+    const FEATURE_WP_ASYNC: u64 = 1 << 15;
+    const REGISTER_MODE_WP: u64 = 1 << 1;
+
+    fn ask<const WORDS: usize>(faults: &OwnedFd, number: u8, mut words: [u64; WORDS]) -> io::Result<()> {
+        let request = read_write::<[u64; WORDS]>(API, number);
+        // SAFETY: the request tells the size of the words, and the kernel knows none of another size than it reads and writes.
+        let done = unsafe { libc::ioctl(faults.as_raw_fd(), request as _, words.as_mut_ptr()) };
+        if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+
+    // SAFETY: nobody is given the descriptor who would fill pages by it.
+    let faults = unsafe {
+        userfaultfd(UserfaultfdFlags::CLOEXEC | UserfaultfdFlags::from_bits_retain(USER_MODE_ONLY))
+    }?;
+    // UFFDIO_API, then UFFDIO_REGISTER.
+    ask(&faults, 0x3f, [API.into(), FEATURE_WP_ASYNC, 0])?;
+    for (start, length) in unchanged(&fs::read_to_string("/proc/self/smaps")?) {
+        ask(&faults, 0, [start as u64, length as u64, REGISTER_MODE_WP, 0])?;
+    }
+    Ok(faults)
 }
 
 /// Gives back what only a start has needed: free memory between what is used, which came from reading kernel programs,

@@ -34,6 +34,8 @@ const FORMAT_WHOLE: u32 = 1;
 const ROW_HEAD: usize = 64;
 /// A row of up to so many bytes is not cut: one more write would cost more than its empty pages.
 const ROW_WHOLE: usize = 16 * 1024;
+/// No row has more bytes: the database holds one in memory whole, whatever its cache may have.
+const ROW_MAX: usize = 64 * 1024;
 
 const ABOUT: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("ringbeat state");
 const CHANGES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("changes");
@@ -101,12 +103,15 @@ impl StoreFile {
                 }
                 for entry in next.iter().filter(|entry| self.versions.binary_search(&entry.version).is_err())
                 {
-                    let mut bytes = entry.to_bytes();
-                    if may_pack && let Some(packed) = Entry::packed(&bytes) {
-                        (bytes, format) = (packed, FORMAT);
-                    }
-                    for (number, piece) in (0..).zip(pieces(&bytes)) {
-                        changes.insert(&*piece_key(&entry.version, number), piece)?;
+                    let bytes = match may_pack.then(|| Entry::packed(&entry.to_bytes())).flatten() {
+                        Some(packed) => {
+                            format = FORMAT;
+                            Buf::chain(Bytes::new(), packed)
+                        }
+                        None => Buf::chain(entry.head(), entry.change.value.clone()),
+                    };
+                    for (number, piece) in (0..).zip(pieces(bytes)) {
+                        changes.insert(&*piece_key(&entry.version, number), &*piece)?;
                         if number > 0 {
                             format = format.max(FORMAT_PIECES);
                         }
@@ -247,11 +252,11 @@ fn key(version: &Place) -> BytesMut {
 }
 
 /// A change in few pieces that fill their pages, the longest first: each is one write for the disk, at a place of its own.
-fn pieces(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn pieces(mut bytes: impl Buf) -> impl Iterator<Item = Bytes> {
     std::iter::from_fn(move || {
-        let row = bytes.len() + ROW_HEAD;
-        let length = if row <= ROW_WHOLE { bytes.len() } else { (1 << row.ilog2()) - ROW_HEAD };
-        bytes.split_off(..length).filter(|piece| !piece.is_empty())
+        let row = (bytes.remaining() + ROW_HEAD).min(ROW_MAX);
+        let length = if row <= ROW_WHOLE { bytes.remaining() } else { (1 << row.ilog2()) - ROW_HEAD };
+        (length > 0).then(|| bytes.copy_to_bytes(length))
     })
 }
 
@@ -385,10 +390,11 @@ mod tests {
 
     #[test]
     fn pieces_fill_their_pages() {
-        let rows = |bytes: usize| pieces(&vec![0; bytes]).map(|it| it.len() + ROW_HEAD).collect::<Vec<_>>();
+        let rows = |bytes: usize| pieces(&*vec![0; bytes]).map(|it| it.len() + ROW_HEAD).collect::<Vec<_>>();
         assert_eq!(rows(9000), [9064]);
         assert_eq!(rows(65_536), [65_536, 128]);
         assert_eq!(rows(100_000), [65_536, 32_768, 1888]);
+        assert_eq!(rows(140_000), [65_536, 65_536, 9120]);
     }
 
     #[test]

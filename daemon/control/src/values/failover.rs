@@ -26,7 +26,7 @@ pub struct FailoverReport {
 }
 
 impl FailoverReport {
-    /// The standing on a witness for which the desired state is too long. To ask it again does not help.
+    /// The standing on a witness, which does not read the desired state. To ask it again does not help.
     pub const UNSEEN: &str = "unseen";
 }
 

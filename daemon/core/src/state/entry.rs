@@ -9,6 +9,7 @@
 //! Little-endian words of 64 bits.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -109,7 +110,8 @@ impl Change {
         CHANGE + self.author.len() + self.reason.len() + self.value.len()
     }
 
-    fn put(&self, bytes: &mut BytesMut) {
+    /// Appends all that stands before the value.
+    fn put_head(&self, bytes: &mut BytesMut) {
         self.from.put(bytes);
         bytes.put_u64_le(self.time_ms);
         bytes.put_u16_le(self.author.len() as u16);
@@ -117,7 +119,6 @@ impl Change {
         bytes.put_u32_le(self.value.len() as u32);
         bytes.put_slice(self.author.as_bytes());
         bytes.put_slice(self.reason.as_bytes());
-        bytes.put_slice(&self.value);
     }
 
     fn take(bytes: &mut Bytes) -> Option<Self> {
@@ -138,7 +139,8 @@ impl Change {
     /// As bytes.
     pub(super) fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(self.len());
-        self.put(&mut bytes);
+        self.put_head(&mut bytes);
+        bytes.put_slice(&self.value);
         bytes.freeze()
     }
 
@@ -171,12 +173,12 @@ pub struct Entry {
 }
 
 impl Entry {
-    fn put(&self, bytes: &mut BytesMut) {
+    fn put_head(&self, bytes: &mut BytesMut) {
         self.version.put(bytes);
         bytes.put_u64_le(self.origin.slot.into());
         bytes.put_u64_le(self.origin.life);
         bytes.put_u64_le(self.origin.number);
-        self.change.put(bytes);
+        self.change.put_head(bytes);
     }
 
     /// Bytes of the entry that begins so, as far as these tell: first those of its head. None: no entry is so long.
@@ -202,7 +204,15 @@ impl Entry {
     /// As bytes, for the disk.
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(ENTRY + self.change.len());
-        self.put(&mut bytes);
+        self.put_head(&mut bytes);
+        bytes.put_slice(&self.change.value);
+        bytes.freeze()
+    }
+
+    /// Those of them that stand before the value.
+    pub fn head(&self) -> Bytes {
+        let mut bytes = BytesMut::new();
+        self.put_head(&mut bytes);
         bytes.freeze()
     }
 
@@ -276,13 +286,14 @@ impl History {
     }
 
     /// What a node lacks whose last change is one of these; everything if it is none of them.
-    pub(super) fn since(&self, versions: impl Iterator<Item = Place>) -> Bytes {
+    /// It comes in parts, none of them empty, which share the values' bytes.
+    pub(super) fn since(&self, versions: impl Iterator<Item = Place>) -> VecDeque<Bytes> {
         let known = versions.map(|version| self.position(version)).min().flatten();
-        let mut bytes = BytesMut::new();
-        known.map_or(Place::NONE, |position| self.0[position].version).put(&mut bytes);
-        let from = known.map_or(0, |position| position + 1);
-        self.0[from..].iter().for_each(|entry| entry.put(&mut bytes));
-        bytes.freeze()
+        let mut place = BytesMut::new();
+        known.map_or(Place::NONE, |position| self.0[position].version).put(&mut place);
+        let lacking = &self.0[known.map_or(0, |position| position + 1)..];
+        let changes = lacking.iter().flat_map(|entry| [entry.head(), entry.change.value.clone()]);
+        std::iter::once(place.freeze()).chain(changes).filter(|part| !part.is_empty()).collect()
     }
 
     /// What stays of it beside what [`History::since`] gave from this place on. None if that does not go on from here.
@@ -335,6 +346,10 @@ mod tests {
     use crate::state::arrival::Arrival;
 
     impl History {
+        fn given(&self, versions: impl Iterator<Item = Place>) -> Bytes {
+            self.since(versions).into_iter().flatten().collect()
+        }
+
         /// With what was given, in one piece.
         fn with(&self, given: Bytes) -> Option<Self> {
             self.with_pieces(&given, usize::MAX, STATE_HISTORY_BYTES_MAX)
@@ -389,7 +404,7 @@ mod tests {
     #[test]
     fn a_history_comes_in_any_pieces_and_only_whole() {
         let all: History = [9, 0, 300, 1].into_iter().zip(1..).map(|(bytes, at)| entry(at, bytes)).collect();
-        let (given, lagging) = (all.since([place(1)].into_iter()), history(1..=1));
+        let (given, lagging) = (all.given([place(1)].into_iter()), history(1..=1));
         for piece in 1..=given.len() {
             assert_eq!(lagging.with_pieces(&given, piece, usize::MAX), Some(all.clone()), "{piece}");
         }
@@ -426,7 +441,7 @@ mod tests {
         assert_eq!(full.entries()[2].change.from, place(2), "none is missing between them");
         // Whoever lags has one that is remembered nowhere else, or none.
         for lagging in [all(2), all(50)] {
-            assert_eq!(lagging.with(full.since([lagging.version()].into_iter())), Some(full.clone()));
+            assert_eq!(lagging.with(full.given([lagging.version()].into_iter())), Some(full.clone()));
         }
         let next = full.entries().iter().cloned().chain([entry(100, 9), noted(101)]).collect::<History>();
         assert_eq!(next.entries().len(), 5);
@@ -436,19 +451,19 @@ mod tests {
     fn who_lags_gets_what_it_lacks() {
         let all = history(1..=9);
         let lagging = [history(1..=7), history(1..=4)];
-        let given = all.since(lagging.iter().map(History::version));
+        let given = all.given(lagging.iter().map(History::version));
         for history in &lagging {
             assert_eq!(history.with(given.clone()), Some(all.clone()));
         }
-        assert!(given.len() < all.since([Place::NONE].into_iter()).len());
+        assert!(given.len() < all.given([Place::NONE].into_iter()).len());
         // One that has something else gets everything.
         let mut other = history(1..=4);
         other.push(entry(12, 5));
-        let given = all.since([all.version(), other.version()].into_iter());
+        let given = all.given([all.version(), other.version()].into_iter());
         assert_eq!(other.with(given), Some(all));
         // Nothing can be what all agree on.
         assert_eq!(
-            other.with(History::default().since([other.version()].into_iter())),
+            other.with(History::default().given([other.version()].into_iter())),
             Some(History::default())
         );
     }

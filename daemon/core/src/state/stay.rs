@@ -1,5 +1,7 @@
 //! A view begins: its members tell what they have, and go on from one state.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
@@ -23,9 +25,10 @@ pub(super) struct Stay {
     pub(super) is_over: bool,
     tells: Vec<(u8, Tell)>,
     merge: Option<Merge>,
-    /// What the giver sends: all of it at the giver, what has come at the others.
-    given: Bytes,
-    sent: usize,
+    /// What the giver has yet to send, and whether it has begun.
+    given: VecDeque<Bytes>,
+    has_given: bool,
+    /// What has come of that, where it is lacking.
     received: Arrival,
     /// The state that was taken over.
     pub(super) taken_over: Place,
@@ -46,8 +49,8 @@ impl Stay {
             is_over: false,
             tells: Vec::new(),
             merge: None,
-            given: Bytes::new(),
-            sent: 0,
+            given: VecDeque::new(),
+            has_given: false,
             received: Arrival::default(),
             taken_over: Place::NONE,
             parts: vec![None; NODES_MAX],
@@ -146,9 +149,16 @@ impl Replica {
     /// Those who lag get the next piece.
     fn give(&mut self) {
         let stay = &mut self.stay;
-        if stay.sent < stay.given.len() {
-            let piece = Piece::of(&stay.given, stay.sent, self.piece);
-            stay.sent += piece.bytes.len();
+        let (mut bytes, most) = (Vec::new(), self.piece.max(1));
+        while bytes.len() < most
+            && let Some(part) = stay.given.front_mut()
+        {
+            bytes.extend_from_slice(&part.split_to(part.len().min(most - bytes.len())));
+            stay.given.pop_front_if(|part| part.is_empty());
+        }
+        if !bytes.is_empty() {
+            let goes_on = std::mem::replace(&mut stay.has_given, true);
+            let piece = Piece { goes_on, more: !stay.given.is_empty(), bytes: bytes.into() };
             self.submit(&Message::Give(piece), false);
         }
     }
@@ -176,7 +186,6 @@ impl Replica {
                     None => return self.stay.standing = Standing::Short(Short::Unreadable),
                 }
             }
-            self.stay.given = Bytes::new();
             self.agree();
         }
     }

@@ -338,6 +338,10 @@ impl World {
             Event::Desired(slot, life) => {
                 let mut value = Desired::clone(self.desired());
                 value.notes.memory = self.memory.clone();
+                if self.plan.witness == Some(slot) {
+                    // It reads none.
+                    value = Desired::default();
+                }
                 let (version, value) = (self.version << 32 | self.noted, Arc::new(value));
                 let blind = if self.is_calm { 0 } else { self.plan.blind };
                 let is_blind = (blind | self.plan.outdated) >> slot & 1 != 0 && self.version != 0;

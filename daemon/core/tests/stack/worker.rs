@@ -345,6 +345,8 @@ impl World {
     fn committed(&mut self, slot: u8, entry: &Entry) {
         let version = Version { view: entry.version.view, index: entry.version.index };
         let Some(value) = self.upper.story.value(&entry.change.value).cloned() else { return };
+        // A witness reads none.
+        let value = if self.upper.story.witness == Some(slot) { Arc::default() } else { value };
         let worker = &mut self.part_of(slot).worker;
         worker.fencer.configure(Arc::clone(&value));
         worker.watchdog_ms = value.cluster.stonith_watchdog_timeout_ms;

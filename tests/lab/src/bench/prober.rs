@@ -80,7 +80,7 @@ impl Prober {
     /// Asks all nodes of the lab for this address, when the daemons leave it a processor.
     pub(crate) fn start(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
         let mut prober = Self::idle(lab, address)?;
-        prober.spawn(PRIORITY, |shared| shared.ask(EVERY_NS, || {}));
+        prober.spawn(PRIORITY, |shared| shared.ask(clock_gettime(ClockId::Monotonic), EVERY_NS, || {}));
         prober.spawn(PRIORITY, Shared::hear);
         Ok(prober)
     }
@@ -89,11 +89,13 @@ impl Prober {
     /// a kernel that is not preempted keeps one for milliseconds when it takes a crashed node's network down.
     pub(crate) fn insist(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
         let mut prober = Self::idle(lab, address)?;
-        let cores = cores().min(2);
+        let (cores, begin) = (cores().min(2), clock_gettime(ClockId::Monotonic));
         for core in 0..cores {
             prober.spawn(INSISTENT_PRIORITY, move |shared| {
                 let _ = pin_to(core);
-                shared.ask(EVERY_NS * cores as u64, || shared.hear_at_once());
+                shared.ask(after(begin, EVERY_NS * core as u64), EVERY_NS * cores as u64, || {
+                    shared.hear_at_once()
+                });
             });
         }
         Ok(prober)
@@ -200,8 +202,7 @@ fn longest_wait_ns(asked: &[u64], received: &[u64]) -> u64 {
 }
 
 impl Shared {
-    fn ask(&self, every_ns: u64, then: impl Fn()) {
-        let mut at = clock_gettime(ClockId::Monotonic);
+    fn ask(&self, mut at: Timespec, every_ns: u64, then: impl Fn()) {
         while !self.stop.load(Ordering::Relaxed) {
             let number = self.rounds.fetch_add(1, Ordering::Relaxed) as u16;
             let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
@@ -213,11 +214,10 @@ impl Shared {
                 let _ = self.out.send(&request(self.address, *node, number, sent_ns));
             }
             then();
-            at = after(at, every_ns);
             let now = clock_gettime(ClockId::Monotonic);
-            if (now.tv_sec, now.tv_nsec) > (at.tv_sec, at.tv_nsec) {
-                // What was missed is missed.
-                at = now;
+            // What was missed is missed; two threads stay in their turns.
+            while (at.tv_sec, at.tv_nsec) <= (now.tv_sec, now.tv_nsec) {
+                at = after(at, every_ns);
             }
             let _ = clock_nanosleep_absolute(ClockId::Monotonic, &at);
         }

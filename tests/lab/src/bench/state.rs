@@ -144,7 +144,7 @@ fn changes(lab: &Lab, runs: usize, text: fn(usize) -> String, stores: &[&str]) -
 }
 
 /// Comments that have nothing in common with those of another run.
-fn text(run: usize) -> String {
+pub(crate) fn text(run: usize) -> String {
     let lines = (0..)
         .map(|line: u64| format!("# {:016x}\n", (line + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ run as u64));
     let mut text = lines.take(STATE_BYTES / 19).collect::<String>();

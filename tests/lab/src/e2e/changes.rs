@@ -13,7 +13,7 @@ use super::{
     address::{LONG, holder},
     expect::{PATIENCE, client, quiet, status, wait},
     quorum::Watch,
-    services::{is_at_rest, report, runs_on},
+    services::{report, runs_on},
     views::configure,
 };
 use crate::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::failover::services::apply, web};
@@ -21,7 +21,6 @@ use crate::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::failover::ser
 pub(super) const TESTS: &[Test] = &[
     Test { name: "changes/nodes", needs: ALL, timeout: LONG, run: nodes },
     Test { name: "changes/votes", needs: ALL, timeout: LONG, run: votes },
-    Test { name: "changes/small_witness", needs: ALL, timeout: LONG, run: small_witness },
     Test { name: "changes/witness", needs: ALL, timeout: LONG, run: witness },
     Test { name: "changes/desired", needs: ALL, timeout: LONG, run: desired },
     Test { name: "changes/refused", needs: ALL, timeout: LONG, run: refused },
@@ -198,76 +197,6 @@ fn witness(ctx: &mut Ctx) -> Result<()> {
     let other = if held == "n1" { "n2" } else { "n1" };
     wait("the other one serves", || Ok(holder(&lab)? == other))?;
     watch.judge(lab)
-}
-
-/// A hundred changes of 64 KiB, and a question about them.
-fn small_witness(ctx: &mut Ctx) -> Result<()> {
-    const RSS_MAX_BYTES: u64 = 15_000_000;
-    const WEB: &str =
-        "[[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
-    let lab = Lab::up(ctx.spec())?;
-    let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
-    // Its program comes from the disk, as after a boot. Of a file that was just written the kernel maps megabytes that nobody has touched.
-    let program = lab.dir().join("ringbeatd");
-    let install = format!(
-        "strip -o {program:?} $(command -v ringbeatd) && sync {program:?} && dd if={program:?} iflag=nocache count=0"
-    );
-    let installed = n3.output("sh", &["-c", &install])?;
-    ensure!(installed.status.success(), "{installed:?}");
-    for node in lab.nodes() {
-        configure(&node, |text| text.replace("name = \"n3\"", "name = \"n3\"\nwitness = true"))?;
-        let prefix = ["sh", "-c", &format!("exec {program:?} --witness \"$@\"")].map(str::to_owned).to_vec();
-        node.start(&StartOptions {
-            prefix: if node.name() == "n3" { prefix } else { Vec::new() },
-            ..StartOptions::default()
-        })?;
-        node.wait_ready(PATIENCE)?;
-    }
-    apply(&n1, WEB)?;
-    let status = format!("/proc/{}/status", n3.daemon()?.map_or(0, |daemon| daemon.pid));
-    quiet();
-    // proc_pid_clear_refs(5): the peak counts from here. A start takes more, to load the kernel's programs.
-    std::fs::write(status.replace("status", "clear_refs"), "5")?;
-    let memory = |after: &str| -> Result<(u64, u64)> {
-        let status = std::fs::read_to_string(&status)?;
-        let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-        let peak = peak.unwrap_or_default().parse::<u64>()? << 10;
-        quiet();
-        let rest = client(&n3)?.stats()?.rss_kib << 10;
-        ctx.step(&format!(
-            "after {after} the witness has {rest} bytes in memory, and had {peak} at the most"
-        ));
-        Ok((rest, peak))
-    };
-    let text = |run| crate::bench::state::resources(run) + WEB;
-    let mut version = client(&n1)?.state(None)?.version;
-    for run in 0..100 {
-        version = Some(client(&n1)?.propose(version.as_deref(), "test", "history", &text(run))?.version);
-        wait("the witness has it", || Ok(client(&n3)?.state(None)?.version == version))?;
-    }
-    apply(&n1, &text(100))?;
-    wait("it has the last one", || Ok(client(&n3)?.state(None)?.version != version))?;
-    for words in [&["resources"][..], &["node", "standby", "n1", "--wait"]] {
-        let (code, told) = super::state::command(&n3, words)?;
-        ensure!(code != 0 && told.contains("ask a node that runs resources"), "{words:?}: {told}");
-    }
-    ensure!(!client(&n1)?.state(None)?.value.unwrap_or_default().contains("standby"));
-    ensure!(super::state::command(&n3, &["fence", "history"])?.0 == 0);
-    ensure!(memory("a hundred changes of 64 KiB")?.1 <= RSS_MAX_BYTES);
-    let long = text(0);
-    let short = long[..(8 << 10) - WEB.len()].rsplit_once("[[resource]]").unwrap_or_default().0;
-    apply(&n1, &format!("{short}{WEB}"))?;
-    wait("it knows that all is as it is wanted", || {
-        Ok(client(&n3)?.failover()?.status.is_some() && runs_on(&n3, "web")?.len() == 1 && is_at_rest(&n3)?)
-    })?;
-    ensure!(memory("questions about 8 KiB")?.1 <= RSS_MAX_BYTES);
-    // What it has yet to take waits in memory, and how much that is is a matter of timing.
-    version = client(&n1)?.state(None)?.version;
-    for run in 0..100 {
-        version = Some(client(&n1)?.propose(version.as_deref(), "test", "flood", &text(run))?.version);
-    }
-    wait("it is small again", || Ok(memory("a hundred changes without a pause")?.0 <= RSS_MAX_BYTES))?;
-    lab.down()
 }
 
 /// The desired state names a node that is new, and goes on naming it when that has gone: on every disk, and after a restart of all.

@@ -47,6 +47,7 @@ mod upgrade;
 mod validation;
 mod views;
 mod wire;
+mod witness;
 
 use std::time::Duration;
 
@@ -167,6 +168,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         views::TESTS,
         quorum::TESTS,
         changes::TESTS,
+        witness::TESTS,
         state::TESTS,
         interface::TESTS,
         services::TESTS,

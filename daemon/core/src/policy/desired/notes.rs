@@ -13,6 +13,8 @@ use super::memory::Memory;
 
 /// The line between the text and the notes.
 const LINE: &str = "\n#=== what agents have written down; the cluster keeps it ===\n";
+/// The line that each fencing begins with.
+const FENCING: &str = "\n[[memory.fencing]]\n";
 /// Notes of the whole cluster, or of one node.
 pub const NOTES_MAX: usize = 256;
 
@@ -41,6 +43,11 @@ impl Notes {
     pub fn join(text: &str, notes: &str) -> String {
         let (text, _) = Self::split(text);
         if notes.is_empty() { text.to_string() } else { format!("{text}{LINE}{notes}") }
+    }
+
+    /// The fencings of what stands behind a text, and nothing else: they are written last, and the rest may be long.
+    pub fn fencings(notes: &str) -> &str {
+        memmem::find(notes.as_bytes(), FENCING.as_bytes()).map_or("", |at| &notes[at..])
     }
 
     /// One of a node, or of the whole cluster.
@@ -110,7 +117,10 @@ mod tests {
             fencings: vec![fencing],
         };
         let notes = Notes { memory, ..old };
-        assert_eq!(toml::from_str(&toml::to_string(&notes).expect("TOML")), Ok(notes));
+        let written = toml::to_string(&notes).expect("TOML");
+        let memory = Memory { fencings: notes.memory.fencings.clone(), ..Memory::default() };
+        assert_eq!(toml::from_str(Notes::fencings(&written)), Ok(Notes { memory, ..Notes::default() }));
+        assert_eq!(toml::from_str(&written), Ok(notes));
     }
 
     #[test]

@@ -1,0 +1,177 @@
+//! A witness stays small, whatever the others do, and leaves all but its vote to them.
+//!
+//! What its vote is worth is tested with the changes of nodes, and by the daemon's own tests.
+
+use std::fs;
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{
+    ALL, Ctx, Test,
+    address::LONG,
+    expect::{PATIENCE, client, quiet, wait},
+    services::{is_at_rest, runs_on},
+    state::command,
+    views::configure,
+};
+use crate::bench::{failover::services::apply, state};
+use crate::{Lab, Node, ProcessState, StartOptions};
+
+pub(super) const TESTS: &[Test] = &[
+    Test { name: "witness/small", needs: ALL, timeout: LONG, run: small },
+    Test { name: "witness/failures", needs: ALL, timeout: LONG, run: failures },
+    Test { name: "witness/refuses", needs: ALL, timeout: LONG, run: refuses },
+];
+
+/// What it may ever have in memory.
+const RSS_MAX_BYTES: u64 = 15_000_000;
+const WEB: &str =
+    "[[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
+const BROKEN: &str =
+    "[[resource]]\nname = 'broken'\nkind = 'service'\nparameters = { command = ['/nowhere'] }\n";
+
+/// From its start on, with the longest state that there can be, and when it has to catch up.
+fn small(ctx: &mut Ctx) -> Result<()> {
+    let lab = with_witness(ctx)?;
+    let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
+    let is_abreast = || Ok(client(&n3)?.failover()?.version == client(&n1)?.failover()?.version);
+    apply(&n1, WEB)?;
+    is_small(ctx, &n3, "its start")?;
+    for run in 0..100 {
+        apply(&n1, &(state::resources(run) + WEB))?;
+    }
+    wait("the witness has them", is_abreast)?;
+    is_small(ctx, &n3, "a hundred changes of 64 KiB")?;
+    let longest = |run| state::text(run).repeat(15) + &state::text(run)[..19 * 3000] + WEB + BROKEN;
+    // Then the text is there twice: as it was brought, and with the notes.
+    let is_noted = || {
+        let state = client(&n1)?.state(None)?;
+        Ok(state.written != state.version)
+    };
+    let file = lab.dir().join("longest.toml");
+    for run in 0..5 {
+        fs::write(&file, longest(run))?;
+        let (code, told) = command(&n1, &["config", "apply", "--force", &file.to_string_lossy()])?;
+        ensure!(code == 0, "{}", told.lines().last().unwrap_or_default());
+        client(&n1)?.cleanup(None, None)?;
+        wait("a failure is written down", is_noted)?;
+        wait("the witness has it", is_abreast)?;
+        quiet();
+    }
+    is_small(ctx, &n3, "five changes of a megabyte")?;
+    ensure!(command(&n3, &["config", "show"])?.1.contains(WEB));
+    is_small(ctx, &n3, "it has shown that")?;
+    n3.kill()?;
+    wait("the daemon is dead", || Ok(n3.daemon_state()? == ProcessState::Dead))?;
+    for run in 5..8 {
+        apply(&n1, &longest(run))?;
+    }
+    client(&n1)?.cleanup(None, None)?;
+    wait("a failure is written down", is_noted)?;
+    start_witness(&n3)?;
+    wait("the witness has caught up", is_abreast)?;
+    is_small(ctx, &n3, "a start three changes behind")?;
+    ctx.step("what it has been given is all that the other one gets");
+    lab.node("n2")?.stop(PATIENCE)?;
+    apply(&n1, &longest(8))?;
+    lab.crash("n1")?;
+    n3.stop(PATIENCE)?;
+    start_witness(&n3)?;
+    let n2 = lab.node("n2")?;
+    n2.start(&StartOptions::default())?;
+    n2.wait_ready(PATIENCE)?;
+    wait("it has the last change", || Ok(client(&n2)?.state(None)?.value == Some(longest(8))))?;
+    is_small(ctx, &n3, "it has given a megabyte")?;
+    lab.down()
+}
+
+/// It remembers what the others run, and the cluster's notes grow with what fails.
+fn failures(ctx: &mut Ctx) -> Result<()> {
+    const RESOURCES: usize = 256;
+    let lab = with_witness(ctx)?;
+    let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
+    let broken = |number| BROKEN.replace("broken", &format!("r{number}"));
+    apply(&n1, &(0..RESOURCES).map(broken).collect::<String>())?;
+    wait("all have failed everywhere", || {
+        let status = client(&n1)?.failover()?.status.unwrap_or_default();
+        Ok(status.matches("start_failed = true").count() == 2 * RESOURCES)
+    })?;
+    // The answer to a clean-up comes when the notes are written, with all other failures in them.
+    client(&n1)?.cleanup(Some("r0"), None)?;
+    wait("the witness has the notes", || {
+        Ok(client(&n3)?.state(None)?.written == client(&n1)?.state(None)?.written)
+    })?;
+    is_small(ctx, &n3, "two failures each of 256 resources")?;
+    lab.down()
+}
+
+/// Whoever asks it for more than its vote is told where to go.
+fn refuses(ctx: &mut Ctx) -> Result<()> {
+    let lab = with_witness(ctx)?;
+    let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
+    apply(&n1, WEB)?;
+    wait("it runs", || Ok(runs_on(&n1, "web")?.len() == 1 && is_at_rest(&n1)?))?;
+    wait("the witness has the state", || Ok(client(&n3)?.failover()?.version.is_some()))?;
+    for words in [
+        "resources",
+        "node standby n1 --wait",
+        "resource show web",
+        "node attribute n1",
+        "resource cleanup",
+        "cpg send group word",
+    ] {
+        let (code, told) = command(&n3, &words.split(' ').collect::<Vec<_>>())?;
+        ensure!(code != 0 && told.contains("a witness"), "{words}: {told}");
+    }
+    ensure!(!client(&n1)?.state(None)?.value.unwrap_or_default().contains("standby"));
+    ctx.step("it tells of a fencing before its own life");
+    lab.crash("n2")?;
+    wait("somebody vouches", || {
+        Ok(command(&n1, &["fence", "n2", "--confirm", "--yes", "--reason", "seen off"])?.0 == 0)
+    })?;
+    wait("that is written down", || {
+        let state = client(&n3)?.state(None)?;
+        Ok(state.written != state.version)
+    })?;
+    n3.stop(PATIENCE)?;
+    start_witness(&n3)?;
+    wait("it knows", || Ok(client(&n3)?.failover()?.fencings.iter().any(|fencing| fencing.node == "n2")))?;
+    lab.down()
+}
+
+/// Two nodes, and n3 as their witness.
+fn with_witness(ctx: &Ctx) -> Result<Lab> {
+    let lab = Lab::up(ctx.spec())?;
+    for node in lab.nodes() {
+        configure(&node, |text| text.replace("name = \"n3\"", "name = \"n3\"\nwitness = true"))?;
+        if node.name() == "n3" {
+            start_witness(&node)?;
+        } else {
+            node.start(&StartOptions::default())?;
+            node.wait_ready(PATIENCE)?;
+        }
+    }
+    Ok(lab)
+}
+
+fn start_witness(node: &Node<'_>) -> Result<()> {
+    let prefix = ["sh", "-c", "exec ringbeatd --witness \"$@\""].map(str::to_owned).to_vec();
+    node.start(&StartOptions { prefix, ..StartOptions::default() })?;
+    node.wait_ready(PATIENCE)
+}
+
+/// By its peak since it started, or since this was last asked.
+fn is_small(ctx: &Ctx, node: &Node<'_>, after: &str) -> Result<()> {
+    quiet();
+    let process = format!("/proc/{}", node.daemon()?.context("the witness is gone")?.pid);
+    let status = fs::read_to_string(format!("{process}/status"))?;
+    let bytes = |field: &str| -> Result<u64> {
+        let kib = status.split_whitespace().skip_while(|word| *word != field).nth(1);
+        Ok(kib.unwrap_or_default().parse::<u64>()? << 10)
+    };
+    let (rest, peak) = (bytes("VmRSS:")?, bytes("VmHWM:")?);
+    ctx.step(&format!("after {after} the witness has {rest} bytes in memory, and had {peak} at the most"));
+    ensure!(peak <= RSS_MAX_BYTES, "{peak} bytes for {after}");
+    // proc_pid_clear_refs(5): the peak counts from here.
+    Ok(fs::write(format!("{process}/clear_refs"), "5")?)
+}
