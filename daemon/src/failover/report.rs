@@ -195,12 +195,12 @@ impl Worker {
             Some(_) => self.machine.status(now_ns),
             None => Some(self.blank()),
         };
-        let standing = if self.is_apart {
+        let standing = if excuse.is_some() {
+            FailoverReport::UNSEEN
+        } else if self.is_apart {
             "apart"
         } else if self.version.is_none() {
             "empty"
-        } else if excuse.is_some() {
-            FailoverReport::UNSEEN
         } else if status.is_none() {
             "reporting"
         } else if status.as_ref().is_some_and(|status| self.is_idle(status)) {

@@ -1,7 +1,7 @@
 //! A witness plans nothing, and may be a small machine: it never reads the text of the desired state, which takes some ninety times its bytes.
 //!
 //! It goes by a state of the same version, that wants nothing and has the history of fencing: so it reports, and remembers lost
-//! nodes, as every member has to. After each piece of work it gives back what memory that has used.
+//! nodes, as every member has to. Once it has grown it gives back what it no longer uses.
 //! Deliberately not here: its store, which has all of the text, and a vote.
 
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use crate::sys::resident::resident_kib;
 
 /// So long after any work it looks at its memory, in ns.
 const SHED_NS: u64 = 200_000_000;
+/// Between two times that it gives back, in ns.
+const SHED_PAUSE_NS: u64 = 5_000_000_000;
 /// With less nothing is given back, in KiB: code that is needed again costs a page fault, in whatever thread.
 const SHED_FROM_KIB: u64 = 9 << 10;
 
@@ -28,7 +30,7 @@ impl Worker {
         if !self.is_witness {
             return Some(news);
         }
-        self.shed_ns.get_or_insert_with(|| boot_ns() + SHED_NS);
+        self.shed_ns.get_or_insert_with(|| self.may_shed_ns.max(boot_ns() + SHED_NS));
         let News::Committed(entry) = news else { return Some(news) };
         let text = entry.change.text();
         let notes = toml::from_str(Notes::fencings(Notes::split(&text).1)).unwrap_or_default();
@@ -40,6 +42,7 @@ impl Worker {
         if self.shed_ns.take_if(|at_ns| *at_ns <= boot_ns()).is_some() && resident_kib() >= SHED_FROM_KIB {
             // That it is not locked again costs nothing here.
             let _ = realtime::shed();
+            self.may_shed_ns = boot_ns() + SHED_PAUSE_NS;
         }
     }
 }

@@ -134,8 +134,9 @@ pub(super) struct Worker {
     pub(super) bequest: PathBuf,
     pub(super) own: u8,
     pub(super) is_witness: bool,
-    /// When a witness gives back memory, in ns.
+    /// When a witness looks at its memory, and from when on it may give back again, in ns.
     pub(super) shed_ns: Option<u64>,
+    pub(super) may_shed_ns: u64,
     /// The ring's, as the last regular configuration had it.
     pub(super) view: View,
     pub(super) state: StateDoor,
@@ -202,6 +203,7 @@ impl Worker {
             own: own.slot(),
             is_witness: own.witness(),
             shed_ns: None,
+            may_shed_ns: 0,
             view: View::NONE,
             state: ring.state().clone(),
             agents: agents(config, homes, 2 * processors)?,

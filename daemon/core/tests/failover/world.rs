@@ -536,7 +536,7 @@ impl World {
     fn give(&mut self, slot: u8, at: usize, placed: Placed, delivery: Delivery) {
         self.feed(slot, Input::Deliver { from: placed.from, bytes: placed.bytes }, Some(delivery));
         let node = &self.nodes[usize::from(slot)];
-        let machine = node.machine.as_ref().filter(|_| !node.is_blind);
+        let machine = node.machine.as_ref().filter(|_| !node.is_blind && self.plan.witness != Some(slot));
         if let Some(status) = machine.and_then(|machine| machine.status(self.now_ns)) {
             self.counts.compared += 1;
             self.wrong.extend(self.statuses.broken((delivery.ring, at, node.version), slot, status));

@@ -69,8 +69,10 @@ impl Log {
     /// A record is on a node's disk, the one with this number.
     pub(crate) fn written(&mut self, slot: u8, disk: u32, record: &Record) {
         self.disks.push(((slot, disk, record.lineage), record.place));
-        for entry in record.history.entries().iter().rev() {
-            let (slots, is_sole) = self.held.entry(entry.version).or_default();
+        // A short history holds what it has come from as well as a long one.
+        let line: Vec<Place> = self.line(record.history.version()).map(|entry| entry.version).collect();
+        for version in line {
+            let (slots, is_sole) = self.held.entry(version).or_default();
             if *slots >> slot & 1 == 1 && (*is_sole || !record.is_sole) {
                 break;
             }
@@ -79,7 +81,7 @@ impl Log {
         }
     }
 
-    /// Whether enough disks have had a version.
+    /// Whether enough disks have had a version, or one that has come from it.
     pub(crate) fn is_durable(&self, electorate: &Electorate, version: Place) -> bool {
         let Some((slots, is_sole)) = self.held.get(&version) else { return false };
         let sum = |slots: u64| -> u32 {

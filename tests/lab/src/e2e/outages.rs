@@ -18,6 +18,7 @@ use crate::{Lab, LabSpec, Node, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "outages/switch", needs: ALL, timeout: LONG, run: switch },
+    Test { name: "outages/counted", needs: ALL, timeout: LONG, run: counted },
     Test { name: "outages/interface_made_anew", needs: ALL, timeout: LONG, run: made_anew },
     Test { name: "outages/two_hundred_addresses", needs: ALL, timeout: LONG, run: two_hundred },
 ];
@@ -67,6 +68,23 @@ fn switch(ctx: &mut Ctx) -> Result<()> {
         wait("the service answers", || Ok(answers(&lab)?.is_some()))?;
         failed_starts(&lab, 0)?;
     }
+    lab.down()
+}
+
+/// Whoever counts the failures of an address does not have them forgotten behind his back.
+fn counted(ctx: &mut Ctx) -> Result<()> {
+    let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    all_up(&lab)?;
+    let counts = address(2, "more0").replace("resource_stickiness", "migration_threshold");
+    apply(&lab.node("n1")?, &(address(1, "more0") + &counts))?;
+    failed_starts(&lab, 6)?;
+    lab.nodes().try_for_each(|node| shell(&node, MAKE))?;
+    holder(&lab, "ip1")?;
+    failed_starts(&lab, 3)?;
+    quiet();
+    let instances = report(&lab.node("n1")?)?.1.map(|status| status.instances).unwrap_or_default();
+    let failed: Vec<&str> = instances.iter().filter(|it| it.start_failed).map(|it| &*it.resource).collect();
+    ensure!(failed == ["ip2"; 3], "{instances:?}");
     lab.down()
 }
 

@@ -34,7 +34,7 @@ const BROKEN: &str =
 fn small(ctx: &mut Ctx) -> Result<()> {
     let lab = with_witness(ctx)?;
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
-    let is_abreast = || Ok(client(&n3)?.failover()?.version == client(&n1)?.failover()?.version);
+    let is_abreast = || has_all(&n3, &n1);
     apply(&n1, WEB)?;
     is_small(ctx, &n3, "its start")?;
     for run in 0..100 {
@@ -68,13 +68,16 @@ fn small(ctx: &mut Ctx) -> Result<()> {
     }
     client(&n1)?.cleanup(None, None)?;
     wait("a failure is written down", is_noted)?;
-    start_witness(&n3)?;
+    // This time it learns from its configuration what it is.
+    n3.start(&StartOptions::default())?;
+    n3.wait_ready(PATIENCE)?;
     wait("the witness has caught up", is_abreast)?;
     is_small(ctx, &n3, "a start three changes behind")?;
     ctx.step("what it has been given is all that the other one gets");
     lab.node("n2")?.stop(PATIENCE)?;
     apply(&n1, &longest(8))?;
     lab.crash("n1")?;
+    is_small(ctx, &n3, "a change that has needed its disk")?;
     n3.stop(PATIENCE)?;
     start_witness(&n3)?;
     let n2 = lab.node("n2")?;
@@ -98,9 +101,7 @@ fn failures(ctx: &mut Ctx) -> Result<()> {
     })?;
     // The answer to a clean-up comes when the notes are written, with all other failures in them.
     client(&n1)?.cleanup(Some("r0"), None)?;
-    wait("the witness has the notes", || {
-        Ok(client(&n3)?.state(None)?.written == client(&n1)?.state(None)?.written)
-    })?;
+    wait("the witness has the notes", || has_all(&n3, &n1))?;
     is_small(ctx, &n3, "two failures each of 256 resources")?;
     lab.down()
 }
@@ -158,6 +159,11 @@ fn start_witness(node: &Node<'_>) -> Result<()> {
     let prefix = ["sh", "-c", "exec ringbeatd --witness \"$@\""].map(str::to_owned).to_vec();
     node.start(&StartOptions { prefix, ..StartOptions::default() })?;
     node.wait_ready(PATIENCE)
+}
+
+/// The last change, also if that is one of the cluster's notes.
+fn has_all(witness: &Node<'_>, other: &Node<'_>) -> Result<bool> {
+    Ok(client(witness)?.state(None)?.written == client(other)?.state(None)?.written)
 }
 
 /// By its peak since it started, or since this was last asked.
