@@ -196,6 +196,8 @@ struct Bench<'a> {
 
 /// What one run gave.
 struct Seen {
+    /// The client's gaps count from here.
+    begin_ns: u64,
     fault_ns: u64,
     end_ns: u64,
     answered_ms: Option<f64>,
@@ -273,6 +275,7 @@ impl Bench<'_> {
         };
         Ok(Seen {
             story,
+            begin_ns: answers.first().map_or(fault_ns, |answer| answer.sent_ns),
             fault_ns,
             end_ns: boottime_ns(),
             answered_ms: first.map(|first| (first.received_ns - fault_ns) as f64 / 1e6),
@@ -296,11 +299,12 @@ impl Bench<'_> {
         let numbered: Vec<(usize, &Seen)> = all.iter().enumerate().collect();
         let outliers = numbered.iter().filter(odd).map(|&(run, seen)| {
             let until_ns = seen.answered_ms.map_or(seen.end_ns, |ms| seen.fault_ns + (ms * 1e6) as u64);
+            let since_ns = if expected == Expected::Stays { seen.begin_ns } else { seen.fault_ns };
             Outlier {
                 run,
                 answered_ms: seen.answered_ms,
                 gaps: seen.gaps,
-                stall_ms: machine.stalled_ms(seen.fault_ns, until_ns),
+                stall_ms: machine.stalled_ms(since_ns, until_ns),
             }
         });
         let wrong = numbered.iter().filter(|(_, seen)| seen.verdict != Verdict::default());
