@@ -120,4 +120,13 @@ mod tests {
         let last: Vec<u64> = journal.kept(Some(10_000), Some(3)).iter().map(|event| event.seq).collect();
         assert_eq!(last, [10_003, 10_004, 10_005]);
     }
+
+    #[test]
+    fn a_witness_keeps_fewer() {
+        let mut journal = Journal::new(true);
+        for _ in 0..KEPT_MAX {
+            journal.tell(event("peer_up"));
+        }
+        assert_eq!(journal.kept(None, None).len(), KEPT_MAX_OF_WITNESS);
+    }
 }

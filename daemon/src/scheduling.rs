@@ -8,15 +8,11 @@ use ringbeat_config::{Config, Link};
 use ringbeat_control::Realtime;
 
 use crate::sys::realtime::{self, PROBE_PRIORITY, Share};
-use crate::sys::resident;
 
 /// What status says of a probe thread that has not asked yet.
 pub(crate) const STARTING: &str = "starting";
 
 pub(crate) fn prepare(config: &Config) -> Realtime {
-    if config.own().witness() {
-        resident::keep_little();
-    }
     if !config.cluster().realtime() {
         let off = "normal: the configuration says so".to_owned();
         return Realtime { probe: off.clone(), memory: off, granted: false };

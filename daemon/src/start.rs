@@ -137,6 +137,7 @@ pub fn start_with(
     let sockets = sockets(&config, &links)?;
     let book = Arc::new(Book::default());
     let mut warnings = Vec::new();
+    witness::keep_little(&config);
     let granted = Arc::new(Mutex::new(scheduling::prepare(&config)));
     let lease_ns = u64::from(config.lease_us()) * 1000;
     let reserve = Reserve::open(config.cluster().state(), lease_ns, Arc::clone(&wake))

@@ -10,7 +10,7 @@ use ringbeat_config::Config;
 
 use crate::exit::{Exit, Refusal};
 use crate::start::{cgroup_name, load};
-use crate::sys::realtime;
+use crate::sys::{realtime, resident};
 
 /// Refuses a configuration in which this node is no witness.
 pub(crate) fn check(path: &Path) -> Result<(), Refusal> {
@@ -47,6 +47,13 @@ pub(crate) fn nothing_left(config: &Config) -> Result<(), Refusal> {
          {path}/cgroup.kill`), and try again"
     );
     Err(Refusal::because(Exit::Failed, text))
+}
+
+/// From here on a witness holds little more memory than it uses.
+pub(crate) fn keep_little(config: &Config) {
+    if config.own().witness() {
+        resident::keep_little();
+    }
 }
 
 /// Gives back what the start has used so far. Whoever serves keeps the code in memory by which it takes an address off, and on again.

@@ -1,4 +1,4 @@
-//! A witness stays small, whatever the others do, and leaves all but its vote to them.
+//! A witness of two nodes stays small, and leaves all but its vote to them.
 //!
 //! What its vote is worth is tested with the changes of nodes, and by the daemon's own tests.
 
@@ -23,7 +23,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "witness/refuses", needs: ALL, timeout: LONG, run: refuses },
 ];
 
-/// What it may ever have in memory.
+/// What it may have in memory.
 const RSS_MAX_BYTES: u64 = 15_000_000;
 const WEB: &str =
     "[[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
