@@ -31,6 +31,9 @@ enum Command {
     /// Loops that keep the cores awake, until the input ends
     #[command(hide = true)]
     KeepAwake,
+    /// A client that asks all nodes for an address, until the input ends
+    #[command(hide = true)]
+    Insist { lab: String, address: std::net::Ipv4Addr, tapes: PathBuf },
     /// A web server that says on which node it is
     #[command(hide = true)]
     Serve { address: std::net::SocketAddr },
@@ -78,6 +81,9 @@ fn run() -> Result<ExitCode> {
         Command::E2e(args) => ringbeat_lab::e2e::run(&args),
         Command::NodeInit { name, home } => ringbeat_lab::init_main(&name, &home).map(|()| ExitCode::FAILURE),
         Command::KeepAwake => ringbeat_lab::bench::keep_awake().map(|()| ExitCode::SUCCESS),
+        Command::Insist { lab, address, tapes } => {
+            ringbeat_lab::bench::insist(&lab, address, &tapes).map(|()| ExitCode::SUCCESS)
+        }
         Command::Serve { address } => ringbeat_lab::web::serve(address).map(|()| ExitCode::SUCCESS),
         Command::NodeStart { line } => ringbeat_lab::start_main(&line).map(|()| ExitCode::SUCCESS),
         Command::Parse { line } => Ok(parse(&line)),

@@ -20,6 +20,7 @@ pub(crate) mod state;
 pub(crate) mod watch;
 
 pub use awake::keep_awake;
+pub use prober::insist;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand, ValueEnum};

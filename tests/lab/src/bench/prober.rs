@@ -3,13 +3,15 @@
 //! Requests (ICMP echo, RFC 792) go straight to each node's MAC address, so every node that would answer does, whatever
 //! the neighbours believe. Each carries its node and a number; the time of its sending is remembered here.
 
+mod insistent;
+
 use std::{
     collections::HashSet,
     io::ErrorKind,
     net::Ipv4Addr,
     sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU16, Ordering},
     },
     thread::{self, JoinHandle},
     time::{Duration, Instant},
@@ -19,21 +21,18 @@ use anyhow::{Context, Result};
 use rustix::thread::{ClockId, clock_nanosleep_absolute};
 use rustix::time::{Timespec, clock_gettime};
 
+use self::insistent::Insistent;
+pub use self::insistent::insist;
 use crate::{
     Lab, PacketSocket,
     lab::{SERVICE, mac},
-    sys::{
-        clock::boottime_ns,
-        sched::{cores, enter_fifo, pin_to},
-    },
+    sys::{clock::boottime_ns, sched::enter_fifo},
 };
 
 /// Between two requests to one node.
 const EVERY_NS: u64 = 190_000;
 /// Above the load, below the daemons.
 const PRIORITY: i32 = 20;
-/// Above the daemons, below the monitor of stalls.
-const INSISTENT_PRIORITY: i32 = 90;
 /// How long the receiver waits before it looks whether it shall end.
 const PATIENCE: Duration = Duration::from_millis(50);
 /// Marks our requests.
@@ -57,82 +56,114 @@ pub(crate) struct Answer {
     pub(crate) received_ns: u64,
 }
 
+/// What a client has done or seen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Note {
+    /// All nodes were asked, at this time.
+    Asked(u64),
+    Answered(Answer),
+}
+
 /// Asks until it is dropped.
 pub(crate) struct Prober {
-    shared: Arc<Shared>,
+    log: Arc<Mutex<Log>>,
+    stop: Arc<AtomicBool>,
     since: Instant,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// What its threads have together.
-struct Shared {
-    address: Ipv4Addr,
-    nodes: Vec<u8>,
-    out: PacketSocket,
-    into: PacketSocket,
-    stop: AtomicBool,
-    asked: Mutex<Vec<u64>>,
-    answers: Mutex<Vec<Answer>>,
-    rounds: AtomicU64,
+/// The notes since they were last forgotten, in the order of their times.
+#[derive(Default)]
+struct Log {
+    asked: Vec<u64>,
+    answers: Vec<Answer>,
+    /// Requests to each node, forgotten ones too.
+    rounds: u64,
+    /// Whose notes have to be fetched.
+    insistent: Option<Insistent>,
+}
+
+impl Log {
+    fn note(&mut self, note: Note) {
+        match note {
+            Note::Asked(sent_ns) => {
+                self.rounds += 1;
+                self.asked.insert(self.asked.partition_point(|other| *other <= sent_ns), sent_ns);
+            }
+            Note::Answered(answer) => {
+                let place = self.answers.partition_point(|other| other.received_ns <= answer.received_ns);
+                self.answers.insert(place, answer);
+            }
+        }
+    }
+
+    /// With all that there is by now.
+    fn fresh(log: &Mutex<Self>) -> MutexGuard<'_, Self> {
+        let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(mut insistent) = log.insistent.take() {
+            insistent.drain(|note| log.note(note));
+            log.insistent = Some(insistent);
+        }
+        log
+    }
 }
 
 impl Prober {
     /// Asks all nodes of the lab for this address, when the daemons leave it a processor.
     pub(crate) fn start(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
-        let mut prober = Self::idle(lab, address)?;
-        prober.spawn(PRIORITY, |shared| shared.ask(clock_gettime(ClockId::Monotonic), EVERY_NS, || {}));
-        prober.spawn(PRIORITY, Shared::hear);
+        let asker = Arc::new(Asker::new(lab, address)?);
+        let (mut prober, hearer) = (Self::of(Log::default(), Arc::clone(&asker.stop)), Arc::clone(&asker));
+        prober.spawn(move |log| {
+            let _ = enter_fifo(PRIORITY);
+            asker.ask(clock_gettime(ClockId::Monotonic), EVERY_NS, |note| Log::fresh(log).note(note), || {});
+        });
+        prober.spawn(move |log| {
+            let _ = enter_fifo(PRIORITY);
+            hearer.hear(|note| Log::fresh(log).note(note));
+        });
         Ok(prober)
     }
 
-    /// The same as a client with a machine of its own would: it goes before the daemons, and asks and hears on two cores, for
-    /// a kernel that is not preempted keeps one for milliseconds when it takes a crashed node's network down.
+    /// The same whatever else goes on: see [`insistent`].
     pub(crate) fn insist(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
-        let mut prober = Self::idle(lab, address)?;
-        let (cores, begin) = (cores().min(2), clock_gettime(ClockId::Monotonic));
-        for core in 0..cores {
-            prober.spawn(INSISTENT_PRIORITY, move |shared| {
-                let _ = pin_to(core);
-                shared.ask(after(begin, EVERY_NS * core as u64), EVERY_NS * cores as u64, || {
-                    shared.hear_at_once()
-                });
-            });
-        }
+        let log = Log { insistent: Some(Insistent::start(lab, address)?), ..Log::default() };
+        let mut prober = Self::of(log, Arc::default());
+        let stop = Arc::clone(&prober.stop);
+        prober.spawn(move |log| {
+            while !stop.load(Ordering::Relaxed) {
+                drop(Log::fresh(log));
+                thread::sleep(PATIENCE);
+            }
+        });
         Ok(prober)
     }
 
-    fn idle(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
-        let client = lab.node("client")?;
-        let shared = Shared {
-            address,
-            nodes: (1..=lab.spec().nodes).collect(),
-            out: client.packets("svc0")?,
-            into: client.packets("svc0")?,
-            stop: AtomicBool::new(false),
-            asked: Mutex::default(),
-            answers: Mutex::default(),
-            rounds: AtomicU64::new(0),
-        };
-        shared.into.set_patience(PATIENCE)?;
-        Ok(Self { shared: Arc::new(shared), since: Instant::now(), threads: Vec::new() })
+    fn of(log: Log, stop: Arc<AtomicBool>) -> Self {
+        Self { log: Arc::new(Mutex::new(log)), stop, since: Instant::now(), threads: Vec::new() }
     }
 
-    fn spawn(&mut self, priority: i32, work: impl FnOnce(&Shared) + Send + 'static) {
-        let shared = Arc::clone(&self.shared);
-        self.threads.push(thread::spawn(move || {
-            let _ = enter_fifo(priority);
-            work(&shared);
-        }));
+    fn spawn(&mut self, work: impl FnOnce(&Mutex<Log>) + Send + 'static) {
+        let log = Arc::clone(&self.log);
+        self.threads.push(thread::spawn(move || work(&log)));
+    }
+
+    fn log(&self) -> MutexGuard<'_, Log> {
+        Log::fresh(&self.log)
+    }
+
+    /// It still asks: after the last answer no gap is seen.
+    pub(crate) fn is_alive(&self) -> bool {
+        self.log().insistent.as_mut().is_none_or(Insistent::is_alive)
     }
 
     /// How often each node was asked in a second, from the start on.
     pub(crate) fn asked_per_s(&self) -> f64 {
-        self.shared.rounds.load(Ordering::Relaxed) as f64 / self.since.elapsed().as_secs_f64()
+        self.log().rounds as f64 / self.since.elapsed().as_secs_f64()
     }
 
     /// The answers so far, in the order in which they came.
     pub(crate) fn answers(&self) -> Vec<Answer> {
-        self.shared.answers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.log().answers.clone()
     }
 
     /// The longest time in which no request was answered by anybody, from the first of them to the first that was again.
@@ -143,39 +174,39 @@ impl Prober {
         let answers = self.answers();
         let Some(newest_ns) = answers.iter().map(|answer| answer.sent_ns).max() else { return u64::MAX };
         let answered: HashSet<u64> = answers.iter().map(|answer| answer.sent_ns).collect();
-        let asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let asked = self.log().asked.clone();
         longest_unanswered_ns(asked.into_iter().filter(|sent_ns| *sent_ns <= newest_ns), &answered)
     }
 
     /// The longest time between two requests: so long nobody knows whether the address would have answered.
     pub(crate) fn longest_unasked_ns(&self) -> u64 {
-        let asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let asked = self.log().asked.clone();
         asked.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
     }
 
     /// The longest that a request has waited for the next answer to come, its own or another.
     pub(crate) fn longest_wait_ns(&self) -> u64 {
         let received: Vec<u64> = self.answers().iter().map(|answer| answer.received_ns).collect();
-        let asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let asked = self.log().asked.clone();
         longest_wait_ns(&asked, &received)
     }
 
     /// Forgets the requests and answers so far.
     pub(crate) fn forget(&self) {
-        self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        self.shared.answers.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        let mut log = self.log();
+        log.asked.clear();
+        log.answers.clear();
     }
 
     /// The first answer of another node than this to come after `since_ns`.
     pub(crate) fn first_of_others(&self, than: u8, since_ns: u64) -> Option<Answer> {
-        let answers = self.shared.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        answers.iter().find(|answer| answer.node != than && answer.received_ns > since_ns).copied()
+        self.log().answers.iter().find(|answer| answer.node != than && answer.received_ns > since_ns).copied()
     }
 }
 
 impl Drop for Prober {
     fn drop(&mut self) {
-        self.shared.stop.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -201,15 +232,31 @@ fn longest_wait_ns(asked: &[u64], received: &[u64]) -> u64 {
     asked.iter().filter_map(wait_ns).max().unwrap_or(0)
 }
 
-impl Shared {
-    fn ask(&self, mut at: Timespec, every_ns: u64, then: impl Fn()) {
+/// The client's sockets.
+struct Asker {
+    address: Ipv4Addr,
+    nodes: Vec<u8>,
+    out: PacketSocket,
+    into: PacketSocket,
+    stop: Arc<AtomicBool>,
+    number: AtomicU16,
+}
+
+impl Asker {
+    fn new(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
+        let client = lab.node("client")?;
+        let (out, into) = (client.packets("svc0")?, client.packets("svc0")?);
+        into.set_patience(PATIENCE)?;
+        let nodes = (1..=lab.spec().nodes).collect();
+        Ok(Self { address, nodes, out, into, stop: Arc::default(), number: AtomicU16::new(0) })
+    }
+
+    fn ask(&self, mut at: Timespec, every_ns: u64, note: impl Fn(Note), then: impl Fn()) {
         while !self.stop.load(Ordering::Relaxed) {
-            let number = self.rounds.fetch_add(1, Ordering::Relaxed) as u16;
-            let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+            let number = self.number.fetch_add(1, Ordering::Relaxed);
             // One stamp for all: it is what tells the requests of one round.
             let sent_ns = boottime_ns();
-            asked.push(sent_ns);
-            drop(asked);
+            note(Note::Asked(sent_ns));
             for node in &self.nodes {
                 let _ = self.out.send(&request(self.address, *node, number, sent_ns));
             }
@@ -223,11 +270,11 @@ impl Shared {
         }
     }
 
-    fn hear(&self) {
+    fn hear(&self, note: impl Fn(Note)) {
         let mut buffer = [0; 256];
         while !self.stop.load(Ordering::Relaxed) {
             match self.into.recv(&mut buffer) {
-                Ok(frame) => self.note(frame),
+                Ok(frame) => self.take(frame, &note),
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
                 Err(_) => return,
             }
@@ -235,17 +282,16 @@ impl Shared {
     }
 
     /// In the lab an answer is there when the request has left, unless the kernel has put that off.
-    fn hear_at_once(&self) {
+    fn hear_at_once(&self, note: impl Fn(Note)) {
         let mut buffer = [0; 256];
         while let Some(frame) = self.into.try_recv(&mut buffer) {
-            self.note(frame);
+            self.take(frame, &note);
         }
     }
 
-    fn note(&self, frame: &[u8]) {
+    fn take(&self, frame: &[u8], note: impl Fn(Note)) {
         if let Some((node, sent_ns)) = answer(frame, self.address) {
-            let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-            answers.push(Answer { node, sent_ns, received_ns: boottime_ns() });
+            note(Note::Answered(Answer { node, sent_ns, received_ns: boottime_ns() }));
         }
     }
 }

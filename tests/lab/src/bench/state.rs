@@ -27,6 +27,8 @@ use crate::{Lab, LabSpec};
 
 /// A desired state is so long, in bytes.
 const STATE_BYTES: usize = 64 * 1024;
+/// A change that takes so much longer than the disk is told with its run.
+const BEYOND_TOLD_MS: f64 = 5.0;
 /// Between two changes: nobody waits for the disks of the one before, as few people make one behind the other.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A state that is not settled for longer never will be.
@@ -58,8 +60,19 @@ pub(super) struct Measured {
     durable_on_three_ms: Quantiles,
     /// The same of those with resources.
     durable_on_three_with_resources_ms: Quantiles,
+    /// Of both kinds, the changes that were durable later than 5 ms beyond the median of `three_fdatasync_ms`.
+    outliers: Vec<Outlier>,
     runs: usize,
     machine: MachineReport,
+}
+
+#[derive(Debug, Serialize)]
+struct Outlier {
+    text: &'static str,
+    run: usize,
+    durable_ms: f64,
+    /// The longest stall of the machine in that time.
+    stall_ms: Option<f64>,
 }
 
 /// From the requests for changes.
@@ -67,6 +80,20 @@ struct Took {
     told_ms: Quantiles,
     /// On the stores that were asked.
     durable_ms: Quantiles,
+    /// From when until when, for each.
+    durable_ns: Vec<(u64, u64)>,
+}
+
+impl Took {
+    fn outliers(&self, text: &'static str, most_ms: f64, machine: &Machine) -> Vec<Outlier> {
+        let each = self.durable_ns.iter().enumerate().map(|(run, &(begun_ns, ended_ns))| Outlier {
+            text,
+            run,
+            durable_ms: (ended_ns - begun_ns) as f64 / 1e6,
+            stall_ms: machine.stalled_ms(begun_ns, ended_ns),
+        });
+        each.filter(|change| change.durable_ms > most_ms).collect()
+    }
 }
 
 /// Measures it.
@@ -87,7 +114,11 @@ pub(super) fn run(args: &BenchArgs, runs: usize) -> Result<Measured> {
     })?;
     let beyond_ms = all_ms.p50 - both_fdatasync_ms.p50;
     let beyond_of_three_ms = comments.told_ms.p50 - three_fdatasync_ms.p50;
+    let most_ms = three_fdatasync_ms.p50 + BEYOND_TOLD_MS;
+    let mut outliers = comments.outliers("comments", most_ms, &machine);
+    outliers.extend(with_resources.outliers("resources", most_ms, &machine));
     Ok(Measured {
+        outliers,
         bytes: STATE_BYTES,
         majority_ms,
         all_ms,
@@ -124,7 +155,7 @@ fn changes(lab: &Lab, runs: usize, text: fn(usize) -> String, stores: &[&str]) -
     let mut client = connect("n1")?;
     let mut stores = stores.iter().map(|name| connect(name)).collect::<Result<Vec<_>>>()?;
     let mut version = settled(&mut client)?;
-    let (mut told_ms, mut durable_ms) = (Vec::new(), Vec::new());
+    let (mut told_ms, mut durable_ns) = (Vec::new(), Vec::new());
     let mut told_ns = boottime_ns();
     for run in 0..runs {
         let text = text(run);
@@ -134,13 +165,14 @@ fn changes(lab: &Lab, runs: usize, text: fn(usize) -> String, stores: &[&str]) -
         told_ns = boottime_ns();
         let mut last_ns = begun_ns;
         for store in &mut stores {
-            let durable_ns = store.state(None)?.durable_ns.filter(|at_ns| *at_ns > begun_ns);
-            last_ns = last_ns.max(durable_ns.context("a change was told that a store does not have")?);
+            let written_ns = store.state(None)?.durable_ns.filter(|at_ns| *at_ns > begun_ns);
+            last_ns = last_ns.max(written_ns.context("a change was told that a store does not have")?);
         }
         told_ms.push((told_ns - begun_ns) as f64 / 1e6);
-        durable_ms.push((last_ns - begun_ns) as f64 / 1e6);
+        durable_ns.push((begun_ns, last_ns));
     }
-    Ok(Took { told_ms: Quantiles::of(told_ms), durable_ms: Quantiles::of(durable_ms) })
+    let durable_ms = durable_ns.iter().map(|(begun_ns, last_ns)| (last_ns - begun_ns) as f64 / 1e6).collect();
+    Ok(Took { told_ms: Quantiles::of(told_ms), durable_ms: Quantiles::of(durable_ms), durable_ns })
 }
 
 /// Comments that have nothing in common with those of another run.

@@ -4,7 +4,7 @@ use std::{io, os::fd::BorrowedFd, ptr::NonNull, sync::atomic::AtomicU64};
 
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
-/// The 64-bit values of a `BPF_F_MMAPABLE` array map.
+/// The 64-bit values of a `BPF_F_MMAPABLE` array map, or of a file that another process has mapped too.
 #[derive(Debug)]
 pub(crate) struct SharedWords {
     words: NonNull<AtomicU64>,

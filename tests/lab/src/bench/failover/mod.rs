@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_control::{Client, Stats, Status};
 use serde::Serialize;
@@ -99,12 +99,17 @@ struct Outlier {
     #[serde(flatten)]
     gaps: Gaps,
     stall_ms: Option<f64>,
+    /// The same of those that lay in its longest silence.
+    stall_in_silence_ms: Option<f64>,
 }
 
 /// The longest of a run, as [`Failover`] tells them.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Gaps {
     silence_ms: f64,
+    /// From when until when.
+    #[serde(skip)]
+    silence_ns: (u64, u64),
     unanswered_ms: f64,
     wait_ms: f64,
     unasked_ms: f64,
@@ -113,10 +118,13 @@ struct Gaps {
 impl Gaps {
     fn of(prober: &Prober) -> Self {
         let answers = prober.answers();
-        let silence_ns = answers.windows(2).map(|pair| pair[1].received_ns - pair[0].received_ns).max();
+        let silences = answers.windows(2).map(|pair| (pair[0].received_ns, pair[1].received_ns));
+        let (since_ns, until_ns) =
+            silences.max_by_key(|(since_ns, until_ns)| until_ns - since_ns).unwrap_or_default();
         let ms = |ns: u64| ns as f64 / 1e6;
         Self {
-            silence_ms: ms(silence_ns.unwrap_or(0)),
+            silence_ms: ms(until_ns - since_ns),
+            silence_ns: (since_ns, until_ns),
             unanswered_ms: ms(prober.longest_unanswered_ns()),
             wait_ms: ms(prober.longest_wait_ns()),
             unasked_ms: ms(prober.longest_unasked_ns()),
@@ -236,6 +244,7 @@ impl Bench<'_> {
             prober.forget();
             thread::sleep(LOOK_ON);
             all.push(self.one(&prober, &tenures, &holder)?);
+            ensure!(prober.is_alive(), "the client has died in run {run}");
         }
         Ok(Failover { asked_per_s: prober.asked_per_s(), ..self.result(&all, machine, load)? })
     }
@@ -305,6 +314,7 @@ impl Bench<'_> {
                 answered_ms: seen.answered_ms,
                 gaps: seen.gaps,
                 stall_ms: machine.stalled_ms(since_ns, until_ns),
+                stall_in_silence_ms: machine.stalled_ms(seen.gaps.silence_ns.0, seen.gaps.silence_ns.1),
             }
         });
         let wrong = numbered.iter().filter(|(_, seen)| seen.verdict != Verdict::default());
