@@ -9,6 +9,7 @@ use ringbeat_agents::Tree;
 use ringbeat_config::Config;
 
 use crate::exit::{Exit, Refusal};
+use crate::failover::Starts;
 use crate::start::{cgroup_name, load};
 use crate::sys::{realtime, resident};
 
@@ -33,6 +34,16 @@ pub(crate) fn check(path: &Path) -> Result<(), Refusal> {
 pub(crate) fn nothing_left(config: &Config) -> Result<(), Refusal> {
     if !config.own().witness() {
         return Ok(());
+    }
+    // A mounted file system, for one, has no process.
+    if let [first, rest @ ..] = &Starts::new(config.cluster().control()).of_agents()[..] {
+        let text = format!(
+            "a witness runs nothing, and a daemon before this one has started what {} tells of, and {} more: start and stop the daemon \
+             as no witness once more, or stop these by hand and remove their files",
+            first.display(),
+            rest.len()
+        );
+        return Err(Refusal::because(Exit::Failed, text));
     }
     // Where there can be no cgroups, nothing was started.
     let Ok(tree) = Tree::find(&cgroup_name(config)) else { return Ok(()) };

@@ -389,4 +389,15 @@ fn nothing_runs_on_a_witness() {
     assert_eq!(refused.0, Some(Exit::Failed as i32), "{refused:?}");
     assert_contains(&refused.1, "has left web running");
     assert!(!tree.path().exists());
+    // What has no process is known by the note of its start alone.
+    let note = folder.path().join("mounted.starts/data.toml");
+    fs::create_dir(folder.path().join("mounted.starts")).expect("a folder");
+    fs::write(
+        &note,
+        "is_finished = true\n[resource]\nname = 'data'\nkind = 'ocf'\nagent = 'heartbeat:Filesystem'\n",
+    )
+    .expect("written");
+    let refused = witness.refused(&cluster.config("witness", "mounted"), &["--witness"]);
+    assert_eq!(refused.0, Some(Exit::Failed as i32), "{refused:?}");
+    assert_contains(&refused.1, "mounted.starts/data.toml");
 }

@@ -126,3 +126,7 @@ pub const STATE_PIECE: usize = 64 << 10;
 pub const STATE_PIECES_AHEAD: usize = 2;
 /// Changes that a node has proposed and has no answer to yet.
 pub const STATE_PROPOSALS_MAX: usize = 8;
+
+/// Records of a resource on a node, attributes and open orders that a witness remembers, some 400 bytes each. While a view begins it holds as
+/// many again.
+pub const WITNESS_ENTRIES_MAX: usize = 2_048;

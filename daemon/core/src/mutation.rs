@@ -147,6 +147,8 @@ pub enum Mutation {
     PlannedEarly,
     /// Who starts anew does not say that it has forgotten.
     DoubtForgotten,
+    /// A witness that has given up its records speaks of absent nodes as if they had none.
+    ForgottenUntold,
     /// What is known of absent nodes is not put together.
     OwnMemoryKept,
     /// A node that is not in the view runs nothing.

@@ -121,8 +121,7 @@ impl Worker {
             self.starts.note(act, None);
             let started = (act.task == Task::Start).then(|| act.key.clone());
             if asks {
-                // Whoever is told that another one was promoted has to find it so.
-                self.inform();
+                self.inform_for(act.task);
             }
             let ordered = order.map(|order| self.agents.order(Order { begin_by_ns, ..order }));
             // It has waited for leave, and may have to be left alone by now.

@@ -52,6 +52,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use tokio::sync::oneshot;
 
 pub(crate) use self::orders::name_of;
+pub(crate) use self::starts::Starts;
 use self::worker::Worker;
 use crate::ring::RingPlane;
 use crate::runtime::services::ServiceFace;

@@ -11,10 +11,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use ringbeat_core::failover::{Act, Ended, Key, StartNote};
-use ringbeat_core::policy::desired::Resource;
+use ringbeat_core::policy::desired::{Kind, Resource};
 use serde::{Deserialize, Serialize};
 
-use super::orders::name_of;
+use super::orders::{key_of, name_of};
 use crate::reserve::BOOT_ID;
 
 /// One file.
@@ -28,13 +28,13 @@ pub(super) struct Start {
 }
 
 /// The folder.
-pub(super) struct Starts {
+pub(crate) struct Starts {
     folder: PathBuf,
     boot: Option<String>,
 }
 
 impl Starts {
-    pub(super) fn new(control: &Path) -> Self {
+    pub(crate) fn new(control: &Path) -> Self {
         Self { folder: control.with_extension("starts"), boot: fs::read_to_string(BOOT_ID).ok() }
     }
 
@@ -47,6 +47,16 @@ impl Starts {
             (!is_over).then_some((name, start))
         };
         fs::read_dir(&self.folder).into_iter().flatten().flatten().filter_map(one).collect()
+    }
+
+    /// The files of what an agent or systemd has started, and nobody has stopped.
+    pub(crate) fn of_agents(&self) -> Vec<PathBuf> {
+        let is_foreign = |start: &Start| !matches!(start.resource.kind, Some(Kind::Address | Kind::Service));
+        self.read()
+            .iter()
+            .filter(|(_, start)| is_foreign(start))
+            .map(|(name, _)| self.path(&key_of(name)))
+            .collect()
     }
 
     /// An act has ended so; none: it is about to begin.

@@ -14,7 +14,9 @@ use ringbeat_config::Config;
 use ringbeat_control::Request;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::failover::{self, Ended, Failover, Input, Key, Output, Peer, Version};
+use ringbeat_core::limits::WITNESS_ENTRIES_MAX;
 use ringbeat_core::policy::desired::{Desired, Kind, Moment, Notes, Resource};
+use ringbeat_core::policy::plan::Task;
 use ringbeat_core::state::Entry;
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -47,7 +49,7 @@ const SLEEP_NS: u64 = 1_000_000_000;
 const CLOCK_STEP_NS: u64 = 1_000_000_000;
 /// Where the agents of Debian's packages are.
 const OCF_ROOT: &str = "/usr/lib/ocf";
-/// What agents are answered when they ask is no older than this, in ns, and never older than what they are ordered.
+/// What agents are answered when they ask is no older than this, in ns, and never older than an order that is no probe.
 const KNOWN_NS: u64 = 100_000_000;
 /// A daemon that has to end waits no longer for the reset of its machine, in ns: its gates close only then.
 const RESET_NS: u64 = 10_000_000;
@@ -119,6 +121,8 @@ pub(super) struct Worker {
     pub(super) cleanups: Vec<Cleaning>,
     /// Since when agents may be answered something old, in ns.
     outdated_ns: Option<u64>,
+    /// The view and the desired state of what they are answered.
+    informed: Option<(View, Option<Version>)>,
     /// What runs here, or may, and is kept single by fencing alone.
     pub(super) dangerous: BTreeSet<Key>,
     /// All was looked for that may have run here before this daemon. Until then something may that needs fencing.
@@ -168,6 +172,7 @@ impl Worker {
             own: own.slot(),
             peers,
             actions_max: 2 * processors as u32,
+            entries_max: own.witness().then_some(WITNESS_ENTRIES_MAX),
             is_pair,
         });
         let cgroups = homes.cgroups.clone();
@@ -184,6 +189,7 @@ impl Worker {
             door,
             cleanups: Vec::new(),
             outdated_ns: None,
+            informed: None,
             dangerous: BTreeSet::new(),
             is_searched: false,
             leaving: None,
@@ -491,7 +497,7 @@ impl Worker {
     }
 
     /// What agents are answered when they ask, if there may be news.
-    pub(super) fn inform(&mut self) {
+    fn inform(&mut self) {
         // A template may say the kind.
         let asks = |desired: &&Arc<Desired>| {
             desired.resources.iter().any(|it| matches!(it.kind, Some(Kind::Ocf) | None))
@@ -507,6 +513,15 @@ impl Worker {
                 node.attributes = set.map(|(name, value)| (name.clone(), value.as_str().into())).collect();
             }
             self.agents.inform(known(self.own, &self.names, desired, &status));
+            self.informed = Some((self.view, self.version));
+        }
+    }
+
+    /// Whoever is told that another one was promoted has to find it so. A probe is told nothing, and may know as little as a monitor: each
+    /// of thousands would cost a status of all else.
+    pub(super) fn inform_for(&mut self, task: Task) {
+        if task != Task::Probe || self.informed != Some((self.view, self.version)) {
+            self.inform();
         }
     }
 

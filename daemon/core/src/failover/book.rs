@@ -1,7 +1,7 @@
 //! What all members of a view know: each node, what runs there, and what is known of those that are not in the view.
 //!
-//! It changes by messages of the ring alone, so it is the same at all members at the same place of their order. When a
-//! view begins each member reports what it runs and what it remembers of absent nodes; once all have, that is merged:
+//! It changes by messages of the ring alone, so it is the same at all members, witnesses apart, at the same place of their order.
+//! When a view begins each member reports what it runs and what it remembers of absent nodes; once all have, that is merged:
 //!
 //! * Of a member counts what it says itself.
 //! * Of an absent node counts what was known in the last view that it was in. Members of one view may have seen its end
@@ -9,7 +9,7 @@
 //! * Who starts anew has forgotten. He may have been with an absent node in a view that nobody here remembers, so from
 //!   his first view on there is a *doubt* about every absent node. It ends when the node comes back, is fenced, or when
 //!   those who remember are so many that the others cannot have had a quorum. What is in doubt is never taken for
-//!   clean.
+//!   clean. A witness also forgets what is too much for it: see the file `bound`.
 //!
 //! Why that is enough: whatever needs fencing and a node was ordered to start was ordered in a view with quorum, and
 //! the order has reached all members of it before the node began. Any later view with quorum has one of those members:
@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_common::view::View;
 
+use self::bound::Forgotten;
 use super::calls::Calls;
 use super::catalogue::{Version, is_past};
 use super::codec::wire_struct;
@@ -32,6 +33,7 @@ use crate::policy::desired::{Action, Losses, Moment, Role};
 use crate::policy::plan::Task;
 use crate::policy::status::Lock;
 
+mod bound;
 mod status;
 mod strays;
 
@@ -106,9 +108,9 @@ impl Node {
     fn join(&mut self, other: Self) {
         let doubt = self.standing.doubt.max(other.standing.doubt);
         let (ours, theirs) = (self.standing.seen, other.standing.seen);
-        if theirs > ours || theirs == ours && other.is_clean() && !self.is_clean() {
+        if theirs > ours || theirs == ours && (self.is_blank() || other.is_clean() && !self.is_clean()) {
             *self = other;
-        } else if theirs == ours && !self.is_clean() {
+        } else if theirs == ours && !self.is_clean() && !other.is_blank() {
             if self.standing.traits.searched != other.standing.traits.searched {
                 self.standing.traits.searched = 0;
             }
@@ -128,7 +130,6 @@ impl Node {
 struct Report {
     nodes: BTreeMap<u8, Node>,
     losses: BTreeMap<u8, Losses>,
-    locks: (View, Vec<Lock>),
     fencing: BTreeSet<u8>,
 }
 
@@ -155,6 +156,9 @@ pub(super) struct Book {
     /// Whose reports have not come to their end; a bit for each.
     expected: u64,
     reports: BTreeMap<u8, Report>,
+    /// The newest locks in them: when they were decided, and who has told.
+    reported_locks: ((View, u8), Vec<Lock>),
+    forgotten: Forgotten,
     mutation: Mutation,
 }
 
@@ -174,6 +178,8 @@ impl Book {
             calls: Calls::default(),
             expected: u64::MAX,
             reports: BTreeMap::new(),
+            reported_locks: Default::default(),
+            forgotten: Forgotten::default(),
             mutation,
         }
     }
@@ -199,6 +205,8 @@ impl Book {
         self.view = view;
         self.expected = view.members;
         self.reports.clear();
+        self.reported_locks = Default::default();
+        self.forgotten.reports = false;
         self.versions.clear();
         self.terms.clear();
         self.calls = Calls::default();
@@ -214,7 +222,7 @@ impl Book {
         let mut facts = vec![Fact::Locks(self.locks.0, self.locks.1.clone())];
         facts.extend(self.losses.iter().map(|(slot, losses)| Fact::Losses(*slot, *losses)));
         for (slot, node) in self.nodes.iter().filter(|(slot, _)| !self.view.has(**slot)) {
-            facts.push(Fact::Node(*slot, Box::new(node.standing.clone())));
+            facts.push(Fact::Node(*slot, Box::new(self.recollection(node))));
             facts.extend(node.records.iter().map(|(key, it)| Fact::Record(*slot, key.clone(), it.clone())));
         }
         facts
@@ -232,7 +240,8 @@ impl Book {
                 Fact::Record(slot, key, record) => {
                     report.nodes.entry(slot).or_default().records.insert(key, record);
                 }
-                Fact::Locks(view, locks) => report.locks = (view, locks),
+                Fact::Locks(view, _) if (view, from) < self.reported_locks.0 => {}
+                Fact::Locks(view, locks) => self.reported_locks = ((view, from), locks),
                 Fact::Losses(slot, losses) => drop(report.losses.insert(slot, losses)),
                 Fact::Fencing(slot) => {
                     report.fencing.insert(slot);
@@ -271,8 +280,9 @@ impl Book {
             }
         }
         self.miss_promotions();
-        let locks = reports.values_mut().map(|report| std::mem::take(&mut report.locks));
-        self.locks = locks.max_by_key(|(view, _)| *view).unwrap_or_default();
+        let ((decided, _), locks) = std::mem::take(&mut self.reported_locks);
+        self.locks = (decided, locks);
+        self.forgotten.pages = std::mem::take(&mut self.forgotten.reports);
         for (slot, losses) in reports.values().flat_map(|report| &report.losses) {
             self.hear_losses(*slot, *losses);
         }

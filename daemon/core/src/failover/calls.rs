@@ -41,6 +41,16 @@ impl Calls {
         self.by_slot.get(&slot).map_or(0, |line| line.count)
     }
 
+    /// How many some node may not have heard of.
+    pub(super) fn open(&self) -> usize {
+        self.by_slot.values().map(|line| line.open.len()).sum()
+    }
+
+    /// Only their number is kept.
+    pub(super) fn forget(&mut self) {
+        self.by_slot.values_mut().for_each(|line| line.open = VecDeque::new());
+    }
+
     /// Puts on a record what its node had not heard of when it said that; it had heard of so many.
     pub(super) fn renew(&mut self, slot: u8, heard: u64, key: &Key, record: &mut Record) {
         let Some(line) = self.by_slot.get_mut(&slot) else { return };

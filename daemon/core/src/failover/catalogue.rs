@@ -165,6 +165,13 @@ impl Catalogue {
         self.resources.get(name).map(|entry| entry.fence)
     }
 
+    /// Addresses and services that fencing keeps single, though a lease could.
+    pub(super) fn unleased(&self) -> impl Iterator<Item = &String> {
+        let all = self.resources.iter();
+        all.filter(|(name, entry)| entry.fence == Fence::Required && !self.is_foreign(name))
+            .map(|(name, _)| name)
+    }
+
     /// Failures of a resource count no more, if this was the last one.
     pub(super) fn is_over(&self, name: &str, last: Option<Moment>, now: Moment) -> bool {
         is_past(last, self.resources.get(name).map_or(0, |entry| entry.failure_timeout_ms), now)

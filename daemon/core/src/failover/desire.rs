@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use ringbeat_common::view::View;
+
 use super::Failover;
 use super::book::News;
 use super::catalogue::{Catalogue, Version};
@@ -23,7 +25,7 @@ impl Failover {
         }
         (self.catalogue, self.partial) = (Some(Arc::new(catalogue)), None);
         self.own.traits.instead = Version::default();
-        if std::mem::take(&mut self.own.traits.unread) != Version::default() {
+        if !self.is_new_witness() && std::mem::take(&mut self.own.traits.unread) != Version::default() {
             self.submit(&Message::Traits(self.own.traits.clone()));
         }
         self.note_written();
@@ -65,6 +67,26 @@ impl Failover {
         }
         self.partial = Some(Arc::new(partial));
         self.obey_held();
+    }
+
+    /// This daemon is a witness, and by the configuration that is still in force it is none.
+    fn is_new_witness(&self) -> bool {
+        self.config.is_witness() && self.config.peers.get(&self.config.own).is_some_and(|own| !own.is_witness)
+    }
+
+    /// Such a one tells the others that it can read no state, and has gone: so another one coordinates, and orders nothing there. It runs
+    /// nothing, or its daemon would not have started.
+    pub(super) fn stand_aside(&mut self) {
+        if self.is_new_witness() {
+            (self.own.traits.unread, self.own.traits.is_released) =
+                (Version { view: View::NONE, index: 1 }, true);
+        }
+    }
+
+    /// A member has said so, or is as little to be counted on.
+    pub(super) fn stands_aside(&self, slot: u8) -> bool {
+        self.cannot_read(slot)
+            && self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_released)
     }
 
     fn obey_held(&mut self) {

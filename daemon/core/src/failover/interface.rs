@@ -34,6 +34,16 @@ pub struct Config {
     pub actions_max: u32,
     /// See [`Rule::is_pair`](crate::quorum::Rule::is_pair). The same on all nodes that share views.
     pub is_pair: bool,
+    /// On a witness: beyond so many records, attributes and open orders of all nodes it forgets them, and tells the others that it has;
+    /// [`WITNESS_ENTRIES_MAX`](crate::limits::WITNESS_ENTRIES_MAX). None on all who may have to plan.
+    pub entries_max: Option<usize>,
+}
+
+impl Config {
+    /// By its own configuration, whatever [`Self::peers`] say while that is not in force yet.
+    pub(super) const fn is_witness(&self) -> bool {
+        self.entries_max.is_some()
+    }
 }
 
 /// What goes in.

@@ -58,6 +58,11 @@ impl Past {
         self.absent.retain(|slot, _| quorate && !view.has(*slot));
     }
 
+    /// For who never coordinates, and so writes nothing down.
+    pub(super) fn forget_failures(&mut self) {
+        self.absent.clear();
+    }
+
     pub(super) fn fencing_wanted(&mut self, slot: u8, why: &str) {
         self.why.insert(slot, why.to_string());
     }
@@ -207,9 +212,7 @@ impl Failover {
     fn failures_on(&self, slot: u8) -> ByResource {
         let node = self.book.nodes.get(&slot);
         // Whoever has only heard of it may have heard something old.
-        let is_known = |node: &&super::book::Node| {
-            node.standing.seen.is_some() && !node.standing.is_fenced && !node.is_doubtful()
-        };
+        let is_known = |node: &&super::book::Node| !node.standing.is_fenced && !node.is_hearsay();
         match (self.past.absent.get(&slot), node.filter(is_known)) {
             (Some(failures), _) if !self.view.has(slot) => failures.clone(),
             (_, Some(node)) => failures_of(&node.records),
@@ -246,16 +249,17 @@ impl Failover {
 
     /// What runs on a node without a lease, though a lease is to keep it single by now.
     fn unleased_on(&self, slot: u8, name: &str, catalogue: &Catalogue) -> BTreeSet<String> {
-        match self.book.nodes.get(&slot) {
-            Some(node) if node.standing.seen.is_some() => {
-                let is_one = |(key, record): &(&Key, &Record)| {
-                    let is_leased = catalogue.fence(&key.resource) == Some(Fence::Lease);
-                    record.is_active() && record.is_unleased && is_leased
-                };
-                node.records.iter().filter(is_one).map(|(key, _)| key.name()).collect()
-            }
-            _ => catalogue.desired.notes.memory.unleased.get(name).cloned().unwrap_or_default(),
-        }
+        let node = self.book.nodes.get(&slot);
+        let is_one = |(key, record): &(&Key, &Record)| {
+            let is_leased = catalogue.fence(&key.resource) == Some(Fence::Lease);
+            record.is_active() && record.is_unleased && is_leased
+        };
+        let known = node.into_iter().flat_map(|node| &node.records).filter(is_one).map(|(key, _)| key.name());
+        let written = catalogue.desired.notes.memory.unleased.get(name);
+        let written = written.filter(|_| node.is_none_or(super::book::Node::is_hearsay));
+        // No record will tell so of a blank page, should a lease be wanted for one of these before the node is fenced.
+        let ahead = node.filter(|node| node.is_blank()).into_iter().flat_map(|_| catalogue.unleased());
+        known.chain(written.into_iter().flatten().cloned()).chain(ahead.cloned()).collect()
     }
 
     /// The coordinator's part: has written down what is true, if something else stands there.

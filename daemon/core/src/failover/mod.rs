@@ -42,6 +42,7 @@
 //! | `delivery` | what follows from each message? |
 //! | `calls` | which orders had a node not heard of when it spoke? |
 //! | `transition` | what is next? |
+//! | `load` | how much may be under way at once? |
 //! | `beginning` | does the view of an order still stand? |
 //! | `migration` | what do both ends of a live migration have to know? |
 //! | `gate` | may what runs here be reached? |
@@ -68,6 +69,7 @@ mod desire;
 mod gate;
 pub mod inspection;
 mod interface;
+mod load;
 mod memory;
 mod meta;
 mod migration;
@@ -165,7 +167,7 @@ impl Failover {
     /// For the simulation: with a clause left out.
     #[doc(hidden)]
     pub fn mutated(config: Config, mutation: Mutation) -> Self {
-        Self {
+        let mut machine = Self {
             book: Book::new(config.peers.iter().map(|(slot, peer)| (*slot, peer.votes)).collect(), mutation),
             own: Own::new(config.own, config.actions_max),
             config,
@@ -187,7 +189,9 @@ impl Failover {
             past: memory::Past::default(),
             timers: crate::timers::Timers::new(),
             outputs: VecDeque::new(),
-        }
+        };
+        machine.stand_aside();
+        machine
     }
 
     /// Takes one input.
@@ -276,7 +280,7 @@ impl Failover {
                 self.own.traits.is_leaving = true;
                 self.submit(&Message::Traits(self.own.traits.clone()));
                 let is_witness = self.config.peers.get(&self.config.own).is_some_and(|own| own.is_witness);
-                if is_witness || self.known().is_none() {
+                if is_witness || self.config.is_witness() || self.known().is_none() {
                     // Nobody has anything to plan for it.
                     self.outputs.push_back(Output::Released);
                 }
@@ -296,6 +300,7 @@ impl Failover {
                 }
             }
         }
+        self.keep_little();
         self.open();
         if self.book.is_whole() && !self.is_over {
             self.send_cleanups();
@@ -313,7 +318,7 @@ impl Failover {
         self.timers.next()
     }
 
-    /// What all members of the view know; none as long as not all have reported, or without a desired state.
+    /// What all members of the view know; none as long as not all have reported, without a desired state, or on a witness that has forgotten.
     pub fn status(&self, now_ns: u64) -> Option<Status> {
         self.status_by(&*self.known()?, now_ns)
     }
@@ -370,6 +375,15 @@ impl Failover {
             _ => self.book.versions.get(slot).copied().unwrap_or_default(),
         };
         members.min_by_key(|slot| (self.cannot_read(*slot), std::cmp::Reverse(version(slot)), *slot))
+    }
+
+    /// A witness keeps nothing that grows with resources times nodes.
+    fn keep_little(&mut self) {
+        if let Some(entries_max) = self.config.entries_max {
+            self.book.bound(entries_max);
+            self.past.forget_failures();
+            self.journal = told::Journal::default();
+        }
     }
 
     fn moment(&self, now_ns: u64) -> Moment {

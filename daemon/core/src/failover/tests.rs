@@ -13,6 +13,7 @@ mod pair;
 mod recovery;
 mod single;
 mod unique;
+mod witness;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -39,6 +40,8 @@ struct Cluster {
     /// Half of the nodes have quorum too.
     quorate: bool,
     is_pair: bool,
+    /// Its slot, and the bound of its book.
+    witness: Option<(u8, usize)>,
     released: Vec<u8>,
     renewed: Vec<(u8, u64)>,
     unwatched: Vec<u8>,
@@ -70,6 +73,7 @@ impl Cluster {
             preferred: Vec::new(),
             quorate: false,
             is_pair,
+            witness: None,
             released: Vec::new(),
             renewed: Vec::new(),
             unwatched: Vec::new(),
@@ -94,10 +98,12 @@ impl Cluster {
 
     /// A daemon that has yet to hear what is wanted.
     fn begin(&mut self, slot: u8) {
-        let peer = |slot: u8| Peer { name: format!("n{slot}"), votes: 1, is_witness: false };
+        let bound = |slot: u8| self.witness.filter(|(own, _)| *own == slot).map(|(_, most)| most);
+        let peer = |slot: u8| Peer { name: format!("n{slot}"), votes: 1, is_witness: bound(slot).is_some() };
         let peers: BTreeMap<u8, Peer> =
             (0..self.machines.len() as u8).map(|slot| (slot, peer(slot))).collect();
-        let config = Config { own: slot, peers, actions_max: 8, is_pair: self.is_pair };
+        let config =
+            Config { own: slot, peers, actions_max: 8, is_pair: self.is_pair, entries_max: bound(slot) };
         self.machines[usize::from(slot)] = Some(Failover::new(config));
         self.feed(slot, Input::Calendar { now: Moment(1_797_499_800) });
     }

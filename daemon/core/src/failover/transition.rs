@@ -13,12 +13,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_common::limits::NODES_MAX;
-
 use super::book::News;
 use super::catalogue::{Catalogue, Version};
+use super::load::Load;
 use super::meta::{self, Meta};
-use super::record::{Key, Record, action_of};
+use super::record::{Key, action_of};
 use super::wire::{Message, Order, Update};
 use super::{Failover, Output, Timer, Told};
 use crate::mutation::Mutation;
@@ -132,7 +131,7 @@ pub(super) struct Desk {
     /// Something else may be better by now.
     is_outdated: bool,
     /// Orders that have left and have not come back yet.
-    sent: Vec<Order>,
+    pub(super) sent: Vec<Order>,
     /// What was said to have been told to all, and has not come back yet.
     hearing: Vec<(String, Action)>,
     /// Plans in a row with something to do.
@@ -239,7 +238,8 @@ impl Desk {
 impl Failover {
     /// Plans and orders, if that is this node's part.
     pub(super) fn coordinate(&mut self, now_ns: u64) {
-        let may = self.book.is_whole() || self.mutation == Mutation::PlannedEarly;
+        let may =
+            (self.book.is_whole() || self.mutation == Mutation::PlannedEarly) && !self.config.is_witness();
         let leads = may && !self.is_over && !self.is_undecided && self.coordinator() == Some(self.config.own);
         // Whoever cannot read the last state plans again only once all know that, and nobody else can.
         let is_known = self.cannot_read(self.config.own) == (self.own.traits.unread != Version::default());
@@ -370,6 +370,10 @@ impl Failover {
             let Some(slot) = item.slot.filter(|_| item.progress == Progress::Waits && is_wanted) else {
                 continue;
             };
+            // Most steps of a long plan wait for no other reason, and this is asked with each input.
+            if action_of(step.task).is_some() && load.is_full(slot) {
+                continue;
+            }
             let Some(firsts) = transition.before(number, slot, &leaving) else { continue };
             if step.task == Task::Fence && self.book.fencing.contains_key(&slot) {
                 transition.items[number].progress = Progress::Ordered;
@@ -532,7 +536,8 @@ impl Failover {
         let is_member = self.view.has(slot);
         let peers =
             self.config.peers.iter().filter(|(other, peer)| self.view.has(**other) && !peer.is_witness);
-        let others: Vec<u8> = peers.map(|(other, _)| *other).filter(|other| *other != slot).collect();
+        let others = peers.map(|(other, _)| *other);
+        let others: Vec<u8> = others.filter(|other| *other != slot && !self.stands_aside(*other)).collect();
         if is_member && (!self.quorate || others.is_empty()) {
             return Some(slot);
         }
@@ -590,69 +595,6 @@ fn is_alone(transition: &Transition, order: &Order, catalogue: &Catalogue) -> bo
         Task::Fence => needs_fencing,
         _ => false,
     })
-}
-
-/// What is under way, and what more may be.
-struct Load {
-    busy: Vec<(u8, Key)>,
-    actions: [u32; NODES_MAX],
-    migrations: [u32; NODES_MAX],
-    limits: [u32; NODES_MAX],
-    all: u32,
-    migrations_max: u32,
-}
-
-impl Load {
-    fn of(failover: &Failover, all: u32, on_node: u32, migrations: Option<u32>) -> Self {
-        let unless = |limit: u32, other: u32| if limit == 0 { other } else { limit };
-        let mut load = Self {
-            busy: Vec::new(),
-            actions: [0; NODES_MAX],
-            migrations: [0; NODES_MAX],
-            limits: [u32::MAX; NODES_MAX],
-            all: unless(all, u32::MAX),
-            migrations_max: migrations.unwrap_or(u32::MAX),
-        };
-        for (slot, node) in failover.book.nodes.iter().filter(|(slot, _)| failover.view.has(**slot)) {
-            load.limits[usize::from(*slot) % NODES_MAX] =
-                unless(on_node, unless(node.standing.traits.actions_max, u32::MAX));
-            let runs = |(key, record): (&Key, &Record)| Some((key.clone(), record.in_flight?));
-            for (key, action) in node.records.iter().filter_map(runs) {
-                load.add(*slot, &key, Some(action));
-            }
-        }
-        for order in &failover.desk.sent {
-            if let Some(key) = &order.key {
-                load.add(order.slot, key, action_of(order.task));
-            }
-        }
-        load
-    }
-
-    fn add(&mut self, slot: u8, key: &Key, action: Option<Action>) {
-        let Some(action) = action else { return };
-        let place = usize::from(slot) % NODES_MAX;
-        self.busy.push((slot, key.clone()));
-        self.actions[place] += 1;
-        self.migrations[place] += u32::from(matches!(action, Action::MigrateTo | Action::MigrateFrom));
-    }
-
-    /// Whether an order may leave now; if so it counts.
-    fn takes(&mut self, order: &Order) -> bool {
-        let (Some(key), Some(action)) = (&order.key, action_of(order.task)) else { return true };
-        let place = usize::from(order.slot) % NODES_MAX;
-        let migrates = matches!(action, Action::MigrateTo | Action::MigrateFrom);
-        let is_full = self.actions.iter().sum::<u32>() >= self.all
-            || self.actions[place] >= self.limits[place]
-            || migrates && self.migrations[place] >= self.migrations_max;
-        // What it waits for there is not in its way.
-        let is_next = order.after.iter().any(|(first, _)| first == key);
-        if is_full || !is_next && self.busy.iter().any(|(slot, busy)| *slot == order.slot && busy == key) {
-            return false;
-        }
-        self.add(order.slot, key, Some(action));
-        true
-    }
 }
 
 /// In how many seconds something may have to be done because time has passed.

@@ -62,6 +62,12 @@ fn forgotten(plan: &mut Plan) {
     plan.late_ns = MS;
 }
 
+/// The first node is cut off, so the second one gets what it had. Then the witness, which keeps no record, changes sides.
+fn witnessed(plan: &mut Plan) {
+    simple(plan, &[(1500, Fault::Parted(0b001, 900)), (2000, Fault::Parted(0b010, 1400))]);
+    (plan.witness, plan.witness_entries_max, plan.late_ns) = (Some(2), 0, MS);
+}
+
 /// A node is cut off for long, nobody can fence it, and its watchdog is not armed.
 fn unwatched(plan: &mut Plan) {
     simple(plan, &[(1500, Fault::Parted(0b001, 1900))]);
@@ -142,6 +148,7 @@ missed! {
     ordered_unsafe: fence_before_start by OrderedUnsafe in cut_off;
     planned_early: single_active by PlannedEarly;
     doubt_forgotten: fence_before_start by DoubtForgotten in forgotten;
+    forgotten_untold: fence_before_start by ForgottenUntold in witnessed;
     own_memory_kept: same_status by OwnMemoryKept;
     lost_is_clean: fence_before_start by LostIsClean;
     flight_forgotten: single_active by FlightForgotten;

@@ -40,6 +40,8 @@ pub(crate) struct Plan {
     pub(crate) is_pair: bool,
     /// It has a vote, and runs nothing.
     pub(crate) witness: Option<u8>,
+    /// With more it forgets what runs where.
+    pub(crate) witness_entries_max: usize,
     /// One after the other is wanted.
     pub(crate) desired: Vec<Arc<Desired>>,
     /// When, in ns.
@@ -123,6 +125,7 @@ impl Plan {
             armed: if watchdog_ms == 0 { 0 } else { calm_ns / 7 },
             watchdog_ms,
             witness: (nodes > 2 && dice.permille(250)).then(|| dice.within(0, u64::from(nodes)) as u8),
+            witness_entries_max: [0, 4, 12, 2048][(calm_ns / MS / 7 % 4) as usize],
             nodes,
             is_pair: false,
             desired: vec![Arc::new(first), Arc::new(second)],

@@ -423,7 +423,14 @@ impl World {
         let witness = self.plan.witness;
         let peer = |slot| Peer { name: format!("n{slot}"), votes: 1, is_witness: witness == Some(slot) };
         let peers = (0..self.plan.nodes).map(|slot| (slot, peer(slot)));
-        let config = Config { own: slot, peers: peers.collect(), actions_max: 4, is_pair: self.plan.is_pair };
+        let entries_max = Some(self.plan.witness_entries_max).filter(|_| witness == Some(slot));
+        let config = Config {
+            own: slot,
+            peers: peers.collect(),
+            actions_max: 4,
+            is_pair: self.plan.is_pair,
+            entries_max,
+        };
         let node = &mut self.nodes[usize::from(slot)];
         if node.life != life || node.machine.is_some() {
             return;

@@ -93,6 +93,8 @@ pub(crate) struct Odds {
 pub(crate) struct Story {
     /// It has a vote, and runs nothing.
     pub(crate) witness: Option<u8>,
+    /// With more it forgets what runs where.
+    pub(crate) witness_entries_max: usize,
     pub(crate) desired: Vec<Arc<Desired>>,
     pub(crate) deeds: Vec<(u64, Deed)>,
     /// What goes wrong just when something happens: the so-manieth thing that does, on the node where it does.
@@ -113,6 +115,7 @@ impl fmt::Debug for Story {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             witness,
+            witness_entries_max,
             desired,
             deeds,
             traps,
@@ -125,7 +128,8 @@ impl fmt::Debug for Story {
         } = self;
         writeln!(
             out,
-            "witness {witness:?}, watchdogs {armed:b}, late {late_permille} by {late_ms} ms, {agents:?} {agents_ms} ms, {devices:?}"
+            "witness {witness:?} of {witness_entries_max}, watchdogs {armed:b}, late {late_permille} by {late_ms} ms, \
+             {agents:?} {agents_ms} ms, {devices:?}"
         )?;
         for (version, state) in desired.iter().enumerate() {
             let text = toml::to_string(&**state).map_err(|_| fmt::Error)?;
@@ -165,6 +169,7 @@ impl Story {
             (0..count).map(|_| (dice.within(1, 500), Trap::ALL[dice.index(Trap::ALL.len())])).collect();
         Self {
             witness,
+            witness_entries_max: [0, 4, 12, 2048][(plan.trouble_ns / MS % 4) as usize],
             deeds,
             traps,
             agents: Odds { fails: often(dice, 100), hangs: often(dice, 50), lies: 0 },

@@ -118,7 +118,9 @@ impl World {
         let names = peers.iter().map(|(slot, peer)| (*slot, peer.name.clone())).collect();
         let voters = Voters::new((0..self.plan.nodes).zip(self.plan.votes.iter().copied()));
         let is_pair = self.plan.rule().is_pair(&voters);
-        let config = Config { own: slot, peers, actions_max: 4, is_pair };
+        let entries_max =
+            (self.upper.story.witness == Some(slot)).then_some(self.upper.story.witness_entries_max);
+        let config = Config { own: slot, peers, actions_max: 4, is_pair, entries_max };
         Worker {
             machine: Failover::mutated(config, self.mutation),
             acts: BTreeMap::new(),

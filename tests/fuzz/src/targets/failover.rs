@@ -68,8 +68,13 @@ struct Node {
 impl Node {
     fn new(slot: u8, desired: &Arc<Desired>) -> Self {
         let peer = |slot: u8| (slot, Peer { name: format!("n{slot}"), votes: 1, is_witness: false });
-        let config =
-            Config { own: slot, peers: (0..NODES).map(peer).collect(), actions_max: 8, is_pair: false };
+        let config = Config {
+            own: slot,
+            peers: (0..NODES).map(peer).collect(),
+            actions_max: 8,
+            is_pair: false,
+            entries_max: None,
+        };
         let mut node = Self {
             slot,
             failover: Failover::new(config),

@@ -22,6 +22,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "changes/nodes", needs: ALL, timeout: LONG, run: nodes },
     Test { name: "changes/votes", needs: ALL, timeout: LONG, run: votes },
     Test { name: "changes/witness", needs: ALL, timeout: LONG, run: witness },
+    Test { name: "changes/retired", needs: ALL, timeout: LONG, run: retired },
     Test { name: "changes/desired", needs: ALL, timeout: LONG, run: desired },
     Test { name: "changes/refused", needs: ALL, timeout: LONG, run: refused },
 ];
@@ -197,6 +198,47 @@ fn witness(ctx: &mut Ctx) -> Result<()> {
     let other = if held == "n1" { "n2" } else { "n1" };
     wait("the other one serves", || Ok(holder(&lab)? == other))?;
     watch.judge(lab)
+}
+
+/// The first node, which would coordinate, is made a witness. The others have it for a node for a while, and their service stays.
+fn retired(ctx: &mut Ctx) -> Result<()> {
+    let mut spec = ctx.spec();
+    spec.cluster_extra.insert("daemon_stall_ms".to_owned(), AWAY_MS.to_string());
+    let lab = Lab::up(spec)?;
+    lab.start_all()?;
+    is_done(&lab, &OLD, 3)?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    let service = |name: &str| {
+        format!(
+            "[[resource]]\nname = '{name}'\nkind = 'service'\nparameters = {{ command = ['/bin/sleep', '1000'] }}\n"
+        )
+    };
+    let is_served = |name: &str| Ok(matches!(&runs_on(&n2, name)?[..], [node] if node != "n1"));
+    apply(&n2, &service("old"))?;
+    wait("it runs", || Ok(runs_on(&n2, "old")?.len() == 1))?;
+    n1.stop(PATIENCE)?;
+    wait("another node has it", || is_served("old"))?;
+    let stops = || -> Result<usize> {
+        Ok(client(&n2)?.events(None, None)?.iter().filter(|event| event.kind == "resource_stopped").count())
+    };
+    let before = stops()?;
+    for node in lab.nodes() {
+        configure(&node, |text| {
+            version(text, 1, 2).replace("name = \"n1\"", "name = \"n1\"\nwitness = true")
+        })?;
+    }
+    n1.start(&StartOptions::default())?;
+    wait("it is a member", || Ok(said(&lab, "n2")?.view.is_some_and(|view| view.members == OLD)))?;
+    ctx.step("another one plans, and gives it nothing");
+    apply(&n2, &(service("old") + &service("new")))?;
+    wait("both run", || Ok(is_served("old")? && is_served("new")?))?;
+    ensure!(stops()? == before, "something was stopped");
+    for name in &OLD[1..] {
+        hand_over(&lab.node(name)?)?;
+    }
+    is_done(&lab, &OLD, 3)?;
+    wait("both still run", || Ok(is_served("old")? && is_served("new")?))?;
+    lab.down()
 }
 
 /// The desired state names a node that is new, and goes on naming it when that has gone: on every disk, and after a restart of all.

@@ -2,24 +2,28 @@
 //!
 //! What its vote is worth is tested with the changes of nodes, and by the daemon's own tests.
 
-use std::fs;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use anyhow::{Context as _, Result, ensure};
+use ringbeat_core::policy::desired::RESOURCES_MAX;
+use ringbeat_core::policy::status::{NodeState, NodeStatus};
 
 use super::{
     ALL, Ctx, Test,
     address::LONG,
     expect::{PATIENCE, client, quiet, wait},
-    services::{is_at_rest, runs_on},
+    services::{Agent, is_at_rest, report, runs_on},
     state::command,
     views::configure,
 };
 use crate::bench::{failover::services::apply, state};
-use crate::{Lab, Node, ProcessState, StartOptions};
+use crate::{Lab, LabSpec, Node, ProcessState, StartOptions};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "witness/small", needs: ALL, timeout: LONG, run: small },
     Test { name: "witness/failures", needs: ALL, timeout: LONG, run: failures },
+    Test { name: "witness/many", needs: ALL, timeout: LONG, run: many },
     Test { name: "witness/refuses", needs: ALL, timeout: LONG, run: refuses },
 ];
 
@@ -106,6 +110,30 @@ fn failures(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
+/// Three nodes have looked for as many resources as there can be, and say so in each view.
+fn many(ctx: &mut Ctx) -> Result<()> {
+    const PROBING: Duration = Duration::from_secs(600);
+    let agent = Agent::new(ctx, "[ $1 = monitor ] && exit 7\nexit 0\n")?;
+    let lab = witness_among(LabSpec { nodes: 4, ..ctx.spec() })?;
+    let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
+    let one =
+        |number| format!("[[resource]]\nname = 'r{number}'\nkind = 'ocf'\nagent = '{}'\n", agent.name());
+    let all: String = (0..RESOURCES_MAX).map(one).collect();
+    apply(&n1, &format!("[defaults]\ntarget_role = 'stopped'\n{all}"))?;
+    let end = Instant::now() + PROBING;
+    while !report(&n1)?.1.is_some_and(|it| it.instances.len() == 3 * RESOURCES_MAX) {
+        ensure!(Instant::now() < end, "not all was looked for after {PROBING:?}");
+        thread::sleep(Duration::from_secs(2));
+    }
+    wait("nothing is left to do", || is_at_rest(&n1))?;
+    is_small(ctx, &n3, "12,288 probes")?;
+    lab.crash("n2")?;
+    let is_lost = |it: &NodeStatus| it.name == "n2" && it.state == NodeState::Unclean && it.probed;
+    wait("it is known what it ran", || Ok(report(&n1)?.1.is_some_and(|it| it.nodes.iter().any(is_lost))))?;
+    is_small(ctx, &n3, "a crash")?;
+    lab.down()
+}
+
 /// Whoever asks it for more than its vote is told where to go.
 fn refuses(ctx: &mut Ctx) -> Result<()> {
     let lab = with_witness(ctx)?;
@@ -142,7 +170,12 @@ fn refuses(ctx: &mut Ctx) -> Result<()> {
 
 /// Two nodes, and n3 as their witness.
 fn with_witness(ctx: &Ctx) -> Result<Lab> {
-    let lab = Lab::up(ctx.spec())?;
+    witness_among(ctx.spec())
+}
+
+/// The nodes of a lab, with n3 as their witness.
+fn witness_among(spec: LabSpec) -> Result<Lab> {
+    let lab = Lab::up(spec)?;
     for node in lab.nodes() {
         configure(&node, |text| text.replace("name = \"n3\"", "name = \"n3\"\nwitness = true"))?;
         if node.name() == "n3" {

@@ -1,6 +1,6 @@
 //! The book as the policy reads it: which nodes count as what, and what has to be taken for running on them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Book, Node};
 use crate::failover::Peer;
@@ -20,7 +20,7 @@ impl Book {
         now: Moment,
         quorate: bool,
     ) -> Option<Status> {
-        if !self.is_whole() && self.mutation != Mutation::PlannedEarly {
+        if !self.is_whole() && self.mutation != Mutation::PlannedEarly || self.forgotten.pages {
             return None;
         }
         let mut status = Status {
@@ -47,7 +47,8 @@ impl Book {
             };
             let is_searched = traits.searched == catalogue.foreign && !node.is_doubtful();
             let unleased = catalogue.desired.notes.memory.unleased.get(&peer.name);
-            let unleased = unleased.filter(|_| state == NodeState::Unseen && !node.standing.seen.is_some());
+            let is_lost = matches!(state, NodeState::Unseen | NodeState::Unclean);
+            let unleased = unleased.filter(|_| is_lost && node.is_hearsay());
             status.nodes.push(NodeStatus {
                 name: peer.name.clone(),
                 // Those who were with it have forgotten it; what it held without a lease was written down.
@@ -71,10 +72,16 @@ impl Book {
                 attributes: values(&traits.attributes),
                 health: health(&traits.attributes),
             });
-            for key in unleased.into_iter().flatten().map(|name| Key::of(name)) {
-                let role = catalogue.plain(&key.resource);
-                let record = Record { role, is_unleased: true, ..Record::default() };
-                status.instances.push(instance(catalogue, &peer.name, &key, &record));
+            // For a blank page it is written down ahead, and says something only once a lease is to do.
+            let is_ahead =
+                |key: &Key| node.is_blank() && catalogue.fence(&key.resource) == Some(Fence::Required);
+            let written = unleased.into_iter().flatten().map(|name| Key::of(name));
+            let written: BTreeSet<Key> = written.filter(|key| !is_ahead(key)).collect();
+            for key in &written {
+                // What is remembered beside it may have addresses, which count under any name.
+                let mut record = node.records.get(key).cloned().unwrap_or_default();
+                (record.role, record.is_unleased) = (record.role.max(catalogue.plain(&key.resource)), true);
+                status.instances.push(instance(catalogue, &peer.name, key, &record));
             }
             if !matches!(state, NodeState::Offline | NodeState::Unseen) {
                 let is_unverified =
@@ -96,6 +103,7 @@ impl Book {
                 let known = known.filter(|(key, record)| !is_open(key, record));
                 // Nor is what somebody may have forgotten to have started.
                 let known = known.filter(|(_, it)| it.is_active() || !node.is_doubtful());
+                let known = known.filter(|(key, _)| !written.contains(key));
                 status.instances.extend(known.map(|(key, record)| {
                     let mut instance = instance(catalogue, &peer.name, key, record);
                     if is_unverified(key, record) {

@@ -7,7 +7,7 @@ const MS: u64 = 1_000_000;
 
 impl Cluster {
     /// Time passes; whoever waits for it is woken.
-    fn pass_time(&mut self, time_ns: u64) {
+    pub(super) fn pass_time(&mut self, time_ns: u64) {
         let end_ns = self.now_ns + time_ns;
         loop {
             let timeouts = self.machines.iter().flatten().filter_map(Failover::next_timeout);
@@ -22,7 +22,7 @@ impl Cluster {
     }
 
     /// What was to be written down is committed: all have it from now on.
-    fn commit(&mut self, desired: &mut Desired, index: u64) {
+    pub(super) fn commit(&mut self, desired: &mut Desired, index: u64) {
         desired.notes.memory = self.remembered.take().expect("something to write down");
         let value = Arc::new(desired.clone());
         for slot in 0..self.machines.len() as u8 {
@@ -197,6 +197,30 @@ fn who_may_hold_something_without_a_lease_is_fenced_first_whoever_remembers() {
     cluster.pass_time(5 * S);
     cluster.commit(&mut desired, 4);
     assert!(desired.notes.memory.unleased.is_empty());
+}
+
+/// The same of an address, of which one node remembers and one has forgotten, and which gets another name.
+#[test]
+fn an_address_without_a_lease_is_waited_for_under_any_name() {
+    let text = |name: &str, fence: &str| {
+        format!(
+            "[[resource]]\nname = '{name}'\nkind = 'address'\nmeta = {{ fence = '{fence}' }}\n\
+             parameters = {{ address = '192.0.2.1/24', interface = 'eth0' }}\n"
+        )
+    };
+    let mut desired: Desired = toml::from_str(&text("new", "lease")).expect("TOML");
+    desired.notes.memory.unleased.insert("n0".to_string(), ["old".to_string()].into());
+    let mut cluster = Cluster::new(3, &text("old", "required"));
+    assert_eq!(cluster.tasks(), [(0, Task::Start)]);
+    cluster.view(0b110);
+    cluster.boot(2, &desired);
+    cluster.feed(
+        1,
+        Input::Desired { version: Version { view: View::NONE, index: 2 }, value: Arc::new(desired) },
+    );
+    cluster.ring.clear();
+    cluster.view(0b110);
+    assert_eq!(cluster.tasks(), []);
 }
 
 /// It has failed on n0, and that is written down.
