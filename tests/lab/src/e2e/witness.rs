@@ -10,7 +10,7 @@ use ringbeat_core::policy::desired::RESOURCES_MAX;
 use ringbeat_core::policy::status::{NodeState, NodeStatus};
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, ALONE, Ctx, Test,
     address::LONG,
     expect::{PATIENCE, client, quiet, wait},
     services::{Agent, is_at_rest, report, runs_on},
@@ -23,7 +23,7 @@ use crate::{Lab, LabSpec, Node, ProcessState, StartOptions};
 pub(super) const TESTS: &[Test] = &[
     Test { name: "witness/small", needs: ALL, timeout: LONG, run: small },
     Test { name: "witness/failures", needs: ALL, timeout: LONG, run: failures },
-    Test { name: "witness/many", needs: ALL, timeout: LONG, run: many },
+    Test { name: "witness/many", needs: ALONE, timeout: LONG, run: many },
     Test { name: "witness/refuses", needs: ALL, timeout: LONG, run: refuses },
 ];
 
@@ -121,7 +121,7 @@ fn many(ctx: &mut Ctx) -> Result<()> {
     let all: String = (0..RESOURCES_MAX).map(one).collect();
     apply(&n1, &format!("[defaults]\ntarget_role = 'stopped'\n{all}"))?;
     let end = Instant::now() + PROBING;
-    while !report(&n1)?.1.is_some_and(|it| it.instances.len() == 3 * RESOURCES_MAX) {
+    while report(&n1)?.1.is_none_or(|it| it.instances.len() != 3 * RESOURCES_MAX) {
         ensure!(Instant::now() < end, "not all was looked for after {PROBING:?}");
         thread::sleep(Duration::from_secs(2));
     }
