@@ -83,8 +83,8 @@ impl Failover {
         }
     }
 
-    /// A member has said so, or is as little to be counted on.
-    pub(super) fn stands_aside(&self, slot: u8) -> bool {
+    /// A member can read no state and has gone, as a new witness says of itself: it has no fence device to offer.
+    pub(super) fn is_aside(&self, slot: u8) -> bool {
         self.cannot_read(slot)
             && self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_released)
     }

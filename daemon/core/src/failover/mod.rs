@@ -2,8 +2,8 @@
 //!
 //! The idea in a minute. Every node runs this machine. When a view begins each member reports over the
 //! [ring](crate::srp) what it runs, what has failed, what is under way, and what it remembers of nodes that are not
-//! there; so all members have the same book. Of those that know the newest desired state, and are no witness, the
-//! lowest is the *coordinator*. Once all have reported it plans, and hands out the steps whose predecessors have
+//! there; so all members have the same book, of which a witness may forget much. Of those that know the newest desired
+//! state, and are no witness, the lowest is the *coordinator*. Once all have reported it plans, and hands out the steps whose predecessors have
 //! succeeded, so many at a time. Nodes do them and tell the ring what came of it. What does not go as planned makes a
 //! new plan. If the coordinator dies, the view ends; in the next one the same begins anew, from what is true: a step
 //! that is under way is waited for, and not begun again.
@@ -38,7 +38,7 @@
 //! |---|---|
 //! | `interface` | what goes in, what comes out? |
 //! | `own`, `record` | what does this node do and run? |
-//! | `book` | what do all members know? |
+//! | `book` | what do all members know, and how much of it does a witness keep? |
 //! | `delivery` | what follows from each message? |
 //! | `calls` | which orders had a node not heard of when it spoke? |
 //! | `transition` | what is next? |
@@ -49,7 +49,7 @@
 //! | `watchdog` | which lost nodes have ended themselves? |
 //! | `memory` | what is to outlast all nodes? |
 //! | `catalogue` | what does the desired state say of a resource? |
-//! | `desire` | what does this node make of a new desired state, or of one that it cannot read? |
+//! | `desire` | what does this node make of a new desired state, or of one that it cannot read, as a new witness cannot? |
 //! | `meta` | what are agents told beside their parameters? |
 //! | `inspection` | could each node carry out a state that somebody wants? |
 //! | `told` | what is written into the journal? |

@@ -537,7 +537,7 @@ impl Failover {
         let peers =
             self.config.peers.iter().filter(|(other, peer)| self.view.has(**other) && !peer.is_witness);
         let others = peers.map(|(other, _)| *other);
-        let others: Vec<u8> = others.filter(|other| *other != slot && !self.stands_aside(*other)).collect();
+        let others: Vec<u8> = others.filter(|other| *other != slot && !self.is_aside(*other)).collect();
         if is_member && (!self.quorate || others.is_empty()) {
             return Some(slot);
         }

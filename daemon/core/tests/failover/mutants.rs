@@ -160,6 +160,17 @@ missed! {
     others_idle: fence_before_start by OthersIdle in halves;
 }
 
+/// What `forgotten_untold` shows is the mutation's doing: few drawn histories have a witness that changes sides.
+#[test]
+fn a_witness_that_says_so_may_forget() {
+    for seed in 0..BOUND / 10 {
+        let (mut plan, dice) = plan_of(seed);
+        witnessed(&mut plan);
+        let world = history(plan, dice, Without::default(), false);
+        assert!(world.wrong.is_empty(), "seed {seed}: {:?}", world.wrong);
+    }
+}
+
 /// A daemon that stood still obeys what has come meanwhile, though the others have gone on.
 #[test]
 fn view_not_looked_at() {
