@@ -107,6 +107,8 @@ pub enum Mutation {
     DiskUnawaited,
     /// Whoever proposed a change is told as soon as it has its place.
     AnswerEarly,
+    /// A change has its place before all members have received it.
+    AgreedOnly,
     /// What a view takes over keeps its old place.
     PlaceKept,
     /// A view takes over what its first member has.

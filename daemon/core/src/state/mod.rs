@@ -27,6 +27,8 @@
 //!     until every voter has what won on its disk, at the place that it had; only then is it stored anew. It is
 //!     refused if stores that are gone or came back empty may alone have had something ([`Short::Lost`]), and if
 //!     stores are of two clusters ([`Short::Strangers`]).
+//! * **Safe.** A change has its place only once all members have received it. The claim below does not need that; but else a node that
+//!   is cut off, and has not noticed yet, would store its own change, and bring it about hours after its author has given it up.
 //! * **Commit.** A place is committed once stores that have a vote, a majority of all votes, hold it or a later one
 //!   of the same view. Only then is anybody told of it. It holds from its place in the view's order of messages on, which is the
 //!   same for all members. Whoever replaces all of the value may have the view end right behind it

@@ -17,7 +17,7 @@ impl Replica {
             && let Some((number, piece)) = self.proposals.next()
         {
             // The last piece brings the change into the order.
-            let safe = !piece.more;
+            let safe = !piece.more && self.mutation != Mutation::AgreedOnly;
             self.submit(&Message::Propose { life: self.proposals.life(), number, piece }, safe);
         }
     }

@@ -31,6 +31,8 @@ pub(crate) struct Log {
     pub(crate) entries: BTreeMap<Place, (Place, Arc<Entry>)>,
     /// One version that was two changes, or followed two.
     pub(crate) forked: Option<String>,
+    /// The first change that a node has taken before all members had received it.
+    pub(crate) early: Option<(u8, Place)>,
     pub(crate) commits: Vec<Commit>,
     pub(crate) answers: Vec<Answer>,
     /// What disks held one after the other, by node, the number of the disk, and whose state it was.

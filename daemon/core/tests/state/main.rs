@@ -92,6 +92,7 @@ macro_rules! missed {
 missed! {
     disk_unawaited: durable_first by DiskUnawaited;
     answer_early: durable_first by AnswerEarly;
+    agreed_only: safe_first by AgreedOnly;
     place_kept: rising by PlaceKept;
     first_wins: kept by FirstWins;
     new_store_votes: kept by NewStoreVotes;

@@ -49,8 +49,16 @@ impl Ring {
 
     /// Whether a message may be delivered in the regular configuration.
     fn may(&self, at: usize) -> bool {
-        let has = |slot: usize| !self.view.has(slot as u8) || self.received[slot] > at;
-        self.order.get(at).is_some_and(|posted| !posted.safe || (0..NODES).all(has))
+        self.order.get(at).is_some_and(|posted| !posted.safe || self.all_have(at))
+    }
+
+    fn all_have(&self, at: usize) -> bool {
+        (0..NODES).all(|slot| !self.view.has(slot as u8) || self.received[slot] > at)
+    }
+
+    /// Whether this message has a place here, and has not come to all members.
+    pub(crate) fn some_lack(&self, bytes: &Bytes) -> bool {
+        self.order.iter().rposition(|posted| posted.bytes == bytes).is_some_and(|at| !self.all_have(at))
     }
 
     /// The next message that a member delivers, if there is one.

@@ -392,7 +392,16 @@ impl World {
     fn give(&mut self, slot: u8, input: Input) {
         let node = &mut self.nodes[usize::from(slot)];
         let Some(replica) = &mut node.replica else { return };
-        replica.handle(input);
+        let before = replica.record().place;
+        replica.handle(input.clone());
+        let place = replica.record().place;
+        if let Input::Deliver { bytes, .. } = input
+            && place.view == before.view
+            && place.index > before.index
+            && self.rings.iter().rfind(|ring| ring.view == place.view).is_some_and(|it| it.some_lack(&bytes))
+        {
+            self.log.early.get_or_insert((slot, place));
+        }
         self.drain(slot);
     }
 

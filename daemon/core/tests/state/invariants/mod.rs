@@ -7,6 +7,7 @@ mod made_from;
 mod one_line;
 mod progress;
 mod rising;
+mod safe_first;
 
 use crate::log::Log;
 
@@ -16,10 +17,11 @@ pub(crate) type Broken = (&'static str, String);
 /// A promise, as its file looks for it.
 type Look = fn(&Log) -> Option<String>;
 
-const ALL: [(&str, Look); 7] = [
+const ALL: [(&str, Look); 8] = [
     ("one_line", one_line::broken),
     ("kept", kept::broken),
     ("durable_first", durable_first::broken),
+    ("safe_first", safe_first::broken),
     ("made_from", made_from::broken),
     ("answered_once", answered_once::broken),
     ("rising", rising::broken),
