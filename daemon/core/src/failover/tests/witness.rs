@@ -48,6 +48,17 @@ fn a_node_that_only_the_witness_has_seen_last_may_run_anything() {
     }
 }
 
+/// A service is one record; for a moment there are two orders beside it.
+#[test]
+fn orders_that_are_under_way_count_against_the_bound() {
+    let remembers = |entries_max| {
+        let cluster = witnessed((2, entries_max), WEB);
+        let witness = cluster.machines[2].as_ref().expect("it runs");
+        witness.book.nodes.values().any(|node| !node.records.is_empty())
+    };
+    assert_eq!([2, 3].map(remembers), [false, true]);
+}
+
 #[test]
 fn that_node_is_lost_and_not_one_that_was_never_seen() {
     let text = format!("[cluster]\nstartup_fencing = false\n{DUMMY}");
@@ -131,4 +142,17 @@ fn a_node_that_becomes_a_witness_neither_plans_nor_is_planned_for() {
     cluster.feed(1, Input::Desired { version: Version { view: View::NONE, index: 1 }, value });
     cluster.turn();
     assert_eq!(cluster.fences.last(), Some(&(1, 2)));
+}
+
+/// The others take it for gone, so nobody would ever plan its release.
+#[test]
+fn a_node_that_becomes_a_witness_may_stop_at_once() {
+    let mut cluster = Cluster::new(3, "");
+    let config = Config { entries_max: Some(100), ..cluster.coordinator().config.clone() };
+    cluster.machines[0] = Some(Failover::new(config));
+    cluster
+        .feed(0, Input::Desired { version: Version { view: View::NONE, index: 1 }, value: Arc::default() });
+    cluster.view(0b111);
+    cluster.feed(0, Input::Leaving);
+    assert_eq!(cluster.released, [0]);
 }
