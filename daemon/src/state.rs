@@ -38,6 +38,9 @@ pub fn report(now: &StateNow, at: Option<&str>) -> Result<StateReport, ErrorRepl
         None => now.committed.clone(),
     };
     let (standing, hint) = standing(now.standing);
+    // What is on too few disks may yet be lost. After a start nobody knows which that is, until there is a majority.
+    let is_told =
+        |entry: &&Arc<Entry>| now.committed.as_ref().is_none_or(|last| entry.version <= last.version);
     Ok(StateReport {
         standing: standing.to_owned(),
         hint: hint.map(str::to_owned),
@@ -45,7 +48,7 @@ pub fn report(now: &StateNow, at: Option<&str>) -> Result<StateReport, ErrorRepl
         written: now.committed.as_ref().map(|entry| version(entry.version)),
         // What agents and the cluster have written down is for them.
         value: entry.as_deref().map(|entry| Notes::split(&entry.change.text()).0.to_owned()),
-        changes: texts(&now.history).map(|entry| change(entry)).collect(),
+        changes: texts(&now.history).filter(is_told).map(|entry| change(entry)).collect(),
         durable_ns: now.durable_ns,
         trouble: now.trouble.clone(),
     })
@@ -92,7 +95,7 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
                 let (standing, hint) = standing(door.now().standing);
                 let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
                 let text = "the change is not on the disks of a majority yet, and was given up; look at the state before \
-                            you propose it again, for it may have come about";
+                            you propose it again, for it may have come about, and still may once there is a majority";
                 return Err(wrong(format!("{text} ({standing}).{hint}")));
             }
         };
@@ -207,6 +210,21 @@ mod tests {
         assert_eq!((report.changes[0].author.as_str(), report.changes[0].node), ("ann", 1));
         assert_eq!((report.standing.as_str(), report.hint), ("settled", None));
         assert!(super::report(&now, Some("7.1.2")).is_ok() && super::report(&now, Some("7.1.3")).is_err());
+    }
+
+    #[test]
+    fn a_change_that_is_not_committed_is_not_in_the_history() {
+        let entry = |index| {
+            let version = Place { view: View::new(7, 0, 3, 5, 1), index };
+            Arc::new(Entry { version, ..Entry::default() })
+        };
+        let told = |committed: Option<u64>| {
+            let (committed, history) = (committed.map(entry), [1, 2].map(entry).into_iter().collect());
+            let now =
+                StateNow { standing: Standing::Apart, committed, history, durable_ns: None, trouble: None };
+            super::report(&now, None).expect("a report").changes.len()
+        };
+        assert_eq!([Some(1), Some(2), None].map(told), [1, 2, 2]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub struct StateReport {
     /// The version of all that is committed: later than the other one if the cluster has written something down beside the text since.
     #[serde(default)]
     pub written: Option<String>,
-    /// The changes that are remembered, the oldest first.
+    /// The changes that are remembered, the oldest first: up to the last committed one, or all while none is known to be.
     pub changes: Vec<ChangeReport>,
     /// When this node's disk has last taken something, in ns of its boot-time clock; none since this daemon's start.
     #[serde(default)]
