@@ -7,14 +7,13 @@
 
 use std::{
     fs,
-    io::{self, Read as _},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
     thread,
 };
 
 use anyhow::{Context as _, Result};
 
+use super::subprocess::{self, Subprocess};
 use crate::sys::sched::{cores, enter_idle, pin_to};
 
 /// One for all benches that run at the time: the last one that ends removes it.
@@ -22,27 +21,19 @@ const GROUP: &str = "ringbeat-awake";
 
 /// The process with the loops. It ends with this.
 pub(super) struct Awake {
-    process: Child,
+    process: Subprocess,
 }
 
 impl Awake {
     /// Starts it.
     pub(super) fn start() -> Result<Self> {
-        let program = std::env::current_exe().context("this program")?;
-        // It ends with its input, so that nobody who is killed leaves it behind.
-        let process =
-            Command::new(program).arg("keep-awake").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut awake = Self { process: process.context("cannot keep the cores awake")? };
-        let said = awake.process.stdout.take().map(|mut output| output.read_exact(&mut [0]));
-        said.context("no output")?.context("the loops have ended at once")?;
-        Ok(awake)
+        Ok(Self { process: Subprocess::start(&["keep-awake"]).context("cannot keep the cores awake")? })
     }
 }
 
 impl Drop for Awake {
     fn drop(&mut self) {
-        drop(self.process.stdin.take());
-        let _ = self.process.wait();
+        self.process.end();
         if let Ok(group) = group() {
             // Not if others are still in it.
             let _ = fs::remove_dir(group);
@@ -68,9 +59,7 @@ pub fn keep_awake() -> Result<()> {
             }
         });
     }
-    println!("awake");
-    io::stdin().read_to_end(&mut Vec::new())?;
-    Ok(())
+    Ok(subprocess::serve()?)
 }
 
 /// Where the group is, by the place at which the machine shares its cores out.

@@ -17,6 +17,7 @@ mod scale;
 pub(crate) mod soak;
 mod softirqs;
 pub(crate) mod state;
+mod subprocess;
 pub(crate) mod watch;
 
 pub use awake::keep_awake;

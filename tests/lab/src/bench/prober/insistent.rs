@@ -6,11 +6,9 @@
 
 use std::{
     fs::File,
-    io::{self, Read as _},
     net::Ipv4Addr,
     os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
     path::Path,
-    process::{Child, Command, Stdio},
     sync::atomic::{AtomicU64, Ordering},
     thread,
 };
@@ -22,6 +20,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::{Answer, Asker, EVERY_NS, Note, after};
 use crate::Lab;
+use crate::bench::subprocess::{self, Subprocess};
 use crate::sys::{
     memory::SharedWords,
     sched::{cores, enter_fifo, pin_to},
@@ -39,7 +38,7 @@ const TAPE_WORDS: usize = 1 + NOTES_MAX * NOTE_WORDS;
 
 /// The process. It ends with this.
 pub(super) struct Insistent {
-    process: Child,
+    process: Subprocess,
     tapes: SharedWords,
     /// Notes that were read of each.
     read: [u64; ASKERS_MAX],
@@ -52,22 +51,13 @@ impl Insistent {
         ftruncate(&file, (ASKERS_MAX * TAPE_WORDS * size_of::<u64>()) as u64)?;
         let tapes = SharedWords::map(file.as_fd(), ASKERS_MAX * TAPE_WORDS)?;
         let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
-        // It ends with its input, so that nobody who is killed leaves it behind.
-        let process = Command::new(std::env::current_exe().context("this program")?)
-            .args(["insist", &lab.spec().name, &address.to_string(), &path])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn();
-        let mut client =
-            Self { process: process.context("cannot start the client")?, tapes, read: [0; ASKERS_MAX] };
-        let said = client.process.stdout.take().map(|mut output| output.read_exact(&mut [0]));
-        said.context("no output")?.context("the client has ended at once")?;
-        Ok(client)
+        let process = Subprocess::start(&["insist", &lab.spec().name, &address.to_string(), &path]);
+        Ok(Self { process: process.context("cannot start the client")?, tapes, read: [0; ASKERS_MAX] })
     }
 
     /// It has not ended by itself.
     pub(super) fn is_alive(&mut self) -> bool {
-        matches!(self.process.try_wait(), Ok(None))
+        self.process.is_alive()
     }
 
     /// Hands on what it has noted since the last time, one thread's after the other's.
@@ -75,13 +65,6 @@ impl Insistent {
         for (words, read) in self.tapes.words().chunks(TAPE_WORDS).zip(&mut self.read) {
             Tape(words).read(read, &mut take);
         }
-    }
-}
-
-impl Drop for Insistent {
-    fn drop(&mut self) {
-        drop(self.process.stdin.take());
-        let _ = self.process.wait();
     }
 }
 
@@ -103,10 +86,9 @@ pub fn insist(lab: &str, address: Ipv4Addr, tapes: &Path) -> Result<()> {
                 asker.ask(first, EVERY_NS * cores as u64, note, || asker.hear_at_once(note));
             });
         }
-        println!("asking");
-        let ended = io::stdin().read_to_end(&mut Vec::new());
+        let ended = subprocess::serve();
         asker.stop.store(true, Ordering::Relaxed);
-        Ok(ended.map(drop)?)
+        Ok(ended?)
     })
 }
 
