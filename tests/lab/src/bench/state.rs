@@ -42,6 +42,8 @@ pub(super) struct Measured {
     majority_ms: Quantiles,
     /// Until all members had, one of three being stopped.
     all_ms: Quantiles,
+    /// Of those changes: until the last store had it. Here alone each member has a core of a machine with two.
+    durable_on_two_ms: Quantiles,
     /// As many bytes, written over a file of the same folder and brought to the disk.
     fdatasync_ms: Quantiles,
     /// The same by two at once, until both have.
@@ -100,10 +102,10 @@ impl Took {
 pub(super) fn run(args: &BenchArgs, runs: usize) -> Result<Measured> {
     let spec = LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() };
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
-    let (majority_ms, all_ms, fdatasync_ms, both_fdatasync_ms) = in_lab(spec.clone(), |lab| {
+    let (majority_ms, two, fdatasync_ms, both_fdatasync_ms) = in_lab(spec.clone(), |lab| {
         let majority_ms = changes(lab, runs, text, &[])?.told_ms;
         lab.node("n3")?.stop(PATIENCE)?;
-        Ok((majority_ms, changes(lab, runs, text, &[])?.told_ms, disk(lab, runs, 1)?, disk(lab, runs, 2)?))
+        Ok((majority_ms, changes(lab, runs, text, &["n1", "n2"])?, disk(lab, runs, 1)?, disk(lab, runs, 2)?))
     })?;
     let (comments, three_fdatasync_ms, with_resources) = in_lab(LabSpec { nodes: 4, ..spec }, |lab| {
         // At the first start a change needs all four.
@@ -112,7 +114,7 @@ pub(super) fn run(args: &BenchArgs, runs: usize) -> Result<Measured> {
         let three = ["n1", "n2", "n3"];
         Ok((changes(lab, runs, text, &three)?, disk(lab, runs, 3)?, changes(lab, runs, resources, &three)?))
     })?;
-    let beyond_ms = all_ms.p50 - both_fdatasync_ms.p50;
+    let beyond_ms = two.told_ms.p50 - both_fdatasync_ms.p50;
     let beyond_of_three_ms = comments.told_ms.p50 - three_fdatasync_ms.p50;
     let most_ms = three_fdatasync_ms.p50 + BEYOND_TOLD_MS;
     let mut outliers = comments.outliers("comments", most_ms, &machine);
@@ -121,7 +123,8 @@ pub(super) fn run(args: &BenchArgs, runs: usize) -> Result<Measured> {
         outliers,
         bytes: STATE_BYTES,
         majority_ms,
-        all_ms,
+        all_ms: two.told_ms,
+        durable_on_two_ms: two.durable_ms,
         fdatasync_ms,
         both_fdatasync_ms,
         beyond_ms,
