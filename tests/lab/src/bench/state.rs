@@ -42,7 +42,7 @@ pub(super) struct Measured {
     majority_ms: Quantiles,
     /// Until all members had, one of three being stopped.
     all_ms: Quantiles,
-    /// Of those changes: until the last store had it. Here alone each member has a core of a machine with two.
+    /// Of those changes: until the last store had it. Two members are no more than two cores can run at once.
     durable_on_two_ms: Quantiles,
     /// As many bytes, written over a file of the same folder and brought to the disk.
     fdatasync_ms: Quantiles,
