@@ -59,6 +59,7 @@ pub fn run() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { Exit::Usage as u8 } else { 0 });
         }
     };
+    abort_on_panic();
     realtime::prepare_heaps();
     let log = NonBlockingBuilder::default().buffered_lines_limit(LOG_LINES_MAX);
     let (log, _flushed_at_the_end) = log.finish(std::io::stderr());
@@ -95,6 +96,15 @@ pub fn run() -> ExitCode {
             ExitCode::from(refusal.exit as u8)
         }
     }
+}
+
+/// The kernel reports a dead daemon at once; one that has lost a thread would seem healthy.
+fn abort_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::abort();
+    }));
 }
 
 fn is_disk_full(config: &Path) -> bool {

@@ -1,4 +1,4 @@
-//! Compiles the kernel programs, or says plainly that it cannot.
+//! Compiles the kernel programs, or stops the build and says what to install.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,27 +13,32 @@ fn main() {
         println!("cargo:rerun-if-changed={}", root.join(watched).display());
     }
     println!("cargo:rerun-if-env-changed=RINGBEAT_NO_BPF");
-    println!("cargo:rerun-if-env-changed=PATH");
     println!("cargo:rustc-check-cfg=cfg(bpf_programs)");
+    let arch = env::var("CARGO_CFG_TARGET_ARCH").unwrap_or_default();
+    if arch != "x86_64" {
+        return println!(
+            "cargo::error=ringbeatd builds for x86-64 only, not for {arch}: the lease that prevents split brain needs a \
+             CPU that keeps stores in order (see docs/lease.md)"
+        );
+    }
+    if env::var_os("RINGBEAT_NO_BPF").is_some_and(|set| set == "1") {
+        let why = "RINGBEAT_NO_BPF=1 was set at build time";
+        println!("cargo:warning=no kernel programs in this build: {why}");
+        return println!("cargo:rustc-env=RINGBEAT_BPF_MISSING={why}");
+    }
+    // Cargo runs a failed build script again, so nothing here has to watch PATH.
     match missing().map_or_else(|| compile(&root), Err) {
         Ok(()) => println!("cargo:rustc-cfg=bpf_programs"),
-        Err(why) => {
-            println!(
-                "cargo:warning=no kernel programs in this build: {why}; `cargo xtask setup` brings the tools"
-            );
-            println!("cargo:rustc-env=RINGBEAT_BPF_MISSING={why}");
-        }
+        Err(why) => println!(
+            "cargo::error=cannot build the kernel programs: {why}. Run `rustup component add rust-src` and `cargo install \
+             bpf-linker --version 0.10.4 --locked`, then try again. RINGBEAT_NO_BPF=1 builds a daemon without XDP that \
+             holds no floating IP"
+        ),
     }
 }
 
 /// The tool that is missing, if one is.
 fn missing() -> Option<String> {
-    if env::var_os("RINGBEAT_NO_BPF").is_some_and(|set| set == "1") {
-        return Some("RINGBEAT_NO_BPF=1 was set at build time".to_owned());
-    }
-    if env::var("CARGO_CFG_TARGET_ENDIAN").is_ok_and(|endian| endian != "little") {
-        return Some("frames and maps are little-endian, this target is not".to_owned());
-    }
     match Command::new(LINKER).arg("--version").output() {
         Err(_) => return Some(format!("{LINKER} is not installed")),
         Ok(said) if !said.status.success() => {
@@ -53,10 +58,10 @@ fn missing() -> Option<String> {
 /// One cargo run for the other target, in a target folder of its own: a cargo waits for its own lock for ever.
 fn compile(root: &Path) -> Result<(), String> {
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it"));
-    let target_dir = out.join("bpf");
+    // Shared by the builds, tests and lints of a profile, each of which has its own OUT_DIR.
+    let target_dir = out.ancestors().nth(2).unwrap_or(&out).join("ringbeat-bpf");
     let flags = ["-Cdebuginfo=2", "-Clink-arg=--btf", "-Ctarget-cpu=v3", "--cfg=bpf_target_arch=\"x86_64\""];
-    let arch = env::var("CARGO_CFG_TARGET_ARCH").unwrap_or_default();
-    let flags = flags.map(|flag| flag.replace("x86_64", &arch)).join("\x1f");
+    let flags = flags.join("\x1f");
     // The programs use no feature that this opens but build-std and the atomics; see ebpf/src/atomic.rs.
     let mut cargo = Command::new(env::var_os("CARGO").expect("cargo sets it"));
     cargo

@@ -56,13 +56,7 @@ enum Verb {
     #[command(disable_help_flag = true)]
     Bench(Passed),
     /// Run every test and print one closing line that counts
-    Test {
-        /// Run one suite only
-        #[arg(long, value_enum)]
-        only: Option<suite::Suite>,
-        /// Run only the tests whose name contains this
-        filter: Option<String>,
-    },
+    Test(suite::TestArgs),
     /// Simulate clusters and rings, a history for each seed, until one goes wrong
     Sim(sim::SimArgs),
     /// Look for inputs that make a way in panic or hang, until the time is over
@@ -119,10 +113,10 @@ fn run(verb: Verb) -> Result<bool> {
         Verb::Lab(passed) => lab(&workspace, "lab", &passed.args),
         Verb::Demo(passed) => lab(&workspace, "demo", &passed.args),
         Verb::Bench(passed) => lab(&workspace, "bench", &passed.args),
-        Verb::Test { only, filter } => {
+        Verb::Test(args) => {
             setup::ensure(&workspace)?;
             setup::ensure_testing(&workspace)?;
-            suite::run(&workspace, only, filter.as_deref())
+            suite::run(&workspace, &args)
         }
         Verb::Sim(args) => {
             setup::ensure(&workspace)?;

@@ -47,7 +47,7 @@ const THINGS: [Thing; 7] = [
         name: "rust-src",
         why: "the kernel programs compile Rust's `core` for the BPF target",
         required: false,
-        without: "there are no kernel programs",
+        without: "the daemon builds only with RINGBEAT_NO_BPF=1",
         source: Source::Rustup { file: "lib/rustlib/src/rust/library/core/Cargo.toml" },
     },
     Thing {
@@ -68,7 +68,7 @@ const THINGS: [Thing; 7] = [
         name: "bpf-linker",
         why: "links the kernel programs (compiles for 3 to 6 minutes on two cores)",
         required: false,
-        without: "there are no kernel programs",
+        without: "the daemon builds only with RINGBEAT_NO_BPF=1",
         source: Source::BpfLinker,
     },
     Thing {

@@ -87,6 +87,12 @@ fn range(text: &str) -> Result<String> {
 }
 
 impl SimArgs {
+    /// Every simulator for so many minutes, from this seed on.
+    pub(crate) fn sweep(first_seed: u64, minutes: u64) -> Self {
+        let (seeds, minutes) = (Some(format!("{first_seed}..")), Some(minutes));
+        Self { seeds, minutes, nodes: None, seed: None, scale: false, only: None }
+    }
+
     fn seeds(&self) -> &str {
         self.seeds.as_deref().unwrap_or(if self.minutes.is_some() { ENDLESS } else { USUAL })
     }

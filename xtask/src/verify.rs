@@ -84,22 +84,25 @@ fn clippy(workspace: &Workspace) -> Result<Passage> {
 
 fn lints(workspace: &Workspace) -> Command {
     let mut command = workspace.cargo();
-    command.arg("clippy").args(CRATES).args(["--locked", "--all-targets"]);
+    command.arg("clippy").args(CRATES).args(["--locked", "--release", "--all-targets"]);
     command
 }
 
-/// Clippy over the kernel programs, for their own target and in a folder of their own.
 fn kernel(workspace: &Workspace) -> Result<Passage> {
+    process::shown(kernel_clippy(workspace).args(["--", "-D", "warnings"])).map(passage)
+}
+
+/// Clippy over the kernel programs, for their own target and in a folder of their own.
+pub(crate) fn kernel_clippy(workspace: &Workspace) -> Command {
     let mut command = workspace.cargo();
     command
         .args(["clippy", "--locked", "--release", "--package", "ringbeat-ebpf", "--bins"])
         .args(["-Zbuild-std=core", "--target", "bpfel-unknown-none", "--target-dir"])
         .arg(workspace.target().join("kernel-lints"))
-        .args(["--", "-D", "warnings"])
         // As in ebpf/object/build.rs; the fields of registers do not matter to a lint, so one machine is as good as another.
         .env("RUSTC_BOOTSTRAP", "1")
         .env("RUSTFLAGS", "-Ctarget-cpu=v3 --cfg=bpf_target_arch=\"x86_64\"");
-    process::shown(&mut command).map(passage)
+    command
 }
 
 /// The workspace as it is where the tools for kernel programs are missing.

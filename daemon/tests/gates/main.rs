@@ -318,8 +318,13 @@ fn the_gate_closes_at_the_very_end() {
 fn closes_at_the_end(gates: &mut Gates, slack_us: u32) {
     gates.cells().set_slack(slack_us);
     let (packet, mut passed, mut dropped) = (plain4(LEASED4, OTHER4), 0, 0);
-    let until_ns = gates.hold(0b11, 300_000) - u64::from(slack_us) * 1000;
+    let (mut until_ns, mut leases) = (0, 0);
     while dropped < 1000 {
+        // Another lease if the machine has slept through the one before.
+        if passed <= 100 && boot_ns() >= until_ns && leases < 100 {
+            until_ns = gates.hold(0b11, 300_000) - u64::from(slack_us) * 1000;
+            (leases, dropped) = (leases + 1, 0);
+        }
         let before_ns = boot_ns();
         let verdict = gates.verdict(OUT, &packet);
         let after_ns = boot_ns();
@@ -358,22 +363,23 @@ fn a_first_pass_is_not_logged_before_the_opening() {
     let Gates { loaded, latch, logs, .. } = &mut gates;
     let state = latch.word(0, offset_of!(Latch, state));
     let first = logs.word(GATE4, offset_of!(GateLog, first_pass_ns));
-    let (mut openings, mut early) = (0, Vec::new());
+    let (mut openings, mut passes, mut early) = (0, 0, Vec::new());
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(SEQ) {
                 loaded.try_classifier(OUT, &packet, 10_000).expect("a run");
             }
         });
-        while openings < 50_000 && Instant::now() < end {
+        while openings <= 10 || openings < 50_000 && Instant::now() < end {
             state.store(latch::GONE, SEQ);
             first.store(0, SEQ);
             let before_ns = boot_ns();
             state.store(latch::ALIVE, SEQ);
-            while first.load(SEQ) == 0 && Instant::now() < end {
+            while first.load(SEQ) == 0 && Instant::now() < end + Duration::from_secs(60) {
                 std::hint::spin_loop();
             }
             let first_ns = first.load(SEQ);
+            passes += u32::from(first_ns != 0);
             if first_ns != 0 && first_ns < before_ns {
                 early.push(before_ns - first_ns);
             }
@@ -387,7 +393,7 @@ fn a_first_pass_is_not_logged_before_the_opening() {
         early.len(),
         early.iter().max()
     );
-    assert!(openings > 10, "hardly tried: {openings} openings");
+    assert!(passes > 10, "hardly tried: {passes} openings with a pass");
 }
 
 #[test]

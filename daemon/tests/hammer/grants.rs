@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread;
+use std::time::Instant;
 
 use ringbeat_common::frame::flags;
 use ringbeat_common::lease::{Ballot, PROMISES, Whole, Words, promise_us};
@@ -14,11 +15,11 @@ use ringbeatd::sys::clock::boot_ns;
 use ringbeatd::sys::mapped::Mapped;
 
 use crate::frames::{Sender, Way, own, peer};
-use crate::{SEQ, Tally, dawdle, inside, mount, pinned, plane};
+use crate::{PATIENCE, SEQ, Tally, dawdle, inside, mount, pinned, plane};
 
-/// Revocations of one test; there is one for each way.
-const REVOCATIONS: u64 = 500_000;
-/// Grants that an announcement has to be held against, at the least; it is 330,000 and 790,000 on two cores.
+/// Revocations of one round; a test runs rounds until it has its coverage.
+const REVOCATIONS: u64 = 100_000;
+/// Grants that an announcement has to be held against, at the least.
 const MET: u64 = 50_000;
 const LEASE_US: u32 = 5000;
 
@@ -66,6 +67,19 @@ fn spin(times: u64) {
 /// One side has frames leave that may grant; the other announces views without their target and installs views with
 /// it. Every grant that leaves is covered by the announcement after it, and none leaves between that and the next view.
 fn revoke_grants(way: Way, slipping: bool) -> Tally {
+    let (end, mut tally) = (Instant::now() + PATIENCE, Tally::default());
+    while tally.failures.is_empty() && (slipping || !is_covered(&tally)) && Instant::now() < end {
+        tally = tally.and(one_round(way, slipping));
+    }
+    tally
+}
+
+fn is_covered(tally: &Tally) -> bool {
+    tally.steps >= 5 * REVOCATIONS && tally.runs > 100_000 && tally.covered > MET
+}
+
+fn one_round(way: Way, slipping: bool) -> Tally {
+    // Fresh maps: each round counts from 1.
     mount();
     let mut sender = Sender::new();
     let mut daemon = plane();
@@ -83,6 +97,10 @@ fn revoke_grants(way: Way, slipping: bool) -> Tally {
                 steps += 1;
                 phase.store(2 * steps - 1, SEQ);
                 lease.install(2 * steps);
+                // Where both threads share one core, the other gets its turn while grants are allowed.
+                if steps % 64 == 1 {
+                    thread::yield_now();
+                }
                 // Long enough for some to be granted, and for the revocation to fall anywhere into a run.
                 spin(steps % 256);
                 let wait_ns = if slipping { boot_ns() } else { lease.revoke(2 * steps + 1) };
@@ -135,9 +153,7 @@ fn revoke_grants(way: Way, slipping: bool) -> Tally {
 fn assert_none_slips(way: Way) {
     let tally = revoke_grants(way, false);
     assert!(tally.failures.is_empty(), "{tally:#?}");
-    assert_eq!(tally.steps, REVOCATIONS);
-    let met = tally.runs > 100_000 && tally.covered > MET;
-    assert!(met, "hardly hammered: {tally:?}");
+    assert!(is_covered(&tally), "hardly hammered: {tally:?}");
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn die_and_register(early: bool) -> Tally {
     lease.install(1);
     let words: Mapped<Latch> = Mapped::new(pinned("LATCH").fd(), 1).expect("mapped");
     let at = offset_of!(Latch, state);
-    let steps = Steps::new(early);
+    let steps = Steps { needs_grants: true, ..Steps::new(early) };
     // Odd steps die, even ones register.
     hammer(
         &steps,
@@ -101,7 +101,7 @@ fn after_the_latch_every_frame_says_gone_and_none_grants() {
     if inside("latch::after_the_latch_every_frame_says_gone_and_none_grants") {
         let tally = die_and_register(false);
         tally.assert_sound();
-        assert!(tally.grants > 1000, "hardly granted: {tally:?}");
+        assert!(tally.grants > crate::COVERAGE, "hardly granted: {tally:?}");
     }
 }
 

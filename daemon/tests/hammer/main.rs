@@ -37,8 +37,10 @@ const INSIDE: &str = "RINGBEAT_HAMMER_INSIDE";
 const ROUNDS: u64 = 200_000;
 /// One opening in so many steps is done whole, by the daemon's own code.
 const WHOLE: u64 = 256;
-/// The most time for either.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Steps, answers and grants of one test, at the least.
+const COVERAGE: u64 = 1000;
+/// A test runs until it has its coverage; one that takes longer than this hangs.
+const PATIENCE: Duration = Duration::from_secs(600);
 const SEQ: Ordering = Ordering::SeqCst;
 
 /// Runs the test of this name in namespaces of its own; true in there.
@@ -109,6 +111,8 @@ struct Steps {
     stop: AtomicBool,
     /// A mutation is at work: go on until it is noticed.
     mutated: bool,
+    /// The test counts grants, and goes on until it has enough.
+    needs_grants: bool,
 }
 
 impl Steps {
@@ -156,7 +160,11 @@ impl Tally {
     fn assert_sound(&self) {
         println!("{self:?}");
         assert!(self.failures.is_empty(), "{self:#?}");
-        assert!(self.runs >= ROUNDS && self.answers > 1000 && self.steps > 1000, "hardly hammered: {self:?}");
+        assert!(self.has_packets() && self.steps > COVERAGE, "hardly hammered: {self:?}");
+    }
+
+    fn has_packets(&self) -> bool {
+        self.runs >= ROUNDS && self.answers > COVERAGE
     }
 }
 
@@ -167,14 +175,19 @@ fn hammer(
     mut other: impl FnMut(u64, &mut Tally) + Send,
 ) -> Tally {
     let end = Instant::now() + PATIENCE;
-    let enough =
-        |tally: &Tally| if steps.mutated { !tally.failures.is_empty() } else { tally.runs >= ROUNDS };
+    let stepped = &AtomicU64::new(0);
+    let enough = |tally: &Tally| {
+        let has_grants = !steps.needs_grants || tally.grants > COVERAGE;
+        let is_covered = tally.has_packets() && has_grants && stepped.load(SEQ) > COVERAGE;
+        if steps.mutated { !tally.failures.is_empty() } else { is_covered }
+    };
     thread::scope(|scope| {
         let stepping = scope.spawn(move || {
             let mut tally = Tally::default();
             while !(steps.stop.load(SEQ) || steps.mutated && enough(&tally)) {
                 tally.steps += 1;
                 other(tally.steps, &mut tally);
+                stepped.store(tally.steps, Ordering::Relaxed);
             }
             tally
         });

@@ -1,7 +1,7 @@
 //! The compiled kernel programs, as bytes inside the binary.
 //!
-//! The build script compiles `ebpf/` for the BPF machine with the pinned stable compiler. Where the tools for that are
-//! not there, the workspace still builds, the constants are `None`, and [`MISSING`] says why: the daemon then has its
+//! The build script compiles `ebpf/` for the BPF machine with the pinned stable compiler. With
+//! `RINGBEAT_NO_BPF=1` it does not, the constants are `None`, and [`MISSING`] says why: the daemon then has its
 //! userspace datapath only, and says so. Deliberately not there: loading; that is the daemon's.
 #![forbid(unsafe_code)]
 
