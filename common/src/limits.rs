@@ -9,6 +9,8 @@ pub const NODES_MAX: usize = 64;
 pub const LINKS_MAX: usize = 8;
 /// Peer state cells: one for each peer on each link, `link * NODES_MAX + slot`.
 pub const SLOTS_MAX: usize = NODES_MAX * LINKS_MAX;
+/// Bond members and other lower interfaces of all links together.
+pub const LOWER_MAX: usize = 256;
 /// Keys that may be in force at once, while one is rolled to the next.
 pub const KEYS_MAX: usize = 4;
 /// Gates of leased resources: the sets of what a node owns are 64-bit words.

@@ -13,7 +13,7 @@ use crate::watch::{Credit, Watch};
 ///
 /// 2 added `LEASE`, `GATE_LOGS`, `ADDRESSES` and `CGROUPS`; the view moved from `NODE` to `LEASE`. All else is as in 1,
 /// so its maps serve as they are. The words of that view are the cluster ids of further keys since: a build that knows
-/// nothing of them writes none, and none is what it accepts. `DESIRED` and `GATE_PASTS` came later: a daemon that finds
+/// nothing of them writes none, and none is what it accepts. `DESIRED`, `GATE_PASTS` and `LOWER` came later: a daemon that finds
 /// no pin of them makes one.
 pub const ABI: u32 = 2;
 /// The oldest version whose pins a daemon of this build adopts: one back.
@@ -182,13 +182,13 @@ impl Desired {
     }
 }
 
-/// `LINKS`: one for each link. Written by the daemon while the plane is closed.
+/// `LINKS`: one for each link. Written by the daemon while the plane is closed; the interface at any time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct Link {
-    /// The interface; 0 for no such link.
+    /// The interface; 0 while there is none.
     pub ifindex: u32,
-    /// The UDP port, in host order.
+    /// The UDP port, in host order; 0 for no such link.
     pub port: u32,
     /// Interval × count: how old a returned stamp may be.
     pub deadline_ns: u64,

@@ -12,7 +12,9 @@ use crate::address::netlink::{Netlink, NetlinkError};
 use crate::sys::socket::interface_flags;
 
 /// RTMGRP_LINK of linux/rtnetlink.h.
-const GROUP_LINK: u32 = 1;
+pub const GROUP_LINK: u32 = 1;
+/// RTMGRP_TC.
+pub const GROUP_TC: u32 = 8;
 /// ARPHRD_ETHER of linux/if_arp.h.
 const TYPE_ETHER: u16 = 1;
 
@@ -24,6 +26,11 @@ pub struct Carrier {
 impl Carrier {
     /// Listens.
     pub fn listen() -> io::Result<Self> {
+        Self::listen_to(GROUP_LINK)
+    }
+
+    /// Listens to these groups of rtnetlink(7).
+    pub fn listen_to(groups: u32) -> io::Result<Self> {
         let socket = socket_with(
             AddressFamily::NETLINK,
             SocketType::RAW,
@@ -31,7 +38,7 @@ impl Carrier {
             // NETLINK_ROUTE is protocol 0.
             None,
         )?;
-        bind(&socket, &SocketAddrNetlink::new(0, GROUP_LINK))?;
+        bind(&socket, &SocketAddrNetlink::new(0, groups))?;
         Ok(Self { socket })
     }
 

@@ -1,22 +1,20 @@
 //! The daemon's command line: reads the configuration, starts, runs until it is told to stop.
 //!
-//! It stays in the foreground and logs to standard error, for systemd to keep.
+//! It stays in the foreground and logs to the journal or to standard error.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
-use tracing_appender::non_blocking::NonBlockingBuilder;
-use tracing_subscriber::EnvFilter;
 
 use crate::exit::Exit;
+use crate::plane::features;
 use crate::sys::{realtime, resident};
-use crate::{runtime, start, witness};
+use crate::{logging, runtime, start, witness};
 
-/// Lines that wait to be written; more are lost. Each has its place in memory from the start on, 32 bytes.
-const LOG_LINES_MAX: usize = 8192;
 /// A disk with less room is full, in bytes: a new store needs about as much.
 const ROOM_BYTES_MIN: u64 = 2 << 20;
 /// Before it ends for a full disk: systemd gives up after five starts within ten seconds.
@@ -29,7 +27,7 @@ const FULL_PAUSE: Duration = Duration::from_secs(3);
 ///   1  failed while running, or the disk is full
 ///   4  configuration refused
 ///   5  already running
-///   6  no such interface or address
+///   6  a link's port is in use
 ///   7  state folder not usable
 ///   8  pins of another version in the way
 ///   9  forced datapath not to be had
@@ -48,6 +46,9 @@ struct Arguments {
     /// A node with `witness = true` runs as one without this, too.
     #[arg(long)]
     witness: bool,
+    /// Try this kernel's features, print the result as JSON, and exit: 0 if all are there, else 9.
+    #[arg(long, conflicts_with_all = ["clear_pins", "witness"])]
+    probe: bool,
 }
 
 /// Reads the arguments, starts, runs until told to stop.
@@ -61,13 +62,11 @@ pub fn run() -> ExitCode {
     };
     abort_on_panic();
     realtime::prepare_heaps();
-    let log = NonBlockingBuilder::default().buffered_lines_limit(LOG_LINES_MAX);
-    let (log, _flushed_at_the_end) = log.finish(std::io::stderr());
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::try_from_env("RINGBEAT_LOG").unwrap_or_else(|_| EnvFilter::new("info")))
-        .with_writer(log)
-        .with_ansi(false)
-        .init();
+    ringbeat_agents::remember_limits();
+    let _flushed_at_the_end = logging::start();
+    if arguments.probe {
+        return probe();
+    }
     if arguments.witness {
         // Else only once the configuration has said so.
         resident::keep_little();
@@ -96,6 +95,12 @@ pub fn run() -> ExitCode {
             ExitCode::from(refusal.exit as u8)
         }
     }
+}
+
+fn probe() -> ExitCode {
+    let support = features::probe();
+    let _ = writeln!(std::io::stdout(), "{:#}", serde_json::json!(support.report()));
+    ExitCode::from(if support.is_complete() { Exit::Stopped } else { Exit::Datapath } as u8)
 }
 
 /// The kernel reports a dead daemon at once; one that has lost a thread would seem healthy.

@@ -12,7 +12,7 @@ pub enum Exit {
     Configuration = 4,
     /// Another daemon holds the lock.
     Running = 5,
-    /// An interface or an address of the configuration is not there.
+    /// A link's sockets cannot be opened, and waiting for the network would not help.
     Interface = 6,
     /// The state folder is not usable; running without a durable incarnation is not safe.
     State = 7,

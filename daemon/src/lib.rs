@@ -16,6 +16,8 @@ pub mod failover;
 pub mod incarnation;
 pub mod journal;
 pub mod keys;
+mod logging;
+pub mod network;
 pub mod plane;
 pub mod probe;
 pub mod protocol;

@@ -12,8 +12,8 @@ use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind};
 use ringbeat_common::histogram::Histogram;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 
-use crate::plane::PlaneLink;
-use crate::sockets::LinkSockets;
+use crate::network::SharedLink;
+use crate::plane::relay::FrameRelay;
 use crate::sys::clock::{boot_ns, sleep_until};
 use crate::sys::realtime::Breath;
 use crate::sys::socket::Batch;
@@ -123,20 +123,21 @@ impl Book {
 
 /// Starts the thread that beats for the kernel plane; `enter` runs first in it (scheduling).
 pub fn start(
-    links: Vec<(PlaneLink, Arc<LinkSockets>)>,
+    links: Vec<Arc<SharedLink>>,
+    relay: Arc<FrameRelay>,
     book: Arc<Book>,
     enter: impl FnOnce() + Send + 'static,
 ) -> io::Result<()> {
     std::thread::Builder::new().name("ringbeat-probe".to_owned()).stack_size(256 << 10).spawn(move || {
         enter();
-        run(&links, &book);
+        run(&links, &relay, &book);
     })?;
     Ok(())
 }
 
-fn run(links: &[(PlaneLink, Arc<LinkSockets>)], book: &Book) {
+fn run(links: &[Arc<SharedLink>], relay: &FrameRelay, book: &Book) {
     let start_ns = boot_ns();
-    let mut pace: Vec<Pace> = links.iter().map(|(link, _)| Pace::new(link.interval_ns, start_ns)).collect();
+    let mut pace: Vec<Pace> = links.iter().map(|link| Pace::new(link.plane.interval_ns, start_ns)).collect();
     let (mut batch, mut breath) = (Batch::new(NODES_MAX), Breath::default());
     loop {
         let next_ns = pace.iter().map(Pace::next_ns).min().unwrap_or(u64::MAX);
@@ -145,37 +146,39 @@ fn run(links: &[(PlaneLink, Arc<LinkSockets>)], book: &Book) {
             sleep_until(next_ns);
         }
         breath.taken(has_slept);
-        for ((link, sockets), pace) in links.iter().zip(&mut pace) {
+        for (link, pace) in links.iter().zip(&mut pace) {
             if let Some(late_ns) = pace.due(boot_ns()) {
-                book.beat(link.id, late_ns, pace.skipped());
-                beat(link.id, sockets, book, &mut batch);
+                book.beat(link.plane.id, late_ns, pace.skipped());
+                beat(link, relay, book, &mut batch);
             }
         }
     }
 }
 
 /// One probe to each target; what could not leave is counted, and the others still leave.
-fn beat(link: u8, sockets: &LinkSockets, book: &Book, batch: &mut Batch<FRAME_BYTES>) {
+fn beat(shared: &SharedLink, relay: &FrameRelay, book: &Book, batch: &mut Batch<FRAME_BYTES>) {
+    let (link, binding) = (shared.plane.id, shared.binding());
     let targets = book.targets[usize::from(link) % LINKS_MAX].load(Ordering::Acquire);
-    if targets == 0 {
-        return;
-    }
+    let Some(sockets) = binding.sockets.as_ref().filter(|_| targets != 0) else { return };
     for slot in 0..NODES_MAX as u8 {
         if targets & (1 << slot) != 0
             && let Some(address) = sockets.address_of(slot)
         {
-            batch.push(address, template(link, slot));
+            let probe = template(link, slot);
+            let probe =
+                if binding.datapath.has_egress { Some(probe) } else { relay.complete(&shared.plane, &probe) };
+            probe.into_iter().for_each(|probe| batch.push(address, probe.to_bytes()));
         }
     }
     batch.send(sockets.own(), |error| book.send_error(link, &error));
 }
 
 /// A probe but for what the egress program fills in.
-fn template(link: u8, target: u8) -> [u8; FRAME_BYTES] {
+fn template(link: u8, target: u8) -> Frame {
     let mut frame = Frame::new(Kind::Probe);
     frame.set_link(link);
     frame.set_target(target);
-    frame.to_bytes()
+    frame
 }
 
 #[cfg(test)]

@@ -82,6 +82,10 @@ fn handover(runtime: &mut Runtime, ms: u32) -> Reply {
             "this daemon is leaving, and has released what it held",
         ));
     }
+    if !runtime.started.plane.is_kernel() {
+        let text = "heartbeats use plain sockets, which stop with the daemon; restart the daemon as it is";
+        return Reply::Error(ErrorReply::new(code::WRONG_STATE, text));
+    }
     if runtime.started.pins.is_none() {
         let text = "nothing is pinned, so there is nothing to hand over; restart the daemon as it is";
         return Reply::Error(ErrorReply::new(code::WRONG_STATE, text));
@@ -105,6 +109,7 @@ fn status(runtime: &Runtime) -> Status {
     let mut realtime = started.realtime.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
     realtime.granted &= !started.loop_is_normal;
     let mut warnings = started.warnings.clone();
+    warnings.extend(runtime.link_warnings());
     if realtime::is_over_budget() {
         realtime.granted = false;
         // In SCHED_DEADLINE it has a watch of its own.
@@ -167,6 +172,7 @@ fn status(runtime: &Runtime) -> Status {
         config_version: version_of(started.identity.config_version),
         config_path: started.config_path.display().to_string(),
         bpf: Bpf { compiled: ringbeat_ebpf_object::KERNEL.is_some(), reason: missing.map(str::to_owned) },
+        kernel: started.support.report(),
         realtime,
         links_up: runtime.faults.iter().filter(|fault| fault.is_none()).count() as u32,
         links_total: runtime.faults.len() as u32,
@@ -254,7 +260,7 @@ fn addresses(runtime: &Runtime) -> Vec<AddressReport> {
     let one = |(index, (service, gate)): (usize, (&ringbeat_config::Service, &GateState))| AddressReport {
         index: index as u8,
         address: service.to_string(),
-        interface: service.interface().to_owned(),
+        interface: gate.interface.clone(),
         holder: Some(owners[index]).filter(|owner| *owner != NOBODY).map(|owner| runtime.name_of(owner)),
         here: match (gate.owned, gate.open) {
             (true, true) => "open",
@@ -288,21 +294,26 @@ fn links(runtime: &Runtime) -> Vec<LinkReport> {
     let started = &runtime.started;
     let own = started.config.own();
     let one = |(index, link): (usize, &ringbeat_config::Link)| {
-        let (mode, why) = started.plane.mode(link.id());
+        let binding = &runtime.links[index].binding;
+        let (mode, why) = (binding.datapath.mode, binding.datapath.fallback.clone());
+        let interface = binding.interface.as_ref();
         let (send_errors, last) = started.book.send_errors(link.id());
-        let fault = runtime.faults[index];
+        let fault = runtime.faults[index].as_deref();
         let standard =
             link.interval_us() == link.profile().interval_us() && link.count() == link.profile().count();
         LinkReport {
             id: link.id(),
-            interface: link.interface().to_owned(),
-            ifindex: started.links[index].ifindex,
+            interface: interface.map(|it| it.name.as_str()).or(link.interface()).unwrap_or("-").to_owned(),
+            ifindex: interface.map_or(0, |it| it.ifindex),
             port: link.port(),
             profile: if standard { link.profile().name() } else { "custom" }.to_owned(),
             interval_us: u64::from(link.interval_us()),
             count: link.count(),
             deadline_us: link.deadline_ns() / 1000,
-            address: own.address_on(index).to_string(),
+            address: binding
+                .path
+                .as_ref()
+                .map_or_else(|| own.address_on(index).to_string(), |path| path.own.to_string()),
             mode: match mode {
                 plane::Mode::Native => Mode::Native,
                 plane::Mode::Generic => Mode::Generic,

@@ -6,12 +6,16 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use ringbeat_common::limits::NODES_MAX;
 use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use thiserror::Error;
+
+use crate::network::LinkPath;
 
 /// Bytes that a socket keeps for a loop that is late.
 const RECEIVE_BYTES: usize = 1 << 20;
@@ -32,30 +36,30 @@ pub struct SocketError {
     hint: &'static str,
 }
 
+impl SocketError {
+    /// Whether the interface or the address is missing, or not ready yet.
+    pub fn is_of_network(&self) -> bool {
+        matches!(self.source.raw_os_error(), Some(libc::ENODEV | libc::EADDRNOTAVAIL))
+    }
+}
+
 /// Both sockets of a link, and where its peers are.
 #[derive(Debug)]
 pub struct LinkSockets {
     own: Socket,
     everyone: Socket,
-    peers: Vec<Option<SocketAddr>>,
+    peers: ArcSwap<Vec<Option<SocketAddr>>>,
+    ifindex: u32,
+    port: u16,
     broadcast: SocketAddr,
 }
 
 impl LinkSockets {
-    /// Opens both. `peers` are the other nodes' slots and addresses.
-    pub fn open(
-        link: u8,
-        interface: &str,
-        ifindex: u32,
-        network: IpNet,
-        own: SocketAddr,
-        peers: impl Iterator<Item = (u8, IpAddr)>,
-    ) -> Result<Self, SocketError> {
-        let port = own.port();
-        let mut table = vec![None; NODES_MAX];
-        for (slot, address) in peers {
-            table[usize::from(slot) % NODES_MAX] = Some(scoped(address, port, ifindex));
-        }
+    /// Opens both, for no peer yet.
+    pub fn open(path: &LinkPath, network: IpNet, own: SocketAddr) -> Result<Self, SocketError> {
+        let (link, port) = (path.id, own.port());
+        let (interface, ifindex) =
+            path.interface.as_ref().map_or(("", 0), |it| (it.name.as_str(), it.ifindex));
         let own = scoped(own.ip(), port, ifindex);
         let fail = |what, hint| {
             let interface = interface.to_owned();
@@ -64,7 +68,7 @@ impl LinkSockets {
         let make = |bound: SocketAddr| -> io::Result<Socket> {
             let socket = Socket::new(Domain::for_address(bound), Type::DGRAM, Some(Protocol::UDP))?;
             socket.set_nonblocking(true)?;
-            socket.bind_device(Some(interface.as_bytes()))?;
+            socket.bind_device_by_index_v4(std::num::NonZero::new(ifindex))?;
             socket.set_recv_buffer_size(RECEIVE_BYTES)?;
             let _ = socket.set_priority(PRIORITY);
             if bound.is_ipv4() {
@@ -92,7 +96,7 @@ impl LinkSockets {
             ))?;
             Ok(socket)
         };
-        if own.is_ipv4() {
+        if own.is_ipv4() && ifindex != 0 {
             accept_own_address(interface);
         }
         // The first shares with nobody: a daemon of another cluster would take frames away from this one, and drop them.
@@ -100,7 +104,9 @@ impl LinkSockets {
         let sockets = Self {
             own: bind(own, true)?,
             everyone,
-            peers: table,
+            peers: ArcSwap::default(),
+            ifindex,
+            port,
             broadcast: scoped(broadcast(network), port, ifindex),
         };
         without_checksum(&sockets.own, own).map_err(fail("cannot do without a UDP checksum", ""))?;
@@ -117,9 +123,20 @@ impl LinkSockets {
         self.everyone.as_fd()
     }
 
+    /// Sets the other nodes' slots and addresses.
+    pub fn set_peers(&self, peers: &[(u8, IpAddr)]) {
+        let mut table = vec![None; NODES_MAX];
+        for (slot, address) in peers {
+            table[usize::from(*slot) % NODES_MAX] = Some(scoped(*address, self.port, self.ifindex));
+        }
+        if **self.peers.load() != table {
+            self.peers.store(Arc::new(table));
+        }
+    }
+
     /// Where a peer is.
     pub fn address_of(&self, slot: u8) -> Option<SocketAddr> {
-        self.peers.get(usize::from(slot)).copied().flatten()
+        self.peers.load().get(usize::from(slot)).copied().flatten()
     }
 
     /// Sends to a peer.

@@ -1,9 +1,11 @@
 //! Everything that can refuse to be, in the order in which it costs the cluster least: signals, configuration, lock,
 //! interfaces, sockets, pins, programs, disk. The plane is still closed at the end of it.
 
+mod plane;
+
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -11,36 +13,36 @@ use std::sync::{Arc, Mutex};
 
 use ringbeat_agents::Tree;
 use ringbeat_common::lease::PROMISE_QUARTERS;
-use ringbeat_common::limits::{LEASE_MAX_NS, SHUT_GATE};
-use ringbeat_common::maps::Desired;
-use ringbeat_config::{Config, ConfigError, Datapath, KeyFiles, KeySet, Link};
+use ringbeat_common::limits::LEASE_MAX_NS;
+use ringbeat_config::{Config, ConfigError, KeyFiles, KeySet};
 use ringbeat_control::Realtime;
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{FlockOperation, flock};
 
+use self::plane::{ChosenPlane, PlaneSetup};
 use crate::address::Actions;
 use crate::agreed;
 use crate::control::{self, Asks};
 use crate::electorate::Kept;
 use crate::exit::{Exit, Refusal};
-use crate::failover::{self, FailoverPlane, Homes, Seat};
+use crate::failover::{self, FailoverPlane, Homes, Host, Seat};
 use crate::incarnation;
 use crate::journal::Journal;
 use crate::keys::{KeySource, Keys};
+use crate::network::{InterfaceTable, Network, NetworkWatcher};
+use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::chain;
-use crate::plane::pins::{BPFFS, PinError, Pins};
-use crate::plane::{Gated, Identity, KernelPlane, Others, Plane, PlaneLink, SocketPlane};
+use crate::plane::pins::{BPFFS, Pins};
+use crate::plane::{Identity, Others, Plane, PlaneLink};
 use crate::probe::{self, Book};
 use crate::reserve::{self, Reserve, Reserved};
 use crate::ring::{self, RingError, RingPlane};
 use crate::runtime::services::{ServiceDesk, inherited};
 use crate::scheduling;
-use crate::sockets::LinkSockets;
 use crate::standing::KeptStanding;
 use crate::stop::Stop;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::{self, FAILOVER_PRIORITY, LOOP_PRIORITY, RING_PRIORITY, STORE_PRIORITY};
-use crate::sys::socket::interface_index;
 use crate::sys::sysrq::Sysrq;
 use crate::witness;
 
@@ -56,8 +58,10 @@ pub struct Started {
     pub identity: Identity,
     /// The links, in the configuration's order.
     pub links: Vec<PlaneLink>,
-    /// Their sockets.
-    pub sockets: Vec<Arc<LinkSockets>>,
+    /// Their interfaces and sockets.
+    pub network: Network,
+    /// What this kernel has.
+    pub support: KernelSupport,
     /// What the beating thread shares.
     pub book: Arc<Book>,
     /// The incarnation to open as.
@@ -129,12 +133,13 @@ pub fn start_with(
     let (config, files, text) = load(path)?;
     let sysrq = sysrq(&config)?;
     let locks = lock(&config)?;
-    let links = interfaces(&config)?;
     let own = config.own().slot();
     let keys = Keys::derive(&files, config.cluster().name());
     drop(files);
     let identity = Identity { slot: own, config_version: agreed::config_id(&config), keys: keys.frames() };
-    let sockets = sockets(&config, &links)?;
+    let mut watcher = NetworkWatcher::open(&config, Arc::clone(&wake))?;
+    let network = watcher.network();
+    let links: Vec<PlaneLink> = network.links.iter().map(|link| link.plane).collect();
     let book = Arc::new(Book::default());
     let mut warnings = Vec::new();
     witness::keep_little(&config);
@@ -147,20 +152,22 @@ pub fn start_with(
         electorate.outgoing().map(|(in_force, _)| in_force.quorum()).into_iter().chain([config.quorum()]);
     let standing = KeptStanding::open(config.cluster().state(), rules)
         .map_err(|error| Refusal::new(Exit::State, &error))?;
-    let actions = actions(&config)?;
+    let actions = actions(&config, &network.interfaces)?;
     witness::nothing_left(&config)?;
     // Between the steps, so that what they take does not add up.
     let mut relocked = witness::shed(&config);
-    let (mut plane, pins, kept) = plane(
-        &config,
-        (identity, electorate.before()),
-        &links,
-        &sockets,
-        &book,
-        &granted,
-        actions.as_ref(),
-        &mut warnings,
-    )?;
+    let setup = PlaneSetup {
+        config: &config,
+        identity,
+        before: electorate.before(),
+        links: &links,
+        watcher: &mut watcher,
+        book: &book,
+        granted: &granted,
+        actions: actions.as_ref(),
+        warnings: &mut warnings,
+    };
+    let ChosenPlane { mut plane, pins, has_promises, mut support } = setup.choose()?;
     // A witness had it for what a daemon may have left that was none.
     let actions = actions.filter(|_| !config.own().witness());
     let adopted = if let Plane::Kernel(kernel) = &plane { kernel.adopted() } else { None };
@@ -172,8 +179,8 @@ pub fn start_with(
         return Err(Refusal::because(Exit::Failed, text));
     }
     electorate.write().map_err(|error| Refusal::new(Exit::State, &error))?;
-    let others = others(&config, &mut plane, pins.as_ref(), &wake, &mut warnings);
-    let homes = homes(&config, &mut plane, pins.as_ref());
+    let others = others(&config, &plane, pins.as_ref(), &wake, &mut support);
+    let homes = homes(&config, &mut plane, &mut support);
     let cgroups = homes.cgroups.clone();
     let (mut face, desk) = ServiceDesk::open(Arc::clone(&wake))
         .map_err(|error| Refusal::because(Exit::Failed, format!("no eventfd: {error}")))?;
@@ -187,7 +194,7 @@ pub fn start_with(
     let clean_note = config.cluster().control().with_extension("clean");
     let clean = reserve::take_clean(&clean_note);
     // A table that a daemon made and did not come to fill tells nothing.
-    let knows = kept && plane.lease().knows();
+    let knows = has_promises && plane.lease().knows();
     let quiet_until_ns = if knows || clean { 0 } else { quiet_until_ns(reserve.found(), boot_ns()) };
     if quiet_until_ns != 0 {
         plane.lease().adopt_unknown(quiet_until_ns);
@@ -205,7 +212,7 @@ pub fn start_with(
     let spec = ring::Spec {
         config: &config,
         in_force,
-        links: &links,
+        paths: network.paths(),
         keys: &keys,
         incarnation,
         ceiling: reserve.found().ceiling,
@@ -216,7 +223,8 @@ pub fn start_with(
     let ring = start_ring(&spec)?;
     let asked = door.0.clone();
     let main = Arc::clone(&wake);
-    let seat = Seat { config: &config, in_force, door, ring: &ring, main, face, homes, sysrq };
+    let host = Host { interfaces: network.interfaces.clone(), support: support.clone() };
+    let seat = Seat { config: &config, in_force, door, ring: &ring, main, face, homes, host, sysrq };
     let failover = failover(seat)
         .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for failover: {error}")))?;
     warnings.extend(ring::warning(&config));
@@ -230,10 +238,12 @@ pub fn start_with(
         control::start(socket, journal.news(), source, ring.state().clone(), asked).map_err(|error| {
             Refusal::because(Exit::Failed, format!("the control socket {}: {error}", socket.display()))
         })?;
-    if plane.is_kernel() {
-        let beating = links.iter().cloned().zip(sockets.iter().cloned()).collect();
+    watcher
+        .start()
+        .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for the network: {error}")))?;
+    if let Plane::Kernel(kernel) = &plane {
         let enter = scheduling::enter_probe(&config, &granted, true);
-        probe::start(beating, Arc::clone(&book), enter)
+        probe::start(network.links.clone(), Arc::clone(kernel.relay()), Arc::clone(&book), enter)
             .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for the probes: {error}")))?;
     }
     if let Err(error) = relocked.and(witness::shed(&config)) {
@@ -255,7 +265,8 @@ pub fn start_with(
         plane,
         identity,
         links,
-        sockets,
+        network,
+        support,
         book,
         incarnation,
         adopted: adopted.is_some(),
@@ -294,49 +305,32 @@ fn electorate(config: &Config, text: &str) -> Result<Kept, Refusal> {
 /// The gates of other interfaces, where addresses can be held at all.
 fn others(
     config: &Config,
-    plane: &mut Plane,
+    plane: &Plane,
     pins: Option<&Pins>,
     wake: &Arc<OwnedFd>,
-    warnings: &mut Vec<String>,
+    support: &mut KernelSupport,
 ) -> Option<Others> {
-    let (Plane::Kernel(kernel), Some(pins)) = (plane, pins) else { return None };
-    if config.own().witness() {
-        return None;
-    }
-    let own = config.services().iter().map(|service| service.interface().to_owned()).collect();
-    let begins = !config.services().is_empty();
-    let started = kernel
-        .pin_gates()
-        .map_err(|error| chain(&error))
-        .and_then(|()| Others::start(pins, own, begins, Arc::clone(wake)).map_err(|error| chain(&error)));
-    match started {
-        Ok(others) => Some(others),
-        Err(why) => {
-            tracing::warn!(why, "the gates of other interfaces cannot be kept");
-            warnings.push(format!("no address is held here, for other interfaces have no gate: {why}"));
-            None
-        }
-    }
+    let (programs, pins) = (plane.gates()?.programs().ok()?, pins.filter(|_| !config.own().witness())?);
+    let own = config.services().iter().filter_map(|service| service.interface().map(str::to_owned)).collect();
+    let started = Others::start(programs, pins, own, !config.services().is_empty(), Arc::clone(wake));
+    let started = started.map_err(|error| format!("no thread for the gates: {error}"));
+    support.note(Feature::AddressGate, started.as_ref().map_err(String::clone));
+    started.ok()
 }
 
 /// The cgroups of resources, and whether the gate stands on those of leased services.
-fn homes(config: &Config, plane: &mut Plane, pins: Option<&Pins>) -> Homes {
+fn homes(config: &Config, plane: &mut Plane, support: &mut KernelSupport) -> Homes {
     if config.own().witness() {
         return Homes { cgroups: None, gate: Err("a witness runs no services".to_owned()) };
     }
-    let tree = match Tree::find(&cgroup_name(config)) {
-        Ok(tree) => tree,
-        Err(error) => return Homes { cgroups: None, gate: Err(chain(&error)) },
-    };
-    let gate = if plane.is_kernel() && pins.is_none() {
-        Err("nothing is pinned, so the gate would go with the daemon".to_owned())
-    } else {
-        plane.gate_services(&tree.leased())
-    };
+    let tree = Tree::find(&cgroup_name(config)).map_err(|error| chain(&error));
+    let leased = tree.as_ref().map(Tree::leased).map_err(String::clone);
+    let gate = support.has(Feature::ServiceGate).and(leased).and_then(|leased| plane.gate_services(&leased));
     if let Err(why) = &gate {
         tracing::info!(why, "no leased service runs here");
     }
-    Homes { cgroups: Some(tree), gate }
+    support.note(Feature::ServiceGate, gate.clone());
+    Homes { cgroups: tree.ok(), gate }
 }
 
 /// Several daemons may run on one machine.
@@ -353,7 +347,7 @@ fn quiet_until_ns(found: Reserved, now_ns: u64) -> u64 {
 }
 
 /// The thread that holds addresses, if there can be any.
-fn actions(config: &Config) -> Result<Option<Actions>, Refusal> {
+fn actions(config: &Config, interfaces: &InterfaceTable) -> Result<Option<Actions>, Refusal> {
     if config.own().witness() && config.services().is_empty() {
         return Ok(None);
     }
@@ -363,7 +357,7 @@ fn actions(config: &Config) -> Result<Option<Actions>, Refusal> {
             tracing::info!(%error, "addresses are held with normal scheduling");
         }
     };
-    let started = Actions::start(config.services(), enter);
+    let started = Actions::start(config.services(), interfaces, enter);
     started
         .map(Some)
         .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for addresses: {error}")))
@@ -396,7 +390,9 @@ fn clear_addresses(
         Some(actions) => clear(actions),
         None if former.is_empty() => Ok(()),
         // This daemon has none of its own.
-        None => clear(&Actions::start(&[], || {}).map_err(|error| failed(&error))?),
+        None => {
+            clear(&Actions::start(&[], &InterfaceTable::default(), || {}).map_err(|error| failed(&error))?)
+        }
     }
 }
 
@@ -417,7 +413,7 @@ pub fn clear_pins(path: &Path) -> Result<(), Refusal> {
     let _locks = lock(&config)?;
     // The gates go with the pins: no address may outlive them, and no service.
     no_gated_services(&config)?;
-    clear_addresses(actions(&config)?.as_ref(), &leased(&config)?, None)?;
+    clear_addresses(actions(&config, &InterfaceTable::default())?.as_ref(), &leased(&config)?, None)?;
     Pins::remove_home(Path::new(BPFFS), config.cluster().name())
         .map_err(|error| Refusal::because(Exit::Pins, format!("the pins in {BPFFS}: {error}")))
 }
@@ -469,173 +465,6 @@ fn lock_file(path: &Path) -> Result<File, Refusal> {
     flock(&file, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| Refusal::because(Exit::Running, format!("another daemon holds {}", path.display())))?;
     Ok(file)
-}
-
-fn interfaces(config: &Config) -> Result<Vec<PlaneLink>, Refusal> {
-    config
-        .links()
-        .iter()
-        .map(|link| {
-            let ifindex = interface_index(link.interface()).map_err(|error| {
-                let text = format!("link {}: interface {}: {error}", link.id(), link.interface());
-                Refusal::because(Exit::Interface, text)
-            })?;
-            Ok(plane_link(link, ifindex))
-        })
-        .collect()
-}
-
-fn plane_link(link: &Link, ifindex: u32) -> PlaneLink {
-    PlaneLink {
-        id: link.id(),
-        interface: link.interface().to_owned(),
-        ifindex,
-        port: link.port(),
-        interval_ns: link.interval_ns(),
-        deadline_ns: link.deadline_ns(),
-    }
-}
-
-fn sockets(config: &Config, links: &[PlaneLink]) -> Result<Vec<Arc<LinkSockets>>, Refusal> {
-    let own = config.own();
-    let open = |(index, (link, plane)): (usize, (&Link, &PlaneLink))| {
-        let address = SocketAddr::new(own.address_on(index), link.port());
-        let others = config.nodes().iter().filter(|node| node.id() != own.id());
-        let peers = others.map(|node| (node.slot(), node.address_on(index)));
-        LinkSockets::open(link.id(), link.interface(), plane.ifindex, link.network(), address, peers)
-            .map(Arc::new)
-            .map_err(|error| Refusal::new(Exit::Interface, &error))
-    };
-    config.links().iter().zip(links).enumerate().map(open).collect()
-}
-
-/// The kernel plane if it can be had, else sockets; a forced mode or none. `before` are versions of the configuration whose
-/// hand-over this node may take up, too.
-fn plane(
-    config: &Config,
-    (identity, before): (Identity, &[u32]),
-    links: &[PlaneLink],
-    sockets: &[Arc<LinkSockets>],
-    book: &Arc<Book>,
-    granted: &Arc<Mutex<Realtime>>,
-    actions: Option<&Actions>,
-    warnings: &mut Vec<String>,
-) -> Result<(Plane, Option<Pins>, bool), Refusal> {
-    let wanted = config.cluster().datapath();
-    let why = if wanted == Datapath::Socket {
-        "the configuration says so".to_owned()
-    } else {
-        match kernel_plane(config, identity, before, links, wanted, actions, warnings) {
-            Ok((plane, pins, kept)) => return Ok((Plane::Kernel(Box::new(plane)), pins, kept)),
-            // Only what keeps the programs from being had leaves the place to sockets.
-            Err(refusal) if refusal.exit != Exit::Datapath || wanted != Datapath::Auto => {
-                return Err(refusal);
-            }
-            Err(refusal) => refusal.message,
-        }
-    };
-    // What a former daemon left in the kernel must not answer beside us; its gates go last.
-    no_gated_services(config)?;
-    clear_addresses(actions, &leased(config)?, None)?;
-    let _ = Pins::remove_home(Path::new(BPFFS), config.cluster().name());
-    tracing::warn!(%why, "no kernel plane: plain sockets serve all links");
-    if wanted != Datapath::Socket {
-        warnings.push(format!("plain sockets instead of the kernel plane: {why}"));
-    }
-    warnings.push("with plain sockets a killed daemon is seen as silence, not at once".to_owned());
-    // It shares a lock with the main loop, and its work is what peers send: no share would be right.
-    let enter = scheduling::enter_probe(config, granted, false);
-    let plane = SocketPlane::start(identity, sockets.to_vec(), links, Arc::clone(book), why, enter)
-        .map_err(|error| Refusal::because(Exit::Failed, format!("no socket plane: {error}")))?;
-    if !config.services().is_empty() {
-        warnings
-            .push("with plain sockets there is no gate: this node grants, and holds no address".to_owned());
-    }
-    Ok((Plane::Socket(plane), None, false))
-}
-
-fn kernel_plane(
-    config: &Config,
-    identity: Identity,
-    before: &[u32],
-    links: &[PlaneLink],
-    wanted: Datapath,
-    actions: Option<&Actions>,
-    warnings: &mut Vec<String>,
-) -> Result<(KernelPlane, Option<Pins>, bool), Refusal> {
-    let forced = |message: String| Refusal::because(Exit::Datapath, message);
-    let missing = ringbeat_ebpf_object::MISSING.unwrap_or("no reason recorded");
-    let object = ringbeat_ebpf_object::KERNEL
-        .ok_or_else(|| forced(format!("this build has no kernel programs: {missing}")))?;
-    let pins = match Pins::open(Path::new(BPFFS), config.cluster().name()) {
-        Ok(pins) => Some(pins),
-        Err(error @ (PinError::Abi { .. } | PinError::Layout { .. } | PinError::Owner { .. })) => {
-            return Err(Refusal::new(Exit::Pins, &error));
-        }
-        Err(error) => {
-            warnings
-                .push(format!("nothing is pinned, so a killed daemon is seen as silence: {}", chain(&error)));
-            tracing::warn!(error = chain(&error), "nothing is pinned");
-            None
-        }
-    };
-    let kept = pins.as_ref().is_some_and(Pins::have_promises);
-    let gates = config
-        .services()
-        .iter()
-        .map(|service| Gated { address: service.address(), interface: service.interface().to_owned() });
-    let gates: Vec<_> = gates.collect();
-    // Before the names of the gates change: an address that is on an interface must not lose its own.
-    let former = leased(config)?;
-    let started = KernelPlane::start_after(object, identity, before, links, wanted, pins.as_ref());
-    let adopted = started.as_ref().ok().filter(|plane| plane.adopted().is_some());
-    let held = adopted.map(|plane| {
-        let held = plane.desired().held().into_iter();
-        held.map(|(address, desired)| (address, desired.ifindex())).collect::<Vec<_>>()
-    });
-    let is_adopted = held.is_some();
-    clear_addresses(actions, &former, held).inspect_err(|_| {
-        // The pins of a former daemon stay, and its gates with them, closed. Those that were just made go: they say
-        // that nothing was promised, which nobody knows.
-        if let Some(pins) = pins.as_ref().filter(|_| !kept && former.is_empty()) {
-            pins.remove_all();
-        }
-    })?;
-    let named = started.and_then(|mut plane| {
-        if !is_adopted {
-            // A hand-over that is not taken up, and not over, has its gates open: none may stand for another address.
-            plane.lease().release();
-        }
-        plane.lease_addresses(&gates)?;
-        // What of the desired state is not taken over is off by now.
-        let held = plane.desired().held().into_iter().map(|(address, _)| address);
-        let stays: Vec<IpAddr> = held.filter(|_| is_adopted).collect();
-        for address in plane.desired().all().into_iter().filter(|address| !stays.contains(address)) {
-            // Sockets that are bound to it may have outlived it.
-            plane.point(address, Desired::new(SHUT_GATE, 0, 0))?;
-        }
-        Ok(plane)
-    });
-    let plane = match named {
-        Ok(plane) => plane,
-        Err(error) => {
-            // Nothing of a former daemon may answer beside sockets. Its gates go with its pins, so its addresses go
-            // before them, those that were taken over, too.
-            no_gated_services(config)?;
-            clear_addresses(actions, &former, None)?;
-            if let Some(pins) = &pins {
-                pins.remove_all();
-            }
-            return Err(forced(chain(&error)));
-        }
-    };
-    for link in links {
-        let (mode, why) = plane.mode(link.id);
-        if let Some(why) = why {
-            tracing::warn!(link = link.id, mode = mode.name(), %why, "not the mode that was tried first");
-        }
-    }
-    Ok((plane, pins, kept))
 }
 
 fn start_ring(spec: &ring::Spec<'_>) -> Result<RingPlane, Refusal> {

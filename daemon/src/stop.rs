@@ -1,44 +1,100 @@
-//! The request to stop: SIGTERM and SIGINT, as something that the main loop asks for.
+//! Signals, and what systemd is told: readiness and the watchdog.
 //!
 //! Listening is the first thing of a start. A signal that comes before the main loop runs is kept for it: what the start
 //! had opened is closed in order, and nothing is left over that would look like a daemon.
+//!
+//! SIGTERM asks for a clean shutdown. So does SIGINT, except in a unit of `Type=notify`, whose `RestartKillSignal` it is:
+//! there it asks for a graceful restart. A daemon of the first release takes it for a shutdown, where another signal would kill it.
 
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Whether this daemon was asked to stop.
 pub struct Stop {
-    asked: Arc<AtomicBool>,
+    flags: Arc<SharedFlags>,
+}
+
+#[derive(Default)]
+struct SharedFlags {
+    stop: AtomicBool,
+    restart: AtomicBool,
+    /// The main loop has run since systemd's watchdog was last fed.
+    has_run: AtomicBool,
 }
 
 impl Stop {
-    /// From the return on neither signal ends the process by itself; each writes `wake`.
+    /// From the return on no such signal ends the process by itself; each writes `wake`.
     pub fn listen(wake: Arc<OwnedFd>) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (mut term, mut int) = {
+        let (mut term, mut int, mut hup) = {
             let _inside = runtime.enter();
-            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
+            (
+                signal(SignalKind::terminate())?,
+                signal(SignalKind::interrupt())?,
+                signal(SignalKind::hangup())?,
+            )
         };
-        let asked = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&asked);
+        let flags = Arc::new(SharedFlags::default());
+        let told = Arc::clone(&flags);
+        let is_notify_unit = std::env::var_os("NOTIFY_SOCKET").is_some();
         std::thread::Builder::new().name("ringbeat-signal".to_owned()).spawn(move || {
+            runtime.spawn(feed_watchdog(Arc::clone(&told)));
             runtime.block_on(async {
                 loop {
-                    tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
-                    told.store(true, Ordering::Release);
+                    let flag = tokio::select! {
+                        _ = term.recv() => &told.stop,
+                        _ = int.recv() => if is_notify_unit { &told.restart } else { &told.stop },
+                        _ = hup.recv() => {
+                            tracing::info!("SIGHUP is ignored; restart ringbeatd to read its configuration again");
+                            continue;
+                        }
+                    };
+                    flag.store(true, Ordering::Release);
                     let _ = rustix::io::write(&*wake, &1u64.to_ne_bytes());
                 }
             });
         })?;
-        Ok(Self { asked })
+        Ok(Self { flags })
     }
 
-    /// Whether it was asked since the last call.
+    /// Whether it was asked since the last call. Each call shows that the main loop runs.
     pub fn take(&self) -> bool {
-        self.asked.swap(false, Ordering::AcqRel)
+        self.flags.has_run.store(true, Ordering::Release);
+        self.flags.stop.swap(false, Ordering::AcqRel)
+    }
+
+    /// Whether a graceful restart was asked for since the last call.
+    pub fn take_restart(&self) -> bool {
+        self.flags.restart.swap(false, Ordering::AcqRel)
+    }
+}
+
+/// Tells systemd that the daemon has started. That is not quorum: a node must be able to boot alone.
+pub fn notify_ready() {
+    notify(NotifyState::Ready);
+}
+
+async fn feed_watchdog(flags: Arc<SharedFlags>) {
+    let mut timeout_us = 0;
+    if !sd_notify::watchdog_enabled(false, &mut timeout_us) {
+        return;
+    }
+    loop {
+        tokio::time::sleep(Duration::from_micros(timeout_us / 4)).await;
+        if flags.has_run.swap(false, Ordering::AcqRel) {
+            notify(NotifyState::Watchdog);
+        }
+    }
+}
+
+fn notify(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(false, &[state]) {
+        tracing::warn!(%error, "cannot notify systemd");
     }
 }

@@ -11,7 +11,6 @@ use ringbeat_common::drops::Drop;
 use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind, VERSION, flags};
 use ringbeat_common::limits::CREDIT_MAX_NS;
 use ringbeat_common::watch::state;
-use ringbeat_config::Datapath;
 use ringbeatd::plane::load::chain;
 use ringbeatd::plane::{FrameKeys, Identity, KernelPlane, PlaneLink};
 use ringbeatd::sys::clock::boot_ns;
@@ -23,27 +22,18 @@ const DROP: u32 = 1;
 const PASS: u32 = 2;
 const TX: u32 = 3;
 
-/// One plane at a time: they all attach to the loopback interface.
+/// One plane at a time: each starts a timer, and some tests count time.
 static ONE: Mutex<()> = Mutex::new(());
 
 /// A plane, and the right to be the only one; the plane goes first.
 fn plane() -> Option<(MutexGuard<'static, ()>, KernelPlane)> {
     let one = ONE.lock().unwrap_or_else(PoisonError::into_inner);
     let identity = Identity { slot: 0, config_version: 1, keys: FrameKeys::one(77, KEY) };
-    let link = PlaneLink {
-        id: 0,
-        interface: "lo".to_owned(),
-        ifindex: 1,
-        port: 5405,
-        interval_ns: 1_000_000_000,
-        deadline_ns: 4_000_000_000,
-    };
-    let made = ringbeat_ebpf_object::KERNEL
-        .ok_or_else(|| "no kernel programs in this build".to_owned())
-        .and_then(|object| {
-            KernelPlane::start(object, identity, &[link], Datapath::Generic, None)
-                .map_err(|error| chain(&error))
-        });
+    let link = PlaneLink { id: 0, port: 5405, interval_ns: 1_000_000_000, deadline_ns: 4_000_000_000 };
+    let made =
+        ringbeat_ebpf_object::KERNEL.ok_or_else(|| "no kernel programs in this build".to_owned()).and_then(
+            |object| KernelPlane::start(object, identity, &[link], None).map_err(|error| chain(&error)),
+        );
     match made {
         Ok(mut plane) => {
             plane.open(OWN).expect("opened");

@@ -10,7 +10,7 @@ use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::state::{Change, Outcome, Place, Standing};
 use ringbeatd::keys::{Derived, Keys};
-use ringbeatd::plane::PlaneLink;
+use ringbeatd::network::{BoundInterface, LinkPath};
 use ringbeatd::ring::{RingPlane, Spec};
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -27,14 +27,10 @@ fn node(folder: &Path, name: &str, port: u16) -> RingPlane {
          [[node]]\nid = 2\nname = \"n2\"\naddresses = [\"127.0.0.2\"]\n"
     );
     let config = Config::parse(&text, "state.toml", Some(name)).unwrap_or_else(|error| panic!("{error}"));
-    let link = PlaneLink {
-        id: 0,
-        interface: "lo".to_owned(),
-        ifindex: 1,
-        port: 0,
-        interval_ns: 5_000_000,
-        deadline_ns: 20_000_000,
-    };
+    let own = config.own().address_on(0).ip().expect("an address");
+    let others = config.nodes().iter().filter(|node| node.id() != config.own().id());
+    let peers = others.filter_map(|node| Some((node.slot(), node.address_on(0).ip()?))).collect();
+    let interface = Some(BoundInterface { name: "lo".to_owned(), ifindex: 1 });
     let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).expect("an eventfd"));
     let used = Derived { cluster_id: 9, frame_key: [1, 2], message_key: [3, 4], ring_key: [3; 32] };
     let keys = Keys { used, next: None, former: None };
@@ -43,7 +39,7 @@ fn node(folder: &Path, name: &str, port: u16) -> RingPlane {
     let spec = Spec {
         config: &config,
         in_force: None,
-        links: &[link],
+        paths: vec![LinkPath { id: 0, interface, own, peers }],
         keys: &keys,
         incarnation,
         ceiling: 100,

@@ -22,11 +22,10 @@ pub(crate) fn now_ns() -> u64 {
     unsafe { clock::skewed(bpf_ktime_get_boot_ns(), rate(), read_volatile(&raw const CLOCK_OFFSET)) }
 }
 
-/// A point of this node's clock that is still to come, as the kernel's timers take it.
+/// The time until a point of this node's clock, as the kernel's timers take it.
 #[inline(always)]
-pub(crate) fn true_point(at_ns: u64, now_ns: u64) -> u64 {
-    // SAFETY: reads the clock.
-    unsafe { bpf_ktime_get_boot_ns() + clock::true_length(at_ns.saturating_sub(now_ns), rate()) }
+pub(crate) fn wait_ns(at_ns: u64, now_ns: u64) -> u64 {
+    clock::true_length(at_ns.saturating_sub(now_ns), rate())
 }
 
 #[inline(always)]

@@ -26,7 +26,7 @@ pub(crate) fn send(ctx: &TcContext) -> Outcome {
     let Some(link) = maps::LINKS.get(u32::from(place.link)) else { return Outcome::Pass };
     // SAFETY: the kernel keeps the context for the program's run.
     let ifindex = unsafe { (*ctx.skb.skb).ifindex };
-    if link.ifindex != ifindex || link.port != u32::from(place.port) {
+    if (link.ifindex != ifindex && ifindex != maps::LOOPBACK) || link.port != u32::from(place.port) {
         return Outcome::Pass;
     }
     let mut frame = Frame([0; FRAME_WORDS]);
@@ -67,7 +67,6 @@ fn complete(frame: &mut Frame) -> Option<()> {
     let index = cell(frame.link(), frame.target());
     let slot = maps::SLOTS.get_ptr_mut(index as u32)?;
     let counters = maps::COUNTERS.get_ptr_mut(index as u32)?;
-    let watches = maps::WATCHES.get_ptr_mut(0)?;
     // SAFETY: a valid map value, read under its lock.
     let peer = unsafe {
         bpf_spin_lock(addr_of_mut!((*slot).lock).cast());
@@ -81,9 +80,9 @@ fn complete(frame: &mut Frame) -> Option<()> {
     // After all that the stamp speaks of; and before the latch, see `docs/lease.md`.
     let now_ns = clock::now_ns();
     let latch = maps::latch()?;
-    // SAFETY: valid map values; `cell` keeps the index inside the array.
+    let watch = maps::watch(index)?;
+    // SAFETY: valid map values.
     let sequence = unsafe {
-        let watch = addr_of_mut!((*watches).cells).cast::<ringbeat_common::watch::Watch>().add(index & 511);
         if atomic::load(addr_of!((*watch).unanswered_ns)) == 0 {
             atomic::store(addr_of_mut!((*watch).unanswered_ns), now_ns);
         }

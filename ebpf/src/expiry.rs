@@ -1,7 +1,8 @@
 //! The timer that finds the late ones: one scan over all cells, at each point of a grid and at the earliest deadline.
 //!
 //! The grid notices stalls of this node's own CPU; the extra run at the very deadline makes the verdict exact to the
-//! timer's own lateness. Re-arming is to absolute times: a relative one drifts by 4 %.
+//! timer's own lateness. Each wait is computed from a point of the grid, so nothing drifts; the kernel takes absolute
+//! times only from Linux 6.4 on.
 //!
 //! Most runs only survey the cells. When one of them is late, a second look tells it, by what the survey says of this node's
 //! own receiving side.
@@ -21,7 +22,6 @@ use ringbeat_common::watch::{Credit, Survey, Watch, state};
 use crate::{atomic, clock, maps};
 
 const CLOCK_BOOTTIME: u64 = 7;
-const TIMER_ABSOLUTE: u64 = 1;
 /// A timer that is there already: the program before this one made it.
 const EBUSY: i64 = -16;
 /// Cells that one step of a scan looks at.
@@ -68,7 +68,7 @@ pub(crate) fn arm() -> u32 {
         let next_ns = now_ns + TICK_MIN_NS;
         atomic::store(addr_of_mut!((*tick).next_ns), next_ns);
         atomic::store(addr_of_mut!((*tick).grid_ns), next_ns);
-        if bpf_timer_start(timer, clock::true_point(next_ns, now_ns), TIMER_ABSOLUTE) != 0 {
+        if bpf_timer_start(timer, clock::wait_ns(next_ns, now_ns), 0) != 0 {
             return xdp_action::XDP_ABORTED;
         }
     }
@@ -127,9 +127,9 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
         }
         atomic::store(addr_of_mut!((*tick).grid_ns), grid_ns);
         atomic::store(addr_of_mut!((*tick).next_ns), next_ns);
-        atomic::store(addr_of_mut!((*tick).scan_ns), clock::now_ns() - now_ns);
-        let next_ns = clock::true_point(next_ns, now_ns);
-        bpf_timer_start(addr_of_mut!((*alarm).timer).cast(), next_ns, TIMER_ABSOLUTE);
+        let done_ns = clock::now_ns();
+        atomic::store(addr_of_mut!((*tick).scan_ns), done_ns - now_ns);
+        bpf_timer_start(addr_of_mut!((*alarm).timer).cast(), clock::wait_ns(next_ns, done_ns), 0);
     }
     0
 }

@@ -41,8 +41,6 @@ const ADVERTISED: u32 = ETHERNET_BYTES + IPV6_BYTES + 8;
 /// Offset of an ARP packet's operation (RFC 826), of IPv4 over Ethernet.
 const ARP_OPERATION: u32 = ETHERNET_BYTES + 6;
 const ARP_REQUEST: u16 = 1;
-/// The loopback interface's number in every network namespace (LOOPBACK_IFINDEX of linux's include/net/flow.h).
-const LOOPBACK: u32 = 1;
 
 /// An ARP packet from its operation on.
 #[derive(Clone, Copy)]
@@ -125,7 +123,7 @@ fn is_foreign(ctx: &TcContext, ipv4: u32, ipv6: u32) -> bool {
 pub(crate) fn passes_cgroup(ctx: &SkBuffContext) -> bool {
     // SAFETY: the kernel keeps the context for the program's run.
     let ifindex = unsafe { (*ctx.skb.skb).ifindex };
-    ifindex == LOOPBACK || passes_gate(SERVICE_GATE, clock::now_ns())
+    ifindex == maps::LOOPBACK || passes_gate(SERVICE_GATE, clock::now_ns())
 }
 
 /// The address that a leaving packet is from; of ARP, the one that it speaks for.

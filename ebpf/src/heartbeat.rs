@@ -70,11 +70,12 @@ pub(crate) fn receive(ctx: &XdpContext) -> Outcome {
 #[inline(always)]
 fn link_of(place: Place, ifindex: u32) -> Result<Option<Link>, u32> {
     if let Some(link) = maps::LINKS.get(u32::from(place.link))
-        && link.ifindex == ifindex
         && link.port == u32::from(place.port)
+        && (link.ifindex == ifindex || ifindex == maps::LOOPBACK || link.ifindex == upper(ifindex))
     {
         return Ok(Some(*link));
     }
+    let ifindex = upper(ifindex);
     let mut at = 0;
     while at < LINKS_MAX as u32 {
         if let Some(link) = maps::LINKS.get(at)
@@ -86,6 +87,13 @@ fn link_of(place: Place, ifindex: u32) -> Result<Option<Link>, u32> {
         at += 1;
     }
     Ok(None)
+}
+
+/// The bond that an interface is a member of, if that is a link's; else the interface itself.
+#[inline(always)]
+fn upper(ifindex: u32) -> u32 {
+    // SAFETY: a copy of one word.
+    unsafe { maps::LOWER.get(ifindex) }.copied().unwrap_or(ifindex)
 }
 
 /// Whether the frame is of this cluster, in a version that we read, and sealed with a key in force.
@@ -187,10 +195,9 @@ fn of_lease(frame: &Frame, lease: &maps::LeaseWords, serving: &Serving, now_ns: 
 /// The peer has proven life: the timer's cell starts anew, and a change of state is told.
 #[inline(always)]
 fn seen(frame: &Frame, index: usize, now_ns: u64) {
-    let Some(watches) = maps::WATCHES.get_ptr_mut(0) else { return };
-    // SAFETY: a valid map value; `cell` keeps the index inside the array.
+    let Some(watch) = maps::watch(index) else { return };
+    // SAFETY: a valid map value.
     unsafe {
-        let watch = addr_of_mut!((*watches).cells).cast::<ringbeat_common::watch::Watch>().add(index & 511);
         // Read before anything is written: a cell of another life is not ours to touch, and should the life change
         // from here on, the swap below fails.
         let from = atomic::load(addr_of!((*watch).state));

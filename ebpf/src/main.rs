@@ -23,7 +23,7 @@ use aya_ebpf::macros::{cgroup_skb, classifier, raw_tracepoint, xdp};
 use aya_ebpf::programs::{RawTracePointContext, SkBuffContext, TcContext, XdpContext};
 use ringbeat_common::drops::Drop;
 
-/// Passes a packet on to the next tcx program, or to the wire.
+/// Passes a packet on to the next tcx program or tc filter, or to the wire.
 const TCX_NEXT: i32 = -1;
 
 /// What became of a packet.
@@ -38,8 +38,8 @@ pub enum Outcome {
     Dropped(Drop, u32),
 }
 
-/// The receiving end of a link.
-#[xdp]
+/// The receiving end of a link. Drivers take it at a jumbo MTU only with `frags`; a heartbeat is never in fragments.
+#[xdp(frags)]
 pub(crate) fn heartbeat(ctx: XdpContext) -> u32 {
     match heartbeat::receive(&ctx) {
         Outcome::Pass => xdp_action::XDP_PASS,
@@ -52,6 +52,12 @@ pub(crate) fn heartbeat(ctx: XdpContext) -> u32 {
             xdp_action::XDP_DROP
         }
     }
+}
+
+/// Takes the place of `heartbeat` while no daemon runs: many drivers reset the NIC when XDP is attached or detached.
+#[xdp(frags)]
+pub(crate) fn idle(_ctx: XdpContext) -> u32 {
+    xdp_action::XDP_PASS
 }
 
 /// The sending end of a link: completes probes.
@@ -105,14 +111,14 @@ pub(crate) fn register(_ctx: RawTracePointContext) -> i32 {
 
 /// A thread exits.
 #[raw_tracepoint(tracepoint = "sched_process_exit")]
-pub(crate) fn obituary(ctx: RawTracePointContext) -> i32 {
-    obituary::exited(ctx.arg::<u64>(1) & 1 != 0)
+pub(crate) fn obituary(_ctx: RawTracePointContext) -> i32 {
+    obituary::exited()
 }
 
 /// A process replaces its image: the daemon is no more.
 #[raw_tracepoint(tracepoint = "sched_process_exec")]
 pub(crate) fn obituary_exec(_ctx: RawTracePointContext) -> i32 {
-    obituary::exited(true)
+    obituary::exited()
 }
 
 #[cfg(not(test))]

@@ -10,15 +10,21 @@ use aya_ebpf::macros::btf_map;
 use ringbeat_common::drops::{DROPS_MAX, Drop};
 use ringbeat_common::event::{Event, LEASE_CELL};
 use ringbeat_common::lease::Words;
-use ringbeat_common::limits::{DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, SLOTS_MAX};
+use ringbeat_common::limits::{
+    DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX, SLOTS_MAX,
+};
 use ringbeat_common::maps::{
     AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips, Watches,
 };
 use ringbeat_common::slot::Slot;
+use ringbeat_common::watch::Watch;
 
 use crate::atomic;
 
 const MAPPED: usize = 1024;
+/// The loopback interface's number in every network namespace (LOOPBACK_IFINDEX of linux's include/net/flow.h). A test run
+/// has it too: that is how the daemon passes in the frames of a link that has no XDP.
+pub(crate) const LOOPBACK: u32 = 1;
 
 /// This node. Written by the daemon.
 #[btf_map]
@@ -26,9 +32,12 @@ pub(crate) static NODE: Array<Node, 1, MAPPED> = Array::new();
 /// The daemon's life. Written by the obituaries, by registration, and its beat by the daemon.
 #[btf_map]
 pub(crate) static LATCH: Array<Latch, 1, MAPPED> = Array::new();
-/// The links. Written by the daemon while the plane is closed.
+/// The links. Written by the daemon.
 #[btf_map]
 pub(crate) static LINKS: Array<Link, LINKS_MAX, MAPPED> = Array::new();
+/// For each bond member, the interface of its link: native XDP runs on the member. Written by the daemon.
+#[btf_map]
+pub(crate) static LOWER: HashMap<u32, u32, LOWER_MAX> = HashMap::new();
 /// The keys in force; a key of zeros is none. Written by the daemon, each before its id in `NODE` and emptied after it.
 #[btf_map]
 pub(crate) static KEYS: Array<[u64; 2], KEYS_MAX, 0> = Array::new();
@@ -71,6 +80,15 @@ pub(crate) static DESIRED: HashMap<AddressKey, u64, DESIRED_MAX> = HashMap::new(
 pub(crate) static EVENTS: RingBuf<Event, EVENT_RING_BYTES> = RingBuf::new();
 
 const _: () = assert!(DROPS_MAX.is_power_of_two());
+
+/// A cell of `WATCHES`.
+#[inline(always)]
+pub(crate) fn watch(index: usize) -> Option<*mut Watch> {
+    let cells = WATCHES.get_ptr_mut(0)?.cast::<Watch>();
+    // The compiler would drop a mask that it knows to be idle, and verifiers before Linux 6.10 need it.
+    // SAFETY: a valid map value; the mask keeps the index inside its array.
+    unsafe { Some(cells.add(core::ptr::read_volatile(&raw const index) & (SLOTS_MAX - 1))) }
+}
 
 /// Counts a dropped frame.
 #[inline(always)]

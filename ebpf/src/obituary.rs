@@ -40,19 +40,20 @@ pub(crate) fn register() -> i32 {
     0
 }
 
-/// A thread goes; `last` when its whole process goes with it.
+/// A thread goes. The daemon has ended when its main thread does: that thread leaves only by `exit_group` or a fatal signal,
+/// and by then the kernel has signalled all others. The tracepoint names the last thread only from Linux 6.16 on.
 #[inline(always)]
-pub(crate) fn exited(last: bool) -> i32 {
-    if !last {
+pub(crate) fn exited() -> i32 {
+    let ids = bpf_get_current_pid_tgid();
+    let (process, thread) = (ids >> 32, ids & u64::from(u32::MAX));
+    if thread != process {
         return 0;
     }
     let Some(at) = maps::LATCH.get_ptr_mut(0) else { return 0 };
     // SAFETY: a valid map value.
     unsafe {
         let state = atomic::load(addr_of!((*at).state));
-        if (state != latch::ALIVE && state != latch::GOING)
-            || atomic::load(addr_of!((*at).tgid)) != bpf_get_current_pid_tgid() >> 32
-        {
+        if (state != latch::ALIVE && state != latch::GOING) || atomic::load(addr_of!((*at).tgid)) != process {
             return 0;
         }
         let now_ns = clock::now_ns();

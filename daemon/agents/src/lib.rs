@@ -52,6 +52,7 @@ pub use self::order::{
 pub use self::process::Exit;
 pub use self::run::OUTPUT_MAX;
 pub use self::service::{Backoff, Care, Limit, Service};
+pub use crate::sys::spawn::remember_limits;
 
 use self::dispatch::{Message, dispatch};
 use self::teller::Teller;

@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use crate::key::KeyError;
 use crate::profile::{Datapath, Profile};
-use crate::{CONFIG_BYTES_MAX, NODES_LEAST};
+use crate::{CONFIG_BYTES_MAX, NODES_LEAST, NodeAddress};
 
 /// The text of a file under its name, shared by all places in it.
 pub(crate) type Source = Arc<NamedSource<String>>;
@@ -129,7 +129,7 @@ pub enum ConfigError {
     /// No link at all.
     #[error("the file has no [[link]]")]
     NoLink { at: Place },
-    /// A cluster of one, or none.
+    /// No node at all.
     #[error("the file has {given} [[node]], a cluster has at least {NODES_LEAST}")]
     TooFewNodes { given: usize, at: Place },
     /// Two nodes with one id.
@@ -138,8 +138,8 @@ pub enum ConfigError {
     /// Two nodes with one name.
     #[error("node name {name:?} is given twice")]
     DuplicateNodeName { name: String, at: Place },
-    /// Not an IP address.
-    #[error("{value:?} is not an IP address")]
+    /// Neither an IP address nor a host name.
+    #[error("{value:?} is not a node's IP address or host name")]
     BadAddress { value: String, at: Place },
     /// More or fewer addresses than links.
     #[error("node {node:?} needs one address for each link, {links} in all, and has {given}")]
@@ -158,7 +158,7 @@ pub enum ConfigError {
     BadService { value: String, reason: String, help: &'static str, at: Place },
     /// Two nodes with one address.
     #[error("address {address} is given twice")]
-    DuplicateAddress { address: IpAddr, at: Place },
+    DuplicateAddress { address: NodeAddress, at: Place },
     /// Nobody has a vote.
     #[error("no node has a vote")]
     NoVotes { at: Place },
@@ -279,7 +279,7 @@ impl ConfigError {
             Self::DuplicateInterface { .. } => {
                 "a second link on one interface is no second way: remove one".into()
             }
-            Self::NoLink { .. } => "add a [[link]] with id, interface and network".into(),
+            Self::NoLink { .. } => "add a [[link]] with an id, and each node's address on it".into(),
             Self::TooFewNodes { .. } => "add a [[node]] with id, name and addresses for each member".into(),
             Self::DuplicateNodeId { .. } => {
                 "ids are never shared nor given anew: choose an unused one".into()
@@ -288,11 +288,8 @@ impl ConfigError {
                 "names tell nodes apart, in any case of letters: change one".into()
             }
             Self::BadAddress { value, .. } => value.split_once('/').map_or_else(
-                || {
-                    "write an address, as in \"10.77.0.1\" or \"fd77:0:0:1::1\"; names are not looked up"
-                        .into()
-                },
-                |(address, _)| format!("write it without the prefix: {address:?}; the link has the network"),
+                || "write it as in \"10.77.0.1\", \"fd77:0:0:1::1\" or \"n1.example.net\"".into(),
+                |(address, _)| format!("write it without the prefix: {address:?}"),
             ),
             Self::AddressCount { .. } => {
                 "give one address for each link, in ascending order of link ids".into()

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod error;
+mod host;
 mod key;
 mod key_files;
 mod profile;
@@ -34,6 +35,7 @@ use ringbeat_core::quorum::{Rule, Voters};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 pub use crate::error::{ConfigError, Place};
+pub use crate::host::NodeAddress;
 pub use crate::key::{AuthKey, KEY_BYTES_LEAST, KEY_BYTES_MADE, KEY_BYTES_MAX, KeyError};
 pub use crate::key_files::{KeyFiles, KeySet};
 pub use crate::profile::{Datapath, Profile};
@@ -44,7 +46,7 @@ pub use crate::totem::Totem;
 /// The largest configuration file that is read, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 1 << 20;
 /// The fewest nodes that make a cluster.
-pub const NODES_LEAST: usize = 2;
+pub const NODES_LEAST: usize = 1;
 /// The UDP port of link 0; link `id` has this plus `id`, unless the file says another.
 pub const PORT_BASE: u16 = 5405;
 /// Where the configuration file is, unless the caller is told otherwise.
@@ -84,8 +86,8 @@ pub struct Cluster {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
     id: u8,
-    interface: String,
-    network: IpNet,
+    interface: Option<String>,
+    network: Option<IpNet>,
     port: u16,
     profile: Profile,
     interval_us: u32,
@@ -100,7 +102,7 @@ pub struct Link {
 pub struct Node {
     id: u8,
     name: String,
-    addresses: Vec<IpAddr>,
+    addresses: Vec<NodeAddress>,
     votes: u8,
     witness: bool,
 }
@@ -309,13 +311,13 @@ impl Link {
         self.id
     }
 
-    /// The name of the interface, the same on every node.
-    pub fn interface(&self) -> &str {
-        &self.interface
+    /// The name of the interface; none: it is the one that has this node's address.
+    pub fn interface(&self) -> Option<&str> {
+        self.interface.as_deref()
     }
 
-    /// The network that all nodes have an address in.
-    pub const fn network(&self) -> IpNet {
+    /// The network that all nodes have an address in; none: they may be in different ones.
+    pub const fn network(&self) -> Option<IpNet> {
         self.network
     }
 
@@ -382,7 +384,7 @@ impl Node {
     }
 
     /// The addresses, one for each of [`Config::links`], in the same order.
-    pub fn addresses(&self) -> &[IpAddr] {
+    pub fn addresses(&self) -> &[NodeAddress] {
         &self.addresses
     }
 
@@ -390,8 +392,8 @@ impl Node {
     ///
     /// # Panics
     /// If there is no such link.
-    pub fn address_on(&self, link_index: usize) -> IpAddr {
-        self.addresses[link_index]
+    pub fn address_on(&self, link_index: usize) -> &NodeAddress {
+        &self.addresses[link_index]
     }
 
     /// Its votes in the quorum.
@@ -425,7 +427,7 @@ impl Serialize for Link {
         let mut view = serializer.serialize_struct("Link", 11)?;
         view.serialize_field("id", &self.id)?;
         view.serialize_field("interface", &self.interface)?;
-        view.serialize_field("network", &self.network.to_string())?;
+        view.serialize_field("network", &self.network.map(|network| network.to_string()))?;
         view.serialize_field("port", &self.port)?;
         view.serialize_field("profile", &self.profile)?;
         view.serialize_field("interval_us", &self.interval_us)?;

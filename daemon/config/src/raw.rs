@@ -101,8 +101,8 @@ pub(crate) struct RawDevice {
 #[serde(deny_unknown_fields)]
 pub(crate) struct RawLink {
     pub(crate) id: Spanned<i128>,
-    pub(crate) interface: Spanned<String>,
-    pub(crate) network: Spanned<String>,
+    pub(crate) interface: Option<Spanned<String>>,
+    pub(crate) network: Option<Spanned<String>>,
     pub(crate) port: Option<Spanned<i128>>,
     pub(crate) profile: Option<Spanned<String>>,
     pub(crate) interval_us: Option<Spanned<i128>>,
@@ -128,7 +128,7 @@ pub(crate) struct RawNode {
 #[serde(deny_unknown_fields)]
 pub(crate) struct RawService {
     pub(crate) address: Spanned<String>,
-    pub(crate) interface: Spanned<String>,
+    pub(crate) interface: Option<Spanned<String>>,
     pub(crate) failback: Option<bool>,
 }
 

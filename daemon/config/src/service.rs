@@ -12,13 +12,13 @@ use serde::ser::{Serialize, SerializeStruct, Serializer};
 use crate::error::{ConfigError, Place, Source};
 use crate::raw::RawService;
 use crate::validate::is_interface_name;
-use crate::{Link, Node};
+use crate::{Link, Node, NodeAddress};
 
 /// A service address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
     address: IpNet,
-    interface: String,
+    interface: Option<String>,
     failback: bool,
 }
 
@@ -33,9 +33,9 @@ impl Service {
         self.address.prefix_len()
     }
 
-    /// The interface that holds it, the same on every node.
-    pub fn interface(&self) -> &str {
-        &self.interface
+    /// The interface that holds it; none: the one that is in its network.
+    pub fn interface(&self) -> Option<&str> {
+        self.interface.as_deref()
     }
 
     /// Whether it goes back to the node with the lowest id.
@@ -87,25 +87,19 @@ pub(crate) fn services(
         if services.iter().any(|service| service.address() == ip) {
             return refuse("it is given twice", "one address is held by one node: remove one of the two");
         }
-        if nodes.iter().any(|node| node.addresses().contains(&ip)) {
+        if nodes.iter().any(|node| node.addresses().contains(&NodeAddress::Ip(ip))) {
             return refuse("it is a node's heartbeat address", "choose one that belongs to no node");
         }
         if services.len() == ADDRESSES_MAX {
             return refuse("there are 62 before it", "62 addresses are the most that a cluster holds");
         }
-        let interface = raw.interface.get_ref();
-        let of_interface = |rule| ConfigError::BadName {
-            key: "address.interface",
-            value: interface.clone(),
-            rule,
-            at: Place::new(source, raw.interface.span(), "not an interface for a service address"),
-        };
-        if !is_interface_name(interface) {
-            let rule = "use an interface's name as in `ip link`: 1 to 15 bytes, no space, '/', ':' or '%'";
-            return Err(of_interface(rule));
-        }
-        if links.iter().any(|link| link.interface() == interface) {
-            return Err(of_interface("heartbeats have this interface for themselves: use another"));
+        if let Some(name) = raw.interface.as_ref().filter(|name| !is_interface_name(name.get_ref())) {
+            return Err(ConfigError::BadName {
+                key: "address.interface",
+                value: name.get_ref().clone(),
+                rule: "use an interface's name as in `ip link`: 1 to 15 bytes, no space, '/', ':' or '%'",
+                at: Place::new(source, name.span(), "not an interface for a service address"),
+            });
         }
         if nodes.iter().all(Node::witness) {
             return refuse(
@@ -114,7 +108,8 @@ pub(crate) fn services(
             );
         }
         let failback = raw.failback.unwrap_or(false);
-        services.push(Service { address, interface: interface.clone(), failback });
+        let interface = raw.interface.as_ref().map(|name| name.get_ref().clone());
+        services.push(Service { address, interface, failback });
     }
     lease_fits(source, raw, links)?;
     Ok(services)

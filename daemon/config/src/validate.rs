@@ -16,9 +16,8 @@ use crate::error::{ConfigError, Place, Source};
 use crate::profile::{Datapath, Profile};
 use crate::raw::{RawCluster, RawConfig, RawLink, RawNode, RawRing};
 use crate::ring::{Cipher, LinkMode, PORT_MAX, RING_PORT_BASE, RingConfig};
-use crate::service;
 use crate::totem::Totem;
-use crate::{Cluster, Config, Link, NODES_LEAST, Node, PORT_BASE};
+use crate::{Cluster, Config, Link, NODES_LEAST, Node, NodeAddress, PORT_BASE, host, service};
 
 type Span = Range<usize>;
 
@@ -163,18 +162,21 @@ impl Check<'_> {
                     at: self.again(raw.id.span(), first),
                 });
             }
-            if let Some(first) = interfaces.insert(link.interface.clone(), raw.interface.span()) {
-                let at = self.again(raw.interface.span(), first);
-                return Err(ConfigError::DuplicateInterface { interface: link.interface, at });
-            }
-            if let Some((other, span)) = links.iter().find(|(other, _)| overlap(other.network, link.network))
+            if let Some(name) = &raw.interface
+                && let Some(first) = interfaces.insert(name.get_ref(), name.span())
             {
+                let (interface, at) = (name.get_ref().clone(), self.again(name.span(), first));
+                return Err(ConfigError::DuplicateInterface { interface, at });
+            }
+            let network_span = raw.network.as_ref().map_or(raw.id.span(), Spanned::span);
+            let overlaps = |other: &Link| other.network.zip(link.network).is_some_and(|(a, b)| overlap(a, b));
+            if let Some((other, span)) = links.iter().find(|(other, _)| overlaps(other)) {
                 let at = self
-                    .place(raw.network.span(), format!("the network of link {}", link.id))
+                    .place(network_span, format!("the network of link {}", link.id))
                     .and(span.clone(), format!("the network of link {}", other.id));
                 return Err(ConfigError::NetworkOverlap { first: other.id, second: link.id, at });
             }
-            links.push((link, raw.network.span()));
+            links.push((link, network_span));
         }
         links.sort_by_key(|(link, _)| link.id);
         Ok(links)
@@ -182,19 +184,22 @@ impl Check<'_> {
 
     fn link(&self, raw: &RawLink) -> Result<Link, ConfigError> {
         let id: u8 = self.number_given("link.id", &raw.id, 0, LINKS_MAX as u64 - 1)?;
-        if !is_interface_name(raw.interface.get_ref()) {
+        if let Some(name) = raw.interface.as_ref().filter(|name| !is_interface_name(name.get_ref())) {
             return Err(ConfigError::BadName {
                 key: "link.interface",
-                value: raw.interface.get_ref().clone(),
+                value: name.get_ref().clone(),
                 rule: "use an interface's name as in `ip link`: 1 to 15 bytes, no space, '/', ':' or '%'",
-                at: self.place(raw.interface.span(), "not an interface name"),
+                at: self.place(name.span(), "not an interface name"),
             });
         }
-        let network = network(raw.network.get_ref()).map_err(|reason| ConfigError::BadNetwork {
-            value: raw.network.get_ref().clone(),
-            reason,
-            at: self.place(raw.network.span(), "not a usable network"),
-        })?;
+        let network = raw.network.as_ref().map(|value| {
+            network(value.get_ref()).map_err(|reason| ConfigError::BadNetwork {
+                value: value.get_ref().clone(),
+                reason,
+                at: self.place(value.span(), "not a usable network"),
+            })
+        });
+        let network = network.transpose()?;
         let profile = match &raw.profile {
             None => Profile::default(),
             Some(value) => Profile::named(value.get_ref()).ok_or_else(|| ConfigError::BadProfile {
@@ -213,7 +218,7 @@ impl Check<'_> {
         let count_max = (DEADLINE_MAX_US / u64::from(interval_us)).min(100);
         Ok(Link {
             id,
-            interface: raw.interface.get_ref().clone(),
+            interface: raw.interface.as_ref().map(|name| name.get_ref().clone()),
             network,
             port: self.number("link.port", raw.port.as_ref(), 1, u64::from(u16::MAX), port)?,
             profile,
@@ -226,16 +231,17 @@ impl Check<'_> {
     }
 
     /// A multicast group of the link's family.
-    fn group(&self, value: &Spanned<String>, network: IpNet) -> Result<IpAddr, ConfigError> {
-        let family = if network.addr().is_ipv4() { "IPv4" } else { "IPv6" };
+    fn group(&self, value: &Spanned<String>, network: Option<IpNet>) -> Result<IpAddr, ConfigError> {
+        let is_ipv4 = network.map_or(!value.get_ref().contains(':'), |network| network.addr().is_ipv4());
+        let family = if is_ipv4 { "IPv4" } else { "IPv6" };
         let group: Option<IpAddr> = value.get_ref().parse().ok();
-        group.filter(|group| group.is_multicast() && group.is_ipv4() == network.addr().is_ipv4()).ok_or_else(
-            || ConfigError::BadGroup {
+        group.filter(|group| group.is_multicast() && group.is_ipv4() == is_ipv4).ok_or_else(|| {
+            ConfigError::BadGroup {
                 value: value.get_ref().clone(),
                 family,
                 at: self.place(value.span(), "not a multicast group for this link"),
-            },
-        )
+            }
+        })
     }
 
     /// The nodes in ascending order of ids.
@@ -266,10 +272,12 @@ impl Check<'_> {
                 return Err(ConfigError::DuplicateNodeName { name: node.name, at });
             }
             for (index, (address, value)) in node.addresses.iter().zip(raw.addresses.get_ref()).enumerate() {
-                if let Some(first) = addresses.insert((index, *address), value.span()) {
+                if let Some(first) = addresses.insert((index, address.clone()), value.span()) {
                     let at = self.again(value.span(), first);
-                    return Err(ConfigError::DuplicateAddress { address: *address, at });
+                    return Err(ConfigError::DuplicateAddress { address: address.clone(), at });
                 }
+                let earlier = nodes.iter().filter_map(|node: &Node| node.addresses[index].ip());
+                self.same_family(value, address, links[index].0.mcastaddr.into_iter().chain(earlier))?;
             }
             nodes.push(node);
         }
@@ -309,23 +317,44 @@ impl Check<'_> {
         })
     }
 
+    /// Refuses IPv4 beside IPv6 on one link. Where the link has a network, that has refused it already.
+    fn same_family(
+        &self,
+        value: &Spanned<String>,
+        address: &NodeAddress,
+        mut others: impl Iterator<Item = IpAddr>,
+    ) -> Result<(), ConfigError> {
+        let differs = |other: &IpAddr| address.ip().is_some_and(|own| own.is_ipv4() != other.is_ipv4());
+        let Some(other) = others.find(differs) else { return Ok(()) };
+        Err(ConfigError::AtOdds {
+            key: "node.addresses",
+            value: address.to_string().into(),
+            reason: format!("the same link has {other}"),
+            help: "a link is either IPv4 or IPv6; addresses stand in ascending order of link ids".to_owned(),
+            at: self.place(value.span(), "the other IP version"),
+        })
+    }
+
     fn address(
         &self,
         value: &Spanned<String>,
         (link, network_span): &(Link, Span),
         links: &[(Link, Span)],
-    ) -> Result<IpAddr, ConfigError> {
-        let network = link.network;
-        let address: IpAddr = value.get_ref().parse().map_err(|_| ConfigError::BadAddress {
+    ) -> Result<NodeAddress, ConfigError> {
+        let is_unicast = |ip: IpAddr| !ip.is_multicast() && !ip.is_unspecified();
+        let given = NodeAddress::parse(value.get_ref());
+        let given = given.filter(|given| link.network.is_some() || given.ip().is_none_or(is_unicast));
+        let given = given.ok_or_else(|| ConfigError::BadAddress {
             value: value.get_ref().clone(),
             at: self.place(value.span(), "not an address"),
         })?;
+        let (Some(address), Some(network)) = (given.ip(), link.network) else { return Ok(given) };
         let at = |label: &str| {
             self.place(value.span(), label)
                 .and(network_span.clone(), format!("the network of link {}", link.id))
         };
-        let belongs =
-            links.iter().find(|(other, _)| other.network.contains(&address)).map(|(other, _)| other.id);
+        let has_it = |other: &Link| other.network.is_some_and(|network| network.contains(&address));
+        let belongs = links.iter().find(|(other, _)| has_it(other)).map(|(other, _)| other.id);
         if !network.contains(&address) {
             // A family of another link is an order mixed up; of no link, it is the wrong family.
             if belongs.is_none() && address.is_ipv4() != network.addr().is_ipv4() {
@@ -339,7 +368,7 @@ impl Check<'_> {
             Some(what) => {
                 Err(ConfigError::AddressReserved { address, network, what, at: at("no host's address") })
             }
-            None => Ok(address),
+            None => Ok(given),
         }
     }
 
@@ -351,7 +380,8 @@ impl Check<'_> {
         hostname: Option<&str>,
         cluster: &Span,
     ) -> Result<usize, ConfigError> {
-        let index = |name: &str| nodes.iter().position(|node| node.name.eq_ignore_ascii_case(name));
+        let known: Vec<&str> = nodes.iter().map(Node::name).collect();
+        let index = |name: &str| host::position(&known, name);
         let names = || nodes.iter().map(|node| node.name.clone()).collect();
         match given {
             Some(name) => index(name.get_ref()).ok_or_else(|| ConfigError::UnknownNode {

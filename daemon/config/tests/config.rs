@@ -78,7 +78,20 @@ fn defaults_order_and_overrides() {
     assert_eq!(nodes.iter().map(|node| (node.id(), node.slot())).collect::<Vec<_>>(), [(2, 1), (64, 63)]);
     assert_eq!((nodes[0].votes(), nodes[0].witness(), nodes[1].votes()), (1, true, 0));
     assert_eq!(config.own().name(), "A.example");
-    assert_eq!(config.own().address_on(1), "fd77:0:0:3::1".parse::<IpAddr>().expect("an address"));
+    assert_eq!(config.own().address_on(1).ip(), "fd77:0:0:3::1".parse::<IpAddr>().ok());
+}
+
+#[test]
+fn a_link_needs_neither_interface_nor_network() {
+    let text = "[cluster]\nname = \"demo\"\n[[link]]\nid = 0\n[[address]]\naddress = \"10.1.0.9/24\"\n\
+                [[node]]\nid = 1\nname = \"a\"\naddresses = [\"10.1.0.1\"]\n";
+    let alone = parse(text).expect("a cluster of one, on a host with a full name");
+    assert_eq!((alone.links()[0].interface(), alone.links()[0].network()), (None, None));
+    assert_eq!(alone.services()[0].interface(), None);
+    let others = "[[node]]\nid = 2\nname = \"b\"\naddresses = [\"10.2.0.1\"]\n\
+                  [[node]]\nid = 3\nname = \"c\"\naddresses = [\"C.example\"]\n";
+    let routed = parse(&format!("{text}{others}")).expect("another subnet, and a host name");
+    assert_eq!(routed.nodes()[2].address_on(0).to_string(), "c.example");
 }
 
 #[test]

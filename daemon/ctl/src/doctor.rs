@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::desired::edits::effective;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::kernel;
 use crate::output::Output;
 use crate::render;
 use crate::verbs::hostname;
@@ -75,6 +76,7 @@ pub(crate) fn run(config: &Path, socket: &Path, output: Output) -> Result<Exit, 
             let failure = Failure::from(error);
             let advice = failure.help().unwrap_or_default();
             findings.push(Finding::new("daemon", Health::Bad, failure.message(), advice));
+            findings.extend(kernel::findings(&kernel::probe()));
         }
     }
     output.value(findings.as_slice(), render::findings)?;
@@ -210,6 +212,7 @@ fn of_daemon(status: &Status) -> Vec<Finding> {
     } else {
         Finding::new("quorum", Health::Bad, "the installed view is not quorate", "`ringbeat quorum` says why")
     });
+    findings.extend(kernel::findings(&status.kernel));
     let warning = |text: &String| Finding::new("warnings", Health::Warning, text, "see `ringbeat status`");
     findings.extend(status.warnings.iter().map(warning));
     findings

@@ -18,6 +18,7 @@ mod doctor;
 mod exit;
 mod failure;
 mod fence;
+mod kernel;
 mod key;
 mod node;
 mod output;

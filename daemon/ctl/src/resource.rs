@@ -35,7 +35,7 @@ pub(crate) enum ResourceVerb {
     },
     /// Adds a resource.
     ///
-    /// As in: ringbeat resource add ip address address=10.0.0.9/24 interface=eth0
+    /// As in: ringbeat resource add ip address address=10.0.0.9/24
     #[command(override_usage = "ringbeat resource add NAME AGENT [KEY=VALUE]... [-- PROGRAM ARG...]")]
     Add(AddCase),
     /// Takes one out, with its constraints; it is stopped.

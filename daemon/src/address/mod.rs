@@ -27,6 +27,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use self::place::Place;
 use self::worker::{Teller, Worker};
+use crate::network::InterfaceTable;
 
 /// How long somebody waits for addresses to go.
 const CLEAR_PATIENCE: Duration = Duration::from_secs(5);
@@ -115,14 +116,19 @@ pub struct Actions {
 
 impl Actions {
     /// Starts the thread; `enter` runs first in it (scheduling).
-    pub fn start(services: &[Service], enter: impl FnOnce() + Send + 'static) -> io::Result<Self> {
+    pub fn start(
+        services: &[Service],
+        interfaces: &InterfaceTable,
+        enter: impl FnOnce() + Send + 'static,
+    ) -> io::Result<Self> {
         let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         let (orders, theirs) = unbounded_channel();
         let (say, done) = channel();
         let teller = Teller { say, wake: Arc::clone(&wake) };
         let places = services.iter().enumerate().filter_map(|(index, service)| {
             let address = IpNet::new(service.address(), service.prefix_len()).ok()?;
-            Some((index, Place::new(address, service.interface())))
+            let interface = interfaces.choose(service.interface(), service.address());
+            Some((index, Place::new(address, interface.as_deref().unwrap_or("its interface"))))
         });
         let places = places.collect();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -219,7 +225,7 @@ mod tests {
 
     #[test]
     fn nothing_is_there_of_what_was_never_put_there() {
-        let actions = Actions::start(&[], || {}).expect("a thread");
+        let actions = Actions::start(&[], &InterfaceTable::default(), || {}).expect("a thread");
         actions.clear(&["192.0.2.77".parse().expect("an address")]).expect("nothing to take off");
         assert!(!actions.is_over());
     }

@@ -24,7 +24,7 @@ use thiserror::Error;
 use tokio::io::unix::AsyncFd;
 
 /// The groups of linux/rtnetlink.h that tell of addresses: RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR.
-const GROUPS_ADDRESS: u32 = 0x10 | 0x100;
+pub(crate) const GROUPS_ADDRESS: u32 = 0x10 | 0x100;
 /// The largest datagram that the kernel makes of a dump.
 const DATAGRAM_BYTES: usize = 64 * 1024;
 /// How long an answer may take.
@@ -173,7 +173,7 @@ impl Netlink {
     }
 
     /// Asks, and hands every message of the answer to `take`. False if a change has interrupted the dump.
-    fn exchange(
+    pub(crate) fn exchange(
         &mut self,
         message: RouteNetlinkMessage,
         flags: u16,
@@ -240,7 +240,7 @@ fn answer(
     }
 }
 
-fn read(bytes: &[u8]) -> Result<RouteNetlinkMessage, NetlinkError> {
+pub(crate) fn read(bytes: &[u8]) -> Result<RouteNetlinkMessage, NetlinkError> {
     match NetlinkMessage::deserialize(bytes).map(|message| message.payload) {
         Ok(NetlinkPayload::InnerMessage(message)) => Ok(message),
         Ok(_) => Err(NetlinkError::Unanswered("a message of another kind".to_owned())),

@@ -68,7 +68,8 @@ impl Addresses {
         let (mut seen, mut addresses) = (BTreeSet::new(), BTreeSet::new());
         for (address, interface) in places(desired) {
             addresses.insert(address.addr());
-            if seen.insert(interface.clone()) {
+            // Without a name, addresses of one network have one interface.
+            if seen.insert((interface.clone(), interface.is_empty().then(|| address.trunc()))) {
                 let what = What::Look { address, interface };
                 self.face.door.order(ServiceOrder { id: LOOK, view, what });
             }
@@ -155,7 +156,7 @@ pub(super) fn wanted_as(desired: &Desired, inherited: &Inherited) -> Option<Reso
     let is_it = |resource: &Resource| {
         resource.kind == Some(Kind::Address)
             && place_of(resource).is_ok_and(|(address, interface)| {
-                (address, &interface) == (inherited.address, &inherited.interface)
+                address == inherited.address && (interface.is_empty() || interface == inherited.interface)
             })
     };
     desired.resources.iter().map(|it| desired.whole(it).into_owned()).find(is_it)
@@ -168,7 +169,7 @@ fn places(desired: &Desired) -> impl Iterator<Item = (IpNet, String)> {
     addresses.filter_map(|resource| place_of(&resource).ok())
 }
 
-/// An address and the name of its interface, or what is wrong with it.
+/// An address and the name of its interface, empty if it names none; or what is wrong with it.
 pub(super) fn place_of(resource: &Resource) -> Result<(IpNet, String), String> {
     let parameter =
         |name: &str| resource.parameters.get(name).and_then(|value| value.text()).unwrap_or_default();

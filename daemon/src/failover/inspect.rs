@@ -82,8 +82,9 @@ impl Worker {
                             continue;
                         }
                     };
-                    let (door, files) = (self.door.clone(), wanted.clone());
-                    let look = move || door.tell(News::Seen { question, findings: looks::files(&files) });
+                    let (door, files, host) = (self.door.clone(), wanted.clone(), self.host.clone());
+                    let look =
+                        move || door.tell(News::Seen { question, findings: looks::files(&files, &host) });
                     if let Err(error) =
                         std::thread::Builder::new().name("ringbeat-look".to_owned()).spawn(look)
                     {

@@ -12,11 +12,13 @@ use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::parameters::flaws;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
 use ringbeat_core::failover::inspection::{Finding, Question};
-use ringbeat_core::policy::desired::{Desired, FenceDevice, Kind, Resource};
+use ringbeat_core::policy::desired::{Desired, Fence, FenceDevice, Kind, Resource};
 use rustix::net::{AddressFamily, SocketType, netdevice::name_to_index, socket};
 
+use super::Host;
 use super::descriptions::{Descriptions, Silence};
 use super::orders::agent_of;
+use crate::plane::features::Feature;
 
 /// Orders that ask for units have numbers from here on, above those of descriptions.
 const FIRST_UNIT: u64 = (1 << 61) + (1 << 60) + (1 << 59);
@@ -171,16 +173,34 @@ fn text_of(parameters: &BTreeMap<String, ringbeat_core::policy::desired::Value>)
     parameters.iter().map(|(name, value)| (name.clone(), value.to_string())).collect()
 }
 
-/// What files and interfaces say. This may take any time.
-pub(super) fn files(wanted: &Desired) -> Vec<Finding> {
-    wanted.resources.iter().filter_map(file).collect()
+/// What the kernel, files and interfaces say. This may take any time.
+pub(super) fn files(wanted: &Desired, host: &Host) -> Vec<Finding> {
+    wanted.resources.iter().filter_map(|it| ungated(wanted, it, host).or_else(|| file(it, host))).collect()
 }
 
-fn file(resource: &Resource) -> Option<Finding> {
+/// A resource that needs a gate which this node does not have.
+fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding> {
+    let is_leased = wanted.fence(resource.kind, resource.meta.fence, false) == Fence::Lease;
+    let (feature, what) = match resource.kind? {
+        Kind::Address => (Feature::AddressGate, "hold a floating IP"),
+        Kind::Service if is_leased => (Feature::ServiceGate, "run a lease-protected service"),
+        _ => return None,
+    };
+    let why = host.support.has(feature).err()?;
+    let hint = "run `ringbeat doctor` there, or keep the resource away from this node";
+    Some(error(&resource.name, format!("this node cannot {what}: {why}"), hint))
+}
+
+fn file(resource: &Resource, host: &Host) -> Option<Finding> {
     let parameter = |name: &str| resource.parameters.get(name);
     match resource.kind? {
         Kind::Address => {
-            let interface = parameter("interface")?.text()?;
+            let Some(interface) = parameter("interface").and_then(|it| it.text()).filter(|it| !it.is_empty())
+            else {
+                let why = host.interfaces.choose(None, resource.address()?).err()?;
+                let hint = "correct the address, name its `interface`, or keep it away from this node";
+                return Some(error(&resource.name, why, hint));
+            };
             let is_there = socket(AddressFamily::INET, SocketType::DGRAM, None)
                 .is_ok_and(|socket| name_to_index(&socket, interface).is_ok());
             let hint = "correct its name, or keep the address away from this node";
@@ -264,8 +284,10 @@ mod tests {
                 { name = "old", kind = "lsb", agent = "no-such-script" },
             ]"#,
         );
-        let found: Vec<String> =
-            files(&wanted).iter().map(|found| format!("{}: {}", found.of, found.what)).collect();
+        let found: Vec<String> = files(&wanted, &Host::default())
+            .iter()
+            .map(|found| format!("{}: {}", found.of, found.what))
+            .collect();
         let begins = [
             "far: there is no interface moon0",
             "shy: its program /no/such/program is not there",

@@ -54,6 +54,8 @@ use tokio::sync::oneshot;
 pub(crate) use self::orders::name_of;
 pub(crate) use self::starts::Starts;
 use self::worker::Worker;
+use crate::network::InterfaceTable;
+use crate::plane::features::KernelSupport;
 use crate::ring::RingPlane;
 use crate::runtime::services::ServiceFace;
 use crate::sys::realtime::Courtesy;
@@ -251,6 +253,15 @@ pub struct Homes {
     pub gate: Result<(), String>,
 }
 
+/// What this machine can do for resources.
+#[derive(Clone, Default)]
+pub struct Host {
+    /// Its interfaces.
+    pub interfaces: InterfaceTable,
+    /// Its kernel's features.
+    pub support: KernelSupport,
+}
+
 /// All that the thread needs.
 pub struct Seat<'a> {
     /// The configuration.
@@ -267,6 +278,8 @@ pub struct Seat<'a> {
     pub face: ServiceFace,
     /// Where resources run.
     pub homes: Homes,
+    /// What this machine can do.
+    pub host: Host,
     /// By which a node that has to end itself resets its machine, too.
     pub sysrq: Option<Sysrq>,
 }

@@ -75,8 +75,12 @@ impl Worker {
             return;
         };
         // One that goes amid a start has that fail in other ways.
-        let has_gone =
-            || place_of(&act.resource).is_ok_and(|(_, interface)| carrier::fault(&interface).is_some());
+        let has_gone = || {
+            place_of(&act.resource).is_ok_and(|(address, named)| {
+                let interface = self.host.interfaces.choose(Some(&named), address.addr());
+                !interface.is_ok_and(|interface| carrier::fault(&interface).is_none())
+            })
+        };
         self.outages.start_ended(act.key.clone(), is_down || ended != Ended::Well && has_gone());
     }
 
@@ -90,7 +94,10 @@ impl Worker {
             let (resource, _) = self.machine.definition(&key.resource)?;
             let is_ours =
                 resource.kind == Some(Kind::Address) && matches!(care_of(&resource), Care::Restart(_));
-            let (_, interface) = place_of(&resource).ok().filter(|_| is_ours)?;
+            let (address, named) = place_of(&resource).ok().filter(|_| is_ours)?;
+            let Ok(interface) = self.host.interfaces.choose(Some(&named), address.addr()) else {
+                return Some((key.clone(), false));
+            };
             let is_up = interfaces.entry(interface).or_insert_with_key(|name| carrier::fault(name).is_none());
             Some((key.clone(), *is_up))
         });

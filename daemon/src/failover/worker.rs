@@ -35,7 +35,7 @@ use super::read_ahead::Reader;
 use super::reading::{self, Reading};
 use super::report::{Cleaning, is_watch};
 use super::starts::Starts;
-use super::{FailoverDoor, Homes, News, Said, Seat};
+use super::{FailoverDoor, Homes, Host, News, Said, Seat};
 use crate::agreed::{config_id, digest_of};
 use crate::ring::Submitter;
 use crate::ring::state::StateDoor;
@@ -108,6 +108,7 @@ pub(super) struct Worker {
     pub(super) fences: Fences,
     pub(super) addresses: Addresses,
     pub(super) outages: Outages,
+    pub(super) host: Host,
     reaches: Reaches,
     ledger: Ledger,
     pub(super) descriptions: Descriptions,
@@ -162,7 +163,7 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(seat: Seat<'_>, say: Sender<Said>) -> io::Result<Self> {
-        let Seat { config, in_force, door: (door, inbox), ring, main, face, homes, sysrq } = seat;
+        let Seat { config, in_force, door: (door, inbox), ring, main, face, homes, host, sysrq } = seat;
         let own = config.own();
         let next = in_force.map(|_| (digest_of(config_id(config)), Roster::of(config)));
         let Roster { peers, is_pair } = Roster::of(in_force.unwrap_or(config));
@@ -179,6 +180,7 @@ impl Worker {
         let mut worker = Self {
             fences: Fences::new(own.slot(), names.clone()),
             addresses: Addresses::new(face),
+            host,
             outages: Outages::default(),
             reaches: Reaches::new(own.witness()),
             ledger: Ledger::default(),

@@ -11,7 +11,7 @@ use aya::maps::{HashMap, MapData, MapError};
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_common::maps::{AddressKey, Desired};
 
-use super::kernel::key_of;
+use super::gates::key_of;
 use super::pins::address_of;
 
 /// The map, and what is in it.

@@ -4,74 +4,57 @@
 //! opens as a new incarnation. Only a planned hand-over, inside its time, goes on as it was.
 
 use std::mem::offset_of;
-use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use aya::maps::{Array, HashMap, Map, MapData, MapError, RingBuf};
+use aya::maps::{Array, HashMap, MapData, MapError, RingBuf};
 use ringbeat_common::drops::DROPS_MAX;
 use ringbeat_common::event::Event;
 use ringbeat_common::frame::flags;
-use ringbeat_common::lease;
-use ringbeat_common::limits::{GATES_MAX, KEYS_MAX, LINKS_MAX, NODES_MAX, SLOTS_MAX, cell};
-use ringbeat_common::maps::{
-    ABI, ABI_OLDEST, AddressKey, Counters, Desired, Drops, GateLog, Latch, LeaseTable, Link, Node, Tick,
-    Trips, Watches, ipv4_key, latch,
-};
+use ringbeat_common::limits::{KEYS_MAX, LINKS_MAX, NODES_MAX, SLOTS_MAX, cell};
+use ringbeat_common::maps::{ABI, ABI_OLDEST, Counters, Drops, Latch, Node, Tick, Trips, Watches, latch};
 use ringbeat_common::slot::Slot;
 use ringbeat_common::watch::{Watch, state};
-use ringbeat_config::Datapath;
 
-use super::desired::DesiredAddresses;
+use super::gates::{KernelGates, array, map_error, mapped};
 use super::keys::Step;
 use super::lease::LeaseCells;
+use super::link_table::LinkTable;
 use super::load::{LoadError, Loaded, Tried, chain};
-use super::logs::GateLogs;
 use super::pins::Pins;
-use super::{CellReading, FrameKeys, Gated, Identity, Mode, PlaneLink};
+use super::relay::FrameRelay;
+use super::{CellReading, FrameKeys, Identity, PlaneLink};
 use crate::agreed::digest_of;
+use crate::sys::bpf;
 use crate::sys::clock::boot_ns;
 use crate::sys::mapped::Mapped;
 use crate::sys::pod::Value;
-use crate::sys::socket::{interface_index, is_interface};
 
 /// BPF_F_LOCK: the whole value changes under its lock.
 const UNDER_LOCK: u64 = 4;
 
-/// The kernel's programs, loaded and attached.
+/// The kernel's programs, loaded. `crate::network` attaches them to the links.
 pub struct KernelPlane {
+    /// The gates, and the loaded object.
+    pub gates: KernelGates,
     node: Mapped<Node>,
-    latch: Arc<Mapped<Latch>>,
     watches: Mapped<Watches>,
     tick: Mapped<Tick>,
     counters: Mapped<Counters>,
     trips: Mapped<Trips>,
-    drops: Mapped<Drops>,
-    lease: Mapped<LeaseTable>,
-    gate_logs: GateLogs,
-    addresses: HashMap<MapData, AddressKey, u64>,
-    desired: DesiredAddresses,
-    /// The keys of those in `addresses`, as this daemon has named them.
-    own_addresses: Vec<AddressKey>,
-    /// The interfaces that the gate stands on, with their indexes.
-    gated: Vec<(String, u32)>,
-    pins: Option<Pins>,
+    drops: Arc<Mapped<Drops>>,
     slots: Array<MapData, Value<Slot>>,
     keys: Array<MapData, [u64; 2]>,
-    link_table: Mapped<Link>,
+    link_table: Arc<LinkTable>,
+    relay: Arc<FrameRelay>,
     events: RingBuf<MapData>,
     identity: Identity,
     links: Vec<PlaneLink>,
-    modes: Vec<(u8, Mode, Option<String>)>,
     /// The incarnation of a former daemon whose hand-over was taken up, and the end of it.
     adopted: Option<(u64, u64)>,
-    found_pins: bool,
     /// Whether the maps hold this daemon's state, and no longer a former one's.
     is_ours: bool,
-    /// Keeps programs and links in place.
-    loaded: Loaded,
 }
 
 /// The cluster's ids under the keys of the table, by their places.
@@ -89,114 +72,90 @@ const fn id_word(place: usize) -> usize {
     }
 }
 
-/// Maps the values of an array map.
-fn mapped<T: Copy>(loaded: &mut Loaded, name: &'static str, values: usize) -> Result<Mapped<T>, LoadError> {
-    let Map::Array(map) = loaded.take(name)? else { return Err(LoadError::NoMap(name)) };
-    Mapped::new(map.fd().as_fd(), values).map_err(|error| LoadError::Map { name, why: error.to_string() })
-}
-
-/// An array map for system calls.
-fn array<V: aya::Pod>(loaded: &mut Loaded, name: &'static str) -> Result<Array<MapData, V>, LoadError> {
-    Array::try_from(loaded.take(name)?).map_err(|error| LoadError::Map { name, why: chain(&error) })
-}
-
 impl KernelPlane {
-    /// Loads and attaches. What a former daemon left goes on as it is until [`Self::open`].
+    /// Loads the programs and attaches them to no link, for tests and benches.
     pub fn start(
         object: &[u8],
         identity: Identity,
         links: &[PlaneLink],
-        datapath: Datapath,
         pins: Option<&Pins>,
     ) -> Result<Self, LoadError> {
-        Self::start_after(object, identity, &[], links, datapath, pins)
+        let (gates, support) = KernelGates::new(Loaded::new(object, pins)?, pins, true)?;
+        support.has_heartbeats().map_err(LoadError::Unsupported)?;
+        Self::new(gates, identity, &[], links)
     }
 
-    /// The same, where a daemon before this one may hand over that had one of the configurations in `before`.
-    pub fn start_after(
-        object: &[u8],
+    /// What a former daemon left goes on as it is until [`Self::open`]. One that had a configuration in `before` may hand over, too.
+    pub fn new(
+        mut gates: KernelGates,
         identity: Identity,
         before: &[u32],
         links: &[PlaneLink],
-        datapath: Datapath,
-        pins: Option<&Pins>,
     ) -> Result<Self, LoadError> {
-        let found_pins = pins.is_some_and(Pins::are_there);
-        let mut loaded = Loaded::new(object, pins)?;
-        let events = RingBuf::try_from(loaded.take("EVENTS")?)
-            .map_err(|error| LoadError::Map { name: "EVENTS", why: chain(&error) })?;
+        let program = |name| gates.program(name).map_err(LoadError::Unsupported);
+        let (heartbeat, egress) = (program("heartbeat")?, program("egress")?);
+        let loaded = &mut gates.loaded;
+        let drops = Arc::new(mapped(loaded, "DROPS", LINKS_MAX)?);
+        let lower = HashMap::try_from(loaded.take("LOWER")?).map_err(map_error("LOWER"))?;
         let mut plane = Self {
-            node: mapped(&mut loaded, "NODE", 1)?,
-            latch: Arc::new(mapped(&mut loaded, "LATCH", 1)?),
-            watches: mapped(&mut loaded, "WATCHES", 1)?,
-            tick: mapped(&mut loaded, "TICK", 1)?,
-            counters: mapped(&mut loaded, "COUNTERS", SLOTS_MAX)?,
-            trips: mapped(&mut loaded, "TRIPS", SLOTS_MAX)?,
-            drops: mapped(&mut loaded, "DROPS", LINKS_MAX)?,
-            lease: mapped(&mut loaded, "LEASE", 1)?,
-            gate_logs: GateLogs {
-                present: mapped(&mut loaded, "GATE_LOGS", GATES_MAX)?,
-                past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX)?,
-            },
-            addresses: HashMap::try_from(loaded.take("ADDRESSES")?)
-                .map_err(|error| LoadError::Map { name: "ADDRESSES", why: chain(&error) })?,
-            desired: HashMap::try_from(loaded.take("DESIRED")?)
-                .and_then(DesiredAddresses::new)
-                .map_err(|error| LoadError::Map { name: "DESIRED", why: chain(&error) })?,
-            own_addresses: Vec::new(),
-            gated: Vec::new(),
-            pins: pins.cloned(),
-            slots: array(&mut loaded, "SLOTS")?,
-            keys: array(&mut loaded, "KEYS")?,
-            link_table: mapped(&mut loaded, "LINKS", LINKS_MAX)?,
-            events,
+            node: mapped(loaded, "NODE", 1)?,
+            watches: mapped(loaded, "WATCHES", 1)?,
+            tick: mapped(loaded, "TICK", 1)?,
+            counters: mapped(loaded, "COUNTERS", SLOTS_MAX)?,
+            trips: mapped(loaded, "TRIPS", SLOTS_MAX)?,
+            relay: Arc::new(FrameRelay::new(heartbeat, egress, Arc::clone(&drops))),
+            drops,
+            slots: array(loaded, "SLOTS")?,
+            keys: array(loaded, "KEYS")?,
+            link_table: Arc::new(LinkTable::new(mapped(loaded, "LINKS", LINKS_MAX)?, lower)),
+            events: RingBuf::try_from(loaded.take("EVENTS")?).map_err(map_error("EVENTS"))?,
             identity,
             links: links.to_vec(),
-            modes: Vec::new(),
             adopted: None,
-            found_pins,
             is_ours: false,
-            loaded,
+            gates,
         };
         plane.adopted = plane.adoptable(before);
-        if let Some(pins) = pins {
-            let (own, known) = (links.to_vec(), ["obituary", "obituary_exec"]);
-            pins.remove_links(|name| {
-                let mut parts = name.split('-').skip(1).map(str::parse::<u32>);
-                let (id, ifindex) = (parts.next(), parts.next());
-                known.contains(&name)
-                    || plane.loaded.has_kept(name)
-                    // The gates of a dead daemon stand until this one's do.
-                    || name.starts_with("gate_") && id.clone().and_then(Result::ok).is_none_or(is_interface)
-                    || own
-                        .iter()
-                        .any(|link| id == Some(Ok(u32::from(link.id))) && ifindex == Some(Ok(link.ifindex)))
+        if let Some(pins) = &plane.gates.pins {
+            pins.remove_links(|pin| {
+                let id = pin.strip_prefix("xdp-").or_else(|| pin.strip_prefix("tcx-"));
+                id.is_none_or(|id| links.iter().any(|link| id.starts_with(&format!("{}-", link.id))))
             });
         }
-        plane.loaded.attach_obituaries(pins)?;
-        plane.loaded.arm()?;
-        for link in links {
-            let (mode, why) = plane.loaded.attach(link, datapath, pins)?;
-            plane.modes.push((link.id, mode, why));
-        }
         Ok(plane)
+    }
+
+    /// The programs of the links.
+    pub const fn relay(&self) -> &Arc<FrameRelay> {
+        &self.relay
+    }
+
+    /// Where the programs learn the links' interfaces.
+    pub const fn link_table(&self) -> &Arc<LinkTable> {
+        &self.link_table
+    }
+
+    /// Removes the pins after a clean shutdown. Native XDP stays attached, with a program that passes everything, because many
+    /// drivers reset the NIC when it is detached or attached.
+    pub fn park(&self) {
+        let Some(pins) = &self.gates.pins else { return };
+        let idle = self.gates.program("idle");
+        pins.remove_all_but(|pin| {
+            let Ok(idle) = &idle else { return false };
+            let replace = |link: std::os::fd::OwnedFd| bpf::replace(link.as_fd(), idle.fd());
+            pin.starts_with("xdp-")
+                && pin.ends_with("-native")
+                && bpf::open_pin(&pins.path(pin)).and_then(replace).is_ok()
+        });
     }
 
     /// The incarnation to go on as, if a planned hand-over is waiting for exactly this node on exactly these links.
     fn adoptable(&self, before: &[u32]) -> Option<(u64, u64)> {
         let identity = self.identity;
-        let (node, latch) = (self.node.copy(0), self.latch.copy(0));
-        let same_links = (0..LINKS_MAX).all(|index| {
-            let there = self.link_table.copy(index);
-            self.links.iter().find(|link| usize::from(link.id) == index).map_or(there.ifindex == 0, |link| {
-                there.ifindex == link.ifindex
-                    && there.port == u32::from(link.port)
-                    && there.deadline_ns == link.deadline_ns
-            })
-        });
-        let fits = self.found_pins
-            && same_links
-            && latch.state == latch::HANDED_OVER
+        let (node, latch) = (self.node.copy(0), self.latch());
+        let fits = self.gates.found_pins
+            && self.link_table.has(&self.links)
+            && latch.state == self.gates.state_after_handover()
             && boot_ns() + latch::ADOPT_LEAST_NS < latch.handover_until_ns
             && self.lease().can_go_on()
             // What was released is released for that life.
@@ -233,15 +192,7 @@ impl KernelPlane {
         for place in 0..KEYS_MAX as u32 {
             self.keys.set(place, [0; 2], 0)?;
         }
-        for id in 0..LINKS_MAX {
-            let link = self.links.iter().find(|link| usize::from(link.id) == id);
-            let entry = link.map_or(Link::default(), |link| Link {
-                ifindex: link.ifindex,
-                port: u32::from(link.port),
-                deadline_ns: link.deadline_ns,
-            });
-            self.link_table.fill(id, &entry);
-        }
+        self.link_table.configure(&self.links);
         let node = Node {
             slot: u64::from(self.identity.slot),
             config_version: self.identity.config_version,
@@ -259,14 +210,9 @@ impl KernelPlane {
         self.adopted.map(|(incarnation, _)| incarnation)
     }
 
-    /// Whether a former daemon's pins were found.
-    pub const fn found_pins(&self) -> bool {
-        self.found_pins
-    }
-
     /// The latch, for the thread that beats.
     pub fn latch(&self) -> Latch {
-        self.latch.copy(0)
+        self.gates.latch.copy(0)
     }
 
     /// Makes a cell look as if its peer had been heard then and not answered since, and had the longest deadline for that: for
@@ -284,7 +230,7 @@ impl KernelPlane {
 
     /// See [`Loaded::try_out`].
     pub fn try_out(&mut self, packet: &[u8], repeat: u32) -> Result<Tried, LoadError> {
-        self.loaded.try_out(packet, repeat)
+        self.gates.loaded.try_out(packet, repeat)
     }
 
     /// See [`Loaded::try_classifier`].
@@ -294,7 +240,7 @@ impl KernelPlane {
         packet: &[u8],
         repeat: u32,
     ) -> Result<Tried, LoadError> {
-        self.loaded.try_classifier(name, packet, repeat)
+        self.gates.loaded.try_classifier(name, packet, repeat)
     }
 
     /// Registers this process and opens. Until now the kernel has gone on for the former daemon, and said that it is
@@ -313,7 +259,7 @@ impl KernelPlane {
         self.node.word(0, offset_of!(Node, config_version)).store(version, Ordering::SeqCst);
         // What lies between the decision to take over and this may have taken its time. Registration opens the latch, so it
         // looks itself, and refuses where the end is near or over.
-        self.loaded.register()?;
+        self.gates.register()?;
         if self.latch().state != latch::ALIVE {
             return Err(self.too_late());
         }
@@ -395,7 +341,7 @@ impl KernelPlane {
 
     /// See [`Loaded::listen`].
     pub fn listen(&mut self) {
-        self.loaded.listen();
+        self.gates.loaded.listen();
     }
 
     /// See [`super::Plane::events_fd`].
@@ -411,17 +357,17 @@ impl KernelPlane {
 
     /// See [`super::Plane::beat`].
     pub fn beat(&self, now_ns: u64) {
-        self.latch.word(0, offset_of!(Latch, beat_ns)).store(now_ns, Ordering::Relaxed);
+        self.gates.latch.word(0, offset_of!(Latch, beat_ns)).store(now_ns, Ordering::Relaxed);
     }
 
     /// See [`super::Plane::hand_over`].
     pub fn hand_over(&self, until_ns: u64) {
-        self.latch.word(0, offset_of!(Latch, handover_until_ns)).store(until_ns, Ordering::SeqCst);
+        self.gates.latch.word(0, offset_of!(Latch, handover_until_ns)).store(until_ns, Ordering::SeqCst);
     }
 
     /// Goes now, inside the hand-over that was announced: the last thing that a daemon does.
     pub fn go(&self) {
-        let state = self.latch.word(0, offset_of!(Latch, state));
+        let state = self.gates.latch.word(0, offset_of!(Latch, state));
         // Whatever else it says stays said.
         let _ = state.compare_exchange(latch::ALIVE, latch::GOING, Ordering::SeqCst, Ordering::SeqCst);
     }
@@ -441,9 +387,9 @@ impl KernelPlane {
         CellReading::new(watch, self.counters.copy(index), &self.trips.copy(index))
     }
 
-    /// See [`super::Plane::probes_sent`].
-    pub fn probes_sent(&self, link: u8, slot: u8) -> u64 {
-        self.counters.word(cell(link, slot), offset_of!(Counters, probes_sent)).load(Ordering::Relaxed)
+    /// See [`super::Plane::counters`].
+    pub fn counters(&self, link: u8, slot: u8) -> Counters {
+        self.counters.copy(cell(link, slot))
     }
 
     /// See [`super::Plane::heard_ns`].
@@ -471,113 +417,9 @@ impl KernelPlane {
         self.tick.copy(0)
     }
 
-    /// See [`super::Plane::mode`].
-    pub fn mode(&self, link: u8) -> (Mode, Option<String>) {
-        let found = self.modes.iter().find(|(id, _, _)| *id == link);
-        found.map_or((Mode::Native, None), |(_, mode, why)| (*mode, why.clone()))
-    }
-
     /// See [`super::Plane::lease`].
     pub fn lease(&self) -> LeaseCells<'_> {
-        LeaseCells(self.lease.words())
-    }
-
-    /// Names the leased addresses; to be done while all gates are closed, unless each address keeps its own. An address that no
-    /// longer is one goes.
-    pub fn lease_addresses(&mut self, gates: &[Gated]) -> Result<(), LoadError> {
-        let fail = |error: MapError| LoadError::Map { name: "ADDRESSES", why: chain(&error) };
-        let wanted: Vec<AddressKey> = gates.iter().map(|gate| key_of(gate.address)).collect();
-        let there: Vec<AddressKey> = self.addresses.keys().filter_map(Result::ok).collect();
-        // Those of before and those to come, so that no leased packet slips by while the table changes.
-        let desired = self.desired.keys();
-        lease::name_octets(&self.lease(), there.iter().chain(&wanted).chain(desired).map(last_octet));
-        for old in there.iter().filter(|old| !wanted.contains(old)) {
-            self.addresses.remove(old).map_err(fail)?;
-        }
-        for (gate, key) in (0u64..).zip(&wanted) {
-            // What is written anew takes another place in the table, and a program may just be reading the place that is
-            // given away with it: gates that go on must keep theirs.
-            if self.addresses.get(key, 0).is_ok_and(|there| there == gate) {
-                continue;
-            }
-            self.addresses.insert(key, gate, 0).map_err(fail)?;
-        }
-        self.own_addresses = wanted;
-        self.name_octets();
-        Ok(())
-    }
-
-    /// Names the last octets of all addresses that have a gate.
-    fn name_octets(&self) {
-        lease::name_octets(
-            &self.lease(),
-            self.own_addresses.iter().chain(self.desired.keys()).map(last_octet),
-        );
-    }
-
-    /// Addresses of the desired state.
-    pub const fn desired(&self) -> &DesiredAddresses {
-        &self.desired
-    }
-
-    /// See [`super::Plane::point`].
-    pub fn point(&mut self, address: IpAddr, desired: Desired) -> Result<(), LoadError> {
-        lease::name_octet(&self.lease(), last_octet(&key_of(address)));
-        let pointed = self.desired.point(address, desired);
-        pointed.map_err(|error| LoadError::Map { name: "DESIRED", why: chain(&error) })
-    }
-
-    /// See [`super::Plane::forget`].
-    pub fn forget(&mut self, address: IpAddr) -> Result<(), LoadError> {
-        let forgotten = self.desired.forget(address);
-        self.name_octets();
-        forgotten.map_err(|error| LoadError::Map { name: "DESIRED", why: chain(&error) })
-    }
-
-    /// See [`super::Plane::gate`].
-    pub fn gate(&mut self, interface: &str) -> Result<(), LoadError> {
-        let ifindex = match interface_index(interface) {
-            Ok(ifindex) => ifindex,
-            Err(error) => {
-                // What comes back under the name is another one, also if it has the number.
-                self.gated.retain(|(name, _)| name != interface);
-                return Err(LoadError::Attach {
-                    name: "gate_out",
-                    interface: interface.to_owned(),
-                    why: error.to_string(),
-                });
-            }
-        };
-        if self.gated.iter().any(|(name, index)| name == interface && *index == ifindex) {
-            return Ok(());
-        }
-        self.loaded.attach_gate(interface, ifindex, self.pins.as_ref())?;
-        self.gated.retain(|(name, _)| name != interface);
-        self.gated.push((interface.to_owned(), ifindex));
-        Ok(())
-    }
-
-    /// See [`super::Plane::gate_services`].
-    pub fn gate_services(&mut self, cgroup: &Path) -> Result<(), LoadError> {
-        self.loaded.attach_cgroup_gate(cgroup, self.pins.as_ref())
-    }
-
-    /// Leaves the gates as pins, for [`super::Others`].
-    pub fn pin_gates(&mut self) -> Result<(), LoadError> {
-        match &self.pins {
-            Some(pins) => self.loaded.pin_gates(pins),
-            None => Ok(()),
-        }
-    }
-
-    /// See [`super::Plane::gate_log`].
-    pub fn gate_log(&self, gate: usize) -> GateLog {
-        self.gate_logs.present.copy(gate % GATES_MAX)
-    }
-
-    /// See [`super::Plane::open_gate_log`].
-    pub fn open_gate_log(&self, gate: usize) {
-        self.gate_logs.begin_tenure(gate);
+        self.gates.lease()
     }
 
     fn watch_word(&self, index: usize, offset: usize) -> &AtomicU64 {
@@ -588,25 +430,6 @@ impl KernelPlane {
 /// A word of a cell of the watches.
 fn watch_word(watches: &Mapped<Watches>, index: usize, offset: usize) -> &AtomicU64 {
     watches.word(0, index * size_of::<Watch>() + offset)
-}
-
-/// The key of an address in `ADDRESSES` and `DESIRED`.
-pub(super) fn key_of(address: IpAddr) -> AddressKey {
-    match address {
-        IpAddr::V4(address) => ipv4_key(u32::from_ne_bytes(address.octets())),
-        IpAddr::V6(address) => {
-            let mut key = [0; 4];
-            for (word, bytes) in key.iter_mut().zip(address.octets().as_chunks::<4>().0) {
-                *word = u32::from_ne_bytes(*bytes);
-            }
-            key
-        }
-    }
-}
-
-/// The last octet of an address.
-fn last_octet(key: &AddressKey) -> u8 {
-    key[3].to_ne_bytes()[3]
 }
 
 fn empty_trips() -> Trips {

@@ -6,9 +6,30 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringbeat_common::lease::{self, Ballot, Installation, LEASE_WORDS, Whole, Words};
 use ringbeat_common::limits::{NODES_MAX, SERVICE_GATE};
+use ringbeat_common::maps::LeaseTable;
 use ringbeat_common::view::View;
 
 use crate::sys::clock::boot_ns;
+use crate::sys::mapped::Mapped;
+
+/// Where the table lies.
+pub enum LeaseMemory {
+    /// In the map that the gates read.
+    Mapped(Mapped<LeaseTable>),
+    /// In this process, on a node without gates.
+    Heap(Box<[AtomicU64]>),
+}
+
+impl std::ops::Deref for LeaseMemory {
+    type Target = [AtomicU64];
+
+    fn deref(&self) -> &[AtomicU64] {
+        match self {
+            Self::Mapped(table) => table.words(),
+            Self::Heap(words) => words,
+        }
+    }
+}
 
 /// The words, shared with the programs or with the plane's thread.
 #[derive(Clone, Copy)]

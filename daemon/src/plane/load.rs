@@ -1,31 +1,28 @@
-//! Loads the programs, with the maps that a former daemon pinned, and attaches them: native, then generic.
+//! Loads the programs, with the maps that a former daemon pinned, and attaches those that belong to no interface.
 //!
-//! A link that is pinned gets the new program in one atomic replacement; nothing is detached in between. Where the new program
-//! is the one that is there, nothing happens at all.
+//! A new program is attached before the old one goes. Where the new program is the one that is there, nothing happens at all.
 
 use std::fs::{self, File};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use aya::maps::Map;
-use aya::programs::links::{FdLink, LinkOrder, PinnedLink};
-use aya::programs::tc::{SchedClassifierLink, TcAttachOptions};
-use aya::programs::xdp::{XdpLink, XdpMode};
+use aya::programs::links::{FdLink, PinnedLink};
 use aya::programs::{
-    CgroupAttachMode, CgroupSkb, CgroupSkbAttachType, ProgramError, RawTracePoint, RawTracePointRunOptions,
-    SchedClassifier, TcAttachType, TestRun, TestRunOptions, TestRunResult, Xdp,
+    CgroupAttachMode, CgroupSkb, CgroupSkbAttachType, Program, ProgramError, RawTracePoint,
+    RawTracePointRunOptions, SchedClassifier, TestRun, TestRunOptions, TestRunResult, Xdp,
 };
 use aya::{EbpfError, EbpfLoader};
 use aya_log::EbpfLogger;
 use ringbeat_agents::Former;
-use ringbeat_config::Datapath;
 use thiserror::Error;
 
+use super::attach::InterfaceProgram;
 use super::pins::{GATE_CGROUP, Pins, cgroup_pin, gated_cgroup};
-use super::programs::{self, Programs, Store};
-use super::{Mode, PlaneLink};
+use super::programs::{self, Programs, Refusals, Store};
 use crate::sys::blindfold::without_files;
 use crate::sys::clock::skewed_by;
 
@@ -39,9 +36,6 @@ pub const GATE_IN: &str = "gate_in";
 /// How often the timer is asked for, and the pause in between.
 const ARM_TRIES: u32 = 20;
 const ARM_PAUSE: Duration = Duration::from_millis(2);
-/// Why the second of two clusters on an interface has no XDP there.
-const TAKEN: &str = "an XDP program is there already, of another cluster for instance, and the kernel takes one for each \
-                     interface; one of its own for each cluster, a VLAN will do, gives both the kernel's plane";
 
 /// Why there is no kernel plane.
 #[derive(Debug, Error)]
@@ -60,6 +54,9 @@ pub enum LoadError {
         /// Why.
         source: ProgramError,
     },
+    /// The kernel lacks a feature.
+    #[error("{0}")]
+    Unsupported(String),
     /// A link is attached in a way that cannot be pinned or replaced.
     #[error("program {name} on {interface}: {why}")]
     Attach {
@@ -89,15 +86,29 @@ pub enum LoadError {
     },
 }
 
-/// The verifier's log begins with this; it is for the log at debug level, not for a sentence.
+/// The verifier's log begins with this. The whole of it is for the debug level.
 const VERIFIER_LOG: &str = "Verifier output";
+/// How the lines of statistics at its end begin.
+const VERIFIER_STATISTICS: [&str; 3] = ["processed ", "verification time", "stack depth"];
+
+/// The kernel programs of this build.
+pub fn object() -> Result<&'static [u8], LoadError> {
+    let why = ringbeat_ebpf_object::MISSING.unwrap_or("no reason recorded");
+    ringbeat_ebpf_object::KERNEL.ok_or(LoadError::NotBuilt(why))
+}
 
 /// An error with its causes, in one line.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let text = whole_chain(error);
     let Some((reason, log)) = text.split_once(VERIFIER_LOG) else { return text };
     tracing::debug!("{VERIFIER_LOG}{log}");
-    reason.trim_end_matches(['.', ' ', ':']).to_owned()
+    let reason = reason.trim_end_matches(['.', ' ', ':']);
+    let is_reason =
+        |line: &&str| !line.is_empty() && !VERIFIER_STATISTICS.iter().any(|it| line.starts_with(it));
+    match log.lines().map(|line| line.trim_matches([':', ' '])).rfind(is_reason) {
+        Some(line) => format!("{reason}; the verifier says: {line}"),
+        None => reason.to_owned(),
+    }
 }
 
 fn whole_chain(error: &dyn std::error::Error) -> String {
@@ -129,8 +140,8 @@ pub struct Loaded {
     programs: Programs,
     /// The names of the pins of the programs themselves.
     kept: Vec<String>,
-    /// Whether the gate of leased services can be had; else why not.
-    cgroup_gate: Result<(), String>,
+    refusals: Refusals,
+    found_pins: bool,
     /// Links that are not pinned live as long as this.
     held: Vec<FdLink>,
     /// What the programs of a debug build say; those of a release build say nothing.
@@ -140,14 +151,13 @@ pub struct Loaded {
 impl Loaded {
     /// Takes over what is pinned: all of it if it is the same, else the maps, and loads the programs.
     pub fn new(object: &[u8], pins: Option<&Pins>) -> Result<Self, LoadError> {
-        let constants = skewed_by().into();
+        let (constants, found_pins) = (skewed_by().into(), pins.is_some_and(Pins::are_there));
         // Without a map there is nothing to be found.
         let store = pins.and_then(|pins| Store::new(pins, object, constants).ok());
         if let Some((programs, kept)) = store.and_then(|store| store.find()) {
             tracing::debug!("the programs of the daemon before are kept");
-            let is_there = kept.iter().any(|pin| pin.contains(GATE_CGROUP));
-            let cgroup_gate = if is_there { Ok(()) } else { Err("as to the daemon before".to_owned()) };
-            return Ok(Self { programs, kept, cgroup_gate, held: Vec::new(), said: None });
+            let refusals = Refusals::new();
+            return Ok(Self { programs, kept, refusals, found_pins, held: Vec::new(), said: None });
         }
         // The programs look into no type of the kernel.
         let mut loader = without_files(EbpfLoader::new).unwrap_or_default();
@@ -164,12 +174,36 @@ impl Loaded {
         }
         let mut ebpf = loader.load(object)?;
         let said = EbpfLogger::init(&mut ebpf).ok();
-        programs::load(&mut ebpf)?;
-        let cgroup_gate = programs::load_cgroup_gate(&mut ebpf);
+        let refusals = programs::load(&mut ebpf)?;
         // Programs of a debug build speak through a map that goes with their daemon.
         let store = pins.filter(|_| said.is_none()).and_then(|pins| Store::new(pins, object, constants).ok());
         let kept = store.map_or(Vec::new(), |store| store.keep(&mut ebpf));
-        Ok(Self { programs: Programs::Loaded(ebpf), kept, cgroup_gate, held: Vec::new(), said })
+        Ok(Self { programs: Programs::Loaded(ebpf), kept, refusals, found_pins, held: Vec::new(), said })
+    }
+
+    /// Whether a former daemon had left its maps.
+    pub(super) const fn found_pins(&self) -> bool {
+        self.found_pins
+    }
+
+    /// Why the kernel refused a program, if it did.
+    pub fn has(&self, name: &str) -> Result<(), String> {
+        self.refusals.get(name).cloned().map_or(Ok(()), Err)
+    }
+
+    /// A handle of an XDP or tc program, for any thread.
+    pub(super) fn interface_program(
+        &self,
+        name: &'static str,
+        pins: Option<&Pins>,
+    ) -> Result<InterfaceProgram, String> {
+        self.has(name)?;
+        let program = self.programs.get(name).ok_or_else(|| LoadError::NoMap(name).to_string())?;
+        let failed = |source| chain(&LoadError::Program { name, source });
+        let fd = program.fd().map_err(failed)?.as_fd().try_clone_to_owned();
+        let fd = fd.map_err(|error| failed(error.into()))?;
+        let is_tc = matches!(program, Program::SchedClassifier(_));
+        Ok(InterfaceProgram::new(name, fd, program.info().map_err(failed)?.id(), is_tc, pins))
     }
 
     /// Whether this is the pin of a program that is in use.
@@ -242,6 +276,8 @@ impl Loaded {
 
     /// Attaches both obituaries.
     pub fn attach_obituaries(&mut self, pins: Option<&Pins>) -> Result<(), LoadError> {
+        let all = ["register", "obituary", "obituary_exec"];
+        all.into_iter().try_for_each(|name| self.has(name)).map_err(LoadError::Unsupported)?;
         for (name, point) in [("obituary", "sched_process_exit"), ("obituary_exec", "sched_process_exec")] {
             let error = |source| LoadError::Program { name, source };
             let program = self.tracepoint(name)?;
@@ -263,119 +299,12 @@ impl Loaded {
         Ok(())
     }
 
-    /// Attaches both ends of a link; gives the mode and why it is not a better one.
-    pub fn attach(
-        &mut self,
-        link: &PlaneLink,
-        wanted: Datapath,
-        pins: Option<&Pins>,
-    ) -> Result<(Mode, Option<String>), LoadError> {
-        self.attach_egress(link, pins)?;
-        let modes: &[(Mode, XdpMode)] = match wanted {
-            Datapath::Native => &[(Mode::Native, XdpMode::Driver)],
-            Datapath::Generic => &[(Mode::Generic, XdpMode::Skb)],
-            Datapath::Auto | Datapath::Socket => {
-                &[(Mode::Native, XdpMode::Driver), (Mode::Generic, XdpMode::Skb)]
-            }
-        };
-        // What serves a link goes on in its own mode: for another one to be tried it would have to go first.
-        for (at, (mode, _)) in modes.iter().enumerate() {
-            if self.replace_xdp(link, *mode, pins) {
-                let why =
-                    (at > 0).then(|| format!("{}: refused to a daemon before this one", modes[0].0.name()));
-                return Ok((*mode, why));
-            }
-        }
-        let mut refused = Vec::new();
-        for (mode, xdp_mode) in modes {
-            match self.attach_xdp(link, *mode, *xdp_mode, pins) {
-                Ok(()) => return Ok((*mode, refused.pop())),
-                Err(error) if is_taken(&error) => {
-                    let (interface, why) = (link.interface.clone(), TAKEN.to_owned());
-                    return Err(LoadError::Attach { name: "heartbeat", interface, why });
-                }
-                Err(error) => refused.push(format!("{}: {error}", mode.name())),
-            }
-        }
-        Err(LoadError::Attach {
-            name: "heartbeat",
-            interface: link.interface.clone(),
-            why: refused.join("; "),
-        })
-    }
-
-    /// Puts the program on the link that is pinned in this mode, if there is one that still stands.
-    fn replace_xdp(&mut self, link: &PlaneLink, mode: Mode, pins: Option<&Pins>) -> bool {
-        // The pin goes on holding the link; our own handle may close.
-        pinned(pins, &xdp_pin(link, mode))
-            .and_then(|old| XdpLink::try_from(old).ok())
-            .is_some_and(|old| self.xdp("heartbeat").is_ok_and(|program| program.attach_to_link(old).is_ok()))
-    }
-
-    fn attach_xdp(
-        &mut self,
-        link: &PlaneLink,
-        mode: Mode,
-        xdp_mode: XdpMode,
-        pins: Option<&Pins>,
-    ) -> Result<(), LoadError> {
-        let name = "heartbeat";
-        let error = |source| LoadError::Program { name, source };
-        if let Some(pins) = pins {
-            pins.remove_links(|there| !there.starts_with(&format!("xdp-{}-", link.id)));
-        }
-        let program = self.xdp(name)?;
-        let id = program.attach_to_if_index(link.ifindex, xdp_mode).map_err(error)?;
-        let attached = program.take_link(id).map_err(error)?;
-        let attached = FdLink::try_from(attached).map_err(|_| LoadError::Attach {
-            name,
-            interface: link.interface.clone(),
-            why: "the kernel has no BPF links for XDP (5.9 on)".to_owned(),
-        })?;
-        self.keep(attached, pins, &xdp_pin(link, mode), name)
-    }
-
-    fn attach_egress(&mut self, link: &PlaneLink, pins: Option<&Pins>) -> Result<(), LoadError> {
-        let pin = format!("tcx-{}-{}", link.id, link.ifindex);
-        let place = (link.interface.as_str(), TcAttachType::Egress);
-        self.attach_tcx("egress", place, pins, &pin, |there| !there.starts_with(&format!("tcx-{}-", link.id)))
-    }
-
-    /// Attaches the gate to both directions of an interface.
-    pub fn attach_gate(
-        &mut self,
-        interface: &str,
-        ifindex: u32,
-        pins: Option<&Pins>,
-    ) -> Result<(), LoadError> {
-        for (name, direction) in [(GATE_OUT, TcAttachType::Egress), (GATE_IN, TcAttachType::Ingress)] {
-            let pin = format!("{name}-{ifindex}");
-            self.attach_tcx(name, (interface, direction), pins, &pin, |there| there != pin)?;
-        }
-        Ok(())
-    }
-
-    /// Pins the gates, so that a thread can attach them.
-    pub fn pin_gates(&mut self, pins: &Pins) -> Result<(), LoadError> {
-        for name in [GATE_LOCAL, GATE_OUT, GATE_IN] {
-            let path = pins.path(name);
-            // That of the daemon before.
-            let _ = fs::remove_file(&path);
-            self.classifier(name)?.pin(&path).map_err(|error| LoadError::Attach {
-                name,
-                interface: path.display().to_string(),
-                why: chain(&error),
-            })?;
-        }
-        Ok(())
-    }
-
     /// Puts the gate of leased services on both directions of a cgroup, and so of all below it, beside whatever is
     /// there.
     pub fn attach_cgroup_gate(&mut self, cgroup: &Path, pins: Option<&Pins>) -> Result<(), LoadError> {
         let name = GATE_CGROUP;
         let fail = |why: String| LoadError::Attach { name, interface: cgroup.display().to_string(), why };
-        self.cgroup_gate.clone().map_err(|why| fail(format!("the kernel refused the program: {why}")))?;
+        self.has(name).map_err(LoadError::Unsupported)?;
         let folder = File::open(cgroup).map_err(|error| fail(error.to_string()))?;
         // The number of a cgroup, which is never given again.
         let id = folder.metadata().map_err(|error| fail(error.to_string()))?.ino();
@@ -406,37 +335,6 @@ impl Loaded {
             pins.remove_links(|pin| gated_cgroup(pin).is_none_or(|id| Former::find(id) != Former::Gone));
         }
         Ok(())
-    }
-
-    /// Attaches a classifier, in the place of the pinned one if there is one that still stands; else every pin that is
-    /// not to be kept goes first.
-    fn attach_tcx(
-        &mut self,
-        name: &'static str,
-        (interface, direction): (&str, TcAttachType),
-        pins: Option<&Pins>,
-        pin: &str,
-        keep: impl Fn(&str) -> bool,
-    ) -> Result<(), LoadError> {
-        if let Some(old) = pinned(pins, pin)
-            && let Ok(old) = SchedClassifierLink::try_from(old)
-            && self.classifier(name)?.attach_to_link(old).is_ok()
-        {
-            return Ok(());
-        }
-        if let Some(pins) = pins {
-            pins.remove_links(keep);
-        }
-        let fail = |why: String| LoadError::Attach { name, interface: interface.to_owned(), why };
-        let program = self.classifier(name)?;
-        // Before all others: one that passes a packet on by itself must not pass it by the gate.
-        let options = TcAttachOptions::TcxOrder(LinkOrder::first());
-        let id = program
-            .attach_with_options(interface, direction, options)
-            .map_err(|error| fail(format!("{} (tcx needs kernel 6.6)", chain(&error))))?;
-        let attached = program.take_link(id).map_err(|error| fail(chain(&error)))?;
-        let attached = FdLink::try_from(attached).map_err(|_| fail("not a tcx link".to_owned()))?;
-        self.keep(attached, pins, pin, name)
     }
 
     /// Pins a link, or holds it where there are no pins.
@@ -492,17 +390,6 @@ where
     Ok(Tried { verdict: ran.return_value, took_ns: ran.duration.as_nanos() as u64, after })
 }
 
-/// Whether somebody else's program is where this one was to go.
-fn is_taken(error: &LoadError) -> bool {
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-    let mut codes = causes.filter_map(|cause| cause.downcast_ref::<std::io::Error>()?.raw_os_error());
-    codes.any(|code| matches!(code, libc::EBUSY | libc::EEXIST))
-}
-
-fn xdp_pin(link: &PlaneLink, mode: Mode) -> String {
-    format!("xdp-{}-{}-{}", link.id, link.ifindex, mode.name())
-}
-
 fn pinned(pins: Option<&Pins>, name: &str) -> Option<FdLink> {
     let path = pins?.path(name);
     if path.exists() { PinnedLink::from_pin(path).ok().map(FdLink::from) } else { None }
@@ -510,6 +397,14 @@ fn pinned(pins: Option<&Pins>, name: &str) -> Option<FdLink> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_refusal_of_the_verifier_takes_one_line() {
+        let log = "the BPF_PROG_LOAD syscall returned Permission denied. Verifier output: 0: R1=ctx\n1: (79) r2 = *(u64 *)(r1 +0)\n\
+                   R1 unbounded memory access\nverification time 51 usec\nstack depth 0\nprocessed 2 insns (limit 1000000)\n";
+        let said = "the BPF_PROG_LOAD syscall returned Permission denied; the verifier says: R1 unbounded memory access";
+        assert_eq!(super::chain(&std::io::Error::other(log)), said);
+    }
+
     /// They are loaded without those.
     #[test]
     fn the_programs_need_no_types_of_the_kernel() {

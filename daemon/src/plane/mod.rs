@@ -4,16 +4,23 @@
 //! line nobody asks which one it is, but for the commands that show it. Deliberately not there: any decision about
 //! a peer.
 
+pub mod attach;
 pub mod desired;
+pub mod features;
+mod filter;
+pub mod gates;
+pub mod inbox;
 pub mod kernel;
 pub mod keys;
 pub mod lease;
+pub mod link_table;
 pub mod load;
 pub mod logs;
 pub mod others;
 pub mod pins;
 mod programs;
 pub mod reading;
+pub mod relay;
 pub mod socket;
 pub mod table;
 
@@ -23,10 +30,10 @@ use std::path::Path;
 
 use ringbeat_common::drops::DROPS_MAX;
 use ringbeat_common::event::Event;
-use ringbeat_common::frame::Frame;
-use ringbeat_common::maps::{Desired, GateLog, Tick};
+use ringbeat_common::maps::{Counters, Desired, GateLog, Tick};
 use ringbeat_common::slot::Slot;
 
+pub use gates::KernelGates;
 pub use kernel::KernelPlane;
 pub use keys::{FrameKey, FrameKeys};
 pub use lease::LeaseCells;
@@ -36,7 +43,7 @@ pub use reading::CellReading;
 pub use socket::SocketPlane;
 
 /// Why nothing leased is held without the kernel's programs.
-const UNGATED: &str = "plain sockets have no gate";
+const UNGATED: &str = "this node has no gate; `ringbeat doctor` says why";
 
 /// How frames of a link reach the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,29 +68,16 @@ impl Mode {
 }
 
 /// A link as the plane needs it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct PlaneLink {
     /// Its number.
     pub id: u8,
-    /// Its interface.
-    pub interface: String,
-    /// The interface's index.
-    pub ifindex: u32,
     /// Its port.
     pub port: u16,
     /// The probe interval, in ns.
     pub interval_ns: u64,
     /// Silence that is late, in ns.
     pub deadline_ns: u64,
-}
-
-/// A leased address as the plane needs it; its gate is its place in the list.
-#[derive(Clone, Debug)]
-pub struct Gated {
-    /// The address.
-    pub address: IpAddr,
-    /// The interface that the gate stands on.
-    pub interface: String,
 }
 
 /// What every frame of this node carries.
@@ -102,7 +96,7 @@ pub enum Plane {
     /// The kernel's programs.
     Kernel(Box<KernelPlane>),
     /// Plain sockets.
-    Socket(SocketPlane),
+    Socket(Box<SocketPlane>),
 }
 
 /// Calls the same method on whichever plane it is.
@@ -166,9 +160,9 @@ impl Plane {
         either!(self, plane => plane.cell(link, slot))
     }
 
-    /// Probes that left to a peer on a link; without the histograms that [`Self::cell`] sums up.
-    pub fn probes_sent(&self, link: u8, slot: u8) -> u64 {
-        either!(self, plane => plane.probes_sent(link, slot))
+    /// The counts of a peer on a link; without the histograms that [`Self::cell`] sums up.
+    pub fn counters(&self, link: u8, slot: u8) -> Counters {
+        either!(self, plane => plane.counters(link, slot))
     }
 
     /// When a peer last proved its life on a link; 0 for never. Without the histograms, too.
@@ -196,30 +190,35 @@ impl Plane {
         either!(self, plane => plane.tick())
     }
 
-    /// How a link is served, and why not better.
-    pub fn mode(&self, link: u8) -> (Mode, Option<String>) {
-        either!(self, plane => plane.mode(link))
-    }
-
     /// The lease.
     pub fn lease(&self) -> LeaseCells<'_> {
         either!(self, plane => plane.lease())
     }
 
+    /// The gates, where the kernel has taken the programs' maps.
+    pub fn gates(&self) -> Option<&KernelGates> {
+        match self {
+            Self::Kernel(plane) => Some(&plane.gates),
+            Self::Socket(plane) => plane.gates.as_ref(),
+        }
+    }
+
+    /// The same, to be changed.
+    pub fn gates_mut(&mut self) -> Result<&mut KernelGates, String> {
+        match self {
+            Self::Kernel(plane) => Ok(&mut plane.gates),
+            Self::Socket(plane) => plane.gates.as_mut().ok_or_else(|| UNGATED.to_owned()),
+        }
+    }
+
     /// Puts the gate on an interface, or finds it there; an error says why nothing leased can be held on it.
     pub fn gate(&mut self, interface: &str) -> Result<(), String> {
-        match self {
-            Self::Kernel(plane) => plane.gate(interface).map_err(|error| load::chain(&error)),
-            Self::Socket(_) => Err(UNGATED.to_owned()),
-        }
+        self.gates_mut()?.gate(interface)
     }
 
     /// Puts the gate of services on a cgroup, and so on all below it; an error says why no leased service can run here.
     pub fn gate_services(&mut self, cgroup: &Path) -> Result<(), String> {
-        match self {
-            Self::Kernel(plane) => plane.gate_services(cgroup).map_err(|error| load::chain(&error)),
-            Self::Socket(_) => Err(UNGATED.to_owned()),
-        }
+        self.gates_mut()?.gate_services(cgroup).map_err(|error| load::chain(&error))
     }
 
     /// Points an address of the desired state at a gate. To be done before it is on any interface; an address that is
@@ -228,16 +227,13 @@ impl Plane {
     /// # Errors
     /// Why nothing leased can be held here.
     pub fn point(&mut self, address: IpAddr, desired: Desired) -> Result<(), String> {
-        match self {
-            Self::Kernel(plane) => plane.point(address, desired).map_err(|error| load::chain(&error)),
-            Self::Socket(_) => Err(UNGATED.to_owned()),
-        }
+        self.gates_mut()?.point(address, desired).map_err(|error| load::chain(&error))
     }
 
     /// An address of the desired state is on no interface any more, and needs no gate.
     pub fn forget(&mut self, address: IpAddr) {
-        if let Self::Kernel(plane) = self
-            && let Err(error) = plane.forget(address)
+        if let Ok(gates) = self.gates_mut()
+            && let Err(error) = gates.forget(address)
         {
             // It stays behind a gate that never opens; the next start removes it.
             tracing::warn!(%address, why = load::chain(&error), "an address keeps its place in the table of gates");
@@ -246,33 +242,21 @@ impl Plane {
 
     /// What has passed a gate since it was opened.
     pub fn gate_log(&self, gate: usize) -> GateLog {
-        match self {
-            Self::Kernel(plane) => plane.gate_log(gate),
-            Self::Socket(_) => GateLog::default(),
-        }
+        self.gates().map(|gates| gates.gate_log(gate)).unwrap_or_default()
     }
 
     /// Begins a new log of first and last pass; the counts go on.
     pub fn open_gate_log(&self, gate: usize) {
-        if let Self::Kernel(plane) = self {
-            plane.open_gate_log(gate);
+        if let Some(gates) = self.gates() {
+            gates.open_gate_log(gate);
         }
     }
 
-    /// A frame of the handshake that the plane's own thread took from a socket. The kernel plane leaves those to the
-    /// link's sockets.
-    pub fn next_handshake(&mut self) -> Option<(u8, Frame)> {
+    /// What another thread has taken from the links' sockets for the main loop.
+    pub fn queue(&self) -> &inbox::DatagramQueue {
         match self {
-            Self::Kernel(_) => None,
-            Self::Socket(plane) => plane.next_handshake(),
-        }
-    }
-
-    /// A datagram that is no frame, which the plane's own thread took from a socket.
-    pub fn next_message(&mut self) -> Option<(u8, Vec<u8>)> {
-        match self {
-            Self::Kernel(_) => None,
-            Self::Socket(plane) => plane.next_message(),
+            Self::Kernel(plane) => plane.relay().queue(),
+            Self::Socket(plane) => plane.queue(),
         }
     }
 

@@ -5,23 +5,21 @@
 //! configuration and waits for every processor, which is nothing for the main loop. Where the configuration has
 //! addresses, the first pass is made by whoever starts it, before anything can be held; else it begins when an
 //! interface is asked for. Links are held by their pins alone, so an interface that comes and goes costs nothing.
+//! Classic tc filters can be deleted by others: the thread restores those of all interfaces when the kernel reports a change.
 //!
 //! Deliberately not there: any decision. A gate that cannot be put somewhere is told; who holds something keeps it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use aya::programs::links::{FdLink, LinkOrder, PinnedLink};
-use aya::programs::tc::{SchedClassifierLink, TcAttachOptions};
-use aya::programs::{SchedClassifier, TcAttachType};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 
-use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, chain};
+use super::gates::GatePrograms;
+use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT};
 use super::pins::Pins;
-use crate::carrier::{self, Carrier};
+use crate::carrier::{self, Carrier, GROUP_LINK, GROUP_TC};
 use crate::sys::clock::timespec;
 use crate::sys::socket::{ethernet_interfaces, interface_index, is_interface};
 
@@ -53,22 +51,19 @@ pub struct Others {
 
 impl Others {
     /// Puts the gate on all interfaces but `own`, and keeps doing so; at once if `begins`, else as soon as an interface
-    /// is asked for. The programs have been pinned. News writes `wake`.
-    pub fn start(pins: &Pins, own: Vec<String>, begins: bool, wake: Arc<OwnedFd>) -> std::io::Result<Self> {
-        let gate = |name: &'static str, direction| {
-            let program = SchedClassifier::from_pin(pins.path(name)).map_err(std::io::Error::other)?;
-            Ok::<_, std::io::Error>(Gate { name, direction, program, pins: pins.clone() })
-        };
-        let mut keeper = Keeper {
-            local: gate(GATE_LOCAL, TcAttachType::Egress)?,
-            whole: [gate(GATE_OUT, TcAttachType::Egress)?, gate(GATE_IN, TcAttachType::Ingress)?],
-            pins: pins.clone(),
-            own,
-            gated: BTreeSet::new(),
-            asked: BTreeMap::new(),
-        };
+    /// is asked for. News writes `wake`.
+    pub fn start(
+        programs: Arc<GatePrograms>,
+        pins: &Pins,
+        own: Vec<String>,
+        begins: bool,
+        wake: Arc<OwnedFd>,
+    ) -> std::io::Result<Self> {
+        let groups = if programs.need_filters() { GROUP_LINK | GROUP_TC } else { GROUP_LINK };
+        let mut keeper =
+            Keeper { programs, pins: pins.clone(), own, gated: BTreeSet::new(), asked: BTreeMap::new() };
         // Before the first pass, so that nothing which comes after it is missed.
-        let notes = Carrier::listen().ok();
+        let notes = Carrier::listen_to(groups).ok();
         let fault = if begins { keeper.pass().err() } else { None };
         let nudge = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         let (orders, asked) = channel();
@@ -143,8 +138,7 @@ impl Line {
 }
 
 struct Keeper {
-    local: Gate,
-    whole: [Gate; 2],
+    programs: Arc<GatePrograms>,
     pins: Pins,
     own: Vec<String>,
     /// The interfaces, by number, that have the gate for what this node itself sends.
@@ -189,20 +183,20 @@ impl Keeper {
     fn pass(&mut self) -> Result<(), String> {
         let mut there =
             ethernet_interfaces().map_err(|error| format!("interfaces cannot be listed: {error}"))?;
+        let mut result = self.restore_filters(&there);
         there.retain(|(name, _)| !self.own.contains(name));
         let present: BTreeSet<u32> = there.iter().map(|(_, ifindex)| *ifindex).collect();
-        self.gated.retain(|ifindex| present.contains(ifindex));
+        self.gated.retain(|ifindex| present.contains(ifindex) && !self.programs.need_filters());
         let prefix = format!("{GATE_LOCAL}-");
         self.pins.remove_links(|name| {
             let number = name.strip_prefix(&prefix).and_then(|number| number.parse().ok());
             number.is_none_or(|ifindex| present.contains(&ifindex))
         });
-        let mut result = Ok(());
         for (name, ifindex) in there {
             if self.gated.contains(&ifindex) {
                 continue;
             }
-            let gated = self.local.stand_on(&name, ifindex);
+            let gated = self.programs.attach_local(ifindex);
             // One that is gone, or goes by another name by now, is for the next look.
             if !interface_index(&name).is_ok_and(|index| index == ifindex) {
                 continue;
@@ -215,24 +209,40 @@ impl Keeper {
         result
     }
 
+    /// Puts back both gates of the interfaces that had them as classic filters. Where that fails, addresses have to go.
+    fn restore_filters(&mut self, interfaces: &[(String, u32)]) -> Result<(), String> {
+        let mut result = Ok(());
+        let has_note = |ifindex: u32| self.pins.path(&format!("{GATE_OUT}-{ifindex}")).is_symlink();
+        for (name, ifindex) in interfaces.iter().filter(|it| self.programs.need_filters() && has_note(it.1)) {
+            if let Err(why) = self.programs.attach_both(*ifindex)
+                && is_interface(*ifindex)
+            {
+                self.programs.note_loss();
+                self.asked.values_mut().filter(|told| **told == *ifindex).for_each(|told| *told = 0);
+                result = Err(format!("no gate on {name}: {why}"));
+            }
+        }
+        result
+    }
+
     /// The interfaces that were asked for; what has changed is told. One that cannot have its gates is forgotten, until
     /// it is asked for again. False if nobody listens any more.
     fn pass_whole(&mut self, line: &Line) -> bool {
-        let (mut is_heard, gates) = (true, &mut self.whole);
+        let mut is_heard = true;
         self.asked.retain(|interface, told| {
             let index = interface_index(interface).map_err(|error| error.to_string());
             if matches!(index, Ok(ifindex) if ifindex == *told) {
                 return true;
             }
             if *told != 0 && !is_interface(*told) {
-                gates.iter().for_each(|gate| drop(fs::remove_file(gate.pin(*told))));
+                [GATE_OUT, GATE_IN].iter().for_each(|gate| self.pins.remove(&format!("{gate}-{told}")));
             }
             let tried = index.as_ref().copied().unwrap_or(0);
             let stands = index.and_then(|ifindex| {
                 if let Some(why) = carrier::unsuited(ifindex) {
                     return Err(why);
                 }
-                gates.iter_mut().try_for_each(|gate| gate.stand_on(interface, ifindex))?;
+                self.programs.attach_both(ifindex)?;
                 if !interface_index(interface).is_ok_and(|index| index == ifindex) {
                     return Err("it has been replaced by another one".to_owned());
                 }
@@ -244,39 +254,5 @@ impl Keeper {
             keeps
         });
         is_heard
-    }
-}
-
-/// One of the gates, to be put on interfaces.
-struct Gate {
-    name: &'static str,
-    direction: TcAttachType,
-    program: SchedClassifier,
-    pins: Pins,
-}
-
-impl Gate {
-    fn pin(&self, ifindex: u32) -> std::path::PathBuf {
-        self.pins.path(&format!("{}-{ifindex}", self.name))
-    }
-
-    fn stand_on(&mut self, interface: &str, ifindex: u32) -> Result<(), String> {
-        let path = self.pin(ifindex);
-        if let Ok(there) = PinnedLink::from_pin(&path)
-            && let Ok(there) = SchedClassifierLink::try_from(FdLink::from(there))
-            && let Ok(id) = self.program.attach_to_link(there)
-        {
-            // Its pin goes on holding it.
-            return self.program.take_link(id).map(drop).map_err(|error| chain(&error));
-        }
-        let _ = fs::remove_file(&path);
-        let options = TcAttachOptions::TcxOrder(LinkOrder::first());
-        let id = self
-            .program
-            .attach_with_options(interface, self.direction, options)
-            .map_err(|error| chain(&error))?;
-        let link = self.program.take_link(id).map_err(|error| chain(&error))?;
-        let link = FdLink::try_from(link).map_err(|_| "not a tcx link".to_owned())?;
-        link.pin(&path).map(drop).map_err(|error| chain(&error))
     }
 }

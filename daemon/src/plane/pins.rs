@@ -7,12 +7,16 @@ use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use ringbeat_agents::Former;
-use ringbeat_common::limits::{DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, SLOTS_MAX};
+use ringbeat_common::limits::{
+    DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX, SLOTS_MAX,
+};
 use ringbeat_common::maps::{
     ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick,
     Trips, Watches,
@@ -23,6 +27,9 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use thiserror::Error;
 
+use super::filter::TcFilter;
+use crate::sys::bpf;
+
 /// The gate of leased services.
 pub(super) const GATE_CGROUP: &str = "gate_cgroup";
 /// Where bpffs is by custom.
@@ -30,10 +37,11 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 17] = [
+const LAYOUT: [(&str, usize, usize); 18] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
+    ("LOWER", 4, LOWER_MAX),
     ("KEYS", 16, KEYS_MAX),
     ("SLOTS", size_of::<Slot>(), SLOTS_MAX),
     ("WATCHES", size_of::<Watches>(), 1),
@@ -115,6 +123,8 @@ pub enum PinError {
 #[derive(Clone, Debug)]
 pub struct Pins {
     folder: PathBuf,
+    /// False once the daemon has removed them: no other thread may attach anything then.
+    is_open: Arc<RwLock<bool>>,
 }
 
 impl Pins {
@@ -135,9 +145,7 @@ impl Pins {
 
     /// The folder for a cluster, made if it is not there; refuses what it cannot take over.
     pub fn open(bpffs: &Path, cluster: &str) -> Result<Self, PinError> {
-        if !is_bpffs(bpffs) {
-            return Err(PinError::NoBpffs(bpffs.display().to_string()));
-        }
+        Self::check_mounted(bpffs)?;
         let home = home(bpffs, cluster);
         let folder = home.join(format!("abi{ABI}"));
         let error = |path: &Path| {
@@ -157,9 +165,36 @@ impl Pins {
             let path = entry.map_err(error(&home))?.path();
             refuse_other_abi(&path, &folder)?;
         }
-        let pins = Self { folder };
+        let pins = Self { folder, is_open: Arc::new(RwLock::new(true)) };
         pins.check_layout()?;
         Ok(pins)
+    }
+
+    /// Refuses a path that is no BPF file system.
+    pub fn check_mounted(bpffs: &Path) -> Result<(), PinError> {
+        if is_bpffs(bpffs) { Ok(()) } else { Err(PinError::NoBpffs(bpffs.display().to_string())) }
+    }
+
+    /// Keeps the pins from being removed while something is attached.
+    pub(super) fn hold_open(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
+        let is_open = self.is_open.read().unwrap_or_else(PoisonError::into_inner);
+        if *is_open { Ok(is_open) } else { Err(io::Error::other("the daemon is stopping")) }
+    }
+
+    /// The folder of the cluster, whatever the ABI.
+    pub(super) fn cluster_folder(&self) -> &Path {
+        self.folder.parent().unwrap_or(&self.folder)
+    }
+
+    /// The names of all pins.
+    pub(super) fn names(&self) -> Vec<String> {
+        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+    }
+
+    /// Removes a pin, and detaches what it stands for.
+    pub(super) fn remove(&self, name: &str) {
+        remove_pin(&self.path(name));
     }
 
     /// The path of a pin.
@@ -184,14 +219,8 @@ impl Pins {
 
     /// Removes every link's pin that `keep` does not want: an interface that is no longer a link's.
     pub fn remove_links(&self, keep: impl Fn(&str) -> bool) {
-        let Ok(entries) = fs::read_dir(&self.folder) else { return };
-        for entry in entries.flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let is_map = LAYOUT.iter().any(|(map, _, _)| *map == name);
-            if !is_map && !keep(&name) {
-                let _ = fs::remove_file(entry.path());
-            }
-        }
+        let is_map = |name: &str| LAYOUT.iter().any(|(map, _, _)| *map == name);
+        self.names().iter().filter(|name| !is_map(name) && !keep(name)).for_each(|name| self.remove(name));
     }
 
     /// The addresses that a former daemon of a cluster had gates for, whatever configuration and desired state say by
@@ -231,6 +260,9 @@ impl Pins {
 
     /// Removes whatever is pinned for a cluster, of any ABI, and whoever made it.
     pub fn remove_home(bpffs: &Path, cluster: &str) -> io::Result<()> {
+        let folders = fs::read_dir(home(bpffs, cluster)).into_iter().flatten().flatten();
+        let pins = folders.flat_map(|folder| fs::read_dir(folder.path()).into_iter().flatten().flatten());
+        pins.for_each(|pin| remove_pin(&pin.path()));
         match fs::remove_dir_all(home(bpffs, cluster)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -239,10 +271,13 @@ impl Pins {
 
     /// Removes everything: the plane is gone with the last descriptor.
     pub fn remove_all(&self) {
-        let Ok(entries) = fs::read_dir(&self.folder) else { return };
-        for entry in entries.flatten() {
-            let _ = fs::remove_file(entry.path());
-        }
+        self.remove_all_but(|_| false);
+    }
+
+    /// The same, except for the pins that `keep` wants. Nothing is attached afterwards.
+    pub(super) fn remove_all_but(&self, keep: impl Fn(&str) -> bool) {
+        *self.is_open.write().unwrap_or_else(PoisonError::into_inner) = false;
+        self.names().iter().filter(|name| !keep(name)).for_each(|name| self.remove(name));
         let _ = fs::remove_dir(&self.folder);
         if let Some(home) = self.folder.parent() {
             let _ = fs::remove_dir(home);
@@ -257,6 +292,17 @@ impl Pins {
     fn check_layout(&self) -> Result<(), PinError> {
         check_layout(&self.folder)
     }
+}
+
+/// A tc filter outlives the note of it. An XDP link has to be gone before another can take its place.
+fn remove_pin(path: &Path) {
+    let filter = fs::read_link(path).ok().and_then(|target| target.to_str()?.parse::<TcFilter>().ok());
+    if let Some(filter) = filter {
+        filter.remove();
+    } else if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"xdp-")) {
+        let _ = bpf::open_pin(path).and_then(|link| bpf::detach(link.as_fd()));
+    }
+    let _ = fs::remove_file(path);
 }
 
 /// Adopts the pins of the version before this one. Its maps are all maps of this version, in the same layout; what this

@@ -23,6 +23,7 @@ use aya::programs::{
 use aya_obj::programs::XdpAttachType;
 use sha2::{Digest, Sha256};
 
+use super::features::{Feature, is_pretended_missing};
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, chain};
 use super::pins::{GATE_CGROUP, Pins};
 
@@ -36,20 +37,23 @@ enum Kind {
 
 /// The one that takes the verifier longer than all others together.
 const LONGEST: &str = "heartbeat";
-/// What every daemon needs.
-const NEEDED: [(&str, Kind); 9] = [
-    (LONGEST, Kind::Xdp),
-    ("arm", Kind::Xdp),
-    ("egress", Kind::Classifier),
-    (GATE_OUT, Kind::Classifier),
-    (GATE_IN, Kind::Classifier),
-    (GATE_LOCAL, Kind::Classifier),
-    ("register", Kind::Tracepoint),
-    ("obituary", Kind::Tracepoint),
-    ("obituary_exec", Kind::Tracepoint),
+/// All programs, each with the feature that it is part of. One that the kernel refuses costs only that feature.
+const PROGRAMS: [(&str, Kind, Feature); 11] = [
+    (LONGEST, Kind::Xdp, Feature::Xdp),
+    ("idle", Kind::Xdp, Feature::Xdp),
+    ("egress", Kind::Classifier, Feature::Xdp),
+    ("arm", Kind::Xdp, Feature::BpfTimer),
+    (GATE_OUT, Kind::Classifier, Feature::AddressGate),
+    (GATE_IN, Kind::Classifier, Feature::AddressGate),
+    (GATE_LOCAL, Kind::Classifier, Feature::AddressGate),
+    (GATE_CGROUP, Kind::Cgroup, Feature::ServiceGate),
+    ("register", Kind::Tracepoint, Feature::CrashEvidence),
+    ("obituary", Kind::Tracepoint, Feature::CrashEvidence),
+    ("obituary_exec", Kind::Tracepoint, Feature::CrashEvidence),
 ];
-/// What not every kernel takes: without it leased services are refused, and all else works.
-const OPTIONAL: (&str, Kind) = (GATE_CGROUP, Kind::Cgroup);
+
+/// Why the kernel refused programs, by their names.
+pub(super) type Refusals = HashMap<&'static str, String>;
 
 /// Programs with their maps, wherever they are from.
 pub(super) enum Programs {
@@ -57,7 +61,7 @@ pub(super) enum Programs {
     Loaded(Ebpf),
     /// From pins.
     Kept {
-        /// The needed ones.
+        /// All of them.
         programs: HashMap<&'static str, Program>,
         /// All that are pinned.
         maps: HashMap<&'static str, Map>,
@@ -70,6 +74,14 @@ impl Programs {
         match self {
             Self::Loaded(ebpf) => ebpf.program_mut(name),
             Self::Kept { programs, .. } => programs.get_mut(name),
+        }
+    }
+
+    /// The same, to be read.
+    pub(super) fn get(&self, name: &str) -> Option<&Program> {
+        match self {
+            Self::Loaded(ebpf) => ebpf.program(name),
+            Self::Kept { programs, .. } => programs.get(name),
         }
     }
 
@@ -107,19 +119,14 @@ impl<'a> Store<'a> {
         let there = fs::read_dir(self.pins.folder()).ok()?.flatten();
         let there: Vec<String> = there.filter_map(|entry| entry.file_name().into_string().ok()).collect();
         let (mut programs, mut names) = (HashMap::new(), Vec::new());
-        for (name, kind) in NEEDED.into_iter().chain([OPTIONAL]) {
+        for (name, kind, feature) in PROGRAMS {
             let prefix = prefix(name);
             let found = there.iter().filter(|pin| pin.starts_with(&prefix)).find_map(|pin| {
                 let program = open(kind, &self.pins.path(pin)).ok()?;
                 let fits = self.name(name, &program.info().ok()?) == *pin;
                 fits.then(|| (pin.clone(), program))
             });
-            let Some((pin, program)) = found else {
-                if name == GATE_CGROUP {
-                    continue;
-                }
-                return None;
-            };
+            let (pin, program) = found.filter(|_| !is_pretended_missing(feature))?;
             programs.insert(name, program);
             names.push(pin);
         }
@@ -131,7 +138,7 @@ impl<'a> Store<'a> {
     /// Leaves the programs of an object for the next daemon; gives the names of their pins.
     pub(super) fn keep(&self, ebpf: &mut Ebpf) -> Vec<String> {
         let mut names = Vec::new();
-        for (name, _) in NEEDED.into_iter().chain([OPTIONAL]) {
+        for (name, ..) in PROGRAMS {
             let Some(program) = ebpf.program_mut(name).filter(|program| program.fd().is_ok()) else {
                 continue;
             };
@@ -170,12 +177,18 @@ fn open(kind: Kind, path: &Path) -> Result<Program, ProgramError> {
     }
 }
 
-/// Has the verifier read all that are needed. It works in the thread that asks, and two may ask at once.
-pub(super) fn load(ebpf: &mut Ebpf) -> Result<(), LoadError> {
-    let (mut longest, mut others) = (Vec::new(), Vec::new());
+/// Has the verifier read all programs. It works in the thread that asks, and two may ask at once.
+pub(super) fn load(ebpf: &mut Ebpf) -> Result<Refusals, LoadError> {
+    let (mut longest, mut others, mut refusals) = (Vec::new(), Vec::new(), Refusals::new());
     for (name, program) in ebpf.programs_mut() {
-        if let Some((name, _)) = NEEDED.into_iter().find(|(needed, _)| *needed == name) {
-            if name == LONGEST { &mut longest } else { &mut others }.push((name, program));
+        match PROGRAMS.into_iter().find(|(known, ..)| *known == name) {
+            Some((name, _, feature)) if is_pretended_missing(feature) => {
+                refusals.insert(name, format!("program {name}: refused for a test"));
+            }
+            Some((name, ..)) => {
+                if name == LONGEST { &mut longest } else { &mut others }.push((name, program))
+            }
+            None => {}
         }
     }
     thread::scope(|scope| {
@@ -183,30 +196,29 @@ pub(super) fn load(ebpf: &mut Ebpf) -> Result<(), LoadError> {
             .name("ringbeat-load".to_owned())
             .spawn_scoped(scope, || load_in_turn(longest))
             .map_err(|error| LoadError::Program { name: LONGEST, source: error.into() })?;
-        load_in_turn(others)?;
-        beside.join().unwrap_or_else(|panicked| panic::resume_unwind(panicked))
+        refusals.extend(load_in_turn(others));
+        refusals.extend(beside.join().unwrap_or_else(|panicked| panic::resume_unwind(panicked)));
+        Ok(refusals)
     })
 }
 
-/// The same with the gate of leased services; why it cannot be had is for those who want one.
-pub(super) fn load_cgroup_gate(ebpf: &mut Ebpf) -> Result<(), String> {
-    let program = ebpf.program_mut(GATE_CGROUP).ok_or("it is missing from the object")?;
-    let program: &mut CgroupSkb = program.try_into().map_err(|error: ProgramError| chain(&error))?;
-    program.load().map_err(|error| chain(&error))
-}
-
-fn load_in_turn(programs: Vec<(&'static str, &mut Program)>) -> Result<(), LoadError> {
+fn load_in_turn(programs: Vec<(&'static str, &mut Program)>) -> Refusals {
+    let mut refusals = Refusals::new();
     for (name, program) in programs {
         let begin = Instant::now();
         let loaded = match program {
             Program::Xdp(program) => program.load(),
             Program::SchedClassifier(program) => program.load(),
             Program::RawTracePoint(program) => program.load(),
+            Program::CgroupSkb(program) => program.load(),
             _ => Err(ProgramError::UnexpectedProgramType),
         };
-        loaded.map_err(|source| LoadError::Program { name, source })?;
+        if let Err(source) = loaded {
+            refusals.insert(name, chain(&LoadError::Program { name, source }));
+            continue;
+        }
         let read = program.info().ok().and_then(|info| info.verified_instruction_count());
         tracing::debug!(name, ms = begin.elapsed().as_millis(), instructions = read, "verified");
     }
-    Ok(())
+    refusals
 }

@@ -1,46 +1,41 @@
 //! The plain-socket plane: one thread that receives, answers, probes and watches, where there can be no XDP.
 //!
 //! It gives the same events. It is as prompt as its thread is scheduled, and it dies with its process, so peers see
-//! a killed daemon as silence; `ringbeat status` says so.
+//! a killed daemon as silence; `ringbeat status` says so. Where the kernel takes the gates, it keeps the lease in their map.
 
-use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringbeat_common::drops::DROPS_MAX;
 use ringbeat_common::event::Event;
-use ringbeat_common::frame::{Frame, MAGIC};
-use ringbeat_common::maps::Tick;
+use ringbeat_common::maps::{Counters, Tick};
 use ringbeat_common::slot::Slot;
-use ringbeat_core::membership::envelope::ENVELOPE_BYTES_MAX;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 
-use super::lease::LeaseCells;
-use super::table::{EVENTS_MAX, Outcome, Table};
-use super::{CellReading, FrameKeys, Identity, Mode, PlaneLink};
+use super::gates::KernelGates;
+use super::inbox::{self, DatagramQueue};
+use super::lease::{LeaseCells, LeaseMemory};
+use super::load::LoadError;
+use super::table::Table;
+use super::{CellReading, FrameKeys, Identity, PlaneLink};
+use crate::network::SharedLink;
 use crate::probe::{Book, Pace};
 use crate::sockets::LinkSockets;
 use crate::sys::clock::{boot_ns, timespec};
 
-/// Frames taken from one socket before the others have their turn.
-const BURST_MAX: usize = 64;
-
 /// The face of the thread.
 pub struct SocketPlane {
+    /// None: this node grants, and holds nothing.
+    pub gates: Option<KernelGates>,
     shared: Arc<Shared>,
-    lease: Arc<[AtomicU64]>,
-    why: String,
+    lease: Arc<LeaseMemory>,
 }
 
 struct Shared {
     table: Mutex<Table>,
-    handshakes: Mutex<VecDeque<(u8, Frame)>>,
-    messages: Mutex<VecDeque<(u8, Vec<u8>)>>,
+    datagrams: DatagramQueue,
     wake: OwnedFd,
-    fresh_ns: Vec<PlaneLink>,
 }
 
 impl Shared {
@@ -48,50 +43,47 @@ impl Shared {
     fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    fn handshakes(&self) -> MutexGuard<'_, VecDeque<(u8, Frame)>> {
-        self.handshakes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn messages(&self) -> MutexGuard<'_, VecDeque<(u8, Vec<u8>)>> {
-        self.messages.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl SocketPlane {
-    /// Starts the thread. `why` says why there is no XDP; `enter` runs first in the thread (scheduling).
+    /// Starts the thread; `enter` runs first in it (scheduling).
     pub fn start(
         identity: Identity,
-        sockets: Vec<Arc<LinkSockets>>,
-        links: &[PlaneLink],
+        mut gates: Option<KernelGates>,
+        links: &[Arc<SharedLink>],
         book: Arc<Book>,
-        why: String,
         enter: impl FnOnce() + Send + 'static,
     ) -> io::Result<Self> {
+        let times: Vec<PlaneLink> = links.iter().map(|link| link.plane).collect();
+        let mut table = Table::new(identity, &times);
+        if let Some(gates) = &mut gates {
+            gates.stop_kernel_heartbeats().map_err(io::Error::other)?;
+            table.lease = gates.lease_memory();
+        }
+        let lease = Arc::clone(&table.lease);
         let shared = Arc::new(Shared {
-            table: Mutex::new(Table::new(identity, links)),
-            handshakes: Mutex::new(VecDeque::new()),
-            messages: Mutex::new(VecDeque::new()),
+            table: Mutex::new(table),
+            datagrams: DatagramQueue::default(),
             wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
-            fresh_ns: links.to_vec(),
         });
-        let lease = Arc::clone(&shared.table().lease);
-        let theirs = Arc::clone(&shared);
+        let (theirs, links) = (Arc::clone(&shared), links.to_vec());
         std::thread::Builder::new().name("ringbeat-plane".to_owned()).spawn(move || {
             enter();
-            run(&theirs, &sockets, &book);
+            run(&theirs, &links, &book);
         })?;
-        Ok(Self { shared, lease, why })
+        Ok(Self { gates, shared, lease })
     }
 
     /// See [`super::Plane::open`].
-    pub fn open(&self, incarnation: u64) -> Result<(), super::load::LoadError> {
+    pub fn open(&mut self, incarnation: u64) -> Result<(), LoadError> {
+        self.gates.as_mut().map_or(Ok(()), KernelGates::register)?;
         self.shared.table().node.incarnation = incarnation;
         Ok(())
     }
 
     /// See [`super::Plane::close`].
     pub fn close(&self) {
+        self.lease().release();
         self.shared.table().node.incarnation = 0;
     }
 
@@ -145,9 +137,9 @@ impl SocketPlane {
         CellReading::new(watch, counters, &trips)
     }
 
-    /// See [`super::Plane::probes_sent`].
-    pub fn probes_sent(&self, link: u8, slot: u8) -> u64 {
-        self.shared.table().cell(link, slot).1.probes_sent
+    /// See [`super::Plane::counters`].
+    pub fn counters(&self, link: u8, slot: u8) -> Counters {
+        self.shared.table().cell(link, slot).1
     }
 
     /// See [`super::Plane::heard_ns`].
@@ -175,41 +167,32 @@ impl SocketPlane {
         self.shared.table().tick
     }
 
-    /// See [`super::Plane::mode`].
-    pub fn mode(&self, _link: u8) -> (Mode, Option<String>) {
-        (Mode::Socket, Some(self.why.clone()))
-    }
-
     /// See [`super::Plane::lease`].
     pub fn lease(&self) -> LeaseCells<'_> {
         LeaseCells(&self.lease)
     }
 
-    /// See [`super::Plane::next_handshake`].
-    pub fn next_handshake(&self) -> Option<(u8, Frame)> {
-        self.shared.handshakes().pop_front()
-    }
-
-    /// See [`super::Plane::next_message`].
-    pub fn next_message(&self) -> Option<(u8, Vec<u8>)> {
-        self.shared.messages().pop_front()
+    /// What the thread has for the main loop.
+    pub fn queue(&self) -> &DatagramQueue {
+        &self.shared.datagrams
     }
 }
 
 /// The thread: sleeps until a frame, a beat or a deadline.
-fn run(shared: &Shared, sockets: &[Arc<LinkSockets>], book: &Book) {
-    let mut pace: Vec<Pace> =
-        shared.fresh_ns.iter().map(|link| Pace::new(link.interval_ns, boot_ns())).collect();
+fn run(shared: &Shared, links: &[Arc<SharedLink>], book: &Book) {
+    let mut pace: Vec<Pace> = links.iter().map(|link| Pace::new(link.plane.interval_ns, boot_ns())).collect();
     let mut tick_ns = boot_ns();
     loop {
         let mut now_ns = boot_ns();
         if now_ns >= tick_ns {
             tick_ns = shared.table().expire(tick_ns, now_ns);
         }
-        for (link, (pace, sockets)) in shared.fresh_ns.iter().zip(pace.iter_mut().zip(sockets)) {
-            if let Some(late_ns) = pace.due(now_ns) {
-                book.beat(link.id, late_ns, pace.skipped());
-                beat(shared, link.id, sockets, book);
+        let sockets: Vec<_> =
+            links.iter().map(|link| (link.plane.id, link.binding().sockets.clone())).collect();
+        for ((link, sockets), pace) in sockets.iter().zip(&mut pace) {
+            if let (Some(late_ns), Some(sockets)) = (pace.due(now_ns), sockets) {
+                book.beat(*link, late_ns, pace.skipped());
+                beat(shared, *link, sockets, book);
             }
         }
         wake_if_any(shared);
@@ -218,12 +201,15 @@ fn run(shared: &Shared, sockets: &[Arc<LinkSockets>], book: &Book) {
         let timeout = timespec(next_ns.saturating_sub(now_ns));
         let mut polled: Vec<PollFd<'_>> = sockets
             .iter()
+            .filter_map(|(_, sockets)| sockets.as_ref())
             .flat_map(|link| [link.own(), link.everyone()])
             .map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN))
             .collect();
         let _ = poll(&mut polled, Some(&timeout));
-        for (link, sockets) in shared.fresh_ns.iter().zip(sockets) {
-            take(shared, link.id, sockets);
+        for (link, sockets) in &sockets {
+            let Some(sockets) = sockets else { continue };
+            let receive = |frame: &mut _| shared.table().receive(*link, frame, boot_ns());
+            inbox::drain(sockets, receive, |datagram| shared.datagrams.push(*link, datagram));
         }
         wake_if_any(shared);
     }
@@ -241,45 +227,8 @@ fn beat(shared: &Shared, link: u8, sockets: &LinkSockets, book: &Book) {
     }
 }
 
-fn take(shared: &Shared, link: u8, sockets: &LinkSockets) {
-    // One byte more than a message: a longer one is seen to be longer.
-    let mut buffer = [0; ENVELOPE_BYTES_MAX + 1];
-    for socket in [sockets.own(), sockets.everyone()] {
-        for _ in 0..BURST_MAX {
-            let Ok((length, from)) = LinkSockets::receive(socket, &mut buffer) else { break };
-            let now_ns = boot_ns();
-            let frame = Frame::from_bytes(&buffer[..length]).filter(|frame| frame.magic() == MAGIC);
-            let Some(mut frame) = frame else {
-                let mut messages = shared.messages();
-                if messages.len() < EVENTS_MAX {
-                    messages.push_back((link, buffer[..length].to_vec()));
-                }
-                continue;
-            };
-            let outcome = shared.table().receive(link, &mut frame, now_ns);
-            match outcome {
-                Outcome::Answer(answer) => answer_to(sockets, from, &answer),
-                Outcome::Handshake => {
-                    let mut handshakes = shared.handshakes();
-                    if handshakes.len() < EVENTS_MAX {
-                        handshakes.push_back((link, frame));
-                    }
-                }
-                Outcome::Taken | Outcome::Dropped => {}
-            }
-        }
-    }
-}
-
-fn answer_to(sockets: &LinkSockets, to: SocketAddr, answer: &Frame) {
-    if let Err(error) = sockets.send_to(to, &answer.to_bytes()) {
-        tracing::trace!(%to, %error, "an answer could not leave");
-    }
-}
-
 fn wake_if_any(shared: &Shared) {
-    let waits =
-        !shared.table().events.is_empty() || !shared.handshakes().is_empty() || !shared.messages().is_empty();
+    let waits = !shared.table().events.is_empty() || !shared.datagrams.is_empty();
     if waits {
         let _ = rustix::io::write(&shared.wake, &1u64.to_ne_bytes());
     }

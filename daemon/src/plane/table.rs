@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::{DROPS_MAX, Drop};
@@ -21,7 +20,7 @@ use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::view::View;
 use ringbeat_common::watch::{Survey, Watch, after_proof, state};
 
-use super::lease::LeaseCells;
+use super::lease::{LeaseCells, LeaseMemory};
 use super::{FrameKeys, Identity, PlaneLink};
 
 /// Events kept for the main loop; more are dropped and found again by its look over the cells.
@@ -50,8 +49,8 @@ pub struct Table {
     pub tick: Tick,
     /// Changes of cells.
     pub events: VecDeque<Event>,
-    /// The lease: this node grants, though without a gate of the kernel it holds nothing.
-    pub lease: Arc<[AtomicU64]>,
+    /// The lease; that of the kernel's gates, where there are any.
+    pub lease: Arc<LeaseMemory>,
     keys: FrameKeys,
     links: Vec<PlaneLink>,
     slots: Vec<Slot>,
@@ -79,7 +78,7 @@ impl Table {
             latch: Latch { state: latch::ALIVE, ..Latch::default() },
             tick: Tick::default(),
             events: VecDeque::new(),
-            lease: super::lease::empty().into(),
+            lease: Arc::new(LeaseMemory::Heap(super::lease::empty())),
             keys: identity.keys,
             links: links.to_vec(),
             slots: vec![Slot::default(); SLOTS_MAX],
@@ -361,14 +360,7 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     fn table(slot: u8) -> Table {
-        let link = PlaneLink {
-            id: 0,
-            interface: "hb0".into(),
-            ifindex: 1,
-            port: 5405,
-            interval_ns: MS,
-            deadline_ns: 5 * MS,
-        };
+        let link = PlaneLink { id: 0, port: 5405, interval_ns: MS, deadline_ns: 5 * MS };
         let mut table =
             Table::new(Identity { slot, config_version: 1, keys: FrameKeys::one(9, KEY) }, &[link]);
         table.node.incarnation = u64::from(slot) + 100;

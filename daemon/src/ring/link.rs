@@ -24,7 +24,7 @@ use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockAddr, Socket, Type}
 
 use super::seal::{OVERHEAD, Sealer};
 use crate::sys::clock::boot_ns;
-use crate::sys::socket::{force_buffers, interface_mtu};
+use crate::sys::socket::{force_buffers, interface_mtu, interface_name};
 
 /// Bytes that a socket keeps for a thread that is late, and before they leave.
 pub(super) const SOCKET_BYTES: usize = 4 << 20;
@@ -34,18 +34,19 @@ const HEADERS: [usize; 2] = [20 + 8, 40 + 8];
 const RECEIVE_BYTES: usize = 65_535;
 /// Bytes that the kernel takes in one call, with all headers.
 const RUN_BYTES: usize = 60_000;
+/// What is tried at the most on a link without an interface of its own.
+const ROUTED_MTU: usize = 1500;
 /// SO_PRIORITY: as the heartbeats.
 const PRIORITY: u32 = 6;
 
 /// A link, as it is opened.
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct LinkSpec {
     /// Its id.
     pub(super) id: u8,
     /// The link with the highest is taken first.
     pub(super) priority: u8,
-    /// Its interface.
-    pub(super) interface: String,
-    /// That one's number.
+    /// Its interface; 0: the routing table chooses.
     pub(super) ifindex: u32,
     /// No datagram is longer than this, with its headers.
     pub(super) netmtu: usize,
@@ -95,9 +96,7 @@ impl Inbox {
 /// The link.
 pub(super) struct Link {
     pub(super) id: u8,
-    priority: u8,
-    interface: String,
-    netmtu: usize,
+    pub(super) spec: LinkSpec,
     headers: usize,
     socket: Socket,
     state: UdpSocketState,
@@ -128,7 +127,7 @@ impl Link {
     pub(super) fn open(spec: &LinkSpec) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(spec.own), Type::DGRAM, Some(Protocol::UDP))?;
         socket.set_nonblocking(true)?;
-        socket.bind_device(Some(spec.interface.as_bytes()))?;
+        socket.bind_device_by_index_v4(std::num::NonZero::new(spec.ifindex))?;
         // More than an ordinary process may have, where this one may.
         if force_buffers(socket.as_fd(), SOCKET_BYTES).is_err() {
             let _ = socket.set_recv_buffer_size(SOCKET_BYTES);
@@ -150,7 +149,7 @@ impl Link {
         socket.bind(&SockAddr::from(scoped(own, spec.own.port(), spec.ifindex)))?;
         let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
         let headers = HEADERS[usize::from(spec.own.is_ipv6())];
-        let ceiling = ceiling(&spec.interface, spec.netmtu, headers)?;
+        let ceiling = ceiling(spec, headers)?;
         let mut peers: Vec<Option<Peer>> = (0..NODES_MAX).map(|_| None).collect();
         for (slot, ip) in &spec.peers {
             let address = scoped(*ip, spec.own.port(), spec.ifindex);
@@ -158,9 +157,7 @@ impl Link {
         }
         Ok(Self {
             id: spec.id,
-            priority: spec.priority,
-            interface: spec.interface.clone(),
-            netmtu: spec.netmtu,
+            spec: spec.clone(),
             headers,
             socket,
             state,
@@ -201,7 +198,7 @@ impl Link {
         let deaf = self.multicast.as_ref().map_or(0, |multicast| heard & !multicast.group.hears());
         RingLink {
             link: self.id,
-            priority: self.priority,
+            priority: self.spec.priority,
             mtu: (size + OVERHEAD + self.headers) as u64,
             mcastaddr: self.multicast.as_ref().map(|multicast| multicast.address.ip().to_string()),
             without_multicast: bits(deaf).map(|slot| slot + 1).collect(),
@@ -369,7 +366,7 @@ impl Link {
     pub(super) fn look(&mut self, now_ns: u64) -> bool {
         self.is_refused = false;
         // One that is not there now has the MTU that it had.
-        let Ok(ceiling) = ceiling(&self.interface, self.netmtu, self.headers) else { return false };
+        let Ok(ceiling) = ceiling(&self.spec, self.headers) else { return false };
         if ceiling == self.ceiling {
             return false;
         }
@@ -495,8 +492,12 @@ impl Link {
 }
 
 /// The longest message that a frame of this interface has room for.
-fn ceiling(interface: &str, netmtu: usize, headers: usize) -> io::Result<usize> {
-    Ok(interface_mtu(interface)?.min(netmtu).min(RUN_BYTES).saturating_sub(headers + OVERHEAD))
+fn ceiling(spec: &LinkSpec, headers: usize) -> io::Result<usize> {
+    let mtu = match spec.ifindex {
+        0 => ROUTED_MTU,
+        ifindex => interface_mtu(&interface_name(ifindex).ok_or(rustix::io::Errno::NODEV)?)?,
+    };
+    Ok(mtu.min(spec.netmtu).min(RUN_BYTES).saturating_sub(headers + OVERHEAD))
 }
 
 /// Gets what is sent to the group on this interface, and sends to it no further than that.

@@ -2,25 +2,32 @@
 //!
 //! Deliberately not here: whether a link is up. The detector says so, for each peer and link.
 
+use std::cmp::Reverse;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::BorrowedFd;
 
 use bytes::{Bytes, BytesMut};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
-use ringbeat_config::LinkMode;
+use ringbeat_config::{Config, LinkMode};
 use ringbeat_control::RingLink;
-use ringbeat_core::limits::PATH_BASE;
+use ringbeat_core::limits::{PATH_BASE, PATH_FLOOR};
 use ringbeat_core::membership::choice::bits;
 
 use super::link::{Counts, Inbox, Link, LinkSpec};
 use super::seal::Sealer;
+use crate::network::LinkPath;
 
 /// Between two looks at the interfaces, in ns.
 const LOOK_NS: u64 = 1_000_000_000;
 
 /// All links.
 pub(super) struct Links {
+    /// Those that are open, the best first.
     links: Vec<Link>,
+    /// Those that should be, in the same order.
+    wanted: Vec<LinkSpec>,
+    config: Config,
     mode: LinkMode,
     /// For each slot, a bit for each link id on which it is heard.
     edges: [u8; NODES_MAX],
@@ -34,28 +41,70 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Opens the sockets, the best link first.
+    /// Opens the sockets of the links that are there.
     ///
     /// # Errors
-    /// The link whose socket could not be had, and why.
-    pub(super) fn open(specs: &[LinkSpec], mode: LinkMode) -> Result<Self, (u8, io::Error)> {
-        let open = |spec| Link::open(spec).map_err(|error| (spec.id, error));
-        let links = specs.iter().map(open).collect::<Result<_, _>>()?;
-        Ok(Self {
-            links,
-            mode,
+    /// The link whose socket could not be had, and why; not if only its interface or address is missing.
+    pub(super) fn open(config: &Config, paths: &[LinkPath]) -> Result<Self, (u8, io::Error)> {
+        let mut links = Self {
+            links: Vec::new(),
+            wanted: link_specs(config, paths),
+            config: config.clone(),
+            mode: config.ring().link_mode(),
             edges: [0; NODES_MAX],
             turn: 0,
             inbox: Inbox::new(),
             looked_ns: 0,
             due_ns: 0,
             is_changed: true,
-        })
+        };
+        let is_lasting =
+            |error: &io::Error| !matches!(error.raw_os_error(), Some(libc::ENODEV | libc::EADDRNOTAVAIL));
+        match links.open_missing().into_iter().find(|(_, error)| is_lasting(error)) {
+            Some(refused) => Err(refused),
+            None => Ok(links),
+        }
+    }
+
+    /// Follows a change of interfaces or addresses. A link that has not changed keeps its socket.
+    pub(super) fn set_paths(&mut self, paths: &[LinkPath], now_ns: u64) {
+        self.wanted = link_specs(&self.config, paths);
+        self.links.retain(|link| self.wanted.contains(&link.spec));
+        for (link, error) in self.open_missing() {
+            tracing::warn!(link, %error, "the ring cannot use the link yet; it tries again every second");
+        }
+        (self.due_ns, self.is_changed) = (now_ns, true);
+    }
+
+    /// Returns the links that stay closed.
+    fn open_missing(&mut self) -> Vec<(u8, io::Error)> {
+        let mut refused = Vec::new();
+        for spec in &self.wanted {
+            if self.links.iter().any(|link| link.id == spec.id) {
+                continue;
+            }
+            match Link::open(spec) {
+                Ok(link) if link.ceiling() < PATH_FLOOR => {
+                    let room = link.ceiling();
+                    let text = format!(
+                        "the ring needs {PATH_FLOOR} bytes in a frame, and the MTU leaves room for {room}"
+                    );
+                    refused.push((spec.id, io::Error::other(text)));
+                }
+                Ok(link) => {
+                    self.links.push(link);
+                    (self.due_ns, self.is_changed) = (0, true);
+                }
+                Err(error) => refused.push((spec.id, error)),
+            }
+        }
+        self.links.sort_by_key(|link| (Reverse(link.spec.priority), link.id));
+        refused
     }
 
     /// The most bytes of a message that a frame of every link has room for.
     pub(super) fn ceiling(&self) -> usize {
-        self.links.iter().map(Link::ceiling).min().unwrap_or(0)
+        self.links.iter().map(Link::ceiling).min().unwrap_or(PATH_BASE)
     }
 
     /// The sockets.
@@ -178,6 +227,7 @@ impl Links {
         let is_time = now_ns >= self.looked_ns + LOOK_NS;
         if is_time {
             self.looked_ns = now_ns;
+            self.open_missing();
         }
         for link in &mut self.links {
             if (is_time || link.is_refused()) && link.look(now_ns) {
@@ -213,4 +263,26 @@ impl Links {
         });
         sizes.min().unwrap_or_else(|| self.ceiling().min(PATH_BASE))
     }
+}
+
+/// The links that the ring may take.
+fn link_specs(config: &Config, paths: &[LinkPath]) -> Vec<LinkSpec> {
+    let best = config.links().iter().min_by_key(|link| (Reverse(link.priority()), link.id()));
+    let allowed = config
+        .links()
+        .iter()
+        .filter(|link| config.ring().link_mode() != LinkMode::None || Some(*link) == best);
+    let spec = |link: &ringbeat_config::Link| {
+        let path = paths.iter().find(|path| path.id == link.id())?;
+        Some(LinkSpec {
+            id: link.id(),
+            priority: link.priority(),
+            ifindex: path.interface.as_ref().map_or(0, |interface| interface.ifindex),
+            netmtu: config.ring().totem().netmtu.into(),
+            group: link.mcastaddr().map(|group| (group, u32::from(link.ttl()))),
+            own: SocketAddr::new(path.own, config.ring().port_on(link.id())),
+            peers: path.peers.clone(),
+        })
+    };
+    allowed.filter_map(spec).collect()
 }

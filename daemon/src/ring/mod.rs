@@ -16,10 +16,8 @@ pub mod state;
 mod worker;
 
 use std::cell::RefCell;
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -29,7 +27,7 @@ use std::thread;
 use bytes::{Bytes, BytesMut};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
-use ringbeat_config::{Cipher, Config, LinkMode, Totem};
+use ringbeat_config::{Cipher, Config, Totem};
 use ringbeat_control::RingReport;
 use ringbeat_core::cpg::Groups;
 use ringbeat_core::limits::PATH_FLOOR;
@@ -41,14 +39,14 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use self::clients::Clients;
-use self::link::{LinkSpec, SOCKET_BYTES};
+use self::link::SOCKET_BYTES;
 use self::links::Links;
 use self::seal::{Opener, Sealer, Secret};
 use self::state::{Answer, StateDoor, StateSeat};
 use self::worker::{Asleep, Counts, Worker};
 use crate::failover::FailoverDoor;
 use crate::keys::Keys;
-use crate::plane::PlaneLink;
+use crate::network::LinkPath;
 use crate::protocol::versions;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::Courtesy;
@@ -61,6 +59,7 @@ enum Order {
         incarnation: u64,
     },
     Edges(Box<[u8; NODES_MAX]>),
+    Paths(Vec<LinkPath>),
     Freeze,
     Apart,
     Form {
@@ -121,9 +120,6 @@ pub enum RingError {
         /// Why.
         source: io::Error,
     },
-    /// An interface that carries next to nothing.
-    #[error("the ring needs {PATH_FLOOR} bytes in a frame, and an interface of the links has room for {0}")]
-    Narrow(usize),
     /// The socket of process groups.
     #[error("the socket of process groups, {}: {source}", path.display())]
     Socket {
@@ -164,8 +160,8 @@ pub struct Spec<'a> {
     pub config: &'a Config,
     /// The one that is in force until a change of nodes or votes is done.
     pub in_force: Option<&'a Config>,
-    /// The links, in its order.
-    pub links: &'a [PlaneLink],
+    /// The links that can be used now.
+    pub paths: Vec<LinkPath>,
     /// What the frames' keys are derived from.
     pub keys: &'a Keys,
     /// This node's life.
@@ -205,12 +201,8 @@ impl RingPlane {
     ) -> Result<Self, RingError> {
         let config = spec.config;
         let own = config.own().slot();
-        let specs: Vec<LinkSpec> = link_specs(spec);
-        let links = Links::open(&specs, config.ring().link_mode())
-            .map_err(|(link, source)| RingError::Link { link, source })?;
-        if links.ceiling() < PATH_FLOOR {
-            return Err(RingError::Narrow(links.ceiling()));
-        }
+        let links =
+            Links::open(config, &spec.paths).map_err(|(link, source)| RingError::Link { link, source })?;
         // The links say how much it is once they know their paths.
         let payload = Params::payload_in(PATH_FLOOR);
         let most = Params::payload_in(links.ceiling());
@@ -286,6 +278,11 @@ impl RingPlane {
             self.edges = edges;
             self.order(Order::Edges(Box::new(edges)));
         }
+    }
+
+    /// The links that can be used from now on.
+    pub fn set_paths(&self, paths: Vec<LinkPath>) {
+        self.order(Order::Paths(paths));
     }
 
     /// Another view has been announced.
@@ -377,30 +374,6 @@ fn params(totem: &Totem, payload: usize, others: usize) -> Params {
         payload,
         protocol: versions().newest,
     }
-}
-
-/// The links that the ring may take, the best one first.
-fn link_specs(spec: &Spec<'_>) -> Vec<LinkSpec> {
-    let (config, own) = (spec.config, spec.config.own());
-    let specs = config.links().iter().zip(spec.links).enumerate().map(|(index, (link, plane))| {
-        let others = config.nodes().iter().filter(|node| node.id() != own.id());
-        LinkSpec {
-            id: link.id(),
-            priority: link.priority(),
-            interface: link.interface().to_owned(),
-            ifindex: plane.ifindex,
-            netmtu: config.ring().totem().netmtu.into(),
-            group: link.mcastaddr().map(|group| (group, u32::from(link.ttl()))),
-            own: SocketAddr::new(own.address_on(index), config.ring().port_on(link.id())),
-            peers: others.map(|node| (node.slot(), node.address_on(index))).collect(),
-        }
-    });
-    let mut specs: Vec<LinkSpec> = specs.collect();
-    specs.sort_by_key(|spec| (Reverse(spec.priority), spec.id));
-    if config.ring().link_mode() == LinkMode::None {
-        specs.truncate(1);
-    }
-    specs
 }
 
 #[cfg(test)]

@@ -206,6 +206,7 @@ impl Worker {
                     self.links.forget(slot);
                 }
                 Ok(Order::Edges(edges)) => self.links.set_edges(*edges, now_ns),
+                Ok(Order::Paths(paths)) => self.links.set_paths(&paths, now_ns),
                 Ok(Order::Freeze) => self.give(srp::Input::Freeze, now_ns),
                 Ok(Order::Form { view, standing }) => {
                     self.standing = standing;

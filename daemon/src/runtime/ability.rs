@@ -8,11 +8,10 @@ use ringbeat_core::membership::{self, choice::bits};
 use super::Runtime;
 use crate::address::Actions;
 use crate::carrier;
+use crate::plane::features::Feature;
 use crate::sys::clock::boot_ns;
-use crate::sys::socket::interface_index;
+use crate::sys::socket::{interface_index, interface_name};
 
-/// Why a node without bpffs holds no address.
-pub(super) const UNPINNED: &str = "nothing is pinned, so the gate would go with the daemon";
 /// Why a node without the thread of gates holds no address.
 pub(super) const UNGATED: &str = "the gates of other interfaces cannot be kept";
 /// Why a node without the thread of addresses holds none.
@@ -67,14 +66,23 @@ impl Runtime {
         let mut able = 0;
         for gate in 0..self.views.gates.len() {
             let Some(service) = self.started.config.services().get(gate) else { continue };
-            let interface = service.interface().to_owned();
-            let found = self.look_at_service(gate, &interface, now_ns);
+            // An address that names no interface stays on the one that it was put on.
+            let state = &self.views.gates[gate];
+            let held_on =
+                interface_name(state.ifindex).filter(|_| state.owned && service.interface().is_none());
+            let interfaces = &self.started.network.interfaces;
+            let interface = interfaces.choose(held_on.as_deref().or(service.interface()), service.address());
+            let found = interface.clone().and_then(|interface| {
+                self.look_at_service(gate, &interface, now_ns)
+                    .map_err(|fault| format!("{interface}: {fault}"))
+            });
             able |= u64::from(found.is_ok()) << gate;
             let state = &mut self.views.gates[gate];
+            state.interface = interface.unwrap_or_default();
             let had = (state.ifindex, state.error.is_none());
             match found {
                 Ok(ifindex) => (state.ifindex, state.error) = (ifindex, None),
-                Err(fault) => state.error = Some(format!("{interface}: {fault}")),
+                Err(fault) => state.error = Some(fault),
             }
             if state.owned && state.error.is_none() && had != (state.ifindex, true) {
                 self.hold(gate);
@@ -93,15 +101,16 @@ impl Runtime {
         }
         if let Some(fault) = carrier::fault(interface) {
             // One that is down may come up while nobody looks.
-            let _ = self.started.plane.gate(interface);
+            let _ = self
+                .started
+                .support
+                .has(Feature::AddressGate)
+                .and_then(|()| self.started.plane.gate(interface));
             return Err(fault.to_owned());
         }
-        // A gate that goes with its daemon would leave the address open behind it.
-        if self.started.pins.is_none() && self.started.plane.is_kernel() {
-            return Err(UNPINNED.to_owned());
-        }
+        self.started.support.has(Feature::AddressGate)?;
         // Whoever holds the address keeps it: a foreign interface that comes without a gate is no reason to move it.
-        if self.started.plane.is_kernel() && !self.views.gates[gate].owned {
+        if !self.views.gates[gate].owned {
             let others = self.started.others.as_mut().ok_or(UNGATED)?;
             if let Some(why) = others.fault() {
                 return Err(why.to_owned());

@@ -4,46 +4,24 @@ use ringbeat_common::frame::{Frame, Kind, MAGIC, VERSION};
 use ringbeat_common::limits::cell;
 use ringbeat_common::watch::state;
 use ringbeat_control::incarnation_text;
-use ringbeat_core::membership::envelope::ENVELOPE_BYTES_MAX;
 use ringbeat_core::{detector, handshake, keyring, membership};
 
 use super::Runtime;
-use crate::sockets::LinkSockets;
+use crate::plane::inbox::Datagram;
 use crate::sys::clock::boot_ns;
-
-/// Frames of the handshake that one round takes from one socket.
-const BURST_MAX: usize = 64;
 
 impl Runtime {
     /// Frames for the handshake, from the sockets or from the plane's thread.
     pub(super) fn take_handshakes(&mut self, now_ns: u64) {
-        let mut taken = Vec::new();
         let mut messages = Vec::new();
-        if self.started.plane.is_kernel() {
-            // One byte more than a message: a longer one is seen to be longer.
-            let mut buffer = [0; ENVELOPE_BYTES_MAX + 1];
-            for (link, sockets) in self.started.links.iter().zip(&self.started.sockets) {
-                for socket in [sockets.own(), sockets.everyone()] {
-                    for _ in 0..BURST_MAX {
-                        let Ok((length, _)) = LinkSockets::receive(socket, &mut buffer) else { break };
-                        match Frame::from_bytes(&buffer[..length]).filter(|frame| frame.magic() == MAGIC) {
-                            Some(frame) => taken.push((link.id, frame)),
-                            None => messages.push((link.id, buffer[..length].to_vec())),
-                        }
-                    }
+        for (link, datagram) in self.take_datagrams(now_ns) {
+            match datagram {
+                Datagram::Message(bytes) => messages.push((link, bytes)),
+                Datagram::Handshake(frame) if self.is_for_handshake(link, &frame) => {
+                    self.handshake.handle(handshake::Input::Frame { link, frame }, now_ns);
+                    self.carry_out(now_ns);
                 }
-            }
-        }
-        while let Some(frame) = self.started.plane.next_handshake() {
-            taken.push(frame);
-        }
-        while let Some(message) = self.started.plane.next_message() {
-            messages.push(message);
-        }
-        for (link, frame) in taken {
-            if self.is_for_handshake(link, &frame) {
-                self.handshake.handle(handshake::Input::Frame { link, frame }, now_ns);
-                self.carry_out(now_ns);
+                Datagram::Handshake(_) => {}
             }
         }
         self.take_messages(&messages, now_ns);
@@ -75,7 +53,7 @@ impl Runtime {
 
     pub(super) fn transmit(&self, link: u8, target: u8, broadcast: bool, mut frame: Frame) {
         let Some(index) = self.started.links.iter().position(|own| own.id == link) else { return };
-        let sockets = &self.started.sockets[index];
+        let Some(sockets) = &self.links[index].binding.sockets else { return };
         self.started.identity.keys.seal(&mut frame);
         let bytes = frame.to_bytes();
         let sent = if broadcast { sockets.send_to_all(&bytes) } else { sockets.send(target, &bytes) };

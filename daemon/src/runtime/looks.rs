@@ -7,6 +7,7 @@ use ringbeat_core::detector;
 
 use super::Runtime;
 use crate::carrier;
+use crate::sys::socket::interface_name;
 
 /// Why a link with a carrier cannot send.
 const REFUSED: &str = "the kernel refuses its probes";
@@ -50,7 +51,7 @@ impl Runtime {
             let link = self.started.links[index].id;
             let errors = self.started.book.send_errors(link).0;
             let sent = self.peer_slots().into_iter();
-            let sent = sent.map(|slot| self.started.plane.probes_sent(link, slot)).sum();
+            let sent = sent.map(|slot| self.started.plane.counters(link, slot).probes_sent).sum();
             let before = std::mem::replace(&mut self.flow[index], (errors, sent));
             let refused = match (errors > before.0, sent > before.1) {
                 (true, false) => true,
@@ -69,7 +70,14 @@ impl Runtime {
     pub(super) fn look_at_carriers(&mut self, now_ns: u64) {
         for index in 0..self.faults.len() {
             let link = &self.started.links[index];
-            let fault = carrier::fault(&link.interface).or_else(|| self.refused[index].then_some(REFUSED));
+            let binding = &self.links[index].binding;
+            // By its index: it may have been renamed a moment ago.
+            let name =
+                binding.interface.as_ref().map(|it| interface_name(it.ifindex).ok_or("no such interface"));
+            let carrier = name.and_then(|name| name.map_or_else(Some, |name| carrier::fault(&name)));
+            let fault =
+                carrier.or(binding.fault.as_deref()).or_else(|| self.refused[index].then_some(REFUSED));
+            let fault = fault.map(str::to_owned);
             if fault.is_some() != self.faults[index].is_some() {
                 let input = detector::Input::OwnLink { link: link.id, up: fault.is_none(), stamp_ns: now_ns };
                 self.detector.handle(input, now_ns);

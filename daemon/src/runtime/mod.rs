@@ -8,6 +8,7 @@ mod ability;
 mod failover;
 mod handshakes;
 mod keys;
+mod links;
 mod looks;
 mod quorum;
 mod ring;
@@ -24,7 +25,7 @@ use ringbeat_common::frame::flags;
 use ringbeat_common::lease::PROMISE_QUARTERS;
 use ringbeat_common::limits::SLOTS_MAX;
 use ringbeat_common::view::View;
-use ringbeat_control::{DaemonState, EventRecord, Evidence, incarnation_text};
+use ringbeat_control::{DaemonState, EventRecord, Evidence, Request, incarnation_text};
 use ringbeat_core::detector::{self, Detector, LinkTimes};
 use ringbeat_core::failover::Beginning;
 use ringbeat_core::handshake::{self, Handshake};
@@ -35,16 +36,18 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::agreed::{digest_of, version_of};
 use crate::carrier::{Carrier, Downcheck};
-use crate::control::Ask;
+use crate::control::{Ask, Reply};
 use crate::exit::{Exit, Refusal};
 use crate::plane::Plane;
 use crate::plane::pins::{BPFFS, Pins};
 use crate::report;
 use crate::reserve;
 use crate::start::Started;
+use crate::stop;
 use crate::sys::clock::{boot_ns, timespec};
 use crate::sys::realtime;
 
+pub use self::links::LinkView;
 pub use self::views::{GateState, Views};
 
 /// The longest sleep: the beat must be younger than what peers call stalled, by far.
@@ -53,6 +56,8 @@ const BEAT_NS: u64 = 20_000_000;
 const LOOK_NS: u64 = 100_000_000;
 /// How long "leaving" is said before silence, at the least.
 const LEAVE_MIN_NS: u64 = 50_000_000;
+/// Between announcing a graceful restart and exiting, so that the failover thread can save its attributes.
+const RESTART_DELAY_NS: u64 = 30_000_000;
 /// Intervals for which it is said.
 const LEAVE_INTERVALS: u64 = 3;
 
@@ -80,7 +85,9 @@ pub struct Runtime {
     /// Refusals and probes that left, of each link, at the last look.
     flow: Vec<(u64, u64)>,
     /// Why each link cannot send, in the configuration's order.
-    pub faults: Vec<Option<&'static str>>,
+    pub faults: Vec<Option<String>>,
+    /// The links, in the same order.
+    pub links: Vec<LinkView>,
     /// The state words as the detector knows them.
     known: Vec<u64>,
     /// Whether another machine bears our slot.
@@ -88,6 +95,8 @@ pub struct Runtime {
     /// A view whose members have not agreed anew yet: its ring does not turn, or else it is to end with a new desired state.
     to_renew: Option<(View, bool)>,
     leave_at_ns: Option<u64>,
+    /// When a graceful restart that a signal has asked for goes ahead.
+    restart_at_ns: Option<u64>,
     watch: watchdog::Watch,
     /// What waits for its view's lease before it begins, by the numbers of the acts.
     beginnings: Vec<(u64, Beginning)>,
@@ -104,6 +113,7 @@ pub fn run(started: Started) -> Result<(), Refusal> {
     let wake = Arc::clone(&started.wake);
     let mut runtime = Runtime::new(started);
     runtime.open()?;
+    stop::notify_ready();
     loop {
         runtime.wait(&wake);
         let now_ns = boot_ns();
@@ -113,7 +123,7 @@ pub fn run(started: Started) -> Result<(), Refusal> {
         runtime.end_handover(now_ns);
         runtime.look_at_watchdog(now_ns);
         runtime.answer_all();
-        let is_asked = runtime.started.stop.take();
+        let is_asked = runtime.started.stop.take() | runtime.is_restart_due(now_ns);
         if is_asked && runtime.release_by_ns.is_some() {
             // A second signal does not wait.
             runtime.release_by_ns = Some(now_ns);
@@ -177,10 +187,12 @@ impl Runtime {
             refused,
             flow,
             faults,
+            links: (0..links).map(|_| LinkView::default()).collect(),
             known: vec![0; SLOTS_MAX],
             duplicate: None,
             to_renew: None,
             leave_at_ns: None,
+            restart_at_ns: None,
             watch,
             beginnings: Vec::new(),
             release_by_ns: None,
@@ -200,7 +212,7 @@ impl Runtime {
         if self.started.adopted {
             self.adopt(now_ns);
         }
-        self.look_at_carriers(now_ns);
+        self.follow_links(now_ns);
         self.views = Views::new(&self.started, self.detector.heard(), now_ns);
         self.begin_views(now_ns);
         self.take_former_services();
@@ -244,6 +256,7 @@ impl Runtime {
             self.views.membership.next_timeout(),
             self.views.alone_at_ns,
             self.leave_at_ns,
+            self.restart_at_ns,
         ];
         for at in timeouts.into_iter().flatten() {
             until_ns = until_ns.min(at);
@@ -260,11 +273,9 @@ impl Runtime {
         if let Some(carrier) = &self.carrier {
             fds.push(PollFd::from_borrowed_fd(carrier.fd(), PollFlags::IN));
         }
-        if self.started.plane.is_kernel() {
-            for sockets in &self.started.sockets {
-                fds.push(PollFd::from_borrowed_fd(sockets.own(), PollFlags::IN));
-                fds.push(PollFd::from_borrowed_fd(sockets.everyone(), PollFlags::IN));
-            }
+        for sockets in (0..self.links.len()).filter_map(|index| self.sockets_to_read(index)) {
+            fds.push(PollFd::from_borrowed_fd(sockets.own(), PollFlags::IN));
+            fds.push(PollFd::from_borrowed_fd(sockets.everyone(), PollFlags::IN));
         }
         let _ = poll(&mut fds, Some(&timeout));
         let _ = rustix::io::read(wake, &mut [0; 8]);
@@ -272,6 +283,7 @@ impl Runtime {
 
     /// Everything that is waiting: events first, then frames, then what the looks find.
     fn take_all(&mut self, now_ns: u64) {
+        self.follow_links(now_ns);
         self.take_events(now_ns);
         self.take_handshakes(now_ns);
         self.take_done();
@@ -296,6 +308,7 @@ impl Runtime {
             self.look_over_cells(now_ns, true);
             self.look_over_lease(now_ns);
             self.look_at_flow(now_ns);
+            self.check_answers(now_ns);
             if let Plane::Kernel(plane) = &mut self.started.plane {
                 plane.listen();
             }
@@ -462,6 +475,22 @@ impl Runtime {
         until_ns
     }
 
+    /// Announces a graceful restart if a signal asks for one; true when the daemon is to exit, gracefully or not.
+    fn is_restart_due(&mut self, now_ns: u64) -> bool {
+        if self.started.stop.take_restart() && self.release_by_ns.is_none() {
+            let ms = self.started.config.cluster().daemon_stall_ms();
+            if let Reply::Error(refusal) = report::answer(self, Request::Handover { ms }, None) {
+                tracing::warn!(
+                    why = refusal.message,
+                    "no graceful restart: this node's resources are stopped or moved"
+                );
+                return true;
+            }
+            self.restart_at_ns = Some(now_ns + RESTART_DELAY_NS);
+        }
+        self.restart_at_ns.take_if(|at_ns| now_ns >= *at_ns).is_some()
+    }
+
     /// A hand-over that was announced and did not come is over.
     fn end_handover(&mut self, now_ns: u64) {
         if self.handover_until_ns != 0 && now_ns >= self.handover_until_ns && self.leave_at_ns.is_none() {
@@ -523,10 +552,7 @@ impl Runtime {
             self.disarm();
         }
         if let Some(actions) = &self.started.actions {
-            let desired = match &self.started.plane {
-                Plane::Kernel(plane) => plane.desired().all(),
-                Plane::Socket(_) => Vec::new(),
-            };
+            let desired = self.started.plane.gates().map(|gates| gates.desired().all()).unwrap_or_default();
             // With the pins the gates would go.
             actions.clear(&desired).map_err(|error| {
                 Refusal::because(Exit::Failed, format!("stopped, but addresses cannot be taken off: {error}"))
@@ -536,12 +562,13 @@ impl Runtime {
             cgroups.tidy();
         }
         let gated = Pins::gated_services(Path::new(BPFFS), self.started.config.cluster().name());
-        match &self.started.pins {
-            Some(_) if !gated.is_empty() => {
+        match (&self.started.pins, &self.started.plane) {
+            (Some(_), _) if !gated.is_empty() => {
                 tracing::warn!(?gated, "leased services outlive this daemon: their gate stays, closed");
             }
-            Some(pins) => pins.remove_all(),
-            None => {}
+            (Some(_), Plane::Kernel(plane)) => plane.park(),
+            (Some(pins), Plane::Socket(_)) => pins.remove_all(),
+            (None, _) => {}
         }
         if boot_ns() > self.started.plane.lease().promised_ns()
             && let Err(error) = reserve::note_clean(&self.started.clean_note)

@@ -27,7 +27,7 @@ use ipnet::IpNet;
 use ringbeat_common::limits::{ADDRESSES_MAX, DESIRED_MAX, SERVICE_GATE, SHUT_GATE};
 use ringbeat_common::maps::Desired;
 use ringbeat_common::view::View;
-use ringbeat_config::unusable;
+use ringbeat_config::{NodeAddress, unusable};
 use rustix::event::{EventfdFlags, eventfd};
 use tokio::sync::mpsc;
 
@@ -39,12 +39,12 @@ use self::door::{ORDERS_MAX, Teller};
 pub use self::former::inherited;
 use self::shut::Shut;
 use super::Runtime;
-use super::ability::{OVER, UNGATED, UNPINNED};
+use super::ability::{OVER, UNGATED};
 use crate::address::{Actions, Done};
 use crate::carrier;
-use crate::plane::Plane;
+use crate::plane::features::Feature;
 use crate::sys::clock::boot_ns;
-use crate::sys::socket::interface_index;
+use crate::sys::socket::{interface_index, interface_name};
 
 mod door;
 mod former;
@@ -71,6 +71,8 @@ struct Held {
     ifindex: u32,
     index: usize,
     stage: Stage,
+    /// Its resource names no interface, so the interface may get another name.
+    follows_renames: bool,
     /// Its gate needs the lease.
     is_leased: bool,
     /// Orders that wait for what becomes of it.
@@ -130,7 +132,17 @@ impl ServiceDesk {
         self.next_index += 1;
         let interface = interface.to_owned();
         let (waiting, lost) = (Vec::new(), None);
-        let new = Held { address, interface, ifindex, index, stage, is_leased: true, waiting, lost };
+        let new = Held {
+            address,
+            interface,
+            ifindex,
+            index,
+            stage,
+            follows_renames: false,
+            is_leased: true,
+            waiting,
+            lost,
+        };
         (index, self.held.insert(address.addr(), new))
     }
 
@@ -161,11 +173,15 @@ impl Runtime {
         let id = order.id;
         let answer = match &order.what {
             What::Open => Some(Ok(self.open_and_announce(order.view))),
-            What::Hold { address, interface, is_leased } => {
-                self.hold_service(&order, *address, interface, *is_leased)
-            }
+            What::Hold { address, interface, is_leased } => match self.interface_for(*address, interface) {
+                Ok(interface) => self.hold_service(&order, *address, &interface, *is_leased),
+                Err(error) => Some(Err(error)),
+            },
             What::Release { address } => self.release_service(id, *address),
-            What::Look { address, interface } => self.look_at_held(id, *address, interface),
+            What::Look { address, interface } => match self.interface_for(*address, interface) {
+                Ok(interface) => self.look_at_held(id, *address, &interface),
+                Err(_) => Some(Ok(Found::Gone)),
+            },
             What::Know { addresses } => {
                 for address in self.started.desk.shut.configure(addresses.clone()) {
                     self.started.plane.forget(address);
@@ -176,6 +192,21 @@ impl Runtime {
         if let Some(result) = answer {
             self.started.desk.teller.answer(id, result);
         }
+    }
+
+    /// The interface that an order names. If it names none: the one that the address is on, or else the one in its network.
+    fn interface_for(&mut self, address: IpNet, named: &str) -> Result<String, ServiceError> {
+        if let Some(held) = self.started.desk.held.get_mut(&address.addr()).filter(|_| named.is_empty())
+            && held.stage != Stage::Going
+        {
+            held.follows_renames = true;
+            return Ok(held.interface.clone());
+        }
+        let found = self.started.network.interfaces.choose(Some(named), address.addr());
+        found.map_err(|_| ServiceError::Down {
+            interface: address.to_string(),
+            why: "no interface is in its network",
+        })
     }
 
     fn open_and_announce(&mut self, view: View) -> Found {
@@ -263,6 +294,8 @@ impl Runtime {
         if let Some(held) = self.started.desk.held.get_mut(&address.addr()) {
             held.waiting.push(order.id);
             held.is_leased = is_leased;
+            held.follows_renames =
+                matches!(&order.what, What::Hold { interface, .. } if interface.is_empty());
         }
         actions.take(index, address, interface);
         actions.hold_announced(index, ifindex);
@@ -315,7 +348,7 @@ impl Runtime {
     fn shut_off(&mut self, address: IpAddr, result: &Result<Found, ServiceError>) {
         let Some(held) = self.started.desk.held.get_mut(&address) else { return };
         let desired = Desired::new(SHUT_GATE, held.address.prefix_len(), held.ifindex);
-        if self.started.plane.is_kernel()
+        if self.started.plane.gates().is_some()
             && let Err(why) = self.started.plane.point(address, desired)
         {
             tracing::warn!(%address, why, "an address cannot be shut off before it is taken off");
@@ -366,7 +399,9 @@ impl Runtime {
         let config = &self.started.config;
         if config.services().iter().any(|service| service.address() == address) {
             Some("in the configuration file, and held by that")
-        } else if config.nodes().iter().any(|node| node.addresses().contains(&address)) {
+        } else if config.nodes().iter().any(|node| node.addresses().contains(&NodeAddress::Ip(address)))
+            || self.links.iter().filter_map(|link| link.binding.path.as_ref()).any(|path| path.has(address))
+        {
             Some("a node's heartbeat address")
         } else {
             None
@@ -378,25 +413,17 @@ impl Runtime {
     fn gated_interface(&mut self, interface: &str, is_held: bool) -> Result<Option<u32>, ServiceError> {
         let fail = |why: String| ServiceError::Interface { interface: interface.to_owned(), why };
         let started = &mut self.started;
-        let Plane::Kernel(_) = &started.plane else {
-            return Err(ServiceError::Ungated("plain sockets have no gate".to_owned()));
-        };
-        if started.pins.is_none() {
-            return Err(ServiceError::Ungated(UNPINNED.to_owned()));
-        }
+        started.support.has(Feature::AddressGate).map_err(ServiceError::Ungated)?;
         let others = started.others.as_mut().ok_or_else(|| ServiceError::Ungated(UNGATED.to_owned()))?;
         if started.actions.as_ref().is_none_or(Actions::is_over) {
             return Err(ServiceError::Ungated(OVER.to_owned()));
-        }
-        if started.links.iter().any(|link| link.interface == interface) {
-            return Err(fail("heartbeats have this interface for themselves".to_owned()));
         }
         if let Some(why) = carrier::fault(interface) {
             return Err(ServiceError::Down { interface: interface.to_owned(), why });
         }
         let ifindex = interface_index(interface).map_err(|error| fail(error.to_string()))?;
         // Where addresses of the configuration file are, the main loop keeps the gates itself.
-        let own = started.config.services().iter().position(|service| service.interface() == interface);
+        let own = started.config.services().iter().position(|service| service.interface() == Some(interface));
         let stands = match own.and_then(|gate| self.views.gates.get(gate)) {
             Some(state) if state.ifindex == ifindex => Some(started.plane.gate(interface)),
             Some(state) => Some(Err(state.error.clone().unwrap_or_else(|| "it has no gate yet".to_owned()))),
@@ -412,12 +439,22 @@ impl Runtime {
 
     /// Whether the interfaces of what is held still reach somebody.
     pub(super) fn look_at_held_interfaces(&mut self) {
+        for held in self.started.desk.held.values_mut().filter(|held| held.follows_renames) {
+            held.interface = interface_name(held.ifindex).unwrap_or_else(|| held.interface.clone());
+        }
         let here = self.started.desk.held.iter().filter(|(_, held)| held.stage == Stage::Here);
         let here: Vec<_> = here.map(|(address, held)| (*address, held.interface.clone())).collect();
         let mut faults = BTreeMap::new();
         for (address, interface) in here {
-            match faults.entry(interface.clone()).or_insert_with(|| carrier::fault(&interface)) {
-                Some(fault) => self.lose(address, format!("{interface}: {fault}")),
+            // An interface can lose its gates where they are classic tc filters.
+            let fault = || match self.gated_interface(&interface, true) {
+                Err(error @ (ServiceError::Down { .. } | ServiceError::Interface { .. })) => {
+                    Some(error.to_string())
+                }
+                _ => None,
+            };
+            match faults.entry(interface.clone()).or_insert_with(fault) {
+                Some(fault) => self.lose(address, fault.clone()),
                 None => {
                     if let Some(held) = self.started.desk.held.get_mut(&address) {
                         held.lost = None;

@@ -25,6 +25,7 @@ use super::Runtime;
 use super::ability::Bar;
 use crate::address::Done;
 use crate::agreed::{config_id, digest_of};
+use crate::network::selfcheck;
 use crate::plane::lease::Votes;
 use crate::protocol::versions;
 use crate::ring::Standing;
@@ -51,6 +52,8 @@ pub struct GateState {
     pub conflict: Option<String>,
     /// Why it cannot be served here.
     pub error: Option<String>,
+    /// The name of its interface; empty while none is configured or found.
+    pub interface: String,
     /// The interface that its gate stands on, as of the last look; 0 for none.
     pub(super) ifindex: u32,
     /// That interface, and why no address can be on it.
@@ -280,10 +283,15 @@ impl Runtime {
             return;
         }
         let (detector, mut messages, mut keys) = (&self.detector, Vec::new(), Vec::new());
+        let mut reports = Vec::new();
         for (link, bytes) in datagrams {
             match self.views.office.open(*link, bytes, |slot| detector.incarnation(slot)) {
                 Ok(opened) => {
                     self.views.apart.remove(&opened.from);
+                    if let Some(link) = selfcheck::reported_link(&opened.message) {
+                        reports.push((opened.from, link));
+                        continue;
+                    }
                     match Held::from_bytes(&opened.message) {
                         Some(held) => keys.push(keyring::Input::Said { from: opened.from, held }),
                         None => messages.push((opened.from, opened.incarnation, opened.message)),
@@ -300,6 +308,9 @@ impl Runtime {
                 }
             }
         }
+        for (slot, link) in reports {
+            self.take_answer_report(slot, link, now_ns);
+        }
         for said in keys {
             self.key_input(said, now_ns);
         }
@@ -312,7 +323,8 @@ impl Runtime {
         let number = self.views.office.number();
         for slot in bits(to) {
             let Some(life) = self.detector.incarnation(slot) else { continue };
-            for (link, sockets) in self.started.links.iter().zip(&self.started.sockets) {
+            for (link, view) in self.started.links.iter().zip(&self.links) {
+                let Some(sockets) = &view.binding.sockets else { continue };
                 let sealed = self.views.office.seal(number, slot, life, link.id, bytes);
                 if let Err(error) = sockets.send(slot, &sealed) {
                     tracing::trace!(link = link.id, slot, %error, "a message could not leave");

@@ -4,6 +4,7 @@
 #![allow(unsafe_code, reason = "this is the room for it")]
 
 pub mod blindfold;
+pub mod bpf;
 pub mod clock;
 pub mod mapped;
 pub mod packet;

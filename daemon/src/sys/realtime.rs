@@ -45,7 +45,7 @@ const BUDGET_US: u64 = 200_000;
 const BUDGET_HARD_US: u64 = 5_000_000;
 /// The most memory that is locked, in bytes.
 pub const LOCKED_MAX: u64 = 64 << 20;
-const THREADS_MAX: usize = 6;
+const THREADS_MAX: usize = 8;
 
 static THREADS: [AtomicI32; THREADS_MAX] = [const { AtomicI32::new(0) }; THREADS_MAX];
 /// The thread that has a priority on [loan](lend): it goes back with the others.
@@ -171,7 +171,10 @@ pub fn settle_loan() {
 
 /// Bounds what real-time threads may use, and prepares the way back.
 pub fn set_budget() -> io::Result<()> {
-    setrlimit(Resource::Rttime, Rlimit { current: Some(BUDGET_US), maximum: Some(BUDGET_HARD_US) })?;
+    // Services get the limit back that the daemon started with, and a lowered hard limit can be raised only with this right.
+    let may_raise = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_RESOURCE));
+    let maximum = if may_raise { Some(BUDGET_HARD_US) } else { getrlimit(Resource::Rttime).maximum };
+    setrlimit(Resource::Rttime, Rlimit { current: Some(BUDGET_US), maximum })?;
     // SAFETY: the handler calls nothing but system calls and atomics, which are async-signal-safe.
     let before = unsafe { libc::signal(libc::SIGXCPU, give_up as *const () as libc::sighandler_t) };
     if before == libc::SIG_ERR { Err(io::Error::last_os_error()) } else { Ok(()) }

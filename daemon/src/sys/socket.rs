@@ -209,6 +209,12 @@ fn ask_interface(interface: &str, what: libc::c_ulong) -> io::Result<libc::ifreq
     Ok(request)
 }
 
+/// Moves the calling thread into a new, empty network namespace.
+pub fn leave_network() -> io::Result<()> {
+    // SAFETY: no memory is passed, and the table of descriptors stays shared.
+    if unsafe { libc::unshare(libc::CLONE_NEWNET) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// The index of an interface.
 pub fn interface_index(interface: &str) -> io::Result<u32> {
     let name = std::ffi::CString::new(interface)?;

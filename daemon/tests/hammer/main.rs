@@ -24,7 +24,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use aya::maps::MapData;
-use ringbeat_config::Datapath;
 use ringbeatd::plane::load::chain;
 use ringbeatd::plane::pins::Pins;
 use ringbeatd::plane::{FrameKeys, Identity, KernelPlane, PlaneLink};
@@ -86,16 +85,9 @@ fn pins() -> Pins {
 /// A plane over the pinned maps; it closes what it finds there.
 fn plane() -> KernelPlane {
     let identity = Identity { slot: 0, config_version: 1, keys: FrameKeys::one(77, KEY) };
-    let link = PlaneLink {
-        id: 0,
-        interface: "lo".to_owned(),
-        ifindex: 1,
-        port: 5405,
-        interval_ns: 1_000_000_000,
-        deadline_ns: 4_000_000_000,
-    };
+    let link = PlaneLink { id: 0, port: 5405, interval_ns: 1_000_000_000, deadline_ns: 4_000_000_000 };
     let object = ringbeat_ebpf_object::KERNEL.expect("kernel programs in this build");
-    KernelPlane::start(object, identity, &[link], Datapath::Generic, Some(&pins()))
+    KernelPlane::start(object, identity, &[link], Some(&pins()))
         .unwrap_or_else(|error| panic!("{}", chain(&error)))
 }
 

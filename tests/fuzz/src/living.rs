@@ -15,7 +15,7 @@ use ringbeat_client::wire::{self, Answer, Request};
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeatd::keys::{Derived, Keys};
-use ringbeatd::plane::PlaneLink;
+use ringbeatd::network::{BoundInterface, LinkPath};
 use ringbeatd::ring::{RingPlane, Spec, Standing};
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -55,13 +55,11 @@ impl Living {
              [[node]]\nid = 2\nname = \"n2\"\naddresses = [\"127.0.0.2\"]\n"
         );
         let config = Config::parse(&text, "fuzz.toml", Some("n1")).unwrap_or_else(|error| panic!("{error}"));
-        let link = PlaneLink {
+        let path = LinkPath {
             id: 0,
-            interface: "lo".to_owned(),
-            ifindex: 1,
-            port: 0,
-            interval_ns: 5_000_000,
-            deadline_ns: 20_000_000,
+            interface: Some(BoundInterface { name: "lo".to_owned(), ifindex: 1 }),
+            own: [127, 0, 0, 1].into(),
+            peers: vec![(1, [127, 0, 0, 2].into())],
         };
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).expect("an eventfd");
         let used = Derived { cluster_id: CLUSTER, frame_key: [1, 2], message_key: [3, 4], ring_key: [3; 32] };
@@ -71,7 +69,7 @@ impl Living {
         let spec = Spec {
             config: &config,
             in_force: None,
-            links: &[link],
+            paths: vec![path],
             keys: &keys,
             incarnation: 1,
             ceiling: 0,

@@ -93,6 +93,7 @@ struct Plan {
     directory: *const c_char,
     /// User, group, groups and their count.
     identity: Option<(u32, u32, *const u32, usize)>,
+    start_limits: [(u32, libc::rlimit); 3],
     limits: *const (u32, u64),
     limits_len: usize,
     streams: [c_int; 3],
@@ -117,6 +118,7 @@ pub(crate) fn spawn(program: &Program) -> io::Result<Spawned> {
             .identity
             .as_ref()
             .map(|own| (own.user, own.group, own.groups.as_ptr(), own.groups.len())),
+        start_limits: start_limits(),
         limits: program.limits.as_ptr(),
         limits_len: program.limits.len(),
         streams: [streams[0].as_raw_fd(), streams[1].as_raw_fd(), streams[2].as_raw_fd()],
@@ -161,6 +163,28 @@ pub(crate) fn spawn(program: &Program) -> io::Result<Spawned> {
     );
     let error = io::Error::from_raw_os_error(number);
     Err(io::Error::new(error.kind(), format!("{}: {error}", step.name())))
+}
+
+/// To be called before the daemon changes its own limits for real time, so that programs do not inherit them.
+pub fn remember_limits() {
+    start_limits();
+}
+
+/// RLIMIT_RTTIME and RLIMIT_MEMLOCK as they were at the first call, and no real-time priority.
+fn start_limits() -> [(u32, libc::rlimit); 3] {
+    static LIMITS: std::sync::OnceLock<[(u32, libc::rlimit); 3]> = std::sync::OnceLock::new();
+    let now = |resource| {
+        let limit = rustix::process::getrlimit(resource);
+        let number = |value: Option<u64>| value.unwrap_or(libc::RLIM_INFINITY);
+        libc::rlimit { rlim_cur: number(limit.current), rlim_max: number(limit.maximum) }
+    };
+    *LIMITS.get_or_init(|| {
+        [
+            (libc::RLIMIT_RTTIME, now(rustix::process::Resource::Rttime)),
+            (libc::RLIMIT_MEMLOCK, now(rustix::process::Resource::Memlock)),
+            (libc::RLIMIT_RTPRIO, libc::rlimit { rlim_cur: 0, rlim_max: 0 }),
+        ]
+    })
 }
 
 fn pointers(strings: &[CString]) -> Vec<*const c_char> {
@@ -320,6 +344,10 @@ unsafe fn prepare(plan: &Plan) -> (Step, c_int) {
         // Descriptors that somebody forgot to mark: a program has no business with the daemon's. Kernels before 5.11
         // refuse, and all of ours are marked.
         libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC);
+        for (resource, limit) in &plan.start_limits {
+            // A failure leaves the daemon's own, which is no reason not to start.
+            libc::setrlimit(*resource, limit);
+        }
         for index in 0..plan.limits_len {
             let (resource, value) = *plan.limits.add(index);
             let limit = libc::rlimit { rlim_cur: value, rlim_max: value };

@@ -19,7 +19,8 @@ pub use quorum::{QuorumChange, QuorumNode, QuorumReport};
 pub use state::{ChangeReport, Committed, StateReport};
 pub use stats::{GateStats, LinkStats, Stats};
 pub use status::{
-    AddressReport, Bpf, DaemonState, LeaseReport, Realtime, RingLink, RingReport, Status, ViewReport, Votes,
+    AddressReport, Bpf, DaemonState, KernelFeature, LeaseReport, Realtime, RingLink, RingReport, Status,
+    ViewReport, Votes,
 };
 
 /// Names the variants of an enum as serde does in `snake_case`, for text.

@@ -25,6 +25,9 @@ pub struct Status {
     pub config_path: String,
     /// Whether the kernel programs were built in.
     pub bpf: Bpf,
+    /// What this kernel has of the features that the daemon uses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kernel: Vec<KernelFeature>,
     /// Whether the probe thread has what it asked the kernel for.
     pub realtime: Realtime,
     /// Links that can send.
@@ -62,6 +65,19 @@ pub struct Status {
     pub pins: Option<String>,
     /// What this daemon took over from the one before, as in "planned restart, incarnation kept".
     pub adopted: Option<String>,
+}
+
+/// A feature of the kernel, as the daemon found it by trying.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KernelFeature {
+    /// As in `xdp` or `crash_evidence`.
+    pub name: String,
+    /// Whether it works here.
+    pub available: bool,
+    /// Why not; empty if it does.
+    pub detail: String,
+    /// What is lost without it.
+    pub without: String,
 }
 
 /// The ordered ring.

@@ -83,7 +83,12 @@ fn text_of(wanted: &Desired, cluster: &Properties) -> Result<String, toml::ser::
 /// Resources, with what their templates say, and fence devices that are new or another.
 fn changed(before: &Desired, after: &Desired) -> Desired {
     let same_resource = |name: &str| before.resources.iter().find(|known| known.name == name);
-    let resources = after.resources.iter().map(|resource| after.whole(resource).into_owned());
+    let resources = after.resources.iter().map(|resource| {
+        let mut whole = after.whole(resource).into_owned();
+        // It decides whether a node needs a gate for it, and may come from a group or the defaults.
+        whole.meta.fence = whole.meta.fence.or(super::edits::effective(after, &resource.name).fence);
+        whole
+    });
     let resources = resources.filter(|resource| {
         same_resource(&resource.name).is_none_or(|known| {
             let known = before.whole(known);

@@ -19,6 +19,7 @@ pub(super) fn status() -> Status {
         incarnation: "7-0badcafe".to_owned(),
         config_version: 1,
         config_path: "/etc/ringbeat/ringbeat.toml".to_owned(),
+        kernel: Vec::new(),
         bpf: Bpf { compiled: true, reason: None },
         realtime: Realtime { probe: "fifo 50".to_owned(), memory: "locked 12 MiB".to_owned(), granted: true },
         links_up: 2,

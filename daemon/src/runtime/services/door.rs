@@ -46,7 +46,7 @@ pub enum What {
     Hold {
         /// The address, with the prefix of its network.
         address: IpNet,
-        /// The interface's name; not a link's.
+        /// The interface's name; empty for the one that is in the address's network.
         interface: String,
         /// The lease keeps it single. Else fencing does: whoever orders this knows that each node that may have it is off.
         is_leased: bool,

@@ -18,13 +18,13 @@ use ipnet::IpNet;
 use ringbeat_common::maps::Desired;
 
 use super::{Inherited, ServiceError, Stage};
-use crate::plane::{KernelPlane, Plane};
+use crate::plane::KernelPlane;
 use crate::runtime::Runtime;
 use crate::sys::socket::interface_name;
 
 /// What was handed over to this daemon; nothing if it goes on for no other one, and not what has lost its interface.
 pub fn inherited(plane: &KernelPlane) -> Vec<Inherited> {
-    let held = plane.adopted().map(|_| plane.desired().held()).unwrap_or_default();
+    let held = plane.adopted().map(|_| plane.gates.desired().held()).unwrap_or_default();
     let inherited = held.into_iter().filter_map(|(address, desired)| {
         Some(Inherited {
             address: IpNet::new(address, desired.prefix_len()).ok()?,
@@ -38,8 +38,8 @@ pub fn inherited(plane: &KernelPlane) -> Vec<Inherited> {
 impl Runtime {
     /// Goes on with what was handed over and is known, and ends the rest. What a former daemon had shut off stays so.
     pub(crate) fn take_former_services(&mut self) {
-        let Plane::Kernel(plane) = &self.started.plane else { return };
-        let (all, held) = (plane.desired().all(), plane.desired().held());
+        let Some(gates) = self.started.plane.gates() else { return };
+        let (all, held) = (gates.desired().all(), gates.desired().held());
         for address in all.into_iter().filter(|address| held.iter().all(|(held, _)| held != address)) {
             // The configuration file may have it by now.
             if self.configured_as(address).is_some() || !self.started.desk.shut.release(address) {

@@ -31,6 +31,6 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .map(|line| format!("{line}\n"))
         .collect();
-    let small = bare.split("[[address]]").next().unwrap_or(&bare).to_owned();
-    vec![bare.into_bytes(), small.into_bytes()]
+    let with_address = format!("{bare}[[address]]\naddress = \"10.78.0.100/24\"\ninterface = \"svc0\"\n");
+    vec![with_address.into_bytes(), bare.into_bytes()]
 }

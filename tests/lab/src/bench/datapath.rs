@@ -9,11 +9,9 @@ use ringbeat_common::lease::Ballot;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use ringbeat_common::view::View;
 use ringbeat_common::watch::state;
-use ringbeat_config::{Datapath, Profile};
+use ringbeat_config::Profile;
 use ringbeat_control::Client;
-use ringbeatd::plane::{
-    FrameKeys, Gated as LeasedAddress, Identity, KernelPlane, PlaneLink, Tried, lease::Votes,
-};
+use ringbeatd::plane::{FrameKeys, Identity, KernelPlane, PlaneLink, Tried, lease::Votes};
 use serde::Serialize;
 
 use super::{
@@ -208,10 +206,7 @@ fn averages(wanted: u32, mut run: impl FnMut() -> Result<Tried>) -> Result<Quant
 /// Installs a view whose members have one vote each and need more than half of them, and opens the gate for as long as
 /// the bench may take.
 fn serve(plane: &mut KernelPlane, view: View) -> Result<()> {
-    plane.lease_addresses(&[LeasedAddress {
-        address: IpAddr::V4(LEASED.into()),
-        interface: "lo".to_owned(),
-    }])?;
+    plane.gates.lease_addresses(&[IpAddr::V4(LEASED.into())])?;
     let mut ones = [0; NODES_MAX];
     ones[..view.members.count_ones() as usize].fill(1);
     let votes = Votes { own: 0, ballot: Ballot::majority(&ones) };
@@ -244,14 +239,12 @@ fn plane() -> Result<KernelPlane> {
     let links: Vec<PlaneLink> = (0..LINKS_MAX as u8)
         .map(|id| PlaneLink {
             id,
-            interface: "lo".to_owned(),
-            ifindex: 1,
             port: PORT + u16::from(id),
             interval_ns: 1_000_000,
             deadline_ns: 4_000_000_000,
         })
         .collect();
-    Ok(KernelPlane::start(object, identity, &links[..1], Datapath::Generic, None)?)
+    Ok(KernelPlane::start(object, identity, &links[..1], None)?)
 }
 
 fn frame(kind: Kind, sender: u8, sequence: u64, view: View) -> Frame {

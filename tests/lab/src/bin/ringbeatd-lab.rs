@@ -5,7 +5,7 @@
 //!
 //! `RINGBEAT_LAB_PROTOCOL=OLDEST:NEWEST` makes it speak these versions of messages. Those above its own are written like
 //! that one, but for the version in them. `RINGBEAT_LAB_UNKNOWN=WORD` makes it unable to read a desired state with this word in it.
-//! A plain file may stand in for its watchdog.
+//! `RINGBEAT_LAB_WITHOUT=tcx,bpf_timer` makes it act as if the kernel lacked these features. A plain file may stand in for its watchdog.
 
 use std::process::ExitCode;
 
@@ -37,6 +37,9 @@ fn main() -> ExitCode {
     }
     if let Ok(word) = std::env::var("RINGBEAT_LAB_UNKNOWN") {
         know_not(word);
+    }
+    if let Ok(names) = std::env::var("RINGBEAT_LAB_WITHOUT") {
+        ringbeatd::plane::features::pretend_missing(&names);
     }
     ringbeatd::sys::watchdog::take_stand_ins();
     ringbeatd::command::run()

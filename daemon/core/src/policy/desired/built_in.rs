@@ -35,7 +35,7 @@ impl Check<'_> {
     /// The parameters of a resource with what its template says.
     pub(super) fn built_in(&mut self, place: &str, kind: Kind, whole: &Resource) {
         let (known, needed, what): (&[&str], &[&str], &str) = match kind {
-            Kind::Address => (&ADDRESS, &ADDRESS, "an address"),
+            Kind::Address => (&ADDRESS, &["address"], "an address"),
             Kind::Service => (&SERVICE_PARAMETERS, &["command"], "a service"),
             // Their agents know.
             Kind::Systemd | Kind::Ocf | Kind::Lsb => return,

@@ -47,7 +47,7 @@ pub struct Resource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// A service address; parameters `address` (with its prefix) and `interface`.
+    /// A service address; parameters `address` (with its prefix) and, optionally, `interface`.
     Address,
     /// A process that the daemon runs; parameter `command`, a list without a shell.
     Service,

@@ -1,0 +1,169 @@
+//! Keeps the kernel programs on one link's interface, in the best mode that works: native XDP, generic XDP, or the socket.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringbeat_config::Datapath;
+
+use super::DatapathState;
+use super::interfaces::Interface;
+use super::selfcheck::Symptom;
+use crate::plane::Mode;
+use crate::plane::relay::FrameRelay;
+use crate::sys::bpf::Hook;
+
+/// Between two attempts to attach where that has failed; the other program may be gone by then.
+const RETRY: Duration = Duration::from_secs(5);
+/// If the symptom is back this soon, attaching again has not cured it.
+const RELAPSE: Duration = Duration::from_secs(20);
+/// The least time between two repairs where the mode is forced: each may reset the NIC.
+const FORCED_PAUSE: Duration = Duration::from_secs(60);
+const TAKEN: &str = "an XDP program is there already, of another cluster for instance, and the kernel takes one for each \
+                     interface; give each cluster an interface or a VLAN of its own";
+
+/// The programs of one link.
+pub(super) struct LinkDatapath {
+    link: u8,
+    wanted: Datapath,
+    relay: Arc<FrameRelay>,
+    /// Index and MTU of the interface at the last update.
+    interface: Option<(u32, u32)>,
+    /// The modes that are still worth trying there, the best first.
+    modes: Vec<Mode>,
+    retry_at: Instant,
+    repaired_at: Option<Instant>,
+    state: DatapathState,
+}
+
+impl LinkDatapath {
+    pub(super) fn new(link: u8, wanted: Datapath, relay: Arc<FrameRelay>) -> Self {
+        let (retry_at, state) = (Instant::now(), DatapathState::socket(None));
+        Self { link, wanted, relay, interface: None, modes: Vec::new(), retry_at, repaired_at: None, state }
+    }
+
+    /// Brings the programs in line with the interface, and treats a symptom.
+    pub(super) fn update(
+        &mut self,
+        interface: Option<&Interface>,
+        symptom: Option<Symptom>,
+    ) -> DatapathState {
+        let Some(interface) = interface.filter(|it| it.is_ethernet && !it.is_local) else {
+            self.detach_xdp(None);
+            self.relay.egress.detach(&format!("tcx-{}-", self.link), None);
+            let why = interface.map(|it| format!("{} carries no Ethernet frames", it.name));
+            self.interface = None;
+            self.state = DatapathState { repairs: self.state.repairs.clone(), ..DatapathState::socket(why) };
+            return self.state.clone();
+        };
+        let ifindex = interface.ifindex;
+        self.attach_egress(ifindex);
+        match self.interface.replace((ifindex, interface.mtu)) {
+            Some((known, mtu)) if known == ifindex => self.maintain(ifindex, mtu != interface.mtu, symptom),
+            _ => self.begin(ifindex),
+        }
+        self.state.clone()
+    }
+
+    fn attach_egress(&mut self, ifindex: u32) {
+        let pin = format!("tcx-{}-{ifindex}", self.link);
+        self.relay.egress.detach(&format!("tcx-{}-", self.link), Some(&pin));
+        let attached = self.relay.egress.attach(&pin, ifindex, Hook::Egress);
+        if let Err(error) = &attached {
+            tracing::debug!(link = self.link, %error, "probes are completed before they are sent");
+        }
+        self.state.has_egress = attached.is_ok();
+    }
+
+    /// A new interface. What an earlier daemon left there goes on in its mode, because trying another would reset the NIC.
+    fn begin(&mut self, ifindex: u32) {
+        self.modes = match self.wanted {
+            Datapath::Native => vec![Mode::Native],
+            Datapath::Generic => vec![Mode::Generic],
+            Datapath::Auto | Datapath::Socket => vec![Mode::Native, Mode::Generic],
+        };
+        self.repaired_at = None;
+        let left = self.modes.iter().find(|mode| self.relay.heartbeat.take_over(&self.pin(ifindex, **mode)));
+        let Some(mode) = left.copied() else { return self.attach_xdp(ifindex, None) };
+        self.detach_xdp(Some(&self.pin(ifindex, mode)));
+        self.state.mode = mode;
+        self.state.fallback =
+            (mode != self.modes[0]).then(|| "native: refused to a daemon before this one".to_owned());
+    }
+
+    fn maintain(&mut self, ifindex: u32, has_new_mtu: bool, symptom: Option<Symptom>) {
+        let mode = self.state.mode;
+        let is_best = self.modes.first() == Some(&mode);
+        if mode == Mode::Socket {
+            if !self.modes.is_empty() && Instant::now() >= self.retry_at {
+                self.attach_xdp(ifindex, None);
+            }
+        } else if !self.relay.heartbeat.take_over(&self.pin(ifindex, mode)) {
+            self.repair(ifindex, "the XDP program was detached", false);
+        } else if has_new_mtu && (mode == Mode::Native || !is_best) {
+            // Drivers check the MTU only when a program is attached, and vmxnet3 loses its program with the change.
+            self.repair(ifindex, "the MTU has changed", false);
+        } else if let Some(symptom) = symptom {
+            self.treat(ifindex, symptom);
+        }
+    }
+
+    fn treat(&mut self, ifindex: u32, symptom: Symptom) {
+        let is_within = |time| self.repaired_at.is_some_and(|at: Instant| at.elapsed() < time);
+        let (why, is_hopeless) = match symptom {
+            Symptom::NotReceiving => ("XDP does not receive the heartbeats", is_within(RELAPSE)),
+            Symptom::AnswersLost => ("the answers of XDP do not reach the peers", true),
+        };
+        let is_forced = self.wanted != Datapath::Auto;
+        if is_forced && is_hopeless && is_within(FORCED_PAUSE) {
+            return;
+        }
+        self.repair(ifindex, why, is_hopeless && !is_forced);
+        self.repaired_at = Some(Instant::now());
+    }
+
+    /// Attaches anew, if `gives_up` in a lesser mode. Replacing the program would not reach the driver.
+    fn repair(&mut self, ifindex: u32, why: &str, gives_up: bool) {
+        let before = self.state.mode;
+        if gives_up {
+            self.modes.retain(|mode| before == Mode::Native && *mode != before);
+        }
+        let kept =
+            self.state.fallback.clone().filter(|_| self.wanted == Datapath::Auto && self.modes.len() < 2);
+        self.attach_xdp(ifindex, if gives_up { Some(format!("{}: {why}", before.name())) } else { kept });
+        let done = if self.state.mode == before { "attached again" } else { "changed to" };
+        let text = format!("{why}; {done}: {}", self.state.mode.name());
+        self.state.repairs = (self.state.repairs.0 + 1, text);
+    }
+
+    /// Tries the modes in turn. `reason` says why a better one is not among them.
+    fn attach_xdp(&mut self, ifindex: u32, reason: Option<String>) {
+        self.detach_xdp(None);
+        let mut refusals: Vec<String> = reason.into_iter().collect();
+        self.state.mode = Mode::Socket;
+        for mode in &self.modes {
+            let hook = if *mode == Mode::Native { Hook::XdpNative } else { Hook::XdpGeneric };
+            match self.relay.heartbeat.attach(&self.pin(ifindex, *mode), ifindex, hook) {
+                Ok(()) => {
+                    self.state.mode = *mode;
+                    break;
+                }
+                Err(error) if matches!(error.raw_os_error(), Some(libc::EBUSY | libc::EEXIST)) => {
+                    // Generic XDP is refused in the same way, unless the other program is only on a bond's member.
+                    refusals.retain(|refusal| refusal != TAKEN);
+                    refusals.push(TAKEN.to_owned());
+                }
+                Err(error) => refusals.push(format!("{}: {error}", mode.name())),
+            }
+        }
+        self.retry_at = Instant::now() + RETRY;
+        self.state.fallback = (!refusals.is_empty()).then(|| refusals.join("; "));
+    }
+
+    fn detach_xdp(&self, kept: Option<&str>) {
+        self.relay.heartbeat.detach(&format!("xdp-{}-", self.link), kept);
+    }
+
+    fn pin(&self, ifindex: u32, mode: Mode) -> String {
+        format!("xdp-{}-{ifindex}-{}", self.link, mode.name())
+    }
+}

@@ -1,0 +1,172 @@
+//! A snapshot of this machine's interfaces and addresses, and the searches in it.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use ipnet::IpNet;
+use rtnetlink::packet_core::{NLM_F_DUMP, NlasIterator};
+use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_route::link::LinkMessage;
+
+use crate::address::netlink::{Netlink, NetlinkError};
+
+/// The netlink header and `struct ifinfomsg`, and where that has the type and the index.
+const HEADER_BYTES: usize = 16 + 16;
+const TYPE_AT: usize = 18;
+const INDEX_AT: usize = 20;
+/// Attempts to list the interfaces; a change during one spoils it.
+const READ_TRIES: usize = 20;
+/// Attributes of linux/if_link.h.
+const IFLA_IFNAME: u16 = 3;
+const IFLA_MTU: u16 = 4;
+const IFLA_MASTER: u16 = 10;
+const IFLA_LINKINFO: u16 = 18;
+const IFLA_INFO_KIND: u16 = 1;
+
+/// One interface.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Interface {
+    pub(super) ifindex: u32,
+    pub(super) name: String,
+    pub(super) mtu: u32,
+    /// The bond or bridge that it is a member of.
+    pub(super) master: Option<u32>,
+    pub(super) is_ethernet: bool,
+    /// A loopback or dummy interface: it holds addresses, and no packet leaves by it.
+    pub(super) is_local: bool,
+}
+
+/// All interfaces and addresses at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Interfaces {
+    pub(super) all: Vec<Interface>,
+    /// Each address with its prefix, and the index of its interface.
+    pub(super) addresses: Vec<(IpNet, u32)>,
+}
+
+impl Interfaces {
+    pub(super) fn read() -> Result<Self, NetlinkError> {
+        (1..READ_TRIES).fold(Self::read_once(), |read, _| read.or_else(|_| Self::read_once()))
+    }
+
+    fn read_once() -> Result<Self, NetlinkError> {
+        let (mut netlink, mut all) = (Netlink::open()?, Vec::new());
+        let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
+        let is_whole = netlink.exchange(request, NLM_F_DUMP, |bytes| {
+            all.extend(parse(bytes));
+            Ok(())
+        })?;
+        if !is_whole {
+            return Err(NetlinkError::Unanswered("interfaces changed while they were listed".to_owned()));
+        }
+        let addresses = netlink.addresses()?.into_iter();
+        let addresses =
+            addresses.filter_map(|it| Some((IpNet::new(it.address, it.prefix_len).ok()?, it.ifindex)));
+        Ok(Self { all, addresses: addresses.collect() })
+    }
+
+    pub(super) fn by_index(&self, ifindex: u32) -> Option<&Interface> {
+        self.all.iter().find(|interface| interface.ifindex == ifindex)
+    }
+
+    /// The interfaces that have this address, each with the address's network there.
+    pub(super) fn holders(&self, address: IpAddr) -> impl Iterator<Item = (&Interface, IpNet)> {
+        // All of 127.0.0.0/8 is local.
+        let has_it =
+            move |net: &IpNet| net.addr() == address || address.is_loopback() && net.contains(&address);
+        let found = self.addresses.iter().filter(move |(net, _)| has_it(net));
+        found.filter_map(|(net, ifindex)| Some((self.by_index(*ifindex)?, *net)))
+    }
+
+    /// The name of the interface for a floating IP that names none: the one with the smallest network that contains it.
+    ///
+    /// # Errors
+    /// No interface is in such a network.
+    pub fn for_address(&self, address: IpAddr) -> Result<&str, String> {
+        let networks =
+            self.addresses.iter().filter(|(net, _)| net.addr() != address && net.contains(&address));
+        let candidates =
+            networks.filter_map(|(net, ifindex)| Some((net.prefix_len(), self.by_index(*ifindex)?)));
+        let best = candidates
+            .filter(|(_, interface)| !interface.is_local)
+            .max_by_key(|(prefix_len, interface)| (*prefix_len, std::cmp::Reverse(interface.ifindex)));
+        best.map(|(_, interface)| interface.name.as_str())
+            .ok_or_else(|| format!("no interface is in the network of {address}"))
+    }
+}
+
+/// Reads the few attributes that matter by hand: a full parse fails on attributes that a newer kernel has changed.
+fn parse(message: &[u8]) -> Option<Interface> {
+    let number = |bytes: &[u8]| bytes.first_chunk().copied().map(u32::from_ne_bytes);
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned();
+    let kind = u16::from_ne_bytes(*message.get(TYPE_AT..)?.first_chunk()?);
+    let mut interface = Interface {
+        ifindex: number(message.get(INDEX_AT..)?)?,
+        is_ethernet: kind == libc::ARPHRD_ETHER,
+        is_local: kind == libc::ARPHRD_LOOPBACK,
+        ..Interface::default()
+    };
+    for attribute in NlasIterator::new(message.get(HEADER_BYTES..)?).map_while(Result::ok) {
+        match attribute.kind() {
+            IFLA_IFNAME => interface.name = text(attribute.value()),
+            IFLA_MTU => interface.mtu = number(attribute.value())?,
+            IFLA_MASTER => interface.master = number(attribute.value()),
+            IFLA_LINKINFO => {
+                let mut nested = NlasIterator::new(attribute.value()).map_while(Result::ok);
+                interface.is_local |=
+                    nested.any(|it| it.kind() == IFLA_INFO_KIND && text(it.value()) == "dummy");
+            }
+            _ => {}
+        }
+    }
+    Some(interface)
+}
+
+/// The newest snapshot, for any thread.
+#[derive(Clone, Debug, Default)]
+pub struct InterfaceTable(pub(super) Arc<ArcSwap<Interfaces>>);
+
+impl InterfaceTable {
+    /// The interface of a floating IP: the configured one, or else the one in its network.
+    ///
+    /// # Errors
+    /// None is configured, and none is in its network.
+    pub fn choose(&self, configured: Option<&str>, address: IpAddr) -> Result<String, String> {
+        match configured.filter(|name| !name.is_empty()) {
+            Some(name) => Ok(name.to_owned()),
+            None => self.0.load().for_address(address).map(str::to_owned),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_loopback_interface_is_read() {
+        let interfaces = Interfaces::read().expect("netlink");
+        let (lo, network) = interfaces.holders([127, 0, 0, 7].into()).next().expect("a holder");
+        assert!(lo.name == "lo" && lo.is_local && !lo.is_ethernet && lo.mtu >= 1500, "{lo:?}");
+        assert_eq!(network.prefix_len(), 8);
+    }
+
+    #[test]
+    fn a_floating_ip_goes_to_the_smallest_network_around_it() {
+        let interface =
+            |ifindex, name: &str| Interface { ifindex, name: name.to_owned(), ..Interface::default() };
+        let dummy = Interface { is_local: true, ..interface(4, "dummy0") };
+        let addresses = [("10.0.0.1/8", 2), ("10.1.0.1/16", 3), ("10.1.2.1/24", 4), ("192.0.2.9/24", 2)];
+        let interfaces = Interfaces {
+            all: vec![interface(2, "wide"), interface(3, "narrow"), dummy],
+            addresses: addresses.map(|(net, ifindex)| (net.parse().expect("a network"), ifindex)).to_vec(),
+        };
+        assert_eq!(interfaces.for_address([10, 1, 2, 9].into()), Ok("narrow"));
+        assert_eq!(interfaces.for_address([10, 2, 0, 9].into()), Ok("wide"));
+        assert!(
+            interfaces.for_address([192, 0, 2, 9].into()).is_err(),
+            "a leftover of itself proves nothing"
+        );
+    }
+}

@@ -1,0 +1,184 @@
+//! One link's addresses, interface and sockets, from the configuration and the present state of the machine.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use ringbeat_config::{Config, Link, NodeAddress};
+
+use super::interfaces::{Interface, Interfaces};
+use super::resolver::{HostAnswers, is_local};
+use super::{BoundInterface, LinkBinding, LinkPath};
+use crate::sockets::{LinkSockets, SocketError};
+use crate::sys::socket::interface_index;
+
+/// A link of the configuration, and the sockets that it has now.
+pub(super) struct LinkSetup {
+    link: Link,
+    own: NodeAddress,
+    peers: Vec<(u8, NodeAddress)>,
+    /// The interface that was found last.
+    ifindex: Option<u32>,
+    /// The sockets, and the address that they are bound to on that interface.
+    sockets: Option<(IpAddr, Arc<LinkSockets>)>,
+}
+
+impl LinkSetup {
+    pub(super) fn new(config: &Config, index: usize) -> Self {
+        let others = config.nodes().iter().filter(|node| node.id() != config.own().id());
+        Self {
+            link: config.links()[index].clone(),
+            own: config.own().address_on(index).clone(),
+            peers: others.map(|node| (node.slot(), node.address_on(index).clone())).collect(),
+            ifindex: None,
+            sockets: None,
+        }
+    }
+
+    pub(super) const fn ifindex(&self) -> Option<u32> {
+        self.ifindex
+    }
+
+    /// Finds the interface and opens the sockets. `taken` are the interfaces of other links, with their ids. The error is
+    /// one that waiting for the network will not mend.
+    pub(super) fn update(
+        &mut self,
+        interfaces: &Interfaces,
+        answers: &HostAnswers,
+        taken: &[(u32, u8)],
+    ) -> (LinkBinding, Option<SocketError>) {
+        let own = self.resolve(&self.own, answers);
+        let interface = self.locate(interfaces, own.as_ref().ok().copied(), taken);
+        let ifindex = interface.as_ref().ok().map(|interface| interface.ifindex);
+        let has_moved = std::mem::replace(&mut self.ifindex, ifindex) != ifindex;
+        self.sockets.take_if(|(bound, _)| has_moved || own.as_ref() != Ok(bound));
+        let mut binding = LinkBinding {
+            interface: interface
+                .as_ref()
+                .ok()
+                .map(|it| BoundInterface { name: it.name.clone(), ifindex: it.ifindex }),
+            ..LinkBinding::default()
+        };
+        let (own, interface) = match own.and_then(|own| Ok((own, interface?))) {
+            Ok(found) => found,
+            Err(fault) => return (LinkBinding { fault: Some(fault), ..binding }, None),
+        };
+        let is_routed = interface.is_local && self.link.interface().is_none();
+        let mut path = LinkPath {
+            id: self.link.id(),
+            interface: binding.interface.clone().filter(|_| !is_routed),
+            own,
+            peers: Vec::new(),
+        };
+        for (slot, address) in &self.peers {
+            match self.resolve(address, answers) {
+                Ok(address) => path.peers.push((*slot, address)),
+                Err(why) => binding.unresolved.push(why),
+            }
+        }
+        let mut lasting = None;
+        match interfaces.holders(own).next() {
+            // Sockets that are bound to it work again when it is back.
+            None => binding.fault = Some(format!("no interface has the address {own}")),
+            Some((_, network)) if self.sockets.is_none() => {
+                let network = self.link.network().unwrap_or(network);
+                match LinkSockets::open(&path, network, SocketAddr::new(own, self.link.port())) {
+                    Ok(sockets) => self.sockets = Some((own, Arc::new(sockets))),
+                    Err(error) => {
+                        binding.fault = Some(error.to_string());
+                        lasting = Some(error).filter(|error| !error.is_of_network());
+                    }
+                }
+            }
+            Some(_) => {}
+        }
+        if let Some((_, sockets)) = &self.sockets {
+            sockets.set_peers(&path.peers);
+            (binding.path, binding.sockets) = (Some(path), Some(Arc::clone(sockets)));
+        }
+        (binding, lasting)
+    }
+
+    /// The configured interface; else the one with the own address, so that renaming it does no harm; else the last one.
+    fn locate<'a>(
+        &self,
+        interfaces: &'a Interfaces,
+        own: Option<IpAddr>,
+        taken: &[(u32, u8)],
+    ) -> Result<&'a Interface, String> {
+        let named = self.link.interface().and_then(|name| interfaces.by_index(interface_index(name).ok()?));
+        let holders = own.into_iter().flat_map(|own| interfaces.holders(own)).map(|(interface, _)| interface);
+        // An address can be on several interfaces, as on a tunnel and on the loopback interface.
+        let holder = || holders.min_by_key(|it| (Some(it.ifindex) != self.ifindex, it.is_local));
+        let found = named.or_else(holder).or_else(|| interfaces.by_index(self.ifindex?));
+        let interface = found.ok_or_else(|| match (self.link.interface(), own) {
+            (None, Some(own)) => format!("no interface has the address {own}"),
+            _ => "no such interface".to_owned(),
+        })?;
+        match taken.iter().find(|(ifindex, _)| *ifindex == interface.ifindex && !interface.is_local) {
+            Some((_, other)) => {
+                Err(format!("link {other} uses {} already; each link needs its own", interface.name))
+            }
+            None => Ok(interface),
+        }
+    }
+
+    /// Of a host name's addresses, the lowest that suits the link: every node has to choose the same.
+    fn resolve(&self, address: &NodeAddress, answers: &HostAnswers) -> Result<IpAddr, String> {
+        let name = match address {
+            NodeAddress::Ip(address) => return Ok(*address),
+            NodeAddress::Host(name) => name,
+        };
+        let found = answers.get(name).ok_or_else(|| format!("the host name {name} has not been resolved"))?;
+        let is_ipv4 = self.is_ipv4(answers);
+        let suits = |address: &&IpAddr| match self.link.network() {
+            Some(network) => network.contains(*address),
+            None => address.is_ipv4() == is_ipv4 && (self.peers.is_empty() || !is_local(address)),
+        };
+        found.iter().find(suits).copied().ok_or_else(|| {
+            let found: Vec<String> = found.iter().map(ToString::to_string).collect();
+            format!(
+                "{name} resolves to {}, which this link cannot use; correct DNS or /etc/hosts",
+                found.join(", ")
+            )
+        })
+    }
+
+    /// The IP version of the addresses that the file gives. Without any: 4, unless the names have only IPv6 addresses.
+    fn is_ipv4(&self, answers: &HostAnswers) -> bool {
+        let all = || self.peers.iter().map(|(_, address)| address).chain([&self.own]);
+        if let Some(given) = all().find_map(NodeAddress::ip).or(self.link.mcastaddr()) {
+            return given.is_ipv4();
+        }
+        let found = all().filter_map(|name| answers.get(&name.to_string())).flatten();
+        found.filter(|address| !is_local(address)).min().is_none_or(IpAddr::is_ipv4)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn own_address(link: &str, own: &[&str], peer: &[&str]) -> Result<String, String> {
+        let text = format!(
+            "[cluster]\nname = \"t\"\n[[link]]\nid = 0\n{link}\n[[node]]\nid = 1\nname = \"a\"\naddresses = [\"a\"]\n\
+             [[node]]\nid = 2\nname = \"b\"\naddresses = [\"b\"]\n"
+        );
+        let setup = LinkSetup::new(&Config::parse(&text, "t.toml", Some("a")).expect("a good file"), 0);
+        let parsed = |all: &[&str]| all.iter().map(|it| it.parse().expect("an address")).collect();
+        let answers = HostAnswers::from([("a".to_owned(), parsed(own)), ("b".to_owned(), parsed(peer))]);
+        setup.resolve(&setup.own, &answers).map(|address| address.to_string())
+    }
+
+    #[test]
+    fn a_host_name_gives_the_address_that_suits_the_link() {
+        let own = ["127.0.1.1", "192.0.2.1", "198.51.100.1", "2001:db8::1"];
+        assert_eq!(own_address("", &own, &["192.0.2.2"]).as_deref(), Ok("192.0.2.1"));
+        assert_eq!(own_address("network = \"198.51.100.0/24\"", &own, &[]).as_deref(), Ok("198.51.100.1"));
+        assert_eq!(
+            own_address("", &["127.0.1.1", "2001:db8::1"], &["2001:db8::2"]).as_deref(),
+            Ok("2001:db8::1")
+        );
+        let refused = own_address("", &["127.0.1.1"], &["192.0.2.2"]).expect_err("peers cannot reach that");
+        assert!(refused.contains("a resolves to 127.0.1.1"), "{refused}");
+    }
+}

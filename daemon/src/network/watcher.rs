@@ -1,0 +1,213 @@
+//! The network thread: updates all links whenever the kernel, the resolver or the main loop reports something.
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+use arc_swap::ArcSwap;
+use ringbeat_config::{Config, Datapath};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+
+use super::datapath::LinkDatapath;
+use super::interfaces::{InterfaceTable, Interfaces};
+use super::link::LinkSetup;
+use super::resolver::HostResolver;
+use super::{DatapathState, LinkBinding, Network, SharedLink};
+use crate::address::netlink::GROUPS_ADDRESS;
+use crate::carrier::{Carrier, GROUP_LINK, GROUP_TC};
+use crate::exit::{Exit, Refusal};
+use crate::plane::link_table::LinkTable;
+use crate::plane::relay::FrameRelay;
+use crate::plane::{KernelPlane, Mode, PlaneLink};
+use crate::sockets::SocketError;
+use crate::sys::clock::timespec;
+
+/// Between two updates without a report, in ns.
+const UPDATE_NS: u64 = 1_000_000_000;
+/// Changes come in bursts. The pause also keeps this thread from the RTNL lock while a floating IP is being taken over.
+const SETTLE: Duration = Duration::from_millis(20);
+
+struct WatchedLink {
+    setup: LinkSetup,
+    /// None without the kernel plane.
+    datapath: Option<LinkDatapath>,
+    shared: Arc<SharedLink>,
+}
+
+/// Keeps the bindings of all links up to date.
+pub struct NetworkWatcher {
+    links: Vec<WatchedLink>,
+    interfaces: InterfaceTable,
+    resolver: HostResolver,
+    kernel: Option<(Arc<FrameRelay>, Arc<LinkTable>)>,
+    /// Why there is no kernel plane.
+    socket_reason: Option<String>,
+    notes: Option<Carrier>,
+    nudge: Arc<OwnedFd>,
+    /// The main loop's.
+    wake: Arc<OwnedFd>,
+    realtime: bool,
+}
+
+impl NetworkWatcher {
+    /// Opens the sockets of the links that are there. Refuses a port that is in use.
+    pub fn open(config: &Config, wake: Arc<OwnedFd>) -> Result<Self, Refusal> {
+        let failed = |error: &dyn std::error::Error| {
+            Refusal::because(Exit::Failed, format!("cannot list interfaces: {error}"))
+        };
+        // Before the first snapshot, so that no later change is missed.
+        let notes = Carrier::listen_to(GROUP_LINK | GROUPS_ADDRESS | GROUP_TC).ok();
+        let interfaces = Interfaces::read().map_err(|error| failed(&error))?;
+        let interfaces = InterfaceTable(Arc::new(ArcSwap::from_pointee(interfaces)));
+        let nudge =
+            eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(|error| failed(&error))?;
+        let mut watcher = Self {
+            links: (0..config.links().len()).map(|index| WatchedLink::new(config, index)).collect(),
+            interfaces,
+            resolver: HostResolver::open(config),
+            kernel: None,
+            socket_reason: None,
+            notes,
+            nudge: Arc::new(nudge),
+            wake,
+            realtime: config.cluster().realtime(),
+        };
+        match watcher.update() {
+            Some(error) => Err(Refusal::new(Exit::Interface, &error)),
+            None => Ok(watcher),
+        }
+    }
+
+    /// The other threads' view of it.
+    pub fn network(&self) -> Network {
+        let links = self.links.iter().map(|link| Arc::clone(&link.shared)).collect();
+        Network { links, interfaces: self.interfaces.clone(), nudge: Arc::clone(&self.nudge) }
+    }
+
+    /// Attaches the kernel programs to the links that are there.
+    ///
+    /// # Errors
+    /// The configuration forces a mode that one of them cannot have.
+    pub fn use_kernel(&mut self, plane: &KernelPlane, wanted: Datapath) -> Result<(), String> {
+        for link in &mut self.links {
+            link.datapath = Some(LinkDatapath::new(link.shared.plane.id, wanted, Arc::clone(plane.relay())));
+        }
+        self.kernel = Some((Arc::clone(plane.relay()), Arc::clone(plane.link_table())));
+        self.update();
+        self.links.iter().filter(|_| wanted != Datapath::Auto).try_for_each(|link| {
+            let binding = link.shared.binding();
+            match (&binding.interface, &binding.datapath) {
+                (Some(interface), DatapathState { mode: Mode::Socket, fallback: Some(why), .. }) => {
+                    Err(format!("link {} on {}: {why}", link.shared.plane.id, interface.name))
+                }
+                _ => Ok(()),
+            }
+        })
+    }
+
+    /// Notes why all links use sockets.
+    pub fn use_sockets(&mut self, why: String) {
+        self.socket_reason = Some(why);
+        self.update();
+    }
+
+    /// Starts the threads.
+    pub fn start(mut self) -> io::Result<()> {
+        self.resolver.start(Arc::clone(&self.nudge))?;
+        self.tell_relay();
+        let run = move || {
+            loop {
+                self.wait();
+                self.update();
+                self.tell_relay();
+            }
+        };
+        thread::Builder::new().name("ringbeat-network".to_owned()).spawn(run).map(drop)
+    }
+
+    /// Sleeps until an update is due, and renews the snapshot if it may be out of date.
+    fn wait(&self) {
+        let mut fds = vec![PollFd::new(&self.nudge, PollFlags::IN)];
+        fds.extend(self.notes.iter().map(|notes| PollFd::from_borrowed_fd(notes.fd(), PollFlags::IN)));
+        let _ = poll(&mut fds, Some(&timespec(UPDATE_NS)));
+        thread::sleep(SETTLE);
+        let _ = rustix::io::read(&*self.nudge, &mut [0; 8]);
+        if self.notes.as_ref().is_none_or(Carrier::drain) {
+            match Interfaces::read() {
+                Ok(interfaces) => self.interfaces.0.store(Arc::new(interfaces)),
+                Err(error) => tracing::warn!(%error, "cannot list interfaces; links keep those they have"),
+            }
+        }
+    }
+
+    /// Updates every link. Returns an error of a socket that waiting will not mend.
+    fn update(&mut self) -> Option<SocketError> {
+        let (interfaces, answers) = (self.interfaces.0.load_full(), self.resolver.answers().clone());
+        let (mut lasting, mut lower) = (None, Vec::new());
+        for index in 0..self.links.len() {
+            let others = self.links.iter().enumerate().filter(|(other, _)| *other != index);
+            let taken: Vec<(u32, u8)> =
+                others.filter_map(|(_, link)| Some((link.setup.ifindex()?, link.shared.plane.id))).collect();
+            let link = &mut self.links[index];
+            let (mut binding, error) = link.setup.update(&interfaces, &answers, &taken);
+            lasting = lasting.or(error);
+            binding.datapath = DatapathState::socket(self.socket_reason.clone());
+            if let (Some(datapath), Some((_, table))) = (&mut link.datapath, &self.kernel) {
+                let interface = link.setup.ifindex().and_then(|ifindex| interfaces.by_index(ifindex));
+                let ifindex = interface.map_or(0, |interface| interface.ifindex);
+                table.set_interface(link.shared.plane.id, ifindex);
+                binding.datapath = datapath.update(interface, link.shared.take_symptom());
+                if binding.datapath.mode == Mode::Native {
+                    let members = interfaces.all.iter().filter(|member| member.master == Some(ifindex));
+                    lower.extend(members.map(|member| (member.ifindex, ifindex)));
+                }
+            }
+            if link.publish(binding) {
+                super::wake(&self.wake);
+            }
+        }
+        if let Some(Err(error)) = self.kernel.as_ref().map(|(_, table)| table.set_lower(&lower)) {
+            tracing::debug!(%error, "bond members cannot be named; the self-check will fall back");
+        }
+        lasting
+    }
+
+    fn tell_relay(&self) {
+        if let Some((relay, _)) = &self.kernel
+            && let Err(error) = relay.follow(&self.network().links, &self.wake, self.realtime)
+        {
+            tracing::debug!(%error, "the main loop reads the links without XDP");
+        }
+    }
+}
+
+impl WatchedLink {
+    fn new(config: &Config, index: usize) -> Self {
+        let link = &config.links()[index];
+        let plane = PlaneLink {
+            id: link.id(),
+            port: link.port(),
+            interval_ns: link.interval_ns(),
+            deadline_ns: link.deadline_ns(),
+        };
+        let shared = SharedLink { plane, binding: ArcSwap::default(), symptoms: Default::default() };
+        Self { setup: LinkSetup::new(config, index), datapath: None, shared: Arc::new(shared) }
+    }
+
+    /// Publishes the binding if it differs from the last one; true if so.
+    fn publish(&self, new: LinkBinding) -> bool {
+        let old = self.shared.binding();
+        let is_same = (&old.interface, &old.path, &old.datapath, &old.fault, &old.unresolved)
+            == (&new.interface, &new.path, &new.datapath, &new.fault, &new.unresolved)
+            && old.sockets.as_ref().map(Arc::as_ptr) == new.sockets.as_ref().map(Arc::as_ptr);
+        if !is_same {
+            // What was seen meanwhile is about the datapath before.
+            if old.datapath != new.datapath {
+                self.shared.take_symptom();
+            }
+            self.shared.binding.store(Arc::new(new));
+        }
+        !is_same
+    }
+}

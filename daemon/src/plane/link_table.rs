@@ -1,0 +1,72 @@
+//! The maps that tell the kernel programs which interface and port each link has.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, PoisonError};
+
+use aya::maps::{HashMap, MapData, MapError};
+use ringbeat_common::limits::LINKS_MAX;
+use ringbeat_common::maps::Link;
+
+use super::PlaneLink;
+use crate::sys::mapped::Mapped;
+
+/// The interface is the lower half of an entry's first word, and the port the upper.
+const IFINDEX_BITS: u64 = u32::MAX as u64;
+
+/// `LINKS` and `LOWER`. The main loop writes ports and deadlines, and the network thread the interfaces.
+pub struct LinkTable {
+    links: Mapped<Link>,
+    lower: Mutex<HashMap<MapData, u32, u32>>,
+}
+
+impl LinkTable {
+    pub(super) const fn new(links: Mapped<Link>, lower: HashMap<MapData, u32, u32>) -> Self {
+        Self { links, lower: Mutex::new(lower) }
+    }
+
+    /// Whether it has exactly these links, on whatever interfaces.
+    pub(super) fn has(&self, links: &[PlaneLink]) -> bool {
+        (0..LINKS_MAX).all(|id| {
+            let there = self.links.copy(id);
+            (u64::from(there.port), there.deadline_ns) == entry(links, id)
+        })
+    }
+
+    /// Writes ports and deadlines, while the plane is closed.
+    pub(super) fn configure(&self, links: &[PlaneLink]) {
+        for id in 0..LINKS_MAX {
+            let (port, deadline_ns) = entry(links, id);
+            self.update(id, |word| if port == 0 { 0 } else { word & IFINDEX_BITS | port << 32 });
+            self.links.word(id, std::mem::offset_of!(Link, deadline_ns)).store(deadline_ns, Ordering::SeqCst);
+        }
+    }
+
+    /// Sets a link's interface; 0 for none.
+    pub fn set_interface(&self, link: u8, ifindex: u32) {
+        self.update(usize::from(link), |word| word & !IFINDEX_BITS | u64::from(ifindex));
+    }
+
+    /// Sets all lower interfaces, each with the link's interface above it.
+    pub fn set_lower(&self, wanted: &[(u32, u32)]) -> Result<(), MapError> {
+        let mut map = self.lower.lock().unwrap_or_else(PoisonError::into_inner);
+        let there: Vec<(u32, u32)> = map.iter().collect::<Result<_, _>>()?;
+        there.iter().filter(|old| !wanted.contains(old)).try_for_each(|(lower, _)| map.remove(lower))?;
+        wanted
+            .iter()
+            .filter(|new| !there.contains(new))
+            .try_for_each(|(lower, upper)| map.insert(lower, upper, 0))
+    }
+
+    fn update(&self, id: usize, change: impl Fn(u64) -> u64) {
+        let _ = self
+            .links
+            .word(id, 0)
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |word| Some(change(word)));
+    }
+}
+
+/// Port and deadline of the link with this id; zeros if there is none.
+fn entry(links: &[PlaneLink], id: usize) -> (u64, u64) {
+    let link = links.iter().find(|link| usize::from(link.id) == id);
+    link.map_or((0, 0), |link| (link.port.into(), link.deadline_ns))
+}

@@ -1,0 +1,167 @@
+//! Chooses the heartbeat plane: the kernel's programs where they load, else sockets, behind the gates if those load.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use ringbeat_common::limits::SHUT_GATE;
+use ringbeat_common::maps::Desired;
+use ringbeat_config::{Config, Datapath, Service};
+use ringbeat_control::Realtime;
+
+use super::{clear_addresses, leased, no_gated_services};
+use crate::address::Actions;
+use crate::exit::{Exit, Refusal};
+use crate::network::NetworkWatcher;
+use crate::plane::features::{Feature, KernelSupport};
+use crate::plane::load::{self, LoadError, Loaded, chain};
+use crate::plane::pins::{BPFFS, PinError, Pins};
+use crate::plane::{Identity, KernelGates, KernelPlane, Plane, PlaneLink, SocketPlane};
+use crate::probe::Book;
+use crate::scheduling;
+
+/// What the choice needs.
+pub(super) struct PlaneSetup<'a> {
+    pub(super) config: &'a Config,
+    pub(super) identity: Identity,
+    /// Versions of the configuration whose graceful restart this daemon may complete, too.
+    pub(super) before: &'a [u32],
+    pub(super) links: &'a [PlaneLink],
+    pub(super) watcher: &'a mut NetworkWatcher,
+    pub(super) book: &'a Arc<Book>,
+    pub(super) granted: &'a Arc<Mutex<Realtime>>,
+    pub(super) actions: Option<&'a Actions>,
+    pub(super) warnings: &'a mut Vec<String>,
+}
+
+/// The closed plane.
+pub(super) struct ChosenPlane {
+    pub(super) plane: Plane,
+    pub(super) pins: Option<Pins>,
+    /// Whether the lease's table is that of an earlier daemon.
+    pub(super) has_promises: bool,
+    pub(super) support: KernelSupport,
+}
+
+impl PlaneSetup<'_> {
+    pub(super) fn choose(mut self) -> Result<ChosenPlane, Refusal> {
+        let wanted = self.config.cluster().datapath();
+        let pins = self.pins()?;
+        let has_promises = pins.as_ref().is_ok_and(Pins::have_promises);
+        // Before the gates get other addresses: one that is on an interface must not lose its own.
+        let former = leased(self.config)?;
+        let loaded = load::object().and_then(|object| Loaded::new(object, pins.as_ref().ok()));
+        let opened =
+            loaded.and_then(|it| KernelGates::new(it, pins.as_ref().ok(), wanted != Datapath::Socket));
+        let (gates, mut support) = match opened {
+            Ok(opened) => opened,
+            Err(error) => return self.without_gates(&former, KernelSupport::none(&chain(&error))),
+        };
+        support.note(Feature::Pins, pins.clone());
+        if let Err(why) = &pins {
+            tracing::warn!("{why}");
+            self.warnings
+                .push(format!("{why}; a killed daemon is seen as silence, and no floating IP is held"));
+        }
+        let (pins, is_new) = (pins.ok(), !has_promises && former.is_empty());
+        let plane = if wanted != Datapath::Socket && support.has_heartbeats().is_ok() {
+            let plane = KernelPlane::new(gates, self.identity, self.before, self.links);
+            let mut plane = plane.map_err(|error| Refusal::new(Exit::Failed, &error))?;
+            if let Err(why) = self.watcher.use_kernel(&plane, wanted) {
+                self.remove_former(&former)?;
+                return Err(Refusal::because(Exit::Datapath, why));
+            }
+            let is_adopted = plane.adopted().is_some();
+            self.take_gates(&mut plane.gates, &former, is_adopted, pins.as_ref().filter(|_| is_new))?;
+            Plane::Kernel(Box::new(plane))
+        } else if pins.is_some() && matches!(wanted, Datapath::Auto | Datapath::Socket) {
+            let mut gates = gates;
+            self.take_gates(&mut gates, &former, false, pins.as_ref().filter(|_| is_new))?;
+            self.sockets(Some(gates), &support)?
+        } else {
+            drop(gates);
+            return self.without_gates(&former, support);
+        };
+        Ok(ChosenPlane { plane, pins, has_promises, support })
+    }
+
+    /// The folder of the pins, or why there is none. Pins of another version are refused, unless sockets are asked for.
+    fn pins(&self) -> Result<Result<Pins, String>, Refusal> {
+        match Pins::open(Path::new(BPFFS), self.config.cluster().name()) {
+            Err(error @ (PinError::Abi { .. } | PinError::Layout { .. } | PinError::Owner { .. }))
+                if self.config.cluster().datapath() != Datapath::Socket && load::object().is_ok() =>
+            {
+                Err(Refusal::new(Exit::Pins, &error))
+            }
+            opened => Ok(opened.map_err(|error| format!("nothing is pinned: {}", chain(&error)))),
+        }
+    }
+
+    /// Removes the addresses that an earlier daemon left, except in a graceful restart, and names those of this one.
+    fn take_gates(
+        &self,
+        gates: &mut KernelGates,
+        former: &[IpAddr],
+        is_adopted: bool,
+        new_pins: Option<&Pins>,
+    ) -> Result<(), Refusal> {
+        let held = gates.desired().held().into_iter().map(|(address, desired)| (address, desired.ifindex()));
+        let held: Option<Vec<(IpAddr, u32)>> = is_adopted.then(|| held.collect());
+        // If that fails an earlier daemon's pins stay, with closed gates. New ones go: they would say that nothing was promised.
+        clear_addresses(self.actions, former, held.clone())
+            .inspect_err(|_| new_pins.into_iter().for_each(Pins::remove_all))?;
+        if !is_adopted {
+            // A graceful restart that is neither completed nor over has its gates open: none may stand for another address.
+            gates.lease().release();
+        }
+        let failed = |error: LoadError| Refusal::new(Exit::Failed, &error);
+        let own: Vec<IpAddr> = self.config.services().iter().map(Service::address).collect();
+        gates.lease_addresses(&own).map_err(failed)?;
+        let stays = |address: &IpAddr| held.iter().flatten().any(|(held, _)| held == address);
+        for address in gates.desired().all().into_iter().filter(|address| !stays(address)) {
+            // Sockets that are bound to it may have outlived it.
+            gates.point(address, Desired::new(SHUT_GATE, 0, 0)).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Nothing of an earlier daemon may answer beside sockets. Its gates go with its pins, so its addresses go first.
+    fn remove_former(&self, former: &[IpAddr]) -> Result<(), Refusal> {
+        no_gated_services(self.config)?;
+        clear_addresses(self.actions, former, None)?;
+        let _ = Pins::remove_home(Path::new(BPFFS), self.config.cluster().name());
+        Ok(())
+    }
+
+    fn without_gates(mut self, former: &[IpAddr], support: KernelSupport) -> Result<ChosenPlane, Refusal> {
+        self.remove_former(former)?;
+        if let (Datapath::Native | Datapath::Generic, Err(why)) =
+            (self.config.cluster().datapath(), support.has_heartbeats())
+        {
+            return Err(Refusal::because(Exit::Datapath, why));
+        }
+        let plane = self.sockets(None, &support)?;
+        if !self.config.services().is_empty() {
+            self.warnings.push("there is no gate: this node grants, and holds no address".to_owned());
+        }
+        Ok(ChosenPlane { plane, pins: None, has_promises: false, support })
+    }
+
+    fn sockets(&mut self, gates: Option<KernelGates>, support: &KernelSupport) -> Result<Plane, Refusal> {
+        let is_wanted = self.config.cluster().datapath() == Datapath::Socket;
+        let why = support.has_heartbeats().err().filter(|_| !is_wanted);
+        self.warnings
+            .extend(why.iter().map(|why| format!("plain sockets instead of the kernel plane: {why}")));
+        self.warnings.push("with plain sockets a killed daemon is seen as silence, not at once".to_owned());
+        let why = why.unwrap_or_else(|| "the configuration says so".to_owned());
+        tracing::warn!(%why, "no kernel plane: plain sockets serve all links");
+        self.watcher.use_sockets(why);
+        // It shares a lock with the main loop, and its work is what peers send: no SCHED_DEADLINE share would be right.
+        let enter = scheduling::enter_probe(self.config, self.granted, false);
+        let links = self.watcher.network().links;
+        let plane = SocketPlane::start(self.identity, gates, &links, Arc::clone(self.book), enter);
+        let plane =
+            plane.map_err(|error| Refusal::because(Exit::Failed, format!("no socket plane: {error}")))?;
+        Ok(Plane::Socket(Box::new(plane)))
+    }
+}
