@@ -157,6 +157,13 @@ pub(crate) enum Verb {
         /// The shell.
         shell: Shell,
     },
+    /// Write the man pages into a directory.
+    #[command(hide = true)]
+    Man {
+        /// Created if it does not exist.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -20,6 +20,7 @@ mod failure;
 mod fence;
 mod kernel;
 mod key;
+mod man;
 mod node;
 mod output;
 mod overview;

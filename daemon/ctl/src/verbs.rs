@@ -16,7 +16,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::simulate::failover;
-use crate::{attribute, constraint, cpg, desired, doctor, fence, key, node, render, resource, simulate};
+use crate::{attribute, constraint, cpg, desired, doctor, fence, key, man, node, render, resource, simulate};
 
 /// Does what is asked for.
 pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
@@ -98,6 +98,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Key { verb } => key::run(&arguments.config, cluster.socket, output, verb),
         Verb::Keygen { path } => keygen(output, path),
         Verb::Completions { shell } => completions(output, *shell),
+        Verb::Man { directory } => man::write_pages(directory),
     }
 }
 
