@@ -348,6 +348,17 @@ fn what_would_run_where() {
 }
 
 #[test]
+fn two_adds_make_one_group_in_their_order() {
+    let node = Node::new();
+    node.daemon();
+    node.says("resource add vip address address=10.0.0.9/24 interface=eth0 --group web");
+    node.says("resource add nginx systemd:nginx --group web");
+    let said = node.says("config show");
+    assert_eq!(said.matches("[[group]]").count(), 1, "{said}");
+    assert!(said.contains("name = \"web\"\nmembers = [\"vip\", \"nginx\"]"), "{said}");
+}
+
+#[test]
 fn a_witness_counts_for_those_who_are_left() {
     let node = Node::new();
     node.daemon_of(Company::Witness);
