@@ -14,6 +14,7 @@ use crate::fence::FenceCase;
 use crate::key::KeyVerb;
 use crate::node::NodeVerb;
 use crate::resource::ResourceVerb;
+use crate::setup::ClusterVerb;
 use crate::simulate::SimulateVerb;
 use crate::simulate::failover::Source;
 
@@ -40,6 +41,16 @@ pub(crate) struct Arguments {
 
     #[command(subcommand)]
     pub(crate) verb: Verb,
+}
+
+impl Arguments {
+    /// Applies `--output json` after `cluster setup`, where that option otherwise names a directory.
+    pub(crate) fn with_setup_format(mut self) -> Self {
+        if let Verb::Cluster { verb: ClusterVerb::Setup(options) } = &mut self.verb {
+            self.output = options.take_format().unwrap_or(self.output);
+        }
+        self
+    }
 }
 
 /// How to print.
@@ -131,6 +142,11 @@ pub(crate) enum Verb {
     Cpg {
         #[command(subcommand)]
         verb: CpgVerb,
+    },
+    /// Set up a new cluster.
+    Cluster {
+        #[command(subcommand)]
+        verb: ClusterVerb,
     },
     /// This node's configuration, and the cluster's desired state.
     Config {

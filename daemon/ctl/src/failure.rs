@@ -11,6 +11,7 @@ use serde::Serialize;
 use thiserror::Error;
 
 use crate::exit::Exit;
+use crate::setup::SetupError;
 
 /// Why the command did not do what was asked for.
 #[derive(Debug, Error)]
@@ -41,6 +42,9 @@ pub(crate) enum Failure {
     /// No key was made.
     #[error(transparent)]
     Key(#[from] KeyError),
+    /// `cluster setup` failed.
+    #[error(transparent)]
+    Setup(#[from] SetupError),
     /// A link that is not in the daemon's configuration.
     #[error("there is no link {id}")]
     NoSuchLink {
@@ -130,6 +134,7 @@ impl Failure {
             Self::Cpg(_) | Self::NotBack(_) => Exit::Error,
             Self::Config(_) | Self::Desired { .. } | Self::Unfit { .. } => Exit::BadConfig,
             Self::ReaderGone => Exit::Fine,
+            Self::Setup(error) => error.exit(),
             Self::Client(_)
             | Self::Alone { .. }
             | Self::Key(_)
@@ -187,6 +192,7 @@ impl Failure {
             Self::Cpg(_) => None,
             Self::Config(error) => Some(error.help()),
             Self::Key(error) => Some(error.help()),
+            Self::Setup(error) => Some(error.help.clone()),
             Self::NoSuchLink { known, .. } => {
                 let known = known.iter().map(u8::to_string).collect::<Vec<_>>().join(", ");
                 Some(format!("the links are: {known}"))
@@ -217,6 +223,7 @@ impl Failure {
             Self::NotBack(_) => "cpg.not_back",
             Self::Config(error) => error.code(),
             Self::Key(error) => error.code(),
+            Self::Setup(error) => error.code(),
             Self::NoSuchLink { .. } => "link.unknown",
             Self::NoSuchNode { .. } => "node.unknown",
             Self::NoSuchResource { .. } => "resource.unknown",

@@ -4,7 +4,8 @@
 //! `arguments` (what is wanted) → `verbs` (ask for it) → `render` (one module for each answer, pure) → `output`. What
 //! goes wrong is a `failure`, and each failure has one `exit` code.
 //!
-//! Deliberately not here: any decision, any access to kernel or network, and any state.
+//! Deliberately not here: any decision, any access to kernel or network, and any state. Only `setup` reaches other
+//! machines, through the user's ssh.
 
 #![forbid(unsafe_code)]
 
@@ -27,6 +28,7 @@ mod overview;
 mod render;
 mod resource;
 mod settings;
+mod setup;
 mod simulate;
 mod span;
 mod table;
@@ -41,7 +43,7 @@ use crate::exit::Exit;
 
 fn main() -> ExitCode {
     let arguments = match Arguments::try_parse() {
-        Ok(arguments) => arguments,
+        Ok(arguments) => arguments.with_setup_format(),
         Err(error) => {
             // Nobody left to read it is no reason for another code.
             let _ = error.print();

@@ -48,6 +48,16 @@ impl Output {
         }
     }
 
+    /// Prints a step of a long task. With JSON it goes to the standard error, and only if that is a terminal. A closed
+    /// output is ignored, so that it cannot stop the task half way.
+    pub(crate) fn narrate(self, render: impl FnOnce(Screen) -> String) {
+        if self.is_text() {
+            let _ = self.raw(render(self.screen).as_bytes());
+        } else if io::stderr().is_terminal() {
+            let _ = io::stderr().write_all(render(self.screen).as_bytes());
+        }
+    }
+
     /// Asks whoever sits at the terminal, and hands back their line; none where there is no terminal.
     pub(crate) fn ask(self, question: &str) -> Result<Option<String>, Failure> {
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {

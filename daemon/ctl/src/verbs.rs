@@ -16,7 +16,9 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::simulate::failover;
-use crate::{attribute, constraint, cpg, desired, doctor, fence, key, man, node, render, resource, simulate};
+use crate::{
+    attribute, constraint, cpg, desired, doctor, fence, key, man, node, render, resource, setup, simulate,
+};
 
 /// Does what is asked for.
 pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
@@ -38,6 +40,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
             desired::rollback(cluster, version, manner)
         }
         Verb::Simulate { verb } => simulate::run(&cluster, verb),
+        Verb::Cluster { verb } => setup::run(output, verb),
         Verb::Doctor => doctor::run(&arguments.config, &socket, output),
         Verb::Cpg { verb } => {
             let socket = ringbeat_client::socket_beside(&socket);
@@ -78,6 +81,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Fence(_) | Verb::Config { verb: ConfigVerb::Apply { .. } | ConfigVerb::Rollback { .. } } => {
             Ok(())
         }
+        Verb::Cluster { .. } => Ok(()),
         Verb::Link { id } => links(arguments, output, *id),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),
         Verb::Events { follow: false, since, limit } => {

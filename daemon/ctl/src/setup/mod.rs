@@ -1,0 +1,188 @@
+//! `ringbeat cluster setup`: from installed nodes to a quorate cluster.
+//!
+//! The steps: `survey` all nodes, choose `links`, generate the `config_text`, check for an `existing` cluster, show the
+//! `plan`, `install`, `verify`. Nothing is written until every node has passed the checks, and no daemon starts until
+//! every node has its files. The plan holds only what is missing, so a second run completes a failed one.
+//!
+//! Not here: changes to a running cluster, such as adding a node.
+
+mod addresses;
+mod config_text;
+mod error;
+mod existing;
+mod export;
+mod files;
+mod install;
+mod links;
+mod options;
+mod plan;
+mod shell;
+mod survey;
+mod verify;
+
+use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
+use ringbeat_config::Config;
+use serde::Serialize;
+
+use self::error::ErrorKind;
+pub(crate) use self::error::SetupError;
+pub(crate) use self::options::ClusterVerb;
+use self::options::SetupOptions;
+use self::plan::SetupPlan;
+use self::shell::{NodeShell, on_all};
+use self::survey::{ExistingConfig, NodeFacts};
+use self::verify::DoctorResult;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::table::Screen;
+use crate::verbs::hostname;
+
+const AFTER_EXPORT: &str = "The files are ready. No node was changed. Next, on every node:
+  copy ringbeat.toml and authkey (owner root, mode 0400) to /etc/ringbeat/
+  set START=yes in /etc/default/ringbeat
+  systemctl enable --now ringbeatd
+";
+const AFTER_START: &str = "Next, as root on any node, add a floating IP and a service that moves with it:
+  ringbeat resource add vip address address=ADDRESS/PREFIX --group web
+  ringbeat resource add nginx systemd:nginx --group web
+  ringbeat resources
+";
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum SetupOutcome {
+    Planned,
+    Written,
+    Running,
+}
+
+/// The result, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+struct SetupReport {
+    outcome: SetupOutcome,
+    #[serde(flatten)]
+    plan: SetupPlan,
+    doctor: Vec<DoctorResult>,
+}
+
+impl SetupReport {
+    fn has_problems(&self) -> bool {
+        self.doctor.iter().any(DoctorResult::is_bad)
+    }
+
+    fn render(&self, screen: Screen) -> String {
+        let SetupPlan { cluster, nodes, .. } = &self.plan;
+        match self.outcome {
+            SetupOutcome::Planned => "Nothing was changed (--check).\n".to_owned(),
+            SetupOutcome::Written => AFTER_EXPORT.to_owned(),
+            SetupOutcome::Running => {
+                let doctor: String = self.doctor.iter().map(|it| it.render(nodes.len(), screen)).collect();
+                let next = if self.has_problems() {
+                    "Next, fix the checks marked bad, and run `ringbeat doctor` on those nodes.\n"
+                } else {
+                    AFTER_START
+                };
+                format!("\n{doctor}\nCluster {cluster} is running and has quorum with all nodes.\n{next}")
+            }
+        }
+    }
+}
+
+pub(crate) fn run(output: Output, verb: &ClusterVerb) -> Result<Exit, Failure> {
+    let ClusterVerb::Setup(options) = verb;
+    let report = set_up(output, options)?;
+    output.value(&report, SetupReport::render)?;
+    Ok(if report.has_problems() { Exit::Error } else { Exit::Fine })
+}
+
+fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure> {
+    let mut shells = connect(output, options)?;
+    let survey = if options.directory.is_some() { survey::network } else { survey::installation };
+    let nodes = on_all(&mut shells, |_, shell| survey(shell))?;
+    let plan = make_plan(options, &nodes)?;
+    output.narrate(|screen| format!("\n{}", plan.render(screen)));
+    let (outcome, doctor) = if options.check {
+        (SetupOutcome::Planned, Vec::new())
+    } else if let Some(directory) = &options.directory {
+        export::write(directory, &plan)?;
+        (SetupOutcome::Written, Vec::new())
+    } else {
+        if plan.changes_nodes() {
+            if !options.yes {
+                confirm(output)?;
+            }
+            apply(output, &mut shells, &nodes, &plan)?;
+        }
+        output.narrate(|_| "Waiting for quorum\n".to_owned());
+        verify::wait_for_quorum(&mut shells, &plan, options.wait.0)?;
+        output.narrate(|_| "Running ringbeat doctor\n".to_owned());
+        (SetupOutcome::Running, verify::doctor(&mut shells, &plan)?)
+    };
+    Ok(SetupReport { outcome, plan, doctor })
+}
+
+fn connect(output: Output, options: &SetupOptions) -> Result<Vec<NodeShell>, SetupError> {
+    for (what, given, most) in
+        [("nodes", options.nodes.len(), NODES_MAX), ("links", options.links.len(), LINKS_MAX)]
+    {
+        if given > most {
+            return Err(SetupError::new(
+                ErrorKind::Usage,
+                format!("too many {what}: {given}"),
+                format!("name at most {most}"),
+            ));
+        }
+    }
+    let own_name = hostname().unwrap_or_default();
+    SetupError::collect(options.nodes.iter().map(|target| {
+        output.narrate(|_| format!("Checking {target}\n"));
+        NodeShell::open(target, survey::is_local(target, &own_name), options.directory.is_none())
+    }))
+}
+
+fn make_plan(options: &SetupOptions, nodes: &[NodeFacts]) -> Result<SetupPlan, Failure> {
+    existing::check_names(nodes)?;
+    let links = links::choose(nodes, &options.links)?;
+    let config = config_text::generate(options, nodes, &links);
+    Config::parse(&config, "generated ringbeat.toml", nodes.first().map(|node| node.name.as_str()))?;
+    let wanted = ExistingConfig::parse(Some(config.as_bytes()));
+    let mut plan = SetupPlan::new(options, nodes, &links, config);
+    if let Some(directory) = &options.directory {
+        export::prepare(directory, &wanted, &mut plan)?;
+    } else {
+        existing::check_nodes(nodes, &wanted)?;
+        plan.key_from = existing::key_source(nodes).map(|node| node.name.clone());
+    }
+    Ok(plan)
+}
+
+/// Asks on a terminal; a script goes on.
+fn confirm(output: Output) -> Result<(), Failure> {
+    match output.ask("Continue? [y/N] ")?.map(|answer| answer.to_ascii_lowercase()).as_deref() {
+        None | Some("y" | "yes") => Ok(()),
+        Some(_) => Err(SetupError::new(
+            ErrorKind::Declined,
+            "cancelled; nothing was changed",
+            "answer y, or add --yes",
+        )
+        .into()),
+    }
+}
+
+fn apply(
+    output: Output,
+    shells: &mut [NodeShell],
+    nodes: &[NodeFacts],
+    plan: &SetupPlan,
+) -> Result<(), Failure> {
+    let key =
+        existing::key_source(nodes).and_then(|node| node.key.clone()).map_or_else(install::new_key, Ok)?;
+    output.narrate(|_| "Writing files\n".to_owned());
+    on_all(shells, |index, shell| {
+        install::write_files(shell, &nodes[index], &plan.nodes[index].actions, &plan.config, &key)
+    })?;
+    output.narrate(|_| "Starting ringbeatd\n".to_owned());
+    on_all(shells, |index, shell| install::start(shell, &plan.nodes[index].actions))?;
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! The command line of `ringbeat cluster setup`. Values are validated here, before any node is contacted.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use ipnet::IpNet;
+use ringbeat_common::limits::LEASE_MAX_NS;
+use ringbeat_config::Profile;
+
+use crate::arguments::Format;
+use crate::span::Span;
+
+const CLUSTER_NAME_MAX: usize = 63;
+/// IFNAMSIZ without the closing zero.
+const INTERFACE_NAME_MAX: usize = 15;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterVerb {
+    /// Configure and start a new cluster on the given nodes.
+    ///
+    /// Finds the networks of the nodes, shows a plan, copies the configuration and key with ssh, starts ringbeatd, waits
+    /// for quorum and runs doctor. Safe to repeat. Never overwrites an existing cluster.
+    ///
+    /// Example: ringbeat cluster setup web n1 n2 n3
+    Setup(SetupOptions),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SetupOptions {
+    /// Name of the cluster.
+    #[arg(value_parser = cluster_name)]
+    pub(super) name: String,
+    /// HOST or USER@HOST, as for ssh. Users other than root need passwordless sudo.
+    #[arg(required = true, value_name = "NODE")]
+    pub(super) nodes: Vec<SshTarget>,
+    /// Heartbeat network, by CIDR or interface name; up to 8 times [default: all shared subnets].
+    #[arg(long = "link", value_name = "NETWORK|INTERFACE")]
+    pub(super) links: Vec<LinkSelector>,
+    /// Heartbeat timing: metal, fast, lan or wan.
+    #[arg(long, default_value = "lan", value_parser = profile)]
+    pub(super) profile: Profile,
+    /// Failure detection timeout, 2s at most; for virtual machines on busy hosts.
+    #[arg(long, value_name = "TIME", conflicts_with = "profile", value_parser = detection_timeout)]
+    pub(super) timeout: Option<Duration>,
+    /// How long to wait for quorum with all nodes.
+    #[arg(long, value_name = "TIME", default_value = "2m")]
+    pub(super) wait: Span,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub(super) yes: bool,
+    /// Only show the plan.
+    #[arg(long)]
+    pub(super) check: bool,
+    /// Only write the configuration and key into DIR; change no node.
+    #[arg(long = "output", value_name = "DIR")]
+    pub(super) directory: Option<PathBuf>,
+    // Has the id of the global option, so clap passes its value up and leaves the long name to `directory`.
+    /// Output format: text or json.
+    #[arg(short, value_enum, value_name = "FORMAT", default_value_t = Format::Text, hide_possible_values = true)]
+    output: Format,
+}
+
+impl SetupOptions {
+    /// `--output json` and `--output text` select the format, as in every other command. `./json` is a directory.
+    pub(crate) fn take_format(&mut self) -> Option<Format> {
+        let format = Format::from_str(self.directory.as_ref()?.to_str()?, false).ok()?;
+        self.directory = None;
+        Some(format)
+    }
+}
+
+/// `HOST` or `USER@HOST`, without any character that ssh or a shell would interpret.
+#[derive(Clone, Debug)]
+pub(super) struct SshTarget(String);
+
+impl SshTarget {
+    pub(super) fn host(&self) -> &str {
+        self.0.split_once('@').map_or(&self.0, |(_, host)| host)
+    }
+}
+
+impl FromStr for SshTarget {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let is_plain = |part: &str| {
+            !part.is_empty()
+                && !part.starts_with('-')
+                && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte))
+        };
+        if text.splitn(2, '@').all(is_plain) {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err("use HOST or USER@HOST; set ports and other options in ~/.ssh/config")
+        }
+    }
+}
+
+impl fmt::Display for SshTarget {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0)
+    }
+}
+
+/// The value of one `--link`.
+#[derive(Clone, Debug)]
+pub(super) enum LinkSelector {
+    Network(IpNet),
+    Interface(String),
+}
+
+impl FromStr for LinkSelector {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Ok(network) = text.parse::<IpNet>() {
+            return Ok(Self::Network(network.trunc()));
+        }
+        let is_interface = (1..=INTERFACE_NAME_MAX).contains(&text.len())
+            && text.parse::<std::net::IpAddr>().is_err()
+            && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"/:%".contains(&byte));
+        if is_interface {
+            Ok(Self::Interface(text.to_owned()))
+        } else {
+            Err("use a network such as 10.0.0.0/24 or an interface name such as eth1")
+        }
+    }
+}
+
+impl fmt::Display for LinkSelector {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Network(network) => network.fmt(out),
+            Self::Interface(name) => name.fmt(out),
+        }
+    }
+}
+
+fn cluster_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = (1..=CLUSTER_NAME_MAX).contains(&text.len())
+        && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'));
+    is_valid.then(|| text.to_owned()).ok_or("use 1 to 63 of the characters a-z, 0-9, '-', '_' and '.'")
+}
+
+fn profile(text: &str) -> Result<Profile, &'static str> {
+    Profile::ALL.into_iter().find(|profile| profile.name() == text).ok_or("use metal, fast, lan or wan")
+}
+
+fn detection_timeout(text: &str) -> Result<Duration, String> {
+    let Span(timeout) = text.parse()?;
+    if timeout.is_zero() || timeout > Duration::from_nanos(LEASE_MAX_NS) {
+        return Err("use 1ms to 2s, the longest lease".to_owned());
+    }
+    Ok(timeout)
+}

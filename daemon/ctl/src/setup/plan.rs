@@ -1,0 +1,198 @@
+//! The plan that setup shows before it changes anything, as text and as JSON.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use ringbeat_config::{CONFIG_PATH, PORT_BASE, RING_PORT_BASE};
+use serde::Serialize;
+
+use super::files::{self, DEFAULTS_PATH};
+use super::links::PlannedLink;
+use super::options::SetupOptions;
+use super::survey::{ExistingConfig, NodeFacts};
+use crate::arguments::KEY_PATH;
+use crate::table::{Cell, Column, Screen, Table, one_line};
+
+/// One change on one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum NodeAction {
+    WriteKey,
+    WriteConfig,
+    SetStart,
+    Enable,
+    Start,
+}
+
+impl NodeAction {
+    /// The actions that the node still needs, in order.
+    fn needed(node: &NodeFacts) -> Vec<Self> {
+        let defaults = node.defaults.as_deref().unwrap_or_default();
+        let actions = [
+            (Self::WriteKey, node.key.is_none()),
+            (Self::WriteConfig, !matches!(node.config, ExistingConfig::Parsed(_))),
+            (Self::SetStart, files::with_start_enabled(defaults).is_some()),
+            (Self::Enable, !node.is_enabled),
+            (Self::Start, !node.is_running),
+        ];
+        actions.into_iter().filter_map(|(action, is_needed)| is_needed.then_some(action)).collect()
+    }
+
+    fn describe(self) -> String {
+        match self {
+            Self::WriteKey => format!("write {KEY_PATH}"),
+            Self::WriteConfig => format!("write {CONFIG_PATH}"),
+            Self::SetStart => format!("set START=yes in {DEFAULTS_PATH}"),
+            Self::Enable => "enable ringbeatd".to_owned(),
+            Self::Start => "start ringbeatd".to_owned(),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct SetupPlan {
+    pub(super) cluster: String,
+    timing: String,
+    pub(super) nodes: Vec<NodePlan>,
+    links: Vec<LinkPlan>,
+    /// The node or file that has the key already; `None` for a new key.
+    pub(super) key_from: Option<String>,
+    /// With `--output`, the files to write on this machine.
+    pub(super) files: Vec<PathBuf>,
+    notes: Vec<&'static str>,
+    /// The text of ringbeat.toml.
+    pub(super) config: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct NodePlan {
+    id: usize,
+    pub(super) name: String,
+    ssh: Option<String>,
+    pub(super) actions: Vec<NodeAction>,
+}
+
+#[derive(Debug, Serialize)]
+struct LinkPlan {
+    id: u16,
+    network: Option<String>,
+    udp_ports: [u16; 2],
+    members: Vec<LinkMember>,
+}
+
+#[derive(Debug, Serialize)]
+struct LinkMember {
+    node: String,
+    interface: String,
+    address: IpAddr,
+}
+
+impl SetupPlan {
+    pub(super) fn new(
+        options: &SetupOptions,
+        nodes: &[NodeFacts],
+        links: &[PlannedLink],
+        config: String,
+    ) -> Self {
+        let node_plan = |(id, node): (usize, &NodeFacts)| NodePlan {
+            id,
+            name: node.name.clone(),
+            ssh: node.ssh.clone(),
+            actions: if options.directory.is_some() { Vec::new() } else { NodeAction::needed(node) },
+        };
+        let link_plan = |(id, link): (u16, &PlannedLink)| {
+            let members = nodes.iter().zip(&link.0).map(|(node, address)| LinkMember {
+                node: node.name.clone(),
+                interface: address.interface.clone(),
+                address: address.ip(),
+            });
+            LinkPlan {
+                id,
+                network: link.network().map(|network| network.to_string()),
+                udp_ports: [PORT_BASE + id, RING_PORT_BASE + id],
+                members: members.collect(),
+            }
+        };
+        Self {
+            cluster: options.name.clone(),
+            timing: match options.timeout {
+                Some(timeout) => format!("timeout {} ms", timeout.as_millis()),
+                None => format!("profile {}", options.profile.name()),
+            },
+            nodes: (1..).zip(nodes).map(node_plan).collect(),
+            links: (0..).zip(links).map(link_plan).collect(),
+            key_from: None,
+            files: Vec::new(),
+            notes: notes(nodes.len(), links.len()),
+            config,
+        }
+    }
+
+    pub(super) fn changes_nodes(&self) -> bool {
+        self.nodes.iter().any(|node| !node.actions.is_empty())
+    }
+
+    /// The heartbeat and ring ports of all links, as in "5405, 5421".
+    pub(super) fn udp_ports(&self) -> String {
+        let mut ports: Vec<u16> = self.links.iter().flat_map(|link| link.udp_ports).collect();
+        ports.sort_unstable();
+        ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(super) fn render(&self, screen: Screen) -> String {
+        let mut nodes = Table::new([Column::Right("ID"), Column::Left("NODE"), Column::Left("SSH")]);
+        for node in &self.nodes {
+            nodes.push(
+                [&node.id.to_string(), &node.name, node.ssh.as_deref().unwrap_or("(local)")].map(Cell::from),
+            );
+        }
+        let headers = ["NETWORK", "NODE", "INTERFACE", "ADDRESS"].map(Column::Left);
+        let mut links = Table::new([Column::Right("LINK")].into_iter().chain(headers));
+        for link in &self.links {
+            let (id, network) = (link.id.to_string(), link.network.as_deref().unwrap_or("(routed)"));
+            for LinkMember { node, interface, address } in &link.members {
+                links.push([&id, network, node, interface, &address.to_string()].map(Cell::from));
+            }
+        }
+        let key = self.key_from.as_ref().map_or("new".to_owned(), |from| format!("existing, from {from}"));
+        let mut text = format!(
+            "cluster: {}\nheartbeat: {}\nUDP ports: {}\nkey: {}\n\n{}\n{}\n",
+            self.cluster,
+            self.timing,
+            self.udp_ports(),
+            one_line(&key),
+            nodes.render(screen),
+            links.render(screen)
+        );
+        let changes = self.changes();
+        if changes.is_empty() {
+            text.push_str("Nothing to change.\n");
+        }
+        text.extend(changes.iter().map(|change| format!("will {}\n", one_line(change))));
+        text.extend(self.notes.iter().map(|note| format!("note: {note}\n")));
+        text + "\n"
+    }
+
+    fn changes(&self) -> Vec<String> {
+        use NodeAction::{Enable, SetStart, Start, WriteConfig, WriteKey};
+        let on_nodes = [WriteKey, WriteConfig, SetStart, Enable, Start].into_iter().filter_map(|action| {
+            let nodes = self.nodes.iter().filter(|node| node.actions.contains(&action));
+            let names: Vec<&str> = nodes.map(|node| node.name.as_str()).collect();
+            (!names.is_empty()).then(|| format!("{} on {}", action.describe(), names.join(", ")))
+        });
+        self.files.iter().map(|file| format!("write {}", file.display())).chain(on_nodes).collect()
+    }
+}
+
+fn notes(nodes: usize, links: usize) -> Vec<&'static str> {
+    let notes = [
+        (nodes == 1, "a cluster of one node cannot fail over"),
+        (nodes > 1 && links == 1, "only one link: if that network fails, the cluster loses quorum"),
+        (nodes == 2, "two nodes need a witness, or fencing and two_node in [quorum], to fail over"),
+        (
+            nodes > 2 && nodes.is_multiple_of(2),
+            "even number of nodes: after an even split neither half has quorum; add a witness",
+        ),
+    ];
+    notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect()
+}

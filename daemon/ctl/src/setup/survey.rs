@@ -1,0 +1,142 @@
+//! Collects the facts about a node that the plan needs. Changes nothing.
+
+use std::net::{IpAddr, ToSocketAddrs};
+use std::process::{Command, Stdio};
+
+use ringbeat_config::{CONFIG_PATH, Config};
+
+use super::addresses::{self, NodeAddress};
+use super::error::{ErrorKind, SetupError};
+use super::files::{self, DEFAULTS_PATH, STATE_PATH};
+use super::options::SshTarget;
+use super::shell::NodeShell;
+use crate::arguments::KEY_PATH;
+use crate::table::one_line;
+
+/// Both lookups are optional: they only decide the order of links.
+const DEFAULT_ROUTES: &str = "ip route show default || :; ip -6 route show default || :";
+const OWN_ADDRESSES: &str = "timeout 5 getent ahosts \"$(uname -n)\" || :";
+
+/// The node's ringbeat.toml.
+#[derive(Debug, Default, PartialEq)]
+pub(super) enum ExistingConfig {
+    #[default]
+    Missing,
+    /// Only comments, or the unchanged example.
+    Placeholder,
+    Unparsable,
+    Parsed(toml::Table),
+}
+
+impl ExistingConfig {
+    pub(super) fn parse(contents: Option<&[u8]>) -> Self {
+        let Some(contents) = contents else { return Self::Missing };
+        match toml::from_slice::<toml::Table>(contents) {
+            Ok(table) if table.is_empty() || contents == Config::example().as_bytes() => Self::Placeholder,
+            Ok(table) => Self::Parsed(table),
+            Err(_) => Self::Unparsable,
+        }
+    }
+}
+
+/// Not `Debug`, because it holds the key.
+#[derive(Default)]
+pub(super) struct NodeFacts {
+    pub(super) name: String,
+    /// The NODE argument, or `None` for this machine.
+    pub(super) ssh: Option<String>,
+    pub(super) addresses: Vec<NodeAddress>,
+    pub(super) config: ExistingConfig,
+    pub(super) key: Option<Vec<u8>>,
+    pub(super) defaults: Option<Vec<u8>>,
+    pub(super) has_state: bool,
+    pub(super) is_enabled: bool,
+    pub(super) is_running: bool,
+}
+
+/// Reads the name, addresses and configuration. Needs neither root nor the package.
+pub(super) fn network(shell: &mut NodeShell) -> Result<NodeFacts, SetupError> {
+    let name = one_line(shell.check("read the host name", "uname -n")?.trim());
+    let task = "list addresses with `ip -j address` (package iproute2)";
+    let json = shell.check(task, "ip -j address")?;
+    let routes = shell.check("list routes", DEFAULT_ROUTES)?;
+    let hosts = shell.check("resolve the host name", OWN_ADDRESSES)?;
+    Ok(NodeFacts {
+        name,
+        ssh: (!shell.is_local).then(|| shell.target.to_string()),
+        addresses: addresses::parse(&json, &routes, &hosts)
+            .map_err(|error| shell.error(task).quoting(&error.to_string()))?,
+        config: ExistingConfig::parse(files::read(shell, CONFIG_PATH)?.as_deref()),
+        ..NodeFacts::default()
+    })
+}
+
+/// As [`network`], and the state of the installation. Needs root.
+pub(super) fn installation(shell: &mut NodeShell) -> Result<NodeFacts, SetupError> {
+    let script = format!(
+        r#"for program in ringbeatd ringbeat systemctl; do
+    command -v $program >/dev/null || {{ echo missing $program; exit; }}
+done
+if systemctl is-enabled --quiet ringbeatd; then echo enabled; fi
+if systemctl is-active --quiet ringbeatd; then echo running; fi
+if ls -A {} 2>/dev/null | grep -qvxF -e lock -e lost+found; then echo state; fi"#,
+        files::shell_path(STATE_PATH)
+    );
+    let report = shell.check("check the installation", &script)?;
+    if let Some(program) = report.trim().strip_prefix("missing ") {
+        let message = format!("{}: {program} is not installed", shell.target);
+        let help = "install the ringbeat package on every node; without systemd, use --output DIR";
+        return Err(SetupError::new(ErrorKind::Node, message, help));
+    }
+    let reports = |word: &str| report.lines().any(|line| line == word);
+    Ok(NodeFacts {
+        key: files::read(shell, KEY_PATH)?,
+        defaults: files::read(shell, DEFAULTS_PATH)?,
+        has_state: reports("state"),
+        is_enabled: reports("enabled"),
+        is_running: reports("running"),
+        ..network(shell)?
+    })
+}
+
+/// Whether the target is the machine that runs this command.
+pub(super) fn is_local(target: &SshTarget, own_name: &str) -> bool {
+    let (host, own_name) = (target.host().to_ascii_lowercase(), own_name.to_ascii_lowercase());
+    if host == "localhost" || host == own_name || host == short_name(&own_name) {
+        return true;
+    }
+    // n1.example.org may be another machine than n1, so the address decides.
+    let needs_address = short_name(&host) == own_name || host.parse::<IpAddr>().is_ok();
+    needs_address
+        && (host.as_str(), 0).to_socket_addrs().is_ok_and(|mut found| found.any(|it| is_own_address(it.ip())))
+}
+
+pub(super) fn short_name(name: &str) -> &str {
+    name.split_once('.').map_or(name, |(short, _)| short)
+}
+
+fn is_own_address(ip: IpAddr) -> bool {
+    let listing = || Command::new("ip").args(["-j", "address"]).stdin(Stdio::null()).output().ok();
+    let own = || addresses::parse(&String::from_utf8_lossy(&listing()?.stdout), "", "").ok();
+    ip.is_loopback() || own().is_some_and(|own| own.iter().any(|address| address.ip() == ip))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_own_host_name_is_local() {
+        let local = |target: &str| is_local(&target.parse().unwrap(), "n1.example.org");
+        assert!(local("n1") && local("root@N1.example.org") && local("localhost"));
+        assert!(!local("n10") && !local("n1.example.com") && !local("n1@n2"));
+    }
+
+    #[test]
+    fn a_file_without_settings_is_no_cluster() {
+        let parse = |text: &str| ExistingConfig::parse(Some(text.as_bytes()));
+        assert_eq!(parse("# [cluster]\n"), ExistingConfig::Placeholder);
+        assert_eq!(parse(Config::example()), ExistingConfig::Placeholder);
+        assert_eq!(parse("[cluster"), ExistingConfig::Unparsable);
+    }
+}

@@ -1,0 +1,161 @@
+//! Waits for quorum with all nodes, then runs `ringbeat doctor` on each.
+//!
+//! Only the needed JSON fields are read, because the nodes may run another version than this command.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::error::{ErrorKind, SetupError};
+use super::install::with_journal;
+use super::plan::SetupPlan;
+use super::shell::{NodeShell, STEP_TIMEOUT, on_all};
+use crate::table::{Screen, Tone, one_line};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Deserialize)]
+struct NodeStatus {
+    quorate: bool,
+    view: Option<ViewMembers>,
+    ring: RingState,
+}
+
+#[derive(Deserialize)]
+struct ViewMembers {
+    members: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct RingState {
+    state: String,
+}
+
+impl NodeStatus {
+    /// What the node still lacks. The ring counts because the next command will change the cluster configuration.
+    fn problem(&self, nodes: usize) -> Option<String> {
+        let members = self.view.as_ref().map_or(0, |view| view.members.len());
+        if !self.quorate || members < nodes {
+            let quorum = if self.quorate { "quorate" } else { "not quorate" };
+            return Some(format!("is {quorum}, with {members} of {nodes} nodes in its view"));
+        }
+        (self.ring.state != "operational").then(|| format!("has quorum, but its ring is {}", self.ring.state))
+    }
+}
+
+#[derive(Deserialize)]
+struct PeerState {
+    name: String,
+    state: String,
+    own: bool,
+}
+
+/// One result of `ringbeat doctor`, with the nodes that report it.
+#[derive(Debug, Serialize)]
+pub(super) struct DoctorResult {
+    #[serde(flatten)]
+    finding: DoctorFinding,
+    nodes: Vec<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
+struct DoctorFinding {
+    check: String,
+    health: String,
+    found: String,
+    advice: String,
+}
+
+impl DoctorResult {
+    pub(super) fn is_bad(&self) -> bool {
+        self.finding.health == "bad"
+    }
+
+    pub(super) fn render(&self, nodes: usize, screen: Screen) -> String {
+        let DoctorFinding { check, health, found, advice } = &self.finding;
+        let health = match health.as_str() {
+            "good" => screen.paint.apply(Tone::Good, "ok"),
+            "bad" => screen.paint.apply(Tone::Bad, "bad"),
+            other => screen.paint.apply(Tone::Warning, &one_line(other)),
+        };
+        let place =
+            if self.nodes.len() == nodes { String::new() } else { format!(" ({})", self.nodes.join(", ")) };
+        let help = if advice.is_empty() { String::new() } else { format!("  help: {}\n", one_line(advice)) };
+        format!("{}{place}: {health}: {}\n{help}", one_line(check), one_line(found))
+    }
+}
+
+/// The answer of a `ringbeat` subcommand. Its exit code is ignored, because it also reflects the cluster's health.
+fn query<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Result<Result<T, String>, SetupError> {
+    let output =
+        shell.run(&format!("run `ringbeat {verb}`"), &format!("ringbeat -o json {verb}"), STEP_TIMEOUT)?;
+    Ok(serde_json::from_str(&output.stdout).map_err(|_| output.stdout + &output.stderr))
+}
+
+pub(super) fn wait_for_quorum(
+    shells: &mut [NodeShell],
+    plan: &SetupPlan,
+    wait: Duration,
+) -> Result<(), SetupError> {
+    let deadline = Instant::now() + wait;
+    loop {
+        let problems = on_all(shells, |_, shell| poll(shell, plan.nodes.len()))?;
+        if problems.iter().all(Option::is_none) {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            let lines = on_all(shells, |index, shell| {
+                let problem = unheard_peers(shell)?.or_else(|| problems[index].clone());
+                Ok(problem.map(|problem| format!("{} {problem}\n", plan.nodes[index].name)))
+            })?;
+            let message = format!("no quorum with all nodes after {} s", wait.as_secs());
+            let help = format!(
+                "open UDP ports {} between all nodes and check `ringbeat link` on each, then run the same command \
+                 again; the daemons keep running. Virtual machines on busy hosts need a setup with --timeout 2s",
+                plan.udp_ports()
+            );
+            let lines: String = lines.into_iter().flatten().collect();
+            return Err(SetupError::new(ErrorKind::NoQuorum, message, help).quoting(&lines));
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// What the node still lacks, or an error if its daemon has exited.
+fn poll(shell: &mut NodeShell, nodes: usize) -> Result<Option<String>, SetupError> {
+    if let Ok(status) = query::<NodeStatus>(shell, "status")? {
+        return Ok(status.problem(nodes));
+    }
+    let unit = shell.check("query systemd", "systemctl is-active ringbeatd || :")?;
+    if matches!(unit.trim(), "failed" | "inactive") {
+        let error = shell.error("join the cluster: ringbeatd has exited");
+        return Err(with_journal(shell, error));
+    }
+    Ok(Some("does not answer `ringbeat status`".to_owned()))
+}
+
+fn unheard_peers(shell: &mut NodeShell) -> Result<Option<String>, SetupError> {
+    let peers: Vec<PeerState> = query(shell, "peers")?.unwrap_or_default();
+    let unheard = peers.into_iter().filter(|peer| !peer.own && peer.state != "up");
+    let names: Vec<String> = unheard.map(|peer| peer.name).collect();
+    Ok((!names.is_empty()).then(|| format!("does not hear {}", names.join(", "))))
+}
+
+/// The findings of all nodes. A finding that several nodes report is listed once.
+pub(super) fn doctor(shells: &mut [NodeShell], plan: &SetupPlan) -> Result<Vec<DoctorResult>, SetupError> {
+    let reports: Vec<Vec<DoctorFinding>> = on_all(shells, |_, shell| {
+        query(shell, "doctor")?.map_err(|output| shell.error("run `ringbeat doctor`").quoting(&output))
+    })?;
+    let mut results: Vec<DoctorResult> = Vec::new();
+    for (node, findings) in plan.nodes.iter().zip(reports) {
+        for finding in findings {
+            match results.iter_mut().find(|result| result.finding == finding) {
+                Some(result) => result.nodes.push(node.name.clone()),
+                None => results.push(DoctorResult { finding, nodes: vec![node.name.clone()] }),
+            }
+        }
+    }
+    Ok(results)
+}

@@ -1,0 +1,281 @@
+//! `ringbeat cluster setup`, run against stand-in nodes.
+
+#[path = "setup/nodes.rs"]
+mod nodes;
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+use nodes::{CONFIG, DEFAULTS, KEY, NAMES, TestNodes, assert_has};
+use ringbeat_config::Config;
+use serde_json::Value;
+
+const ALL: &str = "web n1 n2 n3";
+
+fn parsed(nodes: &TestNodes) -> Config {
+    Config::parse(&nodes.text("n1", CONFIG), CONFIG, Some("n1")).expect("a valid configuration")
+}
+
+#[test]
+fn three_nodes_become_a_cluster() {
+    let nodes = TestNodes::new();
+    nodes.remove("n3", DEFAULTS);
+    let text = nodes.setup("web localhost n2 admin@n3", 0);
+    assert_has(
+        &text,
+        &[
+            " 1  n1    (local)",
+            "0  10.1.0.0/24   n2    eth1       10.1.0.2",
+            "1  192.0.2.0/24  n3    eth0       192.0.2.3",
+            "will start ringbeatd on n1, n2, n3",
+            "config: ok: checked",
+            "ringbeat resource add",
+        ],
+    );
+    assert!(!text.contains("note:") && !text.contains("docker0"), "{text}");
+    assert_eq!(parsed(&nodes).links().len(), 2);
+    for node in NAMES {
+        let mode = |file| fs::metadata(nodes.path(node, file)).unwrap().mode() & 0o777;
+        assert_eq!((mode(KEY), mode(CONFIG), mode("etc/ringbeat")), (0o400, 0o644, 0o755));
+        assert_eq!(nodes.bytes(node, KEY).len(), 256);
+        assert_eq!(nodes.bytes(node, KEY), nodes.bytes("n1", KEY));
+        assert_eq!(nodes.text(node, CONFIG), nodes.text("n1", CONFIG));
+        assert_eq!(fs::read_dir(nodes.path(node, "etc/ringbeat")).unwrap().count(), 2);
+        assert!(nodes.path(node, "enabled").exists() && nodes.path(node, "running").exists());
+    }
+    assert_eq!(nodes.text("n2", DEFAULTS), "# Set to yes.\nSTART=yes\nOPTIONS=''\n");
+    assert_eq!(nodes.text("n3", DEFAULTS), "START=yes\n");
+    let calls = nodes.calls();
+    assert_has(&calls, &["BatchMode=yes -- n2 ", "ConnectTimeout=", "n3 sudo -n sh"]);
+    assert_eq!((calls.matches(" ssh ").count(), calls.matches("\nn2 sudo").count()), (2, 0), "{calls}");
+}
+
+#[test]
+fn a_second_run_changes_nothing_even_with_floating_ips() {
+    let nodes = TestNodes::new();
+    let line = "web n1 n2 n3 --link eth1 --link 192.0.2.0/24";
+    nodes.setup(line, 0);
+    let inodes = || {
+        NAMES.map(|node| [CONFIG, KEY, DEFAULTS].map(|it| fs::metadata(nodes.path(node, it)).unwrap().ino()))
+    };
+    let before = inodes();
+    // Listed first and without a flag, and in a subnet that all nodes now share.
+    for (id, node) in (1..).zip(NAMES) {
+        let floating = format!("eth1=10.9.0.{id}/24 eth0=192.0.2.10{id}/24 eth2=10.8.0.{id}/24");
+        nodes.set_addresses(node, &format!("{floating} eth0=192.0.2.{id}/24 eth1=10.1.0.{id}/24"));
+    }
+    for line in [line, ALL] {
+        assert_has(&nodes.setup(line, 0), &["Nothing to change.", "key: existing, from n1"]);
+        assert_eq!(inodes(), before);
+        assert!(!nodes.calls().contains("start ") && !nodes.calls().contains("enable "), "{}", nodes.calls());
+    }
+}
+
+#[test]
+fn a_failed_start_is_explained_and_completed_by_the_next_run() {
+    let nodes = TestNodes::new();
+    nodes.write("n2", "broken", "");
+    let text = nodes.setup(ALL, 1);
+    assert_has(
+        &text,
+        &["n2: cannot start ringbeatd", "Job for ringbeatd.service failed", "cannot bind port 5405"],
+    );
+    assert!(!text.contains('\x1b'));
+    let key = nodes.bytes("n1", KEY);
+    nodes.remove("n2", "broken");
+    assert_has(&nodes.setup(ALL, 0), &["will start ringbeatd on n2\n"]);
+    assert_eq!((nodes.calls().matches("systemctl start").count(), nodes.bytes("n2", KEY)), (1, key));
+}
+
+#[test]
+fn a_failed_write_starts_no_daemon_and_the_next_run_reuses_the_key() {
+    let nodes = TestNodes::new();
+    nodes.write("n1", "etc/ringbeat", "not a folder");
+    assert_has(&nodes.setup(ALL, 1), &["n1: cannot write /etc/ringbeat/authkey\n    mkdir: "]);
+    assert!(!nodes.calls().contains("systemctl start"));
+    let key = nodes.bytes("n2", KEY);
+    nodes.remove("n1", "etc/ringbeat");
+    nodes.setup(ALL, 0);
+    assert_eq!(NAMES.map(|node| nodes.bytes(node, KEY)), [key.clone(), key.clone(), key]);
+}
+
+#[test]
+fn every_byte_of_an_existing_key_is_copied() {
+    let nodes = TestNodes::new();
+    let key: Vec<u8> = (0..=255).collect();
+    nodes.write("n2", KEY, &key);
+    nodes.write("n3", CONFIG, Config::example());
+    nodes.setup(ALL, 0);
+    assert_eq!((nodes.bytes("n3", KEY), nodes.text("n3", CONFIG)), (key, nodes.text("n1", CONFIG)));
+}
+
+#[test]
+fn all_unreachable_nodes_are_named_and_nothing_is_written() {
+    let nodes = TestNodes::new();
+    nodes.write("n3", "no-sudo", "");
+    let text = nodes.setup("web n1 n9 admin@n3", 1);
+    assert_has(
+        &text,
+        &["n9: cannot log in", "No route to host", "admin@n3: cannot log in", "password is required"],
+    );
+    assert!(!text.contains(['\x1b', '\r']));
+    nodes.remove("n2", "bin/ringbeatd");
+    assert_has(&nodes.setup(ALL, 1), &["n2: ringbeatd is not installed"]);
+    nodes.assert_untouched(&NAMES);
+}
+
+#[test]
+fn another_cluster_is_never_overwritten() {
+    for (file, contents, reason) in [
+        (
+            CONFIG,
+            "[cluster]\nname = \"db\"\n",
+            "n3: /etc/ringbeat/ringbeat.toml belongs to another cluster, \"db\"",
+        ),
+        (CONFIG, "[cluster", "n3: /etc/ringbeat/ringbeat.toml exists and is not valid TOML"),
+        (KEY, "short", "n3: /etc/ringbeat/authkey has 5 bytes"),
+        ("var/lib/ringbeat/state.redb", "", "n3: /var/lib/ringbeat holds the state of another cluster"),
+        ("running", "", "n3: ringbeatd is running with another"),
+    ] {
+        let nodes = TestNodes::new();
+        nodes.write("n3", file, contents);
+        assert_has(&nodes.setup(ALL, 1), &[reason, "systemctl stop ringbeatd"]);
+        assert_eq!(nodes.text("n3", file), contents);
+        nodes.assert_untouched(&["n1", "n2"]);
+    }
+}
+
+#[test]
+fn other_settings_or_another_key_are_refused() {
+    let nodes = TestNodes::new();
+    nodes.setup(ALL, 0);
+    for (line, table) in [("web n1 n2", "[node]"), ("web n1 n2 n3 --link eth1", "[link]")] {
+        assert_has(
+            &nodes.setup(line, 1),
+            &[&format!("n1: /etc/ringbeat/ringbeat.toml exists with other {table}")],
+        );
+    }
+    nodes.remove("n3", KEY);
+    nodes.write("n3", KEY, [b'k'; 64]);
+    let text = nodes.setup(ALL, 1);
+    assert_has(&text, &["n3: /etc/ringbeat/authkey differs from the key on n1"]);
+    assert!(!text.contains("kkkk") && !text.contains("6b 6b"));
+}
+
+#[test]
+fn an_unheard_node_is_named_with_the_ports() {
+    let nodes = TestNodes::new();
+    nodes.write("n3", "firewall", "");
+    let text = nodes.setup("web n1 n2 n3 --wait 0", 5);
+    assert_has(&text, &["n1 does not hear n3", "open UDP ports 5405, 5406, 5421, 5422"]);
+}
+
+#[test]
+fn a_daemon_that_exits_ends_the_wait() {
+    let nodes = TestNodes::new();
+    nodes.write("n2", "crashes", "");
+    assert_has(
+        &nodes.setup(ALL, 1),
+        &["n2: cannot join the cluster: ringbeatd has exited", "cannot bind port"],
+    );
+}
+
+#[test]
+fn a_bad_doctor_check_fails_the_setup() {
+    let nodes = TestNodes::new();
+    nodes.write("n2", "unhealthy", "");
+    assert_has(&nodes.setup(ALL, 1), &["config (n1, n3): ok", "config (n2): bad"]);
+}
+
+#[test]
+fn a_timeout_sets_the_heartbeat_the_stall_limit_and_the_token() {
+    for (timeout, interval_us, stall_ms, token_ms) in [("2s", 400_000, 20_000, 5000), ("1ms", 200, 1000, 500)]
+    {
+        let nodes = TestNodes::new();
+        nodes.setup(&format!("{ALL} --timeout {timeout}"), 0);
+        let config = parsed(&nodes);
+        assert!(config.links().iter().all(|link| (link.interval_us(), link.count()) == (interval_us, 5)));
+        assert_eq!(config.cluster().daemon_stall_ms(), stall_ms);
+        assert!(config.ring().totem().token_ms >= token_ms);
+    }
+}
+
+#[test]
+fn bad_arguments_reach_no_node() {
+    let nodes = TestNodes::new();
+    for node in
+        ["-oProxyCommand=x", "a@-F", "n1;id", "$(id)", "`id`", "n1 n2", "n1\nid", "a'b", "a@b@c", "@n1", ""]
+    {
+        assert_eq!(nodes.run(&["cluster", "setup", "web", "--", "n1", node]).0, 64, "{node}");
+        assert_eq!(nodes.calls(), "");
+    }
+    let nine_links = format!("web n1{}", " --link eth0".repeat(9));
+    for line in [
+        "We'b n1",
+        "web n1 --timeout 3s",
+        "web n1 --timeout 0",
+        "web n1 --timeout 1s --profile wan",
+        "web n1 --link 10.0.0.1",
+        &nine_links,
+    ] {
+        nodes.setup(line, 64);
+        assert_eq!(nodes.calls(), "");
+    }
+}
+
+#[test]
+fn bad_host_names_are_refused() {
+    let nodes = TestNodes::new();
+    assert_has(&nodes.setup("web n1 n2 root@n2", 1), &["n2 and root@n2 have the same host name"]);
+    nodes.write("n2", "hostname", "a'\"$(id)\x1b[2J");
+    assert!(!nodes.setup(ALL, 4).contains('\x1b'));
+    nodes.assert_untouched(&NAMES);
+}
+
+#[test]
+fn check_only_shows_the_plan_and_each_form_of_the_format_option_works() {
+    let nodes = TestNodes::new();
+    assert_has(
+        &nodes.setup("web n1 n2 n3 --check --profile wan", 0),
+        &["profile wan", "will write /etc/ringbeat"],
+    );
+    for line in [
+        "-o json cluster setup",
+        "--output json cluster setup",
+        "cluster setup -o json",
+        "cluster setup --output json",
+    ] {
+        let (code, text) = nodes.run(&format!("{line} {ALL} --check").split(' ').collect::<Vec<_>>());
+        let report: Value = serde_json::from_str(&text).expect(&text);
+        assert_eq!(
+            (code, &report["outcome"], &report["nodes"][1]["name"]),
+            (0, &"planned".into(), &"n2".into())
+        );
+    }
+    let report: Value = serde_json::from_str(&nodes.setup("web n1 n9 -o json", 1)).unwrap();
+    assert_eq!(report["error"]["code"], "setup.unreachable");
+    nodes.assert_untouched(&NAMES);
+}
+
+#[test]
+fn output_only_writes_the_files() {
+    let nodes = TestNodes::new();
+    nodes.remove("n2", "bin/ringbeatd");
+    let out = |file: &str| nodes.folder().join("out").join(file);
+    nodes.setup("web n1 n2 n3 --output out --check", 0);
+    assert!(!out("").exists());
+    let report: Value =
+        serde_json::from_str(&nodes.setup("web n1 n2 admin@n3 --output out -o json", 0)).unwrap();
+    assert_eq!(report["outcome"], "written");
+    assert_eq!(report["config"], fs::read_to_string(out("ringbeat.toml")).unwrap());
+    assert_eq!(fs::metadata(out("authkey")).unwrap().mode() & 0o777, 0o400);
+    assert!(!nodes.calls().contains("systemctl") && !nodes.calls().contains("sudo"));
+    let key = fs::read(out("authkey")).unwrap();
+    assert_has(&nodes.setup("web n1 n2 n3 --output out", 0), &["Nothing to change."]);
+    assert_has(
+        &nodes.setup("db n1 n2 n3 --output out", 1),
+        &["out/ringbeat.toml belongs to another cluster"],
+    );
+    assert_eq!(fs::read(out("authkey")).unwrap(), key);
+    nodes.assert_untouched(&NAMES);
+}
