@@ -43,3 +43,52 @@ pub(super) fn generate(options: &SetupOptions, nodes: &[NodeFacts], links: &[Pla
     }
     lines.join("\n") + "\n"
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::super::{ClusterVerb, addresses, links};
+    use super::*;
+    use crate::arguments::{Arguments, Verb};
+
+    /// The text for nodes that have one /24 address each.
+    fn generated(nodes: &[(&str, &str)]) -> String {
+        let arguments = Arguments::parse_from(["ringbeat", "cluster", "setup", "web", "n1"]);
+        let Verb::Cluster { verb: ClusterVerb::Setup(options) } = arguments.verb else {
+            panic!("another verb")
+        };
+        let node = |(id, (interface, ip)): (u8, &(&str, &str))| {
+            let json = serde_json::json!([
+                { "ifname": interface, "flags": ["UP"], "addr_info": [{ "local": ip, "prefixlen": 24 }] }
+            ]);
+            let addresses = addresses::parse(&json.to_string(), "", "").unwrap();
+            NodeFacts { name: format!("n{id}"), addresses, ..NodeFacts::default() }
+        };
+        let nodes: Vec<_> = (1..).zip(nodes).map(node).collect();
+        generate(&options, &nodes, &links::choose(&nodes, &[]).unwrap())
+    }
+
+    #[test]
+    fn a_link_has_only_the_keys_that_hold_for_all_nodes() {
+        for (second, keys) in [
+            (("eth0", "10.0.0.2"), "interface = \"eth0\"\nnetwork = \"10.0.0.0/24\"\n"),
+            (("ens4", "10.0.0.2"), "network = \"10.0.0.0/24\"\n"),
+            (("eth0", "10.9.0.2"), "interface = \"eth0\"\n"),
+            (("ens4", "10.9.0.2"), ""),
+        ] {
+            let text = generated(&[("eth0", "10.0.0.1"), second]);
+            assert!(text.contains(&format!("[[link]]\nid = 0\n{keys}profile = \"lan\"\n")), "{text}");
+            assert!(
+                text.ends_with(&format!("id = 2\nname = \"n2\"\naddresses = [\"{}\"]\n", second.1)),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn names_from_a_node_are_quoted() {
+        let table: toml::Table = generated(&[("a\"b'\\", "10.0.0.1")]).parse().unwrap();
+        assert_eq!(table["link"][0]["interface"].as_str(), Some("a\"b'\\"));
+    }
+}
