@@ -188,6 +188,37 @@ fn a_bad_doctor_check_fails_the_setup() {
 }
 
 #[test]
+fn differing_interface_names_are_left_out() {
+    let nodes = TestNodes::new();
+    nodes.set_addresses("n2", "eth0=192.0.2.2/24 ens4=10.1.0.2/24");
+    assert_has(&nodes.setup(ALL, 0), &["n2    ens4"]);
+    let links =
+        ["id = 0\nnetwork = \"10.1.0.0/24\"", "id = 1\ninterface = \"eth0\"\nnetwork = \"192.0.2.0/24\""];
+    assert_has(&nodes.text("n2", CONFIG), &links);
+}
+
+#[test]
+fn different_subnets_give_one_routed_link() {
+    let nodes = TestNodes::new();
+    nodes.set_addresses("n2", "eth1=10.2.0.2/24 eth0=198.51.100.2/24");
+    assert_has(
+        &nodes.setup("web n1 n2", 0),
+        &["(routed)", "note: only one link", "note: two nodes need a witness"],
+    );
+    assert_has(
+        &nodes.text("n1", CONFIG),
+        &["interface = \"eth0\"\nprofile", "addresses = [\"198.51.100.2\"]"],
+    );
+}
+
+#[test]
+fn one_node_is_a_cluster() {
+    let nodes = TestNodes::new();
+    assert_has(&nodes.setup("web n1", 0), &["note: a cluster of one node"]);
+    assert_has(&nodes.text("n1", CONFIG), &["addresses = [\"10.1.0.1\", \"192.0.2.1\"]"]);
+}
+
+#[test]
 fn a_timeout_sets_the_heartbeat_the_stall_limit_and_the_token() {
     for (timeout, interval_us, stall_ms, token_ms) in [("2s", 400_000, 20_000, 5000), ("1ms", 200, 1000, 500)]
     {
