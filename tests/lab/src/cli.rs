@@ -143,6 +143,7 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
                 profile,
                 ipv6,
                 datapath,
+                without: String::new(),
                 cluster_extra,
                 link_extra,
                 ring: BTreeMap::new(),

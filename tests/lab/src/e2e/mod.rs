@@ -17,6 +17,7 @@ mod groups;
 mod heirs;
 mod hostile;
 mod interface;
+mod kernels;
 mod keys;
 mod kinds;
 mod lab;
@@ -24,6 +25,7 @@ mod links;
 mod locks;
 mod memory;
 mod moves;
+mod network;
 mod outages;
 mod pins;
 mod postgres;
@@ -156,6 +158,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         lab::TESTS,
         daemons::TESTS,
         links::TESTS,
+        network::TESTS,
+        kernels::TESTS,
         hostile::TESTS,
         keys::TESTS,
         pins::TESTS,

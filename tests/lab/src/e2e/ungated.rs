@@ -27,7 +27,7 @@ pub(super) const TESTS: &[Test] = &[
         name: "services/elsewhere_without_capabilities",
         needs: ALL,
         timeout: LONG,
-        run: |ctx| elsewhere(ctx, ":", &without_bpf(), "plain sockets have no gate"),
+        run: |ctx| elsewhere(ctx, ":", &without_bpf(), "the kernel refused the programs"),
     },
 ];
 

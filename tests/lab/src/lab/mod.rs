@@ -80,6 +80,9 @@ pub struct LabSpec {
     /// They go back to the lowest node.
     #[serde(default)]
     pub failback: bool,
+    /// Kernel features that the daemons act as if they lacked, separated by commas.
+    #[serde(default)]
+    pub without: String,
     /// The text of the whole configuration, in place of the one that is made from all the above.
     pub config: Option<String>,
 }
@@ -98,6 +101,7 @@ impl Default for LabSpec {
             ring: BTreeMap::new(),
             addresses: vec![ADDRESS.to_owned()],
             failback: false,
+            without: String::new(),
             config: None,
         }
     }

@@ -200,7 +200,9 @@ impl Node<'_> {
         // No node of a lab has a real watchdog.
         let is_watched = std::fs::read_to_string(self.etc().join("ringbeat.toml"))
             .is_ok_and(|text| text.contains("\nwatchdog = "));
-        let plays = options.clock.is_some() || options.speaks.is_some() || is_watched;
+        let without = Some(self.lab.spec().without.clone()).filter(|features| !features.is_empty());
+        let without = without.map(|features| ("RINGBEAT_LAB_WITHOUT".to_owned(), features));
+        let plays = options.clock.is_some() || options.speaks.is_some() || is_watched || without.is_some();
         let name = if plays { PLAYING_DAEMON } else { DAEMON };
         let daemon = state::program(name)?.to_string_lossy().into_owned();
         let config = ["--config", "/etc/ringbeat/ringbeat.toml"].map(str::to_owned);
@@ -209,7 +211,7 @@ impl Node<'_> {
         let clock = clock.map(|clock| ("RINGBEAT_LAB_CLOCK".to_owned(), clock));
         let speaks = options.speaks.map(|(oldest, newest)| format!("{oldest}:{newest}"));
         let speaks = speaks.map(|speaks| ("RINGBEAT_LAB_PROTOCOL".to_owned(), speaks));
-        let env: Vec<_> = options.env.iter().cloned().chain(clock).chain(speaks).collect();
+        let env: Vec<_> = options.env.iter().cloned().chain(clock).chain(speaks).chain(without).collect();
         let stamp_ns = boottime_ns();
         launch(self, &line, &env, log, |daemon| state::save(&self.home().join("daemon.json"), &daemon))?;
         Ok(stamp_ns)
