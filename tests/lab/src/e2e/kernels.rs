@@ -98,7 +98,8 @@ fn no_xdp_serves(ctx: &mut Ctx) -> Result<()> {
 fn no_gate_is_refused(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, LabSpec { addresses: Vec::new(), ..without(ctx, "address_gate") })?;
     let n1 = lab.node("n1")?;
-    wait("the cluster takes changes", || super::services::is_at_rest(&n1))?;
+    address::whole(&lab)?;
+    wait("the state is shared", || Ok(super::services::report(&n1)?.0.standing == "idle"))?;
     let (code, said) = super::validation::command(&n1, &shop()?, &[])?;
     let reason = "address: this node cannot hold a floating IP: program gate_local";
     ensure!(code != 0 && said.contains(reason) && !said.contains("web:"), "{code}: {said}");

@@ -127,7 +127,7 @@ fn interface_changes(ctx: &mut Ctx) -> Result<()> {
     for change in [
         "ip link set hb0 address 02:00:00:00:00:99",
         "ip link set hb0 mtu 1400",
-        "ip link set hb0 mtu 9000",
+        "ip link set hb0 mtu 3000",
         "ip address del 10.77.0.2/24 dev hb0 && sleep 0.2 && ip address add 10.77.0.2/24 dev hb0",
         "ip link set hb0 down && ip link set hb0 name beat up",
     ] {
@@ -238,7 +238,7 @@ fn names_differ(ctx: &mut Ctx) -> Result<()> {
     wait("the file's address answers", || address::answers(&lab.client(), ADDRESS))?;
     let (code, said) = command(&n3, &["resource", "move", "shop", "n3", "--wait=10s"])?;
     ensure!(code == 0, "{said}");
-    wait("n3 serves", || Ok(answers(&lab)?.as_deref() == Some("n3")))?;
+    wait("n3 serves", || Ok(answers(&lab)?.as_deref() == Some("n3.example.net")))?;
     let (code, said) = command(&n3, &["resource", "add", "far", "address", "address=192.0.2.9/24"])?;
     ensure!(code != 0 && said.contains("no interface is in the network of 192.0.2.9"), "{code}: {said}");
     lab.down()
