@@ -43,17 +43,15 @@ impl Runtime {
     fn tell_binding(&mut self, link: u8, old: &LinkBinding, new: &LinkBinding, now_ns: u64) {
         let (interface, mode) = (new.interface.as_ref().map(|it| it.name.as_str()), new.datapath.mode.name());
         if let Some(why) = new.fault.as_ref().filter(|_| new.fault != old.fault) {
-            tracing::warn!(link, why, "the link is down until that changes");
+            tracing::warn!(link, why, "the link is down");
         } else if new.fault.is_none()
             && (&new.interface, new.datapath.mode) != (&old.interface, old.datapath.mode)
         {
-            tracing::info!(
-                link,
-                interface,
-                mode,
-                fallback = new.datapath.fallback,
-                "the link has its interface"
-            );
+            tracing::info!(link, interface, mode, "the link has its interface");
+            // A repair is logged below, with the same reason.
+            if let Some(why) = new.datapath.fallback.as_ref().filter(|_| new.datapath.repairs == old.datapath.repairs) {
+                tracing::warn!(link, mode, why, "not the mode that was tried first");
+            }
         }
         if new.datapath.repairs != old.datapath.repairs {
             let text = &new.datapath.repairs.1;

@@ -352,9 +352,7 @@ fn stopped_has_left(ctx: &mut Ctx) -> Result<()> {
     for node in SURVIVORS {
         is_called(&lab.node(node)?, "n2", "left")?;
     }
-    let pins = n2.output("find", &["/sys/fs/bpf", "-name", "*ringbeat*"])?;
-    let pins = String::from_utf8_lossy(&pins.stdout).into_owned();
-    ensure!(pins.trim().is_empty(), "pins outlive a daemon that left: {pins}");
+    n2.has_only_idle_pins()?;
     ensure!(!n2.socket()?.exists(), "the control socket outlives its daemon");
     ctx.step("and back");
     ears.forget()?;
@@ -416,7 +414,7 @@ fn unprivileged() -> StartOptions {
 fn stopped_at_once(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, ctx.spec())?;
     let n2 = lab.node("n2")?;
-    let (socket, pins) = (n2.socket()?, n2.pins()?);
+    let socket = n2.socket()?;
     n2.stop(PATIENCE)?;
     for round in 1..=STOPS {
         n2.start(&StartOptions::default())?;
@@ -428,8 +426,8 @@ fn stopped_at_once(ctx: &mut Ctx) -> Result<()> {
             std::hint::spin_loop();
         }
         n2.stop(PATIENCE)?;
-        let left = [&socket, &pins].into_iter().find(|path| path.exists());
-        ensure!(left.is_none(), "round {round}: {left:?} outlives a daemon that was asked to stop");
+        ensure!(!socket.exists(), "round {round}: the socket outlives a daemon that was asked to stop");
+        n2.has_only_idle_pins()?;
     }
     lab.down()
 }

@@ -219,9 +219,10 @@ fn bad_start(ctx: &mut Ctx) -> Result<()> {
         fs::write(&config, good.replacen(from, to, 1))?;
         expect(4, words)?;
     }
-    fs::write(&config, good.replace("\"hb1\"", "\"hb9\""))?;
-    expect(6, "hb9")?;
     fs::write(&config, &good)?;
+    let taken = n1.in_network(|| std::net::UdpSocket::bind("0.0.0.0:5406"))??;
+    expect(6, "5406")?;
+    drop(taken);
     ctx.step("the key");
     fs::set_permissions(&key, fs::Permissions::from_mode(0o404))?;
     expect(4, "key.exposed")?;
@@ -266,9 +267,9 @@ fn after_a_kill(ctx: &mut Ctx) -> Result<()> {
         ensure!(seen.len() == round + 1, "round {round}: {}", json!(seen));
     }
     ensure!(incarnation(&n1)? != first, "the incarnation is the same");
-    ctx.step("a planned end leaves none");
+    ctx.step("a clean shutdown leaves only the idle program");
     n1.stop(PATIENCE)?;
-    ensure!(pins(&n1)?.is_empty() && !is_attached(&n1)?, "left: {:?}", pins(&n1)?);
+    n1.has_only_idle_pins()?;
     lab.down()
 }
 

@@ -90,6 +90,19 @@ impl Node<'_> {
         links.into_iter().map(program).collect()
     }
 
+    /// Fails unless the pins are those of a clean shutdown: nothing but native XDP links, with the idle program.
+    pub(crate) fn has_only_idle_pins(&self) -> Result<()> {
+        let names = if self.pins()?.exists() { self.pins_of(&[""])? } else { Vec::new() };
+        for name in names {
+            anyhow::ensure!(name.starts_with("xdp-") && name.ends_with("-native"), "the pin {name} is left");
+            let id = FdLink::from(PinnedLink::from_pin(self.pins()?.join(&name))?).info()?.program_id();
+            let program = aya::programs::loaded_programs().flatten().find(|program| program.id() == id);
+            let runs = program.as_ref().and_then(ProgramInfo::name_as_str);
+            anyhow::ensure!(runs == Some("idle"), "{name} runs {runs:?}");
+        }
+        Ok(())
+    }
+
     /// The programs that are kept for the next daemon, by their pins' names: their numbers in the kernel.
     pub(crate) fn kept(&self) -> Result<BTreeMap<String, u32>> {
         let program = |name: String| {
