@@ -16,12 +16,12 @@ use ringbeat_core::detector;
 use ringbeat_core::membership::{NOBODY, choice::bits};
 use ringbeat_core::protocol::Versions;
 use ringbeat_core::quorum::Takeover;
-use ringbeat_core::state::{Short, Standing};
 
 use crate::agreed::version_of;
 use crate::control::Reply;
 use crate::keys::Keys;
 use crate::plane;
+use crate::plane::features::Feature;
 use crate::plane::reading::{SILENCES_MS, quantiles};
 use crate::protocol::versions;
 use crate::runtime::{GateState, Runtime};
@@ -82,22 +82,8 @@ fn handover(runtime: &mut Runtime, ms: u32) -> Reply {
             "this daemon is leaving, and has released what it held",
         ));
     }
-    if !runtime.started.plane.is_kernel() {
-        let text = "heartbeats use plain sockets, which stop with the daemon; restart the daemon as it is";
-        return Reply::Error(ErrorReply::new(code::WRONG_STATE, text));
-    }
-    if runtime.started.pins.is_none() {
-        let text = "nothing is pinned, so there is nothing to hand over; restart the daemon as it is";
-        return Reply::Error(ErrorReply::new(code::WRONG_STATE, text));
-    }
-    let state = runtime.started.ring.state().now();
-    if state.standing == Standing::Short(Short::Votes)
-        && state.committed.is_some()
-        && runtime.quorum_report().quorate
-    {
-        let text = "too few nodes are here for the next daemon to get the desired state; start the others, or, of two nodes, \
-                    turn the other one off and say so with `ringbeat fence NODE --confirm`";
-        return Reply::Error(ErrorReply::new(code::WRONG_STATE, text));
+    if let Some(why) = runtime.restart_obstacle() {
+        return Reply::Error(ErrorReply::new(code::WRONG_STATE, why));
     }
     Reply::Handover(HandoverReport { ms, until_ns: runtime.hand_over(ms) })
 }
@@ -110,6 +96,10 @@ fn status(runtime: &Runtime) -> Status {
     realtime.granted &= !started.loop_is_normal;
     let mut warnings = started.warnings.clone();
     warnings.extend(runtime.link_warnings());
+    let mut support = started.support.clone();
+    if support.has(Feature::GracefulRestart).is_ok() {
+        support.note(Feature::GracefulRestart, runtime.socket_only_peer().map_or(Ok(()), Err));
+    }
     if realtime::is_over_budget() {
         realtime.granted = false;
         // In SCHED_DEADLINE it has a watch of its own.
@@ -172,7 +162,7 @@ fn status(runtime: &Runtime) -> Status {
         config_version: version_of(started.identity.config_version),
         config_path: started.config_path.display().to_string(),
         bpf: Bpf { compiled: ringbeat_ebpf_object::KERNEL.is_some(), reason: missing.map(str::to_owned) },
-        kernel: started.support.report(),
+        kernel: support.report(),
         realtime,
         links_up: runtime.faults.iter().filter(|fault| fault.is_none()).count() as u32,
         links_total: runtime.faults.len() as u32,

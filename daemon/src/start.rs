@@ -2,6 +2,7 @@
 //! interfaces, sockets, pins, programs, disk. The plane is still closed at the end of it.
 
 mod plane;
+mod successor;
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -20,6 +21,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{FlockOperation, flock};
 
 use self::plane::{ChosenPlane, PlaneSetup};
+pub use self::successor::SuccessorCheck;
 use crate::address::Actions;
 use crate::agreed;
 use crate::control::{self, Asks};
@@ -131,6 +133,7 @@ pub fn start_with(
     let stop = Stop::listen(Arc::clone(&wake))
         .map_err(|error| Refusal::because(Exit::Failed, format!("no signals: {error}")))?;
     let (config, files, text) = load(path)?;
+    stop.check_restarts_by(SuccessorCheck { path: path.to_owned(), running: config.clone() });
     let sysrq = sysrq(&config)?;
     let locks = lock(&config)?;
     let own = config.own().slot();

@@ -8,12 +8,14 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::start::SuccessorCheck;
 
 /// Whether this daemon was asked to stop.
 pub struct Stop {
@@ -23,7 +25,9 @@ pub struct Stop {
 #[derive(Default)]
 struct SharedFlags {
     stop: AtomicBool,
-    restart: AtomicBool,
+    /// A graceful restart was asked for, and this is the result of the check.
+    restart: Mutex<Option<Result<u64, String>>>,
+    check: OnceLock<SuccessorCheck>,
     /// The main loop has run since systemd's watchdog was last fed.
     has_run: AtomicBool,
 }
@@ -47,15 +51,19 @@ impl Stop {
             runtime.spawn(feed_watchdog(Arc::clone(&told)));
             runtime.block_on(async {
                 loop {
-                    let flag = tokio::select! {
-                        _ = term.recv() => &told.stop,
-                        _ = int.recv() => if is_notify_unit { &told.restart } else { &told.stop },
+                    let is_restart = tokio::select! {
+                        _ = term.recv() => false,
+                        _ = int.recv() => is_notify_unit,
                         _ = hup.recv() => {
                             tracing::info!("SIGHUP is ignored; restart ringbeatd to read its configuration again");
                             continue;
                         }
                     };
-                    flag.store(true, Ordering::Release);
+                    // The check reads files, so it runs here and not in the main loop.
+                    match (told.check.get().filter(|_| is_restart).map(SuccessorCheck::run), told.restart.lock()) {
+                        (Some(checked), Ok(mut restart)) => *restart = Some(checked),
+                        _ => told.stop.store(true, Ordering::Release),
+                    }
                     let _ = rustix::io::write(&*wake, &1u64.to_ne_bytes());
                 }
             });
@@ -69,9 +77,14 @@ impl Stop {
         self.flags.stop.swap(false, Ordering::AcqRel)
     }
 
-    /// Whether a graceful restart was asked for since the last call.
-    pub fn take_restart(&self) -> bool {
-        self.flags.restart.swap(false, Ordering::AcqRel)
+    /// From now on SIGINT can ask for a graceful restart.
+    pub fn check_restarts_by(&self, check: SuccessorCheck) {
+        let _ = self.flags.check.set(check);
+    }
+
+    /// If a graceful restart was asked for since the last call: the result of [`SuccessorCheck::run`].
+    pub fn take_restart(&self) -> Option<Result<u64, String>> {
+        self.flags.restart.try_lock().ok()?.take()
     }
 }
 

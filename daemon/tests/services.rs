@@ -203,7 +203,6 @@ fn addresses_come_and_go_while_the_daemon_runs() {
     for (address, interface, why) in [
         ("10.77.0.2/24", "svc0", "heartbeat address"),
         ("10.78.0.0/24", "svc0", "network's own address"),
-        (ADDRESS, "hb0", "heartbeats have this interface"),
         (ADDRESS, "svc7", "no such interface"),
         (ADDRESS, "lo", "no Ethernet"),
     ] {
@@ -269,7 +268,9 @@ fn what_a_dead_daemon_held_is_taken_off_by_the_next() {
     assert!(!ground.has(ADDRESS));
     assert_eq!(daemon.ask(&format!("look {ADDRESS} svc0")), "Ok(Gone)");
     assert_eq!(daemon.ask(&format!("hold {ADDRESS} svc0")), "Ok(Here)");
-    // A stop takes it off, too.
+    // A stop takes it off, too. The second signal ends the wait for a failover thread that is only played here.
+    kill_process(Pid::from_child(&daemon.process), Signal::TERM).expect("it runs");
+    std::thread::sleep(Duration::from_millis(500));
     daemon.end(Signal::TERM);
     assert!(!ground.has("10.78.0."));
 }

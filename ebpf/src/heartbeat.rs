@@ -79,7 +79,7 @@ fn link_of(place: Place, ifindex: u32) -> Result<Option<Link>, u32> {
     let mut at = 0;
     while at < LINKS_MAX as u32 {
         if let Some(link) = maps::LINKS.get(at)
-            && link.ifindex == ifindex
+            && (link.ifindex == ifindex || ifindex == maps::LOOPBACK)
             && link.port == u32::from(place.port)
         {
             return Err(at);

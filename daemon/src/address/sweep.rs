@@ -4,6 +4,8 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use super::netlink::{Found, Netlink, NetlinkError};
 use crate::sys::socket::interface_name;
 
@@ -25,12 +27,30 @@ impl Sweep {
         self.gone.contains(&found.address) && !self.kept.contains(&(found.address, found.ifindex))
     }
 
+    /// The kernel deletes the secondary IPv4 addresses of a network with its primary one, which a dump lists first. If the
+    /// node's own address came after the floating IP, it is such a secondary.
+    fn keep_secondaries(&self, there: &[Found]) {
+        let network =
+            |it: &Found| (it.ifindex, IpNet::new(it.address, it.prefix_len).ok().map(|net| net.trunc()));
+        for (at, found) in there.iter().enumerate().filter(|(_, it)| it.address.is_ipv4() && self.takes(it)) {
+            if there[at..].iter().any(|later| network(later) == network(found) && !self.takes(later))
+                && !there[..at].iter().any(|earlier| network(earlier) == network(found))
+            {
+                let path = format!("/proc/sys/net/ipv4/conf/{}/promote_secondaries", name_of(found.ifindex));
+                if let Err(error) = std::fs::write(&path, "1") {
+                    tracing::warn!(path, %error, "other addresses of the network go with the floating IP");
+                }
+            }
+        }
+    }
+
     /// Takes off what is to go; an error says what is left, where and why.
     pub(super) fn run(&self, netlink: &mut Netlink) -> Result<(), String> {
         let unknown = |error: NetlinkError| format!("what is on the interfaces cannot be told ({error})");
         let mut whys: Vec<(Found, NetlinkError)> = Vec::new();
         for _ in 0..ROUNDS {
             let there = netlink.addresses().map_err(unknown)?;
+            self.keep_secondaries(&there);
             let mut left = there.into_iter().filter(|found| self.takes(found)).peekable();
             if left.peek().is_none() {
                 return Ok(());

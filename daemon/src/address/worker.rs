@@ -228,6 +228,10 @@ impl<'teller> Worker<'teller> {
         if self.places.values().all(|place| place.held_since.is_none()) {
             return;
         }
+        for ifindex in self.lines.take_mac_changes() {
+            let held = self.places.values_mut().filter(|place| place.held_on() == Some(ifindex));
+            held.for_each(|place| place.announce_from(now));
+        }
         let there = match netlink.addresses() {
             Ok(there) => there,
             Err(error) => {

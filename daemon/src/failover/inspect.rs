@@ -128,6 +128,7 @@ impl Worker {
 
 /// The state that somebody wants, or what of it this build does not know.
 fn read(subject: &str) -> Result<Desired, Finding> {
+    let subject = subject.strip_prefix(ringbeat_control::NEEDS_OPTIONAL_INTERFACE).unwrap_or(subject);
     parse(subject).map_err(|error| Finding {
         is_error: true,
         of: String::new(),
@@ -144,6 +145,8 @@ mod tests {
     fn what_this_build_does_not_know_is_told() {
         let web = "[[resource]]\nname = \"web\"\nkind = \"service\"\n";
         assert_eq!(read(web).map(|wanted| wanted.resources.len()), Ok(1));
+        let marked = format!("{}{web}", ringbeat_control::NEEDS_OPTIONAL_INTERFACE);
+        assert!(read(&marked).is_ok() && parse(&marked).is_err());
         let finding = read(&format!("{web}colour = \"green\"\n")).expect_err("a later build's");
         assert!(finding.is_error && finding.what.contains("unknown field `colour`"), "{finding:?}");
     }

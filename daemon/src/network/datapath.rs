@@ -19,7 +19,8 @@ const RELAPSE: Duration = Duration::from_secs(20);
 /// The least time between two repairs where the mode is forced: each may reset the NIC.
 const FORCED_PAUSE: Duration = Duration::from_secs(60);
 const TAKEN: &str = "an XDP program is there already, of another cluster for instance, and the kernel takes one for each \
-                     interface; give each cluster an interface or a VLAN of its own";
+                     interface; give each cluster an interface or a VLAN of its own, or remove a stopped cluster's \
+                     directory in /sys/fs/bpf with `ringbeatd --clear-pins`";
 
 /// The programs of one link.
 pub(super) struct LinkDatapath {
@@ -86,8 +87,8 @@ impl LinkDatapath {
         let Some(mode) = left.copied() else { return self.attach_xdp(ifindex, None) };
         self.detach_xdp(Some(&self.pin(ifindex, mode)));
         self.state.mode = mode;
-        self.state.fallback =
-            (mode != self.modes[0]).then(|| "native: refused to a daemon before this one".to_owned());
+        self.state.fallback = (mode != self.modes[0])
+            .then(|| "kept from the previous daemon; stop and start ringbeatd to try native".to_owned());
     }
 
     fn maintain(&mut self, ifindex: u32, has_new_mtu: bool, symptom: Option<Symptom>) {

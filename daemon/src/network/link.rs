@@ -106,6 +106,11 @@ impl LinkSetup {
         taken: &[(u32, u8)],
     ) -> Result<&'a Interface, String> {
         let named = self.link.interface().and_then(|name| interfaces.by_index(interface_index(name).ok()?));
+        // A port of a bridge or bond gets no packets itself; its address has moved to the master.
+        let mut masters = std::iter::successors(named, |it| interfaces.by_index(it.master?)).skip(1);
+        let has_own =
+            |it: &&Interface| own.is_some_and(|own| interfaces.holders(own).any(|(holder, _)| holder == *it));
+        let named = masters.find(has_own).or(named);
         let holders = own.into_iter().flat_map(|own| interfaces.holders(own)).map(|(interface, _)| interface);
         // An address can be on several interfaces, as on a tunnel and on the loopback interface.
         let holder = || holders.min_by_key(|it| (Some(it.ifindex) != self.ifindex, it.is_local));

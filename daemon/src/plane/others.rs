@@ -164,6 +164,14 @@ impl Keeper {
                 continue;
             }
             let fault = self.pass().err();
+            if self.pins.hold_open().is_err() {
+                // The daemon is stopping.
+                return;
+            }
+            if fault.is_some() && self.programs.need_filters() {
+                // A failed attempt causes tc notifications of its own, which would start the next one at once.
+                let _ = notes.map(Carrier::drain);
+            }
             if fault != line.said {
                 if let Some(why) = &fault {
                     tracing::warn!(why, "a gate is missing: nothing more is taken up here until it stands");

@@ -49,7 +49,9 @@ impl Runtime {
         {
             tracing::info!(link, interface, mode, "the link has its interface");
             // A repair is logged below, with the same reason.
-            if let Some(why) = new.datapath.fallback.as_ref().filter(|_| new.datapath.repairs == old.datapath.repairs) {
+            if let Some(why) =
+                new.datapath.fallback.as_ref().filter(|_| new.datapath.repairs == old.datapath.repairs)
+            {
                 tracing::warn!(link, mode, why, "not the mode that was tried first");
             }
         }

@@ -11,6 +11,7 @@ mod keys;
 mod links;
 mod looks;
 mod quorum;
+mod restart;
 mod ring;
 pub mod services;
 mod views;
@@ -25,7 +26,7 @@ use ringbeat_common::frame::flags;
 use ringbeat_common::lease::PROMISE_QUARTERS;
 use ringbeat_common::limits::SLOTS_MAX;
 use ringbeat_common::view::View;
-use ringbeat_control::{DaemonState, EventRecord, Evidence, Request, incarnation_text};
+use ringbeat_control::{DaemonState, EventRecord, Evidence, incarnation_text};
 use ringbeat_core::detector::{self, Detector, LinkTimes};
 use ringbeat_core::failover::Beginning;
 use ringbeat_core::handshake::{self, Handshake};
@@ -36,7 +37,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::agreed::{digest_of, version_of};
 use crate::carrier::{Carrier, Downcheck};
-use crate::control::{Ask, Reply};
+use crate::control::Ask;
 use crate::exit::{Exit, Refusal};
 use crate::plane::Plane;
 use crate::plane::pins::{BPFFS, Pins};
@@ -56,8 +57,6 @@ const BEAT_NS: u64 = 20_000_000;
 const LOOK_NS: u64 = 100_000_000;
 /// How long "leaving" is said before silence, at the least.
 const LEAVE_MIN_NS: u64 = 50_000_000;
-/// Between announcing a graceful restart and exiting, so that the failover thread can save its attributes.
-const RESTART_DELAY_NS: u64 = 30_000_000;
 /// Intervals for which it is said.
 const LEAVE_INTERVALS: u64 = 3;
 
@@ -425,12 +424,12 @@ impl Runtime {
         let (node, link) = (event.node.clone().unwrap_or_default(), told.link);
         match told.kind {
             ToldKind::PeerDown | ToldKind::PeerGone | ToldKind::PeerFailed | ToldKind::Alone => {
-                tracing::warn!(node, ?link, "{}", told.kind.name());
+                tracing::warn!(node, link, "{}", told.kind.name());
             }
             ToldKind::DuplicatePeer { .. } | ToldKind::IncarnationRolledBack { .. } => {
                 tracing::warn!(node, "{}: {}", told.kind.name(), event.text.clone().unwrap_or_default());
             }
-            _ => tracing::info!(node, ?link, "{}", told.kind.name()),
+            _ => tracing::info!(node, link, "{}", told.kind.name()),
         }
         self.started.journal.tell(event);
     }
@@ -473,22 +472,6 @@ impl Runtime {
         event.text = Some(format!("this daemon may be away for {ms} ms"));
         self.started.journal.tell(event);
         until_ns
-    }
-
-    /// Announces a graceful restart if a signal asks for one; true when the daemon is to exit, gracefully or not.
-    fn is_restart_due(&mut self, now_ns: u64) -> bool {
-        if self.started.stop.take_restart() && self.release_by_ns.is_none() {
-            let ms = self.started.config.cluster().daemon_stall_ms();
-            if let Reply::Error(refusal) = report::answer(self, Request::Handover { ms }, None) {
-                tracing::warn!(
-                    why = refusal.message,
-                    "no graceful restart: this node's resources are stopped or moved"
-                );
-                return true;
-            }
-            self.restart_at_ns = Some(now_ns + RESTART_DELAY_NS);
-        }
-        self.restart_at_ns.take_if(|at_ns| now_ns >= *at_ns).is_some()
     }
 
     /// A hand-over that was announced and did not come is over.

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_control::{ClientError, FindingReport, InspectionReport};
-use ringbeat_core::policy::desired::{Desired, Location, Notes, Properties};
+use ringbeat_control::{ClientError, FindingReport, InspectionReport, NEEDS_OPTIONAL_INTERFACE};
+use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, Resource};
 use ringbeat_core::policy::score::Score;
 use serde::Serialize;
 
@@ -77,7 +77,10 @@ fn text_of(wanted: &Desired, cluster: &Properties) -> Result<String, toml::ser::
     properties.retain(|name, value| usual.get(name) != Some(&*value));
     let mut text = toml::Table::try_from(wanted)?;
     text.insert("cluster".to_owned(), properties.into());
-    toml::to_string(&text)
+    let lacks_interface =
+        |it: &Resource| it.kind == Some(Kind::Address) && !it.parameters.contains_key("interface");
+    let needs = if wanted.resources.iter().any(lacks_interface) { NEEDS_OPTIONAL_INTERFACE } else { "" };
+    Ok(format!("{needs}{}", toml::to_string(&text)?))
 }
 
 /// Resources, with what their templates say, and fence devices that are new or another.

@@ -45,7 +45,7 @@ const AFTER_EXPORT: &str = "The files are ready. No node was changed. Next, on e
 ";
 const AFTER_START: &str = "Next, as root on any node, add a floating IP and a service that moves with it:
   ringbeat resource add vip address address=ADDRESS/PREFIX --group web
-  ringbeat resource add nginx systemd:nginx --group web
+  ringbeat resource add nginx service --group web -- /usr/sbin/nginx -g 'daemon off;'
   ringbeat resources
 ";
 

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use super::{
     ALL, Broken, Ctx, Test,
-    address::{self, ADDRESS, AWAY_MS, patient, runs},
+    address::{self, ADDRESS, runs},
     expect::{PATIENCE, all_up, cluster, link, status, wait},
     services::{LONG, answers, stays},
     state::{command, shell},
@@ -39,6 +39,7 @@ pub(super) const TESTS: &[Test] = &[
     test!("deleted_filters_return", deleted_filters_return),
     test!("restart_signal", |ctx| restart_signal(ctx, "")),
     test!("restart_signal_on_a_lesser_kernel", |ctx| restart_signal(ctx, "tcx,crash_evidence")),
+    test!("restart_signal_falls_back", restart_signal_falls_back),
     test!("services_have_no_real_time_limits", no_real_time_limits),
 ];
 
@@ -99,7 +100,6 @@ fn no_gate_is_refused(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, LabSpec { addresses: Vec::new(), ..without(ctx, "address_gate") })?;
     let n1 = lab.node("n1")?;
     address::whole(&lab)?;
-    wait("the state is shared", || Ok(super::services::report(&n1)?.0.standing == "idle"))?;
     let (code, said) = super::validation::command(&n1, &shop()?, &[])?;
     let reason = "address: this node cannot hold a floating IP: program gate_local";
     ensure!(code != 0 && said.contains(reason) && !said.contains("web:"), "{code}: {said}");
@@ -121,7 +121,8 @@ fn deleted_filters_return(ctx: &mut Ctx) -> Result<()> {
     shell(&node, "tc qdisc del dev svc0 clsact && tc qdisc del dev hb0 clsact")?;
     wait("the filters are back", || {
         let (service, heartbeat) = (filters(&node, "svc0")?, filters(&node, "hb0")?);
-        Ok(["gate_in", "gate_out"].iter().all(|it| service.contains(it)) && heartbeat.contains("ringbeat:egress"))
+        Ok(["gate_in", "gate_out"].iter().all(|it| service.contains(it))
+            && heartbeat.contains("ringbeat:egress"))
     })?;
 
     ctx.step("an ingress qdisc keeps the gate away: the address has to go");
@@ -149,13 +150,8 @@ fn deleted_filters_return(ctx: &mut Ctx) -> Result<()> {
 
 /// What `systemctl restart` does to a unit of `Type=notify`, with a socket of the test's in the place of systemd's.
 fn restart_signal(ctx: &Ctx, features: &str) -> Result<()> {
-    let mut spec = LabSpec { addresses: Vec::new(), ..without(ctx, features) };
-    patient(&mut spec);
-    let lab = Lab::up(spec)?;
-    let env = [("NOTIFY_SOCKET", "/run/notify"), ("WATCHDOG_USEC", "400000"), ("WATCHDOG_PID", "$$")];
-    let exports: String = env.iter().map(|(name, value)| format!("{name}={value} ")).collect();
-    let prefix = ["sh", "-c", &format!("{exports}exec \"$@\""), "-"].map(str::to_owned).to_vec();
-    let options = StartOptions { prefix, ..StartOptions::default() };
+    let lab = Lab::up(LabSpec { addresses: Vec::new(), ..without(ctx, features) })?;
+    let options = as_notify_unit();
     let mut managers = Vec::new();
     for node in lab.nodes() {
         managers.push(UnixDatagram::bind(node.root()?.join("run/notify"))?);
@@ -179,12 +175,49 @@ fn restart_signal(ctx: &Ctx, features: &str) -> Result<()> {
     wait("SIGHUP is logged", || Ok(node.log_tail(200)?.contains("SIGHUP is ignored")))?;
     node.signal(Signal::INT)?;
     wait("the daemon exits", || Ok(node.daemon_state()? == ProcessState::Dead))?;
+    // Longer than `daemon_stall_ms`, as after an upgrade on a busy machine.
+    std::thread::sleep(Duration::from_secs(3));
+    ensure!(ask(&lab, PROCESS)?.is_none_or(|it| Some(it) == process), "the service has moved");
     node.start(&options)?;
-    node.wait_ready(Duration::from_millis(AWAY_MS.into()))?;
+    node.wait_ready(PATIENCE)?;
     ensure!(status(&node)?.adopted.is_some(), "it was no graceful restart");
     wait("the cluster is at rest", || super::services::is_at_rest(&node))?;
     stays(&lab, &held)?;
     wait("the same process serves", || Ok(ask(&lab, PROCESS)? == process))?;
+    lab.down()
+}
+
+fn as_notify_unit() -> StartOptions {
+    let script = "NOTIFY_SOCKET=/run/notify WATCHDOG_USEC=400000 WATCHDOG_PID=$$ exec \"$@\"";
+    StartOptions { prefix: ["sh", "-c", script, "-"].map(str::to_owned).to_vec(), ..StartOptions::default() }
+}
+
+/// A restart that no daemon could complete is a clean shutdown: peers must not take the node for failed.
+fn restart_signal_falls_back(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, LabSpec { links: 1, ..ctx.spec() })?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    let file = n2.etc().join("ringbeat.toml");
+    let good = fs::read_to_string(&file)?;
+    n2.stop(PATIENCE)?;
+    let to_loopback = "ip address del 10.77.0.2/24 dev hb0 && ip address add 10.77.0.2/32 dev lo && ip route add 10.77.0.0/24 dev hb0";
+    for (text, network, reason) in [
+        (good.replace("[cluster]", "[cluster"), "true", "would refuse to start"),
+        (good.replace("[[link]]", "[[link]]\nport = 6000"), "true", "a link has changed"),
+        (good.replace("[cluster]", "[cluster]\ndatapath = 'socket'"), "true", "the datapath has changed"),
+        (good.replace("interface = \"hb0\"", ""), to_loopback, "answered only on sockets"),
+    ] {
+        ctx.step(reason);
+        fs::write(&file, if network == "true" { &good } else { &text })?;
+        shell(&n2, network)?;
+        n2.start(&as_notify_unit())?;
+        n2.wait_ready(PATIENCE)?;
+        address::whole(&lab)?;
+        fs::write(&file, &text)?;
+        n2.signal(Signal::INT)?;
+        wait("the daemon exits", || Ok(n2.daemon_state()? == ProcessState::Dead))?;
+        ensure!(n2.log_tail(40)?.contains(reason), "{}", n2.log_tail(40)?);
+        super::expect::is_called(&n1, "n2", "left")?;
+    }
     lab.down()
 }
 

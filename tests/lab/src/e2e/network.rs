@@ -30,6 +30,9 @@ pub(super) const TESTS: &[Test] = &[
     test!(lost_answers_fall_back),
     test!(missed_frames_are_relayed),
     test!(clean_restart_keeps_xdp),
+    test!(address_moves_to_a_bridge),
+    test!(new_mac_is_announced),
+    test!(own_address_outlasts_the_floating_ip),
     test!(one_interface),
     test!(names_differ),
     test!(host_names),
@@ -40,7 +43,8 @@ pub(super) const TESTS: &[Test] = &[
 /// How soon a link is taken up.
 const TAKE_UP: Duration = Duration::from_secs(2);
 /// Moves link 0 of n2 onto a bridge, which can be deleted and made again.
-const BRIDGE: &str = "ip link add hb0 up type bridge && ip link set port0 master hb0 && ip address add 10.77.0.2/24 dev hb0";
+const BRIDGE: &str =
+    "ip link add hb0 up type bridge && ip link set port0 master hb0 && ip address add 10.77.0.2/24 dev hb0";
 const AS_PORT: &str = "ip link set hb0 down && ip address flush dev hb0 && ip link set hb0 name port0 up";
 
 fn one_link(ctx: &Ctx) -> LabSpec {
@@ -49,7 +53,8 @@ fn one_link(ctx: &Ctx) -> LabSpec {
 
 /// A file for three nodes with these addresses; `link` and `more` are added to the link's table and to the end.
 fn file(link: &str, addresses: [&str; 3], more: &str) -> String {
-    let node = |(id, address)| format!("[[node]]\nid = {id}\nname = \"n{id}\"\naddresses = [\"{address}\"]\n");
+    let node =
+        |(id, address)| format!("[[node]]\nid = {id}\nname = \"n{id}\"\naddresses = [\"{address}\"]\n");
     let nodes: String = (1..).zip(addresses).map(node).collect();
     format!("[cluster]\nname = \"lab\"\n[[link]]\nid = 0\n{link}\n{nodes}{more}")
 }
@@ -62,7 +67,9 @@ fn is_answered(lab: &Lab, peer: &str) -> Result<()> {
     whole(lab)?;
     wait("the ring is operational", || {
         let all = lab.nodes().map(|node| status(&node)).collect::<Result<Vec<_>>>()?;
-        Ok(all.iter().all(|it| it.ring.state == "operational" && Some(it.ring.epoch) == it.view.as_ref().map(|it| it.epoch)))
+        Ok(all.iter().all(|it| {
+            it.ring.state == "operational" && Some(it.ring.epoch) == it.view.as_ref().map(|it| it.epoch)
+        }))
     })
 }
 
@@ -88,7 +95,9 @@ fn interface_comes_late(ctx: &mut Ctx) -> Result<()> {
     let down = link(&n2, 0)?;
     ensure!(down.reason.as_deref() == Some("no such interface") && down.ifindex == 0, "{down:?}");
     shell(&n2, "ip link add hb0 up type bridge && ip link set port0 master hb0")?;
-    wait("the address is missed", || Ok(link(&n2, 0)?.reason.is_some_and(|why| why.contains("address 10.77.0.2"))))?;
+    wait("the address is missed", || {
+        Ok(link(&n2, 0)?.reason.is_some_and(|why| why.contains("address 10.77.0.2")))
+    })?;
     shell(&n2, "ip address add 10.77.0.2/24 dev hb0")?;
     is_taken_up(&n2, "hb0")?;
     is_answered(&lab, "n2")?;
@@ -154,7 +163,10 @@ fn lost_answers_fall_back(ctx: &mut Ctx) -> Result<()> {
     is_answered(&lab, "n2")?;
     let said = repairs(&n2)?;
     ensure!(said == ["the answers of XDP do not reach the peers; changed to: generic"], "{said:?}");
-    ensure!(link(&n2, 0)?.fallback.is_some_and(|why| why.contains("do not reach")), "the link does not say why");
+    ensure!(
+        link(&n2, 0)?.fallback.is_some_and(|why| why.contains("do not reach")),
+        "the link does not say why"
+    );
     ensure!(link(&lab.node("n1")?, 0)?.mode == Mode::Native, "a healthy node has fallen back");
     lab.down()
 }
@@ -176,7 +188,10 @@ fn missed_frames_are_relayed(ctx: &mut Ctx) -> Result<()> {
     })?;
     let said = repairs(&n2)?.join("\n");
     ensure!(said.contains("attached again: native") && said.contains("changed to: generic"), "{said}");
-    ensure!(link(&n2, 0)?.ifindex == ifindex && link(&n2, 1)?.mode == Mode::Native, "the other link has changed");
+    ensure!(
+        link(&n2, 0)?.ifindex == ifindex && link(&n2, 1)?.mode == Mode::Native,
+        "the other link has changed"
+    );
     is_answered(&lab, "n2")?;
     ensure!(status(&n2)?.warnings.iter().any(|it| it.contains("link 0 uses a plain socket")), "no warning");
     lab.down()
@@ -207,6 +222,56 @@ fn clean_restart_keeps_xdp(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
+fn address_moves_to_a_bridge(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, one_link(ctx))?;
+    let n2 = lab.node("n2")?;
+    shell(&n2, "ip link add br0 up type bridge && ip link set hb0 master br0 && ip address flush dev hb0")?;
+    shell(&n2, "ip address add 10.77.0.2/24 dev br0")?;
+    is_taken_up(&n2, "br0")?;
+    is_answered(&lab, "n2")?;
+    lab.down()
+}
+
+fn new_mac_is_announced(ctx: &mut Ctx) -> Result<()> {
+    const MAC: &str = "02:00:00:00:00:99";
+    let lab = cluster(ctx, one_link(ctx))?;
+    whole(&lab)?;
+    let (holder, client) = (lab.node(&address::holder(&lab)?)?, lab.client());
+    // Until the announcements of the first takeover are over. No traffic follows, so the client does not ask by itself.
+    std::thread::sleep(Duration::from_millis(3200));
+    shell(&client, &format!("ip neighbour replace {ADDRESS} lladdr 02:00:00:00:00:98 dev svc0 nud stale"))?;
+    shell(&holder, &format!("ip link set svc0 address {MAC}"))?;
+    wait("the client has the new MAC address", || {
+        Ok(String::from_utf8_lossy(&client.output("ip", &["neighbour", "show", ADDRESS])?.stdout)
+            .contains(MAC))
+    })?;
+    lab.down()
+}
+
+/// The own address is added after the floating IP, as by DHCP, and so is the secondary one.
+fn own_address_outlasts_the_floating_ip(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, one_link(ctx))?;
+    whole(&lab)?;
+    let holder = lab.node(&address::holder(&lab)?)?;
+    let own = format!("10.78.0.{}/24", holder.id()?);
+    let promote = |value| {
+        format!("for it in all svc0; do echo {value} > /proc/sys/net/ipv4/conf/$it/promote_secondaries; done")
+    };
+    shell(
+        &holder,
+        &format!(
+            "{}; ip address del {own} dev svc0; ip address add {own} dev svc0; {}",
+            promote(1),
+            promote(0)
+        ),
+    )?;
+    holder.stop(PATIENCE)?;
+    let left =
+        String::from_utf8_lossy(&holder.output("ip", &["address", "show", "svc0"])?.stdout).into_owned();
+    ensure!(left.contains(&own) && !left.contains(ADDRESS), "{left}");
+    lab.down()
+}
+
 /// Heartbeats and both kinds of floating IP on the clients' network.
 fn one_interface(ctx: &mut Ctx) -> Result<()> {
     let floating = format!("[[address]]\naddress = \"{ADDRESS}/24\"\ninterface = \"svc0\"\n");
@@ -233,7 +298,11 @@ fn names_differ(ctx: &mut Ctx) -> Result<()> {
     shell(&n3, "echo n3.example.net > /proc/sys/kernel/hostname")?;
     lab.start_all()?;
     is_answered(&lab, "n3")?;
-    ensure!(link(&n3, 0)?.interface == "ens19" && status(&n3)?.addresses[0].interface == "ens18", "{:?}", status(&n3)?);
+    ensure!(
+        link(&n3, 0)?.interface == "ens19" && status(&n3)?.addresses[0].interface == "ens18",
+        "{:?}",
+        status(&n3)?
+    );
     serve_shop(&lab)?;
     wait("the file's address answers", || address::answers(&lab.client(), ADDRESS))?;
     let (code, said) = command(&n3, &["resource", "move", "shop", "n3", "--wait=10s"])?;
@@ -260,7 +329,10 @@ fn host_names(ctx: &mut Ctx) -> Result<()> {
         shell(&node, "for it in hosts nsswitch.conf; do mount --bind /etc/ringbeat/$it /etc/$it; done")?;
     }
     lab.start_all()?;
-    ensure!(link(&n2, 0)?.reason.is_some_and(|why| why.contains("beat2.test has not been resolved")), "no reason");
+    ensure!(
+        link(&n2, 0)?.reason.is_some_and(|why| why.contains("beat2.test has not been resolved")),
+        "no reason"
+    );
     set_hosts(&n2, hosts)?;
     is_taken_up(&n2, "hb0")?;
     is_answered(&lab, "n2")?;
@@ -298,7 +370,11 @@ fn one_node(ctx: &mut Ctx) -> Result<()> {
     let n1 = lab.node("n1")?;
     wait("the file's address answers", || address::answers(&lab.client(), ADDRESS))?;
     serve_shop(&lab)?;
-    ensure!(command(&n1, &["status"])?.0 == 0 && status(&n1)?.state.name() == "running", "{:?}", status(&n1)?);
+    ensure!(
+        command(&n1, &["status"])?.0 == 0 && status(&n1)?.state.name() == "running",
+        "{:?}",
+        status(&n1)?
+    );
     n1.stop(PATIENCE)?;
     ensure!(answers(&lab)?.is_none(), "it serves without a daemon");
     n1.start(&StartOptions::default())?;

@@ -1,0 +1,68 @@
+//! Whether a graceful restart is possible, and the one that a signal asks for.
+
+use ringbeat_core::membership::choice::bits;
+use ringbeat_core::state::{Short, Standing};
+
+use super::Runtime;
+use crate::plane::Mode;
+
+/// Between announcing a graceful restart and exiting, so that the failover thread can save its attributes.
+const DELAY_NS: u64 = 30_000_000;
+/// The least time that a restart by signal may take. After an upgrade the kernel verifies new programs, which on a busy
+/// machine outlasts the default `daemon_stall_ms`; a late daemon would have its node fenced.
+const WINDOW_MS: u32 = 10_000;
+
+impl Runtime {
+    /// Why the kernel could not stand in for this daemon during a restart.
+    pub fn restart_obstacle(&self) -> Option<String> {
+        let text = if !self.started.plane.is_kernel() {
+            "heartbeats use plain sockets, which stop with the daemon; restart the daemon as it is"
+        } else if self.started.pins.is_none() {
+            "nothing is pinned, so there is nothing to hand over; restart the daemon as it is"
+        } else if self.lacks_votes_for_state() {
+            "too few nodes are here for the next daemon to get the desired state; start the others, or, of two nodes, \
+             turn the other one off and say so with `ringbeat fence NODE --confirm`"
+        } else {
+            return self.socket_only_peer();
+        };
+        Some(text.to_owned())
+    }
+
+    fn lacks_votes_for_state(&self) -> bool {
+        let state = self.started.ring.state().now();
+        state.standing == Standing::Short(Short::Votes)
+            && state.committed.is_some()
+            && self.quorum_report().quorate
+    }
+
+    /// Names a peer that only the daemon answers, because no link to it has XDP.
+    pub fn socket_only_peer(&self) -> Option<String> {
+        let links = self.started.links.iter().zip(&self.links);
+        let with_xdp = links.filter(|(_, view)| view.binding.datapath.mode != Mode::Socket);
+        let with_xdp = with_xdp.fold(0u8, |set, (link, _)| set | 1 << link.id);
+        let mut peers = bits(self.detector.heard() & !(1 << self.started.identity.slot));
+        let slot = peers.find(|slot| self.detector.links_of(*slot) & with_xdp == 0)?;
+        let name = self.started.config.nodes().iter().find(|node| node.slot() == slot)?.name();
+        Some(format!("heartbeats of {name} are answered only on sockets, which stop with the daemon"))
+    }
+
+    /// Announces a graceful restart if a signal asks for one; true when the daemon is to exit, gracefully or not.
+    pub(super) fn is_restart_due(&mut self, now_ns: u64) -> bool {
+        if let Some(successor) = self.started.stop.take_restart().filter(|_| self.release_by_ns.is_none()) {
+            let obstacle = match successor {
+                Ok(key) if key == self.started.keys.used.cluster_id => self.restart_obstacle(),
+                Ok(_) => Some("the key file has changed".to_owned()),
+                Err(why) => Some(why),
+            };
+            if let Some(why) = obstacle {
+                tracing::warn!(why, "no graceful restart: this node's resources are stopped or moved");
+                return true;
+            }
+            if self.leave_at_ns.is_none() {
+                self.hand_over(self.started.config.cluster().daemon_stall_ms().max(WINDOW_MS));
+                self.restart_at_ns = Some(now_ns + DELAY_NS);
+            }
+        }
+        self.restart_at_ns.take_if(|at_ns| now_ns >= *at_ns).is_some()
+    }
+}
