@@ -15,6 +15,7 @@ mod sources;
 mod suite;
 mod tidy;
 mod verify;
+mod vm;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -67,6 +68,9 @@ enum Verb {
     Fix,
     /// The project's own rules over its own files
     Tidy,
+    /// Test in virtual machines with Debian's kernels (arguments go to tests/vm)
+    #[command(disable_help_flag = true)]
+    Vm(Passed),
 }
 
 /// Arguments for another program, passed on as they are, `--help` and `-o json` included.
@@ -132,6 +136,7 @@ fn run(verb: Verb) -> Result<bool> {
             verify::fix(&workspace)
         }
         Verb::Tidy => tidy::run(&workspace),
+        Verb::Vm(passed) => vm::run(&workspace, &passed.args),
     }
 }
 

@@ -124,6 +124,19 @@ const FUZZING: [Thing; 1] = [Thing {
     source: Source::Debian { program: "g++" },
 }];
 
+/// What it takes to boot a guest. QEMU, busybox and the kernels are unpacked below the target directory instead.
+const GUEST: [Thing; 5] = [
+    required("binutils", "`strip` makes the binaries small", "strip"),
+    required("iproute2", "guests get `ip` and `tc`, and their network is made with `ip`", "ip"),
+    required("kmod", "`depmod` indexes the modules of a guest's kernel", "depmod"),
+    required("util-linux", "`setpriv` ends QEMU with the tests, `unshare` isolates its network", "setpriv"),
+    required("xz-utils", "kernel modules and packages are compressed with it", "xz"),
+];
+
+const fn required(name: &'static str, why: &'static str, program: &'static str) -> Thing {
+    Thing { name, why, required: true, without: "", source: Source::Debian { program } }
+}
+
 /// How things stand with one thing, at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
@@ -191,6 +204,11 @@ pub(crate) fn ensure_testing(workspace: &Workspace) -> Result<()> {
 /// The same for what only the fuzzer needs.
 pub(crate) fn ensure_fuzzing(workspace: &Workspace) -> Result<()> {
     ensure_all(workspace, &FUZZING)
+}
+
+/// The same for booting a guest.
+pub(crate) fn ensure_guest(workspace: &Workspace) -> Result<()> {
+    ensure_all(workspace, &GUEST)
 }
 
 fn ensure_all(workspace: &Workspace, things: &[Thing]) -> Result<()> {

@@ -1,0 +1,52 @@
+//! `cargo xtask vm`: Ringbeat on Debian's stock kernels, under QEMU. See README.md beside this crate.
+
+mod apt;
+mod cache;
+mod host;
+mod initramfs;
+mod kernel;
+mod kernel_load;
+mod qemu;
+mod report;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{Parser, Subcommand};
+
+use crate::cache::CacheDirectory;
+use crate::report::TestReport;
+
+/// Test Ringbeat in virtual machines with Debian's kernels
+#[derive(Debug, Parser)]
+#[command(name = "cargo xtask vm", bin_name = "cargo xtask vm")]
+struct CommandLine {
+    /// Cargo's target directory, set by xtask
+    #[arg(long, hide = true, global = true, default_value = "target")]
+    target_dir: PathBuf,
+    #[command(subcommand)]
+    command: VmCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum VmCommand {
+    /// Load every BPF program in one small guest
+    KernelLoad(kernel_load::LoadOptions),
+}
+
+fn main() -> ExitCode {
+    let mut report = TestReport::new();
+    if let Err(error) = run(&CommandLine::parse(), &mut report) {
+        report.record("preparation", Err(error));
+    }
+    if report.finish() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn run(line: &CommandLine, report: &mut TestReport) -> Result<()> {
+    let cache = CacheDirectory::open(&line.target_dir.join("vm"))?;
+    match &line.command {
+        VmCommand::KernelLoad(options) => kernel_load::run(&cache, &line.target_dir, options, report),
+    }
+    Ok(())
+}

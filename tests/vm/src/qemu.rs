@@ -1,0 +1,116 @@
+//! The emulator, and the part of its command line that all guests share.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::cache::CacheDirectory;
+use crate::kernel::GuestKernel;
+use crate::{apt, host};
+
+const PROGRAM: &str = "qemu-system-x86_64";
+/// An emulated guest on a busy host stalls for seconds, which must not trip the kernel's own checks. The rest
+/// shortens the boot.
+const KERNEL_OPTIONS: &str = "console=ttyS0 loglevel=5 panic=-1 no_timer_check tsc=reliable nowatchdog \
+     rcupdate.rcu_cpu_stall_suppress=1 mitigations=off cryptomgr.notests init_on_alloc=0";
+
+/// A QEMU for x86-64 guests.
+#[derive(Debug)]
+pub(crate) struct QemuProgram {
+    /// Where Debian's packages were unpacked, if the host has no QEMU of its own.
+    unpacked: Option<PathBuf>,
+}
+
+impl QemuProgram {
+    /// Takes the host's QEMU, or unpacks Debian's with the libraries that the host lacks. It is not installed,
+    /// because apt would remove a newer qemu-utils to do so.
+    pub(crate) fn find(cache: &CacheDirectory) -> Result<Self> {
+        if host::find_program(PROGRAM).is_some() {
+            return Ok(Self { unpacked: None });
+        }
+        let unpack = || {
+            cache.entry("qemu", (), |dir| {
+                let mut packages = apt::missing_packages("qemu-system-x86")?;
+                packages.extend(["qemu-system-common", "qemu-system-data", "seabios"].map(str::to_owned));
+                apt::unpack(&packages, dir)
+            })
+        };
+        let dir = unpack()?;
+        let qemu = Self { unpacked: Some(dir.clone()) };
+        let mut version = Command::new("env");
+        qemu.program(&mut version);
+        if host::run(version.arg("--version")).is_err() {
+            // The cache comes from a host that had more of the libraries.
+            fs::remove_dir_all(dir)?;
+            unpack()?;
+        }
+        Ok(qemu)
+    }
+
+    fn program(&self, command: &mut Command) {
+        let Some(dir) = &self.unpacked else {
+            command.arg(PROGRAM);
+            return;
+        };
+        let libraries = dir.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
+        let older = dir.join(format!("lib/{}-linux-gnu", std::env::consts::ARCH));
+        command
+            .env("LD_LIBRARY_PATH", format!("{}:{}", libraries.display(), older.display()))
+            .env("QEMU_MODULE_DIR", libraries.join("qemu"))
+            .arg(dir.join("usr/bin").join(PROGRAM));
+        for firmware in ["usr/share/qemu", "usr/share/seabios"] {
+            command.arg("-L").arg(dir.join(firmware));
+        }
+    }
+
+    /// Appends QEMU to `command`: a machine without devices that boots `kernel`, with its console in a file.
+    pub(crate) fn append_machine(
+        &self,
+        command: &mut Command,
+        kernel: &GuestKernel,
+        initramfs: &Path,
+        options: &str,
+        console: &Path,
+    ) {
+        self.program(command);
+        command
+            .args(if has_kvm() {
+                ["-accel", "kvm", "-cpu", "host"]
+            } else {
+                ["-accel", "tcg", "-cpu", "max,la57=off"]
+            })
+            .args([
+                "-machine",
+                "q35",
+                "-smp",
+                "1",
+                "-m",
+                "768",
+                "-nodefaults",
+                "-no-reboot",
+                "-display",
+                "none",
+            ])
+            .arg("-kernel")
+            .arg(kernel.image())
+            .arg("-initrd")
+            .arg(initramfs)
+            .args(["-append", &format!("{KERNEL_OPTIONS} {options}")])
+            .args(["-chardev", &format!("file,id=console,append=on,path={}", option_value(console))])
+            .args(["-serial", "chardev:console"]);
+    }
+}
+
+/// A path as the value of a QEMU option, where a comma is doubled.
+pub(crate) fn option_value(path: &Path) -> String {
+    path.display().to_string().replace(',', ",,")
+}
+
+/// Some hosts have a /dev/kvm that opens and cannot run a guest, so the CPU's flags count too.
+fn has_kvm() -> bool {
+    let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    cpu.split_whitespace().any(|flag| flag == "vmx" || flag == "svm")
+        && fs::File::options().read(true).write(true).open("/dev/kvm").is_ok()
+}

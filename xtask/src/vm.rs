@@ -1,0 +1,33 @@
+//! `cargo xtask vm`: installs and builds what the virtual machines need, then starts `tests/vm`.
+
+use std::ffi::OsString;
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use crate::process::{self, Workspace};
+use crate::setup;
+
+/// Returns only if the tests cannot be started.
+pub(crate) fn run(workspace: &Workspace, args: &[OsString]) -> Result<bool> {
+    Err(process::hand_over(&mut command(workspace, args)?))
+}
+
+/// The command that runs the tests with these arguments. Its last line is `N passed, N failed`.
+pub(crate) fn command(workspace: &Workspace, args: &[OsString]) -> Result<Command> {
+    let has = |word: &str| args.iter().any(|arg| arg.to_string_lossy().split('=').next() == Some(word));
+    if !["-h", "--help", "help"].into_iter().any(has) {
+        setup::ensure_guest(workspace)?;
+        if !has("--bin-dir") {
+            setup::ensure(workspace)?;
+            process::build(workspace)?;
+        }
+    }
+    let mut command = workspace.cargo();
+    // Paths among the arguments are relative to the user's directory.
+    command.current_dir(std::env::current_dir().context("cannot read the current directory")?);
+    command.args(["run", "--locked", "--quiet", "--package", "ringbeat-vm", "--manifest-path"]);
+    command.arg(workspace.root().join("Cargo.toml")).arg("--").args(args);
+    command.arg("--target-dir").arg(workspace.target());
+    Ok(command)
+}
