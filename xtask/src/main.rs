@@ -6,6 +6,7 @@
 //!
 //! Deliberately not here: anything that opens a socket, a namespace or a kernel program.
 
+mod dist;
 mod fuzz;
 mod links;
 mod process;
@@ -68,6 +69,8 @@ enum Verb {
     Fix,
     /// The project's own rules over its own files
     Tidy,
+    /// Make the Debian package and the tarball, in target/dist
+    Dist(dist::DistArgs),
     /// Test in virtual machines with Debian's kernels (arguments go to tests/vm)
     #[command(disable_help_flag = true)]
     Vm(Passed),
@@ -136,6 +139,7 @@ fn run(verb: Verb) -> Result<bool> {
             verify::fix(&workspace)
         }
         Verb::Tidy => tidy::run(&workspace),
+        Verb::Dist(args) => dist::run(&workspace, &args),
         Verb::Vm(passed) => vm::run(&workspace, &passed.args),
     }
 }

@@ -38,6 +38,8 @@ enum Source {
     Rustup { file: &'static str },
     /// The linker for kernel programs, compiled from the crate registry.
     BpfLinker,
+    /// cargo-deb, compiled from the crate registry.
+    CargoDeb,
     /// A Debian package; the program shows that it is there where there is no dpkg to ask.
     Debian { program: &'static str },
 }
@@ -133,6 +135,30 @@ const GUEST: [Thing; 5] = [
     required("xz-utils", "kernel modules and packages are compressed with it", "xz"),
 ];
 
+/// What the Debian guests need in addition.
+const DEBIAN_GUEST: [Thing; 3] = [
+    required("curl", "the client fetches the page with it", "curl"),
+    required("e2fsprogs", "`mke2fs` makes the guests' disk", "mke2fs"),
+    required("mmdebstrap", "it installs Debian on the guests' disk", "mmdebstrap"),
+];
+
+/// What `dist` needs.
+const DIST: [Thing; 4] = [
+    required("binutils", "`strip` makes the binaries small", "strip"),
+    required("dpkg-dev", "`dpkg-shlibdeps` finds the package's dependencies", "dpkg-shlibdeps"),
+    required("xz-utils", "the package is compressed with it", "xz"),
+    Thing {
+        name: "cargo-deb",
+        why: "it makes the package",
+        required: true,
+        without: "",
+        source: Source::CargoDeb,
+    },
+];
+const LINTIAN: [Thing; 1] = [required("lintian", "it checks the package against Debian's policy", "lintian")];
+/// The version that the package's metadata was tested with.
+const CARGO_DEB_VERSION: &str = "3.8.0";
+
 const fn required(name: &'static str, why: &'static str, program: &'static str) -> Thing {
     Thing { name, why, required: true, without: "", source: Source::Debian { program } }
 }
@@ -211,6 +237,29 @@ pub(crate) fn ensure_guest(workspace: &Workspace) -> Result<()> {
     ensure_all(workspace, &GUEST)
 }
 
+/// The same for guests with a whole Debian system.
+pub(crate) fn ensure_debian_guest(workspace: &Workspace) -> Result<()> {
+    ensure_all(workspace, &DEBIAN_GUEST)
+}
+
+/// The same for making the package, and for checking it.
+pub(crate) fn ensure_dist(workspace: &Workspace, lintian: bool) -> Result<()> {
+    ensure_all(workspace, &DIST)?;
+    if lintian { ensure_all(workspace, &LINTIAN) } else { Ok(()) }
+}
+
+fn has_cargo_deb(workspace: &Workspace) -> bool {
+    let said = process::output_of(workspace.cargo().args(["deb", "--version"]));
+    said.is_some_and(|said| said.split_whitespace().last() == Some(CARGO_DEB_VERSION))
+}
+
+fn install_cargo_deb(workspace: &Workspace) -> Command {
+    let mut command = workspace.cargo();
+    // Optimising it would take longer than it ever runs.
+    command.args(["install", "cargo-deb", "--version", CARGO_DEB_VERSION, "--locked", "--force", "--debug"]);
+    command
+}
+
 fn ensure_all(workspace: &Workspace, things: &[Thing]) -> Result<()> {
     let outcomes = bring(workspace, things)?;
     for outcome in outcomes.iter().filter(|outcome| outcome.state != State::There) {
@@ -230,6 +279,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
     let is_there = |thing: &Thing| match thing.source {
         Source::Rustup { file } => has_file(toolchain.as_deref(), file),
         Source::BpfLinker => has_bpf_linker(workspace),
+        Source::CargoDeb => has_cargo_deb(workspace),
         Source::Debian { program } => packages.has(thing.name, program),
     };
     let (there, missing): (Vec<&Thing>, Vec<&Thing>) = things.iter().partition(|thing| is_there(thing));
@@ -244,6 +294,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
                 let command = rustup_add(workspace, &channel, thing.name);
                 install(thing, command, || has_file(toolchain.as_deref(), file))
             }
+            Source::CargoDeb => install(thing, install_cargo_deb(workspace), || has_cargo_deb(workspace)),
             _ => install(thing, cargo_install(workspace), || has_bpf_linker(workspace)),
         };
         states.push((thing, state));

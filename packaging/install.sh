@@ -1,0 +1,69 @@
+#!/bin/sh
+# Installs, upgrades or removes Ringbeat from an unpacked tarball. Run it as root.
+#
+#   ./install.sh           install or upgrade below /usr/local
+#   ./install.sh remove    stop the daemons and remove those files; configuration and state are kept
+set -eu
+
+prefix=/usr/local
+cd "$(dirname "$0")"
+
+systemd() {
+    [ ! -d /run/systemd/system ] || systemctl "$@"
+}
+
+# The files of the tarball, relative to the prefix.
+files() {
+    (cd usr && find . -type f)
+}
+
+install_files() {
+    files | while read -r file; do
+        case $file in ./bin/*) mode=0755 ;; *) mode=0644 ;; esac
+        install -D -m "$mode" "usr/$file" "$prefix/$file"
+        case $file in *.service) sed -i "s|/usr/bin/ringbeatd|$prefix/bin/ringbeatd|" "$prefix/$file" ;; esac
+    done
+    mkdir -p /etc/ringbeat
+    [ -e /etc/default/ringbeat ] || install -D -m 0644 etc/default/ringbeat /etc/default/ringbeat
+    systemd daemon-reload
+    systemd try-restart ringbeatd.service 'ringbeatd-witness@*.service'
+    echo "Ringbeat is installed below $prefix. Next: $prefix/share/doc/ringbeat/docs/tutorial.md"
+}
+
+remove_files() {
+    systemd stop ringbeatd.service 'ringbeatd-witness@*.service'
+    systemd disable ringbeatd.service ringbeatd-witness@.service
+    # A clean shutdown leaves an idle XDP program attached. A witness instance has a state directory.
+    for config in /etc/ringbeat/*.toml; do
+        name=$(basename "$config" .toml)
+        if [ -f "$config" ] && { [ "$name" = ringbeat ] || [ -d "/var/lib/ringbeat-$name" ]; }; then
+            "$prefix/bin/ringbeatd" --clear-pins --config "$config" ||
+                echo "BPF programs of $config may stay attached until the next boot" >&2
+        fi
+    done
+    files | while read -r file; do rm -f "$prefix/$file"; done
+    find "$prefix/share/doc/ringbeat" -type d -empty -delete
+    systemd daemon-reload
+    echo "Ringbeat is removed. /etc/ringbeat, /etc/default/ringbeat and /var/lib/ringbeat are kept."
+}
+
+case "$*" in
+"" | remove) ;;
+*) echo "usage: $0 [remove]" >&2; exit 64 ;;
+esac
+if [ "$(id -u)" != 0 ]; then
+    echo "$0: run this as root" >&2
+    exit 1
+fi
+if [ $# = 0 ]; then
+    if [ -e /usr/bin/ringbeatd ]; then
+        echo "$0: /usr/bin/ringbeatd exists: remove the ringbeat package first" >&2
+        exit 1
+    fi
+    install_files
+elif [ -e "$prefix/bin/ringbeatd" ]; then
+    remove_files
+else
+    echo "$0: Ringbeat is not installed below $prefix" >&2
+    exit 1
+fi
