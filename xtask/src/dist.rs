@@ -60,7 +60,7 @@ pub(crate) fn run(workspace: &Workspace, args: &DistArgs) -> Result<bool> {
 }
 
 pub(crate) fn make(workspace: &Workspace, args: &DistArgs) -> Result<DistFiles> {
-    setup::ensure_dist(workspace, args.lintian)?;
+    setup::packaging::ensure_dist(workspace, args.lintian)?;
     let bin_dir = match &args.bin_dir {
         Some(dir) => std::path::absolute(dir)?,
         None => {

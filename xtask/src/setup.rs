@@ -6,6 +6,8 @@
 //! Deliberately not here: a Rust toolchain and a C linker (without them this program would not exist),
 //! cargo-deny (`verify` says how to get it), and anything that changes the machine's configuration.
 
+pub(crate) mod packaging;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,6 +16,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 
+use self::packaging::{has_cargo_deb, install_cargo_deb};
 use crate::process::{self, Workspace};
 
 /// The linker's version is pinned: 0.10.4 uses the LLVM 22 that the pinned rustc carries, 0.11 wants LLVM 23.
@@ -126,43 +129,6 @@ const FUZZING: [Thing; 1] = [Thing {
     source: Source::Debian { program: "g++" },
 }];
 
-/// What it takes to boot a guest. QEMU, busybox and the kernels are unpacked below the target directory instead.
-const GUEST: [Thing; 5] = [
-    required("binutils", "`strip` makes the binaries small", "strip"),
-    required("iproute2", "guests get `ip` and `tc`, and their network is made with `ip`", "ip"),
-    required("kmod", "`depmod` indexes the modules of a guest's kernel", "depmod"),
-    required("util-linux", "`setpriv` ends QEMU with the tests, `unshare` isolates its network", "setpriv"),
-    required("xz-utils", "kernel modules and packages are compressed with it", "xz"),
-];
-
-/// What the Debian guests need in addition.
-const DEBIAN_GUEST: [Thing; 3] = [
-    required("curl", "the client fetches the page with it", "curl"),
-    required("e2fsprogs", "`mke2fs` makes the guests' disk", "mke2fs"),
-    required("mmdebstrap", "it installs Debian on the guests' disk", "mmdebstrap"),
-];
-
-/// What `dist` needs.
-const DIST: [Thing; 4] = [
-    required("binutils", "`strip` makes the binaries small", "strip"),
-    required("dpkg-dev", "`dpkg-shlibdeps` finds the package's dependencies", "dpkg-shlibdeps"),
-    required("xz-utils", "the package is compressed with it", "xz"),
-    Thing {
-        name: "cargo-deb",
-        why: "it makes the package",
-        required: true,
-        without: "",
-        source: Source::CargoDeb,
-    },
-];
-const LINTIAN: [Thing; 1] = [required("lintian", "it checks the package against Debian's policy", "lintian")];
-/// The version that the package's metadata was tested with.
-const CARGO_DEB_VERSION: &str = "3.8.0";
-
-const fn required(name: &'static str, why: &'static str, program: &'static str) -> Thing {
-    Thing { name, why, required: true, without: "", source: Source::Debian { program } }
-}
-
 /// How things stand with one thing, at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
@@ -230,34 +196,6 @@ pub(crate) fn ensure_testing(workspace: &Workspace) -> Result<()> {
 /// The same for what only the fuzzer needs.
 pub(crate) fn ensure_fuzzing(workspace: &Workspace) -> Result<()> {
     ensure_all(workspace, &FUZZING)
-}
-
-/// The same for booting a guest.
-pub(crate) fn ensure_guest(workspace: &Workspace) -> Result<()> {
-    ensure_all(workspace, &GUEST)
-}
-
-/// The same for guests with a whole Debian system.
-pub(crate) fn ensure_debian_guest(workspace: &Workspace) -> Result<()> {
-    ensure_all(workspace, &DEBIAN_GUEST)
-}
-
-/// The same for making the package, and for checking it.
-pub(crate) fn ensure_dist(workspace: &Workspace, lintian: bool) -> Result<()> {
-    ensure_all(workspace, &DIST)?;
-    if lintian { ensure_all(workspace, &LINTIAN) } else { Ok(()) }
-}
-
-fn has_cargo_deb(workspace: &Workspace) -> bool {
-    let said = process::output_of(workspace.cargo().args(["deb", "--version"]));
-    said.is_some_and(|said| said.split_whitespace().last() == Some(CARGO_DEB_VERSION))
-}
-
-fn install_cargo_deb(workspace: &Workspace) -> Command {
-    let mut command = workspace.cargo();
-    // Optimising it would take longer than it ever runs.
-    command.args(["install", "cargo-deb", "--version", CARGO_DEB_VERSION, "--locked", "--force", "--debug"]);
-    command
 }
 
 fn ensure_all(workspace: &Workspace, things: &[Thing]) -> Result<()> {

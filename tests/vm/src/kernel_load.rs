@@ -16,8 +16,8 @@ use crate::report::TestReport;
 
 /// Only there to end a guest that hangs: a loaded host must not reach it.
 const TIMEOUT: Duration = Duration::from_secs(900);
-/// The last line that the guest's init prints, up to the exit code.
-const EXIT_LINE: &str = "ringbeat-vm: exit ";
+/// The line that ends the output of a command in a guest, up to the exit code.
+pub(crate) const EXIT_LINE: &str = "ringbeat-vm: exit ";
 const PROBE: &str = "ringbeatd --probe";
 
 /// The options of `kernel-load`.

@@ -2,12 +2,18 @@
 
 mod apt;
 mod cache;
+mod cluster;
+mod guest;
+mod home_archive;
 mod host;
 mod initramfs;
 mod kernel;
 mod kernel_load;
+mod network;
 mod qemu;
 mod report;
+mod root_image;
+mod scenarios;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,13 +26,15 @@ use crate::report::TestReport;
 
 /// Test Ringbeat in virtual machines with Debian's kernels
 #[derive(Debug, Parser)]
-#[command(name = "cargo xtask vm", bin_name = "cargo xtask vm")]
+#[command(name = "cargo xtask vm", bin_name = "cargo xtask vm", args_conflicts_with_subcommands = true)]
 struct CommandLine {
     /// Cargo's target directory, set by xtask
     #[arg(long, hide = true, global = true, default_value = "target")]
     target_dir: PathBuf,
     #[command(subcommand)]
-    command: VmCommand,
+    command: Option<VmCommand>,
+    #[command(flatten)]
+    scenarios: scenarios::ScenarioOptions,
 }
 
 #[derive(Debug, Subcommand)]
@@ -46,7 +54,8 @@ fn main() -> ExitCode {
 fn run(line: &CommandLine, report: &mut TestReport) -> Result<()> {
     let cache = CacheDirectory::open(&line.target_dir.join("vm"))?;
     match &line.command {
-        VmCommand::KernelLoad(options) => kernel_load::run(&cache, &line.target_dir, options, report),
+        Some(VmCommand::KernelLoad(options)) => kernel_load::run(&cache, &line.target_dir, options, report),
+        None => scenarios::run(&cache, &line.scenarios, report)?,
     }
     Ok(())
 }

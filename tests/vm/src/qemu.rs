@@ -75,11 +75,12 @@ impl QemuProgram {
         console: &Path,
     ) {
         self.program(command);
+        // Westmere has AES-NI and no AVX, which is slow to emulate.
         command
             .args(if has_kvm() {
                 ["-accel", "kvm", "-cpu", "host"]
             } else {
-                ["-accel", "tcg", "-cpu", "max,la57=off"]
+                ["-accel", "tcg", "-cpu", "Westmere"]
             })
             .args([
                 "-machine",

@@ -1,0 +1,178 @@
+//! Three guests and their client, and the questions that scenarios ask about them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use crate::cache::CacheDirectory;
+use crate::guest::{BootImage, DebianGuest, GuestMedia};
+use crate::host::{self, ScratchDirectory};
+use crate::kernel::GuestKernel;
+use crate::network::{FLOATING_IP, TestNetwork};
+
+/// The numbers of the guests n1 to n3.
+pub(crate) const NODES: [usize; 3] = [1, 2, 3];
+/// How long a condition may take to become true. It is generous, because timing is not judged.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The guests of one kernel. Fields are dropped in order, so the guests end before their disks are removed.
+#[derive(Debug)]
+pub(crate) struct TestCluster<'a> {
+    guests: Vec<DebianGuest>,
+    pub(crate) network: TestNetwork,
+    pub(crate) boot: BootImage,
+    pub(crate) media: &'a GuestMedia,
+    pub(crate) logs: PathBuf,
+    cache: &'a CacheDirectory,
+    scratch: ScratchDirectory,
+}
+
+impl<'a> TestCluster<'a> {
+    /// The guests are still powered off.
+    pub(crate) fn new(
+        cache: &'a CacheDirectory,
+        media: &'a GuestMedia,
+        kernel: &str,
+        logs: &Path,
+    ) -> Result<Self> {
+        let kernel = GuestKernel::fetch(cache, kernel)?;
+        let scratch = ScratchDirectory::new(cache.path(), "guests")?;
+        host::empty_directory(logs)?;
+        let guests = NODES.iter().map(|node| DebianGuest::new(*node, media, scratch.path(), logs));
+        Ok(Self {
+            guests: guests.collect::<Result<_>>()?,
+            network: TestNetwork::new(&NODES)?,
+            boot: BootImage::new(kernel, media, scratch.path())?,
+            media,
+            logs: logs.to_owned(),
+            cache,
+            scratch,
+        })
+    }
+
+    pub(crate) fn guest(&mut self, node: usize) -> &mut DebianGuest {
+        &mut self.guests[node - 1]
+    }
+
+    /// Boots the guests that are off, and waits until systemd has started every unit.
+    pub(crate) fn power_on(&mut self) -> Result<()> {
+        let off: Vec<usize> = NODES.into_iter().filter(|node| !self.guests[node - 1].is_on()).collect();
+        for node in &off {
+            self.guests[node - 1].power_on(self.media, &self.boot, &self.network)?;
+        }
+        off.into_iter().try_for_each(|node| self.wait_for_boot(node))
+    }
+
+    /// Shuts a guest down and boots it with another kernel.
+    pub(crate) fn reboot_into(&mut self, node: usize, kernel: &str) -> Result<()> {
+        let boot = BootImage::new(GuestKernel::fetch(self.cache, kernel)?, self.media, self.scratch.path())?;
+        self.guest(node).power_off_by("systemctl poweroff; sleep infinity")?;
+        self.guests[node - 1].power_on(self.media, &boot, &self.network)?;
+        self.wait_for_boot(node)
+    }
+
+    fn wait_for_boot(&mut self, node: usize) -> Result<()> {
+        self.guest(node).receive()?;
+        self.run(node, "systemctl is-system-running --wait || { systemctl --failed; false; }").map(drop)
+    }
+
+    /// Runs a bash command that has to succeed, and returns its output.
+    pub(crate) fn run(&mut self, node: usize, command: &str) -> Result<String> {
+        self.guest(node).send(command)?;
+        self.guest(node).receive().with_context(|| format!("n{node}: {command}"))
+    }
+
+    /// The same on all guests at once.
+    pub(crate) fn run_all(&mut self, command: &str) -> Result<Vec<String>> {
+        let sent = NODES.map(|node| (node, self.guest(node).send(command)));
+        // Every answer is read before the first error is returned.
+        let outputs = sent.map(|(node, sent)| {
+            sent.and_then(|()| self.guest(node).receive()).with_context(|| format!("n{node}: {command}"))
+        });
+        outputs.into_iter().collect()
+    }
+
+    /// The same on the client.
+    pub(crate) fn run_client(&self, command: &str) -> Result<String> {
+        host::run(self.network.command().args(["sh", "-ec", command]))
+    }
+
+    /// Repeats `check` until it succeeds. After the timeout, its last error is returned.
+    pub(crate) fn wait_until<T>(&mut self, mut check: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
+        let started = Instant::now();
+        loop {
+            match check(self) {
+                Ok(value) => return Ok(value),
+                Err(error) if started.elapsed() > WAIT_TIMEOUT => {
+                    return Err(error.context(format!("still after {WAIT_TIMEOUT:?}")));
+                }
+                Err(_) => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
+    /// The guest that serves the page at the floating IP. Each guest's page is its host name.
+    pub(crate) fn holder(&self) -> Result<usize> {
+        page_author(&self.run_client(&format!("curl -fsS --max-time 5 http://{FLOATING_IP}/"))?)
+    }
+
+    /// Waits until all nodes are members with a lease.
+    pub(crate) fn wait_for_members(&mut self) -> Result<()> {
+        self.wait_until(|cluster| {
+            for (node, status) in NODES.iter().zip(cluster.run_all("ringbeat status")?) {
+                let has = |key: &str, value: &str| {
+                    status.lines().any(|line| line.starts_with(key) && line.contains(value))
+                };
+                ensure!(
+                    has("view:", "{n1,n2,n3}") && has("lease:", "valid") && has("ring:", "operational"),
+                    "n{node} is not in an operational view of three with a lease:\n{status}"
+                );
+            }
+            Ok(())
+        })
+    }
+
+    /// Waits until all nodes are members and no action is pending. Returns the holder.
+    pub(crate) fn wait_until_idle(&mut self) -> Result<usize> {
+        self.wait_for_members()?;
+        self.wait_until(|cluster| {
+            let resources = cluster.run(1, "ringbeat resources")?;
+            ensure!(resources.contains("cluster: idle"), "the cluster is not idle:\n{resources}");
+            cluster.holder()
+        })
+    }
+
+    /// The process id of each guest's daemon.
+    pub(crate) fn daemon_pids(&mut self) -> Result<Vec<String>> {
+        let pids = self.run_all("systemctl show --value --property MainPID ringbeatd")?;
+        ensure!(pids.iter().all(|pid| pid != "0"), "a daemon is not running; the PIDs are {pids:?}");
+        Ok(pids)
+    }
+
+    /// Writes the journal of each guest that answers to the log directory.
+    pub(crate) fn save_journals(&mut self) -> Result<()> {
+        for node in NODES {
+            if let Ok(journal) = self.run(node, "journalctl --no-pager --output short-precise") {
+                fs::write(self.logs.join(format!("n{node}.journal")), journal)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The guest whose host name is the last line of `page`.
+pub(crate) fn page_author(page: &str) -> Result<usize> {
+    let name = page.trim_end().lines().next_back();
+    match NODES.into_iter().find(|node| name == Some(&format!("n{node}"))) {
+        Some(node) => Ok(node),
+        None => bail!("the page is not a guest's host name: {page:?}"),
+    }
+}
+
+/// Any guest but this one.
+pub(crate) fn other_than(node: usize) -> usize {
+    node % NODES.len() + 1
+}

@@ -1,0 +1,162 @@
+//! One Debian guest: its power, its disk, and the commands that its agent runs.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use crate::host::{self, BoundChild};
+use crate::initramfs::InitramfsTree;
+use crate::kernel::GuestKernel;
+use crate::kernel_load::EXIT_LINE;
+use crate::network::{self, TestNetwork};
+use crate::qemu::{QemuProgram, option_value};
+
+/// Longer than the agent's own limit for a command, so it is reached only if the guest hangs.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(660);
+/// Files that the initramfs copies to the root disk at each boot.
+const OVERLAY: [(&str, &str); 4] = [
+    ("usr/local/lib/vm-agent", include_str!("../guest/agent")),
+    ("usr/local/lib/vm-network", include_str!("../guest/network")),
+    ("etc/systemd/system/vm-agent.service", include_str!("../guest/vm-agent.service")),
+    ("etc/systemd/system/vm-network.service", include_str!("../guest/vm-network.service")),
+];
+
+/// The files that all guests of a run share.
+#[derive(Debug)]
+pub(crate) struct GuestMedia {
+    pub(crate) qemu: QemuProgram,
+    pub(crate) busybox: PathBuf,
+    pub(crate) root_image: PathBuf,
+    /// A tar archive that is unpacked in /root.
+    pub(crate) home_archive: PathBuf,
+}
+
+/// A kernel with the initramfs that starts Debian on it.
+#[derive(Debug)]
+pub(crate) struct BootImage {
+    pub(crate) kernel: GuestKernel,
+    initramfs: PathBuf,
+}
+
+impl BootImage {
+    pub(crate) fn new(kernel: GuestKernel, media: &GuestMedia, scratch: &Path) -> Result<Self> {
+        let dir = scratch.join(&kernel.release);
+        host::empty_directory(&dir)?;
+        let tree = InitramfsTree::new(&dir, &media.busybox, &kernel, include_str!("../guest/debian-init"))?;
+        for (path, contents) in OVERLAY {
+            tree.add_file(&format!("overlay/{path}"), contents)?;
+        }
+        Ok(Self { initramfs: tree.pack()?, kernel })
+    }
+}
+
+/// A running QEMU, whose standard input and output lead to the agent.
+#[derive(Debug)]
+struct AgentConnection {
+    qemu: BoundChild,
+    output: Receiver<String>,
+}
+
+/// A guest, running or powered off. Its disk outlasts a power cut.
+#[derive(Debug)]
+pub(crate) struct DebianGuest {
+    node: usize,
+    disk: PathBuf,
+    console: PathBuf,
+    /// Every command and its output.
+    transcript: File,
+    created: Instant,
+    agent: Option<AgentConnection>,
+}
+
+impl DebianGuest {
+    pub(crate) fn new(node: usize, media: &GuestMedia, scratch: &Path, logs: &Path) -> Result<Self> {
+        let disk = scratch.join(format!("n{node}.ext4"));
+        host::run(Command::new("cp").arg("--sparse=always").args([&media.root_image, &disk]))?;
+        let transcript = File::create(logs.join(format!("n{node}.commands")))?;
+        let console = logs.join(format!("n{node}.console"));
+        Ok(Self { node, disk, console, transcript, created: Instant::now(), agent: None })
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.agent.is_some()
+    }
+
+    /// Starts QEMU. The agent answers once it is up, as if to a command: call [`Self::receive`] next.
+    pub(crate) fn power_on(
+        &mut self,
+        media: &GuestMedia,
+        boot: &BootImage,
+        network: &TestNetwork,
+    ) -> Result<()> {
+        let mut command = network.command();
+        let options = format!("rw systemd.show_status=error NODE={}", self.node);
+        media.qemu.append_machine(&mut command, &boot.kernel, &boot.initramfs, &options, &self.console);
+        // The host does not crash with the guest, so flushes need not reach its disk.
+        let drive =
+            |file: &Path, mode: &str| format!("if=virtio,format=raw,{mode},file={}", option_value(file));
+        command
+            .args(["-drive", &drive(&self.disk, "cache=unsafe")])
+            .args(["-drive", &drive(&media.home_archive, "readonly=on")])
+            .args(["-device", "virtio-serial-pci", "-chardev", "stdio,id=agent,signal=off"])
+            .args(["-device", "virtserialport,chardev=agent,nr=1"])
+            .args(network::nic_options(self.node))
+            .stderr(File::options().create(true).append(true).open(&self.console)?);
+        let mut qemu = BoundChild::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        let output = host::lines_of(qemu.0.stdout.take().context("QEMU has no output")?);
+        self.agent = Some(AgentConnection { qemu, output });
+        self.log(&format!("power on, Linux {}", boot.kernel.release))
+    }
+
+    /// Runs a command that powers the guest off, and waits for that.
+    pub(crate) fn power_off_by(&mut self, command: &str) -> Result<()> {
+        self.send(command)?;
+        let mut agent = self.agent.take().context("the guest is off")?;
+        // The output ends when QEMU exits. A command that fails is answered instead.
+        let answer = agent.output.recv_timeout(ANSWER_TIMEOUT);
+        ensure!(
+            answer == Err(std::sync::mpsc::RecvTimeoutError::Disconnected),
+            "n{}: `{command}` did not power the guest off: {answer:?}",
+            self.node
+        );
+        agent.qemu.0.wait()?;
+        Ok(())
+    }
+
+    /// Starts a bash command, so that several guests can work at the same time.
+    pub(crate) fn send(&mut self, command: &str) -> Result<()> {
+        self.log(&format!("# {command}"))?;
+        let input = self.agent.as_mut().and_then(|agent| agent.qemu.0.stdin.as_mut());
+        let sent = input.context("it is powered off").and_then(|input| Ok(write!(input, "{command}\0")?));
+        sent.with_context(|| format!("cannot send a command to n{}", self.node))
+    }
+
+    /// Waits for the output of the command that was sent. An exit code other than 0 is an error.
+    pub(crate) fn receive(&mut self) -> Result<String> {
+        let agent = self.agent.as_ref().with_context(|| format!("n{} is powered off", self.node))?;
+        let mut lines = Vec::new();
+        while let Ok(line) = agent.output.recv_timeout(ANSWER_TIMEOUT) {
+            let Some(code) = line.strip_prefix(EXIT_LINE) else {
+                lines.push(line);
+                continue;
+            };
+            let text = lines.join("\n");
+            self.log(&format!("exit {code}\n{text}"))?;
+            ensure!(code == "0", "exit code {code}\n{}", host::tail(&text));
+            return Ok(text);
+        }
+        // A late answer would be taken for that of the next command.
+        self.agent = None;
+        let console = host::tail(&fs::read_to_string(&self.console).unwrap_or_default());
+        bail!("n{} crashed or hangs; its console:\n{console}", self.node)
+    }
+
+    fn log(&mut self, text: &str) -> Result<()> {
+        Ok(writeln!(self.transcript, "[{:.1}] {text}", self.created.elapsed().as_secs_f32())?)
+    }
+}

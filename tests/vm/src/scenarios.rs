@@ -1,0 +1,178 @@
+//! The scenarios, and the order in which one set of guests goes through them.
+
+mod links;
+mod package;
+mod service;
+mod tutorial;
+
+use std::io;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, anyhow};
+use clap::builder::PossibleValuesParser;
+
+use crate::cache::CacheDirectory;
+use crate::cluster::TestCluster;
+use crate::guest::GuestMedia;
+use crate::host::ScratchDirectory;
+use crate::qemu::QemuProgram;
+use crate::report::TestReport;
+use crate::{home_archive, initramfs, root_image};
+
+/// A check, or a step that prepares checks.
+type TestStep = fn(&mut TestCluster) -> Result<()>;
+
+/// Scenarios that share one installation, because each new one costs minutes under emulation.
+struct ScenarioGroup {
+    name: &'static str,
+    /// Starts from guests without Ringbeat, and is a scenario itself.
+    set_up: TestStep,
+    scenarios: &'static [(&'static str, TestStep)],
+}
+
+const GROUPS: [ScenarioGroup; 3] = [
+    ScenarioGroup {
+        name: "tutorial",
+        set_up: tutorial::follow,
+        scenarios: &[
+            ("xdp", tutorial::uses_xdp),
+            ("journal", service::journal),
+            ("sighup", service::sighup),
+            ("limits", service::limits),
+            ("setup-again", package::setup_again),
+            ("restart", service::restart),
+            ("upgrade", package::upgrade),
+            ("daemon-crash", service::daemon_crash),
+            ("remove", package::remove),
+            ("purge", package::purge),
+        ],
+    },
+    ScenarioGroup { name: "tarball", set_up: package::tarball, scenarios: &[] },
+    ScenarioGroup {
+        name: "links",
+        set_up: links::set_up,
+        scenarios: &[
+            ("virtio", links::virtio),
+            ("e1000", links::e1000),
+            ("vmxnet3", links::vmxnet3),
+            ("bond", links::bond),
+            ("vlan", links::vlan),
+            ("jumbo", links::jumbo),
+            ("tunnel", links::tunnel),
+            ("vmxnet3-carrier", links::vmxnet3_carrier),
+            ("vmxnet3-down-up", links::vmxnet3_down_up),
+            ("vmxnet3-mtu", links::vmxnet3_mtu),
+            ("bond-failover", links::bond_failover),
+            ("vlan-recreated", links::vlan_recreated),
+            ("rebind", links::rebind),
+            ("realtime-kernel", links::realtime_kernel),
+        ],
+    },
+];
+
+/// The options of a run with Debian guests.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ScenarioOptions {
+    /// The package to test [default: the result of `cargo xtask dist`]
+    #[arg(long, value_name = "FILE")]
+    deb: Option<PathBuf>,
+    /// The tarball to test; with --deb and without this, the tarball is not tested
+    #[arg(long, value_name = "FILE", requires = "deb")]
+    tarball: Option<PathBuf>,
+    /// 6.1, 6.12 or the name of a Debian kernel package; may be repeated
+    #[arg(long, default_values = ["6.1", "6.12"])]
+    kernel: Vec<String>,
+    /// Run only these groups (tutorial, tarball, links) or scenarios, separated by commas
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
+    only: Vec<String>,
+    /// Keep the guests running at the end, and run lines such as `n1 ringbeat status` from standard input
+    #[arg(long)]
+    interactive: bool,
+}
+
+fn names() -> Vec<&'static str> {
+    let of_group =
+        |group: &ScenarioGroup| [group.name].into_iter().chain(group.scenarios.iter().map(|(name, _)| *name));
+    GROUPS.iter().flat_map(of_group).collect()
+}
+
+pub(crate) fn run(cache: &CacheDirectory, options: &ScenarioOptions, report: &mut TestReport) -> Result<()> {
+    let deb = options.deb.as_deref().context("no package: give --deb, or run this as `cargo xtask vm`")?;
+    let wants_tarball = options.only.iter().any(|name| name == "tarball");
+    anyhow::ensure!(options.tarball.is_some() || !wants_tarball, "--only tarball needs --tarball");
+    let scratch = ScratchDirectory::new(cache.path(), "home")?;
+    let media = GuestMedia {
+        home_archive: home_archive::pack(deb, options.tarball.as_deref(), scratch.path())?,
+        qemu: QemuProgram::find(cache)?,
+        busybox: initramfs::busybox(cache)?,
+        root_image: root_image::fetch(cache)?,
+    };
+    for kernel in &options.kernel {
+        let logs = cache.path().join("logs").join(kernel.replace('/', "_"));
+        let mut cluster = TestCluster::new(cache, &media, kernel, &logs)?;
+        println!("Linux {}, logs in {}", cluster.boot.kernel.release, logs.display());
+        if report.record(&format!("{kernel} boot"), cluster.power_on()) {
+            run_groups(&mut cluster, kernel, options, report)?;
+        }
+        if options.interactive {
+            interact(&mut cluster)?;
+        }
+    }
+    Ok(())
+}
+
+fn run_groups(
+    cluster: &mut TestCluster,
+    kernel: &str,
+    options: &ScenarioOptions,
+    report: &mut TestReport,
+) -> Result<()> {
+    let is_chosen = |name: &str| options.only.is_empty() || options.only.iter().any(|only| only == name);
+    let mut is_used = false;
+    for group in GROUPS.iter().filter(|group| group.name != "tarball" || options.tarball.is_some()) {
+        let chosen = group.scenarios.iter().filter(|(name, _)| is_chosen(group.name) || is_chosen(name));
+        let chosen: Vec<_> = chosen.collect();
+        if chosen.is_empty() && !is_chosen(group.name) {
+            continue;
+        }
+        let reset = if is_used { reset(cluster) } else { Ok(()) };
+        is_used = true;
+        let is_ready =
+            report.record(&format!("{kernel} {}", group.name), reset.and_then(|()| (group.set_up)(cluster)));
+        for (name, scenario) in chosen {
+            let result =
+                if is_ready { scenario(cluster) } else { Err(anyhow!("not run: {} failed", group.name)) };
+            report.record(&format!("{kernel} {name}"), result);
+        }
+        cluster.save_journals()?;
+    }
+    Ok(())
+}
+
+/// Brings the guests back to running without Ringbeat, however the last group ended.
+fn reset(cluster: &mut TestCluster) -> Result<()> {
+    cluster.power_on()?;
+    cluster.run_all("dpkg --purge ringbeat").map(drop)
+}
+
+fn interact(cluster: &mut TestCluster) -> Result<()> {
+    println!(
+        "enter `n1 COMMAND`, `all COMMAND`, `client COMMAND` or the name of a scenario; Ctrl-D ends the guests"
+    );
+    for line in io::stdin().lines() {
+        let line = line?;
+        let (target, command) = line.split_once(' ').unwrap_or((&line, ""));
+        let scenario = GROUPS.iter().flat_map(|group| group.scenarios).find(|(name, _)| *name == target);
+        let output = match (target, scenario) {
+            (_, Some((_, scenario))) => scenario(cluster).map(|()| "ok".to_owned()),
+            ("n1", _) => cluster.run(1, command),
+            ("n2", _) => cluster.run(2, command),
+            ("n3", _) => cluster.run(3, command),
+            ("all", _) => cluster.run_all(command).map(|outputs| outputs.join("\n---\n")),
+            ("client", _) => cluster.run_client(command),
+            _ => Err(anyhow!("{target} is neither a machine nor a scenario")),
+        };
+        println!("{}", output.unwrap_or_else(|error| format!("error: {error:#}")));
+    }
+    Ok(())
+}
