@@ -186,12 +186,13 @@ pub(super) fn tunnel(cluster: &mut TestCluster) -> Result<()> {
 /// A PREEMPT_RT kernel may refuse `bpf_timer`. The node has to hold the floating IP with or without it.
 pub(super) fn realtime_kernel(cluster: &mut TestCluster) -> Result<()> {
     const NODE: usize = 3;
+    // Before the reboot, because the PREEMPT_RT kernel is much slower under emulation.
+    cluster.run_all(tutorial::command("systemctl disable")?)?;
+    cluster.run_all(tutorial::command("hostname")?)?;
     cluster.reboot_into(NODE, REALTIME_KERNEL)?;
     cluster.wait_for_members()?;
     let summary = "uname -r; ringbeat link 0 | awk '$1 == \"link\"' | tr -s ' '";
     cluster.run(NODE, summary)?.lines().for_each(|line| println!("      n{NODE}: {line}"));
-    cluster.run_all(tutorial::command("systemctl disable")?)?;
-    cluster.run_all(tutorial::command("hostname")?)?;
     cluster.run(1, tutorial::command("ringbeat resource add ip")?)?;
     cluster.run(1, tutorial::command("ringbeat resource add nginx")?)?;
     cluster.run(1, &format!("ringbeat resource move web n{NODE} --wait"))?;
