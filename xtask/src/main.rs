@@ -6,6 +6,7 @@
 //!
 //! Deliberately not here: anything that opens a socket, a namespace or a kernel program.
 
+mod dist;
 mod fuzz;
 mod links;
 mod process;
@@ -15,6 +16,7 @@ mod sources;
 mod suite;
 mod tidy;
 mod verify;
+mod vm;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -67,6 +69,11 @@ enum Verb {
     Fix,
     /// The project's own rules over its own files
     Tidy,
+    /// Make the Debian package and the tarball, in target/dist
+    Dist(dist::DistArgs),
+    /// Test in virtual machines with Debian's kernels (arguments go to tests/vm)
+    #[command(disable_help_flag = true)]
+    Vm(Passed),
 }
 
 /// Arguments for another program, passed on as they are, `--help` and `-o json` included.
@@ -132,6 +139,8 @@ fn run(verb: Verb) -> Result<bool> {
             verify::fix(&workspace)
         }
         Verb::Tidy => tidy::run(&workspace),
+        Verb::Dist(args) => dist::run(&workspace, &args),
+        Verb::Vm(passed) => vm::run(&workspace, &passed.args),
     }
 }
 

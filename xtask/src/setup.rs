@@ -6,6 +6,8 @@
 //! Deliberately not here: a Rust toolchain and a C linker (without them this program would not exist),
 //! cargo-deny (`verify` says how to get it), and anything that changes the machine's configuration.
 
+pub(crate) mod packaging;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,6 +16,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 
+use self::packaging::{has_cargo_deb, install_cargo_deb};
 use crate::process::{self, Workspace};
 
 /// The linker's version is pinned: 0.10.4 uses the LLVM 22 that the pinned rustc carries, 0.11 wants LLVM 23.
@@ -38,6 +41,8 @@ enum Source {
     Rustup { file: &'static str },
     /// The linker for kernel programs, compiled from the crate registry.
     BpfLinker,
+    /// cargo-deb, compiled from the crate registry.
+    CargoDeb,
     /// A Debian package; the program shows that it is there where there is no dpkg to ask.
     Debian { program: &'static str },
 }
@@ -212,6 +217,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
     let is_there = |thing: &Thing| match thing.source {
         Source::Rustup { file } => has_file(toolchain.as_deref(), file),
         Source::BpfLinker => has_bpf_linker(workspace),
+        Source::CargoDeb => has_cargo_deb(workspace),
         Source::Debian { program } => packages.has(thing.name, program),
     };
     let (there, missing): (Vec<&Thing>, Vec<&Thing>) = things.iter().partition(|thing| is_there(thing));
@@ -226,6 +232,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
                 let command = rustup_add(workspace, &channel, thing.name);
                 install(thing, command, || has_file(toolchain.as_deref(), file))
             }
+            Source::CargoDeb => install(thing, install_cargo_deb(workspace), || has_cargo_deb(workspace)),
             _ => install(thing, cargo_install(workspace), || has_bpf_linker(workspace)),
         };
         states.push((thing, state));
