@@ -116,7 +116,7 @@ fn whole_chain(error: &dyn std::error::Error) -> String {
     let mut source = error.source();
     while let Some(cause) = source {
         let more = cause.to_string();
-        if !text.contains(&more) {
+        if !text.contains(&more) && !text.contains("; the verifier says: ") {
             text = format!("{text}: {more}");
         }
         source = cause.source();

@@ -11,6 +11,7 @@ use ringbeat_common::limits::GATES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::{Config, Totem};
 use ringbeat_control::ViewReport;
+use ringbeat_core::detector::PeerState;
 use ringbeat_core::keyring::{self, Held};
 use ringbeat_core::limits::CONFIRM_WAIT_NS;
 use ringbeat_core::membership::choice::bits;
@@ -75,6 +76,8 @@ pub struct Views {
     /// When a lease by the own votes alone begins.
     pub(super) alone_at_ns: Option<u64>,
     row: u64,
+    /// The peers in a graceful restart, as membership was last told.
+    restarting: u64,
     pub(super) able: u64,
     ceiling: u64,
     /// Whether the last look found the lease other than it was told.
@@ -166,6 +169,7 @@ impl Views {
             not_before_ns,
             alone_at_ns: None,
             row: 0,
+            restarting: 0,
             able: 0,
             ceiling: started.reserve.found().ceiling,
             lease_differs: false,
@@ -242,6 +246,11 @@ impl Runtime {
     /// The own row, if it has changed.
     pub(super) fn feed_row(&mut self, now_ns: u64) {
         let heard = if self.duplicate.is_some() { 0 } else { self.detector.heard() };
+        let restarting = bits(heard).filter(|slot| self.detector.peer_state(*slot) == PeerState::Handover);
+        let peers = restarting.fold(0, |set, slot| set | 1 << slot);
+        if std::mem::replace(&mut self.views.restarting, peers) != peers {
+            self.view_input(membership::Input::Restarting { peers }, now_ns);
+        }
         if heard != self.views.row {
             self.views.row = heard;
             self.view_input(membership::Input::Row { heard }, now_ns);

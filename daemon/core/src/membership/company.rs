@@ -24,6 +24,13 @@ impl Membership {
         }
     }
 
+    /// A graceful restart is no silence. The peer's kernel ends it at the announced time.
+    pub(super) fn excuse_restarts(&mut self, now_ns: u64) {
+        for slot in bits(self.restarting) {
+            self.said_ns[usize::from(slot)] = now_ns;
+        }
+    }
+
     /// Whom the detector hears.
     pub(super) fn hears(&mut self, heard: u64, now_ns: u64) {
         for slot in bits(heard & !self.hears) {

@@ -65,6 +65,11 @@ pub enum Input {
         /// Whom this node hears, itself included.
         heard: u64,
     },
+    /// The peers that are in a graceful restart, as the detector has it. They cannot speak, and do not count as mute.
+    Restarting {
+        /// A bit for each slot.
+        peers: u64,
+    },
     /// The handshake has accepted an incarnation.
     Accepted {
         /// Whose.
@@ -237,6 +242,8 @@ pub struct Membership {
     fresh: u64,
     /// When each peer said something last, or was heard or accepted anew.
     said_ns: [u64; NODES_MAX],
+    /// Slots that are in a graceful restart.
+    restarting: u64,
     /// Since when the next view would have an epoch that is not on disk.
     starved_since_ns: Option<u64>,
     told_differs: u64,
@@ -325,6 +332,7 @@ impl Membership {
             company: 1 << config.own,
             fresh: 0,
             said_ns: [config.started_ns; NODES_MAX],
+            restarting: 0,
             starved_since_ns: None,
             told_differs: 0,
             lost: LostRing::default(),
@@ -382,7 +390,9 @@ impl Membership {
     /// Takes one input.
     pub fn handle(&mut self, input: Input, now_ns: u64) {
         self.after_pause(now_ns);
+        self.excuse_restarts(now_ns);
         match input {
+            Input::Restarting { peers } => self.restarting = peers,
             Input::Row { heard } => self.hears(heard, now_ns),
             Input::Able { resources } => {
                 let witness = self.witnesses >> self.config.own & 1 != 0;

@@ -40,6 +40,25 @@ fn the_others_take_over_without_a_mute_one() {
 }
 
 #[test]
+fn a_restarting_peer_is_not_mute_until_its_restart_ends() {
+    let mut cluster = Cluster::with(3, config);
+    cluster.up();
+    cluster.run(3000);
+    let before = cluster.announced.len();
+    let restarting =
+        |cluster: &mut Cluster, peers| [0, 1].map(|slot| cluster.give(slot, Input::Restarting { peers }));
+    restarting(&mut cluster, 0b100);
+    mute(&mut cluster, 2, [true, false]);
+    cluster.run(3 * MUTE_MS);
+    assert_eq!(cluster.announced.len(), before);
+    restarting(&mut cluster, 0);
+    cluster.run(MUTE_MS / 2);
+    assert_eq!(cluster.announced.len(), before, "the next daemon has the usual time to speak");
+    cluster.run(MUTE_MS);
+    assert_eq!(cluster.views()[..2], [0b011; 2]);
+}
+
+#[test]
 fn a_mute_joiner_is_waited_for_once() {
     let mut cluster = Cluster::with(3, config);
     cluster.machines.remove(&2);
