@@ -26,7 +26,13 @@ install_files() {
     mkdir -p /etc/ringbeat
     [ -e /etc/default/ringbeat ] || install -D -m 0644 etc/default/ringbeat /etc/default/ringbeat
     systemd daemon-reload
-    systemd try-restart ringbeatd.service 'ringbeatd-witness@*.service'
+    systemd try-restart 'ringbeatd-witness@*.service'
+    # With START=no nothing would follow the restart, and the peers would take this node for failed.
+    if (START=yes; . /etc/default/ringbeat; [ "$START" = yes ]); then
+        systemd try-restart ringbeatd.service
+    else
+        echo "No daemon starts or restarts until /etc/default/ringbeat has START=yes."
+    fi
     echo "Ringbeat is installed below $prefix. Next: $prefix/share/doc/ringbeat/docs/tutorial.md"
 }
 
@@ -57,7 +63,7 @@ if [ "$(id -u)" != 0 ]; then
 fi
 if [ $# = 0 ]; then
     if [ -e /usr/bin/ringbeatd ]; then
-        echo "$0: /usr/bin/ringbeatd exists: remove the ringbeat package first" >&2
+        echo "$0: /usr/bin/ringbeatd exists: remove the ringbeat package, or an installation by hand, first" >&2
         exit 1
     fi
     install_files
