@@ -89,7 +89,7 @@ pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<bool> {
     });
     if args.full {
         report.phase("sweeps", || sweeps(workspace));
-        report.phase("e2e again", || counted(workspace.lab().arg("e2e"), &report));
+        report.phase("e2e again", || counted(workspace.lab().args(["e2e", "--full"]), &report));
         report.phase("vm", || counted(xtask(workspace)?.arg("vm"), &report));
     }
     Ok(report.finish(started.elapsed(), env::var("CI").is_ok_and(|ci| ci == "true")))

@@ -15,7 +15,7 @@ use crate::process::{self, Workspace};
 
 /// The project's crates with their optimisation level in tests, where assertions and overflow checks are on. Dependencies
 /// keep the release profile, so that tests and release share one build of them.
-const CHECKED: [(&str, u8); 12] = [
+const CHECKED: [(&str, u8); 13] = [
     ("ringbeat-common", 3),
     ("ringbeat-core", 3),
     ("ringbeatd", 1),
@@ -27,6 +27,7 @@ const CHECKED: [(&str, u8); 12] = [
     ("ringbeat", 0),
     ("ringbeat-fuzz", 0),
     ("ringbeat-lab", 0),
+    ("ringbeat-vm", 0),
     ("xtask", 0),
 ];
 /// The kernel programs build for another target, and the benches are not tests.

@@ -42,6 +42,9 @@ const LOG_LINES: usize = 30;
 pub struct E2eArgs {
     /// Only tests whose name contains one of these
     filter: Vec<String>,
+    /// Also the long sweeps
+    #[arg(long)]
+    full: bool,
     /// Only list the tests
     #[arg(long)]
     list: bool,
@@ -190,7 +193,8 @@ pub fn run_one(name: &str, lab: &str) -> ExitCode {
 }
 
 fn matches(args: &E2eArgs, test: &Test) -> bool {
-    args.filter.is_empty() || args.filter.iter().any(|part| test.name.contains(part.as_str()))
+    let is_default = args.full || !test.needs.contains(&Need::Time);
+    args.filter.is_empty() && is_default || args.filter.iter().any(|part| test.name.contains(part.as_str()))
 }
 
 /// Runs one test in a process of its own, and ends its labs; what is worth showing goes to `shown`.
@@ -294,7 +298,7 @@ fn missing(needs: &[Need]) -> Option<String> {
             Some("the kernel has no BTF".to_owned())
         }
         Need::Daemon => program("ringbeatd").err().map(|error| error.to_string()),
-        Need::Root | Need::Bpf | Need::Machine => None,
+        Need::Root | Need::Bpf | Need::Machine | Need::Time => None,
     })
 }
 

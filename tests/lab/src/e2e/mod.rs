@@ -86,6 +86,8 @@ pub enum Need {
     Daemon,
     /// The whole machine: it takes all cores, or sets the clock. No other test runs beside it.
     Machine,
+    /// Minutes. It runs only with `--full`, or when a filter names it.
+    Time,
 }
 
 /// All that a test of the daemons on XDP needs.
@@ -93,6 +95,9 @@ pub const ALL: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon];
 
 /// The same, and nothing beside it.
 pub const ALONE: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Machine];
+
+/// The same, for a long sweep.
+pub const SWEEP: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Machine, Need::Time];
 
 /// What a test is given.
 #[derive(Debug)]

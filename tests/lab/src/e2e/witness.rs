@@ -10,7 +10,7 @@ use ringbeat_core::policy::desired::RESOURCES_MAX;
 use ringbeat_core::policy::status::{NodeState, NodeStatus};
 
 use super::{
-    ALL, ALONE, Ctx, Test,
+    ALL, Ctx, SWEEP, Test,
     address::LONG,
     expect::{PATIENCE, client, quiet, wait},
     services::{Agent, is_at_rest, report, runs_on},
@@ -23,7 +23,7 @@ use crate::{Lab, LabSpec, Node, ProcessState, StartOptions};
 pub(super) const TESTS: &[Test] = &[
     Test { name: "witness/small", needs: ALL, timeout: LONG, run: small },
     Test { name: "witness/failures", needs: ALL, timeout: LONG, run: failures },
-    Test { name: "witness/many", needs: ALONE, timeout: LONG, run: many },
+    Test { name: "witness/many", needs: SWEEP, timeout: LONG, run: many },
     Test { name: "witness/refuses", needs: ALL, timeout: LONG, run: refuses },
 ];
 
