@@ -25,7 +25,7 @@ pub(super) fn read(shell: &mut NodeShell, path: &'static str) -> Result<Option<V
     bytes.map(Some).map_err(|_| shell.error(&task))
 }
 
-/// How [`write`] treats a file that exists.
+/// How [`write()`] treats a file that exists.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum WriteMode {
     /// Fail, because another setup may have created the file since it was checked.
