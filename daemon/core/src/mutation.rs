@@ -21,6 +21,16 @@ pub enum Mutation {
     DampingSkipped,
     /// A damped link never counts again.
     DampingForever,
+    /// Flaps keep out a peer that is heard again.
+    PeerDamped,
+    /// A peer that cannot be reached on the ring's port stays in the view.
+    RingBlockKept,
+    /// Peers that cannot be reached on the ring's port are left out even if the rest is no majority.
+    RingSplitsAll,
+    /// One of two nodes goes on alone although the other may have done so before.
+    StaleSurvives,
+    /// A recovery skips no epochs.
+    RecoveryInPlace,
     /// A stalled daemon never fails.
     StallForever,
     /// A Hello alone is believed.

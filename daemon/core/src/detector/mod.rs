@@ -7,7 +7,8 @@
 //! * Late on all links is `peer_down`, at once.
 //! * "Gone" is the word of the peer's own kernel on its daemon, and counts at once, from whatever link.
 //! * "Stalled", "leaving" and "hand-over" are the word of the newest frame, on whatever link.
-//! * A link that came back counts after damping; one never lost in this life of the peer counts at once.
+//! * A link that came back counts after damping; one never lost in this life of the peer counts at once. Flaps lengthen
+//!   the damping only while the peer is up on another link.
 //! * An own link that is down accuses nobody; with all of them down a node is alone and accuses nobody at all. A peer
 //!   that was heard through the lost link only gets a deadline on the others: it may be this node that is going dark,
 //!   link by link.

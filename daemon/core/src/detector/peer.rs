@@ -264,7 +264,12 @@ impl Peer {
         book.timers.cancel(Timer::Silence { slot: self.slot });
         let edge = &mut self.edges[at];
         edge.state = EdgeState::Damped;
-        let damping_ns = edge.flaps.damping_ns(links[at].damping_ns, &book.damping, stamp_ns);
+        // Flaps only rank a peer's links. Keeping out a peer that is heard would get it fenced, or cost the quorum.
+        let damping_ns = if self.life == Life::Up || book.mutation == Mutation::PeerDamped {
+            edge.flaps.damping_ns(links[at].damping_ns, &book.damping, stamp_ns)
+        } else {
+            links[at].damping_ns
+        };
         if book.mutation != Mutation::DampingForever {
             book.timers.set(Timer::Edge { slot: self.slot, at }, stamp_ns + damping_ns);
         }

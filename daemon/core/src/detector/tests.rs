@@ -150,11 +150,22 @@ fn a_peer_silent_on_all_links_is_down_at_once_and_comes_back_after_damping() {
     assert_eq!(bench.late(0, 1, 320 * MS), ["-1"], "silent inside the damping: it begins anew");
     assert_eq!(bench.frame(0, 1, 0, 400 * MS), ["+1"]);
     assert_eq!(bench.due(), (450 * MS, vec!["link_up 1 0".into(), "peer_up 1 -".into()]));
-    // A second flap in a minute doubles the damping.
+    // However often it flaps: a peer that is heard must not be kept out.
     bench.late(0, 1, 500 * MS);
     bench.frame(0, 1, 0, 600 * MS);
-    assert_eq!(bench.due().0, 700 * MS);
+    assert_eq!(bench.due().0, 650 * MS);
     assert_eq!(bench.detector.edge_flaps(0, 1), 2);
+}
+
+#[test]
+fn flaps_double_the_damping_of_a_link_beside_one_that_is_up() {
+    let mut bench = Bench::up();
+    for (at_ms, damping_ms) in [(200, 50), (1000, 100), (2000, 200)] {
+        bench.late(0, 1, at_ms * MS);
+        bench.due();
+        bench.frame(0, 1, 0, (at_ms + 100) * MS);
+        assert_eq!(bench.due().0, (at_ms + 100 + damping_ms) * MS);
+    }
 }
 
 #[test]
