@@ -131,13 +131,14 @@ fn status(runtime: &Runtime) -> Status {
         let what = if can_begin { "are being changed" } else { "cannot be changed as they are configured" };
         warnings.push(format!("nodes, votes or rule {what} (version {from} to {to}): see `ringbeat quorum`"));
     }
+    warnings.extend(runtime.survivor_warning());
+    warnings.extend(bits(membership.ring_unreachable()).map(|slot| runtime.ring_warning(slot)));
     let verdict = membership.quorum().verdict();
     let services = started.config.services().len();
     if verdict.takeover() == Takeover::Fenced && services != 0 {
         warnings.push(format!(
-            "{}, but no majority: a node outside of this view may still serve the addresses of the configuration file, and no \
-             lease can say that it does not: whoever lets go of one has no successor. An address of the desired state has one, \
-             after fencing",
+            "{}, but no majority: `[[address]]` entries have no holder until the absent nodes are back or known to be off; see \
+             `ringbeat cluster recover --help`",
             verdict.why
         ));
     }

@@ -204,6 +204,8 @@ mod tests {
             history: std::iter::once(entry).collect(),
             durable_ns: None,
             trouble: None,
+            role: Default::default(),
+            has_joined: true,
         };
         let report = super::report(&now, None).expect("there is one");
         assert_eq!((report.version.as_deref(), report.value.as_deref()), (Some("7.1.2"), Some("a = 1")));
@@ -220,8 +222,15 @@ mod tests {
         };
         let told = |committed: Option<u64>| {
             let (committed, history) = (committed.map(entry), [1, 2].map(entry).into_iter().collect());
-            let now =
-                StateNow { standing: Standing::Apart, committed, history, durable_ns: None, trouble: None };
+            let now = StateNow {
+                standing: Standing::Apart,
+                committed,
+                history,
+                durable_ns: None,
+                trouble: None,
+                role: Default::default(),
+                has_joined: true,
+            };
             super::report(&now, None).expect("a report").changes.len()
         };
         assert_eq!([Some(1), Some(2), None].map(told), [1, 2, 2]);

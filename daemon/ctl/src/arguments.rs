@@ -143,7 +143,7 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: CpgVerb,
     },
-    /// Set up a new cluster.
+    /// Set up a new cluster, or recover one that has lost its majority.
     Cluster {
         #[command(subcommand)]
         verb: ClusterVerb,

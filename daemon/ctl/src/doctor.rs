@@ -114,7 +114,7 @@ fn of_quorum(config: &Config) -> Finding {
     };
     let is_pair = rule.is_pair(&voters);
     let then = if is_pair {
-        "what a lost node had is taken over once it is fenced, but for addresses of the configuration file"
+        "one node continues alone once the other has shut down, has lost its daemon, or is fenced"
     } else {
         "takeover is fenced only then, and what only a lease keeps single has no holder"
     };
@@ -137,11 +137,14 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
         let found = "the daemon does not tell whether there are fence devices";
         return (short == Health::Bad).then(|| Finding::new("fencing", Health::Warning, found, ""));
     };
+    if desired.cluster.is_availability_first(config.quorum().two_node) {
+        return Some(of_availability_first(config, desired));
+    }
     if !desired.cluster.stonith_enabled {
         let mut found =
             "stonith_enabled = false: what only fencing keeps single is started while a lost node may still run it".to_owned();
-        if config.quorum().is_pair(&config.voters()) {
-            found.push_str(", and one node alone has no lease for addresses and services");
+        if config.is_even_pair() {
+            found.push_str(", and addresses and services stop when one of the two nodes vanishes");
         }
         let advice = "configure a [[fence_device]] for each node, and leave stonith_enabled out";
         return Some(Finding::new("fencing", short, found, advice));
@@ -166,6 +169,23 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
         );
         Finding::new("fencing", short, found, "configure a [[fence_device]] for each node")
     })
+}
+
+/// What the availability-first choice risks.
+fn of_availability_first(config: &Config, desired: &Desired) -> Finding {
+    if !config.is_even_pair() {
+        let found =
+            "availability_first has no effect: it is for two nodes with equal votes. Fencing is disabled";
+        return Finding::new("fencing", Health::Warning, found, "remove availability_first from [cluster]");
+    }
+    let found = "availability first: a node takes over from a silent peer without fencing, so a partition can give two holders \
+                 of every resource";
+    let advice = if desired.cluster.gateways.is_empty() {
+        "set gateways in [cluster], so that an isolated node stands back; for shared or replicated data, use fencing or a witness"
+    } else {
+        "for shared or replicated data, use fencing or a witness"
+    };
+    Finding::new("fencing", Health::Warning, found, advice)
 }
 
 /// Whether this machine ends with its node, where that has to end itself. There may be nobody left to fence it.

@@ -180,9 +180,8 @@ impl Failure {
         match self {
             Self::Client(error) => error.hint().map(str::to_owned),
             Self::Alone { away, .. } => Some(format!(
-                "of two nodes one alone changes the desired state only once the other one is fenced, also if that was stopped in \
-                 good order: start {away}, or make sure that it is off, and say so with `ringbeat fence {away} --reason WHY \
-                 --confirm`"
+                "{away} is silent, and may have changed the configuration too. Start it, or make sure that it is off and run \
+                 `ringbeat fence {away} --reason WHY --confirm`"
             )),
             Self::StreamEnded => Some("did it end? see `journalctl -u ringbeatd`".to_owned()),
             Self::Cpg(Cpg::Connect { .. }) => {

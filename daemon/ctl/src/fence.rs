@@ -15,6 +15,7 @@ use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::node::known;
+use crate::recover::SHORT_OF_VOTES;
 use crate::span::Span;
 use crate::table::Column::Left;
 use crate::table::{Cell, Screen, Table, Tone};
@@ -123,8 +124,15 @@ fn newest<'r>(report: &'r FailoverReport, node: &str, known: &[FencingReport]) -
 /// Says what runs there, and has the name typed.
 fn confirm(cluster: &Cluster<'_>, node: &str, is_off: bool) -> Result<(), Failure> {
     if is_off {
+        let is_short = cluster.client()?.state(None).is_ok_and(|state| state.standing == SHORT_OF_VOTES);
+        let recovery = if is_short {
+            "Once all absent nodes are confirmed, the cluster continues without them, as after `ringbeat cluster recover`.\n"
+        } else {
+            ""
+        };
         let question = format!(
             "What {node} ran will be started elsewhere. If it still runs, or can reach what it shares with others, data is lost.\n\
+             {recovery}\
              Look at the machine, not at the network. Type {node} to say that it is off: "
         );
         return confirmed(node, cluster.output.ask(&question)?.as_deref());

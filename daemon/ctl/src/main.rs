@@ -25,6 +25,7 @@ mod man;
 mod node;
 mod output;
 mod overview;
+mod recover;
 mod render;
 mod resource;
 mod settings;

@@ -15,6 +15,7 @@ use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::setup::ClusterVerb;
 use crate::simulate::failover;
 use crate::{
     attribute, constraint, cpg, desired, doctor, fence, key, man, node, render, resource, setup, simulate,
@@ -40,7 +41,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
             desired::rollback(cluster, version, manner)
         }
         Verb::Simulate { verb } => simulate::run(&cluster, verb),
-        Verb::Cluster { verb } => setup::run(output, verb),
+        Verb::Cluster { verb: ClusterVerb::Setup(options) } => setup::run(output, options),
+        Verb::Cluster { verb: ClusterVerb::Recover(options) } => crate::recover::run(&cluster, options),
         Verb::Doctor => doctor::run(&arguments.config, &socket, output),
         Verb::Cpg { verb } => {
             let socket = ringbeat_client::socket_beside(&socket);

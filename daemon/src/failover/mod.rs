@@ -29,6 +29,7 @@ mod read_ahead;
 mod reading;
 mod report;
 mod starts;
+mod survivor;
 mod witness;
 mod worker;
 
@@ -72,6 +73,8 @@ pub enum News {
         quorate: Option<bool>,
         /// Whether the gate of services was shut when it was installed.
         is_silent: bool,
+        /// Whether its lease rests on a sole survivor.
+        has_survivor: bool,
         /// The version of messages that its ring speaks.
         protocol: u8,
     },
@@ -144,6 +147,13 @@ pub enum News {
 /// What the thread tells the main loop.
 #[derive(Debug)]
 pub enum Said {
+    /// Whether this node, as one of two, may take over from a peer that is only silent.
+    AvailabilityFirst(bool),
+    /// An administrator has confirmed that all other nodes are off.
+    Recover {
+        /// The members of the view in which that was confirmed.
+        members: u64,
+    },
     /// Whether something ordered in this view may begin now.
     MayBegin {
         /// Which act.

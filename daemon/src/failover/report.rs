@@ -118,6 +118,10 @@ impl Worker {
                 "{node} is not off: it takes part in the view. Leave out the confirmation to fence it"
             ));
         }
+        let nodes = self.names.keys().fold(0, |set, slot| set | 1 << slot);
+        if let Some(said) = self.survival.confirm(slot, nodes, &self.state.now())? {
+            self.teller.tell(said);
+        }
         self.fences.vouch(slot, self.view);
         Ok(())
     }

@@ -35,6 +35,7 @@ use super::read_ahead::Reader;
 use super::reading::{self, Reading};
 use super::report::{Cleaning, is_watch};
 use super::starts::Starts;
+use super::survivor::{GATEWAYS, Survival};
 use super::{FailoverDoor, Homes, Host, News, Said, Seat};
 use crate::agreed::{config_id, digest_of};
 use crate::ring::Submitter;
@@ -110,6 +111,7 @@ pub(super) struct Worker {
     pub(super) outages: Outages,
     pub(super) host: Host,
     reaches: Reaches,
+    pub(super) survival: Survival,
     ledger: Ledger,
     pub(super) descriptions: Descriptions,
     pub(super) looks: Looks,
@@ -183,6 +185,7 @@ impl Worker {
             host,
             outages: Outages::default(),
             reaches: Reaches::new(own.witness()),
+            survival: Survival::new(config.quorum().two_node),
             ledger: Ledger::default(),
             descriptions: Descriptions::default(),
             looks: Looks::default(),
@@ -333,7 +336,7 @@ impl Worker {
         }
         let Some(news) = self.take_as_witness(news) else { return };
         match news {
-            News::Regular { view, quorate, is_silent, protocol } => {
+            News::Regular { view, quorate, is_silent, has_survivor, protocol } => {
                 self.is_apart = false;
                 self.view = view;
                 if let Some((_, Roster { peers, is_pair })) =
@@ -343,6 +346,8 @@ impl Worker {
                     self.fences.enrol(self.names.clone());
                     self.give(Input::Nodes { peers, is_pair });
                 }
+                self.survival.enter(view);
+                self.give(Input::Survivor(has_survivor));
                 self.give(Input::Silent { is_silent });
                 self.give(Input::Speak { protocol });
                 for (slot, begins) in self.fences.enter(view) {
@@ -492,7 +497,8 @@ impl Worker {
 
     /// Whom this node looks for from now on.
     fn reach(&mut self, desired: &Desired) {
-        let change = self.reaches.configure(&desired.reaches);
+        let gateways = self.survival.configure(&desired.cluster);
+        let change = self.reaches.configure(&[&desired.reaches, gateways.as_slice()].concat());
         change.called_off.into_iter().for_each(|id| self.agents.cancel(id));
         change.orders.into_iter().for_each(|order| self.agents.order(order));
         change.gone.into_iter().for_each(|name| self.give(Input::Attribute { name, value: None }));
@@ -631,8 +637,13 @@ impl Worker {
     /// Rules of location read what this node reaches.
     fn look_at_reaches(&mut self) {
         for (name, value) in self.reaches.poll(boot_ns()) {
-            self.give(Input::Attribute { name, value: Some(value) });
+            if name == GATEWAYS {
+                self.survival.set_gateway(value != "0");
+            } else {
+                self.give(Input::Attribute { name, value: Some(value) });
+            }
         }
+        self.survival.poll().into_iter().for_each(|said| self.teller.tell(said));
     }
 
     /// This node has to end itself. The death of the daemon closes its gates. The rest ends with the machine: at once where `sysrq`

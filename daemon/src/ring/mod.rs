@@ -32,7 +32,7 @@ use ringbeat_control::RingReport;
 use ringbeat_core::cpg::Groups;
 use ringbeat_core::limits::PATH_FLOOR;
 use ringbeat_core::srp::{Params, Ring};
-use ringbeat_core::state::Change;
+use ringbeat_core::state::{Change, StoreRole};
 use ringbeat_store::StoreError;
 use rustix::event::{EventfdFlags, eventfd};
 use thiserror::Error;
@@ -69,6 +69,8 @@ enum Order {
     /// Messages of failover's, in their order, and whether they are safe.
     Submit(Vec<(Bytes, bool)>),
     Abandon(View),
+    Probe(u64),
+    Recover(View),
     /// The first seals, all open.
     Keys(Vec<Secret>),
     Propose {
@@ -90,6 +92,8 @@ pub struct Standing {
     pub quorate: Option<bool>,
     /// The gate of services is shut.
     pub is_silent: bool,
+    /// The lease rests on a sole survivor.
+    pub has_survivor: bool,
 }
 
 /// What the ring tells the main loop.
@@ -107,6 +111,13 @@ pub enum Said {
         /// The view whose ring it is.
         view: View,
     },
+    /// A peer has answered [`RingPlane::probe`].
+    Answered {
+        /// Which.
+        slot: u8,
+    },
+    /// What the store may do without the other nodes has changed.
+    Store(StoreRole),
 }
 
 /// Why there is no ring.
@@ -249,6 +260,7 @@ impl RingPlane {
             report: Arc::clone(&report),
             waiting: VecDeque::new(),
             turn: 0,
+            probed: 0,
             has_orders: false,
             has_knocks: false,
             counts: Counts::default(),
@@ -308,6 +320,16 @@ impl RingPlane {
     /// A view is installed whose ring another daemon knew.
     pub fn abandon(&self, view: View) {
         self.order(Order::Abandon(view));
+    }
+
+    /// Asks these peers for an answer on the ring's port.
+    pub fn probe(&self, peers: u64) {
+        self.order(Order::Probe(peers));
+    }
+
+    /// All nodes outside this view are confirmed to be off.
+    pub fn recover(&self, view: View) {
+        self.order(Order::Recover(view));
     }
 
     /// The cluster's state.

@@ -15,7 +15,7 @@ use ringbeat_config::Config;
 use ringbeat_core::limits::STATE_HISTORY_BYTES_OF_WITNESS;
 use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::state::{
-    self, Change, Entry, History, Input, Outcome, Output, Place, ProposeError, Replica, Standing,
+    self, Change, Entry, History, Input, Outcome, Output, Place, ProposeError, Replica, Standing, StoreRole,
 };
 use ringbeat_store::Store;
 use rustix::event::{EventfdFlags, eventfd};
@@ -43,6 +43,10 @@ pub struct StateNow {
     pub durable_ns: Option<u64>,
     /// What keeps the store from writing.
     pub trouble: Option<String>,
+    /// What the store may do without the other nodes.
+    pub role: StoreRole,
+    /// The store has had this cluster's state, even if that was empty.
+    pub has_joined: bool,
 }
 
 /// Where other threads ask for the state, and for changes of it.
@@ -65,6 +69,8 @@ impl StateDoor {
             history: History::default(),
             durable_ns: None,
             trouble: None,
+            role: StoreRole::default(),
+            has_joined: false,
         };
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         Ok(Self { orders: channel().0, wake: Arc::new(wake), now: Arc::new(Mutex::new(now)) })
@@ -107,6 +113,8 @@ pub(super) struct StateSeat {
     ahead: Place,
     /// Its disk gets changes as they are: to pack one takes more memory than the change.
     is_witness: bool,
+    /// As the main loop knows it.
+    role: StoreRole,
 }
 
 impl StateSeat {
@@ -153,7 +161,14 @@ impl StateSeat {
         let replica = Replica::new(seat, record);
         let now = Arc::new(Mutex::new(now(&replica, &store)));
         let failover = spec.failover.clone();
-        Ok(Self { replica, store, waiting: BTreeMap::new(), now, failover, ahead: Place::NONE, is_witness })
+        let (waiting, role) = (BTreeMap::new(), replica.role());
+        Ok(Self { replica, store, waiting, now, failover, ahead: Place::NONE, is_witness, role })
+    }
+
+    /// The store's role, once after each change.
+    pub(super) fn changed_role(&mut self) -> Option<StoreRole> {
+        let role = self.replica.role();
+        (std::mem::replace(&mut self.role, role) != role).then_some(role)
     }
 
     /// The copy for readers.
@@ -240,5 +255,7 @@ fn now(replica: &Replica, store: &Store) -> StateNow {
         history: replica.record().history.clone(),
         durable_ns: store.durable_ns(),
         trouble: store.trouble(),
+        role: replica.role(),
+        has_joined: replica.record().lineage != 0,
     }
 }

@@ -16,6 +16,7 @@ use ringbeat_core::cpg::{self, Groups, Member, Name};
 use ringbeat_core::failover::inspection::is_of_inspection;
 use ringbeat_core::failover::is_of_failover;
 use ringbeat_core::limits::RING_MESSAGE_MAX;
+use ringbeat_core::path;
 use ringbeat_core::srp::{self, Params, Ring};
 use ringbeat_core::state::{self, is_of_state};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -69,6 +70,8 @@ pub(super) struct Worker {
     pub(super) waiting: VecDeque<(Bytes, bool)>,
     /// With which program a round begins.
     pub(super) turn: usize,
+    /// The peers whose answer to a probe the main loop waits for.
+    pub(super) probed: u64,
     /// Whether the main loop has ordered something, and somebody knocks, as the last sleep has found.
     pub(super) has_orders: bool,
     pub(super) has_knocks: bool,
@@ -126,6 +129,9 @@ impl Worker {
                 self.give(srp::Input::Timeout, now_ns);
             }
             self.take_requests(now_ns);
+            if let Some(role) = self.state.changed_role() {
+                self.tell_main(Said::Store(role));
+            }
             let has_ease = self.waiting.is_empty() && self.ring.has_ease();
             self.clients.iter_mut().for_each(|client| client.tell_flow(has_ease));
             self.links.flush();
@@ -230,6 +236,11 @@ impl Worker {
                     self.state.propose(&change, reply, |bytes, safe| self.waiting.push_back((bytes, safe)));
                 }
                 Ok(Order::Fenced { slot, view }) => self.tell_state(state::Input::Fenced { slot, view }),
+                Ok(Order::Recover(view)) => self.tell_state(state::Input::Recover { view }),
+                Ok(Order::Probe(peers)) => {
+                    self.probed = peers;
+                    self.links.send(peers, &path::reach_probe(), &mut self.sealer);
+                }
                 Ok(Order::Abandon(view)) => self.give(srp::Input::Abandon { view }, now_ns),
                 Err(std::sync::mpsc::TryRecvError::Empty) => return true,
                 Ok(Order::End) | Err(std::sync::mpsc::TryRecvError::Disconnected) => return false,
@@ -243,6 +254,11 @@ impl Worker {
         for (link, frame) in frames.drain(..) {
             match self.opener.open(link, frame) {
                 Ok((from, bytes)) => {
+                    if self.probed >> from & 1 != 0 && path::is_reach_answer(&bytes) {
+                        self.probed &= !(1 << from);
+                        self.tell_main(Said::Answered { slot: from });
+                        continue;
+                    }
                     if let Some(bytes) = self.links.hear(link, from, bytes, &mut self.sealer, now_ns) {
                         self.give(srp::Input::Frame { from, bytes }, now_ns);
                     }
@@ -296,9 +312,9 @@ impl Worker {
                     self.groups.transitional(members);
                 }
                 srp::Output::Regular { view } => {
-                    let Standing { quorate, is_silent } = self.standing;
+                    let Standing { quorate, is_silent, has_survivor } = self.standing;
                     let protocol = self.ring.params().protocol;
-                    self.failover.tell(News::Regular { view, quorate, is_silent, protocol });
+                    self.failover.tell(News::Regular { view, quorate, is_silent, has_survivor, protocol });
                     self.tell_main(Said::Regular { view, stamp_ns: boot_ns() });
                     self.groups.regular(view.members);
                     self.tell_state(state::Input::Regular { view, protocol });

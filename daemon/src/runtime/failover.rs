@@ -3,6 +3,7 @@
 //! Deliberately not here: what runs where; the main loop does not know it.
 
 use ringbeat_core::failover::{Beginning, Told};
+use ringbeat_core::membership::Input;
 
 use super::Runtime;
 use crate::failover::{News, Said, name_of};
@@ -38,6 +39,8 @@ impl Runtime {
                     self.to_renew.get_or_insert((view, false));
                 }
                 Said::Busy { until_ns } => self.release_by_ns = Some(release_by_ns(boot_ns(), until_ns)),
+                Said::AvailabilityFirst(is_on) => self.view_input(Input::AvailabilityFirst(is_on), boot_ns()),
+                Said::Recover { members } => self.view_input(Input::Recover { members }, boot_ns()),
                 Said::Starve => self.watch.starve(),
                 Said::Unwatched => self.watch.set_free(),
                 Said::Released => self.is_released = true,

@@ -358,6 +358,12 @@ impl Runtime {
                         if let (ToldKind::PeerLeaving, Some(slot)) = (told.kind, told.slot) {
                             self.view_input(membership::Input::Left { slot }, now_ns);
                         }
+                        if let (ToldKind::PeerLeaving | ToldKind::PeerGone, Some(slot)) =
+                            (told.kind, told.slot)
+                        {
+                            let incarnation = told.incarnation;
+                            self.view_input(membership::Input::Ended { slot, incarnation }, now_ns);
+                        }
                     }
                     detector::Output::Heard { slot } => {
                         self.handshake.handle(handshake::Input::Heard { slot }, now_ns);

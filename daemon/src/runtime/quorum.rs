@@ -37,6 +37,24 @@ impl Runtime {
         self.tell_view(kind, &view, boot_ns(), Some(text));
     }
 
+    /// What an administrator should know while the cluster rests on one node.
+    pub fn survivor_warning(&self) -> Option<String> {
+        let membership = &self.views.membership;
+        let name = self.name_of(membership.survivor()?);
+        let absent = membership.quorum().voters().everybody & !membership.installed().view.members;
+        let absent = bits(absent).map(|slot| self.name_of(slot)).collect::<Vec<String>>().join(", ");
+        Some(if membership.has_presumed_peer_down() {
+            format!(
+                "availability first: {name} serves without {absent}, which is silent and may serve the same resources. If it \
+                 is off, run `ringbeat fence {absent} --confirm --reason TEXT`"
+            )
+        } else {
+            format!(
+                "{name} continues as the sole survivor: nothing can fail over from it until {absent} can rejoin"
+            )
+        })
+    }
+
     /// The electorate is confirmed: the first one of this cluster, or one that has taken the place of another.
     pub(super) fn confirmed(&mut self, now_ns: u64) {
         if self.started.electorate.outgoing().is_some() {

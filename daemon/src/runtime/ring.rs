@@ -35,8 +35,38 @@ impl Runtime {
                     self.tell_view("ring_lost", &view, boot_ns(), None);
                     self.to_renew = Some((view, true));
                 }
+                Said::Answered { slot } => {
+                    self.view_input(membership::Input::RingAnswered { slot }, boot_ns())
+                }
+                Said::Store(role) => self.view_input(membership::Input::Store(role), boot_ns()),
             }
         }
+    }
+
+    /// A peer has stopped answering on the ring's port, or answers again.
+    pub(super) fn tell_ring_reach(&mut self, slot: u8, is_reachable: bool) {
+        let kind = if is_reachable { "ring_reachable" } else { "ring_unreachable" };
+        let mut event = self.record(kind, boot_ns());
+        (event.node, event.node_id) = (Some(self.name_of(slot)), Some(slot + 1));
+        if is_reachable {
+            tracing::info!(node = event.node, "{kind}");
+        } else {
+            event.text = Some(self.ring_warning(slot));
+            tracing::warn!(node = event.node, text = event.text, "{kind}");
+        }
+        self.started.journal.tell(event);
+    }
+
+    /// Names the ports on which a peer does not answer.
+    pub fn ring_warning(&self, slot: u8) -> String {
+        let ring = self.started.config.ring();
+        let ports: Vec<String> =
+            self.started.links.iter().map(|it| ring.port_on(it.id).to_string()).collect();
+        let name = self.name_of(slot);
+        format!(
+            "{name} answers heartbeats but not on the ring's UDP port {}; open it in the firewalls of {name} and of this node",
+            ports.join(" or ")
+        )
     }
 
     /// The members of a view that is to end agree anew, once all of them can: one that stands still or is being replaced

@@ -202,6 +202,8 @@ fn timing(totem: &Totem) -> Timing {
 impl Runtime {
     /// Begins: what this node can serve, the gates of what was taken over with it, and the row.
     pub(super) fn begin_views(&mut self, now_ns: u64) {
+        // First, or a sole survivor would give up its view in a graceful restart.
+        self.view_input(membership::Input::Store(self.started.ring.state().now().role), now_ns);
         for slot in self.peer_slots() {
             if let Some(incarnation) = self.detector.incarnation(slot) {
                 self.started.ring.accepted(slot, incarnation);
@@ -236,6 +238,10 @@ impl Runtime {
                     let text = "no view with a node of another configuration";
                     tracing::warn!(node, config, lease_us, same_votes, "{text}");
                 }
+                Output::ProbeRing { peers } => self.started.ring.probe(peers),
+                Output::RingReach { slot, is_reachable } => self.tell_ring_reach(slot, is_reachable),
+                Output::Outlived { slot, view } => self.started.ring.state().fenced(slot, view),
+                Output::Recovered { view } => self.started.ring.recover(view),
                 Output::Judged(verdict) => self.judged(&verdict),
                 Output::Track { expected } => self.started.standing.track(expected, &self.started.reserve),
             }
@@ -381,7 +387,12 @@ impl Runtime {
         // The addresses first: they are what somebody waits for.
         let is_silent = !self.started.plane.lease().serves();
         let quorate = self.views.membership.quorum().verdict().decided();
-        self.started.ring.form(view, Standing { quorate, is_silent });
+        let has_survivor = self.views.membership.survivor().is_some();
+        self.started.ring.form(view, Standing { quorate, is_silent, has_survivor });
+        if let Some(text) = self.survivor_warning() {
+            tracing::warn!("{text}");
+            self.tell_view("sole_survivor", &view, now_ns, Some(text));
+        }
     }
 
     /// Opens the gate of what the desired state runs here, all members of `view` having said what they run, and nothing that

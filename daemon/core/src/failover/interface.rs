@@ -69,6 +69,8 @@ pub enum Input {
         /// It has quorum.
         quorate: bool,
     },
+    /// Right before [`Input::Regular`]: whether that view has a lease by a sole survivor, as if it had a majority.
+    Survivor(bool),
     /// The present view has won or lost its quorum without a change of members.
     Quorum {
         /// It has quorum.

@@ -92,6 +92,7 @@ impl Failover {
     pub(super) fn status_by(&self, catalogue: &Catalogue, now_ns: u64) -> Option<Status> {
         let mut status =
             self.book.status(catalogue, &self.config.peers, self.moment(now_ns), self.quorate)?;
+        status.majority |= self.has_survivor;
         let is_online =
             |name: &str| status.nodes.iter().any(|it| it.name == name && it.state == NodeState::Online);
         let (online, away): (Vec<_>, Vec<_>) =

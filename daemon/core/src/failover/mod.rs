@@ -137,6 +137,8 @@ pub struct Failover {
     quorate: bool,
     /// See [`Input::Undecided`].
     is_undecided: bool,
+    /// See [`Input::Survivor`].
+    has_survivor: bool,
     /// The configuration is transitional: what comes is heard, and nothing is done.
     is_over: bool,
     book: Book,
@@ -177,6 +179,7 @@ impl Failover {
             view: View::NONE,
             quorate: false,
             is_undecided: false,
+            has_survivor: false,
             is_over: true,
             desk: Desk::default(),
             catalogue: None,
@@ -201,6 +204,7 @@ impl Failover {
             Input::Speak { protocol } => self.speak(protocol),
             Input::Nodes { peers, is_pair } => self.enrol(peers, is_pair),
             Input::Regular { view, quorate } => self.begin(view, quorate, now_ns),
+            Input::Survivor(has_survivor) => self.has_survivor = has_survivor,
             Input::Undecided => self.is_undecided = true,
             Input::Quorum { quorate } => {
                 self.is_undecided = false;

@@ -1,7 +1,7 @@
 //! The choice: which of the nodes belong together, as a pure function of all rows.
 //!
-//! A group is a set of nodes that all hear one another, both ways. Of all groups the best comes first: a quorate one,
-//! then more votes, more nodes that hold something, more members of the highest quorate view that any row names,
+//! A group is a set of nodes that all hear one another, both ways. Of all groups the best comes first: one with a sole
+//! survivor, then a quorate one, then more votes, more nodes that hold something, more members of the highest quorate view that any row names,
 //! lower ids.
 //! Those left out choose among themselves. So every node that knows the same rows makes the same choice, whatever the
 //! graph, and one-way cuts and partial partitions give one answer.
@@ -30,7 +30,7 @@ pub struct Known<'a> {
 }
 
 /// The order of groups; a greater one is better.
-type Rank = (bool, u32, u32, u32, u64);
+type Rank = ((bool, bool), u32, u32, u32, u64);
 
 impl Known<'_> {
     /// The group of the node in `own`; that node alone if there is no row of it.
@@ -39,9 +39,11 @@ impl Known<'_> {
         let latest = self.latest();
         let holders = self.present().filter(|row| row.holds != 0);
         let holders = holders.fold(0, |set, row| set | 1 << row.slot);
+        let survivors = self.present().filter(|row| row.is_survivor());
+        let survivors = survivors.fold(0, |set, row| set | 1 << row.slot);
         let mut present = self.rows.iter().flatten().fold(0u64, |set, row| set | 1 << row.slot);
         while present >> own & 1 != 0 {
-            let rank = |group: u64| self.rank(group, holders, latest.members);
+            let rank = |group: u64| self.rank(group, survivors, holders, latest.members);
             let group = best(&edges, present, rank);
             if group >> own & 1 != 0 || group == 0 {
                 return group | 1 << own;
@@ -68,12 +70,12 @@ impl Known<'_> {
         self.rows.iter().flatten().filter(|row| self.over >> row.slot & 1 == 0)
     }
 
-    fn rank(&self, group: u64, holders: u64, latest: u64) -> Rank {
+    fn rank(&self, group: u64, survivors: u64, holders: u64, latest: u64) -> Rank {
         let votes = self.voters.of(group);
         let quorate = self.rule.prefers(self.voters, group, votes);
         let kept = (group & holders).count_ones();
         // Slot 0 in the highest bit: of two sets, the one with the lowest slot that differs is greater.
-        (quorate, votes, kept, (group & latest).count_ones(), group.reverse_bits())
+        ((group & survivors != 0, quorate), votes, kept, (group & latest).count_ones(), group.reverse_bits())
     }
 
     /// For each slot those that it hears and that hear it.

@@ -44,7 +44,7 @@ impl Membership {
     pub(super) fn look_around(&mut self, now_ns: u64) {
         let own = 1 << self.config.own;
         let mute = bits(self.hears & !own).filter(|slot| now_ns >= self.mute_at_ns(*slot));
-        let company = self.hears & !mute.fold(0u64, |set, slot| set | 1 << slot);
+        let company = self.ring_company(self.hears & !mute.fold(0u64, |set, slot| set | 1 << slot));
         // A node that is heard again may have lived through much: what is known of it counts only if it has said so since.
         self.fresh &= !(self.company & !company);
         for slot in bits(company & !self.company & !self.fresh & !own) {

@@ -105,11 +105,11 @@ impl Membership {
                 .any(|slot| self.row(slot).is_some_and(|row| row.floor > mine.epoch.saturating_add(1)));
         let is_lost = installed == mine && self.lost.is_due(installed, now_ns);
         let config = self.target();
-        let is_current = self.stands() && mine.config() == config;
+        let is_current = self.stands() && mine.config() == config && !self.is_ballot_outdated();
         if is_current && !overtaken && !out_of_reach && !self.owners_change() && !is_lost {
             return;
         }
-        let epoch = self.free_epoch();
+        let epoch = self.unshared_epoch(self.free_epoch());
         // Somebody has named the last one that there is: rather no view than one id for two.
         if epoch <= mine.epoch {
             return;
@@ -240,19 +240,21 @@ impl Membership {
         }
         self.installed = self.announced;
         let keeps = self.was_in_front(view.members);
+        self.step(&view);
+        self.install_survivor(&view);
         if self.ballot(&view).has_quorum(view.members) {
             self.front = view.epoch;
         }
-        self.step(&view);
         let owned = self.installed.owned_by(self.config.own);
         self.quorum.handle(quorum::Input::View { epoch: view.epoch, members: view.members }, now_ns);
-        let standing = self.quorum.own().standing.to_word();
+        let standing = self.quorum.own().standing;
         self.change_quietly(|row| {
             row.installed = view;
             row.holds = owned;
-            row.quorum = standing;
+            row.set_standing(standing);
         });
         self.outputs.push_back(Output::Install { installed: self.installed, owned, keeps });
+        self.report_survival();
     }
 
     /// Whether no member had installed a later view with a majority than this node, when they announced the present one. What

@@ -170,6 +170,9 @@ impl Membership {
 
     /// How votes are counted under a view that this node may install.
     pub fn ballot(&self, view: &View) -> Ballot {
+        if let Some(ballot) = self.survivor_ballot(view) {
+            return ballot;
+        }
         match &self.underway {
             Some(change) if view.config() == change.ids[0] => Ballot::majority(&change.outgoing.votes),
             Some(change) if view.config() == change.ids[1] && self.mutation != Mutation::NeverJoint => {

@@ -31,8 +31,10 @@ pub mod joint;
 mod lost;
 pub mod message;
 mod peers;
+mod ring_check;
 pub mod row;
 mod rows;
+mod survivor;
 #[cfg(test)]
 mod tests;
 
@@ -49,13 +51,16 @@ use self::joint::Change;
 use self::lost::LostRing;
 pub use self::message::{Announcement, NOBODY, Owners};
 use self::peers::{Burst, Peer};
+use self::ring_check::RingCheck;
 use self::row::Row;
 use self::rows::Rows;
+use self::survivor::Survivor;
 use crate::limits::{
     SETTLE_INTERVALS, START_WAIT_INTERVALS, START_WAIT_MAX_NS, START_WAIT_MIN_NS, YIELD_INTERVALS, YIELDS_MAX,
 };
 use crate::mutation::Mutation;
 use crate::quorum::{self, Quorum, Said, Verdict, Voters};
+use crate::state::StoreRole;
 
 /// What goes in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +107,27 @@ pub enum Input {
     RingLost {
         /// The view.
         view: View,
+    },
+    /// A peer has answered [`Output::ProbeRing`].
+    RingAnswered {
+        /// Which.
+        slot: u8,
+    },
+    /// A peer's kernel reports that its daemon is gone, or has released everything. Its gates stay closed in this incarnation.
+    Ended {
+        /// Which.
+        slot: u8,
+        /// The incarnation.
+        incarnation: u64,
+    },
+    /// What this node's store may do without the others.
+    Store(StoreRole),
+    /// Whether one of two nodes takes over from a peer that is only silent.
+    AvailabilityFirst(bool),
+    /// An administrator has confirmed that all other nodes are off.
+    Recover {
+        /// The members of the view in which that was confirmed.
+        members: u64,
     },
     /// Somebody wants this view to end, and one of the same members to follow.
     Renew {
@@ -171,6 +197,30 @@ pub enum Output {
     Track {
         /// How many.
         expected: u32,
+    },
+    /// A probe is to be sent to each of these on the ring's port.
+    ProbeRing {
+        /// A bit for each slot.
+        peers: u64,
+    },
+    /// A peer that is heard has stopped answering on the ring's port, or answers again.
+    RingReach {
+        /// Which.
+        slot: u8,
+        /// Whether it answers.
+        is_reachable: bool,
+    },
+    /// For the store, as [`state::Input::Fenced`](crate::state::Input::Fenced): the other one of two nodes has ended.
+    Outlived {
+        /// Its slot.
+        slot: u8,
+        /// The installed view.
+        view: View,
+    },
+    /// For the store, as [`state::Input::Recover`](crate::state::Input::Recover).
+    Recovered {
+        /// The installed view.
+        view: View,
     },
     /// A node runs another configuration and takes no part in views with this one.
     Differs {
@@ -248,6 +298,8 @@ pub struct Membership {
     starved_since_ns: Option<u64>,
     told_differs: u64,
     lost: LostRing,
+    ring_check: RingCheck,
+    survivor: Survivor,
     confirmation: Confirmation,
     /// Until it is done, the electorate before it is in force.
     underway: Option<Change>,
@@ -336,6 +388,8 @@ impl Membership {
             starved_since_ns: None,
             told_differs: 0,
             lost: LostRing::default(),
+            ring_check: RingCheck::NEW,
+            survivor: Survivor::default(),
             confirmation,
             underway: change,
             quorum,
@@ -398,7 +452,15 @@ impl Membership {
                 let witness = self.witnesses >> self.config.own & 1 != 0;
                 self.change(|row| row.able = if witness { 0 } else { resources });
             }
-            Input::RingLost { view } => self.lost.lost(view, now_ns),
+            Input::RingLost { view } => {
+                self.lost.lost(view, now_ns);
+                self.ring_check.begin(view.members & !(1 << self.config.own), now_ns);
+            }
+            Input::RingAnswered { slot } => self.ring_check.answered(slot),
+            Input::Ended { slot, incarnation } => self.peer_ended(slot, incarnation),
+            Input::Store(role) => self.survivor.store = role,
+            Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
+            Input::Recover { members } => self.recover(members),
             Input::Renew { view } => self.lost.renew(view),
             Input::Leaving => self.leaving = true,
             Input::Left { slot } => self.quorum.handle(quorum::Input::Left { slot }, now_ns),
@@ -417,7 +479,9 @@ impl Membership {
             Input::Timeout => self.quorum.handle(quorum::Input::Timeout, now_ns),
         }
         self.look_at_electorate(now_ns);
+        self.check_ring(now_ns);
         self.look_around(now_ns);
+        self.look_at_survivors();
         self.decide(now_ns);
         self.tell_quorum();
         self.send(now_ns);
@@ -439,6 +503,7 @@ impl Membership {
             self.again_ns(),
         ];
         let times = times.into_iter().chain(self.lost.again_ns()).chain(self.quorum.next_timeout());
+        let times = times.chain(self.ring_check.next_timeout());
         let change = self.underway.as_ref().and_then(Change::timeout);
         for at in times.chain(self.company_timeouts()).chain(self.confirmation.timeout()).chain(change) {
             if at > self.looked_ns {
@@ -481,8 +546,8 @@ impl Membership {
                 quorum::Output::Track { expected } => Output::Track { expected },
             });
         }
-        let standing = self.quorum.own().standing.to_word();
-        self.change(|row| row.quorum = standing);
+        let standing = self.quorum.own().standing;
+        self.change(|row| row.set_standing(standing));
     }
 
     /// What was known of a slot counts no more; whether anything was.

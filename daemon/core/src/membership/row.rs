@@ -7,6 +7,8 @@ use crate::quorum::{Said, Standing};
 
 /// Words of a row on the wire.
 pub const ROW_WORDS: usize = 13;
+/// The bit of [`Row::quorum`] that says that the node is a sole survivor. Builds before message version 5 pass over it.
+const SURVIVOR: u64 = 1 << 34;
 
 /// What one life of a node says of itself. The highest number counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +51,19 @@ impl Row {
     pub const fn said(&self) -> Said {
         let View { epoch, members, .. } = self.installed;
         Said { epoch, members, standing: Standing::from_word(self.quorum) }
+    }
+
+    pub(super) const fn set_standing(&mut self, standing: Standing) {
+        self.quorum = self.quorum & SURVIVOR | standing.to_word();
+    }
+
+    /// Whether its vote alone counts as a majority.
+    pub const fn is_survivor(&self) -> bool {
+        self.quorum & SURVIVOR != 0
+    }
+
+    pub(super) const fn set_survivor(&mut self, is_survivor: bool) {
+        self.quorum = if is_survivor { self.quorum | SURVIVOR } else { self.quorum & !SURVIVOR };
     }
 
     /// The digest of its electorate.
@@ -95,6 +110,7 @@ impl Row {
     /// Whether the choice is the same with it as with another of its slot.
     pub fn weighs_like(&self, other: &Self) -> bool {
         self.kind() == other.kind()
+            && self.is_survivor() == other.is_survivor()
             && (self.incarnation, self.heard, self.installed, self.holds)
                 == (other.incarnation, other.heard, other.installed, other.holds)
     }

@@ -144,7 +144,16 @@ impl Cluster {
                 }
                 Output::Confirmed => self.confirmed.push((slot, self.now_ns)),
                 Output::Parted => self.parting.push(slot),
-                Output::Differs { .. } | Output::Judged(_) | Output::Track { .. } => {}
+                Output::ProbeRing { peers } => {
+                    let machine = self.machines.get_mut(&slot).expect("there");
+                    bits(peers).for_each(|slot| machine.handle(Input::RingAnswered { slot }, self.now_ns));
+                }
+                Output::Differs { .. }
+                | Output::Judged(_)
+                | Output::Track { .. }
+                | Output::RingReach { .. }
+                | Output::Outlived { .. }
+                | Output::Recovered { .. } => {}
             }
         }
     }

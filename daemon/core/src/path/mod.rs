@@ -17,7 +17,9 @@ mod group;
 mod wire;
 
 pub use self::group::Group;
-pub use self::wire::{Heard, PART_HEAD, Parts, Purpose, answer, part_head, probe, read};
+pub use self::wire::{
+    Heard, PART_HEAD, Parts, Purpose, answer, is_reach_answer, part_head, probe, reach_probe, read,
+};
 use crate::limits::{
     PATH_BASE, PATH_CONFIRM_NS, PATH_FLOOR, PATH_MISSES as MISSES, PATH_RAISE_NS, PATH_RETRY_NS,
 };
@@ -130,7 +132,7 @@ impl Path {
 
     const fn send(&mut self, length: usize, now_ns: u64) -> Probe {
         self.tried = Some(length);
-        self.number = self.number.wrapping_add(1);
+        self.number = self.number % u32::MAX + 1;
         let doublings = if self.unanswered > 4 { 4 } else { self.unanswered };
         self.due_ns = now_ns + (PATH_RETRY_NS << doublings);
         Probe { number: self.number, length }

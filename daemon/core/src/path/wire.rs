@@ -90,6 +90,18 @@ pub fn probe(purpose: Purpose, number: u32, length: usize, bytes: &mut Vec<u8>) 
     bytes.resize(length.max(PROBE_HEAD), 0);
 }
 
+/// A short probe that only asks whether the ring's port is open. Number 0 is not among those of a search for the path's length.
+pub fn reach_probe() -> Vec<u8> {
+    let mut bytes = Vec::new();
+    probe(Purpose::Length, 0, 0, &mut bytes);
+    bytes
+}
+
+/// Whether a message is the answer to [`reach_probe`].
+pub fn is_reach_answer(bytes: &[u8]) -> bool {
+    *bytes == answer(Purpose::Length, 0, PROBE_HEAD)
+}
+
 /// The answer to one.
 pub fn answer(purpose: Purpose, number: u32, length: usize) -> [u8; 12] {
     let mut bytes = [ANSWER, VERSION, purpose as u8, 0, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -163,6 +163,8 @@ pub struct Quorum {
     tracked: u32,
     /// Those that are to take the place of the voters: until then a quorum needs a majority of both.
     incoming: Option<Voters>,
+    /// Nodes whose vote alone counts as a majority.
+    survivors: u64,
     verdict: Verdict,
     mutation: Mutation,
     outputs: VecDeque<Output>,
@@ -190,6 +192,7 @@ impl Quorum {
             lower_at_ns: None,
             tracked,
             incoming: None,
+            survivors: 0,
             verdict: Verdict {
                 quorate: false,
                 why: Why::NoView,
@@ -218,6 +221,19 @@ impl Quorum {
     pub fn join(&mut self, incoming: Voters) {
         self.incoming = Some(incoming);
         self.judge_anew();
+    }
+
+    /// The vote of each of these counts as a majority from here on.
+    pub fn set_survivors(&mut self, survivors: u64) {
+        if std::mem::replace(&mut self.survivors, survivors) != survivors {
+            self.judge_anew();
+        }
+    }
+
+    /// The sole survivor that a view of these would rest on; none if they have a majority, or while votes change.
+    pub fn survivor_among(&self, members: u64) -> Option<u8> {
+        let is_needed = self.incoming.is_none() && !self.config.voters.is_majority(members);
+        bits(self.survivors & members).next().filter(|_| is_needed)
     }
 
     /// Takes one input.
@@ -421,10 +437,15 @@ impl Quorum {
         let device = rule.device.filter(|_| answer == Answer::Yes);
         let votes = nodes + device.map_or(0, |device| device.votes);
         let is_joint = self.incoming.is_none_or(|incoming| incoming.is_majority(members));
-        let majority = voters.is_majority(members) && is_joint;
+        let survivor = self.survivor_among(members);
+        let majority = voters.is_majority(members) && is_joint || survivor.is_some();
         let mut verdict = Verdict { quorate: false, why: Why::TooFew, votes, needed, expected, majority };
         if members == 0 {
             return Verdict { why: Why::NoView, ..verdict };
+        }
+        // Between two nodes a quorum device keeps the last word.
+        if let Some(by) = survivor.filter(|_| rule.device.is_none() || !rule.is_pair(voters)) {
+            return Verdict { quorate: true, why: Why::Survivor { by }, ..verdict };
         }
         let missing = voters.everybody & !members;
         if rule.waits_for_all() && missing != 0 && with(&|said| said.standing.complete) == 0 {

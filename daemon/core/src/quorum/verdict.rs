@@ -18,6 +18,11 @@ pub enum Why {
     },
     /// `device.master_wins`: the quorum device has given its votes, and nothing else counts.
     MasterWins,
+    /// One member's vote counts as a majority, because the absent nodes are down.
+    Survivor {
+        /// That member.
+        by: u8,
+    },
     /// Too few votes.
     TooFew,
     /// Enough votes, but not of those who were quorate last: the others of them may be so still, by what they expect
@@ -51,6 +56,7 @@ impl fmt::Display for Why {
             Self::OthersMayGoOn => out.write_str(
                 "enough votes, but most of those who were quorate last are elsewhere, and may go on",
             ),
+            Self::Survivor { by } => write!(out, "node {} continues as the sole survivor", id(by)),
             Self::TooFew => out.write_str("too few votes"),
             Self::TieLost { by } => {
                 write!(out, "half of the votes, and node {}, which breaks the tie, is elsewhere", id(by))
@@ -113,7 +119,7 @@ pub struct Verdict {
     pub needed: u32,
     /// The votes that are expected now.
     pub expected: u32,
-    /// Whether they have more than half of the votes of all nodes, on which a lease rests, whatever the rule is.
+    /// Whether they have more than half of the votes of all nodes, or a sole survivor: that is what a lease rests on.
     pub majority: bool,
 }
 

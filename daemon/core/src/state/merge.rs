@@ -11,6 +11,7 @@ use crate::mutation::Mutation;
 #[derive(Clone, Debug)]
 pub(super) struct Voters {
     pub(super) electorate: Electorate,
+    pub(super) digest: u64,
     own: u8,
     total: u32,
     /// There are just two, and neither is a majority.
@@ -20,7 +21,11 @@ pub(super) struct Voters {
 impl Voters {
     pub(super) fn new(electorate: Electorate, own: u8) -> Self {
         let (total, pair) = (sum(&electorate, |_| true), pair(&electorate));
-        Self { electorate, own, total, pair }
+        Self { digest: electorate.digest(), electorate, own, total, pair }
+    }
+
+    pub(super) const fn is_pair(&self) -> bool {
+        self.pair.is_some()
     }
 
     /// Of such two, the other one.

@@ -34,10 +34,12 @@
 //!   same for all members. Whoever replaces all of the value may have the view end right behind it
 //!   ([`failover::Input::Renew`](crate::failover::Input::Renew)). Nodes, votes and the rule of quorum change with views, by
 //!   [`joint`](crate::membership::joint).
-//! * **Two nodes** with equal votes have no majority but both. Once fencing has ended the other's life, one goes on
+//! * **Two nodes** with equal votes have no majority but both. Once the other's life is known to be over, one goes on
 //!   alone if it is *abreast*: in its present life it was in a view with the other, both stores had a vote, and
 //!   neither decided alone. Its store then says that it is *sole*. It decides alone, over restarts too, until the
 //!   other one has a vote again.
+//! * **Recovery.** An administrator's confirmation that all absent nodes are off makes a store sole among any number of
+//!   nodes, until a majority has a vote again. Changes that only the absent nodes had are given up.
 //!
 //! # Why it holds
 //!
@@ -176,7 +178,12 @@ pub enum Input {
     },
     /// What [`Output::Store`] said last is durable.
     Stored,
-    /// The life that a node had is over for certain, by a fence agent or a watchdog.
+    /// All nodes outside this view are confirmed to be off. Its epoch is above any that they have stored.
+    Recover {
+        /// The view.
+        view: View,
+    },
+    /// The life that a node had is over for certain: it was fenced, has shut down, or its kernel says so.
     Fenced {
         /// The slot of the node.
         slot: u8,
@@ -238,6 +245,17 @@ pub enum Standing {
     Short(Short),
 }
 
+/// What a store may do without the other nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreRole {
+    /// The [digest](Electorate::digest) of the nodes and votes in which this holds.
+    pub electorate: u64,
+    /// Of two nodes: the other one cannot have gone on without this one.
+    pub is_current: bool,
+    /// It decides alone.
+    pub is_sole: bool,
+}
+
 /// What can be told of the store once the present write is durable.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
@@ -267,6 +285,8 @@ pub struct Replica {
     /// The last view that had the other one in it, and the one under which its life was ended.
     company: View,
     fenced: View,
+    /// The view of a recovery.
+    recovered: View,
     committed: Option<Arc<Entry>>,
     proposals: Proposals,
     outputs: VecDeque<Output>,
@@ -297,6 +317,7 @@ impl Replica {
             stay: Stay::new(View::NONE, 0),
             company: View::NONE,
             fenced: View::NONE,
+            recovered: View::NONE,
             committed: None,
             proposals: Proposals::new(config.own, config.life, config.piece),
             outputs: VecDeque::new(),
@@ -310,9 +331,15 @@ impl Replica {
             Input::Transitional => self.stay.is_over = true,
             Input::Deliver { from, bytes } => self.deliver(from, bytes),
             Input::Stored => self.stored(),
+            Input::Recover { view } => {
+                self.recovered = view;
+                if self.goes_alone() {
+                    self.tell();
+                }
+            }
             Input::Fenced { slot, view } => {
                 if self.voters.other() == Some(slot) {
-                    self.fenced = view;
+                    self.fenced = view.max(self.fenced);
                     if self.goes_alone() {
                         self.tell();
                     }
@@ -359,6 +386,16 @@ impl Replica {
     /// Where the present view stands.
     pub const fn standing(&self) -> Standing {
         self.stay.standing
+    }
+
+    /// What this store may do without the other nodes.
+    pub fn role(&self) -> StoreRole {
+        let Record { is_sole, has_vote, ref electorate, .. } = self.record;
+        StoreRole {
+            electorate: self.voters.digest,
+            is_current: self.is_abreast && self.voters.other().is_some(),
+            is_sole: is_sole && has_vote && *electorate == self.voters.electorate,
+        }
     }
 
     /// Whether the disk may get changes [packed](Entry::packed): all voters were seen together with builds that read that, and no older one

@@ -132,12 +132,13 @@ impl Replica {
         if !self.stay.is_settled() {
             return;
         }
+        let votes = |slot: u8| slot == self.own || self.stay.durable_at(slot).is_some_and(|it| it.has_vote);
+        if self.record.is_sole && self.voters.is_majority(self.voters.sum(votes)) {
+            // A majority has the state again, and is needed from here on.
+            self.record.is_sole = false;
+            self.write();
+        }
         if self.voters.other() == Some(from) && durable.has_vote {
-            // Of two nodes: the other one has the state again, and is needed from here on.
-            if self.record.is_sole {
-                self.record.is_sole = false;
-                self.write();
-            }
             self.is_abreast |= !durable.is_sole || self.mutation == Mutation::AbreastEarly;
         }
         self.commit();
@@ -146,12 +147,15 @@ impl Replica {
     /// Looks how far a majority has come.
     fn commit(&mut self) {
         let voting = || self.stay.durable.iter().flatten().filter(|durable| durable.has_vote);
+        // Among more than two nodes a majority that is back could go on without the sole store, and without its changes.
+        let has_majority = self.voters.is_majority(self.voters.sum(|slot| self.stay.view.has(slot)));
+        let is_sole_enough = self.voters.is_pair() || !has_majority;
         let is_held = |index: &u64| {
             let holds = |slot| {
                 self.stay.durable_at(slot).is_some_and(|durable| durable.has_vote && durable.index >= *index)
             };
             self.voters.is_majority(self.voters.sum(holds))
-                || voting().any(|durable| durable.is_sole && durable.index >= *index)
+                || is_sole_enough && voting().any(|durable| durable.is_sole && durable.index >= *index)
         };
         let Some(index) = voting().map(|durable| durable.index).filter(is_held).max() else { return };
         // In a transitional configuration others may tell of more than this node has taken.

@@ -96,19 +96,24 @@ impl Replica {
         self.submit(&Message::Tell(tell), false);
     }
 
-    /// Of two nodes: whether this one decides alone from here on, for the other one's life is over.
+    /// Whether this node decides alone from here on.
     pub(super) fn goes_alone(&mut self) -> bool {
+        let is_open = self.stay.view.is_some() && !self.stay.is_over && self.stay.merge.is_none();
+        if !is_open || self.recovered != self.stay.view && !self.has_outlived() {
+            return false;
+        }
+        self.record.electorate = self.voters.electorate.clone();
+        (self.record.has_vote, self.record.is_sole, self.is_abreast) = (true, true, true);
+        true
+    }
+
+    /// Of two nodes: whether the other one's life is over, and this one has all that was committed.
+    fn has_outlived(&self) -> bool {
         let Some(other) = self.voters.other() else { return false };
         let is_fenced =
             self.fenced.is_some() && (self.fenced >= self.company || self.mutation == Mutation::FenceKept);
         let is_abreast = self.is_abreast || self.mutation == Mutation::AnyoneAlone;
-        let is_without = self.stay.view.is_some() && !self.stay.view.has(other) && !self.stay.is_over;
-        if !is_fenced || !is_abreast || !is_without || self.stay.merge.is_some() {
-            return false;
-        }
-        self.record.electorate = self.voters.electorate.clone();
-        (self.record.has_vote, self.record.is_sole) = (true, true);
-        true
+        is_fenced && is_abreast && !self.stay.view.has(other)
     }
 
     pub(super) fn told(&mut self, from: u8, tell: Tell) {

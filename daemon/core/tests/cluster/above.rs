@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use ringbeat_common::view::View;
 use ringbeat_core::quorum::Verdict;
-use ringbeat_core::srp;
+use ringbeat_core::{srp, state};
 
 use crate::upper::{Happening, Part};
 
@@ -35,6 +35,9 @@ pub(crate) trait Above {
 
     /// The main loop orders something of the ring.
     fn order_ring(&mut self, slot: u8, input: srp::Input);
+
+    /// The main loop hands something to the store.
+    fn order_store(&mut self, _slot: u8, _input: state::Input) {}
 
     /// The installed view has quorum, or has none.
     fn judged(&mut self, _slot: u8, _verdict: &Verdict) {}

@@ -7,7 +7,7 @@ use ringbeat_common::lease;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::membership::{self, Output};
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::srp;
+use ringbeat_core::{srp, state};
 
 use crate::above::Above as _;
 use crate::invariants::{Body, Told};
@@ -45,6 +45,12 @@ impl World {
         let mut row = 1 << slot;
         for peer in (0..self.plan.nodes).filter(|peer| *peer != slot) {
             let links = self.wires.between(self.plan.links, slot, peer);
+            let other = &self.nodes[usize::from(peer)];
+            let has_ended = other.is_leaving || other.kernel.is_gone(self.local_ns(peer));
+            if links != 0 && other.is_up && self.frozen >> peer & 1 == 0 && has_ended {
+                let incarnation = other.incarnation(peer);
+                self.views(slot, membership::Input::Ended { slot: peer, incarnation });
+            }
             let links = if self.proves_life(peer) { links } else { 0 };
             let other = &self.nodes[usize::from(peer)];
             let (incarnation, answers) =
@@ -169,7 +175,27 @@ impl World {
                 Output::Judged(verdict) => self.judged(slot, &verdict),
                 Output::Parted => self.record_soon(slot, false),
                 Output::Confirmed => self.record_soon(slot, true),
-                Output::Differs { .. } | Output::Track { .. } => {}
+                Output::ProbeRing { peers } => self.probe_ring(slot, peers),
+                Output::Outlived { slot: peer, view } => {
+                    self.order_store(slot, state::Input::Fenced { slot: peer, view })
+                }
+                Output::Recovered { view } => self.order_store(slot, state::Input::Recover { view }),
+                Output::Differs { .. } | Output::Track { .. } | Output::RingReach { .. } => {}
+            }
+        }
+    }
+
+    fn probe_ring(&mut self, slot: u8, peers: u64) {
+        for peer in bits(peers) {
+            let is_open = self.wires.lets_ring(slot, peer) && self.wires.lets_ring(peer, slot);
+            let answers = is_open && self.nodes[usize::from(peer)].is_alive && !self.stands_still(peer);
+            let link = self.wires.between(self.plan.links, slot, peer).trailing_zeros() as u8;
+            if let Some(wait_ns) =
+                (answers && link < self.plan.links).then(|| self.travels(link, slot, peer)).flatten()
+            {
+                let (session, input) =
+                    (self.nodes[usize::from(slot)].session, membership::Input::RingAnswered { slot: peer });
+                self.after(2 * wait_ns, Event::Main { slot, session, input });
             }
         }
     }

@@ -79,6 +79,9 @@ impl World {
                 node.kernel.call(&self.rule, Call::Release);
                 node.kernel.door.flags = u64::from(flags::LEAVING | flags::RELEASED);
                 self.views(slot, membership::Input::Leaving);
+                if self.plan.nodes == 2 {
+                    self.all_look(MS / 2);
+                }
             }
             Fault::Slew(slot, rate) => self.slew(slot, rate),
         }

@@ -57,6 +57,12 @@ pub(crate) enum Event {
         to: u8,
         bytes: Bytes,
     },
+    /// Another thread of a daemon has news for its membership.
+    Main {
+        slot: u8,
+        session: u32,
+        input: membership::Input,
+    },
     /// The detector of a node has news.
     Row {
         slot: u8,
@@ -286,6 +292,7 @@ impl World {
                 return self.after(LOOK_NS, Event::Look);
             }
             Event::Row { slot } | Event::Reserved { slot, .. } | Event::Recorded { slot, .. } => *slot,
+            Event::Main { slot, .. } => *slot,
             Event::Views { to, .. } | Event::Ring { to, .. } => *to,
         };
         if !self.nodes[usize::from(slot)].is_alive {
@@ -303,6 +310,9 @@ impl World {
             // A session of its own each time that a daemon starts.
             Event::Ring { from, session, bytes, .. } if self.nodes[usize::from(from)].session == session => {
                 self.ring(slot, srp::Input::Frame { from, bytes });
+            }
+            Event::Main { session, input, .. } if self.nodes[usize::from(slot)].session == session => {
+                self.views(slot, input);
             }
             Event::Row { .. } => self.row(slot),
             Event::Reserved { life, session, ceiling, .. } => self.reserved(slot, life, session, ceiling),

@@ -18,6 +18,9 @@ impl World {
     /// An input for a node's replica, and what it says to that.
     pub(crate) fn state(&mut self, slot: u8, input: Input) {
         self.part_of(slot).replica.handle(input);
+        if self.is_role_new(slot) {
+            self.wake(slot, Thread::Main);
+        }
         self.drain_state(slot);
     }
 

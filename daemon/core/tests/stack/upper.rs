@@ -15,13 +15,13 @@ use bytes::Bytes;
 use ringbeat_common::lease::{GATES, Words as _};
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_common::view::View;
-use ringbeat_core::failover::{Act, is_of_failover};
+use ringbeat_core::failover::{self, Act, is_of_failover};
 use ringbeat_core::fencing;
-use ringbeat_core::membership::electorate::Electorate;
+use ringbeat_core::membership::{self, electorate::Electorate};
 use ringbeat_core::protocol::Versions;
 use ringbeat_core::quorum::Verdict;
 use ringbeat_core::srp;
-use ringbeat_core::state::{self, Record, Replica, is_of_state};
+use ringbeat_core::state::{self, Record, Replica, StoreRole, is_of_state};
 
 use crate::above::Above;
 use crate::desk::Desk;
@@ -118,11 +118,12 @@ pub(crate) struct Met {
     pub(crate) opened: u64,
     pub(crate) lost_stores: u64,
     pub(crate) migrated: u64,
+    pub(crate) survived: u64,
     pub(crate) deeds: [u64; Deed::KINDS],
 }
 
 impl Met {
-    const fn all(&mut self) -> [&mut u64; 9] {
+    const fn all(&mut self) -> [&mut u64; 10] {
         let Self {
             acts,
             refused,
@@ -133,9 +134,10 @@ impl Met {
             opened,
             lost_stores,
             migrated,
+            survived,
             ..
         } = self;
-        [acts, refused, fenced, watched, ended_itself, committed, opened, lost_stores, migrated]
+        [acts, refused, fenced, watched, ended_itself, committed, opened, lost_stores, migrated, survived]
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
@@ -196,6 +198,7 @@ impl Upper {
 pub(crate) struct Standing {
     pub(crate) quorate: bool,
     pub(crate) is_silent: bool,
+    pub(crate) has_survivor: bool,
 }
 
 /// What a daemon has of it.
@@ -208,6 +211,10 @@ pub(crate) struct Part {
     pub(crate) outbox: Vec<(Bytes, bool)>,
     orders: Vec<(srp::Input, Standing)>,
     pub(crate) standing: Standing,
+    /// For the store, from the main loop.
+    store_orders: Vec<state::Input>,
+    /// The store's role, as the main loop knows it.
+    role: Option<StoreRole>,
     pub(crate) worker: Worker,
     pub(crate) desk: Desk,
     /// When each thread is to wake up.
@@ -254,12 +261,18 @@ impl World {
         }
         *alarm_ns = u64::MAX;
         match thread {
-            Thread::Main => self.minds(slot),
+            Thread::Main => {
+                self.tell_role(slot);
+                self.minds(slot);
+            }
             Thread::Failover => self.works(slot),
             Thread::Ring => {
                 for (input, standing) in std::mem::take(&mut self.part_of(slot).orders) {
                     self.part_of(slot).standing = standing;
                     self.ring(slot, input);
+                }
+                for input in std::mem::take(&mut self.part_of(slot).store_orders) {
+                    self.state(slot, input);
                 }
                 let part = self.part_of(slot);
                 let messages = std::mem::take(&mut part.outbox);
@@ -269,6 +282,20 @@ impl World {
         }
         if self.is_present(slot, session) {
             self.set_timer(slot);
+        }
+    }
+
+    /// Whether the main loop has yet to hear what the store may do alone.
+    pub(crate) fn is_role_new(&mut self, slot: u8) -> bool {
+        let part = self.part_of(slot);
+        part.role != Some(part.replica.role())
+    }
+
+    fn tell_role(&mut self, slot: u8) {
+        if self.is_role_new(slot) {
+            let role = self.part_of(slot).replica.role();
+            self.part_of(slot).role = Some(role);
+            self.views(slot, membership::Input::Store(role));
         }
     }
 
@@ -308,6 +335,8 @@ impl Above for World {
             outbox: Vec::new(),
             orders: Vec::new(),
             standing: Standing::default(),
+            store_orders: Vec::new(),
+            role: None,
             worker: self.worker(slot),
             desk: Desk::default(),
             alarms_ns: [u64::MAX; 3],
@@ -315,6 +344,7 @@ impl Above for World {
     }
 
     fn begins(&mut self, slot: u8) {
+        self.tell_role(slot);
         self.finds_left(slot);
         self.wake(slot, Thread::Failover);
         self.wake(slot, Thread::Main);
@@ -370,7 +400,9 @@ impl Above for World {
     }
 
     fn regular(&mut self, slot: u8, view: View) {
-        let Standing { quorate, is_silent } = self.part_of(slot).standing;
+        let Standing { quorate, is_silent, has_survivor } = self.part_of(slot).standing;
+        self.upper.met.survived += u64::from(has_survivor);
+        self.news(slot, News::Asked(failover::Input::Survivor(has_survivor)));
         self.news(slot, News::Regular { view, quorate, is_silent });
         self.moment(slot);
         self.part_of(slot).desk.has_formed = true;
@@ -391,8 +423,14 @@ impl Above for World {
     fn order_ring(&mut self, slot: u8, input: srp::Input) {
         let node = &mut self.nodes[usize::from(slot)];
         let is_silent = node.kernel.table.load(GATES + 2 * SERVICE_GATE) == 0;
-        let standing = Standing { quorate: node.membership.is_quorate(), is_silent };
+        let has_survivor = node.membership.survivor().is_some();
+        let standing = Standing { quorate: node.membership.is_quorate(), is_silent, has_survivor };
         node.part.orders.push((input, standing));
+        self.wake(slot, Thread::Ring);
+    }
+
+    fn order_store(&mut self, slot: u8, input: state::Input) {
+        self.part_of(slot).store_orders.push(input);
         self.wake(slot, Thread::Ring);
     }
 

@@ -89,8 +89,7 @@ impl SetupReport {
     }
 }
 
-pub(crate) fn run(output: Output, verb: &ClusterVerb) -> Result<Exit, Failure> {
-    let ClusterVerb::Setup(options) = verb;
+pub(crate) fn run(output: Output, options: &SetupOptions) -> Result<Exit, Failure> {
     let report = set_up(output, options)?;
     output.value(&report, SetupReport::render)?;
     Ok(if report.has_problems() { Exit::Error } else { Exit::Fine })

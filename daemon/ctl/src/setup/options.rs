@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::recover::RecoverOptions;
 use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
 use ringbeat_common::limits::LEASE_MAX_NS;
@@ -26,6 +27,11 @@ pub(crate) enum ClusterVerb {
     ///
     /// Example: ringbeat cluster setup web n1 n2 n3
     Setup(SetupOptions),
+    /// Serve again on the remaining nodes after the majority was lost.
+    ///
+    /// Declares all absent nodes off. If one of them still runs, resources run twice and data can be lost. Run it on one
+    /// node only. Configuration changes that only the absent nodes stored are discarded.
+    Recover(RecoverOptions),
 }
 
 #[derive(Debug, Args)]

@@ -134,6 +134,10 @@ fn drain(node: &mut Membership, announced: &mut View, now_ns: u64) {
             | Output::Confirmed
             | Output::Differs { .. }
             | Output::Judged(_)
+            | Output::ProbeRing { .. }
+            | Output::RingReach { .. }
+            | Output::Outlived { .. }
+            | Output::Recovered { .. }
             | Output::Track { .. } => {}
         }
     }

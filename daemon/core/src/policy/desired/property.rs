@@ -3,6 +3,7 @@
 //! The names are Pacemaker's, with underscores. Deliberately not here: who is a member and how many votes there are;
 //! that stands in the daemon's own configuration.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,12 @@ pub struct Properties {
     pub enable_startup_probes: bool,
     /// How much of a node's capacity counts.
     pub placement_strategy: PlacementStrategy,
+    /// One of two nodes takes over from a peer that is only silent. `None`: see [`Self::is_availability_first`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub availability_first: Option<bool>,
+    /// It does so only while one of these answers a ping.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<IpAddr>,
 
     /// Lost nodes are fenced. Without it what needs fencing is taken for dead unseen.
     pub stonith_enabled: bool,
@@ -83,6 +90,14 @@ pub struct Properties {
     pub node_health_red: Score,
 }
 
+impl Properties {
+    /// Whether availability comes first. Pacemaker's way to ask for that, under `two_node`, is to turn off fencing and quorum.
+    pub fn is_availability_first(&self, is_two_node: bool) -> bool {
+        let is_implied = is_two_node && self.no_quorum_policy == NoQuorumPolicy::Ignore;
+        !self.stonith_enabled && self.availability_first.unwrap_or(is_implied)
+    }
+}
+
 impl Default for Properties {
     fn default() -> Self {
         Self {
@@ -95,6 +110,8 @@ impl Default for Properties {
             start_failure_is_fatal: true,
             enable_startup_probes: true,
             placement_strategy: PlacementStrategy::Default,
+            availability_first: None,
+            gateways: Vec::new(),
             stonith_enabled: true,
             stonith_action: FenceAction::Reboot,
             stonith_timeout_ms: 60_000,

@@ -77,6 +77,18 @@ impl Check<'_> {
             self.reached(&place, &reach.addresses);
             self.numbers(&place, reach);
         }
+        let cluster = &self.desired.cluster;
+        if !cluster.gateways.is_empty() {
+            self.reached("cluster gateways", &cluster.gateways);
+        }
+        if cluster.availability_first == Some(true) && cluster.stonith_enabled {
+            let hint = "set stonith_enabled = false, or remove availability_first";
+            self.fault(
+                "cluster",
+                "availability_first takes over without fencing, but fencing is enabled",
+                hint,
+            );
+        }
     }
 
     fn reached(&mut self, place: &str, addresses: &[IpAddr]) {

@@ -1,0 +1,84 @@
+//! Finds the peers that answer heartbeats but cannot be reached on the ring's port, as behind a firewall.
+//!
+//! After a lost token, each peer is probed on that port until it answers. A probe counts as missed only if the peer has sent a
+//! membership message since the last miss, so a stalled daemon is not taken for a blocked port.
+
+use ringbeat_common::limits::NODES_MAX;
+
+use super::choice::bits;
+use super::{Membership, Output};
+use crate::mutation::Mutation;
+
+/// Between two probes, in ns.
+const INTERVAL_NS: u64 = 100_000_000;
+/// Misses after which a peer is unreachable.
+const MISSES: u8 = 4;
+
+/// The probes that are under way.
+#[derive(Clone, Debug)]
+pub(super) struct RingCheck {
+    /// The peers that have yet to answer.
+    pending: u64,
+    misses: [u8; NODES_MAX],
+    /// When each peer's last miss was counted, or its check began.
+    counted_ns: [u64; NODES_MAX],
+    due_ns: u64,
+    unreachable: u64,
+}
+
+impl RingCheck {
+    pub(super) const NEW: Self =
+        Self { pending: 0, misses: [0; NODES_MAX], counted_ns: [0; NODES_MAX], due_ns: 0, unreachable: 0 };
+
+    pub(super) fn begin(&mut self, peers: u64, now_ns: u64) {
+        for slot in bits(peers & !self.pending).map(usize::from) {
+            (self.misses[slot], self.counted_ns[slot]) = (0, now_ns);
+        }
+        self.pending |= peers;
+    }
+
+    pub(super) const fn answered(&mut self, slot: u8) {
+        self.pending &= !(1 << (slot & 63));
+    }
+
+    pub(super) fn next_timeout(&self) -> Option<u64> {
+        (self.pending != 0).then_some(self.due_ns)
+    }
+}
+
+impl Membership {
+    /// The peers that are heard, and do not answer on the ring's port.
+    pub const fn ring_unreachable(&self) -> u64 {
+        self.ring_check.unreachable
+    }
+
+    /// Sends the probes that are due, and counts the misses.
+    pub(super) fn check_ring(&mut self, now_ns: u64) {
+        let check = &mut self.ring_check;
+        check.pending &= self.hears;
+        if check.pending != 0 && now_ns >= check.due_ns {
+            check.due_ns = now_ns + INTERVAL_NS;
+            for slot in bits(check.pending & !self.restarting).map(usize::from) {
+                if self.said_ns[slot] > check.counted_ns[slot] {
+                    (check.misses[slot], check.counted_ns[slot]) =
+                        (check.misses[slot].saturating_add(1), now_ns);
+                }
+            }
+            self.outputs.push_back(Output::ProbeRing { peers: check.pending });
+        }
+        let missed = bits(check.pending).filter(|slot| check.misses[usize::from(*slot)] >= MISSES);
+        let unreachable = missed.fold(0, |set, slot| set | 1 << slot);
+        let before = std::mem::replace(&mut check.unreachable, unreachable);
+        for slot in bits((before ^ unreachable) & self.hears) {
+            self.outputs.push_back(Output::RingReach { slot, is_reachable: before >> slot & 1 != 0 });
+        }
+    }
+
+    /// `company` without the unreachable peers, if the rest is a majority. Otherwise leaving them out would only cost the lease,
+    /// which does not need the ring, and two nodes would fence each other.
+    pub(super) fn ring_company(&self, company: u64) -> u64 {
+        let rest = company & !self.ring_check.unreachable;
+        let is_enough = self.quorum.voters().is_majority(rest) || self.mutation == Mutation::RingSplitsAll;
+        if is_enough && self.mutation != Mutation::RingBlockKept { rest } else { company }
+    }
+}

@@ -1,0 +1,163 @@
+//! The sole survivor: a node whose vote alone counts as a majority, because the absent nodes are known to be down.
+//!
+//! A node is the survivor for one of four reasons:
+//!
+//! * Its store [decides alone](crate::state). That outlasts a restart.
+//! * It is one of two, its store is current, and the other node's kernel has reported that its daemon is gone or has released
+//!   everything. The store follows a moment later; not waiting for the disk keeps the lease without a gap.
+//! * An administrator has confirmed that all absent nodes are off.
+//! * It is one of two, availability comes first, and the other node is not heard. Only this reason can give two holders.
+//!
+//! The node says so in its row. A view without a majority of the votes that has a survivor among its members is quorate, and its
+//! lease rests on the survivor's vote. `docs/design/survivor.md` has the argument.
+
+use ringbeat_common::lease::Ballot;
+use ringbeat_common::limits::NODES_MAX;
+use ringbeat_common::view::View;
+
+use super::choice::bits;
+use super::electorate::Electorate;
+use super::{Membership, Output, Row};
+use crate::mutation::Mutation;
+use crate::state::StoreRole;
+
+/// A recovery skips this many epochs, so that its state is newer than any that the absent nodes have stored.
+const RECOVERY_EPOCHS: u64 = 1_000_000_000;
+
+/// The reasons this node has to go on alone.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Survivor {
+    pub(super) store: StoreRole,
+    pub(super) is_availability_first: bool,
+    /// The other node's incarnation whose gates are closed for good.
+    ended: Option<u64>,
+    /// The first epoch of a recovery.
+    recovery_epoch: Option<u64>,
+    /// It has taken over from a silent peer, and holds on until the two are in one view again.
+    has_presumed: bool,
+    /// The survivor that the installed view's lease rests on.
+    installed: Option<u8>,
+}
+
+impl Membership {
+    /// The member whose vote alone carries the installed view.
+    pub const fn survivor(&self) -> Option<u8> {
+        self.survivor.installed
+    }
+
+    /// Whether this node serves although its silent peer may do the same.
+    pub const fn has_presumed_peer_down(&self) -> bool {
+        self.survivor.has_presumed && self.survivor.installed.is_some()
+    }
+
+    /// The other voter, if there are exactly two with equal votes and this node is one of them.
+    fn partner(&self) -> Option<u8> {
+        let voters = self.quorum.voters();
+        let (own, votes) = (self.config.own, |slot: u8| voters.votes[usize::from(slot)]);
+        let other = bits(voters.everybody).find(|slot| *slot != own && votes(*slot) != 0)?;
+        (votes(own) == votes(other) && voters.all() == 2 * u32::from(votes(own))).then_some(other)
+    }
+
+    /// An incarnation of a peer has closed its gates for good.
+    pub(super) fn peer_ended(&mut self, slot: u8, incarnation: u64) {
+        if !self.leaving && self.partner() == Some(slot) && self.lives[usize::from(slot)] == incarnation {
+            self.survivor.ended = Some(incarnation);
+            self.report_outlived();
+        }
+    }
+
+    /// An administrator has confirmed that every node outside `members` is off.
+    pub(super) fn recover(&mut self, members: u64) {
+        let others = self.survivors() & members & !(1 << self.config.own);
+        if members == self.installed.view.members && others == 0 && !self.leaving {
+            let skipped = if self.mutation == Mutation::RecoveryInPlace { 1 } else { RECOVERY_EPOCHS };
+            let epoch = self.free_epoch().saturating_add(skipped);
+            self.survivor.recovery_epoch = Some(epoch);
+            self.change(|row| row.floor = epoch);
+        }
+    }
+
+    /// Brings the own row and the quorum rule up to date.
+    pub(super) fn look_at_survivors(&mut self) {
+        let partner = self.partner();
+        let own = self.own_row();
+        // Two nodes with different configurations share no view, so the one with the higher id gives way.
+        let gives_way = |slot: u8| {
+            slot < own.slot && self.row(slot).is_some_and(|row| row.is_survivor() && !row.fits(&own))
+        };
+        let presumes =
+            |slot: u8| self.hears >> slot & 1 == 0 || self.survivor.has_presumed && !gives_way(slot);
+        let Survivor { store, ended, recovery_epoch, is_availability_first, .. } = self.survivor;
+        let is_current = store.is_current || self.mutation == Mutation::StaleSurvives;
+        let has_outlived = is_current && ended.is_some() && partner.is_some();
+        let is_proven =
+            recovery_epoch.is_some() || (store.is_sole || has_outlived) && self.store_votes_here();
+        self.survivor.has_presumed = is_availability_first && !is_proven && partner.is_some_and(presumes);
+        let is_survivor = is_proven || self.survivor.has_presumed;
+        self.change(|row| row.set_survivor(is_survivor));
+        self.quorum.set_survivors(self.survivors());
+    }
+
+    /// Whether the store's role is of the nodes and votes that are in force.
+    fn store_votes_here(&self) -> bool {
+        let voters = self.quorum.voters();
+        let votes = bits(voters.everybody).map(|slot| (slot, voters.votes[usize::from(slot)]));
+        self.survivor.store.electorate == Electorate::new(votes).digest()
+    }
+
+    fn survivors(&self) -> u64 {
+        self.rows.iter().flatten().filter(|row| row.is_survivor()).fold(0, |set, row| set | 1 << row.slot)
+    }
+
+    /// Whether the installed view has to be replaced by one of the same members, to count votes anew.
+    pub(super) fn is_ballot_outdated(&self) -> bool {
+        let view = self.installed.view;
+        let recovers = |row: &Row| row.is_survivor() && row.floor > view.epoch.saturating_add(1);
+        view == self.announced.view
+            && (self.quorum.survivor_among(view.members) != self.survivor.installed
+                || bits(view.members).filter_map(|slot| self.row(slot)).any(recovers))
+    }
+
+    /// The epoch for a view that this node proposes. Two nodes that each presume the other down never use the same one, so
+    /// exactly one of them was in front when they meet.
+    pub(super) fn unshared_epoch(&self, epoch: u64) -> u64 {
+        let partner = self.partner().filter(|_| self.survivor.has_presumed);
+        let is_theirs = partner.is_some_and(|slot| epoch.is_multiple_of(2) == (slot < self.config.own));
+        epoch.saturating_add(is_theirs.into())
+    }
+
+    /// A view is being installed.
+    pub(super) fn install_survivor(&mut self, view: &View) {
+        self.survivor.installed = self.quorum.survivor_among(view.members);
+        if let Some(slot) = self.partner().filter(|slot| view.has(*slot)) {
+            let life = self.announced_lives[usize::from(slot)];
+            self.survivor.ended = self.survivor.ended.filter(|ended| *ended == life);
+            self.survivor.has_presumed = false;
+        }
+    }
+
+    /// What the store has to know of the view that was just installed.
+    pub(super) fn report_survival(&mut self) {
+        let view = self.installed.view;
+        self.report_outlived();
+        if self.survivor.recovery_epoch.is_some_and(|epoch| view.epoch >= epoch) {
+            self.outputs.push_back(Output::Recovered { view });
+            self.survivor.recovery_epoch.take_if(|_| self.survivor.installed.is_none());
+        }
+    }
+
+    fn report_outlived(&mut self) {
+        let view = self.installed.view;
+        if let Some(slot) = self.partner().filter(|_| self.survivor.ended.is_some() && view.is_some()) {
+            self.outputs.push_back(Output::Outlived { slot, view });
+        }
+    }
+
+    /// How votes count under a view that rests on a survivor.
+    pub(super) fn survivor_ballot(&self, view: &View) -> Option<Ballot> {
+        let slot = self.survivor.installed.filter(|_| *view == self.installed.view)?;
+        let mut votes = [0; NODES_MAX];
+        votes[usize::from(slot)] = 1;
+        Some(Ballot::majority(&votes))
+    }
+}
