@@ -157,7 +157,9 @@ fn by_all(tells: &[(u8, Tell)], mutation: Mutation) -> Result<Option<u64>, Short
         let (kept, all) = (sum(&tell.electorate, has_kept), sum(&tell.electorate, |_| true));
         // Of two, the one that has lost its store may have gone on alone.
         let is_one_lost = pair(&tell.electorate).is_some_and(|two| two.into_iter().any(has_nothing));
-        kept * 2 < all || is_one_lost && !is_abreast
+        // A sole store has all that counts.
+        let has_sole = tells.iter().any(|(_, other)| other.is_sole && other.electorate == tell.electorate);
+        kept * 2 < all && !has_sole || is_one_lost && !is_abreast
     };
     if tells.iter().any(|(_, tell)| may_lack(tell)) && mutation != Mutation::LossIgnored {
         return Err(Short::Lost);
