@@ -179,4 +179,16 @@ pub enum Mutation {
     UnarmedCounts,
     /// The watchdog is only for what its own node has started.
     GuestsUnwatched,
+    /// A lost node is fenced within its grace period.
+    FencedAtOnce,
+    /// A node without quorum has no grace period.
+    StoppedAtOnce,
+    /// The first majority after an outage of the whole network does not wait for the other nodes.
+    RejoinUnawaited,
+    /// Members do not report how long a node has been unreachable.
+    AbsenceUnshared,
+    /// The absences of a flapping node do not add up.
+    FlappingForgiven,
+    /// The coordinator does not allow for a watchdog that is fed without a lease.
+    ExtensionUnawaited,
 }

@@ -159,6 +159,17 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
         Finding::new("fencing", Health::Warning, found, advice)
     } else if bare.is_empty() {
         Finding::good("fencing", "each node has a fence device")
+    } else if desired.cluster.stonith_watchdog_timeout_ms > 0 && config.is_even_pair() {
+        let found = format!(
+            "no fence device for {}, and the watchdogs of two nodes are never armed",
+            bare.join(", ")
+        );
+        Finding::new(
+            "fencing",
+            Health::Bad,
+            found,
+            "add a witness, or configure a [[fence_device]] for each node",
+        )
     } else if desired.cluster.stonith_watchdog_timeout_ms > 0 {
         let found = format!("no fence device for {}: their watchdogs have to end them", bare.join(", "));
         Finding::new("fencing", Health::Warning, found, "have `watchdog` name the device on each of them")
@@ -287,6 +298,8 @@ mod tests {
         let (health, found) = find(&three, "");
         assert!(health == Health::Warning && found.contains("for n1, n2, n3:"), "{found}");
         let (health, found) = find(&alone, "[cluster]\nstonith_watchdog_timeout_ms = 10000");
+        assert!(health == Health::Bad && found.contains("never armed"), "{found}");
+        let (health, found) = find(&three, "[cluster]\nstonith_watchdog_timeout_ms = 10000");
         assert!(health == Health::Warning && found.contains("watchdogs"), "{found}");
         assert_eq!(find(&alone, &format!("[cluster]\nstonith_enabled = false\n{device}")).0, Health::Bad);
         assert!(of_fencing(&three, None).is_none());

@@ -83,8 +83,11 @@ impl Worker {
                         }
                     };
                     let (door, files, host) = (self.door.clone(), wanted.clone(), self.host.clone());
-                    let look =
-                        move || door.tell(News::Seen { question, findings: looks::files(&files, &host) });
+                    let watchdog = self.unusable_watchdog(&wanted);
+                    let look = move || {
+                        let findings = looks::files(&files, &host).into_iter().chain(watchdog).collect();
+                        door.tell(News::Seen { question, findings });
+                    };
                     if let Err(error) =
                         std::thread::Builder::new().name("ringbeat-look".to_owned()).spawn(look)
                     {
@@ -96,6 +99,17 @@ impl Worker {
                 }
             }
         }
+    }
+
+    /// Watchdog fencing is refused for two nodes. Where it is configured already, other changes only get a warning.
+    fn unusable_watchdog(&self, wanted: &Desired) -> Option<Finding> {
+        let timeout_ms = |desired: &Desired| desired.cluster.stonith_watchdog_timeout_ms;
+        (timeout_ms(wanted) != 0 && self.machine.is_even_pair()).then(|| Finding {
+            is_error: self.desired.as_deref().is_none_or(|present| timeout_ms(present) == 0),
+            of: String::new(),
+            what: "watchdog fencing cannot work with two nodes: a partition would reset both".to_owned(),
+            hint: "add a witness, or use fence devices and remove stonith_watchdog_timeout_ms".to_owned(),
+        })
     }
 
     /// What was looked at here is told to whoever has asked.

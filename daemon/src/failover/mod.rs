@@ -185,6 +185,8 @@ pub enum Said {
     Watchdog {
         /// After so long it ends the node, in ms; 0: nobody counts on it.
         wanted_ms: u64,
+        /// It is fed for so long after the lease has run out, in ms.
+        extension_ms: u64,
         /// Something that needs fencing runs here, or may.
         needs_fencing: bool,
     },

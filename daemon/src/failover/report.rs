@@ -170,7 +170,10 @@ impl Worker {
             |name: &str| status.nodes.iter().any(|node| node.name == name && node.state == NodeState::Online);
         let mut busy = status.instances.iter().filter(|instance| instance.in_flight.is_some());
         !busy.any(|instance| is_there(&instance.node))
-            && wanted.is_some_and(|desired| policy::plan(desired, status).is_idle())
+            && wanted.is_some_and(|desired| {
+                let plan = policy::plan(desired, status);
+                plan.is_idle() && plan.waits.is_empty()
+            })
     }
 
     /// What is true where nobody has said yet what is wanted: nothing runs.

@@ -135,7 +135,7 @@ pub(super) struct Worker {
     /// What the desired state says of the watchdog, in ms.
     watchdog_ms: u64,
     /// The same as the main loop was told it, and whether something here needs fencing.
-    wished: Option<(u64, bool)>,
+    wished: Option<(u64, u64, bool)>,
     sysrq: Option<Sysrq>,
     /// The file of attributes for the next daemon.
     pub(super) bequest: PathBuf,
@@ -536,9 +536,10 @@ impl Worker {
     pub(super) fn tell_watchdog(&mut self) {
         let is_known = self.is_searched && self.left.is_empty();
         let needs_fencing = !is_known || !self.dangerous.is_empty() || self.machine.needs_fencing();
-        let wish = (self.watchdog_ms, needs_fencing);
+        let (wanted_ms, extension_ms) = (self.watchdog_ms, self.machine.watchdog_extension_ms());
+        let wish = (wanted_ms, extension_ms, needs_fencing);
         if self.wished.replace(wish) != Some(wish) {
-            self.teller.tell(Said::Watchdog { wanted_ms: self.watchdog_ms, needs_fencing });
+            self.teller.tell(Said::Watchdog { wanted_ms, extension_ms, needs_fencing });
         }
     }
 

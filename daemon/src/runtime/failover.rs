@@ -34,7 +34,9 @@ impl Runtime {
                     (event.resource, event.text) = (Some(resource), Some(text));
                     self.started.journal.tell(event);
                 }
-                Said::Watchdog { wanted_ms, needs_fencing } => self.watch.wish(wanted_ms, needs_fencing),
+                Said::Watchdog { wanted_ms, extension_ms, needs_fencing } => {
+                    self.watch.wish(wanted_ms, extension_ms, needs_fencing);
+                }
                 Said::Renew { view } => {
                     self.to_renew.get_or_insert((view, false));
                 }

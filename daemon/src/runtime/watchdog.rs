@@ -3,7 +3,7 @@
 //! | it is | when |
 //! |---|---|
 //! | armed | `stonith_watchdog_timeout_ms` is set, `watchdog` names a device, this node has its first valid lease, and is not one of two with equal votes: whoever is left of them has none |
-//! | fed | as long as the lease is valid, or nothing that needs fencing runs here; never again once it is to fence this node |
+//! | fed | as long as the lease is valid and for the extension after it, or nothing that needs fencing runs here; never again once it is to fence this node |
 //! | disarmed | at a planned stop, or when it is not wanted any more, and all have heard that or nothing that needs fencing runs here |
 //! | left armed | in a planned hand-over, for the next daemon to feed, or to disarm once it knows that it is not wanted; and when this daemon dies |
 //!
@@ -15,15 +15,13 @@
 use std::path::{Path, PathBuf};
 
 use ringbeat_config::Config;
-use ringbeat_core::failover::{has_lease, watchdog_timeout_s};
+use ringbeat_core::failover::{WATCHDOG_FEEDS, has_lease, is_watchdog_extended, watchdog_timeout_s};
 
 use super::Runtime;
 use crate::failover::News;
 use crate::sys::clock::boot_ns;
 use crate::sys::watchdog::Watchdog;
 
-/// It is fed so often within its time.
-const MEALS: u64 = 5;
 /// After a device that could not be had, in ns.
 const AGAIN_NS: u64 = 10_000_000_000;
 
@@ -33,6 +31,10 @@ pub(super) struct Watch {
     device: Option<Watchdog>,
     /// What the desired state says, in ms; 0: nobody counts on it.
     wanted_ms: u64,
+    /// It is fed for so long without a lease, in ms, to ride out the grace period.
+    extension_ms: u64,
+    /// When the lease was last seen valid.
+    leased_ns: Option<u64>,
     /// Something that needs fencing runs here, or is being started.
     needs_fencing: bool,
     /// It is to fence this node.
@@ -76,12 +78,14 @@ impl Watch {
     }
 
     /// What failover's thread says of it.
-    pub(super) const fn wish(&mut self, wanted_ms: u64, needs_fencing: bool) {
+    pub(super) const fn wish(&mut self, wanted_ms: u64, extension_ms: u64, needs_fencing: bool) {
+        self.extension_ms = extension_ms;
         (self.wanted_ms, self.needs_fencing, self.awaits_wish) = (wanted_ms, needs_fencing, false);
     }
 
-    const fn may_feed(&self, has_lease: bool) -> bool {
-        (has_lease || !self.needs_fencing) && !self.starves
+    fn may_feed(&self, has_lease: bool, now_ns: u64) -> bool {
+        let is_extended = is_watchdog_extended(self.leased_ns, self.extension_ms, now_ns);
+        (has_lease || is_extended || !self.needs_fencing) && !self.starves
     }
 
     /// It is armed, and something that needs fencing runs here. One that is only kept until it may be wanted guards nothing.
@@ -97,11 +101,12 @@ impl Runtime {
         let before = self.started.electorate.outgoing().is_some_and(|(before, _)| before.is_even_pair());
         let is_pair = before || self.started.config.is_even_pair();
         let watch = &mut self.watch;
+        watch.leased_ns = has_lease.then_some(now_ns).or(watch.leased_ns);
         // Nobody fences a witness: there is nothing that it could go on running.
         let is_asked = watch.wanted_ms != 0 && !self.started.config.own().witness();
         let is_wanted = is_asked && !is_pair;
         if is_asked && is_pair && !std::mem::replace(&mut watch.is_refused, true) {
-            let why = "of two nodes the one that is left has no lease, and would be reset";
+            let why = "with two nodes a partition would reset both; add a witness, or use fence devices";
             tracing::warn!(why, "the watchdog is not armed");
         }
         let Some(device) = &mut watch.device else {
@@ -130,9 +135,9 @@ impl Runtime {
             self.disarm();
             return;
         }
-        let every_ns = u64::from(device.timeout_s()) * 1_000_000_000 / MEALS;
+        let every_ns = u64::from(device.timeout_s()) * 1_000_000_000 / WATCHDOG_FEEDS;
         watch.starves &= !is_idle;
-        if now_ns >= watch.fed_ns + every_ns && (is_idle || watch.may_feed(has_lease)) {
+        if now_ns >= watch.fed_ns + every_ns && (is_idle || watch.may_feed(has_lease, now_ns)) {
             watch.fed_ns = now_ns;
             if let Some(Err(error)) = watch.device.as_mut().map(Watchdog::feed) {
                 tracing::error!(%error, "the watchdog cannot be fed: it is about to reset this machine");
@@ -185,7 +190,8 @@ impl Runtime {
 
     /// Another daemon is to feed it from here on.
     pub(super) fn hand_over_watchdog(&mut self) {
-        let may_feed = self.watch.may_feed(has_lease(&self.started.plane.lease(), boot_ns()));
+        let now_ns = boot_ns();
+        let may_feed = self.watch.may_feed(has_lease(&self.started.plane.lease(), now_ns), now_ns);
         if let Some(mut device) = self.watch.device.take().filter(|_| may_feed) {
             let _ = device.feed();
         }

@@ -246,6 +246,8 @@ impl Book {
                 Fact::Fencing(slot) => {
                     report.fencing.insert(slot);
                 }
+                // Clocks differ between members, and the book does not.
+                Fact::Absence(..) | Fact::Watchdog(..) => {}
             }
         }
         if is_last {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::book::News;
 use super::catalogue::Shelf;
 use super::transition::Desk;
-use super::wire::{self, Message, Order};
+use super::wire::{self, Fact, Message, Order};
 use super::{Failover, Output, Told};
 use crate::mutation::Mutation;
 use crate::policy::plan::Task;
@@ -18,9 +18,19 @@ impl Failover {
         }
         match message {
             Message::Report { is_last, facts } => {
+                for fact in &facts {
+                    match *fact {
+                        Fact::Absence(slot, reading) => self.hear_absence(from, slot, reading, now_ns),
+                        Fact::Watchdog(timeout_ms, extension_ms) => {
+                            self.watch.allow_for(timeout_ms, extension_ms)
+                        }
+                        _ => {}
+                    }
+                }
                 let is_whole = self.book.report(from, is_last, facts);
                 self.desk.is_stale |= is_whole;
                 if is_whole {
+                    self.date_absences(now_ns);
                     self.remind_targets();
                     let told = self.book.nodes.get(&self.config.own).map(|own| &own.records);
                     self.own.recall_untold(told.into_iter().flatten());

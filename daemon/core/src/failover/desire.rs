@@ -16,7 +16,7 @@ use crate::policy::desired::Desired;
 
 impl Failover {
     pub(super) fn desire(&mut self, version: Version, value: Arc<Desired>) {
-        self.watch.timeout_ms = self.watch.timeout_ms.max(value.cluster.stonith_watchdog_timeout_ms);
+        self.watch.configure(&value.cluster);
         let news = self.catalogue.as_ref().map_or(News::Fact, |last| last.news(&value));
         self.desk.hear(news);
         let catalogue = Catalogue::new(version, value, self.config.is_pair, self.protocol);
@@ -44,7 +44,7 @@ impl Failover {
         last: Option<(Version, Arc<Desired>)>,
     ) {
         // A lost node may have armed its watchdog by it.
-        self.watch.timeout_ms = self.watch.timeout_ms.max(value.cluster.stonith_watchdog_timeout_ms);
+        self.watch.configure(&value.cluster);
         let known =
             self.catalogue.as_ref().map(|catalogue| (catalogue.version, Arc::clone(&catalogue.desired)));
         let mut instead = Version::default();

@@ -118,6 +118,7 @@ impl Failover {
                 }
             }
         }
+        self.add_absences(&mut status, catalogue, now_ns);
         Some(status)
     }
 

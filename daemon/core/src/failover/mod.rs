@@ -46,6 +46,7 @@
 //! | `beginning` | does the view of an order still stand? |
 //! | `migration` | what do both ends of a live migration have to know? |
 //! | `gate` | may what runs here be reached? |
+//! | `absence` | how long has each node been unreachable? |
 //! | `watchdog` | which lost nodes have ended themselves? |
 //! | `memory` | what is to outlast all nodes? |
 //! | `catalogue` | what does the desired state say of a resource? |
@@ -58,6 +59,7 @@
 //! Deliberately not here: agents and their time limits, fence devices, the disk. What a node runs is true on the node,
 //! and nowhere written down; what has failed there is.
 
+mod absence;
 mod beginning;
 mod book;
 mod by_hand;
@@ -99,7 +101,7 @@ use self::record::{action_of, higher};
 pub use self::start_note::StartNote;
 pub use self::told::Told;
 use self::transition::Desk;
-pub use self::watchdog::watchdog_timeout_s;
+pub use self::watchdog::{WATCHDOG_FEEDS, is_watchdog_extended, watchdog_timeout_s};
 pub use self::wire::is_of_failover;
 use self::wire::{Message, Order, Update};
 use crate::limits::RING_MESSAGE_MAX;
@@ -120,6 +122,8 @@ enum Timer {
     Recheck,
     /// A lost node has been ended by its watchdog.
     Watchdog,
+    /// A grace period or a takeover delay is over.
+    Grace,
     /// What is to be remembered is written down.
     Remember,
 }
@@ -155,6 +159,7 @@ pub struct Failover {
     /// The gate of services may open in this view; that was said.
     is_open: bool,
     watch: watchdog::Watch,
+    absences: absence::Absences,
     past: memory::Past,
     timers: crate::timers::Timers<Timer>,
     outputs: VecDeque<Output>,
@@ -189,6 +194,7 @@ impl Failover {
             journal: told::Journal::default(),
             is_open: false,
             watch: watchdog::Watch::default(),
+            absences: absence::Absences::default(),
             past: memory::Past::default(),
             timers: crate::timers::Timers::new(),
             outputs: VecDeque::new(),
@@ -297,6 +303,9 @@ impl Failover {
             Input::Timeout => {
                 while let Some(timer) = self.timers.pop(now_ns) {
                     self.past.is_due |= timer == Timer::Remember;
+                    if timer == Timer::Grace {
+                        self.end_wait();
+                    }
                     if timer == Timer::Recheck {
                         self.desk.is_stale = true;
                         self.desk.once_more = self.book.fence_failures.clone();
@@ -304,6 +313,7 @@ impl Failover {
                 }
             }
         }
+        self.track_absences(now_ns);
         self.keep_little();
         self.open();
         if self.book.is_whole() && !self.is_over {
@@ -419,6 +429,9 @@ impl Failover {
             }
         }
         facts.extend(self.book.memories());
+        self.track_absences(now_ns);
+        facts.extend(self.absence_facts(now_ns));
+        self.add_watchdog_facts(&mut facts);
         for key in self.own.records.keys().cloned().collect::<Vec<Key>>() {
             self.tell_terms(&key);
         }

@@ -4,6 +4,7 @@ mod attributes;
 mod blame;
 mod builds;
 mod deaths;
+mod grace;
 mod left;
 mod memory;
 mod migrations;
@@ -129,7 +130,8 @@ impl Cluster {
         }
     }
 
-    fn feed(&mut self, slot: u8, input: Input) {
+    fn feed(&mut self, slot: u8, mut input: Input) {
+        grace::turn_off_default(&mut input);
         let Some(machine) = &mut self.machines[usize::from(slot)] else { return };
         machine.handle(input, self.now_ns);
         while let Some(output) = machine.poll_output() {

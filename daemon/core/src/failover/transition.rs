@@ -210,6 +210,8 @@ impl Desk {
 
     pub(super) fn fenced(&mut self, slot: u8, counts: bool) {
         self.is_stale |= !(counts && self.finish(slot, None, Task::Fence));
+        // A fenced node is not waited for.
+        self.is_stale |= self.plan().is_some_and(|plan| !plan.waits.is_empty());
     }
 
     /// Copies that are to hear of something that was begun; if `is_done`, those that can be told all of it and have not been.
@@ -280,6 +282,12 @@ impl Failover {
             Timer::Recheck,
             now_ns + 1_000_000_000 * next_change_s(&catalogue.desired, &status, &self.book.losses),
         );
+        match plan.waits.iter().map(|wait| wait.remaining_ms).min() {
+            Some(wait_ms) => {
+                self.timers.set(Timer::Grace, now_ns.saturating_add(wait_ms.saturating_mul(1_000_000)))
+            }
+            None => self.timers.cancel(Timer::Grace),
+        }
         self.tell_plan(&plan);
         self.note_searched(catalogue, &plan, &status);
         if self.quorate && plan.locks != self.book.locks.1 {
@@ -301,6 +309,13 @@ impl Failover {
             status.instances.iter().filter(|it| it.unverified).map(|it| it.resource.clone()).collect();
         let has_strays = self.book.nodes.values().any(|node| node.has_strays(catalogue));
         self.desk.transition = Some(Transition { plan, items, metas, has_strays, unverified });
+    }
+
+    /// A grace period or a takeover delay is over. The plan for that does not wait for the backoff.
+    pub(super) fn end_wait(&mut self) {
+        self.desk.is_stale = true;
+        self.desk.progress();
+        self.timers.cancel(Timer::Again);
     }
 
     /// A step as it is to begin with: what is under way already is waited for.
@@ -372,6 +387,9 @@ impl Failover {
             };
             // Most steps of a long plan wait for no other reason, and this is asked with each input.
             if action_of(step.task).is_some() && load.is_full(slot) {
+                continue;
+            }
+            if transition.plan.is_deferred(step) && self.mutation != Mutation::FencedAtOnce {
                 continue;
             }
             let Some(firsts) = transition.before(number, slot, &leaving) else { continue };

@@ -5,6 +5,9 @@
 //! The time counts from the first view in which it could not have a lease any more: one with quorum, without it, and
 //! with half of the votes at the least, so that all others together are no majority; and only as long as that stays so,
 //! for in between it may have been in another one. Whoever may have forgotten something newer is no witness.
+//!
+//! A device with a short timeout would reset its node within the grace period. The node then feeds it for an *extension* after its lease
+//! has run out, and the others wait that much longer.
 //! Deliberately not here: the watchdog, and who feeds it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringbeat_common::view::View;
 
 use super::catalogue::Catalogue;
-use super::wire::{Message, STARVING};
+use super::wire::{Fact, GRACE, Message, STARVING};
 use super::{Failover, Key, Peer, Timer};
 use crate::mutation::Mutation;
-use crate::policy::desired::Fence;
+use crate::policy::REJOIN_MS;
+use crate::policy::desired::{Fence, Properties};
 
 /// For what is between a lease that runs out and a machine that is off, beside the timeout, in ns.
 const MARGIN_NS: u64 = 500_000_000;
@@ -28,12 +32,26 @@ pub(super) struct Watch {
     /// The longest lease that was in force, in µs.
     lease_us: u32,
     /// The longest timeout that was ever wanted, in ms: a lost node may have armed its own with it.
-    pub(super) timeout_ms: u64,
+    timeout_ms: u64,
+    /// The same of its extension.
+    extension_ms: u64,
+    /// The last view in which nodes could use an extension.
+    last_extended: View,
     /// Whose end was told in this view.
     told: BTreeSet<u8>,
 }
 
 impl Watch {
+    /// A lost node may have armed its watchdog by these settings.
+    pub(super) fn configure(&mut self, cluster: &Properties) {
+        self.allow_for(cluster.stonith_watchdog_timeout_ms, extension_ms(cluster));
+    }
+
+    pub(super) fn allow_for(&mut self, timeout_ms: u64, extension_ms: u64) {
+        self.timeout_ms = self.timeout_ms.max(timeout_ms);
+        self.extension_ms = self.extension_ms.max(extension_ms);
+    }
+
     /// A view begins, or wins or loses its quorum.
     pub(super) fn begin(&mut self, view: View, quorate: bool, peers: &BTreeMap<u8, Peer>, now_ns: u64) {
         self.lease_us = self.lease_us.max(view.lease_us());
@@ -59,12 +77,64 @@ pub fn watchdog_timeout_s(wanted_ms: u64) -> u32 {
     u32::try_from(wanted_ms / 2000).unwrap_or(u32::MAX).max(1)
 }
 
+/// How often a device is fed within its timeout.
+pub const WATCHDOG_FEEDS: u64 = 5;
+
+/// How long a node feeds its watchdog without a lease, in ms: what the device's timeout lacks to cover the grace period and the
+/// node's return. The last feeding may have been one interval earlier.
+fn extension_ms(cluster: &Properties) -> u64 {
+    if cluster.stonith_watchdog_timeout_ms == 0 || cluster.grace_period_ms == 0 {
+        return 0;
+    }
+    let device_ms = 1000 * u64::from(watchdog_timeout_s(cluster.stonith_watchdog_timeout_ms));
+    cluster.grace_period_ms.saturating_add(REJOIN_MS).saturating_sub(device_ms - device_ms / WATCHDOG_FEEDS)
+}
+
+/// Whether a node whose lease was last seen valid at `leased_ns` may still feed its watchdog.
+pub fn is_watchdog_extended(leased_ns: Option<u64>, extension_ms: u64, now_ns: u64) -> bool {
+    leased_ns.is_some_and(|leased_ns| now_ns.saturating_sub(leased_ns) / 1_000_000 < extension_ms)
+}
+
 /// What another clock may take for this time.
 fn longer(time_ns: u64) -> u64 {
     time_ns.saturating_add(time_ns / 4)
 }
 
 impl Failover {
+    /// How long this node may feed its watchdog after its lease has run out, in ms. 0 beside an older build, which would not wait for it.
+    pub fn watchdog_extension_ms(&self) -> u64 {
+        let known =
+            self.catalogue.as_ref().filter(|_| !self.absences.has_old_member && self.partial.is_none());
+        known.map_or(0, |known| extension_ms(&known.desired.cluster))
+    }
+
+    /// Two nodes have all votes, in equal parts. Neither keeps its lease without the other, so watchdogs would reset both.
+    pub fn is_even_pair(&self) -> bool {
+        let votes: Vec<u32> = self.config.peers.values().map(|it| it.votes).filter(|it| *it != 0).collect();
+        matches!(votes[..], [one, other] if one == other)
+    }
+
+    /// Completes a report with what a coordinator must know to wait long enough. An older one knows no extension, so a lost node that may
+    /// be using one is reported to it as not armed.
+    pub(super) fn add_watchdog_facts(&mut self, facts: &mut Vec<Fact>) {
+        let watch = &mut self.watch;
+        if self.protocol >= GRACE {
+            watch.last_extended = self.view;
+            facts.extend(
+                (watch.timeout_ms != 0).then_some(Fact::Watchdog(watch.timeout_ms, watch.extension_ms)),
+            );
+            return;
+        }
+        for fact in facts.iter_mut().filter(|_| watch.extension_ms != 0) {
+            if let Fact::Node(slot, standing) = fact
+                && !self.view.has(*slot)
+                && standing.seen <= watch.last_extended
+            {
+                standing.traits.is_armed = false;
+            }
+        }
+    }
+
     /// Something may run on this node that fencing keeps single, whether it was started here or not: what migrates comes by the
     /// action of another node, and a monitor may find what somebody has started by hand. Without a lease the watchdog must starve then.
     pub fn needs_fencing(&self) -> bool {
@@ -100,7 +170,9 @@ impl Failover {
         if timeout_ms == 0 || !self.quorate {
             return;
         }
-        let longest_ms = timeout_ms.max(self.watch.timeout_ms);
+        let extension_ms =
+            if self.mutation == Mutation::ExtensionUnawaited { 0 } else { self.watch.extension_ms };
+        let longest_ms = timeout_ms.max(self.watch.timeout_ms).saturating_add(extension_ms);
         let wait_ns = longer(longest_ms.saturating_mul(1_000_000)).saturating_add(MARGIN_NS);
         let mut next_ns: Option<u64> = None;
         for (slot, since_ns) in self.watch.since.clone() {

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 use ringbeat_common::view::View;
 
+use super::absence::Reading;
 use super::book::Traits;
 use super::catalogue::Version;
 use super::codec::{Wire, wire_struct};
@@ -28,6 +29,8 @@ pub(super) const MIGRATIONS: u8 = 2;
 pub(super) const COPIES_SOUGHT: u8 = 3;
 /// From this one on a member that is ordered to fence itself lets its watchdog do that.
 pub(super) const STARVING: u8 = 3;
+/// From this one on members know the grace period, and report how long nodes have been unreachable.
+pub(super) const GRACE: u8 = 5;
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_failover(bytes: &[u8]) -> bool {
@@ -47,6 +50,10 @@ pub(super) enum Fact {
     Fencing(u8),
     /// How often a node was lost.
     Losses(u8, Losses),
+    /// How long this node has been unreachable; of the sender itself, how long it has been without quorum.
+    Absence(u8, Reading),
+    /// The longest watchdog timeout and the longest extension that a lost node may be using, in ms.
+    Watchdog(u64, u64),
 }
 wire_struct!(Losses { serial, count, last });
 
@@ -179,6 +186,14 @@ impl Wire for Fact {
                 bytes.put_slice(&[4, *slot]);
                 losses.put(bytes);
             }
+            Self::Absence(slot, reading) => {
+                bytes.put_slice(&[5, *slot]);
+                reading.put(bytes);
+            }
+            Self::Watchdog(timeout_ms, extension_ms) => {
+                bytes.put_u8(6);
+                (*timeout_ms, *extension_ms).put(bytes);
+            }
         }
     }
 
@@ -189,6 +204,8 @@ impl Wire for Fact {
             2 => Self::Locks(View::take(bytes)?, Vec::take(bytes)?),
             3 => Self::Fencing(u8::take(bytes)?),
             4 => Self::Losses(u8::take(bytes)?, Losses::take(bytes)?),
+            5 => Self::Absence(u8::take(bytes)?, Reading::take(bytes)?),
+            6 => Self::Watchdog(u64::take(bytes)?, u64::take(bytes)?),
             _ => return None,
         })
     }

@@ -6,10 +6,11 @@
 //! the same input gives the same plan.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::bond::Bond;
 use super::desired::{Clone as CloneOf, Desired, Discovery, Fence, MultipleActive, Resource, Role};
+use super::plan::Wait;
 use super::score::Score;
 use super::status::{Instance, Lock, NodeState, Status};
 
@@ -34,6 +35,9 @@ pub(super) struct Board<'a> {
     pub(super) bonds: Vec<Bond>,
     /// Resources that wait for a host that was shut down.
     pub(super) locks: Vec<Lock>,
+    /// Resources that are left alone on a host until a delay is over, by their index in `resources`.
+    pub(super) waiting: BTreeSet<(usize, HostId)>,
+    pub(super) waits: Vec<Wait>,
     pub(super) remarks: Vec<String>,
 }
 
@@ -49,6 +53,10 @@ pub(super) struct Host<'a> {
     pub(super) leaving: bool,
     /// It is in maintenance and has left in good order: what runs there is left alone, and so is the host.
     pub(super) excused: bool,
+    /// See [`NodeStatus`](super::status::NodeStatus) for these three.
+    pub(super) unreachable_ms: Option<u64>,
+    pub(super) may_rejoin: bool,
+    pub(super) left_blocked: bool,
     pub(super) probed: bool,
     pub(super) silent: bool,
     /// It has to be fenced, for this reason.
@@ -58,6 +66,8 @@ pub(super) struct Host<'a> {
     pub(super) room: BTreeMap<&'a str, i64>,
     /// Resources that were placed here.
     pub(super) load: u32,
+    /// Those of them that are [costly](Unit::costly).
+    pub(super) costly_load: u32,
 }
 
 /// What is known of a resource on a host.
@@ -127,6 +137,9 @@ pub(super) struct Unit {
     pub(super) threshold: u32,
     pub(super) failure_timeout_ms: u64,
     pub(super) fence: Fence,
+    pub(super) takeover_delay_ms: Option<u64>,
+    /// It has a takeover delay, or something that must run with it has one.
+    pub(super) costly: bool,
     pub(super) multiple: MultipleActive,
     pub(super) migrates: bool,
     pub(super) critical: bool,
@@ -136,6 +149,10 @@ pub(super) struct Unit {
     pub(super) maintained: bool,
     /// Nobody touches it until somebody cleans up, for this reason.
     pub(super) blocked: Option<&'static str>,
+    /// It is blocked by a failure or by `multiple_active`, and may still be running.
+    pub(super) stuck: bool,
+    /// It is left alone until its unreachable host is back, or its delay is over.
+    pub(super) waiting: bool,
     /// It failed, and is to stay stopped until somebody cleans up.
     pub(super) given_up: bool,
     /// It is not configured any more, or is a copy too many.
@@ -231,6 +248,8 @@ pub(super) enum Reason {
     Even,
     Unmanaged,
     Blocked,
+    /// Its host is unreachable, and its delay is not over.
+    Grace,
     TargetRole,
     GivenUp,
     AllStopped,

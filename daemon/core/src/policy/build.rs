@@ -16,6 +16,7 @@ use super::status::{Failed, Instance, Migration, NodeState, Status};
 
 /// A stop that fails, and is not to fence its node, is tried until the resource has failed so often there.
 const STOPS_MAX: u32 = 3;
+const ACTIVE_TWICE: &str = "it is active more than once, and multiple_active is block";
 const IN_STANDBY: &str = "is in standby";
 
 impl<'a> Board<'a> {
@@ -39,11 +40,16 @@ impl<'a> Board<'a> {
             names: BTreeMap::new(),
             bonds: Vec::new(),
             locks: Vec::new(),
+            waiting: BTreeSet::new(),
+            waits: Vec::new(),
             remarks: Vec::new(),
         };
         board.add_records();
         board.add_units();
+        board.add_bonds();
         board.judge_hosts();
+        board.mark_costly();
+        board.apply_grace();
         board.add_activity(stranded);
         board
     }
@@ -229,6 +235,8 @@ impl<'a> Board<'a> {
             threshold: meta.migration_threshold.unwrap_or(0),
             failure_timeout_ms: meta.failure_timeout_ms.unwrap_or(0),
             fence: Fence::Required,
+            takeover_delay_ms: meta.takeover_delay_ms,
+            costly: false,
             multiple: meta.multiple_active.unwrap_or(MultipleActive::StopStart),
             migrates: meta.allow_migrate.unwrap_or(false),
             minds_health: meta.allow_unhealthy_nodes != Some(true),
@@ -236,6 +244,8 @@ impl<'a> Board<'a> {
             managed: !maintenance && meta.is_managed.unwrap_or(true),
             maintained: maintenance,
             blocked: None,
+            stuck: false,
+            waiting: false,
             given_up: false,
             orphan: false,
             active: Vec::new(),
@@ -325,7 +335,7 @@ impl<'a> Board<'a> {
     }
 
     /// Whether something goes on when its node is lost, until that is fenced.
-    fn outlives_loss(&self, unit: UnitId, instance: &Instance) -> bool {
+    pub(super) fn outlives_loss(&self, unit: UnitId, instance: &Instance) -> bool {
         match self.units[unit].fence {
             Fence::Required => self.desired.cluster.stonith_enabled,
             Fence::Lease => instance.unleased,
@@ -461,6 +471,8 @@ impl<'a> Board<'a> {
             NodeState::Offline => false,
             // It is known to run there, whether anybody would be fenced for it or not.
             NodeState::Unclean if host.excused && self.units[single].fence != Fence::Lease => true,
+            NodeState::Unclean if host.left_blocked && self.units[single].fence == Fence::Required => true,
+            NodeState::Unclean if self.is_waiting(single, record.host) => true,
             // What the lease keeps single is over with the view; what needs fencing is there until it is fenced.
             NodeState::Unclean | NodeState::Unseen => self.outlives_loss(single, record.instance),
         };
@@ -482,6 +494,7 @@ impl<'a> Board<'a> {
         let maintained = self.hosts[host].maintenance;
         let promotable = self.copies(single).is_some_and(|(_, copies)| copies.promotable);
         let is_superseded = self.is_superseded(single, host);
+        let is_waiting = self.is_waiting(single, host);
         let unit = &mut self.units[single];
         let had_failed = unit.failed;
         unit.active.push(host);
@@ -491,7 +504,8 @@ impl<'a> Board<'a> {
             role => role,
         };
         unit.role = unit.role.max(role);
-        unit.managed &= !maintained;
+        unit.waiting |= is_waiting;
+        unit.managed &= !maintained && !is_waiting;
         unit.failed |= instance.migration.is_some_and(Migration::is_partial);
         match on_fail {
             // One that is to stay stopped is kept from everywhere, wherever it failed.
@@ -501,7 +515,7 @@ impl<'a> Board<'a> {
             Some(OnFail::Block) if forgotten => unit.failed = true,
             Some(OnFail::Block) => {
                 unit.blocked = Some("it failed, and on_fail is block");
-                unit.managed = false;
+                (unit.managed, unit.stuck) = (false, true);
             }
         }
         match instance.in_flight {
@@ -542,8 +556,24 @@ impl<'a> Board<'a> {
         }
         let single = self.units[unit].shape == Shape::Single;
         if single && self.units[unit].active.len() > 1 && self.units[unit].multiple == MultipleActive::Block {
-            self.units[unit].blocked = Some("it is active more than once, and multiple_active is block");
-            self.units[unit].managed = false;
+            let found = &mut self.units[unit];
+            found.blocked = Some(ACTIVE_TWICE);
+            (found.managed, found.stuck) = (false, true);
+        }
+        let found = &self.units[unit];
+        let is_twice = |member: &UnitId| self.units[*member].blocked == Some(ACTIVE_TWICE);
+        if found.shape == Shape::Group
+            && found.multiple == MultipleActive::Block
+            && found.members.iter().any(is_twice)
+        {
+            // As in Pacemaker, the whole group is blocked: no node is known to be the right one for it.
+            for member in found.members.clone() {
+                let member = &mut self.units[member];
+                member
+                    .blocked
+                    .get_or_insert("its group is active more than once, and multiple_active is block");
+                (member.managed, member.stuck) = (false, true);
+            }
         }
     }
 }
@@ -571,12 +601,16 @@ fn hosts<'a>(desired: &'a Desired, status: &'a Status) -> Vec<Host<'a>> {
             outdated: node.outdated,
             leaving: node.leaving,
             excused: node.released && settings.is_some_and(|node| node.maintenance),
+            unreachable_ms: node.unreachable_ms,
+            may_rejoin: node.may_rejoin,
+            left_blocked: node.left_blocked,
             probed: node.probed,
             silent: node.silent,
             fence: None,
             attributes,
             room: room.map(|(name, room)| (name.as_str(), *room)).collect(),
             load: 0,
+            costly_load: 0,
         });
     }
     hosts.sort_by_key(|host| host.name);

@@ -153,7 +153,10 @@ impl Board<'_> {
     fn stays(&self, unit: UnitId, course: &Course, role: Role) -> bool {
         let promoted =
             role != Role::Promoted || self.units[unit].role == Role::Promoted && course.repromote.is_none();
-        self.rests(unit, course) && promoted && course.role >= role
+        // An unmanaged resource that is active twice stays so, or whatever needs it would be restarted by every plan.
+        let found = &self.units[unit];
+        let is_left = !found.managed && course.host.is_some_and(|host| found.active.contains(&host));
+        (self.rests(unit, course) || is_left) && promoted && course.role >= role
     }
 
     /// Lets a turn bar and restart what waits; says whether something changed.
@@ -261,22 +264,50 @@ impl Board<'_> {
         changed
     }
 
-    /// In a group nothing is stopped under a member that is not managed. Says whether that is news for some.
+    /// The blocked resource that `unit` is, or that it is held for. `held_by` gives the next one in the chain.
+    fn stuck_behind(&self, unit: UnitId, held_by: impl Fn(UnitId) -> Option<UnitId>) -> Option<UnitId> {
+        let chain = std::iter::successors(Some(unit), |unit| held_by(*unit));
+        chain.take(self.units.len()).find(|unit| self.units[*unit].stuck)
+    }
+
+    /// A blocked resource because of which something cannot be stopped on this host.
+    pub(super) fn keeping_host(&self, host: HostId, courses: &[Course]) -> Option<UnitId> {
+        let mut here = (0..self.units.len()).filter(|unit| self.units[*unit].active.contains(&host));
+        let blocked = here.find_map(|unit| self.stuck_behind(unit, |unit| courses[unit].held));
+        blocked.filter(|_| !self.hosts[host].maintenance && !self.desired.cluster.maintenance_mode)
+    }
+
+    /// In a group nothing is stopped under a member that is not managed; across an order constraint, nothing under a
+    /// blocked resource. Says whether that is news for some.
     fn hold(&self, turns: &[Turn], courses: &[Course], held: &mut [Option<Held>]) -> bool {
         let mut news = false;
-        let inner = |turn: &&Turn| turn.constraint.is_none() && turn.kind == OrderKind::Mandatory;
-        for turn in turns.iter().rev().filter(inner) {
+        let raising = |action: Action| matches!(action, Action::Start | Action::Promote);
+        for turn in turns.iter().rev().filter(|turn| turn.kind == OrderKind::Mandatory) {
+            let is_inner = turn.constraint.is_none();
+            if !turn.symmetrical || !raising(turn.first_action) || !raising(turn.then_action) {
+                continue;
+            }
             for then in &turn.thens {
-                let fixed = !self.units[*then].managed || held[*then].is_some();
-                if !fixed || self.units[*then].active.is_empty() {
+                let found = &self.units[*then];
+                let fixed = if is_inner {
+                    !found.managed || held[*then].is_some()
+                } else {
+                    found.role >= Self::leads_to(turn.then_action)
+                        && self.stuck_behind(*then, |unit| held[unit].map(|held| held.by)).is_some()
+                };
+                if !fixed || found.active.is_empty() {
                     continue;
                 }
                 for first in turn.firsts.iter().flatten() {
                     let unit = &self.units[*first];
                     let [host] = unit.active[..] else { continue };
                     let here = self.is_here(host) && self.hosts[host].fence.is_none();
-                    let moves = !self.rests(*first, &courses[*first]);
-                    if unit.managed && here && moves && held[*first].is_none() {
+                    let role = if is_inner { Role::Stopped } else { Self::leads_to(turn.first_action) };
+                    let moves = unit.role >= role && !self.stays(*first, &courses[*first], role);
+                    // Of several that would each do, the one on its own node is needed.
+                    let is_needed =
+                        turn.firsts.len() == 1 || role == Role::Promoted || found.active.contains(&host);
+                    if unit.managed && here && moves && is_needed && held[*first].is_none() {
                         held[*first] = Some(Held { by: *then, unwanted: courses[*first].host.is_none() });
                         news = true;
                     }

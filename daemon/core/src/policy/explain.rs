@@ -35,6 +35,8 @@ impl Board<'_> {
             },
             Reason::Unmanaged => "it is not managed",
             Reason::Blocked => found.blocked.unwrap_or("it is blocked"),
+            Reason::Grace if self.has_quorum() => "its node is unreachable; waiting for it to return",
+            Reason::Grace => "there is no quorum; waiting for it to return",
             Reason::TargetRole => TARGET_ROLE,
             Reason::GivenUp => "it failed, and on_fail is stop",
             Reason::AllStopped => ALL_STOPPED,
@@ -61,7 +63,11 @@ impl Board<'_> {
             Reason::Taken(other) => {
                 return format!("{} has its address, and is not stopped", self.units[other].name);
             }
-            Reason::Held(then) => return format!("{} needs it, and is not managed", self.units[then].name),
+            Reason::Held(then) => {
+                let then = &self.units[then];
+                let state = if then.waiting { "waits for an unreachable node" } else { "is not managed" };
+                return format!("{} needs it, and {state}", then.name);
+            }
         };
         text.to_string()
     }
@@ -176,6 +182,7 @@ fn source_state(board: &Board<'_>, host: HostId) -> &'static str {
     use super::status::NodeState;
     let found = &board.hosts[host];
     match found.state {
+        _ if board.is_fencing_deferred(host) => "is lost, and is fenced unless it returns in time",
         _ if found.fence.is_some() => "has to be fenced",
         NodeState::Pending => "has not said what it runs",
         NodeState::Offline => "is offline",

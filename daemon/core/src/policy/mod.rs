@@ -8,6 +8,7 @@
 //! | file | question |
 //! |---|---|
 //! | `board`, `build` | which nodes and resources are there, and what became of them? |
+//! | `grace` | which resources wait for an unreachable node? |
 //! | `criteria` | what speaks for each node? |
 //! | `bond`, `lean` | what do resources want of one another? |
 //! | `place`, `copies`, `capacity`, `promotion` | where does each go, and in which role? |
@@ -32,6 +33,7 @@ mod course;
 mod criteria;
 pub mod desired;
 mod explain;
+mod grace;
 mod graph;
 mod lean;
 mod lookout;
@@ -51,6 +53,7 @@ use board::{Board, Shape};
 use course::Course;
 use desired::Desired;
 pub(crate) use explain::is_wish;
+pub(crate) use grace::REJOIN_MS;
 pub use plan::{Placement, Plan, Step, Task};
 pub use score::Score;
 pub use status::Status;
@@ -66,12 +69,21 @@ pub fn plan(desired: &Desired, status: &Status) -> Plan {
         let name = name.map_or("the order of a group".to_string(), |name| format!("order {name}"));
         board.remarks.push(format!("{name} contradicts others, and was left out where it does"));
     }
+    for host in (0..board.hosts.len()).filter(|host| board.hosts[*host].leaving).collect::<Vec<_>>() {
+        if let Some(unit) = board.keeping_host(host, &courses) {
+            let (node, name) = (board.hosts[host].name, &board.units[unit].name);
+            board.remarks.push(format!(
+                "{node} cannot shut down cleanly: {name} is blocked; fix it and run `ringbeat resource cleanup {name}`"
+            ));
+        }
+    }
     Plan {
         now: status.now,
         nodes: board.hosts.iter().map(|host| host.name.to_string()).collect(),
         placements: placements(&board, &courses),
         steps,
         locks: board.locks,
+        waits: board.waits,
         remarks: board.remarks,
     }
 }
@@ -89,7 +101,6 @@ fn place<'a>(desired: &'a Desired, status: &'a Status) -> (Board<'a>, Vec<Turn>,
     loop {
         let mut board = Board::new(desired, status, &stranded);
         board.apply_criteria();
-        board.add_bonds();
         board.place_all();
         let turns = board.turns();
         let courses = board.courses(&turns);

@@ -172,7 +172,8 @@ impl Board<'_> {
         let found = &self.units[unit];
         let present = found.active.first().copied();
         if !found.managed {
-            let reason = if found.blocked.is_some() { Reason::Blocked } else { Reason::Unmanaged };
+            let plain = if found.waiting { Reason::Grace } else { Reason::Unmanaged };
+            let reason = if found.blocked.is_some() { Reason::Blocked } else { plain };
             self.units[unit].next = Some(self.units[unit].role);
             return self.finish(unit, present, reason, true);
         }
@@ -238,7 +239,8 @@ impl Board<'_> {
 
     fn choose(&self, unit: UnitId, prefer: Option<HostId>) -> (Option<HostId>, Reason) {
         let found = &self.units[unit];
-        let order = self.by_preference(&found.scores, found.active.first().copied());
+        let mut order = self.by_preference(&found.scores, found.active.first().copied());
+        self.balance_costly(unit, &mut order);
         let Some(&best) = order.first() else { return (None, Reason::Nowhere) };
         let score = found.scores[best];
         if let Some(prefer) = prefer
@@ -305,6 +307,7 @@ impl Board<'_> {
         match host {
             Some(host) => {
                 self.hosts[host].load += 1;
+                self.hosts[host].costly_load += u32::from(found.costly);
                 self.use_capacity(unit, host, 1);
             }
             None => found.next = Some(Role::Stopped),
@@ -315,6 +318,7 @@ impl Board<'_> {
     pub(super) fn withdraw(&mut self, unit: UnitId) {
         if let Some(host) = self.units[unit].host.take() {
             self.hosts[host].load -= 1;
+            self.hosts[host].costly_load -= u32::from(self.units[unit].costly);
             self.use_capacity(unit, host, -1);
             self.units[unit].open = true;
         }

@@ -25,8 +25,22 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// Resources that wait for a node; they belong into the next status.
     pub locks: Vec<Lock>,
+    /// Unreachable nodes that are still waited for. A new plan is due when the first wait ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Wait>,
     /// What could not be done as it is wanted, and why.
     pub remarks: Vec<String>,
+}
+
+/// A node whose grace period, or the takeover delay of one of its resources, is not over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wait {
+    /// The node.
+    pub node: String,
+    /// Until the first of its delays ends, in ms.
+    pub remaining_ms: u64,
+    /// The node must not be fenced yet: its [`Task::Fence`] only holds back the steps behind it.
+    pub defers_fencing: bool,
 }
 
 /// Where one resource, or one copy of it, belongs.
@@ -109,6 +123,12 @@ impl Plan {
         self.steps.is_empty()
     }
 
+    /// The step is a fencing that is not due yet.
+    pub fn is_deferred(&self, step: &Step) -> bool {
+        step.task == Task::Fence
+            && self.waits.iter().any(|wait| wait.defers_fencing && wait.node == step.node)
+    }
+
     /// The placements of a resource: one, or one for each copy.
     pub fn of<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = &'a Placement> {
         self.placements.iter().filter(move |placement| placement.resource == resource)
@@ -168,6 +188,9 @@ impl fmt::Display for Plan {
             if step.in_flight {
                 write!(f, ", under way")?;
             }
+            if self.is_deferred(step) {
+                write!(f, ", unless it returns in time")?;
+            }
             if step.is_preferred {
                 write!(f, ", after the priority delay")?;
             }
@@ -179,6 +202,9 @@ impl fmt::Display for Plan {
         }
         for lock in &self.locks {
             writeln!(f, "{} waits for {} since {}", lock.resource, lock.node, lock.since)?;
+        }
+        for wait in &self.waits {
+            writeln!(f, "{} is waited for, {} ms more", wait.node, wait.remaining_ms)?;
         }
         for remark in &self.remarks {
             writeln!(f, "remark: {remark}")?;

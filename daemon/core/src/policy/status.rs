@@ -82,6 +82,15 @@ pub struct NodeStatus {
     /// It is unclean only for what it was told to leave running when it left.
     #[serde(default, skip_serializing_if = "is_false")]
     pub released: bool,
+    /// It shut down without being released, after a stop had failed there. Its resources may still be running.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub left_blocked: bool,
+    /// How long it has been lost, or a member without quorum, in ms. None: it is neither, or every delay is over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreachable_ms: Option<u64>,
+    /// It went missing while no view had quorum, so it may be about to rejoin.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub may_rejoin: bool,
     /// Whatever is not in [`Status::instances`] is known not to run there. False: it has to be looked for.
     #[serde(default = "yes")]
     pub probed: bool,
@@ -115,6 +124,9 @@ impl NodeStatus {
             outdated: false,
             leaving: false,
             released: false,
+            left_blocked: false,
+            unreachable_ms: None,
+            may_rejoin: false,
             probed: true,
             silent: false,
             notes: BTreeMap::new(),

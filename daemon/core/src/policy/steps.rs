@@ -110,7 +110,10 @@ impl<'b, 'a> Drawing<'b, 'a> {
     fn add_fences(&mut self) {
         let board = self.board;
         let mut last: Option<StepId> = None;
-        for host in 0..board.hosts.len() {
+        // Without `concurrent_fencing`, no fencing that is due may queue behind a deferred one.
+        let mut hosts: Vec<HostId> = (0..board.hosts.len()).collect();
+        hosts.sort_by_key(|host| board.is_fencing_deferred(*host));
+        for host in hosts {
             let Some(reason) = &board.hosts[host].fence else { continue };
             let step = self.step(None, host, Task::Fence, reason.clone());
             if board.is_preferred(host) {
@@ -535,6 +538,9 @@ impl<'b, 'a> Drawing<'b, 'a> {
         for host in 0..board.hosts.len() {
             let found = &board.hosts[host];
             if !found.leaving || found.state != NodeState::Online || found.fence.is_some() {
+                continue;
+            }
+            if board.keeping_host(host, self.courses).is_some() {
                 continue;
             }
             let release = self.step(None, host, Task::Release, "it wants to leave".to_string());

@@ -5,6 +5,7 @@
 //! -p ringbeat-core --test failover -- --nocapture` runs one history of each kind and prints it.
 
 mod agents;
+mod grace;
 mod invariants;
 mod mutants;
 mod plan;

@@ -14,7 +14,7 @@ const BOUND: u64 = 5000;
 
 /// Three nodes with one resource, and nothing goes wrong but what is said here. Without quorum they keep what they
 /// have.
-fn simple(plan: &mut Plan, faults: &[(u64, Fault)]) {
+pub(crate) fn simple(plan: &mut Plan, faults: &[(u64, Fault)]) {
     for desired in &mut plan.desired {
         let desired = Arc::make_mut(desired);
         desired.resources.truncate(1);
@@ -25,6 +25,7 @@ fn simple(plan: &mut Plan, faults: &[(u64, Fault)]) {
         desired.locations.clear();
         desired.resources[0].meta.target_role = None;
         desired.cluster.no_quorum_policy = NoQuorumPolicy::Freeze;
+        (desired.cluster.grace_period_ms, desired.defaults.takeover_delay_ms) = (0, None);
     }
     (plan.nodes, plan.witness, plan.calm_ns) = (3, None, 3500 * MS);
     (plan.failing_permille, plan.hanging_permille, plan.unfenced_permille) = (0, 0, 0);
@@ -113,7 +114,7 @@ fn halves(plan: &mut Plan) {
     Arc::make_mut(&mut plan.desired[0]).resources[0].meta.target_role = Some(Role::Stopped);
 }
 
-fn misses(promise: &str, without: Without, tune: fn(&mut Plan)) {
+pub(crate) fn misses(promise: &str, without: Without, tune: fn(&mut Plan)) {
     let mut others = BTreeSet::new();
     for seed in 0..BOUND {
         let (mut plan, dice) = plan_of(seed);

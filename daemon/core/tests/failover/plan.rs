@@ -22,6 +22,8 @@ pub(crate) enum Fault {
     Freeze(u8, u64),
     /// Those of the set and the others do not reach one another for so many ms.
     Parted(u64, u64),
+    /// No node reaches any other for so many ms; then they come back one by one.
+    Blackout(u64),
     /// A process ends by itself.
     Die(u8, u8),
     /// The node is to leave, and is started anew.
@@ -65,6 +67,10 @@ pub(crate) struct Plan {
     pub(crate) is_noisy: bool,
     /// Nor can these ever.
     pub(crate) outdated: u64,
+    /// All faults are outages shorter than the grace period.
+    pub(crate) has_only_blips: bool,
+    /// Some node has to be fenced before all is well again.
+    pub(crate) must_fence: bool,
 }
 
 impl Plan {
@@ -118,7 +124,10 @@ impl Plan {
         if (calm_ns / MS).is_multiple_of(3) {
             add_addresses(&mut first, &mut second, (calm_ns / MS).is_multiple_of(2));
         }
-        for state in [&first, &second] {
+        for state in [&mut first, &mut second] {
+            // Faults last up to 800 ms: some end within these times, and some after them.
+            state.cluster.grace_period_ms = [0, 100, 400][(calm_ns / MS / 11 % 3) as usize];
+            state.defaults.takeover_delay_ms = (calm_ns / MS / 13).is_multiple_of(4).then_some(250);
             assert!(state.check(&[]).is_empty(), "{:?}", state.check(&[]));
         }
         Self {
@@ -138,6 +147,8 @@ impl Plan {
             blind: 0,
             is_noisy: (calm_ns / MS).is_multiple_of(5),
             outdated: 0,
+            has_only_blips: false,
+            must_fence: false,
         }
     }
 }

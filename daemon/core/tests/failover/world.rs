@@ -58,6 +58,8 @@ enum Event {
     Thaw,
     /// This partition is over, unless there is another one by then.
     Mend(u64),
+    /// A node is reached again after a blackout.
+    Rejoin(u8),
     Heal,
     Calm,
     /// For a daemon that stood still.
@@ -124,6 +126,8 @@ pub(crate) struct World {
     rings: Vec<Ring>,
     epoch: u64,
     parted: u64,
+    /// Nodes that reach no other one.
+    isolated: u64,
     version: u64,
     /// What is written down beside the desired state, and how often that has changed.
     memory: Memory,
@@ -155,6 +159,7 @@ impl World {
             rings: Vec::new(),
             epoch: 0,
             parted: 0,
+            isolated: 0,
             version: 0,
             memory: Memory::default(),
             noted: 0,
@@ -322,6 +327,7 @@ impl World {
                 self.parted = if self.parted == set { 0 } else { self.parted };
                 self.regroup();
             }
+            Event::Rejoin(slot) => self.rejoin(slot),
             Event::Place(slot) => self.place(slot),
             Event::Hear(ring, slot, upto) => {
                 let found = &mut self.rings[ring];
@@ -397,15 +403,7 @@ impl World {
             Event::Start(slot, life) => self.start(slot, life),
             Event::Opens(slot, life, ring) => self.opens(slot, life, ring),
             Event::Watchdog(slot, boot) => self.watchdog(slot, boot),
-            Event::Heal => {
-                self.is_calm = true;
-                self.parted = 0;
-                self.say(|| "all is well from here on".to_string());
-                for (slot, life) in (0u8..).zip(self.nodes.iter().map(|node| node.life)).collect::<Vec<_>>() {
-                    self.at(self.now_ns, Event::Desired(slot, life));
-                }
-                self.regroup();
-            }
+            Event::Heal => self.heal(),
             Event::Calm => {
                 let is_up = |slot: &u8| self.nodes[usize::from(*slot)].machine.is_some();
                 let slot = (0..self.plan.nodes).find(is_up).unwrap_or(0);
@@ -454,7 +452,9 @@ impl World {
         let awake = |node: &Node| node.machine.is_some() && node.frozen_until_ns <= now_ns;
         let alive = (0..self.plan.nodes).filter(|slot| awake(&self.nodes[usize::from(*slot)]));
         let alive = alive.fold(0u64, |alive, slot| alive | 1 << slot);
-        for group in [alive & self.parted, alive & !self.parted].into_iter().filter(|group| *group != 0) {
+        let (alone, rest) = (alive & self.isolated, alive & !self.isolated);
+        let groups = (0..self.plan.nodes).map(|slot| alone & 1 << slot);
+        for group in groups.chain([rest & self.parted, rest & !self.parted]).filter(|group| *group != 0) {
             let members: Vec<u8> = (0..self.plan.nodes).filter(|slot| group >> slot & 1 != 0).collect();
             let goal = |slot: u8| {
                 let node = &self.nodes[usize::from(slot)];
@@ -585,6 +585,7 @@ impl World {
             }
             Output::Fence { slot: target, reason, .. } => {
                 self.say(|| format!("{slot} fences {target}: {reason}"));
+                self.wrong.extend(invariants::undisturbed::broken_by_fencing(self, self.now_ns, target));
                 let is_dead = self.is_calm || !self.dice.permille(self.plan.unfenced_permille);
                 self.after(5 * MS, 300 * MS, Event::Fenced(slot, life, target, is_dead));
             }
@@ -630,6 +631,7 @@ impl World {
         }
         self.say(|| format!("{slot} begins to {} {:?}", act.task, act.key));
         self.counts.acts += u64::from(!matches!(act.task, Task::Monitor(_)));
+        self.wrong.extend(invariants::undisturbed::broken(self, self.now_ns, slot, &act));
         self.wrong.extend(invariants::in_turn::broken(self, slot, &act));
         let is_cloned = self.desired().clones.iter().any(|clone| clone.of == act.key.resource);
         if act.task == Task::Start && !is_cloned || act.task == Task::Promote {

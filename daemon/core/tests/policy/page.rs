@@ -118,7 +118,10 @@ fn every_choice_is_named() {
 
 #[test]
 fn defaults_are_the_real_ones() {
-    let cluster = toml::Table::try_from(Properties::default()).unwrap();
+    let mut cluster = toml::Table::try_from(Properties::default()).unwrap();
+    // Older builds would refuse the key, so its default is never written.
+    let grace_ms = i64::try_from(Properties::default().grace_period_ms).unwrap();
+    assert_eq!(cluster.insert("grace_period_ms".to_owned(), grace_ms.into()), None);
     let reach = toml::Table::try_from(Reach::default()).unwrap();
     for (head, defaults) in [("`[cluster]`", cluster), ("`[[reach]]`", reach)] {
         for (keys, row) in table(PAGE, head) {

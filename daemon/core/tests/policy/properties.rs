@@ -279,3 +279,32 @@ proptest! {
         prop_assert_eq!(plan(&desired, &status), plan(&again, &status_again));
     }
 }
+
+/// Resources that are blocked, by a failed stop or because they are active twice, lead to no endless series of plans.
+#[test]
+fn blocked_resources_come_to_rest() {
+    use ringbeat_core::policy::desired::{Action, MultipleActive};
+    use ringbeat_core::policy::status::{Failed, Instance};
+
+    for seed in 0..CLUSTERS {
+        let (mut desired, mut status) = fenced(seed, MENU);
+        (desired.cluster.stonith_enabled, desired.defaults.multiple_active) =
+            (false, Some(MultipleActive::Block));
+        let mut dice = Dice(seed);
+        let is_plain = |it: &Instance| it.role.is_active() && !is_cloned(&desired, &it.resource);
+        let running: Vec<usize> =
+            (0..status.instances.len()).filter(|at| is_plain(&status.instances[*at])).collect();
+        let Some(&at) = running.get(dice.below(running.len().max(1))) else { continue };
+        if dice.chance(50) {
+            status.instances[at].failed = Some(Failed { action: Action::Stop, interval_ms: 0 });
+        } else {
+            let node = status.nodes[dice.below(status.nodes.len())].name.clone();
+            let second = Instance { node, ..status.instances[at].clone() };
+            status.instances.retain(|it| (&it.resource, &it.node) != (&second.resource, &second.node));
+            status.instances.push(second);
+        }
+        let plans = plans(&desired, status);
+        let last = plans.last().map(ToString::to_string).unwrap_or_default();
+        assert!(plans.len() <= PLANS_MAX, "{seed}: {}\n{last}", toml::to_string(&desired).unwrap());
+    }
+}

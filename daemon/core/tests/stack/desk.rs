@@ -34,7 +34,7 @@ pub(crate) enum Said {
     MayBegin { id: u64, view: View, is_leased: bool },
     Open { view: View },
     Address(Asked),
-    Watchdog { wanted_ms: u64, needs_fencing: bool },
+    Watchdog { wanted_ms: u64, extension_ms: u64, needs_fencing: bool },
     Renew { view: View },
     Starve,
     Unwatched,
@@ -52,6 +52,9 @@ pub(crate) struct Desk {
     /// As it was told last.
     pub(crate) quorate: bool,
     wanted_ms: u64,
+    extension_ms: u64,
+    /// When the lease was last seen valid.
+    leased_ns: Option<u64>,
     /// Failover has said that nothing here needs fencing.
     is_harmless: bool,
     /// The watchdog is to fence this node.
@@ -84,8 +87,9 @@ impl World {
                 }
                 Said::Open { view } => self.open_services(slot, view),
                 Said::Address(address) => asked.push(address),
-                Said::Watchdog { wanted_ms, needs_fencing } => {
+                Said::Watchdog { wanted_ms, extension_ms, needs_fencing } => {
                     let desk = &mut self.part_of(slot).desk;
+                    desk.extension_ms = extension_ms;
                     (desk.wanted_ms, desk.is_harmless) = (wanted_ms, !needs_fencing);
                 }
                 Said::Renew { view } => {
@@ -176,6 +180,9 @@ impl World {
         let node = &mut self.nodes[usize::from(slot)];
         let has_lease = has_lease(&*node.kernel.table, now_ns);
         let desk = &mut node.part.desk;
+        desk.leased_ns = has_lease.then_some(now_ns).or(desk.leased_ns);
+        let is_extended =
+            ringbeat_core::failover::is_watchdog_extended(desk.leased_ns, desk.extension_ms, now_ns);
         let machine = &mut self.upper.machines[usize::from(slot)];
         let has_device = self.upper.story.armed >> slot & 1 == 1 && self.plan.nodes > 2;
         let is_wanted = desk.wanted_ms != 0 && self.upper.story.witness != Some(slot);
@@ -200,7 +207,7 @@ impl World {
         if !is_wanted && (desk.is_free || desk.is_harmless) {
             machine.watchdog = None;
         } else if true_ns >= armed.fed_ns + armed.timeout_ns / MEALS
-            && (has_lease || desk.is_harmless)
+            && (has_lease || is_extended || desk.is_harmless)
             && !desk.starves
         {
             (armed.fed_ns, armed.is_open) = (true_ns, true);

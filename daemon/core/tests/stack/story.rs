@@ -187,7 +187,7 @@ impl Story {
         let mut story = Self::new(dice, plan);
         let state = |node: usize| {
             let text = format!(
-                "cluster = {{ stonith_watchdog_timeout_ms = 2000, stonith_timeout_ms = 2000, operation_timeout_ms = 1000 }}\n\
+                "cluster = {{ grace_period_ms = 0, stonith_watchdog_timeout_ms = 2000, stonith_timeout_ms = 2000, operation_timeout_ms = 1000 }}\n\
                  fence_device = [{{ name = \"switch0\", agent = \"fence_dummy\" }}]\n\
                  location = [{{ name = \"there\", resource = \"guest\", node = \"n{node}\", score = 200 }}]\n\
                  [[resource]]\nname = \"guest\"\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\nmeta = {{ allow_migrate = true }}\n\
@@ -273,6 +273,7 @@ fn votes(dice: &mut SplitMix, nodes: u8) -> Vec<u8> {
 fn states(dice: &mut SplitMix, nodes: u8, watchdog_ms: u64) -> Vec<Arc<Desired>> {
     let mut first = desired(dice);
     first.cluster.stonith_watchdog_timeout_ms = watchdog_ms;
+    first.cluster.grace_period_ms = [0, 100, 600][first.resources.len() % 3];
     first.cluster.stonith_timeout_ms = 2000;
     first.cluster.operation_timeout_ms = 1000;
     first.cluster.shutdown_lock = dice.permille(100);

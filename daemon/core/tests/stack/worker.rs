@@ -90,7 +90,7 @@ pub(crate) struct Worker {
     /// What runs here, or may, and is kept single by fencing alone.
     dangerous: BTreeSet<Key>,
     /// Whether something here needs fencing, as the main loop was last told.
-    told_need: Option<bool>,
+    told_need: Option<(bool, u64)>,
     /// All was looked for that may have run here before this daemon.
     is_searched: bool,
     watchdog_ms: u64,
@@ -302,7 +302,10 @@ impl World {
         self.part_of(slot).worker.machine.handle(input, now_ns);
         let worker = &mut self.part_of(slot).worker;
         worker.is_searched |= worker.machine.is_searched();
-        if worker.told_need.is_some_and(|told| told != worker.needs_fencing()) {
+        if worker
+            .told_need
+            .is_some_and(|told| told != (worker.needs_fencing(), worker.machine.watchdog_extension_ms()))
+        {
             self.tell_watchdog(slot);
         }
         while let Some(output) = self.part_of(slot).worker.machine.poll_output() {
@@ -445,8 +448,9 @@ impl World {
     fn tell_watchdog(&mut self, slot: u8) {
         let worker = &mut self.part_of(slot).worker;
         let needs_fencing = worker.needs_fencing();
-        worker.told_need = Some(needs_fencing);
-        let said = Said::Watchdog { wanted_ms: worker.watchdog_ms, needs_fencing };
+        worker.told_need = Some((needs_fencing, worker.machine.watchdog_extension_ms()));
+        let extension_ms = worker.machine.watchdog_extension_ms();
+        let said = Said::Watchdog { wanted_ms: worker.watchdog_ms, extension_ms, needs_fencing };
         self.ask_main(slot, said);
     }
 

@@ -50,7 +50,9 @@ pub(crate) fn inspect(
     } else {
         changed.clone()
     };
-    if !is_whole && wanted.resources.is_empty() && wanted.fence_devices.is_empty() {
+    let arms_watchdog =
+        after.cluster.stonith_watchdog_timeout_ms > before.cluster.stonith_watchdog_timeout_ms;
+    if !is_whole && !arms_watchdog && wanted.resources.is_empty() && wanted.fence_devices.is_empty() {
         return Ok(Vec::new());
     }
     let unwritten = |error: toml::ser::Error| Failure::Wish {

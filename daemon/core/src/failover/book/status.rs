@@ -66,6 +66,11 @@ impl Book {
                     && (traits.unread <= catalogue.version || traits.instead < catalogue.version),
                 leaving: traits.is_leaving && state == NodeState::Online,
                 released: traits.is_released && state == NodeState::Unclean && !node.is_doubtful(),
+                left_blocked: traits.is_leaving
+                    && state == NodeState::Unclean
+                    && node.records.values().any(has_failed_stop),
+                unreachable_ms: None,
+                may_rejoin: false,
                 probed: is_searched && !node.records.iter().any(|(key, record)| is_open(key, record)),
                 silent: traits.is_silent && state == NodeState::Online,
                 notes: catalogue.desired.notes.nodes.get(&peer.name).map(values).unwrap_or_default(),
@@ -156,6 +161,10 @@ impl Book {
             NodeState::Unclean
         }
     }
+}
+
+fn has_failed_stop(record: &Record) -> bool {
+    record.is_active() && record.failure().is_some_and(|failed| failed.action == Action::Stop)
 }
 
 fn values(attributes: &BTreeMap<String, String>) -> BTreeMap<String, Value> {

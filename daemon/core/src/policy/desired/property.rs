@@ -41,6 +41,10 @@ pub struct Properties {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gateways: Vec<IpAddr>,
 
+    /// How long a node may be unreachable before it is fenced, or without quorum before it stops anything, in ms.
+    /// The default is not written, so that builds without this key can read an unchanged configuration.
+    #[serde(skip_serializing_if = "is_default_grace")]
+    pub grace_period_ms: u64,
     /// Lost nodes are fenced. Without it what needs fencing is taken for dead unseen.
     pub stonith_enabled: bool,
     /// What fencing does to a node.
@@ -98,6 +102,13 @@ impl Properties {
     }
 }
 
+const GRACE_PERIOD_MS: u64 = 3000;
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
+const fn is_default_grace(period_ms: &u64) -> bool {
+    *period_ms == GRACE_PERIOD_MS
+}
+
 impl Default for Properties {
     fn default() -> Self {
         Self {
@@ -112,6 +123,7 @@ impl Default for Properties {
             placement_strategy: PlacementStrategy::Default,
             availability_first: None,
             gateways: Vec::new(),
+            grace_period_ms: GRACE_PERIOD_MS,
             stonith_enabled: true,
             stonith_action: FenceAction::Reboot,
             stonith_timeout_ms: 60_000,

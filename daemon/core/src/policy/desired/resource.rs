@@ -182,6 +182,10 @@ pub struct Meta {
     /// What keeps it single. Default: `lease` for addresses and services, else `required`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<Fence>,
+    /// How long its node may be unreachable before it is taken over, in ms. Default: 0 under a lease unless it is promoted,
+    /// else `grace_period_ms`. Fencing never comes before the grace period is over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub takeover_delay_ms: Option<u64>,
 }
 
 /// What keeps a resource from running twice when its node is lost.
@@ -296,6 +300,7 @@ impl Meta {
             critical: self.critical.or(outer.critical),
             allow_unhealthy_nodes: self.allow_unhealthy_nodes.or(outer.allow_unhealthy_nodes),
             fence: self.fence.or(outer.fence),
+            takeover_delay_ms: self.takeover_delay_ms.or(outer.takeover_delay_ms),
         }
     }
 }
@@ -318,6 +323,15 @@ impl Desired {
             Fence::None => kind != Some(Kind::Address),
         };
         said.filter(fits).unwrap_or(usual)
+    }
+
+    /// The grace period or the longest takeover delay, in ms.
+    pub fn longest_delay_ms(&self) -> u64 {
+        let metas = self.resources.iter().chain(&self.templates).map(|it| &it.meta);
+        let metas =
+            metas.chain(self.groups.iter().map(|it| &it.meta)).chain(self.clones.iter().map(|it| &it.meta));
+        let delays = metas.chain([&self.defaults]).filter_map(|meta| meta.takeover_delay_ms);
+        delays.fold(self.cluster.grace_period_ms, u64::max)
     }
 
     /// A resource with what its template says.

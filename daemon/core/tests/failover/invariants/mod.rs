@@ -7,6 +7,7 @@ pub(crate) mod progress;
 pub(crate) mod same_status;
 pub(crate) mod single_active;
 pub(crate) mod single_served;
+pub(crate) mod undisturbed;
 
 /// A promise that was broken, and how.
 pub(crate) type Broken = (&'static str, String);

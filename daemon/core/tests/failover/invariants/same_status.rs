@@ -20,6 +20,7 @@ impl Statuses {
     ) -> Option<Broken> {
         // Clocks differ.
         status.now = Moment(0);
+        status.nodes.iter_mut().for_each(|node| (node.unreachable_ms, node.may_rejoin) = (None, false));
         let (first, before) = self.0.entry(place).or_insert_with(|| (slot, status.clone()));
         let how = || format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}");
         (*before != status).then(|| ("same_status", how()))

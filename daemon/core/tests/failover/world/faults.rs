@@ -41,6 +41,13 @@ impl World {
                 self.after(0, 5 * MS, Event::Regroup);
                 self.after(ms * MS, (ms + 1) * MS, Event::Mend(set));
             }
+            Fault::Blackout(ms) => {
+                self.isolated = u64::MAX;
+                self.regroup();
+                for slot in 0..self.plan.nodes {
+                    self.after((ms + 5) * MS, (ms + 60) * MS, Event::Rejoin(slot));
+                }
+            }
             Fault::Die(slot, which) => {
                 let running = &mut self.nodes[usize::from(slot)].agents.running;
                 let key = running.keys().nth(usize::from(which) % running.len().max(1)).cloned();
@@ -60,6 +67,25 @@ impl World {
                 }
             }
         }
+    }
+
+    pub(super) fn rejoin(&mut self, slot: u8) {
+        self.isolated &= !(1 << slot);
+        self.regroup();
+    }
+
+    /// No more faults.
+    pub(super) fn heal(&mut self) {
+        if self.plan.must_fence && self.counts.fenced == 0 {
+            self.wrong.push(("fenced_in_time", "the lost node is still waited for".to_string()));
+        }
+        self.is_calm = true;
+        self.parted = 0;
+        self.say(|| "all is well from here on".to_string());
+        for (slot, life) in (0u8..).zip(self.nodes.iter().map(|node| node.life)).collect::<Vec<_>>() {
+            self.at(self.now_ns, Event::Desired(slot, life));
+        }
+        self.regroup();
     }
 
     /// The machine is off, and boots.
@@ -97,7 +123,7 @@ pub(crate) fn kinds(plan: &Plan) -> BTreeSet<u8> {
         Fault::CrashCoordinator => 1,
         Fault::Kill(_) => 2,
         Fault::Freeze(..) => 3,
-        Fault::Parted(..) => 4,
+        Fault::Parted(..) | Fault::Blackout(_) => 4,
         Fault::Die(..) => 5,
         Fault::Leave(_) => 6,
         Fault::Change => 7,

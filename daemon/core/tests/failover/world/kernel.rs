@@ -1,6 +1,6 @@
 //! What the kernel does beside the daemon: the lease, the gate of services, the watchdog.
 
-use ringbeat_core::failover::Input;
+use ringbeat_core::failover::{Failover, Input, is_watchdog_extended};
 
 use super::{Event, World};
 use crate::invariants;
@@ -92,11 +92,13 @@ impl World {
         let is_awake = node.machine.is_some() && node.frozen_until_ns <= now_ns;
         let is_idle = node.agents.running.values().all(|process| process.is_own);
         let is_leased = self.has_lease(slot);
+        let extension_ms = node.machine.as_ref().map_or(0, Failover::watchdog_extension_ms);
         let kernel = &mut self.nodes[usize::from(slot)].kernel;
         if is_leased {
             kernel.leased_ns = now_ns;
         }
-        if is_awake && !kernel.starves && (is_idle || now_ns <= kernel.leased_ns + LEASE_NS) {
+        let is_extended = is_watchdog_extended(Some(kernel.leased_ns), extension_ms, now_ns);
+        if is_awake && !kernel.starves && (is_idle || is_extended || now_ns <= kernel.leased_ns + LEASE_NS) {
             kernel.fed_ns = now_ns;
         }
         // Its clock is a slow one.
