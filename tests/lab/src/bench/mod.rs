@@ -1,7 +1,7 @@
 //! Benches in the lab: how fast faults are told, how calm the cluster is without any, what the datapath costs.
 //!
 //! Each prints its result once, with the machine's load, stolen time and stalls beside it: an outlier has a name.
-//! Deliberately not here: any judgement. The figures to reach stand in docs/benchmarks.md.
+//! Deliberately not here: any judgement of times. The figures to reach stand in docs/benchmarks.md.
 
 mod awake;
 pub(crate) mod calm;
@@ -86,6 +86,24 @@ enum Bench {
         #[arg(long)]
         skew: bool,
     },
+    /// Random outages of 5 ms to 2.5 s, of one node's ports or the whole network; fails on any fencing or needless restart
+    Blips {
+        /// How many
+        #[arg(long, default_value_t = 500)]
+        runs: usize,
+        /// Selects the series
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
+    /// Random faults of the node that holds an address; fails if two nodes ever answer, or none takes over
+    Faults {
+        /// How many
+        #[arg(long, default_value_t = 300)]
+        runs: usize,
+        /// Selects the series
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
     /// No fault at all: what is told all the same
     Calm {
         /// For how long
@@ -141,7 +159,18 @@ enum Bench {
 
 /// Runs one bench.
 pub fn run(args: &BenchArgs) -> Result<()> {
+    let spec =
+        || crate::LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..Default::default() };
+    let machine = || machine::Machine::start(!args.cold, args.load, args.hogs);
     match &args.bench {
+        Bench::Blips { runs, seed } => {
+            let report = failover::series::blips(spec(), &machine()?, *seed, *runs)?;
+            print(args, &report).and_then(|()| no_violation(&report.wrong))
+        }
+        Bench::Faults { runs, seed } => {
+            let report = failover::series::faults(spec(), &machine()?, *seed, *runs)?;
+            print(args, &report).and_then(|()| no_violation(&report.wrong))
+        }
         Bench::Detect { scenario, runs } => print(args, &detect::run(args, *scenario, *runs)?),
         Bench::Failover { resource: failover::services::Resource::Address, scenario, runs, skew } => {
             let scenario = scenario.context("an address needs a --scenario")?;
@@ -163,6 +192,11 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         }
         Bench::Datapath { seconds } => print(args, &datapath::run(args, *seconds)?),
     }
+}
+
+fn no_violation(wrong: &[String]) -> Result<()> {
+    anyhow::ensure!(wrong.is_empty(), "{} runs went wrong: see `wrong` in the result", wrong.len());
+    Ok(())
 }
 
 fn print<T: Serialize>(args: &BenchArgs, result: &T) -> Result<()> {

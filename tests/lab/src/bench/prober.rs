@@ -178,6 +178,14 @@ impl Prober {
         longest_unanswered_ns(asked.into_iter().filter(|sent_ns| *sent_ns <= newest_ns), &answered)
     }
 
+    /// When the last unanswered request was sent, of those before the newest answer; 0 if there is none. Without any answer, never.
+    pub(crate) fn answered_since_ns(&self) -> u64 {
+        let answered: HashSet<u64> = self.answers().iter().map(|answer| answer.sent_ns).collect();
+        let Some(newest_ns) = answered.iter().max() else { return u64::MAX };
+        let is_missed = |sent_ns: &&u64| *sent_ns < newest_ns && !answered.contains(sent_ns);
+        self.log().asked.iter().rfind(is_missed).copied().unwrap_or(0)
+    }
+
     /// The longest time between two requests: so long nobody knows whether the address would have answered.
     pub(crate) fn longest_unasked_ns(&self) -> u64 {
         let asked = self.log().asked.clone();

@@ -5,6 +5,7 @@
 //! would answer then.
 
 mod scenario;
+pub(crate) mod series;
 pub(crate) mod services;
 mod tenures;
 

@@ -151,8 +151,7 @@ impl Bench<'_> {
     }
 
     fn desired(&self, run: usize) -> Result<String> {
-        let cluster =
-            "[cluster]\nstonith_enabled = false\n[defaults]\nresource_stickiness = 1\n[[resource]]\n";
+        let cluster = "[cluster]\nstonith_enabled = false\ngrace_period_ms = 0\n[defaults]\nresource_stickiness = 1\n[[resource]]\n";
         Ok(match self.resource {
             Resource::Address | Resource::Desired => bail!("an address has a bench of its own"),
             Resource::Service => {
