@@ -23,8 +23,12 @@ pub const SERVICE_GATE: usize = GATES_MAX - 1;
 pub const SHUT_GATE: usize = GATES_MAX - 2;
 /// Service addresses of the configuration file: they have a gate each.
 pub const ADDRESSES_MAX: usize = SHUT_GATE;
-/// Addresses of the desired state that one node holds, or has not got rid of yet.
-pub const DESIRED_MAX: usize = 256;
+/// Addresses of the desired state that one node holds, or has not got rid of yet: one for each resource that there can be.
+pub const DESIRED_MAX: usize = 4096;
+/// Those of them in the map `DESIRED`, whose size is part of the ABI.
+pub const DESIRED_FIRST_MAX: usize = 256;
+/// The others, in `DESIRED_MORE`.
+pub const DESIRED_MORE_MAX: usize = DESIRED_MAX - DESIRED_FIRST_MAX;
 /// The longest lease, interval × count of the slowest link, in ns. A node that does not know what it promised before
 /// it started waits 1.25 of it.
 pub const LEASE_MAX_NS: u64 = 2_000_000_000;

@@ -5,11 +5,12 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use ipnet::IpNet;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, recv, socket_with};
 
 use crate::address::netlink::{Netlink, NetlinkError};
-use crate::sys::socket::interface_flags;
+use crate::sys::socket::{interface_flags, interface_index};
 
 /// RTMGRP_LINK of linux/rtnetlink.h.
 pub const GROUP_LINK: u32 = 1;
@@ -17,6 +18,8 @@ pub const GROUP_LINK: u32 = 1;
 pub const GROUP_TC: u32 = 8;
 /// ARPHRD_ETHER of linux/if_arp.h.
 const TYPE_ETHER: u16 = 1;
+/// The number of the loopback interface in every network namespace.
+pub const LOOPBACK: u32 = 1;
 
 /// Tells when some link has changed.
 pub struct Carrier {
@@ -96,15 +99,12 @@ pub fn fault(interface: &str) -> Option<&'static str> {
     }
 }
 
-/// Why no service address can be on the interface, whatever its state: its gate reads Ethernet headers, and clients are to
-/// reach it. An interface keeps what it is for as long as it has its number.
+/// Why no service address can be on the interface, whatever its state: its gate reads Ethernet headers. One on `lo` is gated
+/// where its packets leave. An interface keeps what it is for as long as it has its number.
 pub fn unsuited(ifindex: u32) -> Option<String> {
     match Netlink::open().and_then(|mut netlink| netlink.kind(ifindex)) {
-        Ok((TYPE_ETHER, false)) => None,
-        Ok((TYPE_ETHER, true)) => Some("it is a dummy, which no packet leaves".to_owned()),
-        Ok((kind, _)) => {
-            Some(format!("it is no Ethernet (type {kind}), and the gate reads Ethernet headers"))
-        }
+        Ok(TYPE_ETHER | libc::ARPHRD_LOOPBACK) => None,
+        Ok(kind) => Some(format!("it is no Ethernet (type {kind}), and the gate reads Ethernet headers")),
         Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(libc::ENODEV) => {
             Some("no such interface".to_owned())
         }
@@ -112,10 +112,23 @@ pub fn unsuited(ifindex: u32) -> Option<String> {
     }
 }
 
+/// Refuses a floating IP with a subnet on `lo`: the kernel would answer for the whole subnet, past the gate.
+///
+/// # Errors
+/// It has a shorter prefix than that of one host.
+pub fn check_prefix(address: IpNet, interface: &str) -> Result<(), String> {
+    if address.prefix_len() < address.max_prefix_len()
+        && interface_index(interface).is_ok_and(|it| it == LOOPBACK)
+    {
+        let host = IpNet::from(address.addr());
+        return Err(format!("a floating IP on the loopback interface needs a host prefix, as in {host}"));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::socket::interface_index;
 
     #[test]
     fn interfaces_are_looked_at_without_a_word_from_the_kernel() {
@@ -130,10 +143,13 @@ mod tests {
     }
 
     #[test]
-    fn the_loopback_interface_is_no_place_for_an_address() {
-        let lo = interface_index("lo").expect("lo");
-        let why = unsuited(lo).expect("a reason");
-        assert_eq!(why, "it is no Ethernet (type 772), and the gate reads Ethernet headers");
+    fn the_loopback_interface_takes_single_addresses() {
+        assert_eq!(unsuited(LOOPBACK), None);
+        let is_taken = |address: &str| check_prefix(address.parse().expect("an address"), "lo").is_ok();
+        assert_eq!(
+            ["10.0.0.7/32", "10.0.0.7/24", "fd00::7/128", "fd00::7/64"].map(is_taken),
+            [true, false, true, false]
+        );
         assert_eq!(unsuited(i32::MAX as u32).as_deref(), Some("no such interface"));
     }
 }

@@ -96,6 +96,7 @@ fn status(runtime: &Runtime) -> Status {
     realtime.granted &= !started.loop_is_normal;
     let mut warnings = started.warnings.clone();
     warnings.extend(runtime.link_warnings());
+    warnings.extend(runtime.address_warnings());
     let mut support = started.support.clone();
     if support.has(Feature::GracefulRestart).is_ok() {
         support.note(Feature::GracefulRestart, runtime.socket_only_peer().map_or(Ok(()), Err));

@@ -4,6 +4,7 @@
 mod plane;
 mod successor;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::net::IpAddr;
@@ -23,6 +24,7 @@ use rustix::fs::{FlockOperation, flock};
 use self::plane::{ChosenPlane, PlaneSetup};
 pub use self::successor::SuccessorCheck;
 use crate::address::Actions;
+use crate::address::netlink::Netlink;
 use crate::agreed;
 use crate::control::{self, Asks};
 use crate::electorate::Kept;
@@ -168,6 +170,7 @@ pub fn start_with(
         book: &book,
         granted: &granted,
         actions: actions.as_ref(),
+        interfaces: &network.interfaces,
         warnings: &mut warnings,
     };
     let ChosenPlane { mut plane, pins, has_promises, mut support } = setup.choose()?;
@@ -366,16 +369,29 @@ fn actions(config: &Config, interfaces: &InterfaceTable) -> Result<Option<Action
         .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for addresses: {error}")))
 }
 
-/// The addresses that a former daemon had gates for.
-fn leased(config: &Config) -> Result<Vec<IpAddr>, Refusal> {
-    Pins::leased(Path::new(BPFFS), config.cluster().name())
-        .map_err(|error| Refusal::because(Exit::Pins, chain(&error)))
+/// The addresses that a former daemon had gates for, and whether one of them is on an interface without Ringbeat's mark
+/// because an older release has added it. `interfaces` learns which.
+fn leased(config: &Config, interfaces: &InterfaceTable) -> Result<(Vec<IpAddr>, bool), Refusal> {
+    let (bpffs, cluster) = (Path::new(BPFFS), config.cluster().name());
+    let former = Pins::leased(bpffs, cluster).map_err(|error| Refusal::because(Exit::Pins, chain(&error)))?;
+    if former.is_empty() || Pins::are_marked(bpffs, cluster) {
+        return Ok((former, false));
+    }
+    let there = Netlink::open().and_then(|mut netlink| netlink.addresses());
+    let there =
+        there.map_err(|error| Refusal::because(Exit::Failed, format!("cannot list addresses: {error}")))?;
+    let unmarked = there.iter().filter(|it| !it.is_marked && former.contains(&it.address));
+    let unmarked: BTreeSet<IpAddr> = unmarked.map(|it| it.address).collect();
+    let has_unmarked = !unmarked.is_empty();
+    interfaces.adopt_unmarked(unmarked);
+    Ok((former, has_unmarked))
 }
 
 /// Takes off what a former daemon left on the interfaces, its own addresses `former` too. Until that is done, no gate
 /// may go. What was taken over stays where it is held: `adopted` says where addresses of the desired state are.
 fn clear_addresses(
     actions: Option<&Actions>,
+    interfaces: &InterfaceTable,
     former: &[IpAddr],
     adopted: Option<Vec<(IpAddr, u32)>>,
 ) -> Result<(), Refusal> {
@@ -393,9 +409,7 @@ fn clear_addresses(
         Some(actions) => clear(actions),
         None if former.is_empty() => Ok(()),
         // This daemon has none of its own.
-        None => {
-            clear(&Actions::start(&[], &InterfaceTable::default(), || {}).map_err(|error| failed(&error))?)
-        }
+        None => clear(&Actions::start(&[], interfaces, || {}).map_err(|error| failed(&error))?),
     }
 }
 
@@ -416,7 +430,9 @@ pub fn clear_pins(path: &Path) -> Result<(), Refusal> {
     let _locks = lock(&config)?;
     // The gates go with the pins: no address may outlive them, and no service.
     no_gated_services(&config)?;
-    clear_addresses(actions(&config, &InterfaceTable::default())?.as_ref(), &leased(&config)?, None)?;
+    let interfaces = InterfaceTable::default();
+    let (former, _) = leased(&config, &interfaces)?;
+    clear_addresses(actions(&config, &interfaces)?.as_ref(), &interfaces, &former, None)?;
     Pins::remove_home(Path::new(BPFFS), config.cluster().name())
         .map_err(|error| Refusal::because(Exit::Pins, format!("the pins in {BPFFS}: {error}")))
 }

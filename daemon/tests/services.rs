@@ -204,7 +204,7 @@ fn addresses_come_and_go_while_the_daemon_runs() {
         ("10.77.0.2/24", "svc0", "heartbeat address"),
         ("10.78.0.0/24", "svc0", "network's own address"),
         (ADDRESS, "svc7", "no such interface"),
-        (ADDRESS, "lo", "no Ethernet"),
+        (ADDRESS, "lo", "host prefix"),
     ] {
         let said = daemon.ask(&format!("hold {address} {interface}"));
         assert!(said.contains(why), "{said}");
@@ -250,7 +250,7 @@ fn an_address_is_announced_at_once() {
         assert_eq!(daemon.ask(&format!("release {address}")), "Ok(Gone)");
     }
     println!("from order to announcement, in us: {took_us:?}");
-    assert_eq!(daemon.ask("many svc0"), "256 held, 1 refused, 256 gone");
+    assert_eq!(daemon.ask("many svc0"), "4096 held, 1 refused, 4096 gone");
 }
 
 #[test]
@@ -469,17 +469,17 @@ impl Failover {
             |at: u32| format!("10.79.{}.{}/16", at / 200, at % 200 + 1).parse().expect("an address");
         let from_ns = boot_ns();
         let hold = |at| What::Hold { address: address(at), interface: interface.to_owned(), is_leased: true };
-        let ids: Vec<u64> = (0..257).map(|at| self.send(view, hold(at))).collect();
+        let ids: Vec<u64> = (0..4097).map(|at| self.send(view, hold(at))).collect();
         let again = |(at, id)| match self.answer(id) {
             said if said == "Ok(Stale)" => self.order_anew(&hold(at)),
             said => said,
         };
         let mut held: Vec<String> = (0..).zip(ids).map(again).collect();
         eprintln!("{} addresses in {} us", held.len(), (boot_ns() - from_ns) / 1000);
-        let refused = held.extract_if(.., |said| said.contains("more than 256")).count();
+        let refused = held.extract_if(.., |said| said.contains("more than 4096")).count();
         held.retain(|said| said == "Ok(Here)");
         let ids: Vec<u64> =
-            (0..256).map(|at| self.send(view, What::Release { address: address(at) })).collect();
+            (0..4096).map(|at| self.send(view, What::Release { address: address(at) })).collect();
         let gone = ids.into_iter().filter(|id| self.answer(*id) == "Ok(Gone)").count();
         format!("{} held, {refused} refused, {gone} gone", held.len())
     }

@@ -213,7 +213,8 @@ fn is_fenced(address: &AddressKey) -> bool {
 fn desired(address: &AddressKey) -> Option<Desired> {
     // SAFETY: a copy of one word. A place that is given away while this run reads it says another gate, but only of
     // the two that such addresses have: it is then as if the run had come before the change, or after it.
-    unsafe { maps::DESIRED.get(address) }.map(|word| Desired(*word))
+    unsafe { maps::DESIRED.get(address).or_else(|| maps::DESIRED_MORE.get(address)) }
+        .map(|word| Desired(*word))
 }
 
 /// Whether the node's daemon lives, or is being replaced in time.

@@ -11,7 +11,8 @@ use ringbeat_common::drops::{DROPS_MAX, Drop};
 use ringbeat_common::event::{Event, LEASE_CELL};
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{
-    DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX, SLOTS_MAX,
+    DESIRED_FIRST_MAX, DESIRED_MORE_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX,
+    SLOTS_MAX,
 };
 use ringbeat_common::maps::{
     AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips, Watches,
@@ -74,7 +75,10 @@ pub(crate) static ADDRESSES: HashMap<AddressKey, u64, GATES_MAX> = HashMap::new(
 /// The gate of each address of the desired state that this node holds or has not got rid of yet, a `Desired`. Written
 /// by the daemon.
 #[btf_map]
-pub(crate) static DESIRED: HashMap<AddressKey, u64, DESIRED_MAX> = HashMap::new();
+pub(crate) static DESIRED: HashMap<AddressKey, u64, DESIRED_FIRST_MAX> = HashMap::new();
+/// The same, once that is full. An entry never moves between the two.
+#[btf_map]
+pub(crate) static DESIRED_MORE: HashMap<AddressKey, u64, DESIRED_MORE_MAX> = HashMap::new();
 /// To the daemon.
 #[btf_map]
 pub(crate) static EVENTS: RingBuf<Event, EVENT_RING_BYTES> = RingBuf::new();

@@ -26,8 +26,6 @@ pub(super) struct Lines(BTreeMap<u32, Line>);
 
 struct Line {
     voice: PacketSocket,
-    /// The interface's MAC address at the last check.
-    mac: Option<[u8; 6]>,
     /// For IPv4 and for IPv6.
     ears: [Option<Arc<AsyncFd<Ear>>>; 2],
 }
@@ -38,7 +36,7 @@ impl Lines {
             Entry::Occupied(place) => Ok(place.into_mut()),
             Entry::Vacant(place) => {
                 let voice = PacketSocket::open(ifindex, 0)?;
-                Ok(place.insert(Line { mac: voice.mac().ok(), voice, ears: [None, None] }))
+                Ok(place.insert(Line { voice, ears: [None, None] }))
             }
         }
     }
@@ -47,6 +45,12 @@ impl Lines {
     pub(super) fn announce(&mut self, address: IpAddr, ifindex: u32) -> io::Result<()> {
         let voice = &self.line(ifindex)?.voice;
         wire::announcements(address, voice.mac()?).iter().try_for_each(|frame| voice.send(frame))
+    }
+
+    /// Asks whether another host on the interface uses the address.
+    pub(super) fn probe(&mut self, address: IpAddr, ifindex: u32) -> io::Result<()> {
+        let voice = &self.line(ifindex)?.voice;
+        voice.send(&wire::probe(address, voice.mac()?))
     }
 
     /// Listens to what others say of an address. If it `is_first` of its family on the interface, nobody has listened
@@ -74,15 +78,6 @@ impl Lines {
             }
         }
         Ok(())
-    }
-
-    /// The interfaces whose MAC address has changed since the last call.
-    pub(super) fn take_mac_changes(&mut self) -> Vec<u32> {
-        let changed = |(ifindex, line): (&u32, &mut Line)| {
-            let mac = line.voice.mac().ok()?;
-            (line.mac.replace(mac) != Some(mac)).then_some(*ifindex)
-        };
-        self.0.iter_mut().filter_map(changed).collect()
     }
 
     /// The hardware address that this node announces with there.

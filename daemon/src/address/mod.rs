@@ -2,12 +2,16 @@
 //!
 //! It does what it is told and says what came of it; that an address is on an interface opens no gate. An address goes
 //! only onto the interface, by its number, on which its gate stands. That it is off is said when no interface has it.
+//! Addresses are marked when they are added, and one without the mark is the host's own: it is never changed or removed.
 //! Deliberately not there: any decision, and a fight over an address that a stranger uses: that is told, and no more.
 
+pub mod conflict;
 mod ear;
 mod lines;
 pub mod netlink;
+mod notes;
 mod place;
+mod promotion;
 mod sweep;
 pub mod wire;
 mod worker;
@@ -39,6 +43,7 @@ enum Order {
     Forget(usize),
     Hold { index: usize, ifindex: u32, announced: bool },
     Announce(usize),
+    AnnounceAll,
     Release(usize),
     Clear(Vec<IpAddr>),
     ClearStrays { extra: Vec<IpAddr>, held: Vec<(IpAddr, u32)> },
@@ -131,10 +136,11 @@ impl Actions {
             Some((index, Place::new(address, interface.as_deref().unwrap_or("its interface"))))
         });
         let places = places.collect();
+        let interfaces = interfaces.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("ringbeat-address".to_owned()).spawn(move || {
             enter();
-            if let Err(error) = runtime.block_on(Worker::new(places, &teller).run(theirs)) {
+            if let Err(error) = runtime.block_on(Worker::new(places, interfaces, &teller).run(theirs)) {
                 tracing::error!(%error, "addresses cannot be held any more: restart this daemon");
                 teller.tell(Done::Over);
             }
@@ -165,6 +171,11 @@ impl Actions {
     /// Tells the neighbours, now and some times more.
     pub fn announce(&self, index: usize) {
         self.order(Order::Announce(index));
+    }
+
+    /// The same for every address that is held.
+    pub fn announce_all(&self) {
+        self.order(Order::AnnounceAll);
     }
 
     /// Takes the address off.

@@ -1,4 +1,4 @@
-//! Requests to the kernel's routing socket (rtnetlink(7)), one at a time, each with its answer; and notes of changes.
+//! Requests to the kernel's routing socket (rtnetlink(7)), one at a time, each with its answer.
 //!
 //! The kernel answers within the call that asks, so nothing is waited for. An answer that does not come, or comes cut
 //! short, is an error and never an empty answer: what is not known to be gone counts as there.
@@ -6,22 +6,23 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use rtnetlink::AddressMessageBuilder;
 use rtnetlink::packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REPLACE, NLM_F_REQUEST, NLMSG_DONE,
-    NLMSG_ERROR, NLMSG_NOOP, NetlinkBuffer, NetlinkMessage, NetlinkPayload,
+    DefaultNla, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REPLACE,
+    NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NLMSG_NOOP, NetlinkBuffer, NetlinkMessage, NetlinkPayload,
 };
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
-use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
+use rtnetlink::packet_route::address::{
+    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, CacheInfo,
+};
+use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::io::Errno;
-use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType, bind, recv, send, socket_with};
+use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
 use thiserror::Error;
-use tokio::io::unix::AsyncFd;
 
 /// The groups of linux/rtnetlink.h that tell of addresses: RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR.
 pub(crate) const GROUPS_ADDRESS: u32 = 0x10 | 0x100;
@@ -33,6 +34,23 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const DUMPS_MAX: usize = 8;
 /// Where the type of an interface stands in its message: in `ifi_type` of `struct ifinfomsg`.
 const TYPE_AT: std::ops::Range<usize> = 18..20;
+
+/// The protocol (IFA_PROTO) that marks an address as added by Ringbeat. `ip -d address` shows it as `proto 0x72`.
+const MARK: AddressProtocol = AddressProtocol::Other(0x72);
+/// Whether the kernel stores that mark (Linux 5.18). If not, every address counts as marked: one that is left behind
+/// would be on two nodes.
+static HAS_MARKS: LazyLock<bool> = LazyLock::new(|| {
+    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    let numbers = release.split(|it: char| !it.is_ascii_digit()).map(|it| it.parse::<u32>().unwrap_or(0));
+    numbers.take(2).ge([5, 18])
+});
+/// A long series of changes pauses this often: the main loop has the same real-time priority, and RLIMIT_RTTIME counts.
+const BURST: Duration = Duration::from_millis(4);
+const BURST_PAUSE: Duration = Duration::from_micros(100);
+/// IFLA_AF_SPEC and IFLA_INET_CONF of linux/if_link.h, and IPV4_DEVCONF_PROMOTE_SECONDARIES of linux/ip.h.
+const IFLA_AF_SPEC: u16 = 26;
+const IFLA_INET_CONF: u16 = 1;
+const PROMOTE_SECONDARIES: u16 = 20;
 
 /// Why a request was not carried out.
 #[derive(Debug, Error)]
@@ -57,6 +75,10 @@ pub struct Found {
     pub prefix_len: u8,
     /// The interface.
     pub ifindex: u32,
+    /// It has the mark of addresses that Ringbeat has added.
+    pub is_marked: bool,
+    /// An earlier IPv4 address of the interface is in the same subnet.
+    pub is_secondary: bool,
     /// What the kernel knows it by.
     names: Vec<AddressAttribute>,
 }
@@ -79,7 +101,9 @@ impl Found {
             })
         })?;
         let (prefix_len, ifindex) = (message.header.prefix_len, message.header.index);
-        Some(Self { address, prefix_len, ifindex, names })
+        let is_marked = !*HAS_MARKS || message.attributes.contains(&AddressAttribute::Protocol(MARK));
+        let is_secondary = message.header.flags.contains(AddressHeaderFlags::Secondary);
+        Some(Self { address, prefix_len, ifindex, is_marked, is_secondary, names })
     }
 }
 
@@ -88,13 +112,20 @@ pub struct Netlink {
     socket: Option<OwnedFd>,
     sequence: u32,
     buffer: Vec<u8>,
+    /// When the present series of changes began, and when its last one did.
+    burst: (Instant, Instant),
 }
 
 impl Netlink {
     /// Opens one.
     pub fn open() -> Result<Self, NetlinkError> {
         let socket = Some(requests().map_err(NetlinkError::Gone)?);
-        Ok(Self { socket, sequence: 0, buffer: vec![0; DATAGRAM_BYTES] })
+        Ok(Self {
+            socket,
+            sequence: 0,
+            buffer: vec![0; DATAGRAM_BYTES],
+            burst: (Instant::now(), Instant::now()),
+        })
     }
 
     /// All addresses of all interfaces.
@@ -127,9 +158,16 @@ impl Netlink {
         Err(NetlinkError::Unanswered(format!("addresses changed under {DUMPS_MAX} looks")))
     }
 
-    /// Puts an address on an interface; one that is there already is good.
-    pub fn add(&mut self, address: IpAddr, prefix_len: u8, ifindex: u32) -> Result<(), NetlinkError> {
-        let message = match address {
+    /// Puts a marked address on an interface. One that is there already is updated if `replaces`, and else refused with EEXIST.
+    pub fn add(
+        &mut self,
+        address: IpAddr,
+        prefix_len: u8,
+        ifindex: u32,
+        replaces: bool,
+    ) -> Result<(), NetlinkError> {
+        self.pace();
+        let mut message = match address {
             IpAddr::V4(address) => {
                 AddressMessageBuilder::<Ipv4Addr>::new().index(ifindex).address(address, prefix_len).build()
             }
@@ -140,15 +178,21 @@ impl Netlink {
                     .build();
                 // Detection of duplicates takes a second, in which the address does not answer.
                 message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+                // A deprecated address is not chosen as the source of new connections (RFC 6724, section 5, rule 3).
+                let mut lifetimes = CacheInfo::default();
+                (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, u32::MAX);
+                message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
                 message
             }
         };
-        let flags = NLM_F_ACK | NLM_F_REPLACE | NLM_F_CREATE;
+        message.attributes.push(AddressAttribute::Protocol(MARK));
+        let flags = NLM_F_ACK | NLM_F_CREATE | if replaces { NLM_F_REPLACE } else { NLM_F_EXCL };
         self.exchange(RouteNetlinkMessage::NewAddress(message), flags, |_| Ok(())).map(drop)
     }
 
     /// Takes an address off, exactly as it was found.
     pub fn remove(&mut self, found: &Found) -> Result<(), NetlinkError> {
+        self.pace();
         let mut message = AddressMessage::default();
         message.header.family =
             if found.address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
@@ -157,16 +201,36 @@ impl Netlink {
         self.exchange(RouteNetlinkMessage::DelAddress(message), NLM_F_ACK, |_| Ok(())).map(drop)
     }
 
-    /// The type of an interface (ARPHRD of linux/if_arp.h), and whether it is a dummy.
-    pub fn kind(&mut self, ifindex: u32) -> Result<(u16, bool), NetlinkError> {
+    fn pace(&mut self) {
+        let (now, (began, last)) = (Instant::now(), self.burst);
+        self.burst = (if now > last + BURST { now } else { began }, now);
+        if now > self.burst.0 + BURST {
+            std::thread::sleep(BURST_PAUSE);
+            self.burst.0 = Instant::now();
+        }
+    }
+
+    /// Sets the sysctl `promote_secondaries` of an interface.
+    pub fn promote_secondaries(&mut self, ifindex: u32, is_on: bool) -> Result<(), NetlinkError> {
+        let nest = |kind: u16, value: &[u8]| {
+            [&(4 + value.len() as u16).to_ne_bytes(), &kind.to_ne_bytes(), value].concat()
+        };
+        let setting = nest(IFLA_INET_CONF, &nest(PROMOTE_SECONDARIES, &u32::from(is_on).to_ne_bytes()));
+        let mut message = LinkMessage::default();
+        message.header.index = ifindex;
+        let family = DefaultNla::new(IFLA_AF_SPEC, nest(libc::AF_INET as u16, &setting));
+        message.attributes.push(LinkAttribute::Other(family));
+        self.exchange(RouteNetlinkMessage::SetLink(message), NLM_F_ACK, |_| Ok(())).map(drop)
+    }
+
+    /// The type of an interface (ARPHRD of linux/if_arp.h).
+    pub fn kind(&mut self, ifindex: u32) -> Result<u16, NetlinkError> {
         let mut message = LinkMessage::default();
         message.header.index = ifindex;
         let mut kind = None;
         self.exchange(RouteNetlinkMessage::GetLink(message), NLM_F_ACK, |bytes| {
             let Some(&[low, high]) = bytes.get(TYPE_AT) else { return Ok(()) };
-            // Of the many attributes only one is of interest; those that cannot be read name no dummy.
-            let is_dummy = matches!(read(bytes), Ok(RouteNetlinkMessage::NewLink(link)) if is_dummy(&link));
-            kind = Some((u16::from_ne_bytes([low, high]), is_dummy));
+            kind = Some(u16::from_ne_bytes([low, high]));
             Ok(())
         })?;
         kind.ok_or_else(|| NetlinkError::Unanswered(format!("nothing about interface {ifindex}")))
@@ -248,55 +312,28 @@ pub(crate) fn read(bytes: &[u8]) -> Result<RouteNetlinkMessage, NetlinkError> {
     }
 }
 
-fn is_dummy(link: &LinkMessage) -> bool {
-    link.attributes.iter().any(|attribute| match attribute {
-        LinkAttribute::LinkInfo(infos) => infos.contains(&LinkInfo::Kind(InfoKind::Dummy)),
-        _ => false,
-    })
-}
-
 fn requests() -> io::Result<OwnedFd> {
     let socket = route_socket(SocketFlags::CLOEXEC)?;
     set_socket_timeout(&socket, Timeout::Recv, Some(PATIENCE))?;
     Ok(socket)
 }
 
-fn route_socket(flags: SocketFlags) -> io::Result<OwnedFd> {
+pub(super) fn route_socket(flags: SocketFlags) -> io::Result<OwnedFd> {
     // NETLINK_ROUTE is protocol 0.
     Ok(socket_with(rustix::net::AddressFamily::NETLINK, SocketType::RAW, flags, None)?)
-}
-
-/// Notes of the kernel that addresses have changed. What has changed is asked of the interfaces themselves.
-pub struct Notes(AsyncFd<OwnedFd>);
-
-impl Notes {
-    /// Listens.
-    pub fn listen() -> io::Result<Self> {
-        let socket = route_socket(SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
-        bind(&socket, &SocketAddrNetlink::new(0, GROUPS_ADDRESS))?;
-        #[expect(
-            deprecated,
-            reason = "its successor is unsafe; our socket owns one descriptor for its whole life"
-        )]
-        let socket = AsyncFd::new(socket)?;
-        Ok(Self(socket))
-    }
-
-    /// Waits for some, and takes all that are there.
-    pub async fn some(&self) {
-        let Ok(mut ready) = self.0.readable().await else { std::future::pending().await };
-        let mut buffer = [0; 8192];
-        // Notes that were lost (ENOBUFS) are notes, too.
-        while let Ok(_) | Err(Errno::NOBUFS | Errno::INTR) =
-            recv(self.0.get_ref(), &mut buffer, RecvFlags::DONTWAIT)
-        {}
-        ready.clear_ready();
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Found {
+        pub(crate) fn at(address: &str, ifindex: u32, is_marked: bool) -> Self {
+            let network: ipnet::IpNet = address.parse().expect("an address");
+            let (address, prefix_len) = (network.addr(), network.prefix_len());
+            Self { address, prefix_len, ifindex, is_marked, is_secondary: false, names: Vec::new() }
+        }
+    }
 
     impl Netlink {
         /// One whose next request is not answered.
@@ -312,7 +349,7 @@ mod tests {
         let lo = found.iter().find(|found| found.address.is_loopback()).expect("an address of lo");
         assert_eq!((lo.address, lo.prefix_len), (IpAddr::V4(Ipv4Addr::LOCALHOST), 8));
         // ARPHRD_LOOPBACK.
-        assert_eq!(netlink.kind(lo.ifindex).expect("lo"), (772, false));
+        assert_eq!(netlink.kind(lo.ifindex).expect("lo"), 772);
     }
 
     #[test]
@@ -346,15 +383,5 @@ mod tests {
             let answered = answer(&ours, 1, &mut buffer, |_| Ok(()));
             assert!(matches!(answered, Err(NetlinkError::Unanswered(_))), "{answered:?}");
         }
-    }
-
-    #[test]
-    fn a_dummy_is_told_by_its_kind() {
-        let with = |kind| {
-            let mut link = LinkMessage::default();
-            link.attributes = vec![LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind)])];
-            is_dummy(&link)
-        };
-        assert!(with(InfoKind::Dummy) && !with(InfoKind::Veth) && !is_dummy(&LinkMessage::default()));
     }
 }

@@ -1,15 +1,20 @@
 //! One service address: what is wanted of it, what has become of it, and what is to be done next.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 
-use super::netlink::Found;
-use super::wire::Claim;
-
 /// When an address that was taken is announced, after the order to: at once, for those who lost that one, and for those who
 /// were away.
 const ANNOUNCE_MS: [u64; 7] = [0, 2, 10, 50, 200, 1000, 3000];
+/// The first of those that goes with a probe for conflicts: by then the former holder is silent.
+const FIRST_PROBE: usize = 5;
+/// Between two later announcements, at least.
+const REFRESH: Duration = Duration::from_secs(5);
+/// Each address that the node holds stretches that interval to this much, which bounds the rate of broadcasts.
+const REFRESH_EACH: Duration = Duration::from_millis(20);
 /// A stranger is told of so often at the most; another one after [`CONFLICT_GRACE`].
 const CONFLICT_EVERY: Duration = Duration::from_secs(60);
 /// Whoever takes the address off so often within [`FIGHT`] may have it off, if others can serve it.
@@ -32,6 +37,13 @@ pub(super) enum Wish {
     Gone,
 }
 
+/// An announcement that is due.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Announcement {
+    /// A probe goes with it: other users of the address do not answer announcements.
+    pub(super) has_probe: bool,
+}
+
 /// An address and what is done with it.
 pub(super) struct Place {
     pub(super) address: IpNet,
@@ -39,6 +51,8 @@ pub(super) struct Place {
     pub(super) interface: String,
     pub(super) wish: Wish,
     pub(super) held_since: Option<Instant>,
+    /// The interface that this daemon has put it on. It is removed from there even if `ip address replace` has wiped its mark.
+    pub(super) added_on: Option<u32>,
     /// Whether somebody took it off, and it is not back yet.
     pub(super) is_taken_away: bool,
     fight: Fight,
@@ -50,6 +64,8 @@ pub(super) struct Place {
     announced_from: Option<Instant>,
     /// Announcements that are out.
     said: usize,
+    /// When the next one after the first series leaves.
+    refresh_at: Option<Instant>,
     strangers: u32,
     told_conflict: Option<(Instant, [u8; 6])>,
 }
@@ -61,6 +77,7 @@ impl Place {
             interface: interface.to_owned(),
             wish: Wish::Nothing,
             held_since: None,
+            added_on: None,
             is_taken_away: false,
             fight: Fight { since: None, times: 0 },
             try_at: None,
@@ -68,6 +85,7 @@ impl Place {
             told_at: None,
             announced_from: None,
             said: 0,
+            refresh_at: None,
             strangers: 0,
             told_conflict: None,
         }
@@ -98,15 +116,30 @@ impl Place {
 
     /// When the next announcement leaves.
     fn announcement_due(&self) -> Option<Instant> {
-        let ms = ANNOUNCE_MS.get(self.said)?;
-        Some(self.announced_from.filter(|_| self.held_since.is_some())? + Duration::from_millis(*ms))
+        let from = self.announced_from.filter(|_| self.held_since.is_some())?;
+        ANNOUNCE_MS.get(self.said).map(|ms| from + Duration::from_millis(*ms)).or(self.refresh_at)
     }
 
-    /// Whether one is due; it counts as made then.
-    pub(super) fn takes_announcement(&mut self, now: Instant) -> bool {
-        let is_due = self.announcement_due().is_some_and(|at| at <= now);
-        self.said += usize::from(is_due);
-        is_due
+    /// The announcement that is due, if one is; it counts as made then. This is address `number` of `count` on the node.
+    pub(super) fn take_announcement(
+        &mut self,
+        now: Instant,
+        number: usize,
+        count: usize,
+    ) -> Option<Announcement> {
+        self.announcement_due().filter(|at| *at <= now)?;
+        let share = |count: usize| REFRESH_EACH * u32::try_from(count).unwrap_or(u32::MAX);
+        // Addresses that came together take turns from here on.
+        let turn = if self.said < ANNOUNCE_MS.len() { number % count.max(1) } else { 0 };
+        self.refresh_at = Some(now + REFRESH.max(share(count)) + share(turn));
+        let has_probe = self.said >= FIRST_PROBE;
+        self.said = ANNOUNCE_MS.len().min(self.said + 1);
+        Some(Announcement { has_probe })
+    }
+
+    /// The address as this daemon has added it, if it has.
+    pub(super) fn added(&self) -> Option<(IpNet, u32)> {
+        Some((self.address, self.added_on?))
     }
 
     /// The interface that it is held on.
@@ -118,9 +151,9 @@ impl Place {
     }
 
     /// Whether it was held, and is not among these any more.
-    pub(super) fn is_missing(&self, there: &[Found]) -> bool {
+    pub(super) fn is_missing(&self, there: &BTreeSet<(IpAddr, u32)>) -> bool {
         let Some(ifindex) = self.held_on() else { return false };
-        !there.iter().any(|found| found.address == self.address.addr() && found.ifindex == ifindex)
+        !there.contains(&(self.address.addr(), ifindex))
     }
 
     /// Somebody took it off: it is to be put back at once. Or, once there is no end to it, why it is not.
@@ -135,18 +168,11 @@ impl Place {
         Some(format!("{} on {}: something else takes it off again and again", self.address, self.interface))
     }
 
-    /// A stranger who says so twice, or once when nobody else can be meant; `own` is this node's hardware address
-    /// there.
-    pub(super) fn strange(
-        &mut self,
-        Claim { address, mac }: Claim,
-        own: Option<[u8; 6]>,
-        now: Instant,
-    ) -> bool {
+    /// Another host claims the address. Whether to report that: if it does so often, or when it cannot be the former holder.
+    pub(super) fn strange(&mut self, mac: [u8; 6], now: Instant) -> bool {
         let Some(since) = self.held_since else { return false };
-        if address != self.address.addr() || own == Some(mac) {
-            return false;
-        }
+        // A refresh must not become an answer to the claim.
+        self.refresh_at = self.refresh_at.map(|at| at.max(now + REFRESH));
         self.strangers += 1;
         let sure = now > since + CONFLICT_GRACE || self.strangers > 4;
         let told = self
@@ -188,11 +214,29 @@ mod tests {
         let start = Instant::now();
         place.wish(Wish::Held(1));
         place.announce_from(start);
-        assert!(!place.takes_announcement(start), "it is not on its interface yet");
+        assert!(place.take_announcement(start, 0, 1).is_none(), "it is not on its interface yet");
         place.held_since = Some(start);
-        let ms = |ms: &u64| place.takes_announcement(start + Duration::from_millis(*ms));
-        let made: Vec<u64> = (0..6000).filter(ms).collect();
-        assert_eq!(made, [0, 2, 10, 50, 200, 1000, 3000]);
+        let ms = |ms: &u64| place.take_announcement(start + Duration::from_millis(*ms), 0, 1).is_some();
+        let made: Vec<u64> = (0..20_000).filter(ms).collect();
+        assert_eq!(made, [0, 2, 10, 50, 200, 1000, 3000, 8000, 13_000, 18_000]);
+        place.strange([2; 6], start + Duration::from_secs(22));
+        assert_eq!(place.announcement_due(), Some(start + Duration::from_secs(27)), "no answer to a claim");
+    }
+
+    #[test]
+    fn many_addresses_are_refreshed_in_turn() {
+        let start = Instant::now();
+        let refreshes = |number| {
+            let mut place = Place::new("10.78.0.100/24".parse().expect("an address"), "svc0");
+            place.wish(Wish::Held(1));
+            place.announce_from(start);
+            place.held_since = Some(start);
+            let is_made = |ms: &u64| {
+                place.take_announcement(start + Duration::from_millis(*ms), number, 1000).is_some()
+            };
+            (0..60_000).filter(is_made).skip(ANNOUNCE_MS.len()).collect::<Vec<_>>()
+        };
+        assert_eq!([refreshes(0), refreshes(500)], [[23_000, 43_000], [33_000, 53_000]]);
     }
 
     #[test]

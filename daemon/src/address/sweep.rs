@@ -1,12 +1,15 @@
-//! Addresses taken off wherever they are: on any interface, under any name, with any prefix.
+//! Removes the floating IPs that Ringbeat has added, from any interface and with any prefix. The host's own addresses stay.
 //!
 //! What a removal has achieved is not believed but looked at: it is done when a dump of all addresses has none of them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
 use super::netlink::{Found, Netlink, NetlinkError};
+use super::promotion::remove_alone;
+use crate::network::InterfaceTable;
 use crate::sys::socket::interface_name;
 
 /// So often what is still there is taken off.
@@ -16,58 +19,58 @@ const ROUNDS: usize = 3;
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     /// These, wherever they are,
-    pub(super) gone: Vec<IpAddr>,
+    pub(super) gone: BTreeSet<IpAddr>,
     /// but for these on these interfaces.
-    pub(super) kept: Vec<(IpAddr, u32)>,
+    pub(super) kept: BTreeSet<(IpAddr, u32)>,
+    /// This daemon has added these, whatever mark they have now.
+    pub(super) added: BTreeSet<(IpNet, u32)>,
+    /// Knows those that an older release has added.
+    pub(super) interfaces: InterfaceTable,
 }
 
 impl Sweep {
     /// Whether it is to go.
     fn takes(&self, found: &Found) -> bool {
-        self.gone.contains(&found.address) && !self.kept.contains(&(found.address, found.ifindex))
-    }
-
-    /// The kernel deletes the secondary IPv4 addresses of a network with its primary one, which a dump lists first. If the
-    /// node's own address came after the floating IP, it is such a secondary.
-    fn keep_secondaries(&self, there: &[Found]) {
-        let network =
-            |it: &Found| (it.ifindex, IpNet::new(it.address, it.prefix_len).ok().map(|net| net.trunc()));
-        for (at, found) in there.iter().enumerate().filter(|(_, it)| it.address.is_ipv4() && self.takes(it)) {
-            if there[at..].iter().any(|later| network(later) == network(found) && !self.takes(later))
-                && !there[..at].iter().any(|earlier| network(earlier) == network(found))
-            {
-                let path = format!("/proc/sys/net/ipv4/conf/{}/promote_secondaries", name_of(found.ifindex));
-                if let Err(error) = std::fs::write(&path, "1") {
-                    tracing::warn!(path, %error, "other addresses of the network go with the floating IP");
-                }
-            }
-        }
+        let is_added = || {
+            IpNet::new(found.address, found.prefix_len)
+                .is_ok_and(|it| self.added.contains(&(it, found.ifindex)))
+        };
+        self.gone.contains(&found.address)
+            && !self.kept.contains(&(found.address, found.ifindex))
+            && (self.interfaces.is_floating(found) || is_added())
     }
 
     /// Takes off what is to go; an error says what is left, where and why.
     pub(super) fn run(&self, netlink: &mut Netlink) -> Result<(), String> {
-        let unknown = |error: NetlinkError| format!("what is on the interfaces cannot be told ({error})");
-        let mut whys: Vec<(Found, NetlinkError)> = Vec::new();
-        for _ in 0..ROUNDS {
-            let there = netlink.addresses().map_err(unknown)?;
-            self.keep_secondaries(&there);
-            let mut left = there.into_iter().filter(|found| self.takes(found)).peekable();
-            if left.peek().is_none() {
-                return Ok(());
-            }
-            // A secondary address may go with its primary, so that it is not there is no error.
-            whys = left.filter_map(|found| Some((found.clone(), netlink.remove(&found).err()?))).collect();
-        }
-        let there = netlink.addresses().map_err(unknown)?;
-        let left = there.iter().filter(|found| self.takes(found));
-        let left: Vec<String> = left
-            .map(|found| {
-                let why = whys.iter().find(|(other, _)| other == found);
-                let why = why.map_or_else(|| "it came back".to_owned(), |(_, why)| why.to_string());
-                format!("{}/{} on {}: {why}", found.address, found.prefix_len, name_of(found.ifindex))
-            })
-            .collect();
+        let left: Vec<String> = self.remove(netlink)?.into_values().collect();
         if left.is_empty() { Ok(()) } else { Err(left.join("; ")) }
+    }
+
+    /// The same, with where and why for each address that is left. An error: the interfaces cannot be listed.
+    pub(super) fn remove(&self, netlink: &mut Netlink) -> Result<BTreeMap<IpAddr, String>, String> {
+        let list = |netlink: &mut Netlink| {
+            let there = netlink.addresses();
+            let there =
+                there.map_err(|error| format!("what is on the interfaces cannot be told ({error})"))?;
+            Ok::<Vec<Found>, String>(there.into_iter().filter(|found| self.takes(found)).collect())
+        };
+        let mut whys: Vec<(Found, NetlinkError)> = Vec::new();
+        let mut left = list(netlink)?;
+        for _ in 0..ROUNDS {
+            if left.is_empty() {
+                break;
+            }
+            // Secondary addresses first: promoting one costs the kernel a pass over all others.
+            let removed = left.into_iter().rev().map(|found| (remove_alone(netlink, &found), found));
+            whys = removed.filter_map(|(result, found)| Some((found, result.err()?))).collect();
+            left = list(netlink)?;
+        }
+        let describe = |found: &Found| {
+            let why = whys.iter().find(|(other, _)| other == found);
+            let why = why.map_or_else(|| "it came back".to_owned(), |(_, why)| why.to_string());
+            format!("{}/{} on {}: {why}", found.address, found.prefix_len, name_of(found.ifindex))
+        };
+        Ok(left.iter().map(|found| (found.address, describe(found))).collect())
     }
 }
 
@@ -107,34 +110,40 @@ mod tests {
 
     #[test]
     fn it_goes_from_every_interface_with_any_prefix() {
-        let sweep = Sweep { gone: vec![ip("10.78.0.100"), ip("fd78::100")], kept: Vec::new() };
-        let on = |text: &str, prefix_len, ifindex| {
-            found(vec![AddressAttribute::Local(ip(text))], prefix_len, ifindex).expect("an address")
-        };
-        assert!(sweep.takes(&on("10.78.0.100", 24, 3)));
-        assert!(sweep.takes(&on("10.78.0.100", 25, 7)));
-        assert!(sweep.takes(&on("fd78::100", 128, 3)));
+        let sweep = Sweep { gone: [ip("10.78.0.100"), ip("fd78::100")].into(), ..Sweep::default() };
+        assert!(sweep.takes(&Found::at("10.78.0.100/24", 3, true)));
+        assert!(sweep.takes(&Found::at("10.78.0.100/25", 7, true)));
+        assert!(sweep.takes(&Found::at("fd78::100/128", 3, true)));
         for other in ["10.78.0.10", "10.78.0.1", "fd78::1", "::ffff:10.78.0.100", "127.0.0.1"] {
-            assert!(!sweep.takes(&on(other, 24, 3)), "{other}");
+            assert!(!sweep.takes(&Found::at(&format!("{other}/24"), 3, true)), "{other}");
         }
-        assert!(!Sweep::default().takes(&on("10.78.0.100", 24, 3)));
+        assert!(!Sweep::default().takes(&Found::at("10.78.0.100/24", 3, true)));
+    }
+
+    #[test]
+    fn an_address_without_the_mark_goes_only_if_ringbeat_has_added_it() {
+        let mut sweep = Sweep { gone: [ip("10.78.0.100")].into(), ..Sweep::default() };
+        let [here, elsewhere] = [3, 4].map(|ifindex| Found::at("10.78.0.100/24", ifindex, false));
+        assert!(!sweep.takes(&here));
+        sweep.added.insert(("10.78.0.100/24".parse().expect("an address"), 3));
+        assert!(sweep.takes(&here) && !sweep.takes(&elsewhere));
+        sweep.interfaces.adopt_unmarked([ip("10.78.0.100")].into());
+        assert!(sweep.takes(&elsewhere));
     }
 
     #[test]
     fn what_is_held_stays_on_its_interface_only() {
         let held = ip("10.78.0.100");
-        let sweep = Sweep { gone: vec![held, ip("10.78.0.101")], kept: vec![(held, 3)] };
-        let on = |address, ifindex| {
-            found(vec![AddressAttribute::Local(address)], 24, ifindex).expect("an address")
-        };
-        assert!(!sweep.takes(&on(held, 3)));
-        assert!(sweep.takes(&on(held, 4)));
-        assert!(sweep.takes(&on(ip("10.78.0.101"), 3)));
+        let sweep =
+            Sweep { gone: [held, ip("10.78.0.101")].into(), kept: [(held, 3)].into(), ..Sweep::default() };
+        assert!(!sweep.takes(&Found::at("10.78.0.100/24", 3, true)));
+        assert!(sweep.takes(&Found::at("10.78.0.100/24", 4, true)));
+        assert!(sweep.takes(&Found::at("10.78.0.101/24", 3, true)));
     }
 
     #[test]
     fn what_cannot_be_looked_at_is_not_off() {
-        let sweep = Sweep { gone: vec![ip("192.0.2.77")], kept: Vec::new() };
+        let sweep = Sweep { gone: [ip("192.0.2.77")].into(), ..Sweep::default() };
         let mut netlink = Netlink::deaf();
         let why = sweep.run(&mut netlink).expect_err("nobody has answered");
         assert!(why.contains("cannot be told"), "{why}");

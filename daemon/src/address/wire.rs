@@ -44,6 +44,31 @@ pub fn announcements(address: IpAddr, mac: [u8; 6]) -> Vec<Vec<u8>> {
     }
 }
 
+/// A frame that the user of an address answers, and that changes no neighbour cache: an ARP probe (RFC 5227, section 2.1.1),
+/// or a neighbour solicitation from the unspecified address (RFC 4862, section 5.4.2).
+pub fn probe(address: IpAddr, mac: [u8; 6]) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => {
+            let mut frame = arp(REQUEST, address, mac);
+            frame[28..32].fill(0);
+            frame
+        }
+        IpAddr::V6(address) => {
+            let [.., a, b, c] = address.octets();
+            let group = Ipv6Addr::from([0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c]);
+            let mut icmp = vec![SOLICITATION, 0, 0, 0, 0, 0, 0, 0];
+            icmp.extend(address.octets());
+            let header = ethernet([0x33, 0x33, 0xff, a, b, c], mac, IPV6);
+            with_icmp(header, Ipv6Addr::UNSPECIFIED, group, icmp)
+        }
+    }
+}
+
+/// A MAC address as `ip link` writes it.
+pub fn mac_text(mac: [u8; 6]) -> String {
+    mac.map(|byte| format!("{byte:02x}")).join(":")
+}
+
 fn arp(operation: u16, address: Ipv4Addr, mac: [u8; 6]) -> Vec<u8> {
     let mut frame = ethernet(EVERYBODY, mac, ARP);
     // Ethernet, IPv4, and the lengths of their addresses.
@@ -62,12 +87,15 @@ fn advertisement(address: Ipv6Addr, mac: [u8; 6]) -> Vec<u8> {
     icmp.extend(address.octets());
     icmp.extend([TARGET_LINK_LAYER, 1]);
     icmp.extend(mac);
-    let sum = checksum(address, ALL_NODES, &icmp);
+    with_icmp(ethernet(ALL_NODES_MAC, mac, IPV6), address, ALL_NODES, icmp)
+}
+
+fn with_icmp(mut frame: Vec<u8>, from: Ipv6Addr, to: Ipv6Addr, mut icmp: Vec<u8>) -> Vec<u8> {
+    let sum = checksum(from, to, &icmp);
     icmp[2..4].copy_from_slice(&sum.to_be_bytes());
-    let mut frame = ethernet(ALL_NODES_MAC, mac, IPV6);
     frame.extend([0x60, 0, 0, 0, 0, icmp.len() as u8, ICMPV6, 255]);
-    frame.extend(address.octets());
-    frame.extend(ALL_NODES.octets());
+    frame.extend(from.octets());
+    frame.extend(to.octets());
     frame.extend(icmp);
     frame
 }

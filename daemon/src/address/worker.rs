@@ -1,6 +1,7 @@
 //! The thread's own loop: orders, what is due, and what the kernel and the neighbours say of the addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
@@ -11,11 +12,15 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::ear::Ear;
 use super::lines::Lines;
-use super::netlink::{Netlink, NetlinkError, Notes};
+use super::netlink::{Found, GROUPS_ADDRESS, Netlink, NetlinkError};
+use super::notes::{LinkChanges, Notes};
 use super::place::{Place, Wish};
+use super::promotion::{ahead_of_host, remove_alone};
 use super::sweep::Sweep;
 use super::wire::Claim;
 use super::{Done, Order};
+use crate::carrier::{GROUP_LINK, LOOPBACK};
+use crate::network::InterfaceTable;
 use crate::sys::clock::boot_ns;
 use crate::sys::socket::interface_index;
 
@@ -48,21 +53,32 @@ pub(super) struct Worker<'teller> {
     /// By the numbers that the main loop knows them by.
     places: BTreeMap<usize, Place>,
     lines: Lines,
+    interfaces: InterfaceTable,
+    /// A dump of all addresses, made at most once each time that the thread wakes: many may be taken over at once.
+    dump: Option<Vec<Found>>,
     teller: &'teller Teller,
     /// Looks in a row that have shown nothing.
     blind: u32,
 }
 
 impl<'teller> Worker<'teller> {
-    pub(super) fn new(places: BTreeMap<usize, Place>, teller: &'teller Teller) -> Self {
-        Self { places, lines: Lines::default(), teller, blind: 0 }
+    pub(super) fn new(
+        places: BTreeMap<usize, Place>,
+        interfaces: InterfaceTable,
+        teller: &'teller Teller,
+    ) -> Self {
+        Self { places, lines: Lines::default(), interfaces, dump: None, teller, blind: 0 }
     }
 
     /// Runs until nobody orders any more. An error is that there is no netlink to begin with.
     pub(super) async fn run(mut self, mut orders: UnboundedReceiver<Order>) -> Result<(), NetlinkError> {
         let mut netlink = Netlink::open()?;
-        let notes = Notes::listen()
+        let notes = Notes::listen(GROUPS_ADDRESS)
             .inspect_err(|error| tracing::warn!(%error, "addresses are looked at once a second only"))
+            .ok();
+        // A socket of its own, so that a flood of addresses does not displace these.
+        let links = Notes::listen(GROUP_LINK)
+            .inspect_err(|error| tracing::warn!(%error, "changes of interfaces cause no announcement"))
             .ok();
         let mut looked = Instant::now();
         let mut look_at = looked + LOOK;
@@ -71,22 +87,15 @@ impl<'teller> Worker<'teller> {
             let due = self.places.values().filter_map(Place::due);
             let due = due.chain(holds.then_some(look_at)).min();
             let ears = self.ears();
+            self.dump = None;
             tokio::select! {
                 order = orders.recv() => match order {
-                    Some(order) => {
-                        self.carry_out(order, &mut netlink);
-                        // Where many come over together, the first is not to wait for the last.
-                        while let Ok(order) = {
-                            self.work(&mut netlink);
-                            orders.try_recv()
-                        } {
-                            self.carry_out(order, &mut netlink);
-                        }
-                    }
+                    Some(order) => self.carry_out_all(order, &mut orders, &mut netlink),
                     None => return Ok(()),
                 },
                 () = until(due) => {}
-                () = some(notes.as_ref()) => look_at = look_at.min(looked + LOOK_LEAST),
+                _ = some(notes.as_ref()) => look_at = look_at.min(looked + LOOK_LEAST),
+                changes = some(links.as_ref()) => self.announce_on(&changes),
                 claim = hear(&ears) => self.take(claim),
             }
             let now = Instant::now();
@@ -96,6 +105,36 @@ impl<'teller> Worker<'teller> {
             }
             self.work(&mut netlink);
         }
+    }
+
+    /// Where many come over together, the first is not to wait for the last. Releases in a row share one sweep.
+    fn carry_out_all(&mut self, first: Order, orders: &mut UnboundedReceiver<Order>, netlink: &mut Netlink) {
+        let (mut next, mut is_releasing) = (Some(first), false);
+        while let Some(order) = next {
+            let was_releasing = std::mem::replace(&mut is_releasing, matches!(order, Order::Release(_)));
+            if was_releasing && !is_releasing {
+                self.work(netlink);
+            }
+            let is_urgent = matches!(order, Order::Hold { .. });
+            self.carry_out(order, netlink);
+            if is_urgent {
+                self.work(netlink);
+            }
+            next = orders.try_recv().ok();
+        }
+    }
+
+    fn sweep(&self, gone: BTreeSet<IpAddr>) -> Sweep {
+        let added = self.places.values().filter(|place| gone.contains(&place.address.addr()));
+        let added = added.filter_map(Place::added).collect();
+        Sweep { gone, kept: BTreeSet::new(), added, interfaces: self.interfaces.clone() }
+    }
+
+    /// A new MAC address, a bond's failover or a carrier that is back may leave neighbours and switches with stale entries.
+    fn announce_on(&mut self, changes: &LinkChanges) {
+        let now = Instant::now();
+        let held = self.places.values_mut().filter(|place| place.held_on().is_some_and(|it| changes.has(it)));
+        held.for_each(|place| place.announce_from(now));
     }
 
     fn carry_out(&mut self, order: Order, netlink: &mut Netlink) {
@@ -112,10 +151,14 @@ impl<'teller> Worker<'teller> {
             }
             Order::Release(index) => self.wish(index, Wish::Gone),
             Order::Announce(index) => self.announce(index),
+            Order::AnnounceAll => {
+                let now = Instant::now();
+                self.places.values_mut().for_each(|place| place.announce_from(now));
+            }
             Order::Clear(extra) => {
                 self.places.values_mut().for_each(|place| place.wish(Wish::Nothing));
                 let own = self.places.values().map(|place| place.address.addr());
-                let sweep = Sweep { gone: own.chain(extra).collect(), kept: Vec::new() };
+                let sweep = self.sweep(own.chain(extra).collect());
                 self.teller.tell(Done::Cleared(sweep.run(netlink)));
             }
             Order::ClearStrays { extra, held } => {
@@ -123,7 +166,8 @@ impl<'teller> Worker<'teller> {
                 let here = self.places.values().filter_map(|place| {
                     Some((place.address.addr(), interface_index(&place.interface).ok()?))
                 });
-                let sweep = Sweep { gone: own.chain(extra).collect(), kept: here.chain(held).collect() };
+                let sweep =
+                    Sweep { kept: here.chain(held).collect(), ..self.sweep(own.chain(extra).collect()) };
                 self.teller.tell(Done::Cleared(sweep.run(netlink)));
             }
         }
@@ -156,60 +200,79 @@ impl<'teller> Worker<'teller> {
         let is_due =
             |(index, place): (&usize, &Place)| place.due().is_some_and(|at| at <= now).then_some(*index);
         let due: Vec<usize> = self.places.iter().filter_map(is_due).collect();
-        for index in due {
+        let (going, staying): (Vec<usize>, Vec<usize>) =
+            due.into_iter().partition(|index| self.places[index].wish == Wish::Gone);
+        self.release(&going, netlink);
+        for index in staying {
             self.work_on(index, netlink);
+        }
+    }
+
+    /// Takes addresses off, wherever they are; tells of each that it is nowhere, or what is left.
+    fn release(&mut self, going: &[usize], netlink: &mut Netlink) {
+        if going.is_empty() {
+            return;
+        }
+        let left =
+            self.sweep(going.iter().map(|index| self.places[index].address.addr()).collect()).remove(netlink);
+        for &index in going {
+            let Some(place) = self.places.get_mut(&index) else { continue };
+            match left.as_ref().map_or_else(Some, |left| left.get(&place.address.addr())) {
+                Some(why) => retry(place, Done::Stuck { index, why: why.clone() }, self.teller),
+                None => {
+                    place.wish(Wish::Nothing);
+                    place.added_on = None;
+                    self.teller.tell(Done::Released { index, stamp_ns: boot_ns() });
+                }
+            }
         }
     }
 
     fn work_on(&mut self, index: usize, netlink: &mut Netlink) {
         let Some(place) = self.places.get_mut(&index) else { return };
-        if place.try_at.is_some_and(|at| at <= Instant::now()) {
-            place.try_at = None;
-            let done = match place.wish {
-                Wish::Nothing => return,
-                Wish::Held(ifindex) => hold(place, index, ifindex, netlink),
-                Wish::Gone => release(place, index, netlink),
-            };
-            match done {
-                Ok(done) => {
+        if place.try_at.take_if(|at| *at <= Instant::now()).is_some()
+            && let Wish::Held(ifindex) = place.wish
+        {
+            match add(place, ifindex, (&self.interfaces, &mut self.dump), netlink) {
+                Ok(()) => {
+                    (place.held_since, place.added_on) = (Some(Instant::now()), Some(ifindex));
+                    let was_taken_away = std::mem::take(&mut place.is_taken_away);
+                    let done = Done::Held { index, stamp_ns: boot_ns(), was_taken_away };
                     place.why.clear();
                     // First of all: others wait for it.
                     self.announce_if_due(index);
                     self.listen(index);
                     self.teller.tell(done);
                 }
-                Err(failed) => {
-                    let now = Instant::now();
-                    place.try_at = Some(now + AGAIN);
-                    let (Done::Failed { why, .. } | Done::Stuck { why, .. }) = &failed else { return };
-                    let again = matches!(failed, Done::Failed { .. })
-                        && place.told_at.is_none_or(|at| now >= at + TELL_AGAIN);
-                    if place.why != *why || again {
-                        place.why.clone_from(why);
-                        place.told_at = Some(now);
-                        self.teller.tell(failed);
-                    }
+                Err(why) => {
+                    let why = format!("{} on {}: {why}", place.address, place.interface);
+                    retry(place, Done::Failed { index, why }, self.teller);
                 }
             }
         }
         self.announce_if_due(index);
     }
 
-    /// Makes the announcement that is due, if one is.
+    /// Makes the announcement that is due, if one is. The loopback interface has no neighbours.
     fn announce_if_due(&mut self, index: usize) {
+        let count = self.places.len();
         let Some(place) = self.places.get_mut(&index) else { return };
-        if place.takes_announcement(Instant::now())
-            && let Some(ifindex) = place.held_on()
-            && let Err(error) = self.lines.announce(place.address.addr(), ifindex)
-        {
-            tracing::debug!(address = %place.address, %error, "an announcement could not leave");
+        let Some(announcement) = place.take_announcement(Instant::now(), index, count) else { return };
+        let Some(ifindex) = place.held_on().filter(|ifindex| *ifindex != LOOPBACK) else { return };
+        let address = place.address.addr();
+        let mut sent = self.lines.announce(address, ifindex);
+        if announcement.has_probe {
+            sent = sent.and(self.lines.probe(address, ifindex));
+        }
+        if let Err(error) = sent {
+            tracing::debug!(%address, %error, "an announcement could not leave");
         }
     }
 
     /// Hears strangers who claim the address, from now on.
     fn listen(&mut self, index: usize) {
         let Some(place) = self.places.get(&index) else { return };
-        let Some(ifindex) = place.held_on() else { return };
+        let Some(ifindex) = place.held_on().filter(|ifindex| *ifindex != LOOPBACK) else { return };
         let address = place.address.addr();
         let is_beside = |(other, place): (&usize, &Place)| {
             *other != index
@@ -228,10 +291,6 @@ impl<'teller> Worker<'teller> {
         if self.places.values().all(|place| place.held_since.is_none()) {
             return;
         }
-        for ifindex in self.lines.take_mac_changes() {
-            let held = self.places.values_mut().filter(|place| place.held_on() == Some(ifindex));
-            held.for_each(|place| place.announce_from(now));
-        }
         let there = match netlink.addresses() {
             Ok(there) => there,
             Err(error) => {
@@ -249,6 +308,8 @@ impl<'teller> Worker<'teller> {
             }
         };
         self.blind = 0;
+        self.yield_to_host(&there, netlink);
+        let there = there.iter().map(|found| (found.address, found.ifindex)).collect();
         for (index, place) in &mut self.places {
             if place.is_missing(&there)
                 && let Some(why) = place.taken_away(now)
@@ -258,34 +319,70 @@ impl<'teller> Worker<'teller> {
         }
     }
 
-    fn take(&mut self, claim: Claim) {
+    /// Makes the host's own address the primary one of its subnet again. Should adding fail, the next check finds the address missing.
+    fn yield_to_host(&self, there: &[Found], netlink: &mut Netlink) {
+        let held = self
+            .places
+            .values()
+            .filter_map(|it| Some((it.address.addr(), it.address.prefix_len(), it.held_on()?)));
+        let held: BTreeSet<_> = held.collect();
+        for found in ahead_of_host(there, |it| held.contains(&(it.address, it.prefix_len, it.ifindex))) {
+            let moved = remove_alone(netlink, found)
+                .and_then(|()| netlink.add(found.address, found.prefix_len, found.ifindex, false));
+            if let Err(error) = moved {
+                tracing::debug!(address = %found.address, %error, "a floating IP stays ahead of the host's address");
+            }
+        }
+    }
+
+    fn take(&mut self, Claim { address, mac }: Claim) {
         let now = Instant::now();
-        for (index, place) in &mut self.places {
-            let own = place.held_on().and_then(|ifindex| self.lines.mac(ifindex));
-            if place.strange(claim, own, now) {
-                self.teller.tell(Done::Conflict { index: *index, mac: claim.mac });
+        for (index, place) in self.places.iter_mut().filter(|(_, place)| place.address.addr() == address) {
+            // Linux answers ARP for an address on each of its interfaces in that network.
+            let is_own = place.held_on().and_then(|ifindex| self.lines.mac(ifindex)) == Some(mac)
+                || self.interfaces.has_mac(mac);
+            if !is_own && place.strange(mac, now) {
+                self.teller.tell(Done::Conflict { index: *index, mac });
             }
         }
     }
 }
 
-/// Puts the address on its interface; tells that, or why not.
-fn hold(place: &mut Place, index: usize, ifindex: u32, netlink: &mut Netlink) -> Result<Done, Done> {
-    netlink.add(place.address.addr(), place.address.prefix_len(), ifindex).map_err(|error| {
-        let why = format!("{} on {}: {error}", place.address, place.interface);
-        Done::Failed { index, why }
-    })?;
-    place.held_since = Some(Instant::now());
-    let was_taken_away = std::mem::take(&mut place.is_taken_away);
-    Ok(Done::Held { index, stamp_ns: boot_ns(), was_taken_away })
+/// Puts the address on its interface, unless the host has it there already.
+fn add(
+    place: &Place,
+    ifindex: u32,
+    (interfaces, dump): (&InterfaceTable, &mut Option<Vec<Found>>),
+    netlink: &mut Netlink,
+) -> Result<(), String> {
+    let (address, prefix_len) = (place.address.addr(), place.address.prefix_len());
+    match netlink.add(address, prefix_len, ifindex, place.added_on == Some(ifindex)) {
+        Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(libc::EEXIST) => {}
+        added => return added.map_err(|error| error.to_string()),
+    }
+    let is_ours = |there: &Vec<Found>| {
+        there.iter().any(|it| (it.address, it.ifindex) == (address, ifindex) && interfaces.is_floating(it))
+    };
+    if !dump.as_ref().is_some_and(is_ours)
+        && !is_ours(dump.insert(netlink.addresses().map_err(|error| error.to_string())?))
+    {
+        return Err("it is there already, and Ringbeat has not added it".to_owned());
+    }
+    netlink.add(address, prefix_len, ifindex, true).map_err(|error| error.to_string())
 }
 
-/// Takes the address off, wherever it is; tells that it is nowhere, or what is left.
-fn release(place: &mut Place, index: usize, netlink: &mut Netlink) -> Result<Done, Done> {
-    let sweep = Sweep { gone: vec![place.address.addr()], kept: Vec::new() };
-    sweep.run(netlink).map_err(|why| Done::Stuck { index, why })?;
-    place.wish(Wish::Nothing);
-    Ok(Done::Released { index, stamp_ns: boot_ns() })
+/// Has a wish tried again, and tells why if that is news.
+fn retry(place: &mut Place, failed: Done, teller: &Teller) {
+    let now = Instant::now();
+    place.try_at = Some(now + AGAIN);
+    let (Done::Failed { why, .. } | Done::Stuck { why, .. }) = &failed else { return };
+    let again =
+        matches!(failed, Done::Failed { .. }) && place.told_at.is_none_or(|at| now >= at + TELL_AGAIN);
+    if place.why != *why || again {
+        place.why.clone_from(why);
+        place.told_at = Some(now);
+        teller.tell(failed);
+    }
 }
 
 /// Sleeps until then; for ever if there is nothing to do.
@@ -297,7 +394,7 @@ async fn until(at: Option<Instant>) {
 }
 
 /// Waits for notes, if they are heard at all.
-async fn some(notes: Option<&Notes>) {
+async fn some(notes: Option<&Notes>) -> LinkChanges {
     match notes {
         Some(notes) => notes.some().await,
         None => std::future::pending().await,

@@ -176,7 +176,7 @@ impl Worker {
     }
 
     pub(super) fn finish(&mut self, outcome: Outcome) {
-        let Outcome { id, code, reason, .. } = outcome;
+        let Outcome { id, code, reason, started_ns, .. } = outcome;
         let Some(Running { act, .. }) = self.acts.get(&id) else { return };
         if code == Code::Cancelled && brings_up(act.task) {
             // Nobody calls these off: its leave has run out.
@@ -184,6 +184,8 @@ impl Worker {
         }
         let is_script = matches!(act.resource.kind, Some(Kind::Ocf | Kind::Lsb));
         let ended = match code {
+            // No agent has run, so there is nothing to stop.
+            _ if act.task == Task::Start && started_ns == 0 => Ended::Unable,
             // Without the right to go on, half of it may have been done.
             Code::Permission if act.task != Task::Probe => Ended::Failed,
             // A script may miss a program half-way, so it is asked to stop.

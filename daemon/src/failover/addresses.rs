@@ -136,18 +136,17 @@ impl Addresses {
     }
 }
 
-/// What is missing on this node is no failure: it goes to another one.
+/// A start that was refused before it began needs no stop, and the address goes to another node.
 const fn ended_by(error: &ServiceError) -> Ended {
     match error {
         ServiceError::Unsuited { .. }
         | ServiceError::Ungated(_)
         | ServiceError::Interface { .. }
-        | ServiceError::Down { .. } => Ended::Unable,
-        ServiceError::Elsewhere { .. }
-        | ServiceError::Failed(_)
-        | ServiceError::Superseded
-        | ServiceError::Full
-        | ServiceError::Busy => Ended::Failed,
+        | ServiceError::Down { .. }
+        | ServiceError::Conflict(_)
+        | ServiceError::Elsewhere { .. }
+        | ServiceError::Full => Ended::Unable,
+        ServiceError::Failed(_) | ServiceError::Superseded | ServiceError::Busy => Ended::Failed,
     }
 }
 

@@ -16,8 +16,10 @@ use ringbeat_core::policy::desired::{Desired, Fence, FenceDevice, Kind, Resource
 use rustix::net::{AddressFamily, SocketType, netdevice::name_to_index, socket};
 
 use super::Host;
+use super::addresses::place_of;
 use super::descriptions::{Descriptions, Silence};
 use super::orders::agent_of;
+use crate::carrier::check_prefix;
 use crate::plane::features::Feature;
 
 /// Orders that ask for units have numbers from here on, above those of descriptions.
@@ -195,6 +197,14 @@ fn file(resource: &Resource, host: &Host) -> Option<Finding> {
     let parameter = |name: &str| resource.parameters.get(name);
     match resource.kind? {
         Kind::Address => {
+            let (address, named) = place_of(resource).ok()?;
+            if let Err(why) = host.interfaces.check_free(address.addr()) {
+                let hint = "choose another address, or remove it from the node's network configuration";
+                return Some(error(&resource.name, why, hint));
+            }
+            if let Err(why) = check_prefix(address, &named) {
+                return Some(error(&resource.name, why, "correct its prefix"));
+            }
             let Some(interface) = parameter("interface").and_then(|it| it.text()).filter(|it| !it.is_empty())
             else {
                 let why = host.interfaces.choose(None, resource.address()?).err()?;
@@ -273,7 +283,7 @@ mod tests {
     fn files_and_interfaces_are_looked_for() {
         let wanted = wanted(
             r#"resource = [
-                { name = "ip", kind = "address", parameters = { address = "10.0.0.1/24", interface = "lo" } },
+                { name = "ip", kind = "address", parameters = { address = "192.0.2.1/32", interface = "lo" } },
                 { name = "far", kind = "address", parameters = { address = "10.0.0.2/24", interface = "moon0" } },
                 { name = "web", kind = "service", parameters = { command = ["/bin/sh", "-c", "sleep 1"] } },
                 { name = "shy", kind = "service", parameters = { command = "/no/such/program" } },

@@ -1,7 +1,8 @@
 //! A snapshot of this machine's interfaces and addresses, and the searches in it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
@@ -9,7 +10,7 @@ use rtnetlink::packet_core::{NLM_F_DUMP, NlasIterator};
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::link::LinkMessage;
 
-use crate::address::netlink::{Netlink, NetlinkError};
+use crate::address::netlink::{Found, Netlink, NetlinkError};
 
 /// The netlink header and `struct ifinfomsg`, and where that has the type and the index.
 const HEADER_BYTES: usize = 16 + 16;
@@ -18,6 +19,7 @@ const INDEX_AT: usize = 20;
 /// Attempts to list the interfaces; a change during one spoils it.
 const READ_TRIES: usize = 20;
 /// Attributes of linux/if_link.h.
+const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
 const IFLA_MASTER: u16 = 10;
@@ -30,6 +32,7 @@ pub(super) struct Interface {
     pub(super) ifindex: u32,
     pub(super) name: String,
     pub(super) mtu: u32,
+    pub(super) mac: Option<[u8; 6]>,
     /// The bond or bridge that it is a member of.
     pub(super) master: Option<u32>,
     pub(super) is_ethernet: bool,
@@ -43,6 +46,8 @@ pub struct Interfaces {
     pub(super) all: Vec<Interface>,
     /// Each address with its prefix, and the index of its interface.
     pub(super) addresses: Vec<(IpNet, u32)>,
+    /// Those without Ringbeat's mark.
+    pub(super) unmarked: BTreeMap<IpAddr, u32>,
 }
 
 impl Interfaces {
@@ -60,10 +65,11 @@ impl Interfaces {
         if !is_whole {
             return Err(NetlinkError::Unanswered("interfaces changed while they were listed".to_owned()));
         }
-        let addresses = netlink.addresses()?.into_iter();
+        let found = netlink.addresses()?;
+        let unmarked = found.iter().filter(|it| !it.is_marked).map(|it| (it.address, it.ifindex)).collect();
         let addresses =
-            addresses.filter_map(|it| Some((IpNet::new(it.address, it.prefix_len).ok()?, it.ifindex)));
-        Ok(Self { all, addresses: addresses.collect() })
+            found.iter().filter_map(|it| Some((IpNet::new(it.address, it.prefix_len).ok()?, it.ifindex)));
+        Ok(Self { all, addresses: addresses.collect(), unmarked })
     }
 
     pub(super) fn by_index(&self, ifindex: u32) -> Option<&Interface> {
@@ -110,6 +116,7 @@ fn parse(message: &[u8]) -> Option<Interface> {
     for attribute in NlasIterator::new(message.get(HEADER_BYTES..)?).map_while(Result::ok) {
         match attribute.kind() {
             IFLA_IFNAME => interface.name = text(attribute.value()),
+            IFLA_ADDRESS => interface.mac = attribute.value().try_into().ok(),
             IFLA_MTU => interface.mtu = number(attribute.value())?,
             IFLA_MASTER => interface.master = number(attribute.value()),
             IFLA_LINKINFO => {
@@ -123,11 +130,54 @@ fn parse(message: &[u8]) -> Option<Interface> {
     Some(interface)
 }
 
+/// The interface that a link notification is about, and the bond or bridge that it is a member of.
+pub(crate) fn changed_interfaces(message: &[u8]) -> impl Iterator<Item = u32> {
+    parse(message).into_iter().flat_map(|interface| interface.master.into_iter().chain([interface.ifindex]))
+}
+
 /// The newest snapshot, for any thread.
 #[derive(Clone, Debug, Default)]
-pub struct InterfaceTable(pub(super) Arc<ArcSwap<Interfaces>>);
+pub struct InterfaceTable(pub(super) Arc<ArcSwap<Interfaces>>, Arc<OnceLock<BTreeSet<IpAddr>>>);
 
 impl InterfaceTable {
+    pub(super) fn new(interfaces: Interfaces) -> Self {
+        Self(Arc::new(ArcSwap::from_pointee(interfaces)), Arc::default())
+    }
+
+    /// Names the floating IPs that release 0.1 has left without a mark. Before Linux 6.4 an IPv4 address cannot get one later.
+    pub fn adopt_unmarked(&self, addresses: BTreeSet<IpAddr>) {
+        let _ = self.1.set(addresses);
+    }
+
+    fn is_adopted(&self, address: IpAddr) -> bool {
+        self.1.get().is_some_and(|adopted| adopted.contains(&address))
+    }
+
+    /// Whether Ringbeat has added an address.
+    pub fn is_floating(&self, found: &Found) -> bool {
+        found.is_marked || self.is_adopted(found.address)
+    }
+
+    /// Refuses a floating IP that is one of the host's own addresses.
+    ///
+    /// # Errors
+    /// An interface has it, and Ringbeat has not added it.
+    pub fn check_free(&self, address: IpAddr) -> Result<(), String> {
+        let interfaces = self.0.load();
+        let ifindex = interfaces.unmarked.get(&address).filter(|_| !self.is_adopted(address));
+        match ifindex.and_then(|ifindex| interfaces.by_index(*ifindex)) {
+            Some(Interface { name, .. }) => {
+                Err(format!("address conflict: {address} is this node's own address on {name}"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Whether an interface of this host has this MAC address.
+    pub fn has_mac(&self, mac: [u8; 6]) -> bool {
+        self.0.load().all.iter().any(|interface| interface.mac == Some(mac))
+    }
+
     /// The interface of a floating IP: the configured one, or else the one in its network.
     ///
     /// # Errors
@@ -161,6 +211,7 @@ mod tests {
         let interfaces = Interfaces {
             all: vec![interface(2, "wide"), interface(3, "narrow"), dummy],
             addresses: addresses.map(|(net, ifindex)| (net.parse().expect("a network"), ifindex)).to_vec(),
+            ..Interfaces::default()
         };
         assert_eq!(interfaces.for_address([10, 1, 2, 9].into()), Ok("narrow"));
         assert_eq!(interfaces.for_address([10, 2, 0, 9].into()), Ok("wide"));

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 
+pub(crate) use self::interfaces::changed_interfaces;
 pub use self::interfaces::{InterfaceTable, Interfaces};
 use self::selfcheck::Symptom;
 pub use self::watcher::NetworkWatcher;

@@ -59,7 +59,7 @@ impl NetworkWatcher {
         // Before the first snapshot, so that no later change is missed.
         let notes = Carrier::listen_to(GROUP_LINK | GROUPS_ADDRESS | GROUP_TC).ok();
         let interfaces = Interfaces::read().map_err(|error| failed(&error))?;
-        let interfaces = InterfaceTable(Arc::new(ArcSwap::from_pointee(interfaces)));
+        let interfaces = InterfaceTable::new(interfaces);
         let nudge =
             eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(|error| failed(&error))?;
         let mut watcher = Self {

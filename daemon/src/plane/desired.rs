@@ -4,47 +4,69 @@
 //! An address is here before it is on any interface, and for as long as it may be on one. Deliberately not there: who
 //! runs what, and the addresses of the configuration file, which have gates of their own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use aya::maps::{HashMap, MapData, MapError};
-use ringbeat_common::limits::SERVICE_GATE;
+use ringbeat_common::limits::{DESIRED_FIRST_MAX, SERVICE_GATE};
 use ringbeat_common::maps::{AddressKey, Desired};
 
 use super::gates::key_of;
-use super::pins::address_of;
+use super::pins::{Pins, address_of};
 
-/// The map, and what is in it.
+type KernelMap = HashMap<MapData, AddressKey, u64>;
+
+/// `DESIRED` and `DESIRED_MORE`, and what is in them.
 pub struct DesiredAddresses {
-    map: HashMap<MapData, AddressKey, u64>,
+    first: KernelMap,
+    more: KernelMap,
     there: BTreeMap<AddressKey, Desired>,
+    /// Those of them that are in `more`.
+    in_more: BTreeSet<AddressKey>,
+    pins: Option<Pins>,
 }
 
 impl DesiredAddresses {
     /// With what a former daemon has left.
-    pub(super) fn new(map: HashMap<MapData, AddressKey, u64>) -> Result<Self, MapError> {
-        let there = map.iter().map(|entry| entry.map(|(key, value)| (key, Desired(value))));
+    pub(super) fn new(first: KernelMap, more: KernelMap, pins: Option<&Pins>) -> Result<Self, MapError> {
+        let there =
+            first.iter().chain(more.iter()).map(|entry| entry.map(|(key, value)| (key, Desired(value))));
         let there = there.collect::<Result<_, _>>()?;
-        Ok(Self { map, there })
+        let in_more: BTreeSet<_> = more.keys().collect::<Result<_, _>>()?;
+        pins.into_iter().filter(|_| in_more.is_empty()).for_each(Pins::remove_guard);
+        Ok(Self { first, more, there, in_more, pins: pins.cloned() })
     }
 
     /// Points an address at a gate. Its last octet has been named.
     pub(super) fn point(&mut self, address: IpAddr, desired: Desired) -> Result<(), MapError> {
         let key = key_of(address);
-        if self.there.get(&key) != Some(&desired) {
-            self.map.insert(key, desired.0, 0)?;
-            self.there.insert(key, desired);
+        let is_in_more = match self.there.get(&key) {
+            Some(there) if *there == desired => return Ok(()),
+            Some(_) => self.in_more.contains(&key),
+            None => self.there.len() - self.in_more.len() >= DESIRED_FIRST_MAX,
+        };
+        if is_in_more {
+            self.pins.iter().filter(|_| self.in_more.is_empty()).try_for_each(Pins::add_guard)?;
+            self.more.insert(key, desired.0, 0)?;
+            self.in_more.insert(key);
+        } else {
+            self.first.insert(key, desired.0, 0)?;
         }
+        self.there.insert(key, desired);
         Ok(())
     }
 
     /// Forgets an address that is on no interface any more.
     pub(super) fn forget(&mut self, address: IpAddr) -> Result<(), MapError> {
         let key = key_of(address);
-        if self.there.contains_key(&key) {
-            self.map.remove(&key)?;
-            self.there.remove(&key);
+        if self.in_more.contains(&key) {
+            self.more.remove(&key)?;
+            self.in_more.remove(&key);
+            self.pins.iter().filter(|_| self.in_more.is_empty()).for_each(Pins::remove_guard);
+        } else if self.there.contains_key(&key) {
+            self.first.remove(&key)?;
         }
+        self.there.remove(&key);
         Ok(())
     }
 

@@ -21,7 +21,8 @@ use super::features::{Feature, KernelSupport};
 use super::lease::{LeaseCells, LeaseMemory};
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, Loaded, chain};
 use super::logs::GateLogs;
-use super::pins::{GATE_CGROUP, Pins};
+use super::pins::{GATE_CGROUP, MARKED, Pins};
+use crate::carrier::LOOPBACK;
 use crate::sys::bpf::Hook;
 use crate::sys::clock::boot_ns;
 use crate::sys::mapped::Mapped;
@@ -43,8 +44,11 @@ impl GatePrograms {
         attach(&self.local, GATE_LOCAL, ifindex, Hook::Egress)
     }
 
-    /// Gates both directions of an interface that may hold an address.
+    /// Gates both directions of an interface that may hold an address. Not those of `lo`: local checks have to pass.
     pub(super) fn attach_both(&self, ifindex: u32) -> Result<(), String> {
+        if ifindex == LOOPBACK {
+            return Ok(());
+        }
         attach(&self.out, GATE_OUT, ifindex, Hook::Egress)?;
         attach(&self.inward, GATE_IN, ifindex, Hook::Ingress)
     }
@@ -110,6 +114,8 @@ impl KernelGates {
         if programs.as_ref().is_ok_and(|programs| programs.need_filters()) {
             support.note::<()>(Feature::Tcx, Err("this kernel has no tcx links".to_owned()));
         }
+        let mut table = |name| HashMap::try_from(loaded.take(name)?).map_err(map_error(name));
+        let (first, more) = (table("DESIRED")?, table("DESIRED_MORE")?);
         let gates = Self {
             latch: mapped(&mut loaded, "LATCH", 1)?,
             lease: Arc::new(LeaseMemory::Mapped(mapped::<LeaseTable>(&mut loaded, "LEASE", 1)?)),
@@ -118,9 +124,7 @@ impl KernelGates {
                 past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX)?,
             },
             addresses: HashMap::try_from(loaded.take("ADDRESSES")?).map_err(map_error("ADDRESSES"))?,
-            desired: HashMap::try_from(loaded.take("DESIRED")?)
-                .and_then(DesiredAddresses::new)
-                .map_err(map_error("DESIRED"))?,
+            desired: DesiredAddresses::new(first, more, pins).map_err(map_error("DESIRED"))?,
             own_addresses: Vec::new(),
             programs,
             gated: (Vec::new(), 0),
@@ -268,7 +272,7 @@ impl KernelGates {
 /// Whether a pin of an earlier daemon stays until this one replaces it.
 fn is_in_use(pin: &str) -> bool {
     match pin.split_once('-') {
-        None => pin.starts_with("obituary"),
+        None => pin.starts_with("obituary") || pin == MARKED,
         Some((GATE_LOCAL | GATE_OUT | GATE_IN, ifindex)) => ifindex.parse().is_ok_and(is_interface),
         Some((kind, _)) => matches!(kind, "xdp" | "tcx" | GATE_CGROUP),
     }

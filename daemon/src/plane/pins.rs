@@ -15,7 +15,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use ringbeat_agents::Former;
 use ringbeat_common::limits::{
-    DESIRED_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX, SLOTS_MAX,
+    DESIRED_FIRST_MAX, DESIRED_MORE_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX,
+    SLOTS_MAX,
 };
 use ringbeat_common::maps::{
     ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick,
@@ -32,12 +33,18 @@ use crate::sys::bpf;
 
 /// The gate of leased services.
 pub(super) const GATE_CGROUP: &str = "gate_cgroup";
+/// A note beside the pins: every floating IP on this node has Ringbeat's mark. Release 0.1 sets no mark, and removes the note.
+pub(super) const MARKED: &str = "marked";
+/// A folder beside that of the pins, with a second name of `DESIRED_MORE` as long as that map is in use. Release 0.1 would
+/// leave those addresses without a gate. It takes the folder for another ABI and refuses to start, and its `--clear-pins`
+/// finds the addresses there.
+const GUARD: &str = "abi2-more-than-256-addresses";
 /// Where bpffs is by custom.
 pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 18] = [
+const LAYOUT: [(&str, usize, usize); 19] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -53,7 +60,8 @@ const LAYOUT: [(&str, usize, usize); 18] = [
     ("GATE_LOGS", size_of::<GateLog>(), GATES_MAX),
     ("GATE_PASTS", size_of::<GatePast>(), GATES_MAX),
     ("ADDRESSES", 8, GATES_MAX),
-    ("DESIRED", 8, DESIRED_MAX),
+    ("DESIRED", 8, DESIRED_FIRST_MAX),
+    ("DESIRED_MORE", 8, DESIRED_MORE_MAX),
     ("EVENTS", 0, EVENT_RING_BYTES),
     ("ALARM", 16, 1),
 ];
@@ -163,7 +171,9 @@ impl Pins {
         make(&folder).map_err(error(&folder))?;
         for entry in fs::read_dir(&home).map_err(error(&home))? {
             let path = entry.map_err(error(&home))?.path();
-            refuse_other_abi(&path, &folder)?;
+            if !path.ends_with(GUARD) {
+                refuse_other_abi(&path, &folder)?;
+            }
         }
         let pins = Self { folder, is_open: Arc::new(RwLock::new(true)) };
         pins.check_layout()?;
@@ -228,8 +238,9 @@ impl Pins {
     pub fn leased(bpffs: &Path, cluster: &str) -> Result<Vec<IpAddr>, PinError> {
         let Ok(folders) = fs::read_dir(home(bpffs, cluster)) else { return Ok(Vec::new()) };
         let mut leased = Vec::new();
-        let maps =
-            folders.flatten().flat_map(|folder| ["ADDRESSES", "DESIRED"].map(|map| folder.path().join(map)));
+        let maps = folders
+            .flatten()
+            .flat_map(|folder| ["ADDRESSES", "DESIRED", "DESIRED_MORE"].map(|map| folder.path().join(map)));
         for path in maps {
             if !path.exists() {
                 continue;
@@ -243,6 +254,31 @@ impl Pins {
             }
         }
         Ok(leased)
+    }
+
+    /// Whether the floating IPs that a former daemon of a cluster has left all have Ringbeat's mark.
+    pub fn are_marked(bpffs: &Path, cluster: &str) -> bool {
+        home(bpffs, cluster).join(format!("abi{ABI}")).join(MARKED).is_symlink()
+    }
+
+    /// Notes that they have.
+    pub fn note_marked(&self) {
+        let _ = std::os::unix::fs::symlink("yes", self.path(MARKED));
+    }
+
+    /// Keeps release 0.1 from taking over these pins.
+    pub(super) fn add_guard(&self) -> io::Result<()> {
+        let folder = self.cluster_folder().join(GUARD);
+        DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+        match fs::hard_link(self.path("DESIRED_MORE"), folder.join("DESIRED")) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets it again.
+    pub(super) fn remove_guard(&self) {
+        let _ = fs::remove_dir_all(self.cluster_folder().join(GUARD));
     }
 
     /// The cgroups that a former daemon of a cluster had put the gate on and in which something runs: it has to stay
@@ -278,6 +314,7 @@ impl Pins {
     pub(super) fn remove_all_but(&self, keep: impl Fn(&str) -> bool) {
         *self.is_open.write().unwrap_or_else(PoisonError::into_inner) = false;
         self.names().iter().filter(|name| !keep(name)).for_each(|name| self.remove(name));
+        self.remove_guard();
         let _ = fs::remove_dir(&self.folder);
         if let Some(home) = self.folder.parent() {
             let _ = fs::remove_dir(home);

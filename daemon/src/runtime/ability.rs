@@ -3,6 +3,7 @@
 //! An address that is this node's own is put on its interface from here when that comes, or comes back; and it goes to
 //! others when it cannot be put there.
 
+use ipnet::IpNet;
 use ringbeat_core::membership::{self, choice::bits};
 
 use super::Runtime;
@@ -72,7 +73,10 @@ impl Runtime {
                 interface_name(state.ifindex).filter(|_| state.owned && service.interface().is_none());
             let interfaces = &self.started.network.interfaces;
             let interface = interfaces.choose(held_on.as_deref().or(service.interface()), service.address());
-            let found = interface.clone().and_then(|interface| {
+            let address = IpNet::new(service.address(), service.prefix_len()).ok();
+            let is_free = if state.owned { Ok(()) } else { interfaces.check_free(service.address()) };
+            let found = is_free.and(interface.clone()).and_then(|interface| {
+                address.into_iter().try_for_each(|address| carrier::check_prefix(address, &interface))?;
                 self.look_at_service(gate, &interface, now_ns)
                     .map_err(|fault| format!("{interface}: {fault}"))
             });
@@ -99,6 +103,17 @@ impl Runtime {
         if self.started.config.own().witness() {
             return Err(WITNESS.to_owned());
         }
+        let index = || interface_index(interface).map_err(|error| error.to_string());
+        let ifindex = index();
+        if let Ok(ifindex) = ifindex {
+            let state = &mut self.views.gates[gate];
+            let suited = state.suited.take().filter(|(of, _)| *of == ifindex);
+            let (_, unsuited) =
+                state.suited.insert(suited.unwrap_or_else(|| (ifindex, carrier::unsuited(ifindex))));
+            if let Some(why) = unsuited {
+                return Err(why.clone());
+            }
+        }
         if let Some(fault) = carrier::fault(interface) {
             // One that is down may come up while nobody looks.
             let _ = self
@@ -116,15 +131,8 @@ impl Runtime {
                 return Err(why.to_owned());
             }
         }
-        let index = || interface_index(interface).map_err(|error| error.to_string());
-        let ifindex = index()?;
+        let ifindex = ifindex?;
         let state = &mut self.views.gates[gate];
-        let suited = state.suited.take().filter(|(of, _)| *of == ifindex);
-        let (_, unsuited) =
-            state.suited.insert(suited.unwrap_or_else(|| (ifindex, carrier::unsuited(ifindex))));
-        if let Some(why) = unsuited {
-            return Err(why.clone());
-        }
         if ifindex != state.ifindex {
             // Another interface is another chance.
             state.bar = Bar::default();

@@ -40,6 +40,7 @@ pub use self::former::inherited;
 use self::shut::Shut;
 use super::Runtime;
 use super::ability::{OVER, UNGATED};
+use crate::address::wire::mac_text;
 use crate::address::{Actions, Done};
 use crate::carrier;
 use crate::plane::features::Feature;
@@ -49,6 +50,9 @@ use crate::sys::socket::{interface_index, interface_name};
 mod door;
 mod former;
 mod shut;
+
+/// How long `status` shows an address conflict, in ns. One that lasts is reported again each minute.
+const CONFLICT_SHOWN_NS: u64 = 90_000_000_000;
 
 /// The main loop's side of the door, with the book of what is held.
 pub struct ServiceDesk {
@@ -62,6 +66,8 @@ pub struct ServiceDesk {
     /// The number of the next address in the thread of addresses; those of the configuration file are below
     /// [`ADDRESSES_MAX`].
     next_index: usize,
+    /// The members of the installed view, as of the last round.
+    members: u64,
 }
 
 /// An address that this node holds, or has not got rid of yet.
@@ -79,6 +85,8 @@ struct Held {
     waiting: Vec<u64>,
     /// Why it was told as lost, if that is still so.
     lost: Option<String>,
+    /// The MAC address of another host that uses it, and when that was reported last.
+    conflict: Option<(String, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +110,7 @@ impl ServiceDesk {
         let (parked, held, shut, next_index) = (Vec::new(), BTreeMap::new(), Shut::default(), ADDRESSES_MAX);
         Ok((
             ServiceFace { door, said, wake: theirs, inherited: Vec::new() },
-            Self { orders: taken, parked, teller, held, shut, next_index },
+            Self { orders: taken, parked, teller, held, shut, next_index, members: 0 },
         ))
     }
 
@@ -142,6 +150,7 @@ impl ServiceDesk {
             is_leased: true,
             waiting,
             lost,
+            conflict: None,
         };
         (index, self.held.insert(address.addr(), new))
     }
@@ -160,6 +169,7 @@ type Answer = Option<Result<Found, ServiceError>>;
 impl Runtime {
     /// Orders that came through the door, and those that waited for gates.
     pub(super) fn take_services(&mut self) {
+        self.announce_after_join();
         let parked = std::mem::take(&mut self.started.desk.parked);
         for order in parked {
             self.take_service_order(order);
@@ -167,6 +177,25 @@ impl Runtime {
         while let Some(order) = self.started.desk.next() {
             self.take_service_order(order);
         }
+    }
+
+    /// A node that joins may have held the same addresses, and neighbours may still send to it.
+    fn announce_after_join(&mut self) {
+        let members = self.views.membership.installed().view.members;
+        let before = std::mem::replace(&mut self.started.desk.members, members);
+        if let Some(actions) = self.started.actions.as_ref().filter(|_| before != 0 && members & !before != 0)
+        {
+            actions.announce_all();
+        }
+    }
+
+    /// The conflicts of `address` resources that this node holds.
+    pub fn address_warnings(&self) -> impl Iterator<Item = String> {
+        self.started.desk.held.iter().filter_map(|(address, held)| {
+            let (mac, _) =
+                held.conflict.as_ref().filter(|(_, at_ns)| boot_ns() < at_ns + CONFLICT_SHOWN_NS)?;
+            Some(format!("address conflict: the host with MAC address {mac} uses {address} too"))
+        })
     }
 
     fn take_service_order(&mut self, order: ServiceOrder) {
@@ -242,6 +271,14 @@ impl Runtime {
         if let Err(error) = self.suits(address) {
             return Some(Err(error));
         }
+        if let Err(why) = carrier::check_prefix(address, interface) {
+            return Some(Err(ServiceError::Interface { interface: interface.to_owned(), why }));
+        }
+        if !self.started.desk.held.contains_key(&address.addr())
+            && let Err(why) = self.started.network.interfaces.check_free(address.addr())
+        {
+            return Some(Err(ServiceError::Conflict(why)));
+        }
         if is_leased && !self.started.plane.lease().admits(&order.view) {
             // Behind the gate it would live on a lease of the view before, and so may its former holder.
             self.started.desk.parked.push(order.clone());
@@ -303,9 +340,6 @@ impl Runtime {
     }
 
     fn release_service(&mut self, id: u64, address: IpNet) -> Answer {
-        if let Err(error) = self.suits(address) {
-            return Some(Err(error));
-        }
         let desk = &mut self.started.desk;
         let is_other = |order: &mut ServiceOrder| match &order.what {
             What::Hold { address: parked, .. } => parked.addr() != address.addr(),
@@ -314,17 +348,12 @@ impl Runtime {
         for order in desk.parked.extract_if(.., |order| !is_other(order)) {
             desk.teller.answer(order.id, Err(ServiceError::Superseded));
         }
-        let Some(actions) = self.started.actions.as_ref().filter(|actions| !actions.is_over()) else {
-            return Some(Err(ServiceError::Failed(OVER.to_owned())));
-        };
-        // One that is not known may be there all the same, by other hands.
+        // If an interface has it all the same, it is the host's own, and a closed gate would cut the host off.
         if !desk.held.contains_key(&address.addr()) {
-            if desk.held.len() >= DESIRED_MAX {
-                return Some(Err(ServiceError::Full));
-            }
-            let (index, _) = desk.enter(address, "", 0, Stage::Going);
-            actions.take(index, address, "");
-            self.make_room(address.addr());
+            return Some(Ok(Found::Gone));
+        }
+        if self.started.actions.as_ref().is_none_or(Actions::is_over) {
+            return Some(Err(ServiceError::Failed(OVER.to_owned())));
         }
         self.shut_off(address.addr(), &Err(ServiceError::Superseded));
         let held = self.started.desk.held.get_mut(&address.addr())?;
@@ -537,8 +566,9 @@ impl Runtime {
                 self.tell_address("address_stuck", text, boot_ns(), Some(why));
             }
             Done::Conflict { mac, .. } => {
-                let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
-                tracing::warn!(%address, mac, "a stranger uses an address of the desired state");
+                let mac = mac_text(mac);
+                held.conflict = Some((mac.clone(), boot_ns()));
+                tracing::warn!(%address, mac, "address conflict: another host uses a floating IP");
                 let why = format!("{mac} says that it has this address; it is not fought over");
                 self.tell_address("address_conflict", text, boot_ns(), Some(why));
                 self.started.desk.teller.tell(ServiceSaid::News(ServiceNews::Conflict { address, mac }));

@@ -12,7 +12,7 @@ use ringbeat_control::Realtime;
 use super::{clear_addresses, leased, no_gated_services};
 use crate::address::Actions;
 use crate::exit::{Exit, Refusal};
-use crate::network::NetworkWatcher;
+use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::{self, LoadError, Loaded, chain};
 use crate::plane::pins::{BPFFS, PinError, Pins};
@@ -31,6 +31,7 @@ pub(super) struct PlaneSetup<'a> {
     pub(super) book: &'a Arc<Book>,
     pub(super) granted: &'a Arc<Mutex<Realtime>>,
     pub(super) actions: Option<&'a Actions>,
+    pub(super) interfaces: &'a InterfaceTable,
     pub(super) warnings: &'a mut Vec<String>,
 }
 
@@ -49,7 +50,8 @@ impl PlaneSetup<'_> {
         let pins = self.pins()?;
         let has_promises = pins.as_ref().is_ok_and(Pins::have_promises);
         // Before the gates get other addresses: one that is on an interface must not lose its own.
-        let former = leased(self.config)?;
+        let (former, has_unmarked) = leased(self.config, self.interfaces)?;
+        self.refuse_host_addresses(&former)?;
         let loaded = load::object().and_then(|object| Loaded::new(object, pins.as_ref().ok()));
         let opened =
             loaded.and_then(|it| KernelGates::new(it, pins.as_ref().ok(), wanted != Datapath::Socket));
@@ -82,7 +84,19 @@ impl PlaneSetup<'_> {
             drop(gates);
             return self.without_gates(&former, support);
         };
+        let is_adopted = matches!(&plane, Plane::Kernel(kernel) if kernel.adopted().is_some());
+        pins.iter().filter(|_| !(has_unmarked && is_adopted)).for_each(Pins::note_marked);
         Ok(ChosenPlane { plane, pins, has_promises, support })
+    }
+
+    /// The gate of an `[[address]]` would cut the host off if that is its own address. One that has its gate already is only reported.
+    fn refuse_host_addresses(&self, gated: &[IpAddr]) -> Result<(), Refusal> {
+        let addresses = self.config.services().iter().map(Service::address);
+        let mut new = addresses.filter(|address| !gated.contains(address) && !self.config.own().witness());
+        new.try_for_each(|address| self.interfaces.check_free(address)).map_err(|why| {
+            let hint = "choose another [[address]], or remove it with `ip address del` and from the network configuration";
+            Refusal::because(Exit::Configuration, format!("{why}; {hint}"))
+        })
     }
 
     /// The folder of the pins, or why there is none. Pins of another version are refused, unless sockets are asked for.
@@ -108,7 +122,7 @@ impl PlaneSetup<'_> {
         let held = gates.desired().held().into_iter().map(|(address, desired)| (address, desired.ifindex()));
         let held: Option<Vec<(IpAddr, u32)>> = is_adopted.then(|| held.collect());
         // If that fails an earlier daemon's pins stay, with closed gates. New ones go: they would say that nothing was promised.
-        clear_addresses(self.actions, former, held.clone())
+        clear_addresses(self.actions, self.interfaces, former, held.clone())
             .inspect_err(|_| new_pins.into_iter().for_each(Pins::remove_all))?;
         if !is_adopted {
             // A graceful restart that is neither completed nor over has its gates open: none may stand for another address.
@@ -128,7 +142,7 @@ impl PlaneSetup<'_> {
     /// Nothing of an earlier daemon may answer beside sockets. Its gates go with its pins, so its addresses go first.
     fn remove_former(&self, former: &[IpAddr]) -> Result<(), Refusal> {
         no_gated_services(self.config)?;
-        clear_addresses(self.actions, former, None)?;
+        clear_addresses(self.actions, self.interfaces, former, None)?;
         let _ = Pins::remove_home(Path::new(BPFFS), self.config.cluster().name());
         Ok(())
     }

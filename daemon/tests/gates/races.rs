@@ -1,7 +1,7 @@
 //! Gates and their logs while another processor is at work on them.
 
 use aya::programs::{SchedClassifier, TestRun as _, TestRunOptions};
-use ringbeat_common::limits::{DESIRED_MAX, TENURES_MAX};
+use ringbeat_common::limits::{DESIRED_FIRST_MAX, TENURES_MAX};
 use ringbeatd::plane::logs::GateLogs;
 
 use super::*;
@@ -67,7 +67,7 @@ fn nothing_passes_while_entries_are_replaced() {
     let mut desired: HashMap<MapData, AddressKey, u64> =
         HashMap::try_from(gates.loaded.take("DESIRED").expect("a map")).expect("a hash map");
     let mut point_all = |gate: usize| {
-        for last in 0..DESIRED_MAX {
+        for last in 0..DESIRED_FIRST_MAX {
             let address = IpAddr::from([198, 18, 0, last as u8]);
             desired.insert(key(address), Desired::new(gate, 24, 1).0, 0).expect("inserted");
         }

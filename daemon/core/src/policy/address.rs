@@ -7,9 +7,10 @@
 
 use core::net::IpAddr;
 
-use super::board::{Board, HostId, UnitId};
+use super::board::{Board, Cause, HostId, Shape, UnitId};
 use super::course::{Course, bar};
-use super::desired::Resource;
+use super::desired::{Kind, NODE_ADDRESSES_MAX, Resource};
+use super::score::Score;
 use super::steps::Drawing;
 
 impl Board<'_> {
@@ -26,6 +27,43 @@ impl Board<'_> {
     /// The address that a unit is to hold.
     fn address(&self, unit: UnitId) -> Option<IpAddr> {
         self.resources[self.units[unit].resource?].address()
+    }
+
+    /// Keeps an address, and its group, away from nodes that hold as many as they can. Those that run there keep their places.
+    pub(super) fn fit_addresses(&mut self, unit: UnitId) {
+        if self.resources.len() <= NODE_ADDRESSES_MAX {
+            return;
+        }
+        let is_address = |unit: &UnitId| {
+            self.units[*unit].resource.is_some_and(|it| self.resources[it].kind == Some(Kind::Address))
+        };
+        let group = self.units[unit].parent.filter(|parent| self.units[*parent].shape == Shape::Group);
+        let (mut together, mut taken) = (0, vec![0; self.hosts.len()]);
+        for other in (0..self.units.len()).filter(is_address) {
+            let found = &self.units[other];
+            if other == unit || found.open && group.is_some() && found.parent == group {
+                together += 1;
+            } else if let Some(host) = if found.open { found.active.first().copied() } else { found.host } {
+                taken[host] += 1;
+            }
+        }
+        let hosts = (0..self.hosts.len()).filter(|host| self.welcomes(*host, self.units[unit].scores[*host]));
+        let hosts: Vec<HostId> = hosts.collect();
+        let fits = |host: &HostId, need: usize| need == 0 || taken[*host] + need <= NODE_ADDRESSES_MAX;
+        let need = if hosts.iter().any(|host| fits(host, together)) {
+            together
+        } else {
+            usize::from(is_address(&unit))
+        };
+        let full: Vec<HostId> = hosts.iter().copied().filter(|host| !fits(host, need)).collect();
+        if !full.is_empty() && full.len() == hosts.len() {
+            let name = &self.units[unit].name;
+            self.remarks
+                .push(format!("{name} has no node: a node holds at most {NODE_ADDRESSES_MAX} floating IPs"));
+        }
+        for host in full {
+            self.units[unit].add(host, Score::MINUS_INFINITY, Cause::Capacity);
+        }
     }
 
     /// Something is to hold, or holds, what this one holds and is not configured to any more.

@@ -14,6 +14,7 @@ impl Board<'_> {
     /// If some host has room for it and for all that must be with it, only such hosts are left; else those with room
     /// for it alone, and the emptiest of all is the one to prefer.
     pub(super) fn fit_capacity(&mut self, unit: UnitId) -> Option<HostId> {
+        self.fit_addresses(unit);
         if self.desired.cluster.placement_strategy == PlacementStrategy::Default {
             return None;
         }

@@ -12,8 +12,8 @@ use ringbeat_common::view::View;
 use thiserror::Error;
 use tokio::sync::mpsc;
 
-/// Orders on their way to the main loop; more are refused at once.
-pub(super) const ORDERS_MAX: usize = 1024;
+/// Orders on their way to the main loop; more are refused at once. Each address may have an action and some monitors under way.
+pub(super) const ORDERS_MAX: usize = 8 * DESIRED_MAX;
 
 /// Where the thread of failover asks for what only the main loop can do.
 #[derive(Clone)]
@@ -51,7 +51,8 @@ pub enum What {
         /// The lease keeps it single. Else fencing does: whoever orders this knows that each node that may have it is off.
         is_leased: bool,
     },
-    /// Shuts an address off, then takes it off; done once no interface has it. In any view.
+    /// Shuts an address off, then takes it off; done once no interface has it. In any view. One that this node does not
+    /// hold is left alone.
     Release {
         /// The address.
         address: IpNet,
@@ -145,6 +146,9 @@ pub enum ServiceError {
         /// What it is instead.
         why: &'static str,
     },
+    /// It is one of the host's own addresses.
+    #[error("{0}")]
+    Conflict(String),
     /// This node holds no leased address at all.
     #[error("no leased address is held on this node: {0}")]
     Ungated(String),

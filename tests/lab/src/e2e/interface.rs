@@ -143,7 +143,7 @@ fn cannot_take_off(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// What is taken over stays where it is held, and nowhere else; an address that is none any more goes.
+/// What is taken over stays where it is held, and so does what the host has added; an address that is none any more goes.
 fn planned_restart(ctx: &mut Ctx) -> Result<()> {
     let addresses = ["10.78.0.100/24", "10.78.0.101/24"].map(str::to_owned).to_vec();
     let cluster_extra = [("daemon_stall_ms".to_owned(), "10000".to_owned())].into();
@@ -161,7 +161,8 @@ fn planned_restart(ctx: &mut Ctx) -> Result<()> {
     ensure!(after.adopted.is_some() && is_open(&after), "{after:?}");
     let there = all_addresses(&node)?;
     let held = there.lines().filter(|line| line.contains("10.78.0.100/")).collect::<Vec<_>>();
-    ensure!(held.len() == 1 && held[0].contains("svc0"), "{there}");
+    ensure!(held.len() == 2 && held[1].contains("svc0"), "{there}");
+    shell(&node, "ip addr del 10.78.0.100/32 dev lo")?;
     ctx.step(
         "a list of other addresses is another configuration, though the version is the same: nothing goes on",
     );
@@ -378,7 +379,8 @@ fn make_primary(node: &Node<'_>, own: &str) -> Result<()> {
 fn no_ethernet(ctx: &mut Ctx) -> Result<()> {
     let lab = Lab::up(ctx.spec())?;
     for node in lab.nodes() {
-        configure(&node, |text| text.replace("interface = \"svc0\"", "interface = \"lo\""))?;
+        shell(&node, "ip tuntap add tun0 mode tun && ip link set tun0 up")?;
+        configure(&node, |text| text.replace("interface = \"svc0\"", "interface = \"tun0\""))?;
     }
     lab.start_all()?;
     all_up(&lab)?;

@@ -11,6 +11,7 @@ mod docs;
 mod endings;
 mod expect;
 mod fencing;
+mod floating;
 mod forge;
 mod frame;
 mod groups;
@@ -171,6 +172,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         programs::TESTS,
         address::TESTS,
         strangers::TESTS,
+        floating::TESTS,
         rings::TESTS,
         ring_links::TESTS,
         groups::TESTS,

@@ -19,7 +19,8 @@ use super::Node;
 /// Where the pins of the lab's cluster are, inside the node.
 const PINS: &str = "sys/fs/bpf/ringbeat-lab";
 /// What the newest version added.
-const ADDED: [&str; 5] = ["LEASE", "GATE_LOGS", "GATE_PASTS", "ADDRESSES", "DESIRED"];
+const ADDED: [&str; 7] =
+    ["LEASE", "GATE_LOGS", "GATE_PASTS", "ADDRESSES", "DESIRED", "DESIRED_MORE", "marked"];
 
 impl Node<'_> {
     /// The pins of this build's daemon, as seen from outside.

@@ -9,6 +9,11 @@ use std::collections::BTreeMap;
 use super::check::Check;
 use super::{Kind, Resource};
 
+/// `address` resources that the planner puts on one node. The kernel's table has room for more, so that those which leave
+/// do not hold up those which come.
+pub const NODE_ADDRESSES_MAX: usize = 1024;
+const _: () = assert!(super::RESOURCES_MAX <= ringbeat_common::limits::DESIRED_MAX);
+
 /// All that an address can be told.
 const ADDRESS: [&str; 2] = ["address", "interface"];
 /// All that a service can be told.
@@ -65,6 +70,14 @@ impl Check<'_> {
                 let place = format!("resource {}", resource.name);
                 self.fault(&place, format!("`{other}` has {address} already"), "an address has one name");
             }
+        }
+        // A state that is in force is checked without nodes.
+        if !self.nodes.is_empty() && names.len() > NODE_ADDRESSES_MAX * self.nodes.len() {
+            let what = format!(
+                "there are {} floating IPs, and a node holds at most {NODE_ADDRESSES_MAX}",
+                names.len()
+            );
+            self.fault("resources", what, "remove some, or add nodes");
         }
         for clone in &desired.clones {
             let group = desired.groups.iter().find(|group| group.name == clone.of);

@@ -108,7 +108,7 @@ impl Named {
 
 pub(super) struct Check<'a> {
     pub(super) desired: &'a Desired,
-    nodes: &'a [&'a str],
+    pub(super) nodes: &'a [&'a str],
     faults: Vec<Fault>,
     names: BTreeMap<&'a str, Named>,
 }

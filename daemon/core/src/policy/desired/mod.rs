@@ -21,7 +21,7 @@ mod value;
 
 use serde::{Deserialize, Serialize};
 
-pub use built_in::SERVICE_PARAMETERS;
+pub use built_in::{NODE_ADDRESSES_MAX, SERVICE_PARAMETERS};
 pub use check::{
     CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Fault, MEMBERS_MAX, NAME_BYTES_MAX, OPERATIONS_MAX,
     RESOURCES_MAX, RULE_DEPTH_MAX, VALUE_BYTES_MAX, VALUES_MAX,
