@@ -14,6 +14,7 @@ mod fencing;
 mod floating;
 mod forge;
 mod frame;
+mod grace;
 mod groups;
 mod heirs;
 mod hostile;
@@ -193,6 +194,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         heirs::TESTS,
         sysrq::TESTS,
         fencing::TESTS,
+        grace::TESTS,
         two_nodes::TESTS,
         promotion::TESTS,
         postgres::TESTS,
