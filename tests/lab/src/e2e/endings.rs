@@ -101,7 +101,7 @@ fn starves(lab: &Lab, node: &str) -> Result<()> {
 /// A disk that only fencing keeps single. Without quorum it runs on: whoever stops it may go on feeding the watchdog.
 fn disk(agent: &str, cluster: &str) -> String {
     format!(
-        "[cluster]\nno_quorum_policy = \"freeze\"\n{cluster}\n\
+        "[cluster]\ngrace_period_ms = 0\nno_quorum_policy = \"freeze\"\n{cluster}\n\
          [[resource]]\nname = \"disk\"\nkind = \"ocf\"\nagent = \"{agent}\"\n"
     )
 }

@@ -234,7 +234,7 @@ impl Disk {
             )
         };
         let desired = format!(
-            "[cluster]\nno_quorum_policy = \"freeze\"\nstonith_timeout_ms = {}\n\
+            "[cluster]\ngrace_period_ms = 0\nno_quorum_policy = \"freeze\"\nstonith_timeout_ms = {}\n\
              [[resource]]\nname = \"disk\"\nkind = \"ocf\"\nagent = \"{}\"\n\
              [[location]]\nname = \"there\"\nresource = \"disk\"\nnode = \"n3\"\nscore = 100\n{}",
             AGENT_PATIENCE.as_millis(),

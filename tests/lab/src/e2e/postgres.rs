@@ -37,6 +37,7 @@ const ROWS: usize = 20;
 fn desired(programs: &Path) -> String {
     format!(
         r#"[cluster]
+grace_period_ms = 0
 stonith_enabled = false
 
 [[resource]]

@@ -34,7 +34,7 @@ pub(super) const SERVER: Duration = Duration::from_secs(90);
 /// The desired state of a database, promoted on one node.
 fn database(agent: &str) -> String {
     let mut text = format!(
-        "[cluster]\nstonith_enabled = false\n\
+        "[cluster]\ngrace_period_ms = 0\nstonith_enabled = false\n\
          [[resource]]\nname = \"db\"\nkind = \"ocf\"\nagent = \"{agent}\"\noperations = [\n"
     );
     for (role, interval_ms) in [("promoted", 300), ("unpromoted", 301)] {

@@ -115,7 +115,7 @@ fn text_is_replaced(lab: &Lab) -> Result<()> {
 /// A disk that wants to be there.
 fn disk(agent: &str, node: &str) -> String {
     format!(
-        "[cluster]\nstonith_enabled = false\n[[resource]]\nname = \"disk\"\nkind = \"ocf\"\nagent = \"{agent}\"\n\
+        "[cluster]\ngrace_period_ms = 0\nstonith_enabled = false\n[[resource]]\nname = \"disk\"\nkind = \"ocf\"\nagent = \"{agent}\"\n\
          [[location]]\nname = \"there\"\nresource = \"disk\"\nnode = \"{node}\"\nscore = 100\n"
     )
 }
@@ -182,7 +182,7 @@ fn coordinator_killed(ctx: &mut Ctx) -> Result<()> {
 /// A copy of a database on each node.
 fn databases(agent: &Agent) -> String {
     format!(
-        "[cluster]\nstonith_enabled = false\n\
+        "[cluster]\ngrace_period_ms = 0\nstonith_enabled = false\n\
          [[resource]]\nname = \"db\"\nkind = \"ocf\"\nagent = \"{}\"\n\
          [[clone]]\nname = \"dbs\"\nof = \"db\"\npromotable = true\nnotify = true\n",
         agent.name()

@@ -151,7 +151,7 @@ impl Bench<'_> {
     }
 
     fn desired(&self, run: usize) -> Result<String> {
-        let cluster = "[cluster]\nstonith_enabled = false\ngrace_period_ms = 0\n[defaults]\nresource_stickiness = 1\n[[resource]]\n";
+        let cluster = "[cluster]\nstonith_enabled = false\n[defaults]\nresource_stickiness = 1\n[[resource]]\n";
         Ok(match self.resource {
             Resource::Address | Resource::Desired => bail!("an address has a bench of its own"),
             Resource::Service => {
@@ -164,6 +164,8 @@ impl Bench<'_> {
                 )
             }
             Resource::Ocf => {
+                // The bench measures the cluster's own work, and not the wait before it.
+                let cluster = cluster.replacen("[cluster]\n", "[cluster]\ngrace_period_ms = 0\n", 1);
                 format!("{cluster}name = {NAME:?}\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\n")
             }
         })
