@@ -180,7 +180,9 @@ impl World {
                     self.order_store(slot, state::Input::Fenced { slot: peer, view })
                 }
                 Output::Recovered { view } => self.order_store(slot, state::Input::Recover { view }),
-                Output::Differs { .. } | Output::Track { .. } | Output::RingReach { .. } => {}
+                // Leaving out a node that is alive waits for the promise to it, a quarter of a lease longer than the lease lasts.
+                Output::RingReach { .. } => self.disturbed(),
+                Output::Differs { .. } | Output::Track { .. } => {}
             }
         }
     }

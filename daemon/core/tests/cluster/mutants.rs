@@ -46,6 +46,29 @@ fn calm(plan: &mut Plan) {
     (plan.late_permille, plan.interval_ns) = (0, 2 * MS);
 }
 
+/// The ring's frames do not reach the last of three nodes for a long time.
+fn firewalled(plan: &mut Plan) {
+    calm(plan);
+    plan.faults = [0, 1].map(|from| (200 * MS, 2600 * MS, Fault::RingOnly(from, 2))).to_vec();
+    (plan.trouble_ns, plan.next) = (2900 * MS, None);
+}
+
+/// The same of two nodes, of which neither can do without the other.
+fn firewalled_pair(plan: &mut Plan) {
+    firewalled(plan);
+    (plan.nodes, plan.votes, plan.faults) =
+        (2, vec![1; 2], vec![(200 * MS, 2600 * MS, Fault::RingOnly(0, 1))]);
+}
+
+#[test]
+fn a_blocked_ring_port_costs_neither_the_ring_nor_the_lease() {
+    for (seed, tune) in (0..10).flat_map(|seed| [firewalled, firewalled_pair].map(|tune| (seed, tune))) {
+        let (mut plan, dice) = plan_of(seed);
+        tune(&mut plan);
+        assert_eq!(history(plan, dice, Without::nothing(), &mut Tally::default()).0, [], "seed {seed}");
+    }
+}
+
 /// Without a clause, some history must break just this promise; others may be broken, too.
 fn misses(promise: &str, without: Without, tune: fn(&mut Plan)) {
     let mut others = BTreeSet::new();
@@ -85,6 +108,8 @@ missed! {
     proposer_unnamed: view_agreement by ProposerUnnamed;
     ceiling_forgotten: rising by CeilingForgotten;
     install_early: one_holder by InstallEarly in moving;
+    ring_block_kept: ring_goes_on by RingBlockKept in firewalled;
+    ring_splits_all: served by RingSplitsAll in firewalled_pair;
 }
 
 #[test]

@@ -6,6 +6,7 @@ use ringbeat_common::lease::{self, Words as _};
 use ringbeat_core::membership::choice::bits;
 
 use crate::above::Above as _;
+use crate::node::Node;
 use crate::one_holder;
 use crate::plan::{Fault, MS, Plan, US};
 use crate::world::{Event, World};
@@ -13,6 +14,8 @@ use crate::world::{Event, World};
 /// So long after the last change of who lives and who reaches whom a quorum that is well serves every address. Of that are
 /// 100 ms for which a node that starts waits for all others.
 const SERVED_NS: u64 = 200 * MS;
+/// So long after a node's ring port was blocked the others have a ring without it.
+const RING_NS: u64 = 2000 * MS;
 
 /// What is known of the addresses.
 pub(crate) struct Service {
@@ -153,8 +156,27 @@ impl World {
         })
     }
 
+    /// One node cannot be reached on the ring's port, and nothing else is wrong: a majority of the others has a ring without it.
+    fn look_at_ring(&mut self) {
+        let blocked = self.in_force.iter().map(|fault| match self.plan.faults[*fault].2 {
+            Fault::RingOnly(from, to) => 1u64 << from | 1 << to,
+            _ => 0,
+        });
+        let Some(suspects) = blocked.reduce(|all, one| all & one) else { return };
+        let everybody = u64::MAX >> (64 - self.plan.nodes);
+        let is_due = self.now_ns - self.service.changed_ns >= RING_NS;
+        let turns =
+            |node: &Node| node.ring.is_operational() && self.plan.has_quorum(node.ring.view().members);
+        let is_possible =
+            suspects != 0 && bits(suspects).all(|slot| self.plan.has_quorum(everybody & !(1 << slot)));
+        if is_due && is_possible && !self.nodes.iter().any(turns) {
+            self.wrong.push(("ring_goes_on", "no majority has a ring".to_owned()));
+        }
+    }
+
     /// Once nothing has changed for a while.
     pub(crate) fn look_at_service(&mut self) {
+        self.look_at_ring();
         if self.plan.resources == 0 || !self.has_quorum() {
             return;
         }

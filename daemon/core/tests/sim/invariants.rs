@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_common::limits::SILENCE_DEADLINES;
-use ringbeat_core::detector::{EdgeState, PeerState};
+use ringbeat_core::detector::{Damping, EdgeState, PeerState};
 use ringbeat_core::told::{Told, ToldKind, UpCause};
 
 use crate::machine::{Effect, LOOP_NS, MS, STALL_NS};
@@ -41,6 +41,8 @@ pub(crate) struct Judge {
     proven: BTreeMap<(usize, usize, u8), u64>,
     /// When it was last proven to a machine, on whatever link, that a slot lives; by the kernel's account.
     heard: BTreeMap<(usize, u8), u64>,
+    /// Since when those proofs have come without a gap.
+    heard_since: BTreeMap<(usize, u8), u64>,
     /// When a silence of all last ended for a machine.
     doubted: BTreeMap<usize, u64>,
     /// What a machine has told of a slot.
@@ -138,7 +140,11 @@ impl World {
             if self.is_in_doubt(machine) {
                 self.judge.doubted.insert(machine, self.now);
             }
-            self.judge.heard.insert((machine, packet.frame.sender()), self.now);
+            let key = (machine, packet.frame.sender());
+            let last = self.judge.heard.insert(key, self.now);
+            if last.is_none_or(|last| self.now - last > self.moment()) {
+                self.judge.heard_since.insert(key, self.now);
+            }
         }
         if packet.replay_to.is_some() && proves {
             self.object(machine, "a replayed frame proved life");
@@ -260,6 +266,9 @@ impl World {
                     self.object(machine, "a peer was told up that was up, or gone");
                 }
                 next = Known { is_up: true, ..Known::default() };
+                if known.is_down {
+                    self.judge_return(machine, slot, stamp);
+                }
             }
             ToldKind::PeerRestarted { .. } => next = Known::default(),
             ToldKind::PeerGone => {
@@ -303,6 +312,17 @@ impl World {
             _ => {}
         }
         self.judge.known.insert((machine, slot), next);
+    }
+
+    /// A peer that was down is up again after the base damping, however often it has flapped.
+    fn judge_return(&mut self, machine: usize, slot: u8, stamp: u64) {
+        let Some(since) = self.judge.heard_since.get(&(machine, slot)).copied() else { return };
+        let base = Damping::default().base_ns(&self.scenario.plan.links[0]);
+        // With several links the proofs may have come now on one, now on another.
+        let is_plain = self.scenario.plan.links.len() == 1 && self.is_steady(machine, since);
+        if is_plain && stamp.saturating_sub(since) > base * 3 / 2 + self.slack() {
+            self.object(machine, "a peer that was heard again was kept out");
+        }
     }
 
     /// No peer is told down of which, by the world's account, life was proven in the last deadline, or of which there is

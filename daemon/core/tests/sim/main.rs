@@ -136,6 +136,7 @@ fn a_missing_clause_of_the_machines_is_noticed() {
         Mutation::GoneIgnored,
         Mutation::DampingSkipped,
         Mutation::DampingForever,
+        Mutation::PeerDamped,
         Mutation::StallForever,
         Mutation::HelloBelieved,
         Mutation::NonceKept,

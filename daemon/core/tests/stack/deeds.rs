@@ -1,6 +1,7 @@
 //! What people do to the cluster, and what becomes of processes by themselves.
 
 use ringbeat_core::failover::Input;
+use ringbeat_core::membership;
 use ringbeat_core::state::Record;
 
 use crate::plan::{Fault, MS};
@@ -33,7 +34,7 @@ impl World {
         };
         let goes = match deed {
             Deed::Apply(_) | Deed::Cleanup | Deed::Die(..) => self.calm.is_none(),
-            Deed::Fence(slot, _) | Deed::Vouch(slot, _) | Deed::Leave(slot) => {
+            Deed::Fence(slot, _) | Deed::Vouch(slot, _) | Deed::Leave(slot) | Deed::Recover(slot) => {
                 self.calm.is_none() && is_well(slot)
             }
             Deed::Lose(slot) => self.calm.is_none() && is_well(slot) && self.may_lose(slot),
@@ -55,6 +56,14 @@ impl World {
                 self.news(by, News::Vouched { slot })
             }
             Deed::Vouch(..) => {}
+            Deed::Recover(by) => {
+                let members = self.nodes[usize::from(by)].membership.installed().view.members;
+                for slot in (0..self.plan.nodes).filter(|slot| members >> slot & 1 == 0) {
+                    self.news(by, News::Vouched { slot });
+                }
+                self.views(by, membership::Input::Recover { members });
+                self.set_timer(by);
+            }
             Deed::Die(slot, which) => {
                 let machine = &mut self.upper.machines[usize::from(slot)];
                 let running = &machine.agents.running;

@@ -48,6 +48,7 @@ mod state_promises;
 mod stopwatch;
 mod store;
 mod story;
+mod survivors;
 #[path = "../lease/table.rs"]
 #[expect(dead_code, reason = "the lease's own simulation counts wrongly, too")]
 mod table;

@@ -36,6 +36,8 @@ pub(crate) enum Deed {
     Lose(u8),
     /// Somebody looks at a machine, and if it is off he says so: it needs no device.
     Vouch(u8, u8),
+    /// The same for all absent nodes at once. Only in histories in which they stay off.
+    Recover(u8),
 }
 
 impl Deed {
@@ -49,7 +51,7 @@ impl Deed {
             Self::Die(..) => 3,
             Self::Leave(_) => 4,
             Self::Lose(_) => 5,
-            Self::Vouch(..) => 6,
+            Self::Vouch(..) | Self::Recover(_) => 6,
         }
     }
 }

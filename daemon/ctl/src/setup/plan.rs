@@ -188,7 +188,10 @@ fn notes(nodes: usize, links: usize) -> Vec<&'static str> {
     let notes = [
         (nodes == 1, "a cluster of one node cannot fail over"),
         (nodes > 1 && links == 1, "only one link: if that network fails, the cluster loses quorum"),
-        (nodes == 2, "two nodes need a witness, fencing or availability_first to fail over from a node that vanishes"),
+        (
+            nodes == 2,
+            "two nodes need a witness, fencing or availability_first to fail over from a node that vanishes",
+        ),
         (
             nodes > 2 && nodes.is_multiple_of(2),
             "even number of nodes: after an even split neither half has quorum; add a witness",
