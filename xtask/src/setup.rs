@@ -103,7 +103,7 @@ const THINGS: [Thing; 7] = [
 /// packages by itself does so with nginx, PostgreSQL and Redis, and with Pacemaker and Corosync, which `crm_simulate` comes with.
 const AGENTS: [Thing; 11] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
-    agents("fence-agents", "tests run a fence agent itself", "fence_dummy"),
+    agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
     agents("nginx-light", "what an OCF agent looks after in the tests", "nginx"),
     agents("postgresql", "what an OCF agent looks after in the tests", "pg_lsclusters"),

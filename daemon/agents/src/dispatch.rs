@@ -303,6 +303,7 @@ impl Desk {
             match order.action {
                 Action::Start => keeper.start(order.timeout).await,
                 Action::Stop => keeper.stop(order.timeout / 2).await,
+                Action::ReloadAgent => keeper.reconfigure(service, order.is_gated),
                 Action::Monitor { .. } => match keeper.monitor(order.timeout).await {
                     (Code::Success, _) => Ok(()),
                     failed => Err(failed),
@@ -392,6 +393,9 @@ impl Desk {
             }
         };
         (outcome.output, outcome.errors) = (ended.output, ended.errors);
+        if let End::Exit(Exit::Exited(status)) = ended.end {
+            outcome.exit_status = Some(status);
+        }
         (outcome.code, outcome.reason) = match ended.end {
             End::Exit(Exit::Exited(status)) => ((call.code)(status), String::new()),
             End::Exit(exit) => (Code::Generic, exit.to_string()),

@@ -48,6 +48,12 @@ pub struct Parameter {
     pub default: Option<String>,
     /// Of a `select`: what there is to choose from.
     pub options: Vec<String>,
+    /// The older name that this one replaces (`obsoletes` of fence agents).
+    pub obsoletes: Option<String>,
+    /// The names that replace this one (`replaced-with` of OCF 1.1).
+    pub replaced_with: Vec<String>,
+    /// The agent marks the name as deprecated.
+    pub is_deprecated: bool,
 }
 
 /// How an agent takes over changed parameters while its resource runs.
@@ -114,6 +120,28 @@ impl Metadata {
         self.actions.iter().any(|hint| hint.name == action.name())
     }
 
+    /// All names of one parameter: this one, and those that it replaces or that replace it.
+    pub fn aliases<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+        let pairs = self.parameters.iter().flat_map(|it| {
+            it.obsoletes.iter().chain(&it.replaced_with).map(|other| (it.name.as_str(), other.as_str()))
+        });
+        let pairs: Vec<(&str, &str)> = pairs.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
+        let mut names = vec![name];
+        while let Some((_, next)) =
+            pairs.iter().find(|(one, other)| names.contains(one) && !names.contains(other))
+        {
+            names.push(next);
+        }
+        names
+    }
+
+    /// Whether a fence agent has `reboot` and no `off`.
+    ///
+    /// A script that lists `reboot` alone does not count: that is the minimal metadata for a script that implements `off` and `on`.
+    pub fn only_reboots(&self) -> bool {
+        self.can(Action::Reboot) && !self.can(Action::Off) && !self.can(Action::On) && self.actions.len() > 1
+    }
+
     /// How it takes over changed parameters; none: not at all.
     ///
     /// DEVIATION from API 1.0, which does not say what `reload` is for: Pacemaker has it take over parameters that are not unique, and
@@ -147,6 +175,11 @@ fn parameter(node: Node<'_, '_>) -> Parameter {
         // API 1.0 had `unique` alone: each such parameter by itself.
         unique_group: attribute(node, "unique-group").or_else(|| is("unique").then(|| name.clone())),
         is_reloadable: is("reloadable"),
+        obsoletes: attribute(node, "obsoletes"),
+        replaced_with: listed(node, "deprecated", "replaced-with")
+            .filter_map(|newer| attribute(newer, "name"))
+            .collect(),
+        is_deprecated: is("deprecated") || children(node, "deprecated").next().is_some(),
         kind: content.and_then(|content| attribute(content, "type")),
         default: content.and_then(|content| attribute(content, "default")),
         options: content

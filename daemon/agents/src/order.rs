@@ -233,6 +233,8 @@ pub struct Outcome {
     pub action: Action,
     /// How it ended.
     pub code: Code,
+    /// The exit status of the agent's process, if there was one and it exited.
+    pub exit_status: Option<i32>,
     /// Why, for people; empty when all went well.
     pub reason: String,
     /// What the agent wrote to its standard output, at most [`crate::OUTPUT_MAX`] bytes, the last ones.
@@ -255,6 +257,7 @@ impl Outcome {
             resource: order.resource.clone(),
             action: order.action,
             code: Code::Success,
+            exit_status: None,
             reason: String::new(),
             output: String::new(),
             errors: String::new(),
@@ -308,7 +311,7 @@ pub enum Report {
         at_ns: u64,
     },
     /// What a monitor would say of a service now, though nobody has asked: it stays down, or it is left alone and has no answer for
-    /// its check any more, or has one again.
+    /// its check any more, or has one again. [`Code::Installed`]: its restarts keep failing, and it cannot run on this node.
     Changed {
         /// Which.
         resource: String,
@@ -316,6 +319,13 @@ pub enum Report {
         code: Code,
         /// Why, for people.
         reason: String,
+    },
+    /// A service is being restarted and has not recovered yet, or it has. Follows the [`Report::Died`] that is the cause.
+    Failing {
+        /// Which.
+        resource: String,
+        /// False: it has recovered, or its restarts have ended.
+        is_failing: bool,
     },
     /// It runs again.
     Restarted {

@@ -25,7 +25,17 @@ pub struct Flaw {
 pub fn flaws(agent: &Metadata, parameters: &BTreeMap<String, String>, given: &[&str]) -> Vec<Flaw> {
     let mut flaws = Vec::new();
     let has = |name: &str| parameters.contains_key(name) || given.contains(&name);
-    for wanted in agent.parameters.iter().filter(|wanted| wanted.is_required && !has(&wanted.name)) {
+    for wanted in agent.parameters.iter().filter(|wanted| wanted.is_required) {
+        let names = agent.aliases(&wanted.name);
+        // A missing parameter is reported once, by its current name.
+        let is_reported_elsewhere = wanted.is_deprecated
+            && agent
+                .parameters
+                .iter()
+                .any(|it| it.is_required && !it.is_deprecated && names.contains(&&*it.name));
+        if is_reported_elsewhere || names.iter().any(|name| has(name)) {
+            continue;
+        }
         if wanted.default.as_deref().is_none_or(str::is_empty) {
             let summary = if wanted.summary.is_empty() { "it says no more" } else { &wanted.summary };
             flaws.push(Flaw {
@@ -36,6 +46,16 @@ pub fn flaws(agent: &Metadata, parameters: &BTreeMap<String, String>, given: &[&
     }
     for (name, value) in parameters {
         let known = agent.parameters.iter().find(|known| known.name == *name);
+        let differs =
+            |other: &&str| *other > name.as_str() && parameters.get(*other).is_some_and(|it| it != value);
+        if let Some(other) = agent.aliases(name).into_iter().find(differs) {
+            flaws.push(Flaw {
+                what: format!(
+                    "`{name}` and `{other}` are two names of one parameter, and their values differ"
+                ),
+                hint: "remove one of them".to_owned(),
+            });
+        }
         match known {
             Some(known) => flaws.extend(misread(known, value)),
             None if COMMON.contains(&name.as_str()) || given.contains(&name.as_str()) => {}

@@ -177,6 +177,8 @@ pub enum Mutation {
     TurnIgnored,
     /// Any lost node counts as ended by its watchdog, armed or not.
     UnarmedCounts,
+    /// A resource that fails right after each start is restarted on its node for ever.
+    CrashLoopIgnored,
     /// The watchdog is only for what its own node has started.
     GuestsUnwatched,
     /// A lost node is fenced within its grace period.

@@ -141,7 +141,7 @@ pub(crate) fn list(cluster: &Cluster<'_>, node: Option<&str>) -> Result<Exit, Fa
         }
     }
     cluster.output.value(rows.as_slice(), text)?;
-    Ok(Exit::Fine)
+    cluster.end_listing()
 }
 
 fn text(rows: &[AttributeRow], screen: Screen) -> String {

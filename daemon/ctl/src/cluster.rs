@@ -6,11 +6,13 @@ use ringbeat_config::Config;
 use ringbeat_control::{Client, ClientError, FailoverReport};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::policy::status::NodeState;
 use serde::de::Error;
 
 use crate::desired;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::stale::Stale;
 use crate::verbs::hostname;
 
 /// Where the cluster is asked, and where the answer goes.
@@ -47,7 +49,15 @@ impl Cluster<'_> {
     /// What runs where, as the daemon tells it and as the planner reads it; none while that is not known.
     pub(crate) fn present(&self) -> Result<(FailoverReport, Option<Status>), Failure> {
         let report = self.client()?.failover()?;
-        let status = status_of(&report)?;
+        let mut status = status_of(&report)?;
+        // Without a committed configuration the daemon's status is blank, and says nothing of absent nodes.
+        if let Some(status) = status.as_mut().filter(|_| report.version.is_none())
+            && let Some(stale) = self.stale()?
+        {
+            status.quorate = stale != Stale::NoQuorum;
+            let absent = status.nodes.iter_mut().filter(|node| node.state == NodeState::Offline);
+            absent.for_each(|node| node.state = NodeState::Unseen);
+        }
         Ok((report, status))
     }
 

@@ -148,7 +148,7 @@ fn list(cluster: &Cluster<'_>, resource: Option<&str>) -> Result<Exit, Failure> 
     let rows = resource.map_or_else(|| constraints(&desired), |name| about(&desired, name));
     let now = now();
     cluster.output.value(rows.as_slice(), |rows, screen| text(rows, now, screen))?;
-    Ok(Exit::Fine)
+    cluster.end_listing()
 }
 
 /// Those that name a resource, group, clone or tag.

@@ -62,6 +62,7 @@ pub(crate) fn run(config: &Path, socket: &Path, output: Output) -> Result<Exit, 
             findings.push(of_quorum(&config));
             let desired = desired(socket);
             findings.extend(of_fencing(&config, desired.as_ref()));
+            findings.extend(crate::device_health::findings(socket, desired.as_ref()));
             findings.extend(desired.and_then(|desired| of_suicide(&config, &desired)));
         }
         Err(error) => {

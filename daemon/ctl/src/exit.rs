@@ -38,10 +38,10 @@ impl Exit {
         match self {
             Self::Fine => "fine",
             Self::Error => "an error; the message says which",
-            Self::NotQuorate => "status, quorum, simulate quorum: not quorate",
+            Self::NotQuorate => "not quorate; what was printed may be out of date",
             Self::Unreachable => "no daemon answered",
             Self::BadConfig => "the configuration is refused",
-            Self::NotAsWanted => "resources, --wait: not all runs as it is wanted",
+            Self::NotAsWanted => "not all runs as it is wanted, or that is not known",
             Self::Usage => "the command line is not understood",
         }
     }

@@ -15,8 +15,10 @@ mod cluster;
 mod constraint;
 mod cpg;
 mod desired;
+mod device_health;
 mod doctor;
 mod exit;
+mod failed_actions;
 mod failure;
 mod fence;
 mod kernel;
@@ -32,6 +34,7 @@ mod settings;
 mod setup;
 mod simulate;
 mod span;
+mod stale;
 mod table;
 mod verbs;
 

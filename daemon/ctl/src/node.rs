@@ -98,7 +98,7 @@ pub(crate) fn known(cluster: &Cluster<'_>, name: &str) -> Result<String, Failure
 fn list(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let (desired, (_, status)) = (cluster.desired()?, cluster.known_present()?);
     cluster.output.value(nodes(&desired, &status).as_slice(), text)?;
-    Ok(Exit::Fine)
+    cluster.end_listing()
 }
 
 fn nodes(desired: &Desired, status: &Status) -> Vec<NodeRow> {

@@ -58,6 +58,11 @@ impl Output {
         }
     }
 
+    /// Prints a warning on the standard error, in any format.
+    pub(crate) fn warn(self, text: &str) {
+        let _ = writeln!(io::stderr(), "ringbeat: {}", one_line(text));
+    }
+
     /// Asks whoever sits at the terminal, and hands back their line; none where there is no terminal.
     pub(crate) fn ask(self, question: &str) -> Result<Option<String>, Failure> {
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {

@@ -2,8 +2,8 @@
 //!
 //! The planner says what comes next and why, on the same two texts as the daemon's. Deliberately not here: how it is printed.
 
-use ringbeat_control::{ActReport, FailoverReport};
-use ringbeat_core::policy::desired::{Action, Desired};
+use ringbeat_control::{ActReport, FailedAction, FailoverReport, FenceDeviceReport};
+use ringbeat_core::policy::desired::{Action, Desired, Fence};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::plan::{Placement, Plan, Task};
 use ringbeat_core::policy::status::{Instance, Migration, NodeState, Status};
@@ -11,6 +11,11 @@ use serde::Serialize;
 
 use crate::desired::edits::effective;
 use crate::desired::outlook::{is_felt, is_stopped, named};
+use crate::failed_actions;
+use crate::stale::Stale;
+
+const NO_QUORUM: &str = "no quorum; it may run on other nodes";
+const NO_RING: &str = "the ring is not operational; see `ringbeat status`";
 
 /// The cluster's resources on one page.
 #[derive(Clone, Debug, Serialize)]
@@ -25,6 +30,13 @@ pub(crate) struct Overview {
     /// Whether everybody has said what they run.
     pub(crate) is_known: bool,
     pub(crate) resources: Vec<Row>,
+    pub(crate) quorate: bool,
+    /// Why all this may be out of date.
+    pub(crate) stale: Option<String>,
+    /// The failures that still count.
+    pub(crate) failed_actions: Vec<FailedAction>,
+    /// The last test of each fence device, from each node that tests it.
+    pub(crate) fence_devices: Vec<FenceDeviceReport>,
 }
 
 /// A resource, or a copy of one, on a node; without a node if it runs nowhere.
@@ -35,7 +47,8 @@ pub(crate) struct Row {
     /// The groups, clones and tags that it is in.
     pub(crate) within: Vec<String>,
     pub(crate) node: Option<String>,
-    /// `started`, `unpromoted`, `promoted`, `stopped`; `failed`; `lost`: it may still run on a lost node; `unknown`.
+    /// `started`, `unpromoted`, `promoted`, `stopped`; `failed`; `failing`: its node is restarting it; `gated`: it runs behind a closed gate;
+    /// `lost`: it may still run on a lost node; `unknown`.
     pub(crate) state: &'static str,
     /// Since the last cleanup.
     pub(crate) failures: u32,
@@ -53,6 +66,11 @@ impl Row {
         self.resource.split_once(':').map_or(self.resource.as_str(), |(own, _)| own).to_owned()
     }
 
+    /// Whether a failure is one of this resource on this node.
+    pub(crate) fn has_failed_by(&self, failure: &FailedAction) -> bool {
+        self.resource == failure.resource && self.node.as_ref() == Some(&failure.node)
+    }
+
     /// Whether a name stands for it.
     pub(crate) fn is_of(&self, name: &str) -> bool {
         self.own() == name || self.within.iter().any(|outer| outer == name)
@@ -60,11 +78,33 @@ impl Row {
 }
 
 impl Overview {
-    pub(crate) fn new(desired: &Desired, report: FailoverReport, status: Option<&Status>) -> Self {
+    pub(crate) fn new(
+        desired: &Desired,
+        report: FailoverReport,
+        status: Option<&Status>,
+        stale: Option<&Stale>,
+    ) -> Self {
+        // Without a committed configuration the status is blank, and without a ring it is that of an earlier view.
+        let is_blank = stale.is_some() && report.version.is_none();
+        let is_apart = report.standing == "apart";
+        let status = status.filter(|_| !is_blank && !is_apart);
+        let mut resources =
+            status.map_or_else(|| unknown(desired, &report, stale), |status| rows(desired, status));
+        let failed_actions =
+            status.map(|status| failed_actions::current(&report, status)).unwrap_or_default();
+        mark_failing(&mut resources, &failed_actions);
         Self {
-            resources: status.map_or_else(|| unknown(desired, &report), |status| rows(desired, status)),
+            resources,
+            failed_actions,
+            fence_devices: report.fence_devices,
+            quorate: stale != Some(&Stale::NoQuorum),
+            stale: stale.map(Stale::reason).or_else(|| is_apart.then(|| NO_RING.to_owned())),
             is_known: status.is_some(),
-            standing: report.standing,
+            standing: match stale {
+                Some(Stale::NoQuorum) if report.standing == "empty" => "no quorum".to_owned(),
+                Some(_) if report.standing == "empty" => "reporting".to_owned(),
+                _ => report.standing,
+            },
             coordinator: report.coordinator,
             version: report.version,
             trouble: report.trouble,
@@ -74,13 +114,25 @@ impl Overview {
 
     /// Everything that should run does.
     pub(crate) fn is_well(&self) -> bool {
-        self.trouble.is_none() && self.resources.iter().all(|row| row.is_well)
+        self.trouble.is_none() && self.stale.is_none() && self.resources.iter().all(|row| row.is_well)
     }
 }
 
-fn unknown(desired: &Desired, report: &FailoverReport) -> Vec<Row> {
+/// A service that its node is restarting counts as running in the status.
+pub(crate) fn mark_failing(rows: &mut [Row], failures: &[FailedAction]) {
+    for failure in failures.iter().filter(|failure| failure.is_restarting) {
+        for row in rows.iter_mut().filter(|row| row.has_failed_by(failure) && row.state == "started") {
+            (row.state, row.is_well) = ("failing", false);
+            row.why = format!("{}; its node is restarting it", failure.reason);
+        }
+    }
+}
+
+fn unknown(desired: &Desired, report: &FailoverReport, stale: Option<&Stale>) -> Vec<Row> {
     let why = match report.standing.as_str() {
         FailoverReport::UNSEEN => "this is a witness",
+        _ if stale == Some(&Stale::NoQuorum) => NO_QUORUM,
+        "apart" => NO_RING,
         _ => "not all members have said yet what they run",
     };
     let row = |name: &String| Row {
@@ -136,7 +188,12 @@ impl Scene<'_> {
         // Copies without a node are no fault while others run: there are as many as there can be.
         let is_configured = self.desired.resources.iter().any(|resource| resource.name == self.name);
         if let Some(first) = placements.first().filter(|_| !runs && !has_place && is_configured) {
-            rows.push(self.row((None, None), "stopped", None, &first.reason));
+            // The absent nodes may have quorum.
+            let is_unknown = !self.status.quorate
+                && !is_stopped(self.desired, self.name)
+                && self.status.nodes.iter().any(|node| node.state != NodeState::Online);
+            let (state, why) = if is_unknown { ("unknown", NO_QUORUM) } else { ("stopped", &*first.reason) };
+            rows.push(self.row((None, None), state, None, why));
         }
         rows
     }
@@ -165,9 +222,11 @@ impl Scene<'_> {
                 "failed"
             }
             _ if instance.migration.is_some_and(Migration::is_partial) => "migrating",
+            _ if is_active && self.is_gated(instance) => "gated",
             role => role.word(),
         };
         let reason = match place {
+            _ if word == "gated" => "its node's gate is closed, so it serves no client".to_owned(),
             Some(place) => place.reason.clone(),
             None if is_active => placements.first().map(|place| place.reason.clone()).unwrap_or_default(),
             None => format!("it failed here; `ringbeat resource cleanup {}` forgets that", self.name),
@@ -221,6 +280,18 @@ impl Scene<'_> {
             task => task.to_string(),
         };
         Some((what, step.reason.clone()))
+    }
+
+    /// Whether it depends on the lease, and its node has none or has not opened its gate.
+    fn is_gated(&self, instance: &Instance) -> bool {
+        let Status { quorate, majority, pair, nodes, .. } = self.status;
+        let is_closed = !quorate || !majority || nodes.iter().any(|it| it.name == instance.node && it.silent);
+        let is_leased = || {
+            let resource = self.desired.resources.iter().find(|resource| resource.name == self.name);
+            let kind = resource.and_then(|resource| self.desired.whole(resource).kind);
+            self.desired.fence(kind, effective(self.desired, self.name).fence, *pair) == Fence::Lease
+        };
+        is_closed && !instance.unleased && is_leased()
     }
 
     /// Whether the cluster does not look after it there.
@@ -302,7 +373,8 @@ with = "db"
             version: Some("7.1.2".to_owned()),
             ..FailoverReport::default()
         };
-        render::overview(&Overview::new(desired, report, Some(status)), Screen::PIPE)
+        let stale = (!status.quorate).then_some(Stale::NoQuorum);
+        render::overview(&Overview::new(desired, report, Some(status), stale.as_ref()), Screen::PIPE)
     }
 
     /// `golden/resources.txt`
@@ -334,6 +406,10 @@ with = "db"
         desired.cluster.maintenance_mode = true;
         text.push_str(&format!("\nnobody looks after them\n{}", page(&desired, &status)));
         desired.cluster.maintenance_mode = false;
+
+        let mut gated = status.clone();
+        gated.nodes[0].silent = true;
+        text.push_str(&format!("\nthe gate of n1 is closed\n{}", page(&desired, &gated)));
 
         let mut alone = status;
         alone.quorate = false;

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ringbeat_control::FailedAction;
 use ringbeat_core::policy::desired::Role;
 use serde::Serialize;
 
@@ -14,6 +15,7 @@ use crate::desired::draft::{Draft, refused};
 use crate::desired::edits::{self, Fresh, Ground};
 use crate::desired::marks::{self, Wish};
 use crate::exit::Exit;
+use crate::failed_actions;
 use crate::failure::Failure;
 use crate::overview::{Overview, Row, rows};
 use crate::render;
@@ -191,7 +193,7 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
 fn list(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let desired = cluster.desired()?;
     let (report, status) = cluster.present()?;
-    let overview = Overview::new(&desired, report, status.as_ref());
+    let overview = Overview::new(&desired, report, status.as_ref(), cluster.stale()?.as_ref());
     cluster.output.value(&overview, render::overview)?;
     Ok(if overview.is_well() { Exit::Fine } else { Exit::NotAsWanted })
 }
@@ -204,24 +206,33 @@ struct Shown {
     text: String,
     /// The names of the constraints that name it.
     constraints: Vec<String>,
+    /// Its failures that still count.
+    failed_actions: Vec<FailedAction>,
+    /// Why all this may be out of date.
+    stale: Option<String>,
 }
 
 fn show(cluster: &Cluster<'_>, name: &str) -> Result<Exit, Failure> {
-    let (status, desired) = (cluster.seen()?, cluster.desired()?);
+    let (status, desired, stale) = (cluster.seen()?, cluster.desired()?, cluster.stale()?);
     let (text, _) = crate::desired::current(cluster.socket)?;
     let mut draft = Draft::parse(&text).map_err(|error| refused(&error))?;
     let list = draft.list_of(name).ok_or_else(|| Failure::no_such_resource(name, &draft.names()))?;
-    let mut places = status.map(|status| rows(&desired, &status)).unwrap_or_default();
+    let overview = Overview::new(&desired, cluster.client()?.failover()?, status.as_ref(), stale.as_ref());
+    let Overview { resources: mut places, mut failed_actions, .. } = overview;
     places.retain(|row| row.is_of(name));
+    failed_actions.retain(|failure| places.iter().any(|row| row.has_failed_by(failure)));
     let constraints = crate::constraint::about(&desired, name).into_iter().map(|row| row.name).collect();
-    let shown = Shown { places, text: draft.excerpt(list, name), constraints };
+    let shown =
+        Shown { places, text: draft.excerpt(list, name), constraints, failed_actions, stale: overview.stale };
     cluster.output.value(&shown, |shown, screen| {
         let constraints: String =
             shown.constraints.iter().map(|name| format!("constraint: {name}\n")).collect();
         let space = if constraints.is_empty() { "" } else { "\n" };
-        format!("{}\n{}{space}{constraints}", render::rows(&shown.places, screen), shown.text)
+        let (places, failures) =
+            (render::rows(&shown.places, screen), failed_actions::section(&shown.failed_actions));
+        format!("{places}{failures}\n{}{space}{constraints}", shown.text)
     })?;
-    Ok(Exit::Fine)
+    Ok(cluster.warn_if(stale.as_ref()))
 }
 
 fn add(cluster: Cluster<'_>, case: &AddCase) -> Result<Exit, Failure> {
@@ -317,7 +328,9 @@ fn restart(cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
     let change = Change { cluster, manner: &manner, words, about: vec![name.to_owned()] };
     let stop = |draft: &mut Draft, ground: &Ground| edits::enable(draft, ground, name, false);
     if manner.check {
-        return change.edit(stop);
+        let mut preview = change.commit(stop)?;
+        preview.start_again();
+        return change.finish(preview);
     }
     let stopped = change.commit(stop)?;
     let is_stopped = wait(&cluster, stopped.version.as_deref(), patience);

@@ -40,6 +40,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Config { verb: ConfigVerb::Rollback { version, manner } } => {
             desired::rollback(cluster, version, manner)
         }
+        Verb::Config { verb: ConfigVerb::Show { version } } => desired::show(&cluster, version.as_deref()),
+        Verb::Config { verb: ConfigVerb::History } => desired::history(&cluster),
+        Verb::Explain { resource, source } => failover::why(&cluster, resource, source),
         Verb::Simulate { verb } => simulate::run(&cluster, verb),
         Verb::Cluster { verb: ClusterVerb::Setup(options) } => setup::run(output, options),
         Verb::Cluster { verb: ClusterVerb::Recover(options) } => crate::recover::run(&cluster, options),
@@ -96,11 +99,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
             check(output, file.as_deref().unwrap_or(&arguments.config))
         }
         Verb::Config { verb: ConfigVerb::Example } => output.raw(Config::example().as_bytes()),
-        Verb::Config { verb: ConfigVerb::Show { version } } => {
-            desired::show(cluster.socket, output, version.as_deref())
-        }
-        Verb::Config { verb: ConfigVerb::History } => desired::history(cluster.socket, output),
-        Verb::Explain { resource, source } => failover::why(cluster, resource, source),
+        Verb::Config { verb: ConfigVerb::Show { .. } | ConfigVerb::History } | Verb::Explain { .. } => Ok(()),
         Verb::Key { verb } => key::run(&arguments.config, cluster.socket, output, verb),
         Verb::Keygen { path } => keygen(output, path),
         Verb::Completions { shell } => completions(output, *shell),

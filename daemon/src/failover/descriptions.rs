@@ -113,6 +113,7 @@ mod tests {
             reason: "it hangs".to_owned(),
             output: output.to_owned(),
             errors: String::new(),
+            exit_status: None,
             reached: Vec::new(),
             started_ns: 0,
             ended_ns: 0,

@@ -2,7 +2,7 @@
 //!
 //! Deliberately not here: which device is next ([`Fencer`]), why a node is fenced, and what follows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +10,9 @@ use ringbeat_agents::{Action, Agent, Code, Order, Outcome};
 use ringbeat_common::view::View;
 use ringbeat_control::FencingReport;
 use ringbeat_core::fencing::{Act, Answer, Fate, Fencer, Step};
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::policy::desired::{Desired, FenceDevice};
 
+use super::descriptions::Descriptions;
 use crate::sys::clock::{boot_ns, wall_ns};
 
 /// Orders for devices have numbers from here on: below are those of resources.
@@ -50,6 +51,10 @@ pub(super) struct Fences {
     turned_on: BTreeMap<u8, FencingReport>,
     /// What is still ordered for that, and for which node.
     turning_on: BTreeMap<u64, u8>,
+    /// Agents that have `reboot` and no `off`.
+    only_reboot: BTreeSet<String>,
+    /// Devices, with their targets, that were last asked for `reboot` in place of `off`.
+    rebooted: BTreeSet<(String, u8)>,
 }
 
 impl Fences {
@@ -63,6 +68,8 @@ impl Fences {
             faults: BTreeMap::new(),
             turned_on: BTreeMap::new(),
             turning_on: BTreeMap::new(),
+            only_reboot: BTreeSet::new(),
+            rebooted: BTreeSet::new(),
         }
     }
 
@@ -75,6 +82,29 @@ impl Fences {
     /// The devices from now on, or once those are done that are at work.
     pub(super) fn configure(&mut self, desired: Arc<Desired>) {
         self.machine.configure(desired);
+    }
+
+    /// Takes what the agents of the devices have said of themselves.
+    pub(super) fn learn(&mut self, desired: &Desired, descriptions: &Descriptions) {
+        for FenceDevice { agent, .. } in &desired.fence_devices {
+            match descriptions.find(&Agent::Fence(agent.clone())) {
+                Some(Ok(described)) if described.only_reboots() => {
+                    self.only_reboot.insert(agent.clone());
+                }
+                Some(Ok(_)) => _ = self.only_reboot.remove(agent),
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether a device gets one `reboot` in place of `off`, `status` and `on`.
+    fn reboots(&self, device: &str, target: u8) -> bool {
+        let mut devices = self.machine.desired().fence_devices.iter();
+        devices.find(|found| found.name == device).is_some_and(|FenceDevice { agent, .. }| {
+            // Its `off` halts the node, and its `on` only clears the node's slot on the disk.
+            let is_sbd = agent.rsplit('/').next() == Some("fence_sbd");
+            self.only_reboot.contains(agent) || is_sbd && self.machine.fate(target) == Some(Fate::Reboot)
+        })
     }
 
     /// Somebody has made sure that a node is off: its fencing, to be ordered in this view, needs no device.
@@ -189,8 +219,22 @@ impl Fences {
         while let Some(step) = self.machine.poll(boot_ns()) {
             match step {
                 Step::Order { order: id, device, act, target } => {
+                    let used = (device.clone(), target);
                     let action = match act {
-                        Act::Off => Action::Off,
+                        Act::Off if self.reboots(&device, target) => {
+                            self.rebooted.insert(used);
+                            Action::Reboot
+                        }
+                        Act::Off => {
+                            self.rebooted.remove(&used);
+                            Action::Off
+                        }
+                        // After a reboot the node has power, so the agent's exit code is the only confirmation.
+                        Act::Status | Act::On if self.rebooted.contains(&used) => {
+                            let answer = if act == Act::On { Answer::Done } else { Answer::IsOff };
+                            self.machine.answered(id, answer, boot_ns());
+                            continue;
+                        }
                         Act::On => Action::OnAgain,
                         Act::Status => Action::Status,
                     };
@@ -232,19 +276,7 @@ impl Fences {
         let desired = self.machine.desired();
         let device = desired.fence_devices.iter().find(|found| found.name == device)?;
         let node = self.names.get(&target)?;
-        let mut parameters: BTreeMap<String, String> =
-            device.parameters.iter().map(|(name, value)| (name.clone(), value.to_string())).collect();
-        // The first is the name by now, the second what older agents read. To Debian's they are one option, and the last one wins.
-        let names = ["plug", "port"];
-        let given = names.iter().find_map(|name| parameters.get(*name)).cloned();
-        // What is said of this node goes before what is said of all: the wrong outlet would be off, and say so.
-        let plug = given
-            .filter(|_| !device.plugs.contains_key(node))
-            .unwrap_or_else(|| device.plug(node).to_owned());
-        for name in names {
-            parameters.insert(name.to_owned(), plug.clone());
-        }
-        parameters.entry("nodename".to_owned()).or_insert_with(|| node.clone());
+        let parameters = parameters_for(device, node);
         let timeout = Duration::from_millis(desired.cluster.stonith_timeout_ms);
         Some(Order {
             parameters,
@@ -266,6 +298,23 @@ impl Fences {
             }
         }
     }
+}
+
+/// What the agent of a device is told for an action on a node.
+pub(super) fn parameters_for(device: &FenceDevice, node: &str) -> BTreeMap<String, String> {
+    let mut parameters: BTreeMap<String, String> =
+        device.parameters.iter().map(|(name, value)| (name.clone(), value.to_string())).collect();
+    // The first is the name by now, the second what older agents read. To Debian's they are one option, and the last one wins.
+    let names = ["plug", "port"];
+    let given = names.iter().find_map(|name| parameters.get(*name)).cloned();
+    // What is said of this node goes before what is said of all: the wrong outlet would be off, and say so.
+    let plug =
+        given.filter(|_| !device.plugs.contains_key(node)).unwrap_or_else(|| device.plug(node).to_owned());
+    for name in names {
+        parameters.insert(name.to_owned(), plug.clone());
+    }
+    parameters.entry("nodename".to_owned()).or_insert_with(|| node.to_owned());
+    parameters
 }
 
 #[cfg(test)]
@@ -298,6 +347,7 @@ mod tests {
             reason: reason.to_owned(),
             output: String::new(),
             errors: String::new(),
+            exit_status: None,
             reached: Vec::new(),
             started_ns: 0,
             ended_ns: 0,
@@ -321,6 +371,28 @@ mod tests {
         assert_eq!(fenced[0].began, view(3), "not the one in which it has ended");
         assert_eq!(orders[0].action, Action::OnAgain, "and it may come back");
         assert_eq!((fenced[0].reason.as_str(), fences.pending().count()), ("", 0));
+    }
+
+    #[test]
+    fn sbd_gets_one_reboot_unless_the_node_is_to_stay_off() {
+        for (stays_off, wanted) in [(false, &[Action::Reboot][..]), (true, &[Action::Off, Action::Status])] {
+            let mut fences = fences();
+            let text = "[[fence_device]]\nname = 'sbd'\nagent = '/usr/sbin/fence_sbd'";
+            fences.configure(Arc::new(toml::from_str(text).expect("a state")));
+            fences.wish(1, view(3), Some(stays_off));
+            fences.fence(1, view(3), false, "lost");
+            let mut asked = Vec::new();
+            let (orders, fenced) = loop {
+                let (orders, _, fenced) = fences.poll();
+                if !fenced.is_empty() {
+                    break (orders, fenced);
+                }
+                asked.push(orders[0].action);
+                let code = if orders[0].action == Action::Status { Code::NotRunning } else { Code::Success };
+                fences.answered(&outcome(&orders[0], code, ""));
+            };
+            assert!(asked == wanted && orders.is_empty() && fenced[0].is_dead, "{asked:?}");
+        }
     }
 
     #[test]

@@ -166,6 +166,11 @@ fn unfit(device: &FenceDevice, described: &Metadata) -> Option<Finding> {
         let what = format!("its agent {agent} needs each node to unfence itself, which Ringbeat does not do");
         return Some(error(name, what, "use a device that takes the power or a port, or the watchdog"));
     }
+    if described.can(Action::Off) && !described.can(Action::Status) && !device.is_blind {
+        let what = format!("its agent {agent} has no `status` action, so a fencing cannot be confirmed");
+        let hint = "set is_blind = true to trust its `off` action";
+        return Some(Finding { is_error: false, ..error(name, what, hint) });
+    }
     let what = format!("its agent {agent} cannot reboot: whom it fences stays cut off");
     let hint = "restart such a node yourself, and then use `ringbeat fence --on`";
     (!described.can(Action::Reboot)).then(|| Finding { is_error: false, ..error(name, what, hint) })
@@ -340,6 +345,7 @@ mod tests {
                     "<resource-agent><parameters><parameter name=\"state\"/></parameters></resource-agent>"
                         .to_owned(),
                 errors: String::new(),
+                exit_status: None,
                 reached: Vec::new(),
                 started_ns: 0,
                 ended_ns: 0,

@@ -14,8 +14,11 @@
 mod acts;
 mod addresses;
 mod descriptions;
+mod device_monitor;
+mod failures;
 mod fences;
 mod handover;
+mod health;
 mod inherited;
 mod inspect;
 mod known;
@@ -28,6 +31,7 @@ mod reach;
 mod read_ahead;
 mod reading;
 mod report;
+mod retries;
 mod starts;
 mod survivor;
 mod witness;
@@ -172,7 +176,7 @@ pub enum Said {
     Told(Told),
     /// Something about a resource here that the other nodes need not know.
     Noted {
-        /// What: `service_died`, `service_restarted`.
+        /// What: `service_died`, `service_restarted`, `fence_device_failed`, `fence_device_recovered`.
         kind: &'static str,
         /// Which, with its copy.
         resource: String,

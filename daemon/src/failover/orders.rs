@@ -185,6 +185,8 @@ pub(super) fn care_of(resource: &Resource) -> Care {
     } else if is_counted || on_fail.is_some() {
         // Somebody counts its failures, or wants something else than a start: the coordinator has to hear of each.
         Care::Tell
+    } else if resource.meta.migration_threshold == Some(0) {
+        Care::Restart(Backoff { attempts: None, ..Backoff::default() })
     } else {
         Care::Restart(Backoff::default())
     }

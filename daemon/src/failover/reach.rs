@@ -155,6 +155,7 @@ mod tests {
             reason: String::new(),
             output: String::new(),
             errors: String::new(),
+            exit_status: None,
             reached: addresses[..count].to_vec(),
             started_ns: 1,
             ended_ns: 2,

@@ -237,6 +237,9 @@ impl Worker {
                 .or_else(|| self.unfenced().filter(|_| standing == "working")),
             fencings: self.machine.fencings().into_iter().map(told).chain(self.pending()).collect(),
             turned_on: self.fences.turned_on().collect(),
+            failed_actions: self.health.failed_actions(),
+            fence_devices: self.health.fence_devices(),
+            reloadable: self.machine.reloadable(),
         })
     }
 }

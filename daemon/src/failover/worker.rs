@@ -24,6 +24,7 @@ use super::acts::{Running, ended_by};
 use super::addresses::{Addresses, Heard};
 use super::descriptions::Descriptions;
 use super::fences::{FIRST_ORDER, Fenced, Fences};
+use super::health::Health;
 use super::inspect::InspectionReply;
 use super::known::known;
 use super::ledger::Ledger;
@@ -34,6 +35,7 @@ use super::reach::Reaches;
 use super::read_ahead::Reader;
 use super::reading::{self, Reading};
 use super::report::{Cleaning, is_watch};
+use super::retries::Retries;
 use super::starts::Starts;
 use super::survivor::{GATEWAYS, Survival};
 use super::{FailoverDoor, Homes, Host, News, Said, Seat};
@@ -109,6 +111,8 @@ pub(super) struct Worker {
     pub(super) fences: Fences,
     pub(super) addresses: Addresses,
     pub(super) outages: Outages,
+    pub(super) health: Health,
+    pub(super) retries: Retries,
     pub(super) host: Host,
     reaches: Reaches,
     pub(super) survival: Survival,
@@ -184,6 +188,8 @@ impl Worker {
             addresses: Addresses::new(face),
             host,
             outages: Outages::default(),
+            health: Health::default(),
+            retries: Retries::default(),
             reaches: Reaches::new(own.witness()),
             survival: Survival::new(config.quorum().two_node),
             ledger: Ledger::default(),
@@ -285,6 +291,8 @@ impl Worker {
             self.look_at_fences();
             self.look_at_reaches();
             self.look_at_outages(boot_ns());
+            self.retry_crash_loops(boot_ns());
+            self.report_health(boot_ns());
             if self.outdated_ns.is_some_and(|since_ns| boot_ns() >= since_ns + KNOWN_NS) {
                 self.inform();
             }
@@ -302,6 +310,7 @@ impl Worker {
             self.fences.next_timeout(),
             self.reaches.next_timeout(),
             self.outages.next_timeout(),
+            self.health.next_timeout(),
             self.shed_ns,
             self.ledger.next_timeout(now_ns),
             self.cleanups.iter().map(|cleaning| cleaning.until_ns).min(),
@@ -364,6 +373,7 @@ impl Worker {
                 self.is_apart = true;
                 self.give(Input::Transitional);
             }
+            News::Deliver { from, bytes } if self.hear_health(from, &bytes) => {}
             News::Deliver { from, bytes } if is_of_inspection(&bytes) => {
                 self.inspect(inspection::Input::Deliver { from, bytes });
             }
@@ -431,7 +441,10 @@ impl Worker {
                 Output::Released => self.teller.tell(Said::Released),
                 // What others run would crowd its own events out.
                 Output::Told(told) if self.is_witness && !matches!(told, failover::Told::Fenced { .. }) => {}
-                Output::Told(told) => self.teller.tell(Said::Told(told)),
+                Output::Told(told) => {
+                    self.note_told(&told);
+                    self.teller.tell(Said::Told(told));
+                }
             }
         }
         if !self.messages.is_empty() {
@@ -556,7 +569,10 @@ impl Worker {
     }
 
     fn reported(&mut self, report: Report) {
+        self.health.supervised(&report);
         match report {
+            Report::Failing { .. } => {}
+            Report::Outcome(outcome) if self.note_outcome(&outcome) => {}
             Report::Outcome(outcome) => self.outcome(outcome),
             Report::Attributes(attributes) => attributes.into_iter().for_each(|it| self.attribute(it)),
             Report::Died { resource, exit, again_in, at_ns } => {
@@ -624,6 +640,9 @@ impl Worker {
 
     /// Orders for fence devices, and nodes whose fencing has ended.
     fn look_at_fences(&mut self) {
+        if let Some(desired) = self.desired.as_ref().filter(|_| self.fences.pending().next().is_some()) {
+            self.fences.learn(desired, &self.descriptions);
+        }
         let (orders, called_off, fenced) = self.fences.poll();
         called_off.into_iter().for_each(|id| self.agents.cancel(id));
         orders.into_iter().for_each(|order| self.agents.order(order));

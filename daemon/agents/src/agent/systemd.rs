@@ -91,8 +91,12 @@ async fn attempt(bus: Option<&str>, unit: &str, action: Action) -> Result<(), Re
         (Action::Stop, _) => Err((Code::Generic, format!("{unit} is {state} after its stop"))),
         (_, "active") => Ok(()),
         (Action::Monitor { .. }, "inactive") => Err((Code::NotRunning, String::new())),
-        (Action::Monitor { .. }, _) => Err((Code::NotRunning, format!("{unit} is {state}"))),
-        _ => Err((Code::Generic, format!("{unit} is {state}; `systemctl status {unit}` says why"))),
+        _ => {
+            let cause = systemd.failure_cause(unit).await.unwrap_or_default();
+            let is_monitor = matches!(action, Action::Monitor { .. });
+            let code = if is_monitor { Code::NotRunning } else { Code::Generic };
+            Err((code, format!("{unit} is {state}{cause}; `systemctl status {unit}` says why")))
+        }
     }
 }
 
@@ -145,6 +149,14 @@ impl Systemd {
             }
             pause = (pause * 2).min(ASK_LAST);
         }
+    }
+
+    /// How a failed service has ended, as in ` (exit-code, status 3)`.
+    async fn failure_cause(&self, unit: &str) -> Option<String> {
+        let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.ok()?;
+        let result: String = self.get(&path, SERVICE, "Result").await.ok()?;
+        let status: i32 = self.get(&path, SERVICE, "ExecMainStatus").await.ok()?;
+        (result != "success").then(|| format!(" ({result}, status {status})"))
     }
 
     async fn has_job(&self, path: &str) -> Result<bool, Refusal> {

@@ -14,6 +14,9 @@ use super::look::look;
 use crate::home::Home;
 use crate::order::Code;
 
+/// The check of a restarted service is repeated at least this often until its first success.
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(100);
+
 /// What is known of one life of a service.
 #[derive(Debug)]
 pub(super) struct Health {
@@ -23,6 +26,8 @@ pub(super) struct Health {
     failing: Option<(Instant, u32)>,
     /// That it is ill was said.
     is_told: bool,
+    /// The first success of its check is to be reported.
+    is_recovering: bool,
     next: Instant,
 }
 
@@ -34,7 +39,17 @@ impl Health {
 
     /// Of one that somebody else has seen well.
     pub(super) fn go_on() -> Self {
-        Self { ready_by: None, failing: None, is_told: false, next: Instant::now() }
+        Self { ready_by: None, failing: None, is_told: false, is_recovering: false, next: Instant::now() }
+    }
+
+    /// Makes [`Self::turn`] return at the first success of the check.
+    pub(super) const fn await_recovery(&mut self) {
+        self.is_recovering = true;
+    }
+
+    /// The check or its interval has changed: the next one runs now.
+    pub(super) fn check_now(&mut self) {
+        (self.failing, self.next) = (None, Instant::now());
     }
 
     /// Whether it was seen well in this life.
@@ -69,6 +84,12 @@ impl Health {
                 self.ready_by = None;
             }
             let is_ill = self.is_ill(seen.code == Code::Success, began, ended, service.check_patience);
+            if self.is_recovering && seen.code == Code::Success {
+                (self.is_recovering, self.is_told) = (false, false);
+                return Ok(());
+            } else if self.is_recovering {
+                self.next = self.next.min(ended + RECOVERY_INTERVAL);
+            }
             if std::mem::replace(&mut self.is_told, is_ill) != is_ill {
                 return if is_ill { Err(seen.reason) } else { Ok(()) };
             }

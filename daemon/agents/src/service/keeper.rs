@@ -1,6 +1,6 @@
 //! Keeps one service as it is wished: a task that owns its process, beside the orders, which only wish and look.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,6 +30,9 @@ const READY_LAST: Duration = Duration::from_millis(50);
 const READY_LOOK: Duration = Duration::from_millis(500);
 /// So far away that it stays down until somebody orders a start.
 const NEVER: Duration = Duration::from_secs(1 << 30);
+
+/// A restart that hangs until its timeout counts as so many failed attempts, because it takes far longer than one that exits.
+const HANG_WEIGHT: u32 = 3;
 
 /// What somebody wants of the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +75,8 @@ pub(crate) struct Keeper {
     answer: watch::Receiver<Answer>,
     /// The process that a monitor, or whoever waited for its start, has seen well.
     answered: Rc<Cell<i32>>,
+    /// New settings, until the task has taken them.
+    reconfigured: Rc<RefCell<Option<Service>>>,
     service: Service,
     home: Rc<Home>,
     is_gated: bool,
@@ -93,7 +98,11 @@ impl Keeper {
         let (wish, wished) = watch::channel((0, Wish::Watched));
         let (answer, answered) = watch::channel(Answer { wish: 0, state: State::Down, ready_by: None });
         let answered_by = Rc::new(Cell::new(0));
+        let reconfigured = Rc::new(RefCell::new(None));
         let mut task = Task {
+            reconfigured: Rc::clone(&reconfigured),
+            failed_starts: 0,
+            is_failing: false,
             resource: resource.to_owned(),
             service: service.clone(),
             care,
@@ -116,7 +125,16 @@ impl Keeper {
         task.is_outdated = task.adopt().await;
         let is_outdated = task.is_outdated;
         tokio::task::spawn_local(task.keep());
-        Self { wish, answer: answered, answered: answered_by, service, home, is_gated, is_outdated }
+        Self {
+            wish,
+            answer: answered,
+            answered: answered_by,
+            reconfigured,
+            service,
+            home,
+            is_gated,
+            is_outdated,
+        }
     }
 
     /// Whether this is how the service is to be kept.
@@ -127,6 +145,22 @@ impl Keeper {
     /// Whether its process would be the same, on the same side of the gate.
     pub(crate) fn runs_as(&self, service: &Service, is_gated: bool) -> bool {
         self.service.print() == service.print() && self.is_gated == is_gated
+    }
+
+    /// Changes how the service is checked and stopped, without touching its process.
+    pub(crate) fn reconfigure(&mut self, service: &Service, is_gated: bool) -> Result<(), (Code, String)> {
+        if !self.runs_as(service, is_gated) {
+            return Err((Code::Generic, "these parameters cannot change without a restart".to_owned()));
+        }
+        // The coordinator takes no news of a death while an action is under way.
+        if let State::Failed(why) = &self.answer.borrow().state {
+            return Err((Code::NotRunning, why.clone()));
+        }
+        self.service = service.clone();
+        self.reconfigured.replace(Some(service.clone()));
+        // The same wish again only wakes the task.
+        self.wish.send_modify(|_| {});
+        Ok(())
     }
 
     /// Comes back when it runs and its check succeeds, or with what went wrong; it is down then. Whoever drops this before has to
@@ -251,6 +285,11 @@ struct Task {
     process: Option<Process>,
     /// In short order.
     deaths: u32,
+    /// Runs in a row that ended early, or before the check had succeeded.
+    failed_starts: u32,
+    /// It was reported as [failing](Report::Failing).
+    is_failing: bool,
+    reconfigured: Rc<RefCell<Option<Service>>>,
     /// Not before.
     start_at: Instant,
     up_since: Instant,
@@ -267,12 +306,19 @@ impl Task {
     async fn keep(mut self) {
         loop {
             let (number, wish) = *self.wish.borrow_and_update();
+            if let Some(service) = self.reconfigured.take() {
+                self.service = service;
+                self.health.check_now();
+            }
             if number != self.answers {
+                self.failed_starts = 0;
+                self.set_failing(false);
                 // Whoever orders begins anew.
                 (self.answers, self.deaths, self.start_at) = (number, 0, Instant::now());
                 let state = self.answer.borrow().state.clone();
                 self.tell(state);
             }
+            let stable_at = self.stable_at();
             let changed = match (wish, self.process.take()) {
                 (Wish::Down(patience), process) => {
                     self.tell(State::Ending);
@@ -309,7 +355,7 @@ impl Task {
                 (_, Some(process)) => tokio::select! {
                     biased;
                     exit = process.ended() => {
-                        self.died(exit, wish);
+                        self.died(process.pid(), exit, wish);
                         Ok(())
                     }
                     changed = self.wish.changed() => {
@@ -319,7 +365,13 @@ impl Task {
                     changed = self.care.changed() => {
                         self.process = Some(process);
                         self.health.forget();
+                        self.set_failing(false);
                         changed
+                    }
+                    () = sleep_until(stable_at), if self.is_failing && !self.is_checked() => {
+                        self.process = Some(process);
+                        self.set_failing(false);
+                        Ok(())
                     }
                     turn = self.health.turn(&self.service, &self.home, self.is_gated, || {
                         self.answered.get() == process.pid()
@@ -381,6 +433,9 @@ impl Task {
                 let ready_by = shared.unwrap_or(self.up_since + patience);
                 self.excused = (self.deaths > 0).then_some((pid, ready_by));
                 (self.health, self.is_outdated) = (Health::begin(patience), false);
+                if self.is_failing {
+                    self.health.await_recovery();
+                }
                 self.process = Some(process);
                 self.tell(State::Up(pid));
                 if self.deaths > 0 {
@@ -427,10 +482,43 @@ impl Task {
         !self.is_outdated && *self.care.borrow() != Care::Leave
     }
 
+    /// Whether it has a check that is repeated while it runs.
+    fn is_checked(&self) -> bool {
+        self.service.check.is_some() && !self.service.check_interval.is_zero()
+    }
+
+    /// From when on the end of the present run is no failed start.
+    fn stable_at(&self) -> Instant {
+        self.up_since + self.care.borrow().backoff().unwrap_or_default().forgiven_after
+    }
+
+    /// How many failed starts a run that has just ended counts as.
+    fn weight(&self, pid: i32, exit: Exit) -> u32 {
+        let was_ready = !self.is_checked() || self.answered.get() == pid || self.health.has_answered();
+        match exit {
+            Exit::Unanswering if !was_ready => HANG_WEIGHT,
+            _ if !was_ready => 1,
+            // It had started, and something else has killed it.
+            Exit::Signalled(libc::SIGKILL | libc::SIGTERM) => 0,
+            _ => u32::from(Instant::now() < self.stable_at()),
+        }
+    }
+
+    fn set_failing(&mut self, is_failing: bool) {
+        if std::mem::replace(&mut self.is_failing, is_failing) || is_failing {
+            self.teller.tell(Report::Failing { resource: self.resource.clone(), is_failing });
+        }
+    }
+
     /// It has no answer for its check any more, or has one again.
     async fn turned(&mut self, turn: Result<(), String>, process: Process, wish: Wish) {
         let is_left = matches!(*self.care.borrow(), Care::Watch | Care::Leave);
+        let pid = process.pid();
         match turn {
+            Ok(()) if self.is_failing => {
+                self.process = Some(process);
+                self.set_failing(false);
+            }
             Ok(()) => {
                 self.process = Some(process);
                 self.tell_change(Code::Success, String::new());
@@ -448,7 +536,7 @@ impl Task {
                 tracing::warn!(resource = self.resource, why, "it does not answer its check, and is ended");
                 self.tell(State::Ending);
                 if self.end(Some(process), self.service.stop_patience).await {
-                    self.died(Exit::Unanswering, wish);
+                    self.died(pid, Exit::Unanswering, wish);
                 } else {
                     self.tell(State::Stuck);
                     self.give_up(stuck().1);
@@ -475,19 +563,29 @@ impl Task {
         }
     }
 
-    fn died(&mut self, exit: Exit, wish: Wish) {
+    fn died(&mut self, pid: i32, exit: Exit, wish: Wish) {
         let care = *self.care.borrow_and_update();
         let backoff = care.backoff().filter(|_| matches!(wish, Wish::Up(_)));
         if backoff.is_some_and(|backoff| self.up_since.elapsed() >= backoff.forgiven_after) {
             self.deaths = 0;
         }
         self.deaths += 1;
-        let again_in = backoff.map(|backoff| backoff.pause(self.deaths));
+        self.failed_starts = match self.weight(pid, exit) {
+            0 => 0,
+            weight => self.failed_starts.saturating_add(weight),
+        };
+        let is_given_up = backoff.and_then(|it| it.attempts).is_some_and(|most| self.failed_starts > most);
+        let again_in = backoff.filter(|_| !is_given_up).map(|backoff| backoff.pause(self.deaths));
         self.start_at = Instant::now() + again_in.unwrap_or(NEVER);
         self.tell(State::Failed(exit.to_string()));
         let at_ns = (self.settings.clock)();
         self.teller.tell(Report::Died { resource: self.resource.clone(), exit, again_in, at_ns });
-        if again_in.is_none() {
+        // Without a check only a repeated early end shows that a restart has failed.
+        let is_in_doubt = self.is_checked() || self.failed_starts > 0 && self.deaths > 1;
+        self.set_failing(again_in.is_some() && is_in_doubt);
+        if is_given_up {
+            self.tell_change(Code::Installed, format!("{exit}, and its restarts keep failing"));
+        } else if again_in.is_none() {
             self.tell_change(Code::NotRunning, exit.to_string());
         }
     }

@@ -7,6 +7,7 @@
 //! | it happens | it follows |
 //! |---|---|
 //! | its main process ends | the rest of its cgroup is ended, then it starts again; sooner dead, later started |
+//! | its restarts keep failing | it stays down, and the cluster moves it; see [`Backoff::attempts`] |
 //! | its check has no answer any more | it is stopped, as by an order, and all is as after its death |
 //! | it is to be left alone | neither; see [`Care`] |
 //! | a stop | its signal, its patience, then SIGKILL for the whole cgroup; done when nothing of it is left |
@@ -110,6 +111,8 @@ pub struct Backoff {
     pub longest: Duration,
     /// Whoever has run for so long begins anew.
     pub forgiven_after: Duration,
+    /// After so many failed restarts in a row it stays down. None: no limit.
+    pub attempts: Option<u32>,
 }
 
 impl Default for Backoff {
@@ -118,6 +121,7 @@ impl Default for Backoff {
             first: Duration::from_millis(20),
             longest: Duration::from_secs(10),
             forgiven_after: Duration::from_secs(10),
+            attempts: Some(5),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! What runs where, what is being done about it, who was fenced, and what nodes say of a wanted state.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Failover as a node knows it.
@@ -23,6 +25,51 @@ pub struct FailoverReport {
     pub turned_on: Vec<FencingReport>,
     /// Why this node runs nothing, or which nodes could not be fenced while something waits for that.
     pub trouble: Option<String>,
+    /// The last failure of each resource on each node, as far as this daemon has heard of it. It may have been cleaned up since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_actions: Vec<FailedAction>,
+    /// The last test of each fence device, from each node that tests it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fence_devices: Vec<FenceDeviceReport>,
+    /// By node and running resource: the parameters that can change without a restart.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reloadable: BTreeMap<String, BTreeMap<String, Vec<String>>>,
+}
+
+/// An operation on a resource that has failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailedAction {
+    /// The resource, with the number of its copy, as in `web:1`.
+    pub resource: String,
+    /// Where it failed.
+    pub node: String,
+    /// `start`, `stop`, `monitor` and so on; `run` for a service whose process has ended.
+    pub operation: String,
+    /// When, in ms since 1970; 0 if that is not known.
+    pub time_ms: u64,
+    /// The exit code of the agent or the service; none after a timeout or a signal.
+    pub exit_code: Option<i32>,
+    /// Why it failed.
+    pub reason: String,
+    /// The last lines that the agent or the service wrote.
+    pub output: Vec<String>,
+    /// The node is restarting the service, which has not recovered yet.
+    pub is_restarting: bool,
+}
+
+/// A fence device as one node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FenceDeviceReport {
+    /// Its name.
+    pub device: String,
+    /// The node that tests it.
+    pub node: String,
+    /// Why the test fails; none if it succeeds.
+    pub error: Option<String>,
+    /// Since when it fails or succeeds, in ms since 1970.
+    pub since_ms: u64,
 }
 
 impl FailoverReport {

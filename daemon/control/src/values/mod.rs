@@ -11,7 +11,10 @@ mod stats;
 mod status;
 
 pub use events::{EventRecord, Evidence, HandoverReport};
-pub use failover::{ActReport, FailoverReport, FencingReport, FindingReport, InspectionReport};
+pub use failover::{
+    ActReport, FailedAction, FailoverReport, FenceDeviceReport, FencingReport, FindingReport,
+    InspectionReport,
+};
 pub use keys::{KeyStep, KeysReport, NodeKeys};
 pub use link::{EdgeReport, EdgeState, LinkReport, LinkState, Mode, Quantiles};
 pub use peers::{PeerLink, PeerReport};

@@ -228,6 +228,11 @@ impl Catalogue {
 }
 
 impl Failover {
+    /// Slots and names of the configured nodes that are no witnesses.
+    pub fn resource_nodes(&self) -> impl Iterator<Item = (u8, &str)> {
+        self.config.peers.iter().filter(|(_, peer)| !peer.is_witness).map(|(slot, peer)| (*slot, &*peer.name))
+    }
+
     /// Somebody works on this node: what runs here is to be left alone, whatever is said of it.
     pub fn is_maintained(&self) -> bool {
         let known = self.known();

@@ -6,9 +6,10 @@
 //! out.
 //!
 //! ```text
-//! byte 0   33        byte 1   version, 1        byte 2   kind: 0 ask, 1 answer
+//! byte 0   33        byte 1   version, 1        byte 2   kind: 0 ask, 1 answer, 2 health
 //! ask      number (8), then what is to be looked at, as text
 //! answer   slot of who has asked, number (8), then a list of findings
+//! health   unasked: what the sender reports of its failures and fence devices, opaque to this machine
 //! ```
 //! Little-endian. The sender's slot is the ring's to tell. Builds that do not know these messages do not answer.
 //!
@@ -32,10 +33,21 @@ pub const FINDINGS_MAX: usize = 1024;
 
 const MARK: u8 = 33;
 const VERSION: u8 = 1;
+const HEALTH: [u8; 3] = [MARK, VERSION, 2];
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_inspection(bytes: &[u8]) -> bool {
     bytes.first() == Some(&MARK)
+}
+
+/// The message that carries a node's health report. Older releases ignore it.
+pub fn health_message(report: &[u8]) -> Bytes {
+    [&HEALTH, report].concat().into()
+}
+
+/// The report in a message, if it is a [`health_message`].
+pub fn health_report(message: &[u8]) -> Option<&[u8]> {
+    message.strip_prefix(&HEALTH)
 }
 
 /// Something that is not as it would have to be on a node.

@@ -199,6 +199,7 @@ impl Failover {
             timers: crate::timers::Timers::new(),
             outputs: VecDeque::new(),
         };
+        machine.own.crash_loops.is_off = mutation == Mutation::CrashLoopIgnored;
         machine.stand_aside();
         machine
     }

@@ -11,17 +11,19 @@ use std::sync::Arc;
 use ringbeat_common::view::View;
 
 use super::book::{Traits, hear};
-use super::catalogue::{Catalogue, Shelf, Version, digest_of, on_fail, operation};
+use super::catalogue::{Catalogue, Shelf, Version, on_fail, operation};
 use super::memory::ByResource;
 use super::record::{Ended, Key, Record, action_of};
-use super::wire::{Fact, Message, Order, Standing, Terms, Update};
+use super::wire::{Fact, Message, Order, Standing, Update};
 use super::{Act, Output};
 use crate::policy::desired::{Action, Fence, Kind, Meta, Moment, OnFail, Resource, Role};
 use crate::policy::plan::Task;
 use crate::policy::status::{Failed, Migration};
 
 mod cleanup;
+mod crash_loop;
 mod left;
+mod reload;
 
 /// Attributes of a node that agents may set, and the bytes of one with its name.
 const ATTRIBUTES_MAX: usize = 1024;
@@ -73,6 +75,7 @@ pub(super) struct Own {
     reloadable: BTreeMap<String, Vec<String>>,
     /// Failures that this life began with, by what the disk says; none: what is committed has been held against it.
     recalled: Option<ByResource>,
+    pub(super) crash_loops: crash_loop::CrashLoops,
 }
 
 impl Own {
@@ -124,18 +127,6 @@ impl Own {
         let keys = keys.collect();
         self.reloadable.insert(agent, parameters);
         keys
-    }
-
-    /// What can change of a resource while it runs here; none: nothing.
-    pub(super) fn terms(&self, key: &Key) -> Option<Message> {
-        let record =
-            self.records.get(key).filter(|record| record.role.is_active() && record.definition > UNKNOWN)?;
-        let definition = self.definitions.get(key).filter(|resource| resource.kind == Some(Kind::Ocf))?;
-        let reloadable =
-            self.reloadable.get(definition.agent.as_ref()?).filter(|all| !all.is_empty())?.clone();
-        // What keeps it single says nothing here: no agent's resource is behind the gate of the lease.
-        let fixed = digest_of(definition, Fence::Required, &reloadable);
-        Some(Message::Terms(key.clone(), Terms { definition: record.definition, fixed, reloadable }))
     }
 
     /// Something to do with a resource. The news of what cannot even begin.
@@ -414,6 +405,9 @@ impl Own {
         let record = self.records.entry(key.clone()).or_default();
         forget(record, &key, catalogue, now);
         let is_well = record.end(task, ended, plain, now);
+        if is_well && task == Task::Start {
+            self.crash_loops.started(&key, record, now);
+        }
         if is_well && stays_failed {
             record.failed = failed;
         }
@@ -477,7 +471,14 @@ impl Own {
                 // says nothing.
                 _ if record.role == Role::Stopped || record.failed.is_some() => {}
                 _ if wanted == Some(OnFail::Ignore) => {}
-                _ => record.fail(Action::Monitor, interval_ms, now),
+                _ => {
+                    record.fail(Action::Monitor, interval_ms, now);
+                    let restarts = matches!(wanted, None | Some(OnFail::Restart));
+                    if let Some(resource) = self.definitions.get(key).filter(|_| restarts) {
+                        record.start_failed |=
+                            self.crash_loops.failed((key, resource), (ended, interval_ms), now);
+                    }
+                }
             }
         }
         record.hold(self.quorate);

@@ -122,6 +122,11 @@ impl Fencer {
         self.machine.pending().map(|(slot, _)| slot)
     }
 
+    /// What is to become of a node that is being fenced.
+    pub fn fate(&self, slot: u8) -> Option<Fate> {
+        self.machine.pending().find(|(pending, _)| *pending == slot).map(|(_, fate)| fate)
+    }
+
     /// Somebody has made sure that a node is off: its fencing, to be ordered in this view, needs no device.
     pub fn vouch(&mut self, slot: u8, view: View) {
         self.vouched.insert(slot, view);

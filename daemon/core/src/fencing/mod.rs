@@ -9,8 +9,8 @@
 //! first use, and the priority delay in front of those targets that the caller calls preferred (in Pacemaker:
 //! `pcmk_delay_base`, `priority-fencing-delay`).
 //!
-//! DEVIATION from Pacemaker: `reboot` is never handed to a device, and there is no random delay: whoever wants one
-//! draws it, and hands it over as the device's.
+//! DEVIATION from Pacemaker: a device gets `reboot` only from the driver, where its agent cannot do `off` and `on`. There is no random
+//! delay: whoever wants one draws it, and hands it over as the device's.
 //!
 //! Deliberately not here: agents and their timeouts (whoever takes an [`Output::Order`] answers it exactly once), who has to be
 //! fenced, and the self-fencing by watchdog.

@@ -5,6 +5,7 @@
 //! -p ringbeat-core --test failover -- --nocapture` runs one history of each kind and prints it.
 
 mod agents;
+mod crash_loops;
 mod grace;
 mod invariants;
 mod mutants;

@@ -67,6 +67,8 @@ pub(crate) struct Plan {
     pub(crate) is_noisy: bool,
     /// Nor can these ever.
     pub(crate) outdated: u64,
+    /// Nodes on which each resource dies right after a start that has succeeded, for good.
+    pub(crate) crashing: u64,
     /// All faults are outages shorter than the grace period.
     pub(crate) has_only_blips: bool,
     /// Some node has to be fenced before all is well again.
@@ -147,6 +149,7 @@ impl Plan {
             blind: 0,
             is_noisy: (calm_ns / MS).is_multiple_of(5),
             outdated: 0,
+            crashing: 0,
             has_only_blips: false,
             must_fence: false,
         }

@@ -657,6 +657,9 @@ impl World {
             return;
         }
         let ended = node.agents.end(act, is_well);
+        if act.task == Task::Start && self.plan.crashing >> slot & 1 != 0 {
+            node.agents.running.remove(&act.key);
+        }
         if node.life == life {
             if (act.task, ended) == (Task::Promote, Ended::Well) {
                 node.agents.promoted.insert(act.key.clone(), self.now_ns);

@@ -8,8 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use ringbeat_control::{ClientError, FailoverReport, REQUEST_BYTES_MAX, code};
+use ringbeat_control::{ClientError, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
+use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
 use serde::Serialize;
 
@@ -18,11 +19,12 @@ use super::draft::{self, Draft};
 use super::edits::Ground;
 use super::inspection::{Remark, inspect};
 use super::outlook::Outlook;
-use super::{current, parse_edited, refused};
+use super::{current, parse_edited, refused, removal};
 use crate::cluster::{Cluster, status_of};
 use crate::exit::Exit;
+use crate::failed_actions;
 use crate::failure::Failure;
-use crate::overview::{Row, rows};
+use crate::overview::{Row, mark_failing, rows};
 use crate::render;
 use crate::span::Span;
 use crate::table::Screen;
@@ -46,9 +48,12 @@ pub(crate) struct Manner {
     /// Only say what would change, and what the cluster would do.
     #[arg(long)]
     pub(crate) check: bool,
-    /// Change it even though a node says that it cannot work there.
+    /// Change it even though a node says that it cannot work there, or the file is empty.
     #[arg(long)]
     pub(crate) force: bool,
+    /// Do not ask before running resources are removed.
+    #[arg(long)]
+    pub(crate) yes: bool,
     /// What for, for the history.
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
@@ -91,11 +96,19 @@ pub(crate) struct Outcome {
     idle: bool,
     /// Those that were asked for; else those that do not run as they should.
     resources: Vec<Row>,
+    /// Their failures that still count.
+    failed_actions: Vec<FailedAction>,
 }
 
 impl Applied {
     fn new(version: Option<String>, (before, after): (&str, &str), then: Option<Outlook>) -> Self {
         Self { version, changes: differences(before, after), remarks: Vec::new(), then, outcome: None }
+    }
+
+    /// The preview of a restart is that of its stop, and then the starts in reverse.
+    pub(crate) fn start_again(&mut self) {
+        self.changes.clear();
+        self.then.iter_mut().for_each(Outlook::start_again);
     }
 
     fn has_errors(&self) -> bool {
@@ -204,16 +217,20 @@ impl Change<'_> {
             // Before anything is changed.
             can_be_watched(&report)?;
         }
-        let outlook = if before == after { None } else { self.outlook(&desired)? };
-        let mut applied = Applied::new(None, (before, after), outlook);
         // What was there may be of another build, or have no form at all.
         let former = toml::from_str(before).unwrap_or_default();
+        let status = if before == after { None } else { self.status_after(&former, &desired)? };
+        let outlook = status.as_ref().map(|status| Outlook::new(&desired, status));
+        let mut applied = Applied::new(None, (before, after), outlook);
         applied.remarks = inspect(&self.cluster, &former, &desired, is_whole)?;
         if applied.has_errors() && !check && !force {
             let errors = applied.remarks.iter().filter(|remark| remark.is_error);
             return Err(Failure::Unfit { errors: errors.map(Remark::line).collect() });
         }
         if !check {
+            if !self.manner.yes {
+                removal::confirm(self.cluster.output, &removal::running(&former, &desired, status.as_ref()))?;
+            }
             let (mut client, author, reason) = (self.cluster.client()?, super::author(), self.reason());
             let committed = if is_whole {
                 client.replace(version, &author, &reason, after)?
@@ -225,10 +242,14 @@ impl Change<'_> {
         Ok(applied)
     }
 
-    /// A daemon that cannot say what runs is no reason to change nothing.
-    fn outlook(&self, desired: &Desired) -> Result<Option<Outlook>, Failure> {
+    /// The status that the coordinator will plan for once the change is made. A daemon that cannot say what runs is no reason to change
+    /// nothing.
+    fn status_after(&self, before: &Desired, after: &Desired) -> Result<Option<Status>, Failure> {
         match self.cluster.present() {
-            Ok((_, status)) => Ok(status.map(|status| Outlook::new(desired, &status))),
+            Ok((report, mut status)) => {
+                status.iter_mut().for_each(|status| status.mark_changed((before, after), &report.reloadable));
+                Ok(status)
+            }
             Err(Failure::Client(ClientError::Refused(_))) => Ok(None),
             Err(failure) => Err(failure),
         }
@@ -249,7 +270,11 @@ impl Change<'_> {
         let Some(patience) = self.manner.wait.filter(|_| !self.manner.check) else {
             output.value(&applied, text)?;
             let is_refused = applied.has_errors() && self.manner.check && !self.manner.force;
-            return Ok(if is_refused { Exit::BadConfig } else { Exit::Fine });
+            return match (is_refused, self.manner.check) {
+                (true, _) => Ok(Exit::BadConfig),
+                (false, true) => self.cluster.end_listing(),
+                (false, false) => Ok(Exit::Fine),
+            };
         };
         if output.is_text() {
             output.value(&applied, text)?;
@@ -277,12 +302,16 @@ impl Outcome {
         let (idle, report) = wait(cluster, version, patience)?;
         let (known, _) = current(cluster.socket)?;
         let desired: Desired = toml::from_str(&known).map_err(|error| refused(NAME, &known, &error))?;
-        let mut resources = status_of(&report)?.map(|status| rows(&desired, &status)).unwrap_or_default();
+        let status = status_of(&report)?;
+        let mut resources = status.as_ref().map(|status| rows(&desired, status)).unwrap_or_default();
+        let mut failed_actions = status.map(|it| failed_actions::current(&report, &it)).unwrap_or_default();
+        mark_failing(&mut resources, &failed_actions);
         resources.retain(|row| match about {
             [] => !row.is_well,
             names => names.iter().any(|name| row.is_of(name)),
         });
-        Ok(Self { idle, resources })
+        failed_actions.retain(|failure| resources.iter().any(|row| row.has_failed_by(failure)));
+        Ok(Self { idle, resources, failed_actions })
     }
 
     pub(crate) fn exit(&self) -> Exit {
@@ -378,7 +407,9 @@ fn text(applied: &Applied, screen: Screen) -> String {
     }
     text + &match &applied.version {
         Some(version) => format!("version {version} is on the disks of a majority\n"),
-        None if applied.changes.is_empty() => "nothing changes\n".to_owned(),
+        None if applied.changes.is_empty() && applied.then.as_ref().is_none_or(|it| it.steps.is_empty()) => {
+            "nothing changes\n".to_owned()
+        }
         None => "nothing was changed; this is what would be\n".to_owned(),
     }
 }
@@ -391,7 +422,7 @@ pub(crate) fn outcome_text(outcome: &Outcome, screen: Screen) -> String {
     } else {
         "the cluster has still something to do; `ringbeat resources` says what\n".to_owned()
     };
-    table + &end
+    table + &failed_actions::section(&outcome.failed_actions) + &end
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub(crate) mod edits;
 mod inspection;
 pub(crate) mod marks;
 pub(crate) mod outlook;
+mod removal;
 
 use std::fs::File;
 use std::io::Read;
@@ -19,11 +20,12 @@ use ringbeat_config::Config;
 use ringbeat_control::{Client, StateReport};
 use ringbeat_core::limits::STATE_VALUE_MAX;
 use ringbeat_core::policy::desired::{Desired, Moment};
+use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::stale::{Stale, unconfirmed_version};
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table};
 use change::{Change, Manner};
@@ -32,7 +34,13 @@ use change::{Change, Manner};
 pub(crate) fn apply(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<Exit, Failure> {
     let (text, name) = (read(file)?, file.to_string_lossy());
     // Here it is still known by its name.
-    parse(&text, &name, &cluster.nodes()?)?;
+    let desired = parse(&text, &name, &cluster.nodes()?)?;
+    // A failed `config show >FILE` or a full disk leaves such a file.
+    if desired == Desired::default() && !manner.force {
+        let fault =
+            "the file is empty, and would stop and remove every resource; add --force if you mean that";
+        return Err(Failure::Desired { file: name.into_owned(), faults: vec![fault.to_owned()] });
+    }
     let words = format!("config apply {name}");
     Change { cluster, manner, words, about: Vec::new() }.replace(&text)
 }
@@ -44,21 +52,57 @@ pub(crate) fn rollback(cluster: Cluster<'_>, version: &str, manner: &Manner) -> 
     Change { cluster, manner, words, about: Vec::new() }.replace(&text)
 }
 
+/// The answer of `config show`.
+#[derive(Serialize)]
+struct ShownState {
+    #[serde(flatten)]
+    report: StateReport,
+    /// Why it may be out of date.
+    stale: Option<String>,
+    /// The newest configuration on this node, if it may be out of date.
+    last_known: Option<LastKnown>,
+}
+
+#[derive(Serialize)]
+struct LastKnown {
+    version: String,
+    value: String,
+}
+
 /// Prints a version as it was written.
-pub(crate) fn show(socket: &Path, output: Output, version: Option<&str>) -> Result<(), Failure> {
-    let report = Client::connect(socket)?.state(version)?;
-    output.value(&report, |report, _| report.value.clone().unwrap_or_default())
+pub(crate) fn show(cluster: &Cluster<'_>, version: Option<&str>) -> Result<Exit, Failure> {
+    // A version that is named never changes.
+    let stale = if version.is_none() { cluster.stale()? } else { None };
+    let last_known = stale.as_ref().map(|_| current(cluster.socket)).transpose()?;
+    let shown = ShownState {
+        report: cluster.client()?.state(version)?,
+        stale: stale.as_ref().map(Stale::reason),
+        last_known: last_known.and_then(|(value, version)| Some(LastKnown { version: version?, value })),
+    };
+    cluster.output.value(&shown, |shown, _| match (&shown.last_known, &stale) {
+        (Some(LastKnown { version, value }), Some(stale)) => {
+            let why = if *stale == Stale::NoQuorum { "no quorum" } else { "not confirmed" };
+            format!("# {why}: last known configuration, version {version}\n{value}")
+        }
+        _ => shown.report.value.clone().unwrap_or_default(),
+    })?;
+    Ok(cluster.warn_if(stale.as_ref()))
 }
 
 /// Prints who has changed it.
-pub(crate) fn history(socket: &Path, output: Output) -> Result<(), Failure> {
-    let report = Client::connect(socket)?.state(None)?;
-    output.value(&report, changes)
+pub(crate) fn history(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
+    cluster.output.value(&cluster.client()?.state(None)?, changes)?;
+    cluster.end_listing()
 }
 
-/// The last version, and what it says; nothing before there is one.
+/// The last version, and what it says; nothing before there is one. Until a majority has confirmed one it is the newest on this node's
+/// disk: a change that is made from an outdated version is refused.
 pub(crate) fn current(socket: &Path) -> Result<(String, Option<String>), Failure> {
-    let report = Client::connect(socket)?.state(None)?;
+    let mut client = Client::connect(socket)?;
+    let mut report = client.state(None)?;
+    if let Some(version) = unconfirmed_version(&report) {
+        report = client.state(Some(version))?;
+    }
     Ok((report.value.unwrap_or_default(), report.version))
 }
 

@@ -60,6 +60,20 @@ impl Outlook {
     }
 }
 
+impl Outlook {
+    /// Turns the preview of disabling a resource into that of restarting it. The planner may choose other nodes for the starts.
+    pub(crate) fn start_again(&mut self) {
+        let undo = |step: &Deed| {
+            let (_, task) =
+                [("stop", "start"), ("demote", "promote")].into_iter().find(|it| it.0 == step.task)?;
+            Some(Deed { task: task.to_owned(), reason: "restart".to_owned(), ..step.clone() })
+        };
+        let again: Vec<Deed> = self.steps.iter().rev().filter_map(undo).collect();
+        self.steps.extend(again);
+        self.stranded.clear();
+    }
+}
+
 impl Deed {
     fn of(step: &Step) -> Self {
         let resource = step.resource.as_ref().map(|name| named(name, step.copy));

@@ -1,5 +1,9 @@
 //! `ringbeat resources`: lines of `key: value`, then a record for each place where something runs, or should.
 
+use ringbeat_control::FenceDeviceReport;
+use ringbeat_core::policy::desired::Moment;
+
+use crate::failed_actions;
 use crate::overview::{Overview, Row};
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, Tone, one_line};
@@ -14,20 +18,39 @@ pub(crate) fn overview(overview: &Overview, screen: Screen) -> String {
         "empty" => Tone::Plain,
         _ => Tone::Warning,
     };
-    line("cluster", tone, &overview.standing);
+    if overview.quorate {
+        line("cluster", tone, &overview.standing);
+    } else {
+        line("cluster", Tone::Bad, "no quorum");
+    }
     line("coordinator", Tone::Plain, overview.coordinator.as_deref().unwrap_or_default());
     line("version", Tone::Plain, overview.version.as_deref().unwrap_or_default());
     if let Some(trouble) = &overview.trouble {
         line("trouble", Tone::Bad, trouble);
     }
+    if let Some(stale) = &overview.stale {
+        line("warning", Tone::Bad, stale);
+    }
+    for FenceDeviceReport { device, node, error, since_ms } in &overview.fence_devices {
+        if let Some(error) = error {
+            let since = Moment(since_ms / 1000);
+            line(
+                "fence device",
+                Tone::Bad,
+                &format!("{device} fails its test from {node} since {since}: {error}"),
+            );
+        }
+    }
     for act in &overview.acts {
         let (seconds, tenths) = (act.for_ms / 1000, act.for_ms / 100 % 10);
         line("doing", Tone::Warning, &format!("{} {} for {seconds}.{tenths} s", act.task, act.resource));
     }
-    if overview.resources.is_empty() {
+    if overview.resources.is_empty() && overview.stale.is_some() {
+        return text + "\nthis node knows of no resources\n";
+    } else if overview.resources.is_empty() {
         return text + "\nthere are no resources; `ringbeat resource add` makes one\n";
     }
-    text + "\n" + &rows(&overview.resources, screen)
+    text + "\n" + &rows(&overview.resources, screen) + &failed_actions::section(&overview.failed_actions)
 }
 
 /// The records alone.
@@ -44,7 +67,7 @@ pub(crate) fn rows(rows: &[Row], screen: Screen) -> String {
     .spare(&["WITHIN", "FAILURES"]);
     for row in rows {
         let tone = match row.state {
-            "failed" | "lost" => Tone::Bad,
+            "failed" | "failing" | "gated" | "lost" => Tone::Bad,
             "stopped" | "unknown" if !row.is_well => Tone::Bad,
             "stopped" => Tone::Plain,
             _ if row.is_well => Tone::Good,

@@ -19,7 +19,10 @@ use super::electorate::{Electorate, Judgement};
 use super::quorum::configured;
 use crate::cluster::Cluster;
 use crate::desired::{self, read};
+use crate::exit::Exit;
+use crate::failed_actions;
 use crate::failure::Failure;
+use crate::overview::{Row, rows};
 
 /// Where the desired state comes from, and who is there.
 #[derive(Debug, Args)]
@@ -110,17 +113,27 @@ fn text(prospect: &Prospect) -> String {
 }
 
 /// Says why a resource is where the rules have it.
-pub(crate) fn why(cluster: &Cluster<'_>, resource: &str, source: &Source) -> Result<(), Failure> {
+pub(crate) fn why(cluster: &Cluster<'_>, resource: &str, source: &Source) -> Result<Exit, Failure> {
     let (desired, mut status) = source.load(cluster)?;
     if source.file.is_some() {
         (_, status) = settle(&desired, status);
         debug_assert!(plan(&desired, &status).is_idle(), "it has settled");
     }
-    let lines = explain(&desired, &status, resource);
+    let mut lines = explain(&desired, &status, resource);
     if lines.is_empty() {
         return Err(Failure::no_such_resource(resource, desired.resources.iter().map(|it| &it.name)));
     }
-    cluster.output.value(lines.as_slice(), |lines, _| lines.iter().map(|line| format!("{line}\n")).collect())
+    if source.file.is_none() {
+        let places: Vec<Row> =
+            rows(&desired, &status).into_iter().filter(|row| row.is_of(resource)).collect();
+        let failures = failed_actions::current(&cluster.client()?.failover()?, &status);
+        let own = failures.iter().filter(|failure| places.iter().any(|row| row.has_failed_by(failure)));
+        lines.extend(own.flat_map(failed_actions::lines));
+    }
+    cluster
+        .output
+        .value(lines.as_slice(), |lines, _| lines.iter().map(|line| format!("{line}\n")).collect())?;
+    if source.file.is_none() { cluster.end_listing() } else { Ok(Exit::Fine) }
 }
 
 impl Source {

@@ -43,6 +43,7 @@ mod stops;
 mod strangers;
 mod sysrq;
 mod transitions;
+mod truth;
 mod twins;
 mod two_nodes;
 mod ungated;
@@ -200,6 +201,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         postgres::TESTS,
         upgrade::TESTS,
         transitions::TESTS,
+        truth::TESTS,
         stops::TESTS,
         kinds::TESTS,
         moves::TESTS,

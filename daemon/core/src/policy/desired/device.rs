@@ -37,6 +37,9 @@ pub struct FenceDevice {
     /// Its agent cannot tell whether a node has power. Default: it can, and is asked.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_blind: bool,
+    /// How often the device is tested, in ms; 0: never. Default: 60000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monitor_interval_ms: Option<u64>,
 }
 
 /// `[[fence_level]]`: devices that have to turn a node off together, two power supplies for instance. Levels are tried in the

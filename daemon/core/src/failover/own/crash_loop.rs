@@ -1,0 +1,74 @@
+//! Crash loops: a resource whose start succeeds, and which fails right after it, again and again on one node.
+//!
+//! Nothing verifies the start of a service without a check, of a simple systemd unit or of most LSB scripts, so it never fails and the
+//! resource would be restarted in place for ever. A crash loop therefore counts as a failed start. OCF agents verify their own start,
+//! and a `migration_threshold`, even 0, replaces this rule.
+
+use std::collections::BTreeMap;
+
+use crate::failover::Failover;
+use crate::failover::record::{Ended, Key, Record};
+use crate::policy::desired::{Kind, Moment, Resource};
+
+/// A failure within so many seconds of the start, plus the interval of the monitor that finds it, is early.
+const EARLY_S: u64 = 10;
+/// So many early failures in a row are a crash loop.
+const EARLY_FAILURES_MAX: u32 = 3;
+
+/// The last start of a resource on this node.
+#[derive(Clone, Copy, Debug)]
+struct LastStart {
+    at: Moment,
+    /// Early failures in a row before it.
+    early_failures: u32,
+    /// It ended in a crash loop.
+    is_given_up: bool,
+}
+
+/// The resources that were started on this node.
+#[derive(Clone, Debug, Default)]
+pub(in crate::failover) struct CrashLoops {
+    starts: BTreeMap<Key, LastStart>,
+    /// The simulation has taken the rule out.
+    pub(in crate::failover) is_off: bool,
+}
+
+impl CrashLoops {
+    /// A start has succeeded. `record` has the failures before it.
+    pub(super) fn started(&mut self, key: &Key, record: &Record, now: Moment) {
+        // A cleanup forgets early failures too.
+        let before = self.starts.get(key).filter(|_| record.fail_count > 0);
+        let early_failures = before.map_or(0, |before| before.early_failures);
+        self.starts.insert(key.clone(), LastStart { at: now, early_failures, is_given_up: false });
+    }
+
+    /// A running resource has failed, found by the monitor with this interval or, with 0, reported by its supervisor. Whether that
+    /// counts as a failed start.
+    pub(super) fn failed(
+        &mut self,
+        (key, resource): (&Key, &Resource),
+        (ended, interval_ms): (Ended, u64),
+        now: Moment,
+    ) -> bool {
+        let is_unverified = matches!(resource.kind, Some(Kind::Service | Kind::Systemd | Kind::Lsb));
+        let is_ruled = resource.meta.migration_threshold.is_none() && resource.meta.is_managed != Some(false);
+        let Some(last) = self.starts.get_mut(key).filter(|_| is_unverified && is_ruled && !self.is_off)
+        else {
+            return false;
+        };
+        let is_early = now.0.saturating_sub(last.at.0) <= EARLY_S + interval_ms.div_ceil(1000);
+        last.early_failures = if is_early { last.early_failures + 1 } else { 0 };
+        // The supervisor of a service has restarted it several times already.
+        let is_exhausted = ended == Ended::Unable && interval_ms == 0;
+        last.is_given_up = is_exhausted || last.early_failures >= EARLY_FAILURES_MAX;
+        last.is_given_up
+    }
+}
+
+impl Failover {
+    /// Resources that are kept from this node because of a crash loop here.
+    pub fn crash_loops(&self) -> impl Iterator<Item = &Key> {
+        let starts = &self.own.crash_loops.starts;
+        self.failed_starts().filter(|key| starts.get(key).is_some_and(|last| last.is_given_up))
+    }
+}

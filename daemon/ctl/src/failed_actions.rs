@@ -1,0 +1,91 @@
+//! The failures that still count, with their details, for `resources`, `resource show` and `explain`.
+
+use ringbeat_control::{FailedAction, FailoverReport};
+use ringbeat_core::policy::desired::Moment;
+use ringbeat_core::policy::status::{Instance, Status};
+
+use crate::desired::outlook::named;
+use crate::table::one_line;
+
+/// The last failure of each resource on each node where it has not been cleaned up, or is being restarted.
+pub(crate) fn current(report: &FailoverReport, status: &Status) -> Vec<FailedAction> {
+    let of_instance = |instance: &Instance| {
+        let has_failed = instance.fail_count > 0 || instance.failed.is_some();
+        let details = report.failed_actions.iter().find(|failure| {
+            failure.node == instance.node && failure.resource == named(&instance.resource, instance.copy)
+        });
+        match details {
+            Some(details) if has_failed || details.is_restarting && instance.role.is_active() => {
+                Some(FailedAction {
+                    is_restarting: details.is_restarting && instance.role.is_active(),
+                    ..details.clone()
+                })
+            }
+            _ => has_failed.then(|| without_details(instance)),
+        }
+    };
+    status.instances.iter().filter_map(of_instance).collect()
+}
+
+/// Details are not persisted, so a restart of the daemons leaves only what the cluster has stored.
+fn without_details(instance: &Instance) -> FailedAction {
+    let stored = if instance.start_failed { "start" } else { "an operation" };
+    FailedAction {
+        resource: named(&instance.resource, instance.copy),
+        node: instance.node.clone(),
+        operation: instance.failed.map_or(stored, |failed| failed.action.word()).to_owned(),
+        time_ms: instance.last_failure.map_or(0, |moment| moment.0 * 1000),
+        reason: format!("see `journalctl -u ringbeatd` on {}", instance.node),
+        ..FailedAction::default()
+    }
+}
+
+/// A line for the failure, and one for each line of output that the reason does not repeat.
+pub(crate) fn lines(failure: &FailedAction) -> Vec<String> {
+    let FailedAction { resource, node, operation, time_ms, exit_code, reason, output, .. } = failure;
+    let time = if *time_ms == 0 { String::new() } else { format!(" at {}", Moment(time_ms / 1000)) };
+    let code = exit_code.map(|code| format!(", exit code {code}")).unwrap_or_default();
+    let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+    let first = format!("failed: {operation} of {resource} on {node}{time}{code}{why}");
+    let output = output.iter().filter(|line| reason.is_empty() || !line.ends_with(reason.as_str()));
+    std::iter::once(first)
+        .chain(output.map(|line| format!("  output: {line}")))
+        .map(|it| one_line(&it))
+        .collect()
+}
+
+/// All of them below a table; nothing if there are none.
+pub(crate) fn section(failures: &[FailedAction]) -> String {
+    let text: String = failures.iter().flat_map(lines).map(|line| line + "\n").collect();
+    if text.is_empty() { text } else { format!("\n{text}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_shown_until_it_is_cleaned_up_and_its_output_stays_text() {
+        let failure = FailedAction {
+            resource: "web".to_owned(),
+            node: "n1".to_owned(),
+            operation: "start".to_owned(),
+            time_ms: 1_797_465_600_000,
+            exit_code: Some(1),
+            reason: "no port".to_owned(),
+            output: vec!["\x1b[2Jbind failed".to_owned(), "ocf-exit-reason:no port".to_owned()],
+            is_restarting: false,
+        };
+        let report = FailoverReport { failed_actions: vec![failure], ..FailoverReport::default() };
+        let shown = |node: &str, fail_count| {
+            let (resource, node) = ("web".to_owned(), node.to_owned());
+            let instance =
+                Instance { resource, node, fail_count, start_failed: fail_count > 0, ..Instance::default() };
+            section(&current(&report, &Status { instances: vec![instance], ..Status::default() }))
+        };
+        let wanted = "\nfailed: start of web on n1 at 2026-12-17T00:00:00Z, exit code 1: no port\n  output:  [2Jbind failed\n";
+        assert_eq!(shown("n1", 1), wanted);
+        assert_eq!(shown("n1", 0), "");
+        assert_eq!(shown("n2", 1), "\nfailed: start of web on n2: see `journalctl -u ringbeatd` on n2\n");
+    }
+}

@@ -1,0 +1,170 @@
+//! Periodic tests of fence devices, so that a dead one is reported before a fencing needs it.
+//!
+//! Two members test each device: the first two that could use it against another node. A test never delays a fencing: it has a lane of
+//! its own, and is cancelled when a fencing begins, because many devices accept one session only. The result changes no decision.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
+use ringbeat_control::FenceDeviceReport;
+use ringbeat_core::policy::desired::{Desired, FenceDevice};
+
+use super::descriptions::{Descriptions, Silence};
+use super::failures::cut;
+use super::fences::parameters_for;
+
+/// Orders for tests have numbers from here on, above those that ask for units.
+const FIRST_TEST: u64 = (1 << 61) + (1 << 60) + (1 << 59) + (1 << 58);
+const INTERVAL_MS: u64 = 60_000;
+/// A failing device is tested at least this often, in ms.
+const FAILING_INTERVAL_MS: u64 = 10_000;
+/// A first failure is confirmed after so long, in ms: the device may have been busy with another node's test.
+const CONFIRM_MS: u64 = 1000;
+const TIMEOUT: Duration = Duration::from_secs(20);
+const TESTERS: usize = 2;
+/// Tests at once on this node.
+const TESTS_MAX: usize = 2;
+
+/// A device that this node tests.
+struct Tested {
+    device: FenceDevice,
+    /// A node that the device can fence. Some agents need one to find their address.
+    target: String,
+    due_ms: u64,
+    order: Option<u64>,
+    /// The last test has failed.
+    has_failed: bool,
+    report: Option<FenceDeviceReport>,
+}
+
+/// See the file. Times are those of the boot-time clock.
+#[derive(Default)]
+pub(super) struct DeviceMonitor {
+    devices: BTreeMap<String, Tested>,
+    count: u64,
+}
+
+impl DeviceMonitor {
+    /// Chooses the devices that the node `own` tests. `nodes` are all that run resources, each with whether it is a member.
+    pub(super) fn assign(&mut self, desired: &Desired, own: &str, nodes: &[(&str, bool)]) {
+        let mut before = std::mem::take(&mut self.devices);
+        let devices = desired.fence_devices.iter().filter(|_| desired.cluster.stonith_enabled);
+        for device in devices.filter(|device| device.monitor_interval_ms != Some(0)) {
+            let target_for = |tester: &str| {
+                nodes.iter().map(|(name, _)| *name).find(|name| *name != tester && device.is_for(name))
+            };
+            let testers = nodes.iter().filter(|(name, is_member)| *is_member && target_for(name).is_some());
+            let is_tester = testers.take(TESTERS).any(|(name, _)| *name == own);
+            let Some(target) = target_for(own).filter(|_| is_tester) else { continue };
+            let tested = before.remove(&device.name).filter(|tested| tested.device == *device);
+            let tested = tested.unwrap_or_else(|| Tested {
+                device: device.clone(),
+                target: target.to_owned(),
+                due_ms: 0,
+                order: None,
+                has_failed: false,
+                report: None,
+            });
+            self.devices.insert(device.name.clone(), tested);
+        }
+    }
+
+    /// The orders that are due.
+    pub(super) fn poll(&mut self, descriptions: &Descriptions, now_ms: u64) -> Vec<Order> {
+        let running = self.devices.values().filter(|tested| tested.order.is_some()).count();
+        let due = self.devices.values_mut().filter(|it| it.order.is_none() && it.due_ms <= now_ms);
+        let mut due: Vec<_> = due.filter_map(|it| Some((test_of(&it.device, descriptions)?, it))).collect();
+        due.sort_by_key(|(_, tested)| tested.due_ms);
+        let mut orders = Vec::new();
+        for (action, tested) in due.into_iter().take(TESTS_MAX.saturating_sub(running)) {
+            let (id, device) = (FIRST_TEST + self.count, &tested.device);
+            self.count += 1;
+            tested.order = Some(id);
+            // A device's name has no space.
+            let order = Order::new(
+                id,
+                &format!("test of {}", device.name),
+                action,
+                Agent::Fence(device.agent.clone()),
+            );
+            orders.push(Order {
+                parameters: parameters_for(device, &tested.target),
+                timeout: TIMEOUT,
+                ..order
+            });
+        }
+        orders
+    }
+
+    /// A fencing has begun: the tests to cancel. They are repeated afterwards.
+    pub(super) fn interrupt(&mut self) -> Vec<u64> {
+        self.devices.values_mut().filter_map(|tested| tested.order.take()).collect()
+    }
+
+    /// Takes the outcome of a test. Whether it was one.
+    pub(super) fn heard(&mut self, outcome: &Outcome, now_ms: u64, wall_ms: u64) -> bool {
+        let Some(tested) = self.devices.values_mut().find(|tested| tested.order == Some(outcome.id)) else {
+            return false;
+        };
+        // A target without power is an answer too.
+        let has_failed = !matches!(outcome.code, Code::Success | Code::NotRunning);
+        let is_first = !std::mem::replace(&mut tested.has_failed, has_failed) && has_failed;
+        let interval_ms = tested.device.monitor_interval_ms.unwrap_or(INTERVAL_MS);
+        let pause_ms = match (is_first, has_failed) {
+            (true, _) => interval_ms.min(CONFIRM_MS),
+            (false, true) => interval_ms.min(FAILING_INTERVAL_MS),
+            (false, false) => interval_ms,
+        };
+        (tested.order, tested.due_ms) = (None, now_ms.saturating_add(pause_ms));
+        if !is_first && tested.report.as_ref().is_none_or(|report| report.error.is_some() != has_failed) {
+            let status = outcome.exit_status.map(|status| format!("exit code {status}"));
+            let parts =
+                status.into_iter().chain([cut(&outcome.reason).to_owned()]).filter(|it| !it.is_empty());
+            let error = has_failed.then(|| parts.collect::<Vec<String>>().join(": "));
+            let device = tested.device.name.clone();
+            tested.report = Some(FenceDeviceReport { device, node: String::new(), error, since_ms: wall_ms });
+        }
+        true
+    }
+
+    pub(super) fn reports(&self) -> Vec<FenceDeviceReport> {
+        self.devices.values().filter_map(|tested| tested.report.clone()).collect()
+    }
+}
+
+/// The action that tests a device; none: its agent has none, or has not described itself yet. An action that the agent does not list is
+/// not tried, because nothing says what a script does with it.
+fn test_of(device: &FenceDevice, descriptions: &Descriptions) -> Option<Action> {
+    let monitor = Action::Monitor { role: Role::Started, depth: 0 };
+    match descriptions.find(&Agent::Fence(device.agent.clone()))? {
+        Ok(agent) => [monitor, Action::Status].into_iter().find(|action| agent.can(*action)),
+        // The test will say that it is missing.
+        Err(Silence::Missing) => Some(Action::Status),
+        // Each fencing asks for the status too.
+        Err(Silence::Failed(_)) => (!device.is_blind).then_some(Action::Status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_device_is_tested_by_two_members_that_could_use_it() {
+        let text = "[[fence_device]]\nname = 'pdu'\nagent = 'a'\n\
+                    [[fence_device]]\nname = 'ipmi-n2'\nagent = 'a'\nnodes = ['n2']\n\
+                    [[fence_device]]\nname = 'untested'\nagent = 'a'\nmonitor_interval_ms = 0\n";
+        let desired: Desired = toml::from_str(text).expect("a desired state");
+        let tested_by = |own: &str| {
+            let mut monitor = DeviceMonitor::default();
+            monitor.assign(
+                &desired,
+                own,
+                &[("n1", false), ("n2", true), ("n3", true), ("n4", true), ("n5", true)],
+            );
+            monitor.devices.into_keys().collect::<Vec<String>>().join(" ")
+        };
+        assert_eq!(["n2", "n3", "n4", "n5"].map(tested_by), ["pdu", "ipmi-n2 pdu", "ipmi-n2", ""]);
+    }
+}

@@ -1,0 +1,220 @@
+//! Health reports: each node sends the details of its failures and the results of its fence device tests to all members.
+//!
+//! They are for `ringbeat resources`, `explain` and `doctor` on any node; no decision depends on them. A report is JSON, is sent whole
+//! when it changes and after each view change, and is not persisted.
+
+use std::collections::BTreeMap;
+
+use ringbeat_agents::{Agent, Code, Outcome, Report};
+use ringbeat_common::view::View;
+use ringbeat_control::{FailedAction, FenceDeviceReport};
+use ringbeat_core::failover::inspection::{health_message, health_report};
+use ringbeat_core::failover::{Told, Version};
+use ringbeat_core::policy::plan::Task;
+use serde::{Deserialize, Serialize};
+
+use super::Said;
+use super::device_monitor::DeviceMonitor;
+use super::failures::Failures;
+use super::orders::{agent_of, name_of};
+use super::worker::Worker;
+use crate::sys::clock::{boot_ns, wall_ns};
+
+const MS: u64 = 1_000_000;
+/// The least time between two reports, and between a view change and the next one: a failover goes first. In ns.
+const PAUSE_NS: u64 = 50 * MS;
+/// So many failures of all nodes are kept, the latest.
+const FAILURES_MAX: usize = 1024;
+
+/// What one node reports.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct NodeReport {
+    failures: Vec<FailedAction>,
+    devices: Vec<FenceDeviceReport>,
+}
+
+/// This node's part, and what all have reported.
+#[derive(Default)]
+pub(super) struct Health {
+    own: Failures,
+    monitor: DeviceMonitor,
+    /// The view and the desired state by which devices were assigned to this node.
+    assigned: (View, Option<Version>),
+    /// The last report in this view.
+    sent: Option<NodeReport>,
+    is_changed: bool,
+    not_before_ns: u64,
+    /// By resource and slot.
+    failures: BTreeMap<(String, u8), FailedAction>,
+    devices: BTreeMap<u8, Vec<FenceDeviceReport>>,
+}
+
+impl Health {
+    pub(super) fn next_timeout(&self) -> Option<u64> {
+        self.is_changed.then_some(self.not_before_ns)
+    }
+
+    pub(super) fn failed_actions(&self) -> Vec<FailedAction> {
+        self.failures.values().cloned().collect()
+    }
+
+    pub(super) fn fence_devices(&self) -> Vec<FenceDeviceReport> {
+        self.devices.values().flatten().cloned().collect()
+    }
+
+    /// Takes what a service's supervisor reports.
+    pub(super) fn supervised(&mut self, report: &Report) {
+        self.is_changed |= self.own.supervised(report, wall_ns() / MS);
+    }
+
+    fn insert(&mut self, slot: u8, failure: FailedAction) {
+        self.failures.insert((failure.resource.clone(), slot), failure);
+        if self.failures.len() > FAILURES_MAX
+            && let Some(oldest) = self.failures.iter().min_by_key(|(_, it)| it.time_ms).map(|it| it.0.clone())
+        {
+            self.failures.remove(&oldest);
+        }
+    }
+
+    /// Forgets what was true only while these nodes kept reporting it.
+    fn expire(&mut self, is_expired: impl Fn(u8) -> bool) {
+        let expired = self.failures.iter_mut().filter(|((_, slot), _)| is_expired(*slot));
+        expired.for_each(|(_, failure)| failure.is_restarting = false);
+        self.devices.retain(|slot, _| !is_expired(*slot));
+    }
+}
+
+impl Worker {
+    /// To be called in each round: tests devices, and sends this node's report.
+    pub(super) fn report_health(&mut self, now_ns: u64) {
+        if self.is_witness || self.is_apart {
+            self.health.is_changed = false;
+            return;
+        }
+        if self.health.assigned != (self.view, self.version) {
+            self.assign_devices(now_ns);
+        }
+        if self.fences.pending().next().is_none() && self.machine.pending_fencings().next().is_none() {
+            let tests = self.health.monitor.poll(&self.descriptions, now_ns / MS);
+            tests.into_iter().for_each(|order| self.agents.order(order));
+        } else {
+            self.health.monitor.interrupt().into_iter().for_each(|id| self.agents.cancel(id));
+        }
+        let health = &mut self.health;
+        if now_ns < health.not_before_ns || !std::mem::take(&mut health.is_changed) {
+            return;
+        }
+        let report = NodeReport { failures: health.own.latest().to_vec(), devices: health.monitor.reports() };
+        // An empty one is only needed to replace what this node, or its former daemon, has reported.
+        let is_news = health.sent.as_ref() != Some(&report);
+        if let Some(text) = is_news.then(|| serde_json::to_vec(&report).ok()).flatten() {
+            self.ring.submit(vec![(health_message(&text), false)]);
+            (health.sent, health.not_before_ns) = (Some(report), now_ns + PAUSE_NS);
+        }
+    }
+
+    /// The view or the desired state has changed.
+    fn assign_devices(&mut self, now_ns: u64) {
+        let (view, health) = (self.view, &mut self.health);
+        if std::mem::replace(&mut health.assigned, (view, self.version)).0 != view {
+            health.expire(|slot| !view.has(slot));
+            health.sent = health.sent.take().filter(|sent| *sent == NodeReport::default());
+            health.not_before_ns = now_ns + PAUSE_NS;
+        }
+        health.is_changed = true;
+        let Some(desired) = self.desired.clone() else { return };
+        let nodes = self.machine.resource_nodes().map(|(slot, name)| (name, view.has(slot)));
+        let own = self.names.get(&self.own).map_or("", String::as_str);
+        health.monitor.assign(&desired, own, &nodes.collect::<Vec<_>>());
+        // Any node may have to fence, and has to know by then whether an agent can power off.
+        for agent in desired.fence_devices.iter().map(|device| Agent::Fence(device.agent.clone())) {
+            if self.descriptions.find(&agent).is_none_or(Result::is_err) {
+                self.descriptions.ask(&agent).into_iter().for_each(|order| self.agents.order(order));
+            }
+        }
+    }
+
+    /// Takes a message of the ring. Whether it was a health report.
+    pub(super) fn hear_health(&mut self, from: u8, message: &[u8]) -> bool {
+        let Some(text) = health_report(message) else { return false };
+        let report = (!self.is_witness).then(|| serde_json::from_slice::<NodeReport>(text).ok());
+        let Some(NodeReport { failures, mut devices }) = report.flatten() else { return true };
+        let (node, before) = (self.node(from), self.health.devices.remove(&from).unwrap_or_default());
+        self.health.expire(|slot| slot == from);
+        for failure in failures {
+            self.health.insert(from, FailedAction { node: node.clone(), ..failure });
+        }
+        for report in &mut devices {
+            report.node.clone_from(&node);
+            let had_failed = before.iter().any(|it| it.device == report.device && it.error.is_some());
+            let device = report.device.clone();
+            let (kind, text) = match &report.error {
+                Some(error) if !had_failed => {
+                    tracing::warn!(device, tested_from = node, error, "a fence device fails its test");
+                    ("fence_device_failed", format!("tested from {node}: {error}"))
+                }
+                None if had_failed => {
+                    tracing::info!(device, tested_from = node, "a fence device has recovered");
+                    ("fence_device_recovered", format!("tested from {node}"))
+                }
+                _ => continue,
+            };
+            self.teller.tell(Said::Noted { kind, resource: device, stamp_ns: boot_ns(), text });
+        }
+        self.health.devices.insert(from, devices);
+        true
+    }
+
+    /// Takes the details of an outcome. Whether it was that of a device test, which needs nothing else.
+    pub(super) fn note_outcome(&mut self, outcome: &Outcome) -> bool {
+        let health = &mut self.health;
+        if health.monitor.heard(outcome, boot_ns() / MS, wall_ns() / MS) {
+            health.is_changed = true;
+            return true;
+        }
+        let Some(act) = self.acts.get(&outcome.id).map(|running| &running.act) else { return false };
+        let is_absent = act.task == Task::Probe && outcome.code == Code::NotRunning;
+        if outcome.code == Code::Success && act.task == Task::Stop {
+            health.own.forget_evidence(&outcome.resource);
+        } else if !matches!(outcome.code, Code::Success | Code::Cancelled)
+            && !is_absent
+            && let Ok(agent) = agent_of(&act.resource)
+        {
+            health.own.agent_ended(&agent, outcome);
+            // A probe is done whatever it finds, so the journal has no failure of it.
+            if act.task == Task::Probe && !outcome.code.is_running() {
+                health.own.record(
+                    &outcome.resource,
+                    Some("probe".to_owned()),
+                    &outcome.reason,
+                    wall_ns() / MS,
+                );
+                health.is_changed = true;
+            }
+        }
+        false
+    }
+
+    /// Takes an event of the journal. A node of an older release sends no report, so this is all that is known of its failures.
+    pub(super) fn note_told(&mut self, told: &Told) {
+        let Told::Failed { slot, key, task, reason } = told else { return };
+        let (resource, time_ms) = (name_of(key), wall_ns() / MS);
+        // Any news of a failed resource repeats the event, without a reason.
+        let is_known = || {
+            self.health.failures.get(&(resource.clone(), *slot)).is_some_and(|it| time_ms < it.time_ms + 1000)
+        };
+        if task.is_none() && reason.is_empty() && is_known() {
+            return;
+        }
+        let operation = task.map(|task| task.to_string());
+        let failure = if *slot == self.own {
+            self.health.is_changed = true;
+            self.health.own.record(&resource, operation, reason, time_ms).clone()
+        } else {
+            Failures::default().record(&resource, operation, reason, time_ms).clone()
+        };
+        let node = self.node(*slot);
+        self.health.insert(*slot, FailedAction { node, ..failure });
+    }
+}

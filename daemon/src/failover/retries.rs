@@ -1,0 +1,91 @@
+//! New attempts for a resource that a crash loop has left without a node.
+//!
+//! A service may fail on every node because something that it needs is down for a while. So that it comes back without an operator, the
+//! node on which the crash loop began cleans up its failures, at growing intervals, as long as it runs nowhere.
+
+use std::collections::BTreeMap;
+
+use ringbeat_core::failover::Input;
+
+use super::worker::Worker;
+
+const SECOND_NS: u64 = 1_000_000_000;
+/// The pause before the first new attempt, and the longest one, in ns.
+const PAUSE_NS: (u64, u64) = (30 * SECOND_NS, 600 * SECOND_NS);
+/// A resource that has had a node for so long has recovered, in ns.
+const RECOVERED_NS: u64 = 300 * SECOND_NS;
+
+/// One resource.
+struct Retry {
+    is_stranded: bool,
+    /// Since when it is stranded, or is not.
+    since_ns: u64,
+    pause_ns: u64,
+}
+
+impl Retry {
+    /// Whether a new attempt is due.
+    fn is_due(&mut self, is_stranded: bool, now_ns: u64) -> bool {
+        if std::mem::replace(&mut self.is_stranded, is_stranded) != is_stranded {
+            self.since_ns = now_ns;
+        }
+        let is_due = is_stranded && now_ns >= self.since_ns + self.pause_ns;
+        if is_due {
+            (self.since_ns, self.pause_ns) = (now_ns, (2 * self.pause_ns).min(PAUSE_NS.1));
+        }
+        is_due
+    }
+}
+
+/// Resources that have had a crash loop on this node, and have not recovered.
+#[derive(Default)]
+pub(super) struct Retries {
+    resources: BTreeMap<String, Retry>,
+    next_ns: u64,
+}
+
+impl Worker {
+    /// To be called in each round.
+    pub(super) fn retry_crash_loops(&mut self, now_ns: u64) {
+        if now_ns < self.retries.next_ns {
+            return;
+        }
+        self.retries.next_ns = now_ns + SECOND_NS / 2;
+        let resources = &mut self.retries.resources;
+        for key in self.machine.crash_loops() {
+            let first = Retry { is_stranded: false, since_ns: now_ns, pause_ns: PAUSE_NS.0 };
+            resources.entry(key.resource.clone()).or_insert(first);
+        }
+        if resources.is_empty() {
+            return;
+        }
+        // A status is costly in a large cluster.
+        self.retries.next_ns = now_ns + 2 * SECOND_NS;
+        let Some(status) = self.machine.status(now_ns).filter(|status| status.quorate) else { return };
+        let mut due = Vec::new();
+        resources.retain(|name, retry| {
+            let mut instances = status.instances.iter().filter(|it| it.resource == *name);
+            let is_stranded = instances.clone().any(|it| it.start_failed)
+                && instances.all(|it| !it.role.is_active() && it.in_flight.is_none());
+            due.extend(retry.is_due(is_stranded, now_ns).then(|| name.clone()));
+            is_stranded || now_ns < retry.since_ns + RECOVERED_NS
+        });
+        for resource in due {
+            tracing::info!(resource, "no node can run the resource: clearing its fail counts to try again");
+            self.give(Input::Cleanup { resource: Some(resource), slot: None });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_come_at_growing_intervals_while_it_runs_nowhere() {
+        let mut retry = Retry { is_stranded: false, since_ns: 0, pause_ns: PAUSE_NS.0 };
+        let due: Vec<u64> =
+            (0..2500).filter(|s| retry.is_due((100..2400).contains(s), s * SECOND_NS)).collect();
+        assert_eq!(due, [130, 190, 310, 550, 1030, 1630, 2230]);
+    }
+}
