@@ -66,6 +66,8 @@ pub(super) struct Place {
     said: usize,
     /// When the next one after the first series leaves.
     refresh_at: Option<Instant>,
+    /// When one is sent again that did not fit into the socket's buffer.
+    pub(super) resend_at: Option<Instant>,
     strangers: u32,
     told_conflict: Option<(Instant, [u8; 6])>,
 }
@@ -86,6 +88,7 @@ impl Place {
             announced_from: None,
             said: 0,
             refresh_at: None,
+            resend_at: None,
             strangers: 0,
             told_conflict: None,
         }
@@ -105,7 +108,7 @@ impl Place {
     /// It is to be announced from now on, as long as it is wanted.
     pub(super) fn announce_from(&mut self, now: Instant) {
         if matches!(self.wish, Wish::Held(_)) {
-            (self.announced_from, self.said) = (Some(now), 0);
+            (self.announced_from, self.said, self.resend_at) = (Some(now), 0, None);
         }
     }
 
@@ -117,7 +120,9 @@ impl Place {
     /// When the next announcement leaves.
     fn announcement_due(&self) -> Option<Instant> {
         let from = self.announced_from.filter(|_| self.held_since.is_some())?;
-        ANNOUNCE_MS.get(self.said).map(|ms| from + Duration::from_millis(*ms)).or(self.refresh_at)
+        self.resend_at
+            .or(ANNOUNCE_MS.get(self.said).map(|ms| from + Duration::from_millis(*ms)))
+            .or(self.refresh_at)
     }
 
     /// The announcement that is due, if one is; it counts as made then. This is address `number` of `count` on the node.
@@ -128,6 +133,9 @@ impl Place {
         count: usize,
     ) -> Option<Announcement> {
         self.announcement_due().filter(|at| *at <= now)?;
+        if self.resend_at.take().is_some() {
+            return Some(Announcement { has_probe: false });
+        }
         let share = |count: usize| REFRESH_EACH * u32::try_from(count).unwrap_or(u32::MAX);
         // Addresses that came together take turns from here on.
         let turn = if self.said < ANNOUNCE_MS.len() { number % count.max(1) } else { 0 };

@@ -26,6 +26,8 @@ use crate::sys::socket::interface_index;
 
 /// What has failed is tried again so often, as long as nobody calls it off.
 const AGAIN: Duration = Duration::from_millis(100);
+/// An announcement waits so long for room in the socket's buffer.
+const RESEND: Duration = Duration::from_millis(5);
 /// What is still so is told again: in the meantime somebody else may have become able.
 const TELL_AGAIN: Duration = Duration::from_secs(1);
 /// So many looks in a row that show nothing are no accident.
@@ -261,7 +263,10 @@ impl<'teller> Worker<'teller> {
         let Some(ifindex) = place.held_on().filter(|ifindex| *ifindex != LOOPBACK) else { return };
         let address = place.address.addr();
         let mut sent = self.lines.announce(address, ifindex);
-        if announcement.has_probe {
+        if sent.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock) {
+            // Of many addresses, the last ones would miss every round.
+            place.resend_at = Some(Instant::now() + RESEND);
+        } else if announcement.has_probe {
             sent = sent.and(self.lines.probe(address, ifindex));
         }
         if let Err(error) = sent {

@@ -3,7 +3,10 @@
 //! Deliberately not here: who is asked, and for how long he is waited for (`ringbeat_core::failover::inspection`), and what is looked
 //! at ([`looks`](super::looks)).
 
-use std::collections::BTreeMap;
+mod conflicts;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use ringbeat_agents::Agent;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
@@ -84,8 +87,14 @@ impl Worker {
                     };
                     let (door, files, host) = (self.door.clone(), wanted.clone(), self.host.clone());
                     let watchdog = self.unusable_watchdog(&wanted);
+                    let in_use = self.addresses_in_use();
                     let look = move || {
-                        let findings = looks::files(&files, &host).into_iter().chain(watchdog).collect();
+                        let conflicts = conflicts::conflicts(&files, &host, &in_use);
+                        let findings = looks::files(&files, &host)
+                            .into_iter()
+                            .chain(conflicts)
+                            .chain(watchdog)
+                            .collect();
                         door.tell(News::Seen { question, findings });
                     };
                     if let Err(error) =
@@ -110,6 +119,18 @@ impl Worker {
             what: "watchdog fencing cannot work with two nodes: a partition would reset both".to_owned(),
             hint: "add a witness, or use fence devices and remove stonith_watchdog_timeout_ms".to_owned(),
         })
+    }
+
+    /// The floating IPs that are configured, and those that a node still holds.
+    fn addresses_in_use(&self) -> BTreeSet<IpAddr> {
+        let configured = self
+            .desired
+            .iter()
+            .flat_map(|desired| desired.resources.iter().filter_map(|it| desired.whole(it).address()));
+        let instances = self.machine.status(boot_ns()).into_iter().flat_map(|status| status.instances);
+        let held =
+            instances.filter(|it| it.role.is_active() || it.in_flight.is_some()).flat_map(|it| it.addresses);
+        configured.chain(held).collect()
     }
 
     /// What was looked at here is told to whoever has asked.

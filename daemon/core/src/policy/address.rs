@@ -55,14 +55,8 @@ impl Board<'_> {
         } else {
             usize::from(is_address(&unit))
         };
-        let full: Vec<HostId> = hosts.iter().copied().filter(|host| !fits(host, need)).collect();
-        if !full.is_empty() && full.len() == hosts.len() {
-            let name = &self.units[unit].name;
-            self.remarks
-                .push(format!("{name} has no node: a node holds at most {NODE_ADDRESSES_MAX} floating IPs"));
-        }
-        for host in full {
-            self.units[unit].add(host, Score::MINUS_INFINITY, Cause::Capacity);
+        for host in hosts.into_iter().filter(|host| !fits(host, need)) {
+            self.units[unit].add(host, Score::MINUS_INFINITY, Cause::AddressLimit);
         }
     }
 

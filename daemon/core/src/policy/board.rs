@@ -224,6 +224,7 @@ pub(super) enum Cause {
     Leads(usize),
     Promotion,
     Capacity,
+    AddressLimit,
     CopiesFull,
     TargetRole,
     TooActive,

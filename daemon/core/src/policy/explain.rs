@@ -2,6 +2,7 @@
 
 use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
 use super::course::Course;
+use super::desired::NODE_ADDRESSES_MAX;
 use super::desired::{PlacementStrategy, Role};
 use super::plan::named;
 use super::score::Score;
@@ -54,6 +55,9 @@ impl Board<'_> {
             Reason::Orphan => "it is not configured any more",
             Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::Lock) => {
                 "it waits for its node, which was shut down"
+            }
+            Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::AddressLimit) => {
+                return format!("no node has room: a node holds at most {NODE_ADDRESSES_MAX} floating IPs");
             }
             Reason::Nowhere => "no node can run it",
             Reason::Enough => "there are copies enough",
@@ -170,6 +174,7 @@ impl Board<'_> {
             }
             Cause::Promotion => "promotion score".to_string(),
             Cause::Capacity => "not enough room".to_string(),
+            Cause::AddressLimit => format!("at most {NODE_ADDRESSES_MAX} floating IPs on a node"),
             Cause::CopiesFull => "copies enough".to_string(),
             Cause::TargetRole => "target_role is stopped".to_string(),
             Cause::TooActive => "active more than once".to_string(),

@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_types, reason = "tests read files and run programs; the core does not")]
 #![expect(clippy::unwrap_used, reason = "a test that unwraps says enough: it fails there")]
 
+mod address_limit;
 mod carry_out;
 mod cib;
 mod compare;

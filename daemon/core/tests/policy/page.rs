@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 
 use ringbeat_core::limits::STATE_VALUE_MAX;
 use ringbeat_core::policy::desired::{
-    CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Desired, MEMBERS_MAX, NAME_BYTES_MAX, OPERATIONS_MAX,
-    Properties, REACH_ADDRESSES_MAX, REACHES_MAX, RESOURCES_MAX, RULE_DEPTH_MAX, Reach, SERVICE_PARAMETERS,
-    VALUE_BYTES_MAX, VALUES_MAX,
+    CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Desired, MEMBERS_MAX, NAME_BYTES_MAX, NODE_ADDRESSES_MAX,
+    OPERATIONS_MAX, Properties, REACH_ADDRESSES_MAX, REACHES_MAX, RESOURCES_MAX, RULE_DEPTH_MAX, Reach,
+    SERVICE_PARAMETERS, VALUE_BYTES_MAX, VALUES_MAX,
 };
 
 const PAGE: &str = include_str!("../../../../docs/state.md");
+const LIMITS: &str = include_str!("../../../../docs/reference/limits.md");
 const RESOURCES: &str = include_str!("../../../../docs/resources.md");
 const FENCING: &str = include_str!("../../../../docs/fencing.md");
 
@@ -157,8 +158,9 @@ fn limits_are_the_real_ones() {
         RULE_DEPTH_MAX.to_string(),
         REACHES_MAX.to_string(),
         REACH_ADDRESSES_MAX.to_string(),
+        NODE_ADDRESSES_MAX.to_string(),
     ];
-    let rows = table(PAGE, "at most").into_iter();
+    let rows = table(LIMITS, "at most").into_iter();
     let shown: Vec<&str> = rows.filter_map(|(_, row)| row.split(' ').nth(1)).collect();
     assert_eq!(shown, limits);
 }

@@ -20,7 +20,7 @@ use super::{
     services::{LONG, is_at_rest, report, runs_on},
     state::{command, shell},
 };
-use crate::{Lab, LabSpec, Node, PacketSocket, StartOptions, bench::failover::services::apply};
+use crate::{Lab, LabSpec, Node, PacketSocket, ProcessState, StartOptions, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "floating/announcements", needs: ALL, timeout: LONG, run: announcements },
@@ -35,7 +35,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "floating/unmarked", needs: ALL, timeout: LONG, run: unmarked },
     Test { name: "floating/loopback", needs: ALL, timeout: LONG, run: loopback },
     Test { name: "floating/refused_starts", needs: ALL, timeout: LONG, run: refused_starts },
-    Test { name: "floating/full_node", needs: ALONE, timeout: Duration::from_secs(400), run: full_node },
+    Test { name: "floating/full_node", needs: ALONE, timeout: Duration::from_secs(150), run: full_node },
 ];
 
 /// Two of the file, then two resources.
@@ -45,6 +45,8 @@ const NO_FENCING: &str = "[cluster]\nstonith_enabled = false\n";
 const FENCING: &str = "[[fence_device]]\nname = 'pdu'\nagent = '/bin/false'\n";
 /// Longer than the first series of announcements.
 const FIRST_SERIES: Duration = Duration::from_millis(3500);
+/// `answers` waits for an ICMP error, of which the kernel sends one a second.
+const NO_RATE_LIMIT: &str = "echo 0 | tee /proc/sys/net/ipv4/icmp_ratemask /proc/sys/net/ipv6/icmp/ratelimit";
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn bare(address: &str) -> &str {
@@ -71,6 +73,12 @@ fn count(node: &Node<'_>, addresses: &[&str]) -> Result<usize> {
     Ok(addresses.iter().filter(|address| there.contains(&format!(" {address} "))).count())
 }
 
+/// The signal alone may take a while on a busy machine.
+fn kill(node: &Node<'_>) -> Result<()> {
+    node.kill()?;
+    wait("the daemon is dead", || Ok(node.daemon_state()? == ProcessState::Dead))
+}
+
 fn all_answer(lab: &Lab, addresses: &[&str]) -> Result<()> {
     let answer =
         |address: &&str| wait(&format!("{address} answers"), || answers(&lab.client(), bare(address)));
@@ -85,6 +93,7 @@ fn four(ctx: &Ctx, addresses: [&str; 4], interface: &str) -> Result<Lab> {
     let lab = Lab::up(spec)?;
     shell(&lab.client(), "ip address replace fd78::fa/64 dev svc0 nodad")?;
     for node in lab.nodes() {
+        shell(&node, NO_RATE_LIMIT)?;
         shell(&node, &format!("ip address replace fd78::{}/64 dev svc0 nodad", node.id()?))?;
         let place = format!("interface = \"{interface}\"\\nfailback = true");
         shell(&node, &format!("sed -i 's/interface = \"svc0\"/{place}/' /etc/ringbeat/ringbeat.toml"))?;
@@ -173,7 +182,12 @@ fn source_address(ctx: &mut Ctx) -> Result<()> {
 fn conflicts(ctx: &mut Ctx) -> Result<()> {
     let lab = four(ctx, FLOATING, "svc0")?;
     let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
-    let refusals = [("10.78.0.2/24", "own address on svc0"), ("fd78::2/64", "own address on svc0")];
+    let refusals = [
+        ("10.78.0.2/24", "own address on svc0"),
+        ("fd78::2/64", "own address on svc0"),
+        ("10.78.0.250/24", "the host with MAC address"),
+        ("fd78::fa/64", "the host with MAC address"),
+    ];
     for (address, why) in refusals {
         let (code, said) =
             command(&n1, &["resource", "add", "taken", "address", &format!("address={address}")])?;
@@ -219,7 +233,7 @@ fn unmarked(ctx: &mut Ctx) -> Result<()> {
             Client::connect(&n1.socket()?)?.handover(9000)?;
             n1.stop(PATIENCE)?;
         } else {
-            n1.kill()?;
+            kill(&n1)?;
         }
         for address in FLOATING {
             let flags = if address.contains(':') { "nodad" } else { "" };
@@ -261,7 +275,7 @@ fn loopback(ctx: &mut Ctx) -> Result<()> {
     ensure!(code != 0 && said.contains("192.0.2.9/32"), "{said}");
 
     ctx.step("the daemon dies: the addresses stay on lo, and are silent");
-    n1.kill()?;
+    kill(&n1)?;
     ensure!(count(&n1, &routed)? == 4);
     for address in routed {
         ensure!(!answers(&lab.client(), bare(address))?, "{address} answers without a lease");
@@ -311,11 +325,12 @@ fn full_node(ctx: &mut Ctx) -> Result<()> {
     let all = (0..=NODE_ADDRESSES_MAX)
         .map(|it| resource(&format!("ip{it}"), &format!("{}/16", address(it)), "svc0"));
     let text = format!("[defaults]\nresource_stickiness = 1\n{FENCING}{}", all.collect::<String>());
+    shell(&n1, NO_RATE_LIMIT)?;
     shell(&lab.client(), "ip address add 10.79.255.1/16 dev svc0")?;
     let held = |node: &Node<'_>| output(node, "ip -o -4 address show dev svc0 to 10.79.0.0/16");
     let settled = |what: &str, on: &[&str], number: usize| {
         let begun = Instant::now();
-        wait_for(Duration::from_secs(120), what, || {
+        wait_for(Duration::from_secs(60), what, || {
             thread::sleep(Duration::from_millis(300));
             let counts = on.iter().map(|name| Ok(held(&lab.node(name)?)?.lines().count()));
             Ok(counts.sum::<Result<usize>>()? == number && is_at_rest(&n1)?)
@@ -327,6 +342,8 @@ fn full_node(ctx: &mut Ctx) -> Result<()> {
     settled("three nodes hold all", &["n1", "n2", "n3"], NODE_ADDRESSES_MAX + 1)?;
     command(&n1, &["node", "standby", "n3"])?;
     settled("two nodes hold all", &["n1", "n2"], NODE_ADDRESSES_MAX + 1)?;
+    let (_, said) = command(&n1, &["node", "standby", "n2", "--check"])?;
+    ensure!(said.contains("at most 1024 floating IPs"), "--check does not name the limit: {said}");
     command(&n1, &["node", "standby", "n2"])?;
     settled("n1 is full", &["n1"], NODE_ADDRESSES_MAX)?;
     ensure!(held(&lab.node("n2")?)?.is_empty());
@@ -347,13 +364,13 @@ fn full_node(ctx: &mut Ctx) -> Result<()> {
     }
     let events = stops_and_fencing(&lab.node("n2")?)?;
     ensure!(!events.iter().any(|event| event.contains("fenc")), "{events:#?}");
-    n1.kill()?;
+    kill(&n1)?;
     for address in there.iter().rev().step_by(200) {
         ensure!(!answers(&lab.client(), bare(address))?, "{address} answers without a lease");
     }
     n1.start(&StartOptions::default())?;
     n1.wait_ready(PATIENCE)?;
-    n1.stop(Duration::from_secs(120))?;
+    n1.stop(Duration::from_secs(60))?;
     ensure!(held(&n1)?.is_empty(), "addresses are left behind");
     lab.down()
 }

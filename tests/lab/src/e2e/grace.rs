@@ -75,7 +75,8 @@ fn with_watchdogs(ctx: &Ctx, nodes: u8) -> Result<Lab> {
 /// Two nodes and a witness, no fence device. The device's timeout of one second is shorter than the grace period.
 fn watchdog_with_a_witness(ctx: &mut Ctx) -> Result<()> {
     let lab = with_watchdogs(ctx, 3)?;
-    let address = web::address().replace("stonith_enabled = false", &format!("{WATCHDOG}\nno_quorum_policy = \"freeze\""));
+    let address = web::address()
+        .replace("stonith_enabled = false", &format!("{WATCHDOG}\nno_quorum_policy = \"freeze\""));
     let disk = "[[resource]]\nname = \"disk\"\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\n";
     let group = "[[group]]\nname = \"shop\"\nmembers = [\"address\", \"disk\"]\n";
     apply(&lab.node("n1")?, &format!("{address}{disk}{group}"))?;

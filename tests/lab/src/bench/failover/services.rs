@@ -151,7 +151,8 @@ impl Bench<'_> {
     }
 
     fn desired(&self, run: usize) -> Result<String> {
-        let cluster = "[cluster]\nstonith_enabled = false\n[defaults]\nresource_stickiness = 1\n[[resource]]\n";
+        let cluster =
+            "[cluster]\nstonith_enabled = false\n[defaults]\nresource_stickiness = 1\n[[resource]]\n";
         Ok(match self.resource {
             Resource::Address | Resource::Desired => bail!("an address has a bench of its own"),
             Resource::Service => {
