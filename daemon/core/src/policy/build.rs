@@ -494,7 +494,7 @@ impl<'a> Board<'a> {
         let maintained = self.hosts[host].maintenance;
         let promotable = self.copies(single).is_some_and(|(_, copies)| copies.promotable);
         let is_superseded = self.is_superseded(single, host);
-        let is_waiting = self.is_waiting(single, host);
+        let (is_waiting, is_lost) = (self.is_waiting(single, host), !self.is_here(host));
         let unit = &mut self.units[single];
         let had_failed = unit.failed;
         unit.active.push(host);
@@ -505,6 +505,8 @@ impl<'a> Board<'a> {
         };
         unit.role = unit.role.max(role);
         unit.waiting |= is_waiting;
+        // It may still be using what it is ordered after.
+        unit.stuck |= is_waiting && is_lost;
         unit.managed &= !maintained && !is_waiting;
         unit.failed |= instance.migration.is_some_and(Migration::is_partial);
         match on_fail {

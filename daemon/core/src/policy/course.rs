@@ -278,7 +278,7 @@ impl Board<'_> {
     }
 
     /// In a group nothing is stopped under a member that is not managed; across an order constraint, nothing under a
-    /// blocked resource. Says whether that is news for some.
+    /// resource that is blocked or waits on a lost host. Says whether that is news for some.
     fn hold(&self, turns: &[Turn], courses: &[Course], held: &mut [Option<Held>]) -> bool {
         let mut news = false;
         let raising = |action: Action| matches!(action, Action::Start | Action::Promote);

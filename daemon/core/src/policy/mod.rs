@@ -70,7 +70,8 @@ pub fn plan(desired: &Desired, status: &Status) -> Plan {
         board.remarks.push(format!("{name} contradicts others, and was left out where it does"));
     }
     for host in (0..board.hosts.len()).filter(|host| board.hosts[*host].leaving).collect::<Vec<_>>() {
-        if let Some(unit) = board.keeping_host(host, &courses) {
+        if let Some(unit) = board.keeping_host(host, &courses).filter(|it| board.units[*it].blocked.is_some())
+        {
             let (node, name) = (board.hosts[host].name, &board.units[unit].name);
             board.remarks.push(format!(
                 "{node} cannot shut down cleanly: {name} is blocked; fix it and run `ringbeat resource cleanup {name}`"

@@ -100,8 +100,11 @@ fn watchdog_with_a_witness(ctx: &mut Ctx) -> Result<()> {
     ctx.step("n1 stays away");
     let begin_ns = lab.cut(&Cut::node("n1"))?;
     let last = std::cell::Cell::new((fed("n1")?, Instant::now()));
-    wait_for(LONG / 2, "the address or the disk starts on n2", || {
-        let is_started = !changed_since(&lab, begin_ns)?.is_empty();
+    wait_for(LONG / 2, "the disk starts on n2", || {
+        let changed = changed_since(&lab, begin_ns)?;
+        let is_early = Duration::from_nanos(boottime_ns() - begin_ns) < GRACE;
+        ensure!(changed.is_empty() || !is_early, "{changed:?} did not wait");
+        let is_started = changed.iter().any(|name| name == "disk");
         let size = fed("n1")?;
         if size != last.get().0 {
             last.set((size, Instant::now()));
@@ -110,7 +113,6 @@ fn watchdog_with_a_witness(ctx: &mut Ctx) -> Result<()> {
     })?;
     let (waited, unfed) = (Duration::from_nanos(boottime_ns() - begin_ns), last.get().1.elapsed());
     ctx.step(&format!("taken over after {waited:?}, {unfed:?} after the last feeding"));
-    ensure!(waited > GRACE, "taken over after {waited:?}");
     ensure!(unfed >= Duration::from_secs(2), Broken(format!("n1 may still run: it was fed {unfed:?} ago")));
     wait("the disk runs on n2", || runs_on("n2"))?;
     lab.down()
