@@ -149,7 +149,7 @@ pub(super) struct Unit {
     pub(super) maintained: bool,
     /// Nobody touches it until somebody cleans up, for this reason.
     pub(super) blocked: Option<&'static str>,
-    /// It is blocked by a failure or by `multiple_active`, and may still be running.
+    /// It is blocked by a failure or by `multiple_active`, or waits on a lost host, and may still be running.
     pub(super) stuck: bool,
     /// It is left alone until its unreachable host is back, or its delay is over.
     pub(super) waiting: bool,
