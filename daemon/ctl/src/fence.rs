@@ -66,7 +66,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FenceCase) -> Result<Exit, Failu
     let (Some(node), None) = (&case.node, &case.verb) else {
         let report = cluster.client()?.failover()?;
         cluster.output.value(report.fencings.as_slice(), text)?;
-        return Ok(Exit::Fine);
+        return cluster.end_listing();
     };
     let node = known(cluster, node)?;
     if !case.yes && !case.on {

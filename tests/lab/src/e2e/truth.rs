@@ -38,7 +38,10 @@ fn lab(ctx: &Ctx) -> Result<Lab> {
 fn run(node: &Node<'_>, words: &str) -> Result<(i32, String)> {
     let output = node.output("ringbeat", &words.split(' ').collect::<Vec<_>>())?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    Ok((output.status.code().context("ended by a signal")?, text.split_whitespace().collect::<Vec<_>>().join(" ")))
+    Ok((
+        output.status.code().context("ended by a signal")?,
+        text.split_whitespace().collect::<Vec<_>>().join(" "),
+    ))
 }
 
 /// Waits until a command ends with this code and prints all these parts.
@@ -92,7 +95,12 @@ fn crash_loop(ctx: &mut Ctx) -> Result<()> {
         fs::write(node.root()?.join("run/broken"), "")?;
     }
     kill(&second, &pid)?;
-    says(&n3, "resources", 5, &["cluster: idle", "web on n1", "web on n2", "web on n3", "no node can run it"])?;
+    says(
+        &n3,
+        "resources",
+        5,
+        &["cluster: idle", "web on n1", "web on n2", "web on n3", "no node can run it"],
+    )?;
     fs::remove_file(second.root()?.join("run/broken"))?;
     let is_back = || Ok(is_at_rest(&n3)? && runs_on(&n3, "web")? == [second.name()]);
     wait_for(Duration::from_secs(60), "it is tried again", is_back)?;
@@ -120,9 +128,15 @@ fn failed_action(ctx: &mut Ctx) -> Result<()> {
     let script = "\ncase $1 in monitor) exit 7 ;; start) echo disk is full >&2; \
                   echo ocf-exit-reason:cannot write >&2; exit 42 ;; esac\n";
     let agent = Agent::new(ctx, script)?;
+    // The first change needs all nodes.
+    apply(&n1, UNFENCED)?;
     n3.stop(LONG)?;
-    apply(&n1, &format!("{UNFENCED}[[resource]]\nname = \"db\"\nkind = \"ocf\"\nagent = \"{}\"\n", agent.name()))?;
-    let details = ["start of db on n1 at 20", "start of db on n2", "exit code 42: cannot write output: disk is full"];
+    apply(
+        &n1,
+        &format!("{UNFENCED}[[resource]]\nname = \"db\"\nkind = \"ocf\"\nagent = \"{}\"\n", agent.name()),
+    )?;
+    let details =
+        ["start of db on n1 at 20", "start of db on n2", "exit code 42: cannot write output: disk is full"];
     says(&n1, "resources", 5, &details)?;
     ctx.step("a node that joins later knows the details too");
     n3.start(&StartOptions::default())?;
@@ -136,7 +150,8 @@ fn no_quorum(ctx: &mut Ctx) -> Result<()> {
     let n1 = lab.node("n1")?;
     apply(&n1, &service("").replace(UNFENCED, &format!("{UNFENCED}no_quorum_policy = \"freeze\"\n")))?;
     let (node, _) = web(&lab)?;
-    let others: Vec<String> = lab.nodes().map(|it| it.name().to_owned()).filter(|it| it != node.name()).collect();
+    let others: Vec<String> =
+        lab.nodes().map(|it| it.name().to_owned()).filter(|it| it != node.name()).collect();
     lab.partition(&[&[node.name()], &[&others[0], &others[1]]])?;
     says(&node, "resources", 5, &["cluster: no quorum", &format!("{} gated", node.name())])?;
     for words in ["config show", "config history", "node", "constraint", "explain web", "resource show web"] {
@@ -154,6 +169,7 @@ fn no_quorum(ctx: &mut Ctx) -> Result<()> {
     says(&n1, "config show", 2, &["# no quorum: last known configuration", "name = \"web\""])?;
     says(&n1, "-o json config show", 2, &["\"value\": null", "\"last_known\": {"])?;
     says(&n1, "node", 2, &["n2 unseen"])?;
+    says(&n1, "fence history", 2, &["no quorum"])?;
     lab.down()
 }
 
@@ -180,7 +196,8 @@ fn changes(ctx: &mut Ctx) -> Result<()> {
     ensure!(asked && declined.status.code() == Some(1), "{declined:?}");
 
     ctx.step("--check foretells restarts, and a setting that needs none causes none");
-    let (stop, start) = (format!("then stop web on {}", node.name()), format!("then start web on {}", node.name()));
+    let (stop, start) =
+        (format!("then stop web on {}", node.name()), format!("then start web on {}", node.name()));
     says(&n1, "resource set web directory=/run --check", 0, &[&stop, &start])?;
     says(&n1, "resource restart web --check", 0, &[&stop, &start])?;
     let settings = "resource set web stop_patience_ms=30000 check=pidfile:/run/web.pid check_patience_ms=200";
@@ -214,7 +231,10 @@ esac
     );
     fs::write(&agent, script)?;
     fs::set_permissions(&agent, fs::Permissions::from_mode(0o755))?;
-    apply(&n1, &format!("[[fence_device]]\nname = \"reset\"\nagent = {agent:?}\nmonitor_interval_ms = 200\n"))?;
+    apply(
+        &n1,
+        &format!("[[fence_device]]\nname = \"reset\"\nagent = {agent:?}\nmonitor_interval_ms = 200\n"),
+    )?;
     let has_event = |kind: &str| -> Result<bool> {
         let events = client(&lab.node("n3")?)?.events(None, None)?;
         Ok(events.iter().any(|event| event.kind == kind && event.resource.as_deref() == Some("reset")))
@@ -222,7 +242,12 @@ esac
     wait("doctor is content", || Ok(run(&n1, "doctor")?.1.contains("each one has passed its last test")))?;
     fs::write(&dead, "")?;
     wait("the dead device is an event", || has_event("fence_device_failed"))?;
-    says(&lab.node("n3")?, "resources", 0, &["reset fails its test from n1", "exit code 1: Connection timed out"])?;
+    says(
+        &lab.node("n3")?,
+        "resources",
+        0,
+        &["reset fails its test from n1", "exit code 1: Connection timed out"],
+    )?;
     says(&n1, "doctor", 1, &["reset fails its test from n1"])?;
     ensure!(n1.log_tail(50)?.contains("a fence device fails its test"), "the log does not say it");
     fs::remove_file(&dead)?;
@@ -235,7 +260,10 @@ esac
     says(&n1, "fence history", 0, &["done"])?;
     quiet();
     let asked = fs::read_to_string(asked)?;
-    ensure!(!asked.is_empty() && asked.lines().all(|action| action == "reboot"), "it was asked for {asked:?}");
+    ensure!(
+        !asked.is_empty() && asked.lines().all(|action| action == "reboot"),
+        "it was asked for {asked:?}"
+    );
     lab.down()
 }
 
@@ -251,6 +279,9 @@ fn fence_apc_example(ctx: &mut Ctx) -> Result<()> {
     let (code, told) = command(&n1, example, &["--check"])?;
     ensure!(code == 0 && !told.contains("error"), "{code}: {told}");
     let (code, told) = command(&n1, &example.replace("ip = \"192.0.2.9\", ", ""), &["--check"])?;
-    ensure!(code == 4 && told.contains("lacks the parameter `ip`") && !told.contains("ipaddr"), "{code}: {told}");
+    ensure!(
+        code == 4 && told.contains("lacks the parameter `ip`") && !told.contains("ipaddr"),
+        "{code}: {told}"
+    );
     lab.down()
 }

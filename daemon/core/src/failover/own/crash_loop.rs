@@ -21,8 +21,8 @@ struct LastStart {
     at: Moment,
     /// Early failures in a row before it.
     early_failures: u32,
-    /// It ended in a crash loop.
-    is_given_up: bool,
+    /// The resource has failed since.
+    has_failed: bool,
 }
 
 /// The resources that were started on this node.
@@ -39,7 +39,7 @@ impl CrashLoops {
         // A cleanup forgets early failures too.
         let before = self.starts.get(key).filter(|_| record.fail_count > 0);
         let early_failures = before.map_or(0, |before| before.early_failures);
-        self.starts.insert(key.clone(), LastStart { at: now, early_failures, is_given_up: false });
+        self.starts.insert(key.clone(), LastStart { at: now, early_failures, has_failed: false });
     }
 
     /// A running resource has failed, found by the monitor with this interval or, with 0, reported by its supervisor. Whether that
@@ -52,23 +52,25 @@ impl CrashLoops {
     ) -> bool {
         let is_unverified = matches!(resource.kind, Some(Kind::Service | Kind::Systemd | Kind::Lsb));
         let is_ruled = resource.meta.migration_threshold.is_none() && resource.meta.is_managed != Some(false);
-        let Some(last) = self.starts.get_mut(key).filter(|_| is_unverified && is_ruled && !self.is_off)
-        else {
+        if !is_unverified || !is_ruled || self.is_off {
             return false;
-        };
+        }
+        // A former daemon may have started it.
+        let long_ago = LastStart { at: Moment(0), early_failures: 0, has_failed: false };
+        let last = self.starts.entry(key.clone()).or_insert(long_ago);
         let is_early = now.0.saturating_sub(last.at.0) <= EARLY_S + interval_ms.div_ceil(1000);
         last.early_failures = if is_early { last.early_failures + 1 } else { 0 };
         // The supervisor of a service has restarted it several times already.
         let is_exhausted = ended == Ended::Unable && interval_ms == 0;
-        last.is_given_up = is_exhausted || last.early_failures >= EARLY_FAILURES_MAX;
-        last.is_given_up
+        last.has_failed = true;
+        is_exhausted || last.early_failures >= EARLY_FAILURES_MAX
     }
 }
 
 impl Failover {
-    /// Resources that are kept from this node because of a crash loop here.
+    /// Resources that are kept from this node because they ran here, failed, and did not come up again.
     pub fn crash_loops(&self) -> impl Iterator<Item = &Key> {
         let starts = &self.own.crash_loops.starts;
-        self.failed_starts().filter(|key| starts.get(key).is_some_and(|last| last.is_given_up))
+        self.failed_starts().filter(|key| starts.get(key).is_some_and(|last| last.has_failed))
     }
 }
