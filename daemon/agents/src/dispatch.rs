@@ -385,10 +385,16 @@ impl Desk {
                     _ => Code::Generic,
                 };
                 outcome.reason = format!("{path}: {error}");
+                if order.action == Action::Start && outcome.code != Code::TimedOut {
+                    outcome.started_ns = 0;
+                }
                 return outcome;
             }
             Err((code, reason)) => {
                 (outcome.code, outcome.reason) = (code, reason);
+                if order.action == Action::Start {
+                    outcome.started_ns = 0;
+                }
                 return outcome;
             }
         };

@@ -179,6 +179,8 @@ pub enum Mutation {
     UnarmedCounts,
     /// A resource that fails right after each start is restarted on its node for ever.
     CrashLoopIgnored,
+    /// A start that was refused counts as one that may have left something running.
+    RefusedStartStopped,
     /// The watchdog is only for what its own node has started.
     GuestsUnwatched,
     /// A lost node is fenced within its grace period.

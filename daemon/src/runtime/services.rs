@@ -523,6 +523,9 @@ impl Runtime {
         if index < ADDRESSES_MAX {
             return Some(done);
         }
+        let (lease, now_ns) = (self.started.plane.lease(), boot_ns());
+        let is_serving = lease.serves()
+            && (now_ns < lease.until_ns() || lease.alone_from_ns().is_some_and(|from_ns| from_ns <= now_ns));
         // One that was forgotten: another order took its place.
         let held = self.started.desk.by_index(index)?;
         let (address, stage) = (held.address, held.stage);
@@ -565,6 +568,8 @@ impl Runtime {
                 self.started.desk.settle(waiting, &Err(ServiceError::Failed(why.clone())));
                 self.tell_address("address_stuck", text, boot_ns(), Some(why));
             }
+            // Behind a closed gate: that is the node which has taken the address over.
+            Done::Conflict { .. } if held.is_leased && !is_serving => {}
             Done::Conflict { mac, .. } => {
                 let mac = mac_text(mac);
                 held.conflict = Some((mac.clone(), boot_ns()));

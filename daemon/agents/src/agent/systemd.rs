@@ -47,6 +47,14 @@ const UNANSWERED: [&str; 6] =
 const ASK_FIRST: Duration = Duration::from_millis(2);
 const ASK_LAST: Duration = Duration::from_millis(100);
 
+/// Errors by which systemd refuses to queue a job.
+const NO_JOB: [&str; 4] = [
+    "org.freedesktop.DBus.Error.AccessDenied",
+    "org.freedesktop.systemd1.UnitMasked",
+    "org.freedesktop.systemd1.BadUnitSetting",
+    "org.freedesktop.systemd1.LoadFailed",
+];
+
 /// Carries out one action. `bus` is the address of another bus than the system's. To be dropped when it takes longer than its
 /// `timeout`: systemd goes on with its job then.
 pub(crate) async fn act(
@@ -110,8 +118,14 @@ impl Systemd {
 
     /// Gives a job, and waits until it is gone.
     async fn job(&self, method: &str, unit: &str) -> Result<(), Refusal> {
+        let refuse = |error| {
+            // Without a job nothing has started, and a stop may be refused too.
+            let has_no_job = method == "StartUnit" && NO_JOB.iter().any(|name| is_called(&error, name));
+            let (code, why) = refusal(error);
+            (if has_no_job { Code::Installed } else { code }, why)
+        };
         let job: OwnedObjectPath =
-            self.ask(ROOT, MANAGER, method, &(unit, "replace")).await.map_err(refusal)?;
+            self.ask(ROOT, MANAGER, method, &(unit, "replace")).await.map_err(refuse)?;
         let number = job.rsplit('/').next().and_then(|number| number.parse::<u32>().ok());
         let number = number.ok_or_else(|| (Code::Generic, format!("{job} is no job of systemd's")))?;
         let mut pause = ASK_FIRST;

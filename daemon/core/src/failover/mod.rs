@@ -229,6 +229,8 @@ impl Failover {
             Input::Unread { version, value, last } => self.misread((version, value), last),
             Input::Recalled { failures } => drop(self.own.recall(&failures, false)),
             Input::Outcome { id, ended, reason } => {
+                let is_mistaken = ended == Ended::Unable && self.mutation == Mutation::RefusedStartStopped;
+                let ended = if is_mistaken { Ended::Failed } else { ended };
                 let (reason, known) = (short(reason), self.known());
                 let looked = self.own.looked(id, (ended, &reason), known.as_deref(), now, &mut self.outputs);
                 let news = looked.or_else(|| self.own.outcome(id, ended, reason, known.as_deref(), now));

@@ -280,6 +280,16 @@ impl Own {
         let known = self.definitions.get(&key).filter(|_| !brings).or(configured).cloned();
         let record = self.records.entry(key.clone()).or_default();
         let is_busy = record.in_flight.is_some() && action_of(task).is_some();
+        if task == Task::Stop && !is_busy && record.start_failed && !record.is_active() {
+            // It was ordered before the start was known to be refused. There is nothing to stop, and trying may fail.
+            self.ended.insert((key.clone(), task), true);
+            return Some(Update {
+                key,
+                record: record.clone(),
+                ended: Some((task, true)),
+                reason: String::new(),
+            });
+        }
         let fence =
             catalogue.fence(&key.resource).or(known.as_ref().and_then(|known| known.kind).map(Kind::fence));
         let fence = fence.unwrap_or(Fence::Required);
@@ -390,6 +400,8 @@ impl Own {
         // What would not end behind an open gate can still be reached: nobody else may start it.
         let counts = task == Task::Stop && self.is_leased(&key, catalogue);
         let is_ignored = has_failed && wanted == Some(OnFail::Ignore) && !counts;
+        // It counts as running then, and its stop will be refused for the same reason.
+        let is_pretended = is_ignored && task == Task::Start && ended != Ended::Failed;
         let ended = if is_ignored { Ended::Well } else { ended };
         let ended = self.verify(&key, task, ended);
         let plain = plain(catalogue, &key);
@@ -408,6 +420,7 @@ impl Own {
         if is_well && task == Task::Start {
             self.crash_loops.started(&key, record, now);
         }
+        record.is_refused |= is_pretended;
         if is_well && stays_failed {
             record.failed = failed;
         }

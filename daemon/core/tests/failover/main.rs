@@ -10,6 +10,7 @@ mod grace;
 mod invariants;
 mod mutants;
 mod plan;
+mod refused_starts;
 mod ring;
 #[path = "../sim/settings.rs"]
 mod settings;

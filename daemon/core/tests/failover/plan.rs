@@ -69,6 +69,8 @@ pub(crate) struct Plan {
     pub(crate) outdated: u64,
     /// Nodes on which each resource dies right after a start that has succeeded, for good.
     pub(crate) crashing: u64,
+    /// Nodes that refuse every start until all is well.
+    pub(crate) refusing: u64,
     /// All faults are outages shorter than the grace period.
     pub(crate) has_only_blips: bool,
     /// Some node has to be fenced before all is well again.
@@ -150,6 +152,7 @@ impl Plan {
             is_noisy: (calm_ns / MS).is_multiple_of(5),
             outdated: 0,
             crashing: 0,
+            refusing: 0,
             has_only_blips: false,
             must_fence: false,
         }

@@ -3,9 +3,10 @@
 
 mod faults;
 mod kernel;
+mod refusals;
 
 use core::net::IpAddr;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
@@ -133,6 +134,8 @@ pub(crate) struct World {
     memory: Memory,
     noted: u64,
     is_calm: bool,
+    /// By node and life of its daemon: resources whose last start was refused.
+    refused_starts: BTreeSet<(u8, u64, Key)>,
     statuses: Statuses,
     pub(crate) wrong: Vec<Broken>,
     pub(crate) counts: Counts,
@@ -164,6 +167,7 @@ impl World {
             memory: Memory::default(),
             noted: 0,
             is_calm: false,
+            refused_starts: BTreeSet::new(),
             statuses: Statuses::default(),
             wrong: Vec::new(),
             counts: Counts::default(),
@@ -628,6 +632,9 @@ impl World {
             let reason = "the view is over".to_string();
             self.say(|| format!("{slot} does not {} {:?}", act.task, act.key));
             return self.feed(slot, Input::Outcome { id: act.id, ended: Ended::Cancelled, reason }, None);
+        }
+        if self.refuses(slot, &act) {
+            return;
         }
         self.say(|| format!("{slot} begins to {} {:?}", act.task, act.key));
         self.counts.acts += u64::from(!matches!(act.task, Task::Monitor(_)));

@@ -300,11 +300,18 @@ fn refused_starts(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
     all_up(&lab)?;
     let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
-    let resources = [resource("own", "10.78.0.2/24", "svc0"), prefers("own", "n2")];
+    let script =
+        |name: &str, agent: &str| format!("[[resource]]\nname = '{name}'\nkind = 'lsb'\nagent = '{agent}'\n");
+    let resources = [
+        resource("own", "10.78.0.2/24", "svc0"),
+        prefers("own", "n2"),
+        script("missing", "/no/such/script"),
+        script("forbidden", "/etc/passwd"),
+    ];
     apply(&n1, &(FENCING.to_owned() + &resources.concat()))?;
     wait("all starts were tried", || {
         let failed = report(&n1)?.1.map(|it| it.instances.iter().filter(|it| it.start_failed).count());
-        Ok(failed == Some(1) && is_at_rest(&n1)?)
+        Ok(failed == Some(7) && is_at_rest(&n1)?)
     })?;
     let seen = stops_and_fencing(&n1)?;
     ensure!(seen.is_empty(), "{seen:#?}");

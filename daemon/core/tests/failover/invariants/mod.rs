@@ -4,6 +4,7 @@ pub(crate) mod fence_before_start;
 pub(crate) mod in_turn;
 pub(crate) mod nothing_old;
 pub(crate) mod progress;
+pub(crate) mod refused_start;
 pub(crate) mod same_status;
 pub(crate) mod single_active;
 pub(crate) mod single_served;
