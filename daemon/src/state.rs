@@ -164,7 +164,8 @@ const fn standing(standing: Standing) -> (&'static str, Option<&'static str>) {
         Standing::Short(Short::Votes) => (
             "short of votes",
             Some(
-                "More nodes whose stores have a vote are needed; at the first start, and after a change of nodes, all.",
+                "More nodes whose stores have a vote are needed; at the first start, and after a change of nodes, all. \
+                 If the absent nodes are off and will stay off, see `ringbeat cluster recover --help`.",
             ),
         ),
         Standing::Short(Short::Lost) => (

@@ -29,7 +29,9 @@ pub enum Mutation {
     RingSplitsAll,
     /// One of two nodes goes on alone although the other may have done so before.
     StaleSurvives,
-    /// A recovery skips no epochs.
+    /// A majority serves beside a sole survivor that it hears.
+    SurvivorUnheeded,
+    /// A recovered state does not outrank the one before.
     RecoveryInPlace,
     /// A stalled daemon never fails.
     StallForever,

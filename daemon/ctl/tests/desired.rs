@@ -389,7 +389,7 @@ fn one_of_two_nodes_is_told_why_it_changes_nothing_alone() {
     let node = Node::new();
     node.daemon_of(Company::Nobody);
     let said = node.says("config apply state.toml");
-    assert!(said.contains("a majority yet (wrong_state)\n  help: of two nodes"), "{said}");
+    assert!(said.contains("a majority yet (wrong_state)\n  help: n2 is silent"), "{said}");
     assert!(said.contains("`ringbeat fence n2 --reason WHY --confirm`\nexit 1"), "{said}");
 }
 

@@ -11,6 +11,7 @@
 //!
 //! Deliberately not here: what is to be done (`ringbeat_core::{policy, failover}`), and how (`ringbeat_agents`).
 
+mod absent;
 mod acts;
 mod addresses;
 mod descriptions;
@@ -32,6 +33,7 @@ mod read_ahead;
 mod reading;
 mod report;
 mod retries;
+mod roster;
 mod starts;
 mod survivor;
 mod witness;

@@ -10,10 +10,9 @@ use std::sync::mpsc::{Receiver, Sender};
 use bytes::Bytes;
 use ringbeat_agents::{Action, Agents, Attribute, Code, Outcome, Report, Scope, Settings};
 use ringbeat_common::view::View;
-use ringbeat_config::Config;
 use ringbeat_control::Request;
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
-use ringbeat_core::failover::{self, Ended, Failover, Input, Key, Output, Peer, Version};
+use ringbeat_core::failover::{self, Ended, Failover, Input, Key, Output, Version};
 use ringbeat_core::limits::WITNESS_ENTRIES_MAX;
 use ringbeat_core::policy::desired::{Desired, Kind, Moment, Notes, Resource};
 use ringbeat_core::policy::plan::Task;
@@ -36,6 +35,7 @@ use super::read_ahead::Reader;
 use super::reading::{self, Reading};
 use super::report::{Cleaning, is_watch};
 use super::retries::Retries;
+use super::roster::{Roster, names_of};
 use super::starts::Starts;
 use super::survivor::{GATEWAYS, Survival};
 use super::{FailoverDoor, Homes, Host, News, Said, Seat};
@@ -68,30 +68,6 @@ impl Teller {
         let _ = self.say.send(said);
         let _ = rustix::io::write(&*self.main, &1u64.to_ne_bytes());
     }
-}
-
-/// The nodes of a configuration, as the machine knows them.
-struct Roster {
-    peers: BTreeMap<u8, Peer>,
-    is_pair: bool,
-}
-
-impl Roster {
-    fn of(config: &Config) -> Self {
-        let peer = |node: &ringbeat_config::Node| Peer {
-            name: node.name().to_owned(),
-            votes: node.votes().into(),
-            is_witness: node.witness(),
-        };
-        Self {
-            peers: config.nodes().iter().map(|node| (node.slot(), peer(node))).collect(),
-            is_pair: config.quorum().is_pair(&config.voters()),
-        }
-    }
-}
-
-fn names_of(peers: &BTreeMap<u8, Peer>) -> BTreeMap<u8, String> {
-    peers.iter().map(|(slot, peer)| (*slot, peer.name.clone())).collect()
 }
 
 /// What the thread works on.
@@ -191,7 +167,7 @@ impl Worker {
             health: Health::default(),
             retries: Retries::default(),
             reaches: Reaches::new(own.witness()),
-            survival: Survival::new(config.quorum().two_node),
+            survival: Survival::new(config, ring.state().now().role.is_sole),
             ledger: Ledger::default(),
             descriptions: Descriptions::default(),
             looks: Looks::default(),
@@ -355,8 +331,7 @@ impl Worker {
                     self.fences.enrol(self.names.clone());
                     self.give(Input::Nodes { peers, is_pair });
                 }
-                self.survival.enter(view);
-                self.give(Input::Survivor(has_survivor));
+                self.enter_survival(view, has_survivor, protocol);
                 self.give(Input::Silent { is_silent });
                 self.give(Input::Speak { protocol });
                 for (slot, begins) in self.fences.enter(view) {
@@ -366,6 +341,7 @@ impl Worker {
                 if quorate.is_none() {
                     self.give(Input::Undecided);
                 }
+                self.declare_recalled();
                 self.inspect(inspection::Input::Regular { members: view.members });
             }
             News::Quorum { quorate } => self.give(Input::Quorum { quorate }),
@@ -648,6 +624,7 @@ impl Worker {
         orders.into_iter().for_each(|order| self.agents.order(order));
         for Fenced { slot, began, is_dead, reason } in fenced {
             if is_dead {
+                self.survival.fenced(slot);
                 self.state.fenced(slot, began);
             }
             self.give(Input::Fenced { slot, began: Some(began), is_dead, reason });
@@ -663,7 +640,7 @@ impl Worker {
                 self.give(Input::Attribute { name, value: Some(value) });
             }
         }
-        self.survival.poll().into_iter().for_each(|said| self.teller.tell(said));
+        self.look_at_survival();
     }
 
     /// This node has to end itself. The death of the daemon closes its gates. The rest ends with the machine: at once where `sysrq`

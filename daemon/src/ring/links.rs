@@ -13,6 +13,7 @@ use ringbeat_config::{Config, LinkMode};
 use ringbeat_control::RingLink;
 use ringbeat_core::limits::{PATH_BASE, PATH_FLOOR};
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::path;
 
 use super::link::{Counts, Inbox, Link, LinkSpec};
 use super::seal::Sealer;
@@ -31,6 +32,8 @@ pub(super) struct Links {
     mode: LinkMode,
     /// For each slot, a bit for each link id on which it is heard.
     edges: [u8; NODES_MAX],
+    /// The same for the links on which it has not answered its last probe: a firewall may block the ring on one link only.
+    unanswered: [u8; NODES_MAX],
     turn: usize,
     inbox: Inbox,
     looked_ns: u64,
@@ -52,6 +55,7 @@ impl Links {
             config: config.clone(),
             mode: config.ring().link_mode(),
             edges: [0; NODES_MAX],
+            unanswered: [0; NODES_MAX],
             turn: 0,
             inbox: Inbox::new(),
             looked_ns: 0,
@@ -124,6 +128,7 @@ impl Links {
     /// On which links each peer is heard now.
     pub(super) fn set_edges(&mut self, edges: [u8; NODES_MAX], now_ns: u64) {
         let before = std::mem::replace(&mut self.edges, edges);
+        self.unanswered.iter_mut().zip(before).for_each(|(unanswered, was_up)| *unanswered &= was_up);
         for link in &mut self.links {
             let is_new =
                 |slot: &u8| (edges[usize::from(*slot)] & !before[usize::from(*slot)]) >> link.id & 1 == 1;
@@ -155,6 +160,23 @@ impl Links {
         }
     }
 
+    /// Asks these slots for an answer on every link.
+    pub(super) fn probe(&mut self, to: u64, sealer: &mut Sealer) {
+        let probe = path::reach_probe();
+        for slot in bits(to) {
+            self.unanswered[usize::from(slot)] = u8::MAX;
+            for link in &mut self.links {
+                link.send(1 << slot, &probe, sealer);
+            }
+        }
+    }
+
+    /// A slot has answered on a link.
+    pub(super) fn answered(&mut self, link: u8, from: u8) {
+        self.unanswered[usize::from(from) % NODES_MAX] &= !(1 << link);
+        self.is_changed = true;
+    }
+
     /// The places of the links that a frame to this slot takes. With none up, all of them: the detector may be late.
     fn ways(&self, slot: u8) -> u8 {
         match (self.choices(slot), self.mode) {
@@ -172,7 +194,9 @@ impl Links {
 
     /// The places of all links that frames to this slot may take as things stand.
     fn choices(&self, slot: u8) -> u8 {
-        let up = self.edges[usize::from(slot) % NODES_MAX];
+        let at = usize::from(slot) % NODES_MAX;
+        let up =
+            Some(self.edges[at] & !self.unanswered[at]).filter(|open| *open != 0).unwrap_or(self.edges[at]);
         let is_up = |place: &usize| up >> self.links[*place].id & 1 == 1;
         let ways = (0..self.links.len()).filter(is_up).fold(0u8, |set, place| set | 1 << place);
         match self.mode {

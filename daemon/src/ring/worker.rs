@@ -27,7 +27,7 @@ use super::seal::{Opener, Refused, Sealer};
 use super::state::StateSeat;
 use super::{Order, Said, Standing};
 use crate::failover::{FailoverDoor, News};
-use crate::sys::clock::{boot_ns, timespec};
+use crate::sys::clock::{boot_ns, timespec, wall_ns};
 use crate::sys::realtime::Courtesy;
 
 /// Datagrams of one link in one round.
@@ -236,10 +236,12 @@ impl Worker {
                     self.state.propose(&change, reply, |bytes, safe| self.waiting.push_back((bytes, safe)));
                 }
                 Ok(Order::Fenced { slot, view }) => self.tell_state(state::Input::Fenced { slot, view }),
-                Ok(Order::Recover(view)) => self.tell_state(state::Input::Recover { view }),
+                Ok(Order::Recover(view)) => {
+                    self.tell_state(state::Input::Recover { view, now_s: wall_ns() / 1_000_000_000 });
+                }
                 Ok(Order::Probe(peers)) => {
                     self.probed = peers;
-                    self.links.send(peers, &path::reach_probe(), &mut self.sealer);
+                    self.links.probe(peers, &mut self.sealer);
                 }
                 Ok(Order::Abandon(view)) => self.give(srp::Input::Abandon { view }, now_ns),
                 Err(std::sync::mpsc::TryRecvError::Empty) => return true,
@@ -254,9 +256,12 @@ impl Worker {
         for (link, frame) in frames.drain(..) {
             match self.opener.open(link, frame) {
                 Ok((from, bytes)) => {
-                    if self.probed >> from & 1 != 0 && path::is_reach_answer(&bytes) {
-                        self.probed &= !(1 << from);
-                        self.tell_main(Said::Answered { slot: from });
+                    if path::is_reach_answer(&bytes) {
+                        self.links.answered(link, from);
+                        if self.probed >> from & 1 != 0 {
+                            self.probed &= !(1 << from);
+                            self.tell_main(Said::Answered { slot: from });
+                        }
                         continue;
                     }
                     if let Some(bytes) = self.links.hear(link, from, bytes, &mut self.sealer, now_ns) {

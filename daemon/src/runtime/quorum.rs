@@ -128,6 +128,7 @@ impl Runtime {
             quorum: verdict.needed,
             flags: flags(quorum),
             takeover: verdict.takeover().name().to_owned(),
+            survivor: membership.survivor().map(|slot| self.name_of(slot)),
             change: self.change_report(),
             nodes: in_force.nodes().iter().map(node).collect(),
         }

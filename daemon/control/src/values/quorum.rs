@@ -26,6 +26,9 @@ pub struct QuorumReport {
     /// How this view may take over what a node outside of it holds: "lease", once that has run out; "fenced", only
     /// after it has been fenced; "never".
     pub takeover: String,
+    /// The member whose vote alone counts as a majority, because the absent nodes are down.
+    #[serde(default)]
+    pub survivor: Option<String>,
     /// The change of nodes, votes or rule that is under way.
     #[serde(default)]
     pub change: Option<QuorumChange>,

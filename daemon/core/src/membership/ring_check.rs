@@ -77,7 +77,8 @@ impl Membership {
     /// `company` without the unreachable peers, if the rest is a majority. Otherwise leaving them out would only cost the lease,
     /// which does not need the ring, and two nodes would fence each other.
     pub(super) fn ring_company(&self, company: u64) -> u64 {
-        let rest = company & !self.ring_check.unreachable;
+        // A sole survivor would go on serving beside the rest.
+        let rest = company & !(self.ring_check.unreachable & !self.survivors());
         let is_enough = self.quorum.voters().is_majority(rest) || self.mutation == Mutation::RingSplitsAll;
         if is_enough && self.mutation != Mutation::RingBlockKept { rest } else { company }
     }

@@ -9,6 +9,8 @@ use crate::quorum::{Said, Standing};
 pub const ROW_WORDS: usize = 13;
 /// The bit of [`Row::quorum`] that says that the node is a sole survivor. Builds before message version 5 pass over it.
 const SURVIVOR: u64 = 1 << 34;
+/// Above it stands the survivor's rank.
+const RANK_SHIFT: u32 = 35;
 
 /// What one life of a node says of itself. The highest number counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,7 +56,7 @@ impl Row {
     }
 
     pub(super) const fn set_standing(&mut self, standing: Standing) {
-        self.quorum = self.quorum & SURVIVOR | standing.to_word();
+        self.quorum = self.quorum & !(SURVIVOR - 1) | standing.to_word();
     }
 
     /// Whether its vote alone counts as a majority.
@@ -62,8 +64,14 @@ impl Row {
         self.quorum & SURVIVOR != 0
     }
 
-    pub(super) const fn set_survivor(&mut self, is_survivor: bool) {
-        self.quorum = if is_survivor { self.quorum | SURVIVOR } else { self.quorum & !SURVIVOR };
+    /// Of two survivors that cannot share a view, the one with the lower rank gives way.
+    pub(super) const fn survivor_rank(&self) -> u64 {
+        self.quorum >> RANK_SHIFT
+    }
+
+    /// None: it is no survivor.
+    pub(super) fn set_survivor(&mut self, rank: Option<u64>) {
+        self.quorum = self.quorum & (SURVIVOR - 1) | rank.map_or(0, |rank| SURVIVOR | rank << RANK_SHIFT);
     }
 
     /// The digest of its electorate.

@@ -21,8 +21,10 @@ use super::{Membership, Output, Row};
 use crate::mutation::Mutation;
 use crate::state::StoreRole;
 
-/// A recovery skips this many epochs, so that its state is newer than any that the absent nodes have stored.
+/// A recovery skips this many epochs, so that its views and versions are later than any that the absent nodes know.
 const RECOVERY_EPOCHS: u64 = 1_000_000_000;
+/// The unit of a recovery's time in a row, which has 29 bits for it.
+const RANK_SECONDS: u64 = 16;
 
 /// The reasons this node has to go on alone.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,6 +39,8 @@ pub(super) struct Survivor {
     has_presumed: bool,
     /// The survivor that the installed view's lease rests on.
     installed: Option<u8>,
+    /// The survivor outside the installed view that denies it a lease.
+    outside: Option<u8>,
 }
 
 impl Membership {
@@ -50,12 +54,8 @@ impl Membership {
         self.survivor.has_presumed && self.survivor.installed.is_some()
     }
 
-    /// The other voter, if there are exactly two with equal votes and this node is one of them.
     fn partner(&self) -> Option<u8> {
-        let voters = self.quorum.voters();
-        let (own, votes) = (self.config.own, |slot: u8| voters.votes[usize::from(slot)]);
-        let other = bits(voters.everybody).find(|slot| *slot != own && votes(*slot) != 0)?;
-        (votes(own) == votes(other) && voters.all() == 2 * u32::from(votes(own))).then_some(other)
+        self.quorum.voters().partner_of(self.config.own)
     }
 
     /// An incarnation of a peer has closed its gates for good.
@@ -80,22 +80,27 @@ impl Membership {
     /// Brings the own row and the quorum rule up to date.
     pub(super) fn look_at_survivors(&mut self) {
         let partner = self.partner();
-        let own = self.own_row();
-        // Two nodes with different configurations share no view, so the one with the higher id gives way.
-        let gives_way = |slot: u8| {
-            slot < own.slot && self.row(slot).is_some_and(|row| row.is_survivor() && !row.fits(&own))
-        };
-        let presumes =
-            |slot: u8| self.hears >> slot & 1 == 0 || self.survivor.has_presumed && !gives_way(slot);
+        let presumes = |slot: u8| self.hears >> slot & 1 == 0 || self.survivor.has_presumed;
         let Survivor { store, ended, recovery_epoch, is_availability_first, .. } = self.survivor;
         let is_current = store.is_current || self.mutation == Mutation::StaleSurvives;
         let has_outlived = is_current && ended.is_some() && partner.is_some();
         let is_proven =
             recovery_epoch.is_some() || (store.is_sole || has_outlived) && self.store_votes_here();
-        self.survivor.has_presumed = is_availability_first && !is_proven && partner.is_some_and(presumes);
-        let is_survivor = is_proven || self.survivor.has_presumed;
-        self.change(|row| row.set_survivor(is_survivor));
-        self.quorum.set_survivors(self.survivors());
+        // The latest recovery ranks highest, and a presumption lowest.
+        let rank = if is_proven { 1 + store.recovered_s / RANK_SECONDS } else { 0 };
+        let has_presumed = is_availability_first && !is_proven && partner.is_some_and(presumes);
+        let stays = !self.is_outranked(rank);
+        self.survivor.has_presumed = has_presumed && stays;
+        self.change(|row| row.set_survivor(((is_proven || has_presumed) && stays).then_some(rank)));
+        let heard = if self.mutation == Mutation::SurvivorUnheeded { 0 } else { self.hears };
+        self.quorum.set_survivors(self.survivors(), heard);
+    }
+
+    /// Whether a survivor of a higher rank is heard whose node configuration differs, so that no common view settles it.
+    fn is_outranked(&self, rank: u64) -> bool {
+        let own = self.own_row();
+        let mut others = bits(self.hears & self.survivors()).filter_map(|slot| self.row(slot));
+        others.any(|row| !row.fits(&own) && (row.survivor_rank(), own.slot) > (rank, row.slot))
     }
 
     /// Whether the store's role is of the nodes and votes that are in force.
@@ -105,7 +110,7 @@ impl Membership {
         self.survivor.store.electorate == Electorate::new(votes).digest()
     }
 
-    fn survivors(&self) -> u64 {
+    pub(super) fn survivors(&self) -> u64 {
         self.rows.iter().flatten().filter(|row| row.is_survivor()).fold(0, |set, row| set | 1 << row.slot)
     }
 
@@ -115,6 +120,7 @@ impl Membership {
         let recovers = |row: &Row| row.is_survivor() && row.floor > view.epoch.saturating_add(1);
         view == self.announced.view
             && (self.quorum.survivor_among(view.members) != self.survivor.installed
+                || self.quorum.survivor_outside(view.members) != self.survivor.outside
                 || bits(view.members).filter_map(|slot| self.row(slot)).any(recovers))
     }
 
@@ -129,6 +135,7 @@ impl Membership {
     /// A view is being installed.
     pub(super) fn install_survivor(&mut self, view: &View) {
         self.survivor.installed = self.quorum.survivor_among(view.members);
+        self.survivor.outside = self.quorum.survivor_outside(view.members);
         if let Some(slot) = self.partner().filter(|slot| view.has(*slot)) {
             let life = self.announced_lives[usize::from(slot)];
             self.survivor.ended = self.survivor.ended.filter(|ended| *ended == life);
@@ -153,11 +160,11 @@ impl Membership {
         }
     }
 
-    /// How votes count under a view that rests on a survivor.
+    /// How votes count under a view that rests on a survivor, or that stands back for one: then no vote counts.
     pub(super) fn survivor_ballot(&self, view: &View) -> Option<Ballot> {
-        let slot = self.survivor.installed.filter(|_| *view == self.installed.view)?;
+        let Survivor { installed, outside, .. } = self.survivor;
         let mut votes = [0; NODES_MAX];
-        votes[usize::from(slot)] = 1;
-        Some(Ballot::majority(&votes))
+        installed.into_iter().for_each(|slot| votes[usize::from(slot)] = 1);
+        (*view == self.installed.view && installed.or(outside).is_some()).then(|| Ballot::majority(&votes))
     }
 }

@@ -9,6 +9,7 @@ mod mute;
 mod quorums;
 mod rings;
 mod storm;
+mod survivors;
 mod timing;
 
 use std::collections::{BTreeMap, VecDeque};

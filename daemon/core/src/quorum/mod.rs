@@ -165,6 +165,7 @@ pub struct Quorum {
     incoming: Option<Voters>,
     /// Nodes whose vote alone counts as a majority.
     survivors: u64,
+    heard_survivors: u64,
     verdict: Verdict,
     mutation: Mutation,
     outputs: VecDeque<Output>,
@@ -193,6 +194,7 @@ impl Quorum {
             tracked,
             incoming: None,
             survivors: 0,
+            heard_survivors: 0,
             verdict: Verdict {
                 quorate: false,
                 why: Why::NoView,
@@ -223,11 +225,18 @@ impl Quorum {
         self.judge_anew();
     }
 
-    /// The vote of each of these counts as a majority from here on.
-    pub fn set_survivors(&mut self, survivors: u64) {
-        if std::mem::replace(&mut self.survivors, survivors) != survivors {
+    /// The vote of each of `survivors` counts as a majority from here on; `heard` are the nodes that this one hears.
+    pub fn set_survivors(&mut self, survivors: u64, heard: u64) {
+        let now = (survivors, survivors & heard);
+        if (self.survivors, self.heard_survivors) != now {
+            (self.survivors, self.heard_survivors) = now;
             self.judge_anew();
         }
+    }
+
+    /// A sole survivor that is heard and is not among these. It serves, so they must not.
+    pub fn survivor_outside(&self, members: u64) -> Option<u8> {
+        bits(self.heard_survivors).next().filter(|_| self.survivors & members == 0)
     }
 
     /// The sole survivor that a view of these would rest on; none if they have a majority, or while votes change.
@@ -442,6 +451,9 @@ impl Quorum {
         let mut verdict = Verdict { quorate: false, why: Why::TooFew, votes, needed, expected, majority };
         if members == 0 {
             return Verdict { why: Why::NoView, ..verdict };
+        }
+        if let Some(by) = self.survivor_outside(members) {
+            return Verdict { why: Why::SurvivorOutside { by }, majority: false, ..verdict };
         }
         // Between two nodes a quorum device keeps the last word.
         if let Some(by) = survivor.filter(|_| rule.device.is_none() || !rule.is_pair(voters)) {

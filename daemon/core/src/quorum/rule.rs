@@ -57,6 +57,13 @@ impl Voters {
         self.of(slots) > self.all() / 2
     }
 
+    /// The other voter, if there are exactly two with equal votes and `own` is one of them.
+    pub fn partner_of(&self, own: u8) -> Option<u8> {
+        let votes = |slot: u8| self.votes[usize::from(slot) % NODES_MAX];
+        let other = bits(self.everybody).find(|slot| *slot != own && votes(*slot) != 0)?;
+        (votes(own) == votes(other) && self.all == 2 * u32::from(votes(own))).then_some(other)
+    }
+
     fn each_has_one(&self) -> bool {
         bits(self.everybody).all(|slot| self.votes[usize::from(slot)] == 1)
     }

@@ -23,6 +23,11 @@ pub enum Why {
         /// That member.
         by: u8,
     },
+    /// A sole survivor is heard, and is not a member.
+    SurvivorOutside {
+        /// That node.
+        by: u8,
+    },
     /// Too few votes.
     TooFew,
     /// Enough votes, but not of those who were quorate last: the others of them may be so still, by what they expect
@@ -57,6 +62,9 @@ impl fmt::Display for Why {
                 "enough votes, but most of those who were quorate last are elsewhere, and may go on",
             ),
             Self::Survivor { by } => write!(out, "node {} continues as the sole survivor", id(by)),
+            Self::SurvivorOutside { by } => {
+                write!(out, "node {} is the sole survivor, and is not in this view", id(by))
+            }
             Self::TooFew => out.write_str("too few votes"),
             Self::TieLost { by } => {
                 write!(out, "half of the votes, and node {}, which breaks the tie, is elsewhere", id(by))

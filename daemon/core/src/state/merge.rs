@@ -3,6 +3,7 @@
 use ringbeat_common::view::View;
 
 use super::entry::Place;
+use super::lineage::{RECOVERY_PROTOCOL, recovered, recovered_s};
 use super::wire::Tell;
 use crate::membership::electorate::Electorate;
 use crate::mutation::Mutation;
@@ -94,12 +95,14 @@ pub(super) struct Merge {
     pub(super) lineage: u64,
     /// By all: no store has a vote until all of them have what wins.
     pub(super) is_founding: bool,
+    /// The slots whose stores stay sole if they are. Two that did would both go on after the next partition.
+    pub(super) may_stay_sole: u64,
 }
 
 /// The rule.
 pub(super) fn merge(
     tells: &[(u8, Tell)],
-    view: &View,
+    (view, protocol): (&View, u8),
     voters: &Voters,
     mutation: Mutation,
 ) -> Result<Merge, Short> {
@@ -126,11 +129,13 @@ pub(super) fn merge(
         (false, Some(lineage)) => tell.lineage == lineage,
         (false, None) => true,
     };
+    let knows_recoveries = protocol >= RECOVERY_PROTOCOL;
+    let recovery = |tell: &Tell| if knows_recoveries { recovered_s(tell.lineage) } else { 0 };
     let counting = || tells.iter().filter(|(_, tell)| counts(tell));
     let top = if mutation == Mutation::FirstWins {
         counting().next()
     } else {
-        counting().max_by_key(|(_, tell)| (tell.place, tell.lineage))
+        counting().max_by_key(|(_, tell)| (recovery(tell), tell.place, tell.lineage))
     };
     let Some((_, top)) = top else { return Err(Short::Votes) };
     let has_it = |tell: &Tell| tell.version == top.version;
@@ -138,11 +143,17 @@ pub(super) fn merge(
     else {
         return Err(Short::Votes);
     };
+    let lineage = if top.lineage == 0 { first.life } else { top.lineage };
+    let recovery_s = tells.iter().filter_map(|(_, tell)| tell.recovery_s).max();
+    let is_in_force = |tell: &Tell| tell.recovery_s.is_some() || recovery(tell) >= recovery(top);
+    let soles = tells.iter().filter(|(_, tell)| tell.is_sole && is_in_force(tell));
+    let sole = soles.max_by_key(|(slot, tell)| (tell.recovery_s, tell.place, *slot));
     Ok(Merge {
+        may_stay_sole: if knows_recoveries { sole.map_or(0, |(slot, _)| 1 << slot) } else { u64::MAX },
         giver: *giver,
         lacking: tells.iter().filter(|(_, tell)| !has_it(tell)).map(|(_, tell)| tell.version).collect(),
         place: top.place,
-        lineage: if top.lineage == 0 { first.life } else { top.lineage },
+        lineage: recovery_s.map_or(lineage, |now_s| recovered(lineage, now_s)),
         is_founding: !is_by_majority,
     })
 }

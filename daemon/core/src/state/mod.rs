@@ -39,7 +39,8 @@
 //!   neither decided alone. Its store then says that it is *sole*. It decides alone, over restarts too, until the
 //!   other one has a vote again.
 //! * **Recovery.** An administrator's confirmation that all absent nodes are off makes a store sole among any number of
-//!   nodes, until a majority has a vote again. Changes that only the absent nodes had are given up.
+//!   nodes, until a majority has a vote again. Changes that only the absent nodes had are given up: in a merge the
+//!   latest recovery wins before the greatest place.
 //!
 //! # Why it holds
 //!
@@ -102,6 +103,7 @@
 
 mod arrival;
 mod entry;
+mod lineage;
 mod merge;
 mod order;
 mod packing;
@@ -120,6 +122,7 @@ use ringbeat_common::view::View;
 use thiserror::Error;
 
 pub use self::entry::{Change, Entry, History, OWN_AUTHOR, Origin, Place, Record};
+pub use self::lineage::RECOVERY_PROTOCOL;
 pub use self::merge::Short;
 use self::merge::Voters;
 pub use self::proposals::Outcome;
@@ -178,10 +181,12 @@ pub enum Input {
     },
     /// What [`Output::Store`] said last is durable.
     Stored,
-    /// All nodes outside this view are confirmed to be off. Its epoch is above any that they have stored.
+    /// All nodes outside this view are confirmed to be off.
     Recover {
         /// The view.
         view: View,
+        /// The wall clock, in seconds since 1970.
+        now_s: u64,
     },
     /// The life that a node had is over for certain: it was fenced, has shut down, or its kernel says so.
     Fenced {
@@ -254,6 +259,8 @@ pub struct StoreRole {
     pub is_current: bool,
     /// It decides alone.
     pub is_sole: bool,
+    /// When its state was last recovered, in seconds since 1970; 0 if never.
+    pub recovered_s: u64,
 }
 
 /// What can be told of the store once the present write is durable.
@@ -285,8 +292,10 @@ pub struct Replica {
     /// The last view that had the other one in it, and the one under which its life was ended.
     company: View,
     fenced: View,
-    /// The view of a recovery.
-    recovered: View,
+    /// The view of a recovery, and its time.
+    recovered: (View, u64),
+    /// That time, until a merge has made it part of the lineage.
+    recovery_s: Option<u64>,
     committed: Option<Arc<Entry>>,
     proposals: Proposals,
     outputs: VecDeque<Output>,
@@ -317,7 +326,8 @@ impl Replica {
             stay: Stay::new(View::NONE, 0),
             company: View::NONE,
             fenced: View::NONE,
-            recovered: View::NONE,
+            recovered: (View::NONE, 0),
+            recovery_s: None,
             committed: None,
             proposals: Proposals::new(config.own, config.life, config.piece),
             outputs: VecDeque::new(),
@@ -331,8 +341,8 @@ impl Replica {
             Input::Transitional => self.stay.is_over = true,
             Input::Deliver { from, bytes } => self.deliver(from, bytes),
             Input::Stored => self.stored(),
-            Input::Recover { view } => {
-                self.recovered = view;
+            Input::Recover { view, now_s } => {
+                self.recovered = (view, now_s);
                 if self.goes_alone() {
                     self.tell();
                 }
@@ -393,6 +403,7 @@ impl Replica {
         let Record { is_sole, has_vote, ref electorate, .. } = self.record;
         StoreRole {
             electorate: self.voters.digest,
+            recovered_s: lineage::recovered_s(self.record.lineage),
             is_current: self.is_abreast && self.voters.other().is_some(),
             is_sole: is_sole && has_vote && *electorate == self.voters.electorate,
         }

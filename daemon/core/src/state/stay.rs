@@ -10,7 +10,7 @@ use super::arrival::Arrival;
 use super::entry::{Place, Record};
 use super::merge::{Merge, Short, Voters, merge};
 use super::wire::{Acknowledged, Message, PACKING, Piece, Tell};
-use super::{Outcome, Output, Replica, Standing};
+use super::{Outcome, Output, RECOVERY_PROTOCOL, Replica, Standing};
 use crate::limits::STATE_PIECES_AHEAD;
 use crate::mutation::Mutation;
 
@@ -92,15 +92,21 @@ impl Replica {
     pub(super) fn tell(&mut self) {
         let Record { place, lineage, electorate, has_vote, is_sole, history } = self.told_record();
         let (version, life, is_abreast) = (history.version(), self.proposals.life(), self.is_abreast);
-        let tell = Tell { place, version, lineage, life, electorate, has_vote, is_sole, is_abreast };
+        let recovery_s = self.recovery_s.filter(|_| self.stay.protocol >= RECOVERY_PROTOCOL);
+        let tell =
+            Tell { place, version, lineage, life, electorate, has_vote, is_sole, is_abreast, recovery_s };
         self.submit(&Message::Tell(tell), false);
     }
 
     /// Whether this node decides alone from here on.
     pub(super) fn goes_alone(&mut self) -> bool {
         let is_open = self.stay.view.is_some() && !self.stay.is_over && self.stay.merge.is_none();
-        if !is_open || self.recovered != self.stay.view && !self.has_outlived() {
+        let is_recovery = self.recovered.0 == self.stay.view;
+        if !is_open || !is_recovery && !self.has_outlived() {
             return false;
+        }
+        if is_recovery && !self.role().is_sole && self.mutation != Mutation::RecoveryInPlace {
+            self.recovery_s = Some(self.recovered.1);
         }
         self.record.electorate = self.voters.electorate.clone();
         (self.record.has_vote, self.record.is_sole, self.is_abreast) = (true, true, true);
@@ -131,7 +137,8 @@ impl Replica {
 
     /// All have told.
     fn merge(&mut self) {
-        let merged = merge(&self.stay.tells, &self.stay.view, &self.voters, self.mutation);
+        let merged =
+            merge(&self.stay.tells, (&self.stay.view, self.stay.protocol), &self.voters, self.mutation);
         let merge = match merged {
             Ok(merge) => merge,
             Err(short) => return self.stay.standing = Standing::Short(short),
@@ -198,7 +205,13 @@ impl Replica {
     /// All members have the same. By a majority they go on at once.
     fn agree(&mut self) {
         let Some(merge) = &self.stay.merge else { return };
+        if self.committed.as_ref().is_some_and(|it| self.record.history.version() < it.version) {
+            // A recovery has discarded it.
+            self.committed = None;
+        }
         self.record.lineage = merge.lineage;
+        self.record.is_sole &= merge.may_stay_sole >> self.own & 1 != 0;
+        self.recovery_s = None;
         if !merge.is_founding || self.mutation == Mutation::VoteAtOnce {
             return self.settle();
         }

@@ -3,8 +3,8 @@
 //! ```text
 //! byte 0   kind: 16 tell, 17 give, 18 propose, 19 acknowledge        byte 1   version, 1
 //! byte 2   flags        bytes 3..8   0        bytes 8..32   the view that it is meant for
-//! tell          place, version of the last change, lineage, life of the node (8 bytes each), then the electorate of the
-//!               store: slot and votes, a byte each
+//! tell          place, version of the last change, lineage, life of the node, with flag 8 the time of a recovery
+//!               (8 bytes each), then the electorate of the store: slot and votes, a byte each
 //! give          a piece of a history
 //! propose       life of the node, number of the proposal (8 bytes each), then a piece of the change
 //! acknowledge   index (8 bytes)
@@ -40,6 +40,7 @@ const PACKED: u8 = 4;
 const SOLE: u8 = 1;
 const ABREAST: u8 = 2;
 const VOTES: u8 = 4;
+const RECOVERS: u8 = 8;
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_state(bytes: &[u8]) -> bool {
@@ -65,6 +66,8 @@ pub(super) struct Tell {
     pub(super) is_sole: bool,
     /// Nobody has gone on without it, as long as it lives.
     pub(super) is_abreast: bool,
+    /// This merge is a recovery, at this time.
+    pub(super) recovery_s: Option<u64>,
 }
 
 /// What a store holds durably, in the present view.
@@ -122,14 +125,14 @@ impl Message {
         let (kind, flags) = match self {
             Self::Tell(tell) => {
                 let flags = flag(tell.is_sole, SOLE) | flag(tell.is_abreast, ABREAST);
-                (TELL, flags | flag(tell.has_vote, VOTES))
+                (TELL, flags | flag(tell.has_vote, VOTES) | flag(tell.recovery_s.is_some(), RECOVERS))
             }
             Self::Give(piece) => (GIVE, piece.flags()),
             Self::Propose { piece, .. } => (PROPOSE, piece.flags()),
             Self::Acknowledge(all) => (ACKNOWLEDGE, flag(all.is_sole, SOLE) | flag(all.has_vote, VOTES)),
         };
         let more = match self {
-            Self::Tell(tell) => 2 * PLACE + 16 + 2 * tell.electorate.votes().len(),
+            Self::Tell(tell) => 2 * PLACE + 24 + 2 * tell.electorate.votes().len(),
             Self::Give(_) => body.len(),
             Self::Propose { .. } => 16 + body.len(),
             Self::Acknowledge(_) => 8,
@@ -145,6 +148,7 @@ impl Message {
                 tell.version.put(&mut bytes);
                 bytes.put_u64_le(tell.lineage);
                 bytes.put_u64_le(tell.life);
+                tell.recovery_s.into_iter().for_each(|now_s| bytes.put_u64_le(now_s));
                 tell.electorate.votes().iter().for_each(|(slot, votes)| bytes.put_slice(&[*slot, *votes]));
             }
             Self::Give(_) => bytes.put_slice(body),
@@ -172,16 +176,27 @@ impl Message {
             Some(Piece { goes_on: has(GOES_ON), more: has(MORE), bytes })
         };
         let message = match (kind, flags) {
-            (TELL, 0..=7) => {
+            (TELL, 0..=15) => {
                 let (place, version) = (Place::take(&mut bytes)?, Place::take(&mut bytes)?);
                 let (lineage, life) = (word(&mut bytes)?, word(&mut bytes)?);
+                let recovery_s = if has(RECOVERS) { Some(word(&mut bytes)?) } else { None };
                 let (pairs, rest) = bytes.as_chunks::<2>();
                 if !rest.is_empty() || pairs.len() > NODES_MAX {
                     return None;
                 }
                 let electorate = Electorate::new(pairs.iter().map(|[slot, votes]| (*slot, *votes)));
                 let (has_vote, is_sole, is_abreast) = (has(VOTES), has(SOLE), has(ABREAST));
-                Self::Tell(Tell { place, version, lineage, life, electorate, has_vote, is_sole, is_abreast })
+                Self::Tell(Tell {
+                    place,
+                    version,
+                    lineage,
+                    life,
+                    electorate,
+                    has_vote,
+                    is_sole,
+                    is_abreast,
+                    recovery_s,
+                })
             }
             (GIVE, 0..=7) => Self::Give(piece(bytes)?),
             (PROPOSE, 0..=7) => {
@@ -229,6 +244,7 @@ mod tests {
                     has_vote,
                     is_sole,
                     is_abreast,
+                    recovery_s: (life % 2 == 0).then_some(life),
                 })
             },
         );

@@ -179,7 +179,9 @@ impl World {
                 Output::Outlived { slot: peer, view } => {
                     self.order_store(slot, state::Input::Fenced { slot: peer, view })
                 }
-                Output::Recovered { view } => self.order_store(slot, state::Input::Recover { view }),
+                Output::Recovered { view } => {
+                    self.order_store(slot, state::Input::Recover { view, now_s: self.now_ns / (1000 * MS) })
+                }
                 // Leaving out a node that is alive waits for the promise to it, a quarter of a lease longer than the lease lasts.
                 Output::RingReach { .. } => self.disturbed(),
                 Output::Differs { .. } | Output::Track { .. } => {}

@@ -68,6 +68,23 @@ fn last_of_three(number: u64) -> Seed {
     seed
 }
 
+/// The same, and the others come back without a way to the survivor's ring: they get its epochs, and not its state.
+fn firewalled_survivor(number: u64) -> Seed {
+    let mut seed = last_of_three(number);
+    seed.plan.faults.extend([1, 2].map(|from| (4400 * MS, 2500 * MS, Fault::RingOnly(from, 0))));
+    seed.plan.trouble_ns = 7000 * MS;
+    seed
+}
+
+/// The same, and the survivor's daemon dies meanwhile: the others settle on their old state under those epochs.
+fn interrupted_return(number: u64) -> Seed {
+    let mut seed = firewalled_survivor(number);
+    seed.plan.faults.push((5500 * MS, 1000 * MS, Fault::Kill(0)));
+    // Their return to service is an administrator's risk; only the state is looked at.
+    (seed.plan.resources, seed.story.desired) = (0, vec![std::sync::Arc::default(); 2]);
+    seed
+}
+
 /// The promises that some history breaks.
 fn broken(seeds: fn(u64) -> Seed, histories: u64, mutation: Mutation) -> Vec<(u64, &'static str, String)> {
     let mut tally = Tally::default();
@@ -88,6 +105,18 @@ fn two_nodes_never_both_go_on_alone() {
 fn a_node_that_is_not_current_must_not_go_on_alone() {
     let broken = broken(pair, HISTORIES, Mutation::StaleSurvives);
     assert!(broken.iter().any(|(_, promise, _)| *promise == "one_holder"), "{broken:?}");
+}
+
+#[test]
+fn a_survivor_behind_a_firewall_is_not_served_beside() {
+    assert_eq!(broken(firewalled_survivor, 10, Mutation::None), []);
+}
+
+#[test]
+fn a_recovery_outranks_later_epochs() {
+    let lost: Vec<_> =
+        broken(interrupted_return, 10, Mutation::None).into_iter().filter(|it| it.1 == "kept").collect();
+    assert_eq!(lost, []);
 }
 
 #[test]

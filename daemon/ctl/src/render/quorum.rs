@@ -89,6 +89,7 @@ mod tests {
             quorum: 2,
             flags: vec!["Quorate".to_owned(), "WaitForAll".to_owned()],
             takeover: "lease".to_owned(),
+            survivor: None,
             change: None,
             nodes: (1..4).map(node).collect(),
         };

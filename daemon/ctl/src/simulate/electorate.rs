@@ -10,6 +10,7 @@ use std::path::Path;
 use ringbeat_config::Config;
 use ringbeat_control::QuorumReport;
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::policy::desired::Properties;
 use ringbeat_core::policy::status::{NodeState, Status};
 use ringbeat_core::quorum::{self, Input, Quorum, Rule, Said, Standing, TieBreaker, Voters};
 use serde::Serialize;
@@ -31,6 +32,10 @@ pub(super) struct Electorate {
     standing: Standing,
     /// The quorum device gives them its votes, and goes on to.
     is_backed: bool,
+    /// The sole survivor, if there is one now.
+    survivor: u64,
+    /// One of two nodes takes over from a peer that is only lost.
+    is_availability_first: bool,
     assumed: Option<String>,
 }
 
@@ -68,10 +73,13 @@ impl Electorate {
         let voters = Voters::new(report.nodes.iter().map(|node| (slot(node.id), votes(node.votes))));
         let here = report.nodes.iter().filter(|node| node.member);
         let members = here.fold(0u64, |set, node| set | bit(slot(node.id)));
+        let survivor = report.nodes.iter().find(|node| report.survivor.as_ref() == Some(&node.name));
         let is_joint = report.change.as_ref().is_some_and(|change| change.stage == "joint");
         Self {
             nodes: report.nodes.iter().map(|node| (node.name.clone(), slot(node.id))).collect(),
             is_backed: report.total_votes > voters.of(members),
+            survivor: survivor.map_or(0, |node| bit(slot(node.id))),
+            is_availability_first: false,
             voters,
             rule,
             incoming: is_joint.then(|| config.voters()),
@@ -124,7 +132,31 @@ impl Electorate {
         let standing =
             Standing { expected: rule.expected(&voters), quorate: status.quorate, complete: status.quorate };
         let (is_backed, assumed) = (rule.device.is_some(), Some(assumed));
-        Self { nodes, voters, rule, incoming: None, members, standing, is_backed, assumed }
+        let (survivor, is_availability_first) = (0, false);
+        Self {
+            nodes,
+            voters,
+            rule,
+            incoming: None,
+            members,
+            standing,
+            is_backed,
+            survivor,
+            is_availability_first,
+            assumed,
+        }
+    }
+
+    /// The same under these cluster options.
+    pub(super) fn under(self, cluster: &Properties) -> Self {
+        Self { is_availability_first: cluster.is_availability_first(self.rule.two_node), ..self }
+    }
+
+    /// Who is the sole survivor once these nodes are gone.
+    fn survivor_after(&self, lost: u64, left: u64) -> u64 {
+        let ended = left | if self.is_availability_first { lost } else { 0 };
+        let outlives = |slot: &u8| self.voters.partner_of(*slot).is_some_and(|other| ended & bit(other) != 0);
+        bits(self.members).filter(outlives).fold(self.survivor, |set, slot| set | bit(slot))
     }
 
     /// The nodes of these names.
@@ -161,6 +193,7 @@ impl Electorate {
             machine.handle(Input::View { epoch: 3, members: rest }, 0);
             self.agree(&mut machine);
         }
+        machine.set_survivors(self.survivor_after(lost, left), rest);
         let verdict = *machine.verdict();
         let (quorate, why) = if rest == 0 {
             (false, "nobody is left".to_owned())
@@ -286,7 +319,10 @@ mod tests {
     fn the_rule_in_force_decides() {
         let pair = running(&config("[quorum]\ntwo_node = true", 2, false), 2, &["2Node", "WaitForAll"], 2);
         assert_eq!(without(&pair, &["n1"], &[]), (true, false));
-        assert_eq!(without(&pair, &[], &["n2"]), (true, false));
+        assert_eq!(without(&pair, &[], &["n2"]), (true, true), "the sole survivor");
+        let options =
+            Properties { stonith_enabled: false, availability_first: Some(true), ..Properties::default() };
+        assert_eq!(without(&pair.under(&options), &["n1"], &[]), (true, true));
 
         let tie = running(&config("[quorum]\nauto_tie_breaker = true", 4, false), 4, &["AutoTieBreaker"], 4);
         assert_eq!(without(&tie, &["n3", "n4"], &[]), (true, false));

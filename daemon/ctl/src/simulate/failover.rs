@@ -59,9 +59,9 @@ struct Prospect {
 }
 
 /// Prints the plans that follow, until nothing is left to do.
-pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<(), Failure> {
+pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<Exit, Failure> {
     let (desired, status) = case.source.load(cluster)?;
-    let electorate = case.source.electorate(cluster, &status)?;
+    let electorate = case.source.electorate(cluster, &status)?.under(&desired.cluster);
     let (lost, left) = (electorate.slots(&case.kill)?, electorate.slots(&case.leave)?);
     electorate.slots(&case.standby)?;
     let (_, mut status) = settle(&desired, status);
@@ -96,7 +96,8 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<(), Fail
         judge(&mut status, quorum.as_ref());
         plans.extend(settle(&desired, status).0);
     }
-    cluster.output.value(&Prospect { plans, quorum }, |prospect, _| text(prospect))
+    cluster.output.value(&Prospect { plans, quorum }, |prospect, _| text(prospect))?;
+    if case.source.file.is_none() { cluster.end_listing() } else { Ok(Exit::Fine) }
 }
 
 /// The view that follows has a quorum, or has none.

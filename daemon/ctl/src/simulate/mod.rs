@@ -27,6 +27,6 @@ pub(crate) enum SimulateVerb {
 pub(crate) fn run(cluster: &Cluster<'_>, verb: &SimulateVerb) -> Result<Exit, Failure> {
     match verb {
         SimulateVerb::Quorum(case) => quorum::run(cluster.config, cluster.output, case),
-        SimulateVerb::Failover(case) => failover::run(cluster, case).map(|()| Exit::Fine),
+        SimulateVerb::Failover(case) => failover::run(cluster, case),
     }
 }

@@ -41,6 +41,7 @@ mod sheet;
 mod state;
 mod stops;
 mod strangers;
+mod survivor;
 mod sysrq;
 mod transitions;
 mod truth;
@@ -197,6 +198,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         fencing::TESTS,
         grace::TESTS,
         two_nodes::TESTS,
+        survivor::TESTS,
         promotion::TESTS,
         postgres::TESTS,
         upgrade::TESTS,

@@ -179,8 +179,13 @@ fn left_in_order(ctx: &mut Ctx) -> Result<()> {
     pair.lab.node(&held)?.stop(LONG)?;
     pair.serves(&other)?;
     ensure!(!pair.fence.wants(&held), "it is fenced, though it has left");
-    let refused = pair.lab.node(&other)?.output("ringbeat", &["handover", "--ms", "100"])?;
-    ensure!(String::from_utf8_lossy(&refused.stderr).contains("too few nodes"), "{refused:?}");
+    let node = pair.lab.node(&other)?;
+    wait("it can be changed", || Ok(node.output("ringbeat", &["node", "standby", &held])?.status.success()))?;
+    ctx.step("the survivor restarts, and still fences no node");
+    node.stop(LONG)?;
+    node.start(&StartOptions::default())?;
+    pair.serves(&other)?;
+    ensure!(!pair.fence.wants(&held), Broken("a node that had shut down cleanly is fenced".to_owned()));
     pair.judge()?;
     pair.down()
 }

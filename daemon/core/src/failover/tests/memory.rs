@@ -101,8 +101,9 @@ fn what_the_disk_has_missed_is_made_up_for_and_new_failures_are_counted_on_top()
 
 #[test]
 fn many_failures_are_few_writes() {
-    let mut desired: Desired = toml::from_str(WEB).expect("TOML");
-    let mut cluster = Cluster::new(3, WEB);
+    let endless = format!("{WEB}meta = {{ migration_threshold = 0 }}\n");
+    let mut desired: Desired = toml::from_str(&endless).expect("TOML");
+    let mut cluster = Cluster::new(3, &endless);
     cluster.run();
     let (mut writes, mut failures) = (0, 0);
     for _ in 0..1000 {
