@@ -101,7 +101,7 @@ const THINGS: [Thing; 7] = [
 
 /// What tests of agents need beside these: the real agents, and what they look after. A machine that starts the services of new
 /// packages by itself does so with nginx, PostgreSQL and Redis, and with Pacemaker and Corosync, which `crm_simulate` comes with.
-const AGENTS: [Thing; 11] = [
+const AGENTS: [Thing; 12] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
@@ -110,6 +110,7 @@ const AGENTS: [Thing; 11] = [
     agents("redis-server", "what an OCF agent promotes in the tests", "redis-server"),
     agents("systemd", "its units are resources in the tests", "systemctl"),
     agents("dbus-daemon", "the bus of systemd, played or real", "dbus-daemon"),
+    agents("nftables", "a firewall blocks the ring's port in the tests", "nft"),
     agents("kmod", "an OCF agent asks it for file systems", "modprobe"),
     agents("curl", "an OCF agent asks nginx with it", "curl"),
     agents("python3", "a service that tests run", "python3"),

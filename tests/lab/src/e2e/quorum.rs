@@ -165,8 +165,8 @@ fn exit_codes(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// Either of two is quorate by itself, and has no lease: the address waits for fencing. Who starts alone waits for
-/// both.
+/// In a partition, either of two is quorate by itself and has no lease: the address waits for fencing. Who starts
+/// alone waits for both.
 fn two_node(ctx: &mut Ctx) -> Result<()> {
     let (lab, watch) = under(ctx, 2, "two_node = true")?;
     let goes_on_alone = |name: &str| -> Result<()> {
@@ -180,7 +180,7 @@ fn two_node(ctx: &mut Ctx) -> Result<()> {
         let (code, text) = command(&node)?;
         ensure!(code == 0 && text.contains("only after the node before has been fenced"), "{code}: {text}");
         let warnings = status(&node)?.warnings;
-        ensure!(warnings.iter().any(|text| text.contains("has no successor")), "{warnings:?}");
+        ensure!(warnings.iter().any(|text| text.contains("have no holder")), "{warnings:?}");
         Ok(())
     };
     ctx.step("they lose one another");
@@ -191,12 +191,14 @@ fn two_node(ctx: &mut Ctx) -> Result<()> {
     lab.heal(None)?;
     all_quorate(&lab)?;
     holder(&lab)?;
-    ctx.step("one dies, and is back beside the one that went on");
+    ctx.step("a daemon dies, its kernel says so, and the other node serves");
     let held = holder(&lab)?;
     let other = if held == "n1" { "n2" } else { "n1" };
     kill(&lab, &held)?;
-    goes_on_alone(other)?;
-    watch.nobody_serves(&lab)?;
+    stand(&lab, &[other], true)?;
+    wait("the survivor serves", || {
+        Ok(status(&lab.node(other)?)?.addresses.iter().all(|at| at.here == "open"))
+    })?;
     watch.start(&lab, &held)?;
     stand(&lab, &["n1", "n2"], true)?;
     holder(&lab)?;

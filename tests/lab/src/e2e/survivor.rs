@@ -172,7 +172,9 @@ fn silent_peer(ctx: &mut Ctx) -> Result<()> {
 fn availability_first(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, 2, "", "")?;
     let gateway = lab.client().service_address()?;
-    let options = format!("stonith_enabled = false\navailability_first = true\ngateways = [{gateway:?}]");
+    let options = format!(
+        "stonith_enabled = false\navailability_first = true\ngateways = [{gateway:?}]\n[defaults]\nresource_stickiness = 1"
+    );
     apply(&lab.node("n1")?, &shop()?.replace("stonith_enabled = false", &options))?;
     let doctor = lab.node("n1")?.output("ringbeat", &["doctor"])?;
     ensure!(String::from_utf8_lossy(&doctor.stdout).contains("availability first"), "{doctor:?}");
@@ -286,29 +288,28 @@ fn shrunk(ctx: &mut Ctx) -> Result<()> {
 fn ring_port_blocked(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, 3, "", "")?;
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
-    let firewall = |verb: &str, ports: &[&str]| -> Result<()> {
-        ports.iter().try_for_each(|port| {
-            let done = n3.output("ip", &["rule", verb, "ipproto", "udp", "dport", port, "blackhole"])?;
-            ensure!(done.status.success(), "{done:?}");
-            Ok(())
-        })
+    let nft = |command: &str| -> Result<()> {
+        let done = n3.output("nft", &[command])?;
+        ensure!(done.status.success(), "{done:?}");
+        Ok(())
     };
+    nft("add table inet host; add chain inet host incoming { type filter hook input priority 0; }")?;
     let mut ear = Ear::on(&n1)?;
     ctx.step("on one link, the ring takes the other");
-    firewall("add", &["5406"])?;
+    nft("add rule inet host incoming udp dport 5406 drop")?;
     std::thread::sleep(Duration::from_secs(2));
     change(&n3, "blocked")?;
     ensure!(!ear.told()?.iter().any(|event| event.kind == "ring_unreachable"), "n3 was left out");
 
     ctx.step("on both, the node is left out");
-    firewall("add", &["5407"])?;
+    nft("add rule inet host incoming udp dport 5407 drop")?;
     let since = Instant::now();
     wait("n3 is left out", || Ok(status(&n1)?.view.is_some_and(|view| view.members == ["n1", "n2"])))?;
     ensure!(since.elapsed() < Duration::from_secs(2), "that took {:?}", since.elapsed());
     let text = ear.hears("ring_unreachable n3")?.text.unwrap_or_default();
     ensure!(text.contains("5406") && status(&n1)?.warnings.contains(&text), "{text}");
     change(&n1, "without")?;
-    firewall("del", &["5406", "5407"])?;
+    nft("delete table inet host")?;
     ear.hears("ring_reachable n3")?;
     rejoin(&lab)?;
     lab.down()
