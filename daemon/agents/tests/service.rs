@@ -126,6 +126,23 @@ fn who_dies_again_and_again_is_started_later_each_time() {
 }
 
 #[test]
+fn restarts_end_only_after_enough_failures_and_enough_time() {
+    let Some(stand) = stand() else { return };
+    for (name, script) in [("exits", "exit 3"), ("killed", "kill -9 $$")] {
+        let mut service = shell(script);
+        let failing_for = Duration::from_millis(700);
+        service.care = Care::Restart(Backoff { failing_for, ..Backoff::default() });
+        let since = std::time::Instant::now();
+        stand.must(name, Action::Start, &agent(&service));
+        let deaths = (1..20).find(|_| stand.wait(died).1.is_none());
+        assert!(
+            deaths.is_some_and(|deaths| deaths > 5) && since.elapsed() >= failing_for,
+            "{name}: {deaths:?}"
+        );
+    }
+}
+
+#[test]
 fn what_follows_its_death_may_change_while_it_runs() {
     let Some(stand) = stand() else { return };
     let service = agent(&shell("exec sleep 1000"));

@@ -53,6 +53,8 @@ pub(super) struct Place {
     pub(super) held_since: Option<Instant>,
     /// The interface that this daemon has put it on. It is removed from there even if `ip address replace` has wiped its mark.
     pub(super) added_on: Option<u32>,
+    /// Its mark was missing at the last check.
+    pub(super) is_unmarked: bool,
     /// Whether somebody took it off, and it is not back yet.
     pub(super) is_taken_away: bool,
     fight: Fight,
@@ -80,6 +82,7 @@ impl Place {
             wish: Wish::Nothing,
             held_since: None,
             added_on: None,
+            is_unmarked: false,
             is_taken_away: false,
             fight: Fight { since: None, times: 0 },
             try_at: None,

@@ -313,6 +313,7 @@ impl<'teller> Worker<'teller> {
             }
         };
         self.blind = 0;
+        self.restore_marks(&there, netlink);
         self.yield_to_host(&there, netlink);
         let there = there.iter().map(|found| (found.address, found.ifindex)).collect();
         for (index, place) in &mut self.places {
@@ -320,6 +321,24 @@ impl<'teller> Worker<'teller> {
                 && let Some(why) = place.taken_away(now)
             {
                 self.teller.tell(Done::Failed { index: *index, why });
+            }
+        }
+    }
+
+    /// `ip address replace` wipes the mark, and the next daemon would take the address for the host's own. Each loss is repaired
+    /// once: where the kernel does not take the mark, each attempt would cause another check.
+    fn restore_marks(&mut self, there: &[Found], netlink: &mut Netlink) {
+        let unmarked: BTreeSet<_> =
+            there.iter().filter(|it| !it.is_marked).map(|it| (it.address, it.ifindex)).collect();
+        for place in self.places.values_mut() {
+            let Some(ifindex) = place.held_on().filter(|it| place.added_on == Some(*it)) else { continue };
+            let address = place.address.addr();
+            let is_unmarked = unmarked.contains(&(address, ifindex));
+            if !std::mem::replace(&mut place.is_unmarked, is_unmarked)
+                && is_unmarked
+                && let Err(error) = netlink.add(address, place.address.prefix_len(), ifindex, true)
+            {
+                tracing::warn!(%address, %error, "a floating IP cannot be marked again");
             }
         }
     }

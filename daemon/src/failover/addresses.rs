@@ -144,9 +144,11 @@ const fn ended_by(error: &ServiceError) -> Ended {
         | ServiceError::Interface { .. }
         | ServiceError::Down { .. }
         | ServiceError::Conflict(_)
-        | ServiceError::Elsewhere { .. }
         | ServiceError::Full => Ended::Unable,
-        ServiceError::Failed(_) | ServiceError::Superseded | ServiceError::Busy => Ended::Failed,
+        ServiceError::Elsewhere { .. }
+        | ServiceError::Failed(_)
+        | ServiceError::Superseded
+        | ServiceError::Busy => Ended::Failed,
     }
 }
 

@@ -88,11 +88,12 @@ impl DeviceMonitor {
                 action,
                 Agent::Fence(device.agent.clone()),
             );
-            orders.push(Order {
-                parameters: parameters_for(device, &tested.target),
-                timeout: TIMEOUT,
-                ..order
-            });
+            let parameters = if action == Action::MetaData {
+                BTreeMap::new()
+            } else {
+                parameters_for(device, &tested.target)
+            };
+            orders.push(Order { parameters, timeout: TIMEOUT, ..order });
         }
         orders
     }
@@ -139,16 +140,31 @@ fn test_of(device: &FenceDevice, descriptions: &Descriptions) -> Option<Action> 
     let monitor = Action::Monitor { role: Role::Started, depth: 0 };
     match descriptions.find(&Agent::Fence(device.agent.clone()))? {
         Ok(agent) => [monitor, Action::Status].into_iter().find(|action| agent.can(*action)),
-        // The test will say that it is missing.
-        Err(Silence::Missing) => Some(Action::Status),
-        // Each fencing asks for the status too.
-        Err(Silence::Failed(_)) => (!device.is_blind).then_some(Action::Status),
+        // The test will say that it is missing. A script that appears meanwhile gets no action that names a node.
+        Err(Silence::Missing) => Some(Action::MetaData),
+        Err(Silence::Failed(_)) => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_script_without_metadata_is_never_run_against_a_node() {
+        let desired: Desired =
+            toml::from_str("[[fence_device]]\nname = 'own'\nagent = 'a'").expect("a desired state");
+        for (code, wanted) in [(Code::Installed, &[Action::MetaData][..]), (Code::Generic, &[])] {
+            let mut descriptions = Descriptions::default();
+            let asked = descriptions.ask(&Agent::Fence("a".to_owned())).expect("an order");
+            descriptions.heard(&crate::failover::fences::tests::outcome(&asked, code, ""));
+            let mut monitor = DeviceMonitor::default();
+            monitor.assign(&desired, "n1", &[("n1", true), ("n2", true)]);
+            let orders = monitor.poll(&descriptions, u64::MAX);
+            assert_eq!(orders.iter().map(|order| order.action).collect::<Vec<_>>(), wanted);
+            assert!(orders.iter().all(|order| order.parameters.is_empty()));
+        }
+    }
 
     #[test]
     fn a_device_is_tested_by_two_members_that_could_use_it() {

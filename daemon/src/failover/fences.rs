@@ -99,12 +99,20 @@ impl Fences {
 
     /// Whether a device gets one `reboot` in place of `off`, `status` and `on`.
     fn reboots(&self, device: &str, target: u8) -> bool {
-        let mut devices = self.machine.desired().fence_devices.iter();
-        devices.find(|found| found.name == device).is_some_and(|FenceDevice { agent, .. }| {
-            // Its `off` halts the node, and its `on` only clears the node's slot on the disk.
-            let is_sbd = agent.rsplit('/').next() == Some("fence_sbd");
-            self.only_reboot.contains(agent) || is_sbd && self.machine.fate(target) == Some(Fate::Reboot)
-        })
+        let desired = self.machine.desired();
+        // Two power supplies that are cycled in turn never stop the node.
+        let is_one_of_several = desired.fence_levels.iter().any(|level| {
+            self.names.get(&target) == Some(&level.node)
+                && level.devices.len() > 1
+                && level.devices.iter().any(|it| it == device)
+        });
+        let mut devices = desired.fence_devices.iter();
+        !is_one_of_several
+            && devices.find(|found| found.name == device).is_some_and(|FenceDevice { agent, .. }| {
+                // Its `off` halts the node, and its `on` only clears the node's slot on the disk.
+                let is_sbd = agent.rsplit('/').next() == Some("fence_sbd");
+                self.only_reboot.contains(agent) || is_sbd && self.machine.fate(target) == Some(Fate::Reboot)
+            })
     }
 
     /// Somebody has made sure that a node is off: its fencing, to be ordered in this view, needs no device.
@@ -318,7 +326,7 @@ pub(super) fn parameters_for(device: &FenceDevice, node: &str) -> BTreeMap<Strin
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     fn fences() -> Fences {
@@ -338,7 +346,7 @@ mod tests {
         View { epoch, ..View::NONE }
     }
 
-    fn outcome(order: &Order, code: Code, reason: &str) -> Outcome {
+    pub(in crate::failover) fn outcome(order: &Order, code: Code, reason: &str) -> Outcome {
         Outcome {
             id: order.id,
             resource: order.resource.clone(),
@@ -393,6 +401,17 @@ mod tests {
             };
             assert!(asked == wanted && orders.is_empty() && fenced[0].is_dead, "{asked:?}");
         }
+    }
+
+    #[test]
+    fn two_devices_of_a_level_are_not_rebooted_in_turn() {
+        let mut fences = fences();
+        let text = "[[fence_device]]\nname = 'a'\nagent = 'reset'\n[[fence_device]]\nname = 'b'\nagent = 'reset'\n\
+                    [[fence_level]]\nnode = 'n2'\ndevices = ['a', 'b']";
+        fences.configure(Arc::new(toml::from_str(text).expect("a state")));
+        fences.only_reboot.insert("reset".to_owned());
+        fences.fence(1, view(3), false, "lost");
+        assert_eq!(fences.poll().0[0].action, Action::Off);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use ringbeat_core::failover::Input;
+use ringbeat_core::policy::desired::{Action, Desired, OnFail, Role};
 
 use super::worker::Worker;
 
@@ -37,6 +38,20 @@ impl Retry {
     }
 }
 
+/// Whether the administrator wants the resource to run, and has not asked for its failures to stand.
+fn may_retry(desired: &Desired, name: &str) -> bool {
+    let Some(resource) = desired.resources.iter().find(|it| it.name == name) else { return false };
+    let resource = desired.whole(resource);
+    let meta = resource.meta.or(&desired.defaults);
+    let is_left_alone =
+        desired.cluster.maintenance_mode || meta.maintenance == Some(true) || meta.is_managed == Some(false);
+    let stays_failed = |on_fail: OnFail| matches!(on_fail, OnFail::Stop | OnFail::Standby | OnFail::Block);
+    let starts = resource.operations.iter().filter(|it| it.action == Action::Start);
+    !is_left_alone
+        && meta.target_role != Some(Role::Stopped)
+        && !starts.filter_map(|it| it.on_fail).any(stays_failed)
+}
+
 /// Resources that have had a crash loop on this node, and have not recovered.
 #[derive(Default)]
 pub(super) struct Retries {
@@ -65,7 +80,8 @@ impl Worker {
         let mut due = Vec::new();
         resources.retain(|name, retry| {
             let mut instances = status.instances.iter().filter(|it| it.resource == *name);
-            let is_stranded = instances.clone().any(|it| it.start_failed)
+            let is_stranded = self.desired.as_ref().is_some_and(|desired| may_retry(desired, name))
+                && instances.clone().any(|it| it.start_failed)
                 && instances.all(|it| !it.role.is_active() && it.in_flight.is_none());
             due.extend(retry.is_due(is_stranded, now_ns).then(|| name.clone()));
             is_stranded || now_ns < retry.since_ns + RECOVERED_NS
@@ -80,6 +96,23 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_administrator_s_word_stands() {
+        let with = |more: &str| {
+            let text = format!("[[resource]]\nname = 'web'\nkind = 'service'\n{more}");
+            may_retry(&toml::from_str(&text).expect("a desired state"), "web")
+        };
+        assert!(with(""));
+        for more in [
+            "meta = { target_role = 'stopped' }",
+            "meta = { is_managed = false }",
+            "[cluster]\nmaintenance_mode = true",
+            "operations = [{ action = 'start', on_fail = 'standby' }]",
+        ] {
+            assert!(!with(more), "{more}");
+        }
+    }
 
     #[test]
     fn attempts_come_at_growing_intervals_while_it_runs_nowhere() {

@@ -31,6 +31,8 @@ const READY_LOOK: Duration = Duration::from_millis(500);
 /// So far away that it stays down until somebody orders a start.
 const NEVER: Duration = Duration::from_secs(1 << 30);
 
+/// A service without a check that is killed sooner, as for lack of memory, has failed to start.
+const STARTED_AFTER: Duration = Duration::from_secs(1);
 /// A restart that hangs until its timeout counts as so many failed attempts, because it takes far longer than one that exits.
 const HANG_WEIGHT: u32 = 3;
 
@@ -102,6 +104,7 @@ impl Keeper {
         let mut task = Task {
             reconfigured: Rc::clone(&reconfigured),
             failed_starts: 0,
+            failing_since: Instant::now(),
             is_failing: false,
             resource: resource.to_owned(),
             service: service.clone(),
@@ -287,6 +290,8 @@ struct Task {
     deaths: u32,
     /// Runs in a row that ended early, or before the check had succeeded.
     failed_starts: u32,
+    /// When the first of them ended.
+    failing_since: Instant,
     /// It was reported as [failing](Report::Failing).
     is_failing: bool,
     reconfigured: Rc<RefCell<Option<Service>>>,
@@ -499,7 +504,11 @@ impl Task {
             Exit::Unanswering if !was_ready => HANG_WEIGHT,
             _ if !was_ready => 1,
             // It had started, and something else has killed it.
-            Exit::Signalled(libc::SIGKILL | libc::SIGTERM) => 0,
+            Exit::Signalled(libc::SIGKILL | libc::SIGTERM)
+                if self.is_checked() || self.up_since.elapsed() >= STARTED_AFTER =>
+            {
+                0
+            }
             _ => u32::from(Instant::now() < self.stable_at()),
         }
     }
@@ -570,11 +579,17 @@ impl Task {
             self.deaths = 0;
         }
         self.deaths += 1;
+        if self.failed_starts == 0 {
+            self.failing_since = Instant::now();
+        }
         self.failed_starts = match self.weight(pid, exit) {
             0 => 0,
             weight => self.failed_starts.saturating_add(weight),
         };
-        let is_given_up = backoff.and_then(|it| it.attempts).is_some_and(|most| self.failed_starts > most);
+        let is_given_up = backoff.is_some_and(|it| {
+            it.attempts.is_some_and(|most| self.failed_starts > most)
+                && self.failing_since.elapsed() >= it.failing_for
+        });
         let again_in = backoff.filter(|_| !is_given_up).map(|backoff| backoff.pause(self.deaths));
         self.start_at = Instant::now() + again_in.unwrap_or(NEVER);
         self.tell(State::Failed(exit.to_string()));

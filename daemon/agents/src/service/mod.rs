@@ -113,6 +113,8 @@ pub struct Backoff {
     pub forgiven_after: Duration,
     /// After so many failed restarts in a row it stays down. None: no limit.
     pub attempts: Option<u32>,
+    /// But only once they have failed for this long: something that it needs may be away for a moment.
+    pub failing_for: Duration,
 }
 
 impl Default for Backoff {
@@ -122,6 +124,7 @@ impl Default for Backoff {
             longest: Duration::from_secs(10),
             forgiven_after: Duration::from_secs(10),
             attempts: Some(5),
+            failing_for: Duration::from_millis(2500),
         }
     }
 }

@@ -20,8 +20,16 @@ pub(super) struct Wishes {
     cleanups: Vec<Cleanup>,
     /// Those that were sent.
     sent: Vec<Cleanup>,
-    /// Whose fencing was ordered: why, and when.
-    fencing: BTreeMap<u8, (String, u64)>,
+    /// Whose fencing was ordered.
+    fencing: BTreeMap<u8, Request>,
+}
+
+#[derive(Clone, Debug)]
+struct Request {
+    reason: String,
+    since_ns: u64,
+    /// The request rests on the node's absence, and ends when the node joins.
+    was_absent: bool,
 }
 
 impl Failover {
@@ -33,7 +41,8 @@ impl Failover {
 
     pub(super) fn wish_fencing(&mut self, slot: u8, reason: String, now_ns: u64) {
         let reason = short(reason);
-        self.by_hand.fencing.insert(slot, (reason.clone(), now_ns));
+        let request = Request { reason: reason.clone(), since_ns: now_ns, was_absent: !self.view.has(slot) };
+        self.by_hand.fencing.insert(slot, request);
         self.order_fencing(slot, reason);
     }
 
@@ -41,8 +50,11 @@ impl Failover {
     pub(super) fn wish_again(&mut self, now_ns: u64) {
         let sent = std::mem::take(&mut self.by_hand.sent);
         self.by_hand.cleanups.extend(sent);
-        self.by_hand.fencing.retain(|_, (_, since_ns)| now_ns < *since_ns + FENCE_NS);
-        for (slot, (reason, _)) in self.by_hand.fencing.clone() {
+        let view = self.view;
+        self.by_hand
+            .fencing
+            .retain(|slot, it| now_ns < it.since_ns + FENCE_NS && !(it.was_absent && view.has(*slot)));
+        for (slot, Request { reason, .. }) in self.by_hand.fencing.clone() {
             self.order_fencing(slot, reason);
         }
     }

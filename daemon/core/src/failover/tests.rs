@@ -275,6 +275,19 @@ fn what_people_ask_for_outlasts_the_view_in_which_it_was_lost() {
 }
 
 #[test]
+fn a_request_to_fence_an_absent_node_ends_when_it_joins() {
+    for (next, fenced) in [(0b111, &[][..]), (0b101, &[(2, 1)])] {
+        let mut cluster = Cluster::new(3, "[cluster]\nstonith_enabled = false\n");
+        cluster.run();
+        cluster.view(0b101);
+        cluster.feed(2, Input::Fence { slot: 1, reason: "confirmed off".to_string() });
+        cluster.ring.clear();
+        cluster.view(next);
+        assert_eq!(cluster.fences, fenced);
+    }
+}
+
+#[test]
 fn what_runs_nowhere_is_told_unless_somebody_wants_that() {
     let told = |desired: &str| {
         let mut cluster = Cluster::new(2, desired);

@@ -254,6 +254,19 @@ fn unmarked(ctx: &mut Ctx) -> Result<()> {
         n1.start(&StartOptions::default())?;
         all_up(&lab)?;
     }
+
+    ctx.step("a wiped mark is restored");
+    wait("n1 holds all", || Ok(count(&n1, &FLOATING)? == 4 && is_at_rest(&n1)?))?;
+    for address in FLOATING {
+        let flags = if address.contains(':') { "nodad" } else { "" };
+        shell(&n1, &format!("ip address replace {address} dev svc0 {flags}"))?;
+    }
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    kill(&n1)?;
+    n1.start(&StartOptions::default())?;
+    all_up(&lab)?;
+    n1.stop(PATIENCE)?;
+    ensure!(count(&n1, &FLOATING)? == 0, "left behind: {}", output(&n1, "ip address")?);
     lab.down()
 }
 

@@ -406,8 +406,8 @@ fn sealed(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// Its ring forms with nobody, as if a firewall let heartbeats pass and the ring not: views come less and less often, the
-/// lease goes on, and what does not open is counted.
+/// Its ring forms with nobody, as if a firewall let heartbeats pass and the ring not: the others leave it out, and
+/// what does not open is counted. Their lease may lapse once, until their last grants to that node have expired.
 fn another_cipher(ctx: &mut Ctx) -> Result<()> {
     let lab = lab(ctx)?;
     let node = lab.node("n3")?;
@@ -429,7 +429,8 @@ fn another_cipher(ctx: &mut Ctx) -> Result<()> {
     let count = |kind: &str| told.iter().filter(|event| event.kind == kind).count();
     let (lost, installs) = (count("ring_lost"), count("install"));
     ensure!(lost > 0 && (2..12).contains(&installs), "{installs} views, {lost} rings lost");
-    ensure!(count("peer_down") == 0 && lapses.is_empty(), "{told:?}, {lapses:?}");
+    ensure!(count("peer_down") == 0 && count("ring_unreachable") == 1, "{told:?}");
+    ensure!(count("lease_lost") <= 1 && status(&lab.node("n1")?)?.lease.valid, "{told:?}, {lapses:?}");
     std::fs::write(&path, text)?;
     node.stop(PATIENCE)?;
     node.start(&StartOptions::default())?;
