@@ -296,18 +296,18 @@ fn ring_port_blocked(ctx: &mut Ctx) -> Result<()> {
     nft("add table inet host; add chain inet host incoming { type filter hook input priority 0; }")?;
     let mut ear = Ear::on(&n1)?;
     ctx.step("on one link, the ring takes the other");
-    nft("add rule inet host incoming udp dport 5406 drop")?;
+    nft("add rule inet host incoming udp dport 5421 drop")?;
     std::thread::sleep(Duration::from_secs(2));
     change(&n3, "blocked")?;
     ensure!(!ear.told()?.iter().any(|event| event.kind == "ring_unreachable"), "n3 was left out");
 
     ctx.step("on both, the node is left out");
-    nft("add rule inet host incoming udp dport 5407 drop")?;
+    nft("add rule inet host incoming udp dport 5422 drop")?;
     let since = Instant::now();
     wait("n3 is left out", || Ok(status(&n1)?.view.is_some_and(|view| view.members == ["n1", "n2"])))?;
     ensure!(since.elapsed() < Duration::from_secs(2), "that took {:?}", since.elapsed());
     let text = ear.hears("ring_unreachable n3")?.text.unwrap_or_default();
-    ensure!(text.contains("5406") && status(&n1)?.warnings.contains(&text), "{text}");
+    ensure!(text.contains("5421") && status(&n1)?.warnings.contains(&text), "{text}");
     change(&n1, "without")?;
     nft("delete table inet host")?;
     ear.hears("ring_reachable n3")?;
