@@ -300,9 +300,9 @@ fn two_clusters_rest_on_one_machine_each() {
     // What becomes of one is nothing to the other.
     let [gone, _stays] = witnesses.try_into().unwrap_or_else(|_| panic!("two"));
     gone.stop();
-    serving[0].until("the end of the lease", |status| !status.quorate && !has(status, "open"));
-    // A machine that stands still takes a lease for a moment; without its witness it would not come back.
-    serving[1].until("an address as before", |status| status.quorate && has(status, "open"));
+    let is_alone = |status: &Status| status.warnings.iter().any(|it| it.contains("sole survivor"));
+    serving[0].until("the sole survivor", |status| is_alone(status) && has(status, "open"));
+    serving[1].until("an address as before", |status| !is_alone(status) && has(status, "open"));
 }
 
 #[test]

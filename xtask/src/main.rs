@@ -193,8 +193,13 @@ mod tests {
     #[test]
     fn the_pages_show_commands_that_exist() {
         let top = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let docs =
-            std::fs::read_dir(top.join("docs")).expect("a folder").map(|page| page.expect("a page").path());
+        let (mut docs, mut left) = (Vec::new(), vec![top.join("docs")]);
+        while let Some(path) = left.pop() {
+            match std::fs::read_dir(&path) {
+                Ok(folder) => left.extend(folder.map(|entry| entry.expect("an entry").path())),
+                Err(_) => docs.push(path),
+            }
+        }
         let pages = ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md", "packaging/README.md"];
         let mut count = 0;
         for page in pages.map(|page| top.join(page)).into_iter().chain(docs) {

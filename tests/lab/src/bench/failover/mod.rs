@@ -382,7 +382,11 @@ impl Bench<'_> {
 
     /// The last events of all nodes that tell who served the address.
     fn story(&self) -> String {
-        const KINDS: [&str; 9] = [
+        const KINDS: [&str; 13] = [
+            "peer_up",
+            "peer_down",
+            "announce",
+            "ring_lost",
             "install",
             "lease_gained",
             "lease_lost",
