@@ -8,6 +8,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_client::Client;
 use ringbeat_control::RingLink;
+use ringbeat_core::limits::PATH_BASE;
 
 use super::{
     ALL, Broken, Ctx, Test,
@@ -206,9 +207,10 @@ fn casts(lab: &Lab, one: &mut Client, others: &mut [Client], ipv6: bool) -> Resu
     while Instant::now() < end
         && let Ok(packet) = wire.recv(&mut buffer)
     {
+        // Tokens are shorter than a message. Path MTU probes, which go to each peer at any time, are longer.
         if packet.get(magic.clone()) == Some(b"RBR1")
             && packet[6..12] == own
-            && packet.len() > magic.end + 150
+            && (magic.end + 150..PATH_BASE).contains(&packet.len())
         {
             counts[usize::from(packet[0] & 1 == 0)] += 1;
         }
