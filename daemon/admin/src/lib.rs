@@ -1,0 +1,5 @@
+//! Administration of a cluster, shared by the `ringbeat` command and the daemon.
+//!
+//! Everything here is a function of values that the caller has fetched. The library opens no socket and prints nothing.
+
+#![forbid(unsafe_code)]
