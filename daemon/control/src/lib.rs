@@ -15,6 +15,7 @@
 //! | [`values`] | what is told, one module for each request |
 //! | [`framing`] | lines and bounds, without any I/O: the daemon's side |
 //! | [`Client`] | the blocking other end: the command's side |
+//! | [`text`] | escapes control characters before text is shown or logged |
 //!
 //! Deliberately not here: who may ask. The daemon sees to that by the socket's mode and the peer's credentials.
 
@@ -24,6 +25,7 @@ mod client;
 pub mod framing;
 mod request;
 mod response;
+pub mod text;
 pub mod values;
 
 pub use client::{Client, ClientError, Follow, PATIENCE};
