@@ -1,7 +1,7 @@
 //! The heartbeat frame: fifteen little-endian words, the last one the tag over the others.
 //!
 //! It is kept as words and read by shifts, so the kernel program loads it once to its stack, user space and kernel run
-//! the same code, and no length or alignment can go wrong behind the one check of the size. `docs/protocol.md` has
+//! the same code, and no length or alignment can go wrong behind the one check of the size. `docs/design/heartbeat.md` has
 //! the picture. Deliberately not there: options, variable parts, compression. A frame that needs more is a message
 //! of user space.
 

@@ -2,8 +2,8 @@
 //!
 //! One table of words holds a node's whole lease: what it has promised as a granter, what it was granted, its view, its
 //! gates. The kernel's programs and the daemon run the functions of this file over it at the same time, without a
-//! lock; each word changes whole, and the order of the changes is the argument. `docs/lease.md` has the rule and
-//! the proof, `docs/atomicity.md` the order. The simulation runs the same functions, word by word.
+//! lock; each word changes whole, and the order of the changes is the argument. `docs/design/lease.md` has the rule and
+//! the proof, `docs/design/atomicity.md` the order. The simulation runs the same functions, word by word.
 //!
 //! What makes it hold without a lock: promises and counts carry the *generation* of the view that they are for. The
 //! daemon revokes before it changes the view, and a program that was held up since before that finds its

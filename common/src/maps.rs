@@ -1,6 +1,6 @@
 //! The values of the shared maps, their layout asserted, and the ABI version that guards it.
 //!
-//! Who writes what is said at each; how it stays whole is in `docs/atomicity.md`.
+//! Who writes what is said at each; how it stays whole is in `docs/design/atomicity.md`.
 
 use crate::drops::DROPS_MAX;
 use crate::histogram::Histogram;
@@ -96,7 +96,7 @@ impl Latch {
     }
 }
 
-/// `LEASE`: the table of [`crate::lease`]. Written by the daemon and by the programs at once; `docs/atomicity.md`.
+/// `LEASE`: the table of [`crate::lease`]. Written by the daemon and by the programs at once; `docs/design/atomicity.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct LeaseTable {

@@ -2,7 +2,7 @@
 //!
 //! In the kernel a slot stands under its spin lock: check and change are one step, and the daemon replaces a slot
 //! whole (BPF_F_LOCK) when it accepts an incarnation, so a frame of the old life either came before or finds the new
-//! one. `docs/atomicity.md` has the argument.
+//! one. `docs/design/atomicity.md` has the argument.
 
 use crate::drops::Drop;
 use crate::frame::{Frame, Kind, flags};

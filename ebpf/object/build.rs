@@ -18,7 +18,7 @@ fn main() {
     if arch != "x86_64" {
         return println!(
             "cargo::error=ringbeatd builds for x86-64 only, not for {arch}: the lease that prevents split brain needs a \
-             CPU that keeps stores in order (see docs/lease.md)"
+             CPU that keeps stores in order (see docs/design/lease.md)"
         );
     }
     if env::var_os("RINGBEAT_NO_BPF").is_some_and(|set| set == "1") {

@@ -77,7 +77,7 @@ fn complete(frame: &mut Frame) -> Option<()> {
     if node.incarnation == 0 || peer.incarnation == 0 {
         return None;
     }
-    // After all that the stamp speaks of; and before the latch, see `docs/lease.md`.
+    // After all that the stamp speaks of; and before the latch, see `docs/design/lease.md`.
     let now_ns = clock::now_ns();
     let latch = maps::latch()?;
     let watch = maps::watch(index)?;

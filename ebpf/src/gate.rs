@@ -10,7 +10,7 @@
 //! is sent to the address itself is a packet for it.
 //!
 //! Deliberately not there: VLAN tags inside the packet (the gate stands on the interface that has the address), and the
-//! escapes that `docs/lease.md` names.
+//! escapes that `docs/design/lease.md` names.
 
 use core::mem;
 use core::ptr::{addr_of, addr_of_mut};

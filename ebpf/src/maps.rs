@@ -1,7 +1,7 @@
 //! The maps, each with its writers, and the reads that programs share.
 //!
 //! Flag 1024 is BPF_F_MMAPABLE: the daemon reads and writes these as memory. Maps that hold a lock or a timer cannot
-//! be mapped; `docs/atomicity.md` says what keeps each of them whole.
+//! be mapped; `docs/design/atomicity.md` says what keeps each of them whole.
 
 use core::ptr::addr_of;
 

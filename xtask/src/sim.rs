@@ -33,7 +33,7 @@ pub(crate) struct SimArgs {
     /// This seed alone, with its trace
     #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
     seed: Option<u64>,
-    /// Measure how clusters come together as they grow, and draw docs/scale.svg
+    /// Measure how clusters come together as they grow, and draw docs/reference/scale.svg
     #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "nodes", "only"])]
     scale: bool,
     /// Only this simulator
@@ -122,7 +122,9 @@ pub(crate) fn run(workspace: &Workspace, args: &SimArgs) -> Result<bool> {
     if args.scale {
         let mut command = simulator(workspace, "cluster");
         command.args(["scale", "--nocapture"]);
-        return process::shown(command.env("RINGBEAT_SCALE", workspace.root().join("docs/scale.svg")));
+        return process::shown(
+            command.env("RINGBEAT_SCALE", workspace.root().join("docs/reference/scale.svg")),
+        );
     }
     let mut all_well = true;
     for wanted in args.simulators()? {

@@ -2,7 +2,7 @@
 //!
 //! No view gives it to anybody: who runs what is agreed on by the members of a view, after it is installed, and no two of
 //! them run the same. So each node has its own gate open, and what has to hold is that a node whose services may have been
-//! started elsewhere does not pass before it has been asked. `docs/lease.md` has the rule and the proof.
+//! started elsewhere does not pass before it has been asked. `docs/design/lease.md` has the rule and the proof.
 //!
 //! Deliberately not here: who runs what, and who was in front; the failover's and membership's.
 

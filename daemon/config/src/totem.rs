@@ -2,7 +2,7 @@
 //! not say it, and what they must be to one another.
 //!
 //! Each one that is not set follows from the others, and from the slowest link's deadline; so whoever sets one thing need not
-//! know the rest. What each is for, and where that differs from Corosync, stands in `docs/ring.md`.
+//! know the rest. What each is for, and where that differs from Corosync, stands in `docs/design/ring.md`.
 //!
 //! Deliberately not here: what is done with them. That is `ringbeat_core::srp` and `ringbeat_core::membership`.
 

@@ -16,7 +16,7 @@
 //! not change at one instant. Who has parted never goes back; who crashes before that is on its disk may.
 //!
 //! Claim: a quorum of votes under one view, and one under another that may be served at the same time, have a node in common.
-//! Then the lease cannot split (`docs/lease.md`). Say E goes out and F comes in.
+//! Then the lease cannot split (`docs/design/lease.md`). Say E goes out and F comes in.
 //!
 //! * *E and joint, joint and F:* a joint quorum is a majority of either.
 //! * *E and F:* F counts for nobody before a majority of E has parted with E, which each said when its last grant under E had

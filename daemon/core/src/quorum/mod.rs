@@ -16,7 +16,7 @@
 //! * A tie is broken by one certain node. Where that hangs on who was there before the split, only members of one
 //!   quorate view can win one.
 //! * **A lease never rests on any of this**, but on a majority of the nodes' votes: [`Verdict::majority`], and
-//!   [`Verdict::takeover`] for what follows. `docs/quorum.md` says which rules promise a single quorate partition.
+//!   [`Verdict::takeover`] for what follows. `docs/reference/quorum.md` says which rules promise a single quorate partition.
 //!
 //! DEVIATION from votequorum(5): options that do not fit are refused and not turned off; and only views are judged,
 //! on which their members have agreed.

@@ -320,9 +320,9 @@ mod tests {
         prop_oneof![packet, token, commit, wake, lost]
     }
 
-    /// Where docs/ring.md has this field of a message, or of an entry.
+    /// Where docs/design/ring.md has this field of a message, or of an entry.
     fn place(of: &str, field: &str) -> std::ops::Range<usize> {
-        let page = include_str!("../../../../docs/ring.md");
+        let page = include_str!("../../../../docs/design/ring.md");
         let table =
             page.split(&format!("| bytes | {of} |")).nth(1).and_then(|rest| rest.split("\n\n").next());
         let mut rows = table.expect("a table").lines().map(|row| row.split(" | ").collect::<Vec<_>>());

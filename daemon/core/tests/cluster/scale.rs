@@ -1,4 +1,4 @@
-//! How long it takes to come together, and how many messages, as clusters grow. The figures stand in docs/scale.md.
+//! How long it takes to come together, and how many messages, as clusters grow. The figures stand in docs/reference/benchmarks.md.
 
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::quorum::Rule;
