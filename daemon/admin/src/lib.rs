@@ -3,3 +3,14 @@
 //! Everything here is a function of values that the caller has fetched. The library opens no socket and prints nothing.
 
 #![forbid(unsafe_code)]
+
+pub mod difference;
+pub mod draft;
+pub mod edits;
+pub mod error;
+pub mod inspection;
+pub mod marks;
+pub mod outlook;
+pub mod settings;
+pub mod span;
+pub mod validate;

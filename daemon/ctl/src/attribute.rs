@@ -3,15 +3,15 @@
 //! They last, in the desired state, or until the node starts anew; of two with one name the latter counts.
 
 use clap::{Args, Subcommand};
+use ringbeat_admin::edits;
+use ringbeat_admin::settings::Attribute;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::desired::change::{Change, Manner};
-use crate::desired::edits;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::node::known;
-use crate::settings::Attribute;
 use crate::table::Column::Left;
 use crate::table::{Cell, Screen, Table};
 

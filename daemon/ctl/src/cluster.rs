@@ -43,7 +43,7 @@ impl Cluster<'_> {
     /// The desired state as it is, faults and all: nodes may have gone since somebody checked it.
     pub(crate) fn desired(&self) -> Result<Desired, Failure> {
         let (text, _) = desired::current(self.socket)?;
-        toml::from_str(&text).map_err(|error| desired::refused("the desired state", &text, &error))
+        desired::parse_stored(&text)
     }
 
     /// What runs where, as the daemon tells it and as the planner reads it; none while that is not known.

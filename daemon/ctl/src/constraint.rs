@@ -3,13 +3,13 @@
 //! Deliberately not here: rules and sets. They are written in a file, and listed here as any other.
 
 use clap::{Subcommand, ValueEnum};
+use ringbeat_admin::edits::{constrain, remove_constraint, score};
 use ringbeat_core::policy::desired::{Desired, Moment, OrderKind, ResourceSet, Role};
 use serde::Serialize;
 use toml_edit::Value;
 
 use crate::cluster::Cluster;
 use crate::desired::change::{Change, Manner, now};
-use crate::desired::edits::{constrain, remove_constraint, score};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::table::Column::{Left, Right};

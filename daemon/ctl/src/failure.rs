@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
+use ringbeat_admin::error::EditError;
 use ringbeat_client::Error as Cpg;
 use ringbeat_config::{ConfigError, KeyError};
 use ringbeat_control::{ClientError, ErrorReply, FailoverReport};
@@ -116,15 +117,10 @@ pub(crate) struct FailureReport {
     pub(crate) help: Option<String>,
 }
 
-/// More letters that are wrong are another name.
-const TYPOS_MAX: usize = 2;
-
 impl Failure {
     /// A name that no resource, group or clone has; `known` are those that they have.
     pub(crate) fn no_such_resource<'k>(name: &str, known: impl IntoIterator<Item = &'k String>) -> Self {
-        let distances = known.into_iter().map(|known| (strsim::osa_distance(name, known), known));
-        let nearest = distances.filter(|(typos, known)| *typos <= TYPOS_MAX && *typos < known.len()).min();
-        Self::NoSuchResource { name: name.to_owned(), nearest: nearest.map(|(_, known)| known.clone()) }
+        EditError::no_such_resource(name, known).into()
     }
 
     pub(crate) const fn exit(&self) -> Exit {
@@ -239,6 +235,15 @@ impl Failure {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         Self::Config(Box::new(error))
+    }
+}
+
+impl From<EditError> for Failure {
+    fn from(error: EditError) -> Self {
+        match error {
+            EditError::NoSuchResource { name, nearest } => Self::NoSuchResource { name, nearest },
+            EditError::Refused { what, help } => Self::Wish { what, help },
+        }
     }
 }
 

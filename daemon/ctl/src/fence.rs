@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use ringbeat_admin::span::Span;
 use ringbeat_control::{FailoverReport, FencingReport};
 use ringbeat_core::policy::desired::Moment;
 
@@ -16,7 +17,6 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::node::known;
 use crate::recover::SHORT_OF_VOTES;
-use crate::span::Span;
 use crate::table::Column::Left;
 use crate::table::{Cell, Screen, Table, Tone};
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use ringbeat_admin::edits;
+use ringbeat_admin::settings::Attribute;
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::{NodeState, NodeStatus, Status};
 use serde::Serialize;
@@ -10,11 +12,9 @@ use serde::Serialize;
 use crate::attribute;
 use crate::cluster::Cluster;
 use crate::desired::change::{Change, Manner};
-use crate::desired::edits;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::overview::count_on;
-use crate::settings::Attribute;
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, Tone};
 

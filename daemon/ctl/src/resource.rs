@@ -5,22 +5,24 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ringbeat_admin::draft::Draft;
+use ringbeat_admin::edits::{self, Fresh, Ground};
+use ringbeat_admin::error::EditError;
+use ringbeat_admin::marks::{self, Wish};
+use ringbeat_admin::settings::{Operation, Setting};
+use ringbeat_admin::span::Span;
 use ringbeat_control::FailedAction;
 use ringbeat_core::policy::desired::Role;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::desired::change::{Change, Manner, Outcome, outcome_text, wait};
-use crate::desired::draft::{Draft, refused};
-use crate::desired::edits::{self, Fresh, Ground};
-use crate::desired::marks::{self, Wish};
+use crate::desired::{STORED, invalid};
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
 use crate::overview::{Overview, Row, rows};
 use crate::render;
-use crate::settings::{Operation, Setting};
-use crate::span::Span;
 use crate::table::Screen;
 
 /// How long a restart waits for the stop, and then for the start, unless told otherwise.
@@ -149,7 +151,7 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
         (words, vec![case.name.clone()])
     };
     let simple =
-        |word: &str, case: &NameCase, edit: &dyn Fn(&mut Draft, &Ground, &str) -> Result<(), Failure>| {
+        |word: &str, case: &NameCase, edit: &dyn Fn(&mut Draft, &Ground, &str) -> Result<(), EditError>| {
             let (words, about) = change(word, case);
             Change { cluster, manner: &case.manner, words, about }
                 .edit(|draft, ground| edit(draft, ground, &case.name))
@@ -215,7 +217,7 @@ struct Shown {
 fn show(cluster: &Cluster<'_>, name: &str) -> Result<Exit, Failure> {
     let (status, desired, stale) = (cluster.seen()?, cluster.desired()?, cluster.stale()?);
     let (text, _) = crate::desired::current(cluster.socket)?;
-    let mut draft = Draft::parse(&text).map_err(|error| refused(&error))?;
+    let mut draft = Draft::parse(&text).map_err(invalid(STORED))?;
     let list = draft.list_of(name).ok_or_else(|| Failure::no_such_resource(name, &draft.names()))?;
     let overview = Overview::new(&desired, cluster.client()?.failover()?, status.as_ref(), stale.as_ref());
     let Overview { resources: mut places, mut failed_actions, .. } = overview;
@@ -255,7 +257,7 @@ fn place(
     cluster: Cluster<'_>,
     word: &str,
     case: &PlaceCase,
-    edit: fn(&mut Draft, &Ground, Wish<'_>) -> Result<(), Failure>,
+    edit: fn(&mut Draft, &Ground, Wish<'_>) -> Result<(), EditError>,
 ) -> Result<Exit, Failure> {
     let wish =
         Wish { resource: &case.name, node: &case.node, lasting: case.lasting, promoted: case.promoted };

@@ -2,31 +2,32 @@
 //!
 //! The text is edited, checked as a whole, compared, and planned for; then it is proposed with the version that it was made from.
 //! If somebody else was faster, the edit is made anew on what they have left. With `--wait` the command comes back when the
-//! cluster has nothing left to do. Deliberately not here: what is edited, see [`edits`](super::edits).
+//! cluster has nothing left to do. Deliberately not here: what is edited, see [`edits`](ringbeat_admin::edits).
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use ringbeat_admin::difference::{Difference, differences};
+use ringbeat_admin::draft::Draft;
+use ringbeat_admin::edits::Ground;
+use ringbeat_admin::error::EditError;
+use ringbeat_admin::inspection::{self, Remark};
+use ringbeat_admin::outlook::{Outlook, removed_running};
+use ringbeat_admin::span::Span;
 use ringbeat_control::{ClientError, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
 use serde::Serialize;
 
-use super::difference::{self, Difference, differences};
-use super::draft::{self, Draft};
-use super::edits::Ground;
-use super::inspection::{Remark, inspect};
-use super::outlook::Outlook;
-use super::{current, parse_edited, refused, removal};
+use super::{STORED, current, invalid, parse_edited, parse_stored, removal};
 use crate::cluster::{Cluster, status_of};
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
 use crate::overview::{Row, mark_failing, rows};
 use crate::render;
-use crate::span::Span;
 use crate::table::Screen;
 
 /// So often an edit is made anew because somebody else was faster.
@@ -120,7 +121,7 @@ impl Change<'_> {
     /// Edits the last version, proposes that, and tells what came of it.
     pub(crate) fn edit(
         &self,
-        edit: impl Fn(&mut Draft, &Ground) -> Result<(), Failure>,
+        edit: impl Fn(&mut Draft, &Ground) -> Result<(), EditError>,
     ) -> Result<Exit, Failure> {
         self.finish(self.commit(edit)?)
     }
@@ -128,7 +129,7 @@ impl Change<'_> {
     /// The same without a word.
     pub(crate) fn commit(
         &self,
-        edit: impl Fn(&mut Draft, &Ground) -> Result<(), Failure>,
+        edit: impl Fn(&mut Draft, &Ground) -> Result<(), EditError>,
     ) -> Result<Applied, Failure> {
         let mut tries = 1;
         loop {
@@ -143,13 +144,12 @@ impl Change<'_> {
     /// None: somebody else was faster, and it is not the last time.
     fn edit_once(
         &self,
-        edit: &impl Fn(&mut Draft, &Ground) -> Result<(), Failure>,
+        edit: &impl Fn(&mut Draft, &Ground) -> Result<(), EditError>,
         is_last: bool,
     ) -> Result<Option<Applied>, Failure> {
         let (before, version) = current(self.cluster.socket)?;
-        let desired: Desired =
-            toml::from_str(&before).map_err(|error| refused("the desired state", &before, &error))?;
-        let mut draft = Draft::parse(&before).map_err(|error| draft::refused(&error))?;
+        let desired = parse_stored(&before)?;
+        let mut draft = Draft::parse(&before).map_err(invalid(STORED))?;
         edit(&mut draft, &Ground { desired, now: now() })?;
         let after = draft.text();
         match self.propose((&before, version.as_deref()), &after, false) {
@@ -222,14 +222,14 @@ impl Change<'_> {
         let status = if before == after { None } else { self.status_after(&former, &desired)? };
         let outlook = status.as_ref().map(|status| Outlook::new(&desired, status));
         let mut applied = Applied::new(None, (before, after), outlook);
-        applied.remarks = inspect(&self.cluster, &former, &desired, is_whole)?;
+        applied.remarks = self.inspect(&former, &desired, is_whole)?;
         if applied.has_errors() && !check && !force {
             let errors = applied.remarks.iter().filter(|remark| remark.is_error);
             return Err(Failure::Unfit { errors: errors.map(Remark::line).collect() });
         }
         if !check {
             if !self.manner.yes {
-                removal::confirm(self.cluster.output, &removal::running(&former, &desired, status.as_ref()))?;
+                removal::confirm(self.cluster.output, &removed_running(&former, &desired, status.as_ref()))?;
             }
             let (mut client, author, reason) = (self.cluster.client()?, super::author(), self.reason());
             let committed = if is_whole {
@@ -240,6 +240,25 @@ impl Change<'_> {
             applied.version = Some(committed.version);
         }
         Ok(applied)
+    }
+
+    /// Asks all nodes whether they can run the new configuration.
+    fn inspect(&self, before: &Desired, after: &Desired, is_whole: bool) -> Result<Vec<Remark>, Failure> {
+        let request = inspection::request(before, after, is_whole).map_err(|error| Failure::Wish {
+            what: format!("the nodes cannot be asked: {error}"),
+            help: "add --force to go on without".to_owned(),
+        })?;
+        let Some(request) = request else { return Ok(Vec::new()) };
+        match self.cluster.client()?.inspect(&request) {
+            Ok(report) => Ok(inspection::remarks(report, before, after)),
+            Err(ClientError::Refused(reply)) => Ok(vec![Remark {
+                what: format!("nobody could look whether it will work: {}", reply.message),
+                hint: "look yourself".to_owned(),
+                nodes: vec!["all nodes".to_owned()],
+                ..Remark::default()
+            }]),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// The status that the coordinator will plan for once the change is made. A daemon that cannot say what runs is no reason to change
@@ -301,7 +320,7 @@ impl Outcome {
     ) -> Result<Self, Failure> {
         let (idle, report) = wait(cluster, version, patience)?;
         let (known, _) = current(cluster.socket)?;
-        let desired: Desired = toml::from_str(&known).map_err(|error| refused(NAME, &known, &error))?;
+        let desired = parse_stored(&known)?;
         let status = status_of(&report)?;
         let mut resources = status.as_ref().map(|status| rows(&desired, status)).unwrap_or_default();
         let mut failed_actions = status.map(|it| failed_actions::current(&report, &it)).unwrap_or_default();
@@ -382,7 +401,7 @@ pub(crate) fn now() -> Moment {
 }
 
 fn text(applied: &Applied, screen: Screen) -> String {
-    let mut text = difference::render(&applied.changes);
+    let mut text = render::differences(&applied.changes);
     for remark in &applied.remarks {
         let word = if remark.is_error { "error" } else { "warning" };
         text.push_str(&format!("{word} {}\n", remark.line()));

@@ -4,18 +4,15 @@
 //! one is told to look again.
 
 pub(crate) mod change;
-mod difference;
-pub(crate) mod draft;
-pub(crate) mod edits;
-mod inspection;
-pub(crate) mod marks;
-pub(crate) mod outlook;
 mod removal;
 
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use ringbeat_admin::error::InvalidConfig;
+use ringbeat_admin::validate;
+pub(crate) use ringbeat_admin::{edits, outlook};
 use ringbeat_config::Config;
 use ringbeat_control::{Client, StateReport};
 use ringbeat_core::limits::STATE_VALUE_MAX;
@@ -30,11 +27,14 @@ use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table};
 use change::{Change, Manner};
 
+/// The name of the stored configuration in errors.
+pub(crate) const STORED: &str = "the cluster configuration";
+
 /// Makes a file the desired state, or says what that would change.
 pub(crate) fn apply(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<Exit, Failure> {
     let (text, name) = (read(file)?, file.to_string_lossy());
     // Here it is still known by its name.
-    let desired = parse(&text, &name, &cluster.nodes()?)?;
+    let desired = parse_edited(&text, "", &name, &cluster.nodes()?)?;
     // A failed `config show >FILE` or a full disk leaves such a file.
     if desired == Desired::default() && !manner.force {
         let fault =
@@ -127,46 +127,26 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     }
 }
 
-/// Reads a desired state and checks it.
-pub(crate) fn parse(text: &str, name: &str, nodes: &[String]) -> Result<Desired, Failure> {
-    let desired: Desired = toml::from_str(text).map_err(|error| refused(name, text, &error))?;
-    faultless(&desired, name, nodes)?;
-    Ok(desired)
+/// Names the file, or other source, of an invalid configuration.
+pub(crate) fn invalid(source: &str) -> impl Fn(InvalidConfig) -> Failure {
+    move |error| Failure::Desired { file: source.to_owned(), faults: error.faults }
 }
 
-/// The same for what was made of a state that is in force. That may name nodes which have left the configuration since, and nobody
-/// should have to mend that first to move a service.
+/// Parses the stored configuration.
+pub(crate) fn parse_stored(text: &str) -> Result<Desired, Failure> {
+    validate::parse(text).map_err(invalid(STORED))
+}
+
+/// Parses and checks a change of the text `before`.
 pub(crate) fn parse_edited(
     text: &str,
     before: &str,
     name: &str,
     nodes: &[String],
 ) -> Result<Desired, Failure> {
-    let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    let desired: Desired = toml::from_str(text).map_err(|error| refused(name, text, &error))?;
-    let (old, fatal) =
-        (toml::from_str::<Desired>(before).unwrap_or_default().check(&nodes), desired.check(&[]));
-    let mut faults = desired.check(&nodes);
-    faults.retain(|fault| fatal.contains(fault) || old.iter().all(|old| old.what != fault.what));
-    refuse_any(&faults, name).map(|()| desired)
-}
-
-/// Refuses a desired state with faults, and tells all of them.
-pub(crate) fn faultless(desired: &Desired, name: &str, nodes: &[String]) -> Result<(), Failure> {
-    let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    refuse_any(&desired.check(&nodes), name)
-}
-
-fn refuse_any(faults: &[impl ToString], name: &str) -> Result<(), Failure> {
-    let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
-    if faults.is_empty() { Ok(()) } else { Err(Failure::Desired { file: name.to_owned(), faults }) }
-}
-
-/// What cannot be read as a desired state, with its line.
-pub(crate) fn refused(name: &str, text: &str, error: &toml::de::Error) -> Failure {
-    let line = error.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-    let place = line.map(|line| format!("line {line}: ")).unwrap_or_default();
-    Failure::Desired { file: name.to_owned(), faults: vec![format!("{place}{}", error.message())] }
+    let desired = validate::parse(text).map_err(invalid(name))?;
+    validate::check_change(&desired, before, nodes).map_err(invalid(name))?;
+    Ok(desired)
 }
 
 /// Who it is, for the history.
@@ -198,34 +178,4 @@ fn changes(report: &StateReport, screen: Screen) -> String {
         ]);
     }
     if table.is_empty() { "nobody has changed it yet\n".to_owned() } else { table.render(screen) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_that_has_left_does_not_stand_in_the_way_of_an_edit() {
-        let standby = |node| format!("[[node]]\nname = '{node}'\nstandby = true\n");
-        let is_taken = |node| {
-            parse_edited(&(standby("n3") + &standby(node)), &standby("n3"), "", &["n1".to_owned()]).is_ok()
-        };
-        assert_eq!(["n1", "n7"].map(is_taken), [true, false]);
-    }
-
-    #[test]
-    fn what_is_refused_says_where() {
-        let nodes = ["n1".to_owned()];
-        let told = |text: &str| match parse(text, "state.toml", &nodes) {
-            Err(Failure::Desired { faults, .. }) => faults.join("\n"),
-            other => panic!("{other:?}"),
-        };
-        assert!(
-            told("\n[[resource]]\nnme = \"a\"\n").starts_with("line "),
-            "{}",
-            told("\n[[resource]]\nnme = 1\n")
-        );
-        let twice = "[[resource]]\nname = \"a\"\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\n".repeat(2);
-        assert!(told(&twice).contains('a'));
-    }
 }

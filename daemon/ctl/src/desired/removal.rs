@@ -1,23 +1,10 @@
 //! The question before a change that removes running resources.
 
-use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::status::Status;
-
 use crate::failure::Failure;
 use crate::output::Output;
 
 /// So many are named in the question.
 const NAMED_MAX: usize = 10;
-
-/// The resources that a change removes and that run, or may: without a status, all that it removes.
-pub(super) fn running(before: &Desired, after: &Desired, status: Option<&Status>) -> Vec<String> {
-    let runs = |name: &str| {
-        status
-            .is_none_or(|status| status.instances.iter().any(|it| it.resource == name && it.role.is_active()))
-    };
-    let is_kept = |name: &str| after.resources.iter().any(|kept| kept.name == name);
-    before.resources.iter().map(|it| it.name.clone()).filter(|name| !is_kept(name) && runs(name)).collect()
-}
 
 /// Asks on a terminal whether to go on. Scripts are not asked.
 pub(super) fn confirm(output: Output, removed: &[String]) -> Result<(), Failure> {

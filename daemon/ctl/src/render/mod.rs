@@ -1,6 +1,7 @@
 //! Values into text, purely: one module for each answer, checked against `tests/golden`.
 
 mod config;
+mod differences;
 mod events;
 mod findings;
 mod handover;
@@ -16,6 +17,7 @@ mod stats;
 mod status;
 
 pub(crate) use config::config;
+pub(crate) use differences::differences;
 pub(crate) use events::{event, events};
 pub(crate) use findings::findings;
 pub(crate) use handover::handover;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use crate::recover::RecoverOptions;
 use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
+use ringbeat_admin::span::Span;
 use ringbeat_common::limits::LEASE_MAX_NS;
 use ringbeat_config::Profile;
 
 use crate::arguments::Format;
-use crate::span::Span;
 
 const CLUSTER_NAME_MAX: usize = 63;
 /// IFNAMSIZ without the closing zero.

@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ringbeat_admin::validate;
 use ringbeat_config::Config;
 use ringbeat_core::policy::desired::{Action, Desired};
 use ringbeat_core::policy::plan::Plan;
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::electorate::{Electorate, Judgement};
 use super::quorum::configured;
 use crate::cluster::Cluster;
-use crate::desired::{self, read};
+use crate::desired::{self, invalid, read};
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
@@ -147,7 +148,7 @@ impl Source {
             return Ok((desired, cluster.known_present()?.1));
         };
         let (text, name) = (read(file)?, file.to_string_lossy());
-        let refuse = |error: &toml::de::Error| desired::refused(&name, &text, error);
+        let refuse = |error: &toml::de::Error| invalid(&name)(validate::toml_error(&text, error));
         let mut table: toml::Table = toml::from_str(&text).map_err(|error| refuse(&error))?;
         let status = table.remove("status");
         let status = status.map(Status::deserialize).transpose().map_err(|error| refuse(&error))?;
@@ -159,7 +160,7 @@ impl Source {
         let desired = desired.map_err(|error| refuse(&error))?;
         if let Some(status) = status {
             let known: Vec<String> = status.nodes.iter().map(|node| node.name.clone()).collect();
-            desired::faultless(&desired, &name, &known)?;
+            validate::check(&desired, &known).map_err(invalid(&name))?;
             return Ok((desired, status));
         }
         // It names those nodes that it says something of; the configuration has all, unless it is of another cluster.
@@ -180,7 +181,7 @@ impl Source {
                 (named, status)
             }
         };
-        desired::faultless(&desired, &name, &known)?;
+        validate::check(&desired, &known).map_err(invalid(&name))?;
         Ok((desired, status))
     }
 

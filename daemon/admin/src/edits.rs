@@ -6,38 +6,46 @@
 use ringbeat_core::policy::desired::{Desired, Meta, Moment, Role};
 use toml_edit::{Array, TableLike, Value};
 
-use super::draft::{Draft, set, unset};
-use crate::failure::Failure;
+use crate::draft::{Draft, set, unset};
+use crate::error::EditError;
 use crate::settings::{Attribute, Operation, Setting, plain};
 
 /// What an edit may look at.
 #[derive(Clone, Debug)]
-pub(crate) struct Ground {
+pub struct Ground {
     /// The state before it.
-    pub(crate) desired: Desired,
-    pub(crate) now: Moment,
+    pub desired: Desired,
+    /// The time of the edit.
+    pub now: Moment,
 }
 
 /// What a new resource is told from the start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fresh<'a> {
-    pub(crate) name: &'a str,
+pub struct Fresh<'a> {
+    /// The resource's name.
+    pub name: &'a str,
     /// As in `ocf:heartbeat:nginx`.
-    pub(crate) agent: &'a str,
-    pub(crate) settings: &'a [Setting],
-    pub(crate) operations: &'a [Operation],
+    pub agent: &'a str,
+    /// Parameters, meta attributes and utilization.
+    pub settings: &'a [Setting],
+    /// Its operations.
+    pub operations: &'a [Operation],
     /// Of a service: the program and its arguments.
-    pub(crate) command: &'a [String],
-    pub(crate) group: Option<&'a str>,
-    pub(crate) is_cloned: bool,
-    pub(crate) is_disabled: bool,
+    pub command: &'a [String],
+    /// The group to append it to.
+    pub group: Option<&'a str>,
+    /// Clone the resource, or its group.
+    pub is_cloned: bool,
+    /// Do not start it.
+    pub is_disabled: bool,
 }
 
-pub(crate) fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), Failure> {
+/// Adds a resource.
+pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
     let (kind, agent) =
         fresh.agent.split_once(':').map_or((fresh.agent, None), |(kind, agent)| (kind, Some(agent)));
     if !["address", "service", "systemd", "ocf", "lsb"].contains(&kind) {
-        return Err(Failure::Wish {
+        return Err(EditError::Refused {
             what: format!("`{}` names no agent", fresh.agent),
             help: "write address, service, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT".to_owned(),
         });
@@ -78,11 +86,13 @@ pub(crate) fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) fn remove(draft: &mut Draft, name: &str) -> Result<(), Failure> {
+/// Removes a resource, group or clone, with its constraints.
+pub fn remove(draft: &mut Draft, name: &str) -> Result<(), EditError> {
     if draft.forget(name) { Ok(()) } else { Err(no_such(draft, name)) }
 }
 
-pub(crate) fn configure(draft: &mut Draft, name: &str, settings: &[Setting]) -> Result<(), Failure> {
+/// Sets or removes values of a resource, group or clone.
+pub fn configure(draft: &mut Draft, name: &str, settings: &[Setting]) -> Result<(), EditError> {
     write_settings(owner(draft, name)?, settings);
     Ok(())
 }
@@ -98,7 +108,7 @@ fn write_settings(entry: &mut dyn TableLike, settings: &[Setting]) {
 }
 
 /// Lets it run, or stops it.
-pub(crate) fn enable(draft: &mut Draft, ground: &Ground, name: &str, runs: bool) -> Result<(), Failure> {
+pub fn enable(draft: &mut Draft, ground: &Ground, name: &str, runs: bool) -> Result<(), EditError> {
     let is_stopped_anyway = inherited(&ground.desired, name).target_role == Some(Role::Stopped);
     let value = match (runs, is_stopped_anyway) {
         (true, false) | (false, true) => None,
@@ -110,13 +120,13 @@ pub(crate) fn enable(draft: &mut Draft, ground: &Ground, name: &str, runs: bool)
 }
 
 /// Wants a role of it, or what holds anyway.
-pub(crate) fn set_role(draft: &mut Draft, name: &str, role: Option<Role>) -> Result<(), Failure> {
+pub fn set_role(draft: &mut Draft, name: &str, role: Option<Role>) -> Result<(), EditError> {
     write_meta(owner(draft, name)?, "target_role", role.map(|role| role.word().into()));
     Ok(())
 }
 
 /// Has the cluster look after it, or leave it as it is.
-pub(crate) fn manage(draft: &mut Draft, ground: &Ground, name: &str, managed: bool) -> Result<(), Failure> {
+pub fn manage(draft: &mut Draft, ground: &Ground, name: &str, managed: bool) -> Result<(), EditError> {
     let holds_anyway = inherited(&ground.desired, name).is_managed.unwrap_or(true) == managed;
     write_meta(owner(draft, name)?, "is_managed", (!holds_anyway).then(|| managed.into()));
     Ok(())
@@ -130,7 +140,7 @@ fn write_meta(entry: &mut dyn TableLike, key: &str, value: Option<Value>) {
 }
 
 /// Adds a constraint; with no name it is made of what it is about.
-pub(crate) fn constrain(
+pub fn constrain(
     draft: &mut Draft,
     list: &str,
     name: (Option<&str>, String),
@@ -141,11 +151,12 @@ pub(crate) fn constrain(
 }
 
 /// A score as it is written.
-pub(crate) fn score(text: &str) -> Value {
+pub fn score(text: &str) -> Value {
     plain(text)
 }
 
-pub(crate) fn remove_constraint(draft: &mut Draft, ground: &Ground, name: &str) -> Result<(), Failure> {
+/// Removes a constraint of any kind.
+pub fn remove_constraint(draft: &mut Draft, ground: &Ground, name: &str) -> Result<(), EditError> {
     if ["location", "colocation", "order"].into_iter().any(|list| draft.remove(list, name)) {
         return Ok(());
     }
@@ -158,11 +169,11 @@ pub(crate) fn remove_constraint(draft: &mut Draft, ground: &Ground, name: &str) 
         [] => "there are no constraints".to_owned(),
         _ => format!("the constraints are: {}", names.join(", ")),
     };
-    Err(Failure::Wish { what: format!("there is no constraint {name}"), help })
+    Err(EditError::Refused { what: format!("there is no constraint {name}"), help })
 }
 
 /// Sets or takes back `standby` or `maintenance` of a node.
-pub(crate) fn flag_node(draft: &mut Draft, node: &str, flag: &str, is_set: bool) {
+pub fn flag_node(draft: &mut Draft, node: &str, flag: &str, is_set: bool) {
     if is_set {
         set(node_entry(draft, node), &[flag], true.into());
     } else if let Some(entry) = draft.entry("node", node) {
@@ -170,7 +181,8 @@ pub(crate) fn flag_node(draft: &mut Draft, node: &str, flag: &str, is_set: bool)
     }
 }
 
-pub(crate) fn set_attributes(draft: &mut Draft, node: &str, attributes: &[Attribute]) {
+/// Sets or removes permanent attributes of a node.
+pub fn set_attributes(draft: &mut Draft, node: &str, attributes: &[Attribute]) {
     for Attribute { name, value } in attributes {
         match value {
             Some(value) => set(node_entry(draft, node), &["attributes", name], value.into()),
@@ -191,17 +203,17 @@ fn node_entry<'d>(draft: &'d mut Draft, node: &str) -> &'d mut dyn TableLike {
 }
 
 /// The entry of a resource, group or clone.
-pub(super) fn owner<'d>(draft: &'d mut Draft, name: &str) -> Result<&'d mut dyn TableLike, Failure> {
+pub(crate) fn owner<'d>(draft: &'d mut Draft, name: &str) -> Result<&'d mut dyn TableLike, EditError> {
     let Some(list) = draft.list_of(name) else { return Err(no_such(draft, name)) };
     Ok(draft.entry(list, name).expect("the list has just been found by it"))
 }
 
-fn no_such(draft: &mut Draft, name: &str) -> Failure {
-    Failure::no_such_resource(name, &draft.names())
+fn no_such(draft: &mut Draft, name: &str) -> EditError {
+    EditError::no_such_resource(name, &draft.names())
 }
 
 /// What holds for a resource, group or clone that says nothing itself.
-pub(crate) fn inherited(desired: &Desired, name: &str) -> Meta {
+pub fn inherited(desired: &Desired, name: &str) -> Meta {
     let resource = desired.resources.iter().find(|resource| resource.name == name);
     let template = resource.and_then(|resource| resource.template.as_ref());
     let template = desired.templates.iter().find(|known| Some(&known.name) == template);
@@ -218,12 +230,12 @@ pub(crate) fn inherited(desired: &Desired, name: &str) -> Meta {
 }
 
 /// What holds for a resource, group or clone.
-pub(crate) fn effective(desired: &Desired, name: &str) -> Meta {
+pub fn effective(desired: &Desired, name: &str) -> Meta {
     own_meta(desired, name).or(&inherited(desired, name))
 }
 
 /// What a resource, group or clone says itself.
-pub(crate) fn own_meta(desired: &Desired, name: &str) -> Meta {
+pub fn own_meta(desired: &Desired, name: &str) -> Meta {
     let resources = desired.resources.iter().map(|it| (&it.name, &it.meta));
     let groups = desired.groups.iter().map(|it| (&it.name, &it.meta));
     let clones = desired.clones.iter().map(|it| (&it.name, &it.meta));
@@ -235,8 +247,8 @@ pub(crate) fn own_meta(desired: &Desired, name: &str) -> Meta {
 mod tests {
     use std::fmt::Write;
 
-    use super::super::marks::{Wish, ban, clear, move_to};
     use super::*;
+    use crate::marks::{Wish, ban, clear, move_to};
     use crate::span::Span;
 
     const BEFORE: &str = r#"# The shop. Ask ann before you change it.
@@ -270,7 +282,7 @@ then = "web"
 # To be kept.
 "#;
 
-    type Edit = fn(&mut Draft, &Ground) -> Result<(), Failure>;
+    type Edit = fn(&mut Draft, &Ground) -> Result<(), EditError>;
 
     fn wish<'a>(resource: &'a str, node: &'a str, hours: Option<u64>) -> Wish<'a> {
         let lasting = hours.map(|hours| Span(std::time::Duration::from_secs(3600 * hours)));
@@ -372,7 +384,11 @@ then = "web"
             assert!(faults.is_empty(), "{name}: {faults:?}\n{edited}");
             write!(text, "{name}\n{}\n", diff(BEFORE, &edited)).expect("a string");
         }
-        crate::render::assert_golden("edits.txt", &text);
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/edits.txt");
+        if std::env::var_os("BLESS").is_some() {
+            std::fs::write(path, &text).expect("the golden file is written");
+        }
+        assert_eq!(text, std::fs::read_to_string(path).expect("the golden file"));
     }
 
     #[test]

@@ -8,11 +8,11 @@ const LONGEST: Duration = Duration::from_secs(10 * 366 * 86_400);
 
 /// A length of time on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span(pub(crate) Duration);
+pub struct Span(pub Duration);
 
 impl Span {
     /// In ms, as the desired state has it.
-    pub(crate) fn ms(self) -> i64 {
+    pub fn ms(self) -> i64 {
         i64::try_from(self.0.as_millis()).unwrap_or(i64::MAX)
     }
 }

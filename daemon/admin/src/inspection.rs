@@ -5,71 +5,54 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_control::{ClientError, FindingReport, InspectionReport, NEEDS_OPTIONAL_INTERFACE};
+use ringbeat_control::{FindingReport, InspectionReport, NEEDS_OPTIONAL_INTERFACE};
 use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, Resource};
 use ringbeat_core::policy::score::Score;
 use serde::Serialize;
 
-use crate::cluster::Cluster;
-use crate::failure::Failure;
-
 /// Something that is not as it would have to be.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) struct Remark {
+pub struct Remark {
     /// It cannot work like this.
-    pub(crate) is_error: bool,
+    pub is_error: bool,
     /// The resource or the fence device; none: it is about whole nodes, or about all that is wanted.
-    pub(crate) of: Option<String>,
-    pub(crate) what: String,
-    pub(crate) hint: String,
+    pub of: Option<String>,
+    /// The problem.
+    pub what: String,
+    /// The remedy.
+    pub hint: String,
     /// Where it is so.
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
 }
 
 impl Remark {
     /// One line.
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         let Self { of, what, hint, nodes, .. } = self;
         let of = of.as_ref().map(|of| format!("{of}: ")).unwrap_or_default();
         format!("on {}: {of}{what}; {hint}", nodes.join(", "))
     }
 }
 
-/// Has all nodes look. Of an edit they look at what has changed, of a whole state at everything: a node of another build may not know all
-/// of it.
-pub(crate) fn inspect(
-    cluster: &Cluster<'_>,
+/// The text of the `inspect` request for a change; none if the nodes have nothing to check. An edit is checked where it changes
+/// something. A whole configuration is checked completely, because a node with another version may not support all of it.
+pub fn request(
     before: &Desired,
     after: &Desired,
     is_whole: bool,
-) -> Result<Vec<Remark>, Failure> {
-    let changed = changed(before, after);
+) -> Result<Option<String>, toml::ser::Error> {
     let wanted = if is_whole {
-        let Desired { resources, fence_devices, .. } = self::changed(&Desired::default(), after);
+        let Desired { resources, fence_devices, .. } = changed(&Desired::default(), after);
         Desired { resources, fence_devices, notes: Notes::default(), ..after.clone() }
     } else {
-        changed.clone()
+        changed(before, after)
     };
     let arms_watchdog =
         after.cluster.stonith_watchdog_timeout_ms > before.cluster.stonith_watchdog_timeout_ms;
     if !is_whole && !arms_watchdog && wanted.resources.is_empty() && wanted.fence_devices.is_empty() {
-        return Ok(Vec::new());
+        return Ok(None);
     }
-    let unwritten = |error: toml::ser::Error| Failure::Wish {
-        what: format!("the nodes cannot be asked: {error}"),
-        help: "add --force to go on without".to_owned(),
-    };
-    let text = text_of(&wanted, &after.cluster).map_err(unwritten)?;
-    match cluster.client()?.inspect(&text) {
-        Ok(report) => Ok(remarks(report, &changed, after)),
-        Err(ClientError::Refused(reply)) => Ok(vec![Remark {
-            what: format!("nobody could look whether it will work: {}", reply.message),
-            hint: "look yourself".to_owned(),
-            nodes: vec!["all nodes".to_owned()],
-            ..Remark::default()
-        }]),
-        Err(error) => Err(error.into()),
-    }
+    text_of(&wanted, &after.cluster).map(Some)
 }
 
 /// As the nodes read it. What the properties of the cluster are anyway is left out: an older build may not know all of them.
@@ -91,7 +74,7 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
     let resources = after.resources.iter().map(|resource| {
         let mut whole = after.whole(resource).into_owned();
         // It decides whether a node needs a gate for it, and may come from a group or the defaults.
-        whole.meta.fence = whole.meta.fence.or(super::edits::effective(after, &resource.name).fence);
+        whole.meta.fence = whole.meta.fence.or(crate::edits::effective(after, &resource.name).fence);
         whole
     });
     let resources = resources.filter(|resource| {
@@ -110,7 +93,8 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
 }
 
 /// The same on several nodes is told once; what is wrong where a resource never runs, not at all.
-fn remarks(report: InspectionReport, changed: &Desired, after: &Desired) -> Vec<Remark> {
+pub fn remarks(report: InspectionReport, before: &Desired, after: &Desired) -> Vec<Remark> {
+    let changed = changed(before, after);
     let is_new = |of: &str| {
         changed.resources.iter().any(|it| it.name == of)
             || changed.fence_devices.iter().any(|it| it.name == of)
@@ -225,10 +209,8 @@ mod tests {
             silent: vec!["n4".to_owned()],
             away: vec!["n5".to_owned(), "n6".to_owned()],
         };
-        let lines: Vec<(bool, String)> = remarks(report, &changed(&before, &after), &after)
-            .iter()
-            .map(|remark| (remark.is_error, remark.line()))
-            .collect();
+        let lines: Vec<(bool, String)> =
+            remarks(report, &before, &after).iter().map(|remark| (remark.is_error, remark.line())).collect();
         let wanted = [
             (true, "on n3: its program is missing; install it"),
             (true, "on n1, n2: web: its program is missing; install it"),

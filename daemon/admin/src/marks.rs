@@ -5,9 +5,9 @@
 use ringbeat_core::policy::desired::{Desired, Moment, NAME_BYTES_MAX};
 use toml_edit::Value;
 
-use super::draft::Draft;
-use super::edits::{Ground, owner};
-use crate::failure::Failure;
+use crate::draft::Draft;
+use crate::edits::{Ground, owner};
+use crate::error::EditError;
 use crate::span::Span;
 
 /// What the names begin with.
@@ -16,17 +16,19 @@ const BAN: &str = "ban-";
 
 /// A wish about one resource and one node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wish<'a> {
-    pub(crate) resource: &'a str,
-    pub(crate) node: &'a str,
+pub struct Wish<'a> {
+    /// The resource, group or clone.
+    pub resource: &'a str,
+    /// The node's name.
+    pub node: &'a str,
     /// It ends by itself.
-    pub(crate) lasting: Option<Span>,
+    pub lasting: Option<Span>,
     /// It is about the promoted copy alone.
-    pub(crate) promoted: bool,
+    pub promoted: bool,
 }
 
 /// Has it run on a node, whatever else speaks for others.
-pub(crate) fn move_to(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Result<(), Failure> {
+pub fn move_to(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Result<(), EditError> {
     owner(draft, wish.resource)?;
     let bans = marks(&ground.desired, wish.resource)
         .filter(|(name, node)| name.starts_with(MOVE) || *node == Some(wish.node) && name.starts_with(BAN));
@@ -38,7 +40,7 @@ pub(crate) fn move_to(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Res
 }
 
 /// Keeps it from a node.
-pub(crate) fn ban(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Result<(), Failure> {
+pub fn ban(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Result<(), EditError> {
     owner(draft, wish.resource)?;
     let of_node = marks(&ground.desired, wish.resource).filter(|(_, node)| *node == Some(wish.node));
     of_node.for_each(|(name, _)| {
@@ -49,7 +51,7 @@ pub(crate) fn ban(draft: &mut Draft, ground: &Ground, wish: Wish<'_>) -> Result<
 }
 
 /// Takes back what `move` and `ban` have set.
-pub(crate) fn clear(draft: &mut Draft, ground: &Ground, name: &str) -> Result<(), Failure> {
+pub fn clear(draft: &mut Draft, ground: &Ground, name: &str) -> Result<(), EditError> {
     owner(draft, name)?;
     marks(&ground.desired, name).for_each(|(name, _)| {
         draft.remove("location", name);

@@ -6,15 +6,17 @@ use serde::Serialize;
 
 /// One value that is not what it was.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Difference {
+pub struct Difference {
     /// As in `resource.web.agent`.
-    pub(crate) place: String,
-    pub(crate) before: Option<String>,
-    pub(crate) after: Option<String>,
+    pub place: String,
+    /// None: the value is new.
+    pub before: Option<String>,
+    /// None: the value is removed.
+    pub after: Option<String>,
 }
 
 /// What is new, gone or another, in the order of the places.
-pub(crate) fn differences(before: &str, after: &str) -> Vec<Difference> {
+pub fn differences(before: &str, after: &str) -> Vec<Difference> {
     let (before, after) = (values(before), values(after));
     let places: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let differ = places.into_iter().filter(|place| before.get(*place) != after.get(*place));
@@ -25,19 +27,6 @@ pub(crate) fn differences(before: &str, after: &str) -> Vec<Difference> {
             after: after.get(place).cloned(),
         })
         .collect()
-}
-
-/// A line for each.
-pub(crate) fn render(changes: &[Difference]) -> String {
-    let line = |Difference { place, before, after }: &Difference| match (before, after) {
-        (None, Some(after)) => format!("+ {place} = {after}\n"),
-        (Some(before), None) => format!("- {place} = {before}\n"),
-        (before, after) => {
-            let [before, after] = [before, after].map(|value| value.as_deref().unwrap_or_default());
-            format!("~ {place} = {after}  (was {before})\n")
-        }
-    };
-    changes.iter().map(line).collect()
 }
 
 /// All values of a text by their places; what has a name is found by it.
@@ -75,9 +64,16 @@ mod tests {
     fn a_difference_is_found_by_name_and_not_by_place() {
         let before = "[[resource]]\nname = \"a\"\nkind = \"ocf\"\n[[resource]]\nname = \"b\"\npriority = 1\n";
         let after = "[[resource]]\nname = \"b\"\npriority = 2\n[[resource]]\nname = \"c\"\n";
-        let wanted = "- resource.a.kind = \"ocf\"\n- resource.a.name = \"a\"\n~ resource.b.priority = 2  (was 1)\n\
-                      + resource.c.name = \"c\"\n";
-        assert_eq!(render(&differences(before, after)), wanted);
+        let found = differences(before, after);
+        let found: Vec<_> =
+            found.iter().map(|it| (&*it.place, it.before.as_deref(), it.after.as_deref())).collect();
+        let wanted = [
+            ("resource.a.kind", Some("\"ocf\""), None),
+            ("resource.a.name", Some("\"a\""), None),
+            ("resource.b.priority", Some("1"), Some("2")),
+            ("resource.c.name", None, Some("\"c\"")),
+        ];
+        assert_eq!(found, wanted);
         assert!(differences(before, before).is_empty());
     }
 }

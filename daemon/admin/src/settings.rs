@@ -8,12 +8,13 @@ use crate::span::Span;
 
 /// A value of a resource. Without a word before the key it is a parameter, which agents get as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Setting {
+pub struct Setting {
     /// `parameters`, `meta` or `utilization`.
-    pub(crate) table: &'static str,
-    pub(crate) key: String,
+    pub table: &'static str,
+    /// The key in that table.
+    pub key: String,
     /// None takes it away.
-    pub(crate) value: Option<String>,
+    pub value: Option<String>,
 }
 
 impl FromStr for Setting {
@@ -43,7 +44,7 @@ impl FromStr for Setting {
 
 impl Setting {
     /// As it is written in the file; none takes it away.
-    pub(crate) fn as_toml(&self) -> Option<Value> {
+    pub fn as_toml(&self) -> Option<Value> {
         let text = self.value.as_ref()?;
         Some(if self.table == "parameters" { parameter(text) } else { plain(text) })
     }
@@ -51,9 +52,11 @@ impl Setting {
 
 /// An attribute of a node: `NAME=VALUE`, or `NAME=` to take it away.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Attribute {
-    pub(crate) name: String,
-    pub(crate) value: Option<String>,
+pub struct Attribute {
+    /// The attribute's name.
+    pub name: String,
+    /// None removes it.
+    pub value: Option<String>,
 }
 
 impl FromStr for Attribute {
@@ -71,7 +74,7 @@ impl FromStr for Attribute {
 
 /// How an action is run: `monitor:interval=10s,timeout=20s,on-fail=fence`.
 #[derive(Clone, Debug)]
-pub(crate) struct Operation(pub(crate) InlineTable);
+pub struct Operation(pub InlineTable);
 
 impl FromStr for Operation {
     type Err = String;
@@ -99,7 +102,7 @@ fn ms(text: &str) -> Result<i64, String> {
 }
 
 /// A number and `true` are what they are.
-pub(crate) fn plain(text: &str) -> Value {
+pub fn plain(text: &str) -> Value {
     let number = text.parse::<i64>().map(Value::from).ok();
     number.or_else(|| text.parse::<bool>().map(Value::from).ok()).unwrap_or_else(|| text.into())
 }

@@ -9,38 +9,42 @@ use ringbeat_core::policy::scene::settle;
 use ringbeat_core::policy::status::Status;
 use serde::Serialize;
 
-use super::edits::effective;
+use crate::edits::effective;
 
 /// What follows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Outlook {
+pub struct Outlook {
     /// In their order.
-    pub(crate) steps: Vec<Deed>,
+    pub steps: Vec<Deed>,
     /// What runs now and would run nowhere then, though nobody wants it stopped.
-    pub(crate) stranded: Vec<Stranded>,
+    pub stranded: Vec<Stranded>,
 }
 
 /// One step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Deed {
+pub struct Deed {
     /// As in plans: `start`, `stop`.
-    pub(crate) task: String,
+    pub task: String,
     /// None where it is done to a whole node.
-    pub(crate) resource: Option<String>,
-    pub(crate) node: String,
-    pub(crate) reason: String,
+    pub resource: Option<String>,
+    /// Where.
+    pub node: String,
+    /// Why the planner chose the step.
+    pub reason: String,
 }
 
 /// A resource without a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Stranded {
-    pub(crate) resource: String,
-    pub(crate) reason: String,
+pub struct Stranded {
+    /// Its name.
+    pub resource: String,
+    /// Why no node can run it.
+    pub reason: String,
 }
 
 impl Outlook {
     /// For a desired state without faults.
-    pub(crate) fn new(desired: &Desired, status: &Status) -> Self {
+    pub fn new(desired: &Desired, status: &Status) -> Self {
         let (plans, then) = settle(desired, status.clone());
         let steps = plans.iter().flat_map(|plan| &plan.steps).filter(|step| is_felt(step.task));
         let last = plan(desired, &then);
@@ -62,7 +66,7 @@ impl Outlook {
 
 impl Outlook {
     /// Turns the preview of disabling a resource into that of restarting it. The planner may choose other nodes for the starts.
-    pub(crate) fn start_again(&mut self) {
+    pub fn start_again(&mut self) {
         let undo = |step: &Deed| {
             let (_, task) =
                 [("stop", "start"), ("demote", "promote")].into_iter().find(|it| it.0 == step.task)?;
@@ -82,12 +86,12 @@ impl Deed {
 }
 
 /// A resource with the number of its copy.
-pub(crate) fn named(resource: &str, copy: Option<u32>) -> String {
+pub fn named(resource: &str, copy: Option<u32>) -> String {
     copy.map_or_else(|| resource.to_owned(), |copy| format!("{resource}:{copy}"))
 }
 
 /// Whether somebody outside may notice it.
-pub(crate) fn is_felt(task: Task) -> bool {
+pub fn is_felt(task: Task) -> bool {
     match task {
         Task::Fence | Task::Demote | Task::Stop | Task::MigrateTo | Task::MigrateFrom => true,
         Task::Start | Task::Reload | Task::Promote => true,
@@ -97,10 +101,20 @@ pub(crate) fn is_felt(task: Task) -> bool {
 }
 
 /// Whether it is wanted that it does not run.
-pub(crate) fn is_stopped(desired: &Desired, resource: &str) -> bool {
+pub fn is_stopped(desired: &Desired, resource: &str) -> bool {
     desired.cluster.stop_all_resources
         || effective(desired, resource).target_role == Some(Role::Stopped)
         || !desired.resources.iter().any(|known| known.name == resource)
+}
+
+/// The resources that a change removes and that run, or may: without a status, all that it removes.
+pub fn removed_running(before: &Desired, after: &Desired, status: Option<&Status>) -> Vec<String> {
+    let runs = |name: &str| {
+        status
+            .is_none_or(|status| status.instances.iter().any(|it| it.resource == name && it.role.is_active()))
+    };
+    let is_kept = |name: &str| after.resources.iter().any(|kept| kept.name == name);
+    before.resources.iter().map(|it| it.name.clone()).filter(|name| !is_kept(name) && runs(name)).collect()
 }
 
 #[cfg(test)]

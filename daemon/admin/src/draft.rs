@@ -7,7 +7,7 @@ use toml_edit::{
     Array, ArrayOfTables, DocumentMut, InlineTable, Item, RawString, Table, TableLike, TomlError, Value,
 };
 
-use crate::failure::Failure;
+use crate::error::InvalidConfig;
 
 /// The lists whose entries share their names.
 const NAMED: [&str; 5] = ["resource", "group", "clone", "tag", "template"];
@@ -15,42 +15,39 @@ const NAMED: [&str; 5] = ["resource", "group", "clone", "tag", "template"];
 const CONSTRAINTS: [(&str, &[&str]); 3] =
     [("location", &["resource"]), ("colocation", &["resource", "with"]), ("order", &["first", "then"])];
 
-/// What a text is called that is no TOML, though it is the desired state.
-pub(crate) fn refused(error: &TomlError) -> Failure {
-    Failure::Desired { file: "the desired state".to_owned(), faults: vec![error.message().to_owned()] }
-}
-
 /// A text that is being changed.
 #[derive(Clone, Debug)]
-pub(crate) struct Draft {
+pub struct Draft {
     document: DocumentMut,
     begins_blank: bool,
 }
 
 impl Draft {
-    pub(crate) fn parse(text: &str) -> Result<Self, TomlError> {
-        Ok(Self { document: text.parse()?, begins_blank: text.starts_with('\n') })
+    /// Starts editing a text.
+    pub fn parse(text: &str) -> Result<Self, InvalidConfig> {
+        let document = text.parse().map_err(|error: TomlError| InvalidConfig::new(error.message()))?;
+        Ok(Self { document, begins_blank: text.starts_with('\n') })
     }
 
     /// What it says now.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let text = self.document.to_string();
         // The first entry may have gone, and the next one had an empty line above it.
         if self.begins_blank { text } else { text.trim_start_matches('\n').to_owned() }
     }
 
     /// The entry of that name, to be changed.
-    pub(crate) fn entry(&mut self, list: &str, name: &str) -> Option<&mut dyn TableLike> {
+    pub fn entry(&mut self, list: &str, name: &str) -> Option<&mut dyn TableLike> {
         self.entries(list).into_iter().find(|entry| text_at(&**entry, "name") == name)
     }
 
     /// The list that has a resource, group or clone of that name.
-    pub(crate) fn list_of(&mut self, name: &str) -> Option<&'static str> {
+    pub fn list_of(&mut self, name: &str) -> Option<&'static str> {
         NAMED[..3].iter().copied().find(|list| self.entry(list, name).is_some())
     }
 
     /// The names of all resources, groups and clones.
-    pub(crate) fn names(&mut self) -> Vec<String> {
+    pub fn names(&mut self) -> Vec<String> {
         let mut names = Vec::new();
         for list in &NAMED[..3] {
             names.extend(self.entries(list).iter().map(|entry| text_at(&**entry, "name").to_owned()));
@@ -63,7 +60,7 @@ impl Draft {
     }
 
     /// Puts a new entry behind those of its list.
-    pub(crate) fn add(&mut self, list: &str, values: impl IntoIterator<Item = (&'static str, Value)>) {
+    pub fn add(&mut self, list: &str, values: impl IntoIterator<Item = (&'static str, Value)>) {
         let mut table = Table::new();
         for (key, value) in values {
             table.insert(key, Item::Value(value));
@@ -80,7 +77,7 @@ impl Draft {
     }
 
     /// Takes an entry out; false: there is none.
-    pub(crate) fn remove(&mut self, list: &str, name: &str) -> bool {
+    pub fn remove(&mut self, list: &str, name: &str) -> bool {
         let Some(at) = self.entries(list).iter().position(|entry| text_at(&**entry, "name") == name) else {
             return false;
         };
@@ -101,7 +98,7 @@ impl Draft {
     }
 
     /// Takes out a resource, group, clone, tag or template, whatever is about nothing else, and its name everywhere else.
-    pub(crate) fn forget(&mut self, name: &str) -> bool {
+    pub fn forget(&mut self, name: &str) -> bool {
         let (mut found, mut names) = (false, vec![name.to_owned()]);
         while let Some(name) = names.pop() {
             for list in NAMED {
@@ -134,7 +131,7 @@ impl Draft {
     }
 
     /// An entry as it is written.
-    pub(crate) fn excerpt(&self, list: &str, name: &str) -> String {
+    pub fn excerpt(&self, list: &str, name: &str) -> String {
         let mut alone = self.clone();
         let others: Vec<String> = alone.document.iter().map(|(key, _)| key.to_owned()).collect();
         for other in others.iter().filter(|other| *other != list) {
@@ -239,7 +236,7 @@ fn drop_from_sets(entry: &mut dyn TableLike, name: &str) -> bool {
 }
 
 /// Sets a value, as in `["meta", "target_role"]`; the tables on the way are made where there are none.
-pub(crate) fn set(entry: &mut dyn TableLike, place: &[&str], value: Value) {
+pub fn set(entry: &mut dyn TableLike, place: &[&str], value: Value) {
     match place {
         [] => {}
         [key] => match entry.get_mut(key).and_then(Item::as_value_mut) {
@@ -265,7 +262,7 @@ pub(crate) fn set(entry: &mut dyn TableLike, place: &[&str], value: Value) {
 }
 
 /// Takes a value away, and the tables around it that are empty then.
-pub(crate) fn unset(entry: &mut dyn TableLike, place: &[&str]) {
+pub fn unset(entry: &mut dyn TableLike, place: &[&str]) {
     match place {
         [] => {}
         [key] => {

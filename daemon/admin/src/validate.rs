@@ -1,0 +1,66 @@
+//! Validation of a cluster configuration, the same in the command and in the daemon.
+
+use ringbeat_core::policy::desired::{Desired, Fault};
+
+use crate::error::InvalidConfig;
+
+/// Parses a text as daemons read it. Checks its form only.
+pub fn parse(text: &str) -> Result<Desired, InvalidConfig> {
+    toml::from_str(text).map_err(|error| toml_error(text, &error))
+}
+
+/// A TOML error with its line.
+pub fn toml_error(text: &str, error: &toml::de::Error) -> InvalidConfig {
+    let line = error.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
+    let place = line.map(|line| format!("line {line}: ")).unwrap_or_default();
+    InvalidConfig::new(format!("{place}{}", error.message()))
+}
+
+/// Checks names, references and limits for a cluster of `nodes`. Without nodes, node names are not checked.
+pub fn check(desired: &Desired, nodes: &[String]) -> Result<(), InvalidConfig> {
+    refuse_any(&faults(desired, nodes))
+}
+
+/// Like [`check`] for a change of the text `before`. A fault that `before` has too is tolerated if daemons can run with it: a
+/// reference to a removed node must not block moving a resource.
+pub fn check_change(desired: &Desired, before: &str, nodes: &[String]) -> Result<(), InvalidConfig> {
+    let mut found = faults(desired, nodes);
+    if !found.is_empty() {
+        let (old, fatal) = (faults(&parse(before).unwrap_or_default(), nodes), desired.check(&[]));
+        found.retain(|fault| fatal.contains(fault) || old.iter().all(|old| old.what != fault.what));
+    }
+    refuse_any(&found)
+}
+
+fn faults(desired: &Desired, nodes: &[String]) -> Vec<Fault> {
+    desired.check(&nodes.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+fn refuse_any(faults: &[Fault]) -> Result<(), InvalidConfig> {
+    let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
+    if faults.is_empty() { Ok(()) } else { Err(InvalidConfig { faults }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_node_does_not_block_an_edit() {
+        let standby = |node| format!("[[node]]\nname = '{node}'\nstandby = true\n");
+        let is_accepted = |node| {
+            let desired = parse(&(standby("n3") + &standby(node))).expect("well-formed");
+            check_change(&desired, &standby("n3"), &["n1".to_owned()]).is_ok()
+        };
+        assert_eq!(["n1", "n7"].map(is_accepted), [true, false]);
+    }
+
+    #[test]
+    fn an_error_names_its_place() {
+        let error = parse("\n[[resource]]\nnme = \"a\"\n").expect_err("an unknown key");
+        assert!(error.to_string().starts_with("line 3"), "{error}");
+        let twice = "[[resource]]\nname = \"a\"\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\n".repeat(2);
+        let error = check(&parse(&twice).expect("well-formed"), &[]).expect_err("a duplicate");
+        assert!(error.to_string().starts_with("resource a: "), "{error}");
+    }
+}

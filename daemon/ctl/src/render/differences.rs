@@ -1,0 +1,16 @@
+//! The differences between two cluster configurations.
+
+use ringbeat_admin::difference::Difference;
+
+/// A line for each.
+pub(crate) fn differences(changes: &[Difference]) -> String {
+    let line = |Difference { place, before, after }: &Difference| match (before, after) {
+        (None, Some(after)) => format!("+ {place} = {after}\n"),
+        (Some(before), None) => format!("- {place} = {before}\n"),
+        (before, after) => {
+            let [before, after] = [before, after].map(|value| value.as_deref().unwrap_or_default());
+            format!("~ {place} = {after}  (was {before})\n")
+        }
+    };
+    changes.iter().map(line).collect()
+}
