@@ -1,5 +1,5 @@
-//! `docs/state.md` is the reference of the desired state. Here it is held against the code: no key and no choice is missing in it, none
-//! is made up, defaults and limits are the real ones, and its examples are a state without faults.
+//! `docs/reference/cluster-configuration.md` is the reference of the desired state. Here it is held against the code: no key and no
+//! choice is missing in it, none is made up, defaults and limits are the real ones, and its examples are a state without faults.
 //!
 //! What there is the code says itself: whoever writes a name that it does not know is told all that it does. Deliberately not here:
 //! whether the page is right about what a key does; the golden plans show that.
@@ -13,10 +13,14 @@ use ringbeat_core::policy::desired::{
     SERVICE_PARAMETERS, VALUE_BYTES_MAX, VALUES_MAX,
 };
 
-const PAGE: &str = include_str!("../../../../docs/state.md");
+const PAGE: &str = include_str!("../../../../docs/reference/cluster-configuration.md");
 const LIMITS: &str = include_str!("../../../../docs/reference/limits.md");
-const RESOURCES: &str = include_str!("../../../../docs/resources.md");
-const FENCING: &str = include_str!("../../../../docs/fencing.md");
+const AGENTS: &str = include_str!("../../../../docs/reference/agents.md");
+const GUIDES: [&str; 3] = [
+    include_str!("../../../../docs/how-to/resources.md"),
+    include_str!("../../../../docs/how-to/databases.md"),
+    include_str!("../../../../docs/how-to/fencing.md"),
+];
 
 /// A key that nothing has.
 const UNKNOWN: &str = "zzz = 1";
@@ -67,6 +71,11 @@ fn table(page: &'static str, head: &str) -> Vec<(Vec<&'static str>, &'static str
     let found = page.split("\n\n").find(|part| part.starts_with(&head)).unwrap_or_default();
     let rows = found.lines().skip(2);
     rows.map(|row| (spans(row.split(" | ").next().unwrap_or_default()).collect(), row)).collect()
+}
+
+/// The TOML blocks of a page.
+fn examples(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next())
 }
 
 /// All names in the first cells of a table of the page.
@@ -168,24 +177,21 @@ fn limits_are_the_real_ones() {
 /// Each goes on where the one before it ends.
 #[test]
 fn the_examples_are_one_state_without_faults() {
-    let blocks = PAGE.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let text: String = blocks.collect();
+    let text: String = examples(PAGE).collect();
     let desired: Desired = toml::from_str(&text).unwrap_or_else(|error| panic!("{error}"));
     let faults = desired.check(&["n1", "n2", "n3"]);
     assert!(faults.is_empty(), "{faults:?}");
     assert!(desired.locations.iter().any(|location| location.rule.is_some()), "an example of a rule");
 }
 
-/// They have tables of the keys that one needs most.
 #[test]
 fn guides_name_no_other_keys() {
-    for (page, part) in [(RESOURCES, "`meta`"), (FENCING, "`[[fence_device]]`")] {
-        let (shown, known) = (table(page, "key"), names(part));
-        assert!(!shown.is_empty(), "{part}");
-        for key in shown.into_iter().flat_map(|(keys, _)| keys) {
-            assert!(known.contains(key), "{part} has no {key}");
+    for guide in GUIDES {
+        assert!(examples(guide).next().is_some(), "a guide without examples");
+        for example in examples(guide) {
+            toml::from_str::<Desired>(example).unwrap_or_else(|error| panic!("{example}: {error}"));
         }
     }
-    let parameters = table(RESOURCES, "parameter").into_iter().flat_map(|(names, _)| names);
+    let parameters = table(AGENTS, "parameter").into_iter().flat_map(|(names, _)| names);
     assert_eq!(parameters.collect::<BTreeSet<&str>>(), BTreeSet::from(SERVICE_PARAMETERS));
 }

@@ -43,6 +43,8 @@ const LEFT: [(&str, &str); 5] = [
     ("cargo test", "it compiles for minutes; `cargo xtask test` runs the same"),
     ("cargo bench", "it compiles and measures for minutes"),
 ];
+/// This page is generated from the help: it shows usage lines, which cannot be run.
+const GENERATED: &str = "docs/reference/commands.md";
 /// Spans of code that look like commands.
 const NO_COMMANDS: [&str; 5] = [
     "ringbeat 1 cluster id",
@@ -223,9 +225,15 @@ fn pages() -> Result<Vec<(String, String)>> {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut paths: Vec<PathBuf> =
         ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md", "packaging/README.md"].map(PathBuf::from).into();
-    for entry in fs::read_dir(top.join("docs"))? {
-        paths.push(Path::new("docs").join(entry?.file_name()));
+    let mut directories = vec![PathBuf::from("docs")];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(top.join(&directory))? {
+            let entry = entry?;
+            let list = if entry.file_type()?.is_dir() { &mut directories } else { &mut paths };
+            list.push(directory.join(entry.file_name()));
+        }
     }
+    paths.retain(|path| path != Path::new(GENERATED));
     paths.sort();
     let read = |path: PathBuf| {
         let text = fs::read_to_string(top.join(&path)).with_context(|| format!("no {}", path.display()))?;
