@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod canonical;
 pub mod difference;
 pub mod draft;
 pub mod edits;

@@ -3,6 +3,8 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use ringbeat_config::lenient::parse_duration;
+
 /// The longest that can be asked for: ten years.
 const LONGEST: Duration = Duration::from_secs(10 * 366 * 86_400);
 
@@ -21,25 +23,15 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is not a time, as in 90s, 10m, 1h30m or 2d");
-        let (mut whole, mut rest) = (Duration::ZERO, text);
-        while !rest.is_empty() {
-            let digits = rest.find(|char: char| !char.is_ascii_digit()).unwrap_or(rest.len());
-            let number: u32 = rest[..digits].parse().map_err(|_| wrong())?;
-            let after = &rest[digits..];
-            let letters = after.find(|char: char| char.is_ascii_digit()).unwrap_or(after.len());
-            let unit = match &after[..letters] {
-                "ms" => Duration::from_millis(1),
-                "" | "s" => Duration::from_secs(1),
-                "m" | "min" => Duration::from_secs(60),
-                "h" => Duration::from_secs(3600),
-                "d" => Duration::from_secs(86_400),
-                _ => return Err(wrong()),
-            };
-            whole = unit.checked_mul(number).and_then(|part| whole.checked_add(part)).ok_or_else(wrong)?;
-            rest = &after[letters..];
-        }
-        if text.is_empty() || whole > LONGEST { Err(wrong()) } else { Ok(Self(whole)) }
+        // A number without a unit at the end is seconds, as in `90` and `1m30`.
+        let unit =
+            if text.ends_with(|last: char| last.is_ascii_digit()) && !text.contains(':') { "s" } else { "" };
+        let parsed = parse_duration(&format!("{text}{unit}"));
+        let parsed =
+            parsed.and_then(|time| if time > LONGEST { Err("the maximum is ten years") } else { Ok(time) });
+        parsed
+            .map(Self)
+            .map_err(|cause| format!("`{text}` is not a time, as in 90s, 10m, 1h30m or 2d: {cause}"))
     }
 }
 
@@ -56,10 +48,12 @@ mod tests {
             ("2d", 172_800_000),
             ("250ms", 250),
             ("0", 0),
+            ("1m30", 90_000),
+            ("1.5 H", 5_400_000),
         ] {
             assert_eq!(text.parse::<Span>().map(Span::ms), Ok(ms), "{text}");
         }
-        for wrong in ["", "h", "1x", "-1", "1.5h", "99999999999", "4000000000d", "1 h", "ä"] {
+        for wrong in ["", "h", "1x", "-1", "1,5h", "99999999999", "4000000000d", "ä"] {
             assert!(wrong.parse::<Span>().is_err(), "{wrong}");
         }
     }

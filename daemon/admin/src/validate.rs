@@ -1,12 +1,25 @@
 //! Validation of a cluster configuration, the same in the command and in the daemon.
 
-use ringbeat_core::policy::desired::{Desired, Fault};
+use ringbeat_config::lenient;
+use ringbeat_core::policy::desired::{Desired, Fault, Notes};
 
+use crate::canonical::read_error;
 use crate::error::InvalidConfig;
 
-/// Parses a text as daemons read it. Checks its form only.
+/// Validates a text that is proposed on the control socket as a change of `before`.
+pub fn proposal(text: &str, before: &str, nodes: &[String]) -> Result<(), InvalidConfig> {
+    check_change(&parse(Notes::split(text).0)?, Notes::split(before).0, nodes)
+}
+
+/// Parses a text as daemons read it: in [canonical](crate::canonical) spelling. Checks its form only.
 pub fn parse(text: &str) -> Result<Desired, InvalidConfig> {
-    toml::from_str(text).map_err(|error| toml_error(text, &error))
+    toml::from_str(text).map_err(|strict| match lenient::read::<Desired>(text) {
+        Err(error) => read_error(text, &error),
+        Ok(_) => InvalidConfig::new(format!(
+            "{}; only the canonical spelling is stored, and `ringbeat config apply` converts to it",
+            toml_error(text, &strict)
+        )),
+    })
 }
 
 /// A TOML error with its line.

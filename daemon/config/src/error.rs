@@ -87,6 +87,9 @@ pub enum ConfigError {
     /// A string where a number belongs, and the like.
     #[error("`{key}` must be {expected}, not {found}")]
     WrongType { key: String, found: String, expected: String, at: Place },
+    /// A duration without a unit, two spellings of one key, and the like.
+    #[error("`{key}` {cause}")]
+    Unclear { key: String, cause: String, help: String, at: Place },
     /// A number that is too small or too large.
     #[error("`{key}` is {value}, allowed is {least} to {most}")]
     OutOfRange { key: &'static str, value: i128, least: u64, most: u64, at: Place },
@@ -192,6 +195,7 @@ impl ConfigError {
             Self::UnknownKey { .. } => "config.unknown_key",
             Self::MissingKey { .. } => "config.missing_key",
             Self::WrongType { .. } => "config.wrong_type",
+            Self::Unclear { .. } => "config.unclear",
             Self::OutOfRange { .. } => "config.out_of_range",
             Self::AtOdds { .. } => "config.at_odds",
             Self::BadName { .. } => "config.bad_name",
@@ -248,7 +252,7 @@ impl ConfigError {
             Self::MissingKey { key, .. } => format!("add a line `{key} = …` to this table"),
             Self::WrongType { expected, .. } => format!("write {expected} here"),
             Self::OutOfRange { least, most, .. } => format!("choose a value from {least} to {most}"),
-            Self::AtOdds { help, .. } => help.clone(),
+            Self::AtOdds { help, .. } | Self::Unclear { help, .. } => help.clone(),
             Self::BadName { rule, .. } | Self::BadPath { rule, .. } => (*rule).into(),
             Self::BadProfile { .. } => {
                 let known = Profile::ALL.map(|profile| {
@@ -329,6 +333,7 @@ impl ConfigError {
             | Self::UnknownKey { at, .. }
             | Self::MissingKey { at, .. }
             | Self::WrongType { at, .. }
+            | Self::Unclear { at, .. }
             | Self::OutOfRange { at, .. }
             | Self::AtOdds { at, .. }
             | Self::BadName { at, .. }
@@ -385,17 +390,18 @@ impl fmt::Display for Place {
     }
 }
 
-/// The known word that a slip of the finger would make of this one, or that has a unit which this one lacks.
-fn nearest<'a>(word: &str, known: &'a [String]) -> Option<&'a str> {
-    let with_unit =
-        |known: &&String| ["_ms", "_us"].iter().any(|unit| known.strip_suffix(unit) == Some(word));
-    if let Some(known) = known.iter().find(with_unit) {
-        return Some(known);
-    }
+/// The known word that a slip of the finger would make of this one.
+pub(crate) fn nearest<'a>(word: &str, known: &'a [String]) -> Option<&'a str> {
+    // The unit of a duration's key is optional.
+    let slips = |candidate: &str| {
+        let stem =
+            candidate.strip_suffix("_ms").or_else(|| candidate.strip_suffix("_us")).unwrap_or(candidate);
+        strsim::osa_distance(word, candidate).min(strsim::osa_distance(word, stem))
+    };
     let slips_allowed = word.chars().count() / 3 + 1;
     known
         .iter()
-        .map(|candidate| (strsim::osa_distance(word, candidate), candidate.as_str()))
+        .map(|candidate| (slips(candidate), candidate.as_str()))
         .filter(|(slips, candidate)| *slips <= slips_allowed && *slips * 2 < candidate.chars().count())
         .min()
         .map(|(_, candidate)| candidate)

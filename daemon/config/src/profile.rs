@@ -53,7 +53,7 @@ impl Profile {
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|profile| profile.name() == name)
+        Self::ALL.into_iter().find(|profile| crate::lenient::same_word(profile.name(), name))
     }
 }
 
@@ -92,7 +92,7 @@ impl Datapath {
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|datapath| datapath.name() == name)
+        Self::ALL.into_iter().find(|datapath| crate::lenient::same_word(datapath.name(), name))
     }
 }
 

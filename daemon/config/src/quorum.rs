@@ -107,7 +107,7 @@ fn tie_breaker(
         return Ok(is_set.then_some(TieBreaker::Lowest));
     };
     let slot = |word: &str| nodes.iter().find(|node| word.parse() == Ok(node.id())).map(Node::slot);
-    let breaker = match value.get_ref().as_str() {
+    let breaker = match value.get_ref().trim().to_ascii_lowercase().as_str() {
         "lowest" => Some(TieBreaker::Lowest),
         "highest" => Some(TieBreaker::Highest),
         ids => {

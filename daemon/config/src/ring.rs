@@ -38,7 +38,7 @@ impl Cipher {
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|cipher| cipher.name() == name)
+        Self::ALL.into_iter().find(|cipher| crate::lenient::same_word(cipher.name(), name))
     }
 }
 
@@ -77,7 +77,7 @@ impl LinkMode {
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mode| mode.name() == name)
+        Self::ALL.into_iter().find(|mode| crate::lenient::same_word(mode.name(), name))
     }
 }
 
