@@ -32,6 +32,10 @@ pub enum Kind {
     Welcome = 4,
     /// Third: echoes the answerer's nonce. User space's.
     Confirm = 5,
+    /// A probe of a [test session](crate::test_session). Sent only to peers that set [`flags::ANSWERS_TESTS`].
+    TestProbe = 6,
+    /// Its echo.
+    TestAnswer = 7,
 }
 
 impl Kind {
@@ -44,6 +48,8 @@ impl Kind {
             3 => Some(Self::Hello),
             4 => Some(Self::Welcome),
             5 => Some(Self::Confirm),
+            6 => Some(Self::TestProbe),
+            7 => Some(Self::TestAnswer),
             _ => None,
         }
     }
@@ -61,6 +67,10 @@ pub mod flags {
     pub const LEAVING: u8 = 1 << 3;
     /// The sender's daemon is being replaced, as planned; its silence means nothing until the hand-over's end.
     pub const HANDOVER: u8 = 1 << 4;
+    /// The sender answers test probes. Release 0.1 does not, and ignores this flag.
+    pub const ANSWERS_TESTS: u8 = 1 << 5;
+    /// On a test probe: the target is to stay silent.
+    pub const TEST_FAULT: u8 = 1 << 6;
 }
 
 /// One frame. All numbers are little-endian on the wire; [`Frame::from_bytes`] and [`Frame::to_bytes`] convert.

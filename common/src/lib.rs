@@ -18,5 +18,6 @@ pub mod limits;
 pub mod maps;
 pub mod siphash;
 pub mod slot;
+pub mod test_session;
 pub mod view;
 pub mod watch;

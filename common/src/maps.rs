@@ -13,7 +13,7 @@ use crate::watch::{Credit, Watch};
 ///
 /// 2 added `LEASE`, `GATE_LOGS`, `ADDRESSES` and `CGROUPS`; the view moved from `NODE` to `LEASE`. All else is as in 1,
 /// so its maps serve as they are. The words of that view are the cluster ids of further keys since: a build that knows
-/// nothing of them writes none, and none is what it accepts. `DESIRED`, `DESIRED_MORE`, `GATE_PASTS` and `LOWER` came later: a daemon that finds
+/// nothing of them writes none, and none is what it accepts. `DESIRED`, `DESIRED_MORE`, `GATE_PASTS`, `LOWER` and `TESTS` came later: a daemon that finds
 /// no pin of them makes one.
 pub const ABI: u32 = 2;
 /// The oldest version whose pins a daemon of this build adopts: one back.

@@ -17,8 +17,10 @@ use aya_ebpf::macros::btf_map;
 use ringbeat_common::event::Event;
 use ringbeat_common::lease;
 use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS};
+use ringbeat_common::test_session::running;
 use ringbeat_common::watch::{Credit, Survey, Watch, state};
 
+use crate::test_session::{self, TestMap};
 use crate::{atomic, clock, maps};
 
 const CLOCK_BOOTTIME: u64 = 7;
@@ -86,6 +88,10 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
     unsafe {
         let now_ns = clock::now_ns();
         let planned_ns = atomic::load(addr_of!((*tick).next_ns));
+        // A run for test cells alone leaves the real cells, their credit and their schedule as they are.
+        if now_ns < planned_ns && running(&TestMap, now_ns).is_some() {
+            return rearm(alarm, now_ns, planned_ns);
+        }
         let deadline_max_ns = atomic::load(addr_of!((*node).deadline_max_ns));
         let late_ns = now_ns.saturating_sub(planned_ns);
         let credit = Credit {
@@ -129,8 +135,21 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
         atomic::store(addr_of_mut!((*tick).next_ns), next_ns);
         let done_ns = clock::now_ns();
         atomic::store(addr_of_mut!((*tick).scan_ns), done_ns - now_ns);
-        bpf_timer_start(addr_of_mut!((*alarm).timer).cast(), clock::wait_ns(next_ns, done_ns), 0);
+        rearm(alarm, done_ns, next_ns)
     }
+}
+
+/// Checks the test cells, if a test session runs, and starts the timer for their next check or for `next_ns`.
+///
+/// # Safety
+/// `alarm` is the timer's map value.
+#[inline(always)]
+unsafe fn rearm(alarm: *mut Alarm, now_ns: u64, next_ns: u64) -> i32 {
+    let next_ns = test_session::expire(now_ns, next_ns);
+    // SAFETY: the caller's.
+    unsafe {
+        bpf_timer_start(addr_of_mut!((*alarm).timer).cast(), clock::wait_ns(next_ns, clock::now_ns()), 0)
+    };
     0
 }
 

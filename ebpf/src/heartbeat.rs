@@ -20,10 +20,12 @@ use ringbeat_common::lease::{self, Counted, Serving, Whole};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
 use ringbeat_common::maps::{Link, Node};
 use ringbeat_common::slot::{Local, Snapshot};
+use ringbeat_common::test_session;
 use ringbeat_common::view::View;
 use ringbeat_common::watch::{after_proof, state};
 
 use crate::packet::{Place, locate};
+use crate::test_session::TestMap;
 use crate::{Outcome, atomic, clock, maps};
 
 const ETHERNET_ADDRESS: usize = 6;
@@ -49,6 +51,7 @@ pub(crate) fn receive(ctx: &XdpContext) -> Outcome {
     let on_link = u32::from(place.link);
     match authentic(&frame, &node) {
         Err(reason) => return Outcome::Dropped(reason, on_link),
+        Ok(Kind::TestProbe | Kind::TestAnswer) => return take_test(ctx, place, &mut frame, &node),
         // The handshake is user space's.
         Ok(kind) if kind != Kind::Probe && kind != Kind::Answer => return Outcome::Pass,
         Ok(_) => {}
@@ -167,6 +170,9 @@ fn take_in(
     if proves {
         of_lease(frame, lease, serving, now_ns);
         seen(frame, index, now_ns);
+        if !answer {
+            test_session::overheard(&TestMap, index, now_ns);
+        }
     } else {
         // SAFETY: as above.
         unsafe { atomic::add(addr_of_mut!((*counters).unproven), 1) };
@@ -296,6 +302,35 @@ fn answer(
         && lease::grant::<Whole, _>(lease, serving, to.target, now_ns, now_ns);
     let granting = Granting { view: serving.view, grant };
     compose(frame, Kind::Answer, node, &latch, to, peer, granting, now_ns);
+    send_back(ctx, place, frame, key, before)
+}
+
+/// Echoes an authentic test probe, or takes a test answer. No real cell or counter changes.
+#[inline(always)]
+fn take_test(ctx: &XdpContext, place: Place, frame: &mut Frame, node: &Node) -> Outcome {
+    let Some(watch) = maps::watch(cell(frame.link(), frame.sender())) else { return Outcome::Taken };
+    // SAFETY: a valid map value.
+    if !test_session::is_current(frame, node, unsafe { atomic::load(addr_of!((*watch).state)) }) {
+        return Outcome::Taken;
+    }
+    if frame.kind() == Kind::TestAnswer as u8 {
+        if let Some(event) = test_session::answered(&TestMap, frame, clock::now_ns()) {
+            let _ = maps::EVENTS.output(event, 0);
+        }
+        return Outcome::Taken;
+    }
+    let Some(key) = maps::key(node.seals) else { return Outcome::Taken };
+    let before = if place.ipv6 { sum(frame) } else { 0 };
+    if test_session::echo(&TestMap, frame, node) {
+        send_back(ctx, place, frame, key, before)
+    } else {
+        Outcome::Taken
+    }
+}
+
+/// Seals an answer and writes it over the packet. `before` is the sum of the frame that arrived.
+#[inline(always)]
+fn send_back(ctx: &XdpContext, place: Place, frame: &mut Frame, key: [u64; 2], before: u32) -> Outcome {
     frame.seal(key);
     let after = if place.ipv6 { sum(frame) } else { 0 };
     // SAFETY: the helper reads exactly the frame.
@@ -303,7 +338,7 @@ fn answer(
         bpf_xdp_store_bytes(ctx.ctx, (place.udp + 8) as u32, addr_of_mut!(*frame).cast(), FRAME_BYTES as u32)
     };
     if stored != 0 || turn_round(ctx, place, before, after).is_none() {
-        return Outcome::Dropped(Drop::Malformed, on_link);
+        return Outcome::Dropped(Drop::Malformed, u32::from(place.link));
     }
     Outcome::Answered
 }

@@ -17,6 +17,7 @@ mod heartbeat;
 mod maps;
 mod obituary;
 mod packet;
+mod test_session;
 
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action};
 use aya_ebpf::macros::{cgroup_skb, classifier, raw_tracepoint, xdp};

@@ -22,7 +22,7 @@ use ringbeat_common::watch::Watch;
 
 use crate::atomic;
 
-const MAPPED: usize = 1024;
+pub(crate) const MAPPED: usize = 1024;
 /// The loopback interface's number in every network namespace (LOOPBACK_IFINDEX of linux's include/net/flow.h). A test run
 /// has it too: that is how the daemon passes in the frames of a link that has no XDP.
 pub(crate) const LOOPBACK: u32 = 1;
@@ -148,7 +148,7 @@ pub(crate) fn latch() -> Option<Latch> {
 }
 
 /// The lease's table, as its functions want it.
-pub(crate) struct LeaseWords(*mut u64);
+pub(crate) struct LeaseWords(pub(crate) *mut u64);
 
 impl Words for LeaseWords {
     #[inline(always)]

@@ -15,6 +15,7 @@ use ringbeat_common::frame::flags;
 use ringbeat_common::limits::{KEYS_MAX, LINKS_MAX, NODES_MAX, SLOTS_MAX, cell};
 use ringbeat_common::maps::{ABI, ABI_OLDEST, Counters, Drops, Latch, Node, Tick, Trips, Watches, latch};
 use ringbeat_common::slot::Slot;
+use ringbeat_common::test_session::TEST_ROWS;
 use ringbeat_common::watch::{Watch, state};
 
 use super::gates::{KernelGates, array, map_error, mapped};
@@ -24,6 +25,7 @@ use super::link_table::LinkTable;
 use super::load::{LoadError, Loaded, Tried, chain};
 use super::pins::Pins;
 use super::relay::FrameRelay;
+use super::test_table::{TestTable, support_flag};
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
 use crate::agreed::digest_of;
 use crate::sys::bpf;
@@ -38,6 +40,7 @@ const UNDER_LOCK: u64 = 4;
 pub struct KernelPlane {
     /// The gates, and the loaded object.
     pub gates: KernelGates,
+    pub(super) tests: Arc<TestTable>,
     node: Mapped<Node>,
     watches: Mapped<Watches>,
     tick: Mapped<Tick>,
@@ -98,6 +101,7 @@ impl KernelPlane {
         let drops = Arc::new(mapped(loaded, "DROPS", LINKS_MAX)?);
         let lower = HashMap::try_from(loaded.take("LOWER")?).map_err(map_error("LOWER"))?;
         let mut plane = Self {
+            tests: Arc::new(TestTable::Mapped(mapped(loaded, "TESTS", TEST_ROWS)?)),
             node: mapped(loaded, "NODE", 1)?,
             watches: mapped(loaded, "WATCHES", 1)?,
             tick: mapped(loaded, "TICK", 1)?,
@@ -252,6 +256,7 @@ impl KernelPlane {
             prepared.map_err(|error| LoadError::Map { name: "SLOTS", why: chain(&error) })?;
         }
         self.is_ours = true;
+        self.tests.end_session();
         // Of what was taken over, too: the key files may have changed since.
         self.write_keys().map_err(|error| LoadError::Map { name: "KEYS", why: chain(&error) })?;
         self.node.word(0, offset_of!(Node, abi)).store(u64::from(ABI), Ordering::SeqCst);
@@ -267,7 +272,7 @@ impl KernelPlane {
         if adopted.is_some_and(|(_, until_ns)| boot_ns() >= until_ns) {
             return Err(self.too_late());
         }
-        self.node.word(0, offset_of!(Node, flags)).store(0, Ordering::SeqCst);
+        self.node.word(0, offset_of!(Node, flags)).store(u64::from(support_flag()), Ordering::SeqCst);
         self.node.word(0, offset_of!(Node, incarnation)).store(incarnation, Ordering::SeqCst);
         Ok(())
     }

@@ -23,10 +23,12 @@ pub mod reading;
 pub mod relay;
 pub mod socket;
 pub mod table;
+pub mod test_table;
 
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
+use std::sync::Arc;
 
 use ringbeat_common::drops::DROPS_MAX;
 use ringbeat_common::event::Event;
@@ -142,7 +144,7 @@ impl Plane {
 
     /// The row and the flags that frames carry from now on.
     pub fn say(&self, heard: u64, flags: u8) {
-        either!(self, plane => plane.say(heard, flags))
+        either!(self, plane => plane.say(heard, flags | test_table::support_flag()))
     }
 
     /// The main loop has run.
@@ -193,6 +195,11 @@ impl Plane {
     /// The lease.
     pub fn lease(&self) -> LeaseCells<'_> {
         either!(self, plane => plane.lease())
+    }
+
+    /// The table of test sessions.
+    pub fn test_table(&self) -> &Arc<test_table::TestTable> {
+        either!(self, plane => &plane.tests)
     }
 
     /// The gates, where the kernel has taken the programs' maps.

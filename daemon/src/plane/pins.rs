@@ -23,6 +23,7 @@ use ringbeat_common::maps::{
     Trips, Watches,
 };
 use ringbeat_common::slot::Slot;
+use ringbeat_common::test_session::{TEST_ROWS, TestRow};
 use rustix::fs::{FlockOperation, flock, statfs};
 use rustix::io::Errno;
 use rustix::process::geteuid;
@@ -44,7 +45,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 19] = [
+const LAYOUT: [(&str, usize, usize); 20] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -62,6 +63,7 @@ const LAYOUT: [(&str, usize, usize); 19] = [
     ("ADDRESSES", 8, GATES_MAX),
     ("DESIRED", 8, DESIRED_FIRST_MAX),
     ("DESIRED_MORE", 8, DESIRED_MORE_MAX),
+    ("TESTS", size_of::<TestRow>(), TEST_ROWS),
     ("EVENTS", 0, EVENT_RING_BYTES),
     ("ALARM", 16, 1),
 ];

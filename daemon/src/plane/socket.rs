@@ -18,6 +18,7 @@ use super::inbox::{self, DatagramQueue};
 use super::lease::{LeaseCells, LeaseMemory};
 use super::load::LoadError;
 use super::table::Table;
+use super::test_table::{TestTable, support_flag};
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
 use crate::network::SharedLink;
 use crate::probe::{Book, Pace};
@@ -28,6 +29,7 @@ use crate::sys::clock::{boot_ns, timespec};
 pub struct SocketPlane {
     /// None: this node grants, and holds nothing.
     pub gates: Option<KernelGates>,
+    pub(super) tests: Arc<TestTable>,
     shared: Arc<Shared>,
     lease: Arc<LeaseMemory>,
 }
@@ -60,7 +62,7 @@ impl SocketPlane {
             gates.stop_kernel_heartbeats().map_err(io::Error::other)?;
             table.lease = gates.lease_memory();
         }
-        let lease = Arc::clone(&table.lease);
+        let (lease, tests) = (Arc::clone(&table.lease), Arc::clone(&table.tests));
         let shared = Arc::new(Shared {
             table: Mutex::new(table),
             datagrams: DatagramQueue::default(),
@@ -71,13 +73,15 @@ impl SocketPlane {
             enter();
             run(&theirs, &links, &book);
         })?;
-        Ok(Self { gates, shared, lease })
+        Ok(Self { gates, tests, shared, lease })
     }
 
     /// See [`super::Plane::open`].
     pub fn open(&mut self, incarnation: u64) -> Result<(), LoadError> {
         self.gates.as_mut().map_or(Ok(()), KernelGates::register)?;
-        self.shared.table().node.incarnation = incarnation;
+        let mut table = self.shared.table();
+        table.node.flags |= u64::from(support_flag());
+        table.node.incarnation = incarnation;
         Ok(())
     }
 
@@ -187,6 +191,7 @@ fn run(shared: &Shared, links: &[Arc<SharedLink>], book: &Book) {
         if now_ns >= tick_ns {
             tick_ns = shared.table().expire(tick_ns, now_ns);
         }
+        let test_ns = shared.table().expire_tests(now_ns);
         let sockets: Vec<_> =
             links.iter().map(|link| (link.plane.id, link.binding().sockets.clone())).collect();
         for ((link, sockets), pace) in sockets.iter().zip(&mut pace) {
@@ -197,7 +202,7 @@ fn run(shared: &Shared, links: &[Arc<SharedLink>], book: &Book) {
         }
         wake_if_any(shared);
         now_ns = boot_ns();
-        let next_ns = pace.iter().map(Pace::next_ns).min().unwrap_or(u64::MAX).min(tick_ns);
+        let next_ns = pace.iter().map(Pace::next_ns).min().unwrap_or(u64::MAX).min(tick_ns).min(test_ns);
         let timeout = timespec(next_ns.saturating_sub(now_ns));
         let mut polled: Vec<PollFd<'_>> = sockets
             .iter()

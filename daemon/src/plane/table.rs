@@ -17,10 +17,12 @@ use ringbeat_common::limits::{
 };
 use ringbeat_common::maps::{Counters, Latch, Node, Tick, Trips, latch};
 use ringbeat_common::slot::{Local, Slot, Snapshot};
+use ringbeat_common::test_session::{self, cell_row};
 use ringbeat_common::view::View;
 use ringbeat_common::watch::{Survey, Watch, after_proof, state};
 
 use super::lease::{LeaseCells, LeaseMemory};
+use super::test_table::TestTable;
 use super::{FrameKeys, Identity, PlaneLink};
 
 /// Events kept for the main loop; more are dropped and found again by its look over the cells.
@@ -51,6 +53,8 @@ pub struct Table {
     pub events: VecDeque<Event>,
     /// The lease; that of the kernel's gates, where there are any.
     pub lease: Arc<LeaseMemory>,
+    /// Test sessions.
+    pub tests: Arc<TestTable>,
     keys: FrameKeys,
     links: Vec<PlaneLink>,
     slots: Vec<Slot>,
@@ -79,6 +83,7 @@ impl Table {
             tick: Tick::default(),
             events: VecDeque::new(),
             lease: Arc::new(LeaseMemory::Heap(super::lease::empty())),
+            tests: Arc::new(TestTable::on_heap()),
             keys: identity.keys,
             links: links.to_vec(),
             slots: vec![Slot::default(); SLOTS_MAX],
@@ -127,6 +132,9 @@ impl Table {
         if frame.computed_tag(key) != frame.tag() {
             return Err(Drop::Forged);
         }
+        if kind == Kind::TestProbe || kind == Kind::TestAnswer {
+            return Ok(self.take_test(kind, frame, now_ns));
+        }
         if kind != Kind::Probe && kind != Kind::Answer {
             return Ok(Outcome::Handshake);
         }
@@ -148,6 +156,9 @@ impl Table {
         if self.slots[index].accept(frame, &local)? {
             self.of_lease(frame, &serving, now_ns);
             self.seen(frame, index, now_ns);
+            if kind == Kind::Probe {
+                test_session::overheard(&&*self.tests, index, now_ns);
+            }
         } else {
             self.counters[index].unproven += 1;
         }
@@ -163,6 +174,34 @@ impl Table {
         compose(frame, Kind::Answer, &self.node, &self.latch, to, peer, granting, now_ns);
         frame.seal(self.keys.seals().key);
         Ok(Outcome::Answer(*frame))
+    }
+
+    fn take_test(&mut self, kind: Kind, frame: &mut Frame, now_ns: u64) -> Outcome {
+        let watched = self.watches[cell(frame.link(), frame.sender())].state;
+        let accepted = self.slots[cell(frame.link(), frame.sender())].incarnation;
+        // Only the kernel's state words name their incarnation.
+        if !test_session::is_current(frame, &self.node, watched | accepted << 32) {
+            return Outcome::Taken;
+        }
+        if kind == Kind::TestAnswer {
+            test_session::answered(&&*self.tests, frame, now_ns)
+                .into_iter()
+                .for_each(|event| self.tell(event));
+        } else if test_session::echo(&&*self.tests, frame, &self.node) {
+            frame.seal(self.keys.seals().key);
+            return Outcome::Answer(*frame);
+        }
+        Outcome::Taken
+    }
+
+    /// The timer's pass over the test cells; gives the time of the next one.
+    pub fn expire_tests(&mut self, now_ns: u64) -> u64 {
+        let Some((session, cells)) = test_session::running(&&*self.tests, now_ns) else { return u64::MAX };
+        let tests = Arc::clone(&self.tests);
+        let check = |index| {
+            test_session::expire(&tests.at(cell_row(index)), session, index, now_ns, |it| self.tell(it))
+        };
+        (0..cells).map(check).min().unwrap_or(u64::MAX)
     }
 
     fn granting(&self, serving: &Serving, target: u8, received_ns: u64, now_ns: u64) -> Granting {

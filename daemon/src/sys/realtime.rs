@@ -230,6 +230,11 @@ impl Courtesy {
         Self { priority, is_real: priority.is_some(), since_ns: 0, used_ns: 0 }
     }
 
+    /// Puts a short-lived thread into real-time scheduling, if that can be had. Unlike [`enter`], this keeps no thread id.
+    pub fn enter(priority: Option<i32>) -> Self {
+        Self::new(priority.filter(|it| !is_over_budget() && schedule(0, libc::SCHED_FIFO, *it).is_ok()))
+    }
+
     /// To be called in each round. Above half of a core it goes to normal scheduling, below a quarter it comes back.
     pub fn look(&mut self, now_ns: u64) {
         let Some(priority) = self.priority else { return };

@@ -374,7 +374,7 @@ impl Handshake {
                     self.accept(frame, now_ns);
                 }
             }
-            Kind::Probe | Kind::Answer => self.counters.stray += 1,
+            Kind::Probe | Kind::Answer | Kind::TestProbe | Kind::TestAnswer => self.counters.stray += 1,
         }
     }
 
@@ -395,7 +395,9 @@ impl Handshake {
                     self.outputs.push_back(Output::DuplicateSelf { incarnation: frame.incarnation() });
                 }
             }
-            Kind::Confirm | Kind::Probe | Kind::Answer => self.counters.stray += 1,
+            Kind::Confirm | Kind::Probe | Kind::Answer | Kind::TestProbe | Kind::TestAnswer => {
+                self.counters.stray += 1
+            }
         }
     }
 
