@@ -26,6 +26,7 @@ use crate::{
         prober::Prober,
         watch::wait_for_peers,
     },
+    lab::root,
     web,
 };
 
@@ -131,7 +132,7 @@ pub(crate) struct FaultReport {
 pub(crate) fn blips(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) -> Result<BlipReport> {
     let lab = Lab::up(desired_spec(spec))?;
     let report = run_blips(&lab, seed, runs);
-    lab.down()?;
+    end(lab, report.as_ref().is_ok_and(|report| report.wrong.is_empty()))?;
     Ok(BlipReport { machine: Some(machine.report()?), ..report? })
 }
 
@@ -139,8 +140,20 @@ pub(crate) fn blips(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) ->
 pub(crate) fn faults(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) -> Result<FaultReport> {
     let lab = Lab::up(desired_spec(spec))?;
     let report = run_faults(&lab, seed, runs);
-    lab.down()?;
+    end(lab, report.as_ref().is_ok_and(|report| report.wrong.is_empty()))?;
     Ok(FaultReport { machine: Some(machine.report()?), ..report? })
+}
+
+/// Ends the lab. The logs of a series that has failed are moved out of its folder first.
+fn end(lab: Lab, has_passed: bool) -> Result<()> {
+    if !has_passed {
+        let kept = root().join(format!("logs-{}-{}", lab.spec().name, std::process::id()));
+        match fs::rename(lab.dir().join("log"), &kept) {
+            Ok(()) => eprintln!("the nodes' logs are kept in {}", kept.display()),
+            Err(error) => eprintln!("cannot keep the nodes' logs in {}: {error}", kept.display()),
+        }
+    }
+    lab.down()
 }
 
 fn start(lab: &Lab, configuration: &str) -> Result<()> {
