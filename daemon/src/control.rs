@@ -10,11 +10,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::{
     ErrorReply, EventRecord, HandoverReport, KeysReport, LinkReport, PeerReport, QuorumReport, Request,
-    RequestLines, Response, Stats, Status, code, encode, parse_request,
+    RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status, code, encode, parse_request,
 };
 use rustix::event::{EventfdFlags, eventfd};
 use serde::Serialize;
@@ -23,6 +24,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, broadcast, oneshot};
 
 use crate::failover::{self, FailoverDoor};
+use crate::frontend::snapshot::{self, SnapshotPublisher, SnapshotReader};
 use crate::keys::{KeySource, Keys};
 use crate::plane::load::chain;
 use crate::ring::state::StateDoor;
@@ -50,6 +52,8 @@ pub enum Reply {
     Stats(Box<Stats>),
     /// To `events`; what comes after these arrives by the broadcast.
     Events(Vec<EventRecord>),
+    /// To `snapshot`: the main loop's part of it.
+    Sample(Box<NodeSample>),
     /// To `handover`.
     Handover(HandoverReport),
     /// To both about quorum.
@@ -74,9 +78,15 @@ pub struct Ask {
 pub struct Asks {
     queue: Receiver<Ask>,
     wake: Arc<OwnedFd>,
+    snapshots: SnapshotReader,
 }
 
 impl Asks {
+    /// The snapshots that the control socket publishes, for other monitoring interfaces.
+    pub fn snapshots(&self) -> SnapshotReader {
+        self.snapshots.clone()
+    }
+
     /// Readable when somebody asks.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.wake.as_fd()
@@ -101,6 +111,7 @@ struct Door {
     keys: KeySource,
     state: StateDoor,
     failover: FailoverDoor,
+    snapshots: SnapshotReader,
 }
 
 /// Opens the socket and starts the thread.
@@ -114,12 +125,17 @@ pub fn start(
     let (queue, asked) = sync_channel(QUEUE_MAX);
     let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
     let listener = listen(path)?;
-    let door = Door { queue, wake: Arc::clone(&wake), news, keys, state, failover };
+    let (snapshots, readers) = snapshot::channel();
+    let publisher = SnapshotPublisher::new(news.subscribe(), state.clone(), failover.clone());
+    let door =
+        Door { queue, wake: Arc::clone(&wake), news, keys, state, failover, snapshots: snapshots.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let sampled = door.clone();
+    runtime.spawn(async move { publisher.run(readers, || sample(&sampled)).await });
     std::thread::Builder::new()
         .name("ringbeat-ctl".to_owned())
         .spawn(move || runtime.block_on(serve(listener, door)))?;
-    Ok(Asks { queue: asked, wake })
+    Ok(Asks { queue: asked, wake, snapshots })
 }
 
 /// A socket for root alone, at a path whose lock this daemon holds.
@@ -200,6 +216,11 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
                 Ok(request @ Request::Events { follow: true, .. }) => {
                     return follow(stream, door, request).await;
                 }
+                Ok(Request::Snapshot { follow: true }) => return follow_snapshots(stream, door).await,
+                Ok(Request::Snapshot { follow: false }) => match door.snapshots.current().await {
+                    Ok(published) => write_line(stream, published.line()).await?,
+                    Err(error) => write(stream, &Response::<()>::Error(error)).await?,
+                },
                 Ok(Request::State { at }) => {
                     let report = state::report(&door.state.now(), at.as_deref());
                     write(stream, &Response::from(report)).await?;
@@ -276,6 +297,7 @@ async fn answer(stream: &mut UnixStream, reply: Reply) -> io::Result<()> {
         Reply::Peers(value) => write(stream, &Response::Ok(value)).await,
         Reply::Stats(value) => write(stream, &Response::Ok(value)).await,
         Reply::Events(value) => write(stream, &Response::Ok(value)).await,
+        Reply::Sample(_) => Err(io::Error::other("a sample is only for the snapshot publisher")),
         Reply::Handover(value) => write(stream, &Response::Ok(value)).await,
         Reply::Quorum(value) => write(stream, &Response::Ok(value)).await,
         Reply::Keys(value) => write(stream, &Response::Ok(value)).await,
@@ -313,8 +335,46 @@ async fn follow(stream: &mut UnixStream, door: &Door, request: Request) -> io::R
     }
 }
 
+async fn sample(door: &Door) -> Result<NodeSample, ErrorReply> {
+    match ask(door, Request::Snapshot { follow: false }).await {
+        Reply::Sample(sample) => Ok(*sample),
+        Reply::Error(error) => Err(error),
+        _ => Err(ErrorReply::new(code::INTERNAL, "the main loop answered another request")),
+    }
+}
+
+/// Sends a snapshot now and after each change. A slow reader skips snapshots.
+async fn follow_snapshots(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
+    let mut answer = door.snapshots.current().await;
+    let (mut sent, mut ignored) = (None::<(u64, Instant)>, [0; 64]);
+    loop {
+        let published = match answer {
+            Ok(published) => published,
+            Err(error) => return write(stream, &Response::<()>::Error(error)).await,
+        };
+        // Snapshots are a little over a second apart, so this sends every second one.
+        if sent.is_none_or(|(revision, at)| {
+            revision != published.revision || at.elapsed() > SNAPSHOT_KEEPALIVE * 3 / 4
+        }) {
+            write_line(stream, published.line()).await?;
+            sent = Some((published.revision, Instant::now()));
+        }
+        let mut next = std::pin::pin!(door.snapshots.next(&published));
+        answer = loop {
+            tokio::select! {
+                answer = &mut next => break answer,
+                length = stream.read(&mut ignored) => if length? == 0 { return Ok(()) },
+            }
+        };
+    }
+}
+
 async fn write<T: Serialize>(stream: &mut UnixStream, response: &Response<T>) -> io::Result<()> {
-    match tokio::time::timeout(PATIENCE, stream.write_all(&encode(response))).await {
+    write_line(stream, &encode(response)).await
+}
+
+async fn write_line(stream: &mut UnixStream, line: &[u8]) -> io::Result<()> {
+    match tokio::time::timeout(PATIENCE, stream.write_all(line)).await {
         Ok(written) => written,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }

@@ -13,6 +13,7 @@ pub mod control;
 pub mod electorate;
 pub mod exit;
 pub mod failover;
+pub mod frontend;
 pub mod incarnation;
 pub mod journal;
 pub mod keys;

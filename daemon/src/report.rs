@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_common::drops::Drop;
 use ringbeat_common::limits::STALL_TOLD_US;
 use ringbeat_common::slot::Slot;
@@ -9,8 +10,8 @@ use ringbeat_common::view::View;
 use ringbeat_config::{Datapath, Node, Totem};
 use ringbeat_control::{
     AddressReport, Bpf, DaemonState, EdgeReport, EdgeState, ErrorReply, GateStats, HandoverReport,
-    LeaseReport, LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, QuorumChange, Request,
-    RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
+    LeaseReport, LinkReport, LinkState, LinkStats, Mode, PeerLink, PeerReport, PeerTimings, QuorumChange,
+    Request, RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
 };
 use ringbeat_core::detector;
 use ringbeat_core::membership::{NOBODY, choice::bits};
@@ -22,7 +23,7 @@ use crate::control::Reply;
 use crate::keys::Keys;
 use crate::plane;
 use crate::plane::features::Feature;
-use crate::plane::reading::{SILENCES_MS, quantiles};
+use crate::plane::reading::{SILENCES_MS, buckets, quantiles};
 use crate::protocol::versions;
 use crate::runtime::{GateState, Runtime};
 use crate::scheduling::STARTING;
@@ -40,6 +41,7 @@ pub fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Re
         Request::Peers => Reply::Peers(peers(runtime)),
         Request::Stats => Reply::Stats(Box::new(stats(runtime))),
         Request::Events { since, limit, .. } => Reply::Events(runtime.started.journal.kept(since, limit)),
+        Request::Snapshot { .. } => Reply::Sample(Box::new(sample(runtime))),
         Request::Handover { ms } => handover(runtime, ms),
         Request::Quorum => Reply::Quorum(Box::new(runtime.quorum_report())),
         Request::QuorumDevice { epoch, votes } => {
@@ -67,6 +69,31 @@ pub fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Re
             let taken = keys.map_or(Ok(()), |keys| runtime.take_keys(keys, without));
             taken.map_or_else(Reply::Error, |()| Reply::Keys(Box::new(runtime.keys_report())))
         }
+    }
+}
+
+/// The main loop's part of a snapshot.
+fn sample(runtime: &Runtime) -> NodeSample {
+    let mut timings = Vec::new();
+    for link in &runtime.started.links {
+        for slot in runtime.peer_slots() {
+            let trips = runtime.started.plane.cell(link.id, slot).trips;
+            timings.push(PeerTimings {
+                link: link.id,
+                peer: name(runtime, slot),
+                round_trip: buckets(&trips.round_trip),
+                jitter: buckets(&trips.jitter),
+                silence: buckets(&trips.silence),
+            });
+        }
+    }
+    NodeSample {
+        status: status(runtime),
+        quorum: runtime.quorum_report(),
+        peers: peers(runtime),
+        links: links(runtime),
+        stats: stats(runtime),
+        timings,
     }
 }
 

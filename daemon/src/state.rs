@@ -37,21 +37,31 @@ pub fn report(now: &StateNow, at: Option<&str>) -> Result<StateReport, ErrorRepl
         Some(at) => Some(find(now, at)?),
         None => now.committed.clone(),
     };
+    // What agents and the cluster have written down is for them.
+    let value = entry.as_deref().map(|entry| Notes::split(&entry.change.text()).0.to_owned());
+    Ok(StateReport { value, ..describe(now, entry.as_deref()) })
+}
+
+/// The report of the last committed version, without its text.
+pub(crate) fn summary(now: &StateNow) -> StateReport {
+    describe(now, now.committed.as_deref())
+}
+
+fn describe(now: &StateNow, entry: Option<&Entry>) -> StateReport {
     let (standing, hint) = standing(now.standing);
     // What is on too few disks may yet be lost. After a start nobody knows which that is, until there is a majority.
     let is_told =
         |entry: &&Arc<Entry>| now.committed.as_ref().is_none_or(|last| entry.version <= last.version);
-    Ok(StateReport {
+    StateReport {
         standing: standing.to_owned(),
         hint: hint.map(str::to_owned),
-        version: entry.as_ref().map(|entry| version(text_version(&now.history, entry.version))),
+        version: entry.map(|entry| version(text_version(&now.history, entry.version))),
         written: now.committed.as_ref().map(|entry| version(entry.version)),
-        // What agents and the cluster have written down is for them.
-        value: entry.as_deref().map(|entry| Notes::split(&entry.change.text()).0.to_owned()),
+        value: None,
         changes: texts(&now.history).filter(is_told).map(|entry| change(entry)).collect(),
         durable_ns: now.durable_ns,
         trouble: now.trouble.clone(),
-    })
+    }
 }
 
 /// Changes of the text: what the cluster writes down beside it is none.

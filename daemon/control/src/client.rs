@@ -10,9 +10,9 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use thiserror::Error;
 
 use crate::{
-    Committed, ErrorReply, EventRecord, FailoverReport, HandoverReport, InspectionReport, KeyStep,
-    KeysReport, LinkReport, PeerReport, QuorumReport, RESPONSE_BYTES_MAX, Request, Response, StateReport,
-    Stats, Status, code,
+    ClusterSnapshot, Committed, ErrorReply, EventRecord, FailoverReport, HandoverReport, InspectionReport,
+    KeyStep, KeysReport, LinkReport, PeerReport, QuorumReport, RESPONSE_BYTES_MAX, Request, Response,
+    StateReport, Stats, Status, code,
 };
 
 /// How long a client waits for the daemon to accept, to read, and to answer, each by itself.
@@ -76,6 +76,27 @@ impl Client {
         self.send(Request::Events { follow: true, since, limit })?;
         self.stream.get_ref().set_read_timeout(None).map_err(ClientError::of_transfer)?;
         Ok(Follow { client: self, over: false })
+    }
+
+    /// The whole cluster at one moment.
+    pub fn snapshot(&mut self) -> Result<ClusterSnapshot, ClientError> {
+        self.ask(Request::Snapshot { follow: false }).map_err(|error| error.or_too_old("snapshot"))
+    }
+
+    /// A snapshot now and after each change. The last item is always an error.
+    pub fn follow_snapshots(mut self) -> impl Iterator<Item = Result<ClusterSnapshot, ClientError>> {
+        let first =
+            self.ask(Request::Snapshot { follow: true }).map_err(|error| error.or_too_old("snapshot"));
+        let (mut first, mut has_failed) = (Some(first), false);
+        std::iter::from_fn(move || {
+            if has_failed {
+                return None;
+            }
+            let next =
+                first.take().unwrap_or_else(|| parse_response(&self.receive()?.ok_or(ClientError::Closed)?));
+            has_failed = next.is_err();
+            Some(next)
+        })
     }
 
     /// Announces that the daemon is about to be restarted, and will be away for so long at most.
@@ -353,6 +374,19 @@ impl ClientError {
                 Some("are the command and the daemon of one version? compare `ringbeat --version`")
             }
             Self::Unconnected { .. } | Self::Refused(_) => None,
+        }
+    }
+
+    /// Explains the refusal of a request that an older daemon does not know.
+    fn or_too_old(self, request: &str) -> Self {
+        match self {
+            Self::Refused(reply) if reply.code == code::BAD_REQUEST => Self::Refused(ErrorReply::new(
+                code::BAD_REQUEST,
+                format!(
+                    "it is an older release without the `{request}` request; upgrade and restart ringbeatd"
+                ),
+            )),
+            other => other,
         }
     }
 

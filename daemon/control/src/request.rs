@@ -25,6 +25,11 @@ pub enum Request {
         /// Only the newest so many of those that are kept; with `follow` this bounds what comes first.
         limit: Option<u32>,
     },
+    /// Answered by a [`ClusterSnapshot`](crate::ClusterSnapshot).
+    Snapshot {
+        /// Send another one after each change, and about every [`SNAPSHOT_KEEPALIVE`](crate::SNAPSHOT_KEEPALIVE).
+        follow: bool,
+    },
     /// Announces a planned restart of the daemon; answered by a [`HandoverReport`](crate::HandoverReport).
     Handover {
         /// For how long the daemon will be away at most. More than the daemon's `daemon_stall_ms` is refused.
@@ -132,6 +137,10 @@ enum Wire {
         #[serde(default)]
         limit: Option<u32>,
     },
+    Snapshot {
+        #[serde(default)]
+        follow: bool,
+    },
     Handover {
         ms: u32,
     },
@@ -203,6 +212,7 @@ impl From<Wire> for Request {
             Wire::Peers {} => Self::Peers,
             Wire::Stats {} => Self::Stats,
             Wire::Events { follow, since, limit } => Self::Events { follow, since, limit },
+            Wire::Snapshot { follow } => Self::Snapshot { follow },
             Wire::Handover { ms } => Self::Handover { ms },
             Wire::Quorum {} => Self::Quorum,
             Wire::QuorumDevice { epoch, votes } => Self::QuorumDevice { epoch, votes },

@@ -1,44 +1,10 @@
 //! The failures that still count, with their details, for `resources`, `resource show` and `explain`.
 
-use ringbeat_control::{FailedAction, FailoverReport};
+pub(crate) use ringbeat_admin::overview::current_failures as current;
+use ringbeat_control::FailedAction;
 use ringbeat_core::policy::desired::Moment;
-use ringbeat_core::policy::status::{Instance, Status};
 
-use crate::desired::outlook::named;
 use crate::table::one_line;
-
-/// The last failure of each resource on each node where it has not been cleaned up, or is being restarted.
-pub(crate) fn current(report: &FailoverReport, status: &Status) -> Vec<FailedAction> {
-    let of_instance = |instance: &Instance| {
-        let has_failed = instance.fail_count > 0 || instance.failed.is_some();
-        let details = report.failed_actions.iter().find(|failure| {
-            failure.node == instance.node && failure.resource == named(&instance.resource, instance.copy)
-        });
-        match details {
-            Some(details) if has_failed || details.is_restarting && instance.role.is_active() => {
-                Some(FailedAction {
-                    is_restarting: details.is_restarting && instance.role.is_active(),
-                    ..details.clone()
-                })
-            }
-            _ => has_failed.then(|| without_details(instance)),
-        }
-    };
-    status.instances.iter().filter_map(of_instance).collect()
-}
-
-/// Details are not persisted, so a restart of the daemons leaves only what the cluster has stored.
-fn without_details(instance: &Instance) -> FailedAction {
-    let stored = if instance.start_failed { "start" } else { "an operation" };
-    FailedAction {
-        resource: named(&instance.resource, instance.copy),
-        node: instance.node.clone(),
-        operation: instance.failed.map_or(stored, |failed| failed.action.word()).to_owned(),
-        time_ms: instance.last_failure.map_or(0, |moment| moment.0 * 1000),
-        reason: format!("see `journalctl -u ringbeatd` on {}", instance.node),
-        ..FailedAction::default()
-    }
-}
 
 /// A line for the failure, and one for each line of output that the reason does not repeat.
 pub(crate) fn lines(failure: &FailedAction) -> Vec<String> {
@@ -62,6 +28,9 @@ pub(crate) fn section(failures: &[FailedAction]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_control::FailoverReport;
+    use ringbeat_core::policy::status::{Instance, Status};
+
     use super::*;
 
     #[test]

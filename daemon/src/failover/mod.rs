@@ -59,6 +59,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use tokio::sync::oneshot;
 
 pub(crate) use self::orders::name_of;
+pub use self::report::FailoverSample;
 pub(crate) use self::starts::Starts;
 use self::worker::Worker;
 use crate::network::InterfaceTable;
@@ -132,6 +133,8 @@ pub enum News {
         /// Where the answer goes.
         reply: oneshot::Sender<Result<FailoverReport, ErrorReply>>,
     },
+    /// The snapshot publisher asks for a copy of the current state.
+    Sample(oneshot::Sender<FailoverSample>),
     /// Somebody wants to know whether all nodes could carry out a state.
     Inspect {
         /// What of it, as text.
@@ -233,6 +236,13 @@ impl FailoverDoor {
         self.tell(News::Asked { request, reply });
         let gone = |_| Err(ErrorReply::new(code::INTERNAL, "the daemon is stopping"));
         answered.await.unwrap_or_else(gone)
+    }
+
+    /// A copy of the current state; none if the daemon is stopping.
+    pub async fn sample(&self) -> Option<FailoverSample> {
+        let (reply, answered) = oneshot::channel();
+        self.tell(News::Sample(reply));
+        answered.await.ok()
     }
 
     /// Asks all nodes whether they could carry out a state, and waits for those that answer.

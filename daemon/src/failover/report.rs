@@ -1,8 +1,11 @@
 //! What the thread tells whoever asks, and what people order of it.
 
+use std::sync::Arc;
+
+use ringbeat_admin::overview::is_idle;
 use ringbeat_control::{ActReport, ErrorReply, FailoverReport, FencingReport, Request, code};
 use ringbeat_core::failover::{Input, Key, Version};
-use ringbeat_core::policy::desired::{Fencing, Memory};
+use ringbeat_core::policy::desired::{Desired, Fencing, Memory};
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::policy::status::{NodeState, NodeStatus};
 use ringbeat_core::policy::{self, Status};
@@ -20,6 +23,19 @@ use crate::sys::clock::boot_ns;
 const ATTRIBUTE_BYTES_MAX: usize = 128;
 /// Whoever has failures forgotten waits no longer for the disks, in ns: clients of the control socket do not either.
 const CLEANUP_PATIENCE_NS: u64 = 4_000_000_000;
+
+/// The thread's state, copied without planning or encoding.
+#[derive(Debug)]
+pub struct FailoverSample {
+    /// The report without `status` and `reloadable`. It says `working` even when idle.
+    pub report: FailoverReport,
+    /// Why fencing has failed.
+    pub fencing_error: Option<String>,
+    /// The cluster configuration in force.
+    pub desired: Option<Arc<Desired>>,
+    /// The state of nodes and resources, once all members have reported.
+    pub status: Option<Status>,
+}
 
 /// Somebody has had failures forgotten, and is answered once that is on the disks of a majority.
 pub(super) struct Cleaning {
@@ -164,16 +180,7 @@ impl Worker {
     /// Nothing is under way, and nothing would be planned: asked of the planner itself, for the plan that is carried out is known
     /// to the coordinator alone, and may be of the desired state before.
     fn is_idle(&self, status: &Status) -> bool {
-        let wanted = self.desired.as_ref();
-        // What a lost node was doing does not end.
-        let is_there =
-            |name: &str| status.nodes.iter().any(|node| node.name == name && node.state == NodeState::Online);
-        let mut busy = status.instances.iter().filter(|instance| instance.in_flight.is_some());
-        !busy.any(|instance| is_there(&instance.node))
-            && wanted.is_some_and(|desired| {
-                let plan = policy::plan(desired, status);
-                plan.is_idle() && plan.waits.is_empty()
-            })
+        self.desired.as_ref().is_some_and(|desired| is_idle(status, || policy::plan(desired, status)))
     }
 
     /// What is true where nobody has said yet what is wanted: nothing runs.
@@ -195,6 +202,22 @@ impl Worker {
     }
 
     fn report(&self) -> Result<FailoverReport, ErrorReply> {
+        let FailoverSample { mut report, fencing_error, status, .. } = self.sample();
+        if report.standing == "working" {
+            if status.as_ref().is_some_and(|status| self.is_idle(status)) {
+                "idle".clone_into(&mut report.standing);
+            } else {
+                report.trouble = report.trouble.or(fencing_error);
+            }
+        }
+        let unwritten = |error: toml::ser::Error| {
+            ErrorReply::new(code::INTERNAL, format!("no text for the status: {error}"))
+        };
+        let status = status.map(|status| toml::to_string(&status)).transpose().map_err(unwritten)?;
+        Ok(FailoverReport { status, reloadable: self.machine.reloadable(), ..report })
+    }
+
+    pub(super) fn sample(&self) -> FailoverSample {
         let now_ns = boot_ns();
         let excuse = (self.is_witness && self.version.is_some()).then(|| EXCUSE.to_owned());
         let status = match self.version {
@@ -210,37 +233,28 @@ impl Worker {
             "empty"
         } else if status.is_none() {
             "reporting"
-        } else if status.as_ref().is_some_and(|status| self.is_idle(status)) {
-            "idle"
         } else {
             "working"
-        };
-        let unwritten = |error: toml::ser::Error| {
-            ErrorReply::new(code::INTERNAL, format!("no text for the status: {error}"))
         };
         let acts = self.acts.values().filter(|running| !is_watch(running)).map(|running| {
             let (task, resource) = Self::shown(running);
             ActReport { task, resource, for_ms: now_ns.saturating_sub(running.since_ns) / 1_000_000 }
         });
-        Ok(FailoverReport {
+        let report = FailoverReport {
             standing: standing.to_owned(),
             coordinator: self.machine.coordinator().map(|slot| self.node(slot)),
             version: self.version.map(|Version { view, index }| {
                 version(text_version(&self.state.now().history, Place { view, index }))
             }),
-            status: status.map(|status| toml::to_string(&status)).transpose().map_err(unwritten)?,
             acts: acts.collect(),
-            trouble: self
-                .trouble
-                .clone()
-                .or(excuse)
-                .or_else(|| self.unfenced().filter(|_| standing == "working")),
+            trouble: self.trouble.clone().or(excuse),
             fencings: self.machine.fencings().into_iter().map(told).chain(self.pending()).collect(),
             turned_on: self.fences.turned_on().collect(),
             failed_actions: self.health.failed_actions(),
             fence_devices: self.health.fence_devices(),
-            reloadable: self.machine.reloadable(),
-        })
+            ..FailoverReport::default()
+        };
+        FailoverSample { report, fencing_error: self.unfenced(), desired: self.desired.clone(), status }
     }
 }
 

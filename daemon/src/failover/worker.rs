@@ -314,7 +314,11 @@ impl Worker {
         // All that the status is made of comes by these.
         let is_old = matches!(
             news,
-            News::MayBegin { .. } | News::Asked { .. } | News::Watchdog { .. } | News::Ahead(_)
+            News::MayBegin { .. }
+                | News::Asked { .. }
+                | News::Sample(_)
+                | News::Watchdog { .. }
+                | News::Ahead(_)
         );
         if !is_old {
             self.outdated_ns.get_or_insert_with(boot_ns);
@@ -384,6 +388,7 @@ impl Worker {
                 // Whoever asked may be gone.
                 let _ = reply.send(answer);
             }
+            News::Sample(reply) => drop(reply.send(self.sample())),
             News::End => {}
         }
     }

@@ -3,10 +3,10 @@
 use ringbeat_common::histogram::{self, Histogram};
 use ringbeat_common::maps::{Counters, Trips};
 use ringbeat_common::watch::Watch;
-use ringbeat_control::Quantiles;
+use ringbeat_control::{Quantiles, TimeBuckets};
 
 /// One peer on one link: what the timer sees, what was counted, how long it took.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct CellReading {
     /// What the timer sees.
     pub watch: Watch,
@@ -18,6 +18,8 @@ pub struct CellReading {
     pub jitter: Quantiles,
     /// Silences that were longer than this many ms, for each of [`SILENCES_MS`].
     pub silences: [u64; SILENCES_MS.len()],
+    /// The histograms behind these figures.
+    pub trips: Trips,
 }
 
 /// The lengths of silence that are counted for the commands; counted from the histogram's bucket on
@@ -33,6 +35,7 @@ impl CellReading {
             round_trip: quantiles(&trips.round_trip),
             jitter: quantiles(&trips.jitter),
             silences: SILENCES_MS.map(|ms| longer(&trips.silence, ms * 1_000_000)),
+            trips: *trips,
         }
     }
 }
@@ -46,6 +49,13 @@ pub fn quantiles(histogram: &Histogram) -> Quantiles {
         max: us(histogram.max_ns),
         count: histogram.total(),
     }
+}
+
+/// The buckets that are not empty.
+pub fn buckets(histogram: &Histogram) -> TimeBuckets {
+    let all =
+        histogram.counts.iter().enumerate().map(|(bucket, count)| (histogram::upper_ns(bucket), *count));
+    TimeBuckets(all.filter(|(_, count)| *count != 0).collect())
 }
 
 /// Samples in buckets that begin at this length, or at most one bucket's width below it.

@@ -6,6 +6,7 @@ mod keys;
 mod link;
 mod peers;
 mod quorum;
+mod snapshot;
 mod state;
 mod stats;
 mod status;
@@ -19,6 +20,11 @@ pub use keys::{KeyStep, KeysReport, NodeKeys};
 pub use link::{EdgeReport, EdgeState, LinkReport, LinkState, Mode, Quantiles};
 pub use peers::{PeerLink, PeerReport};
 pub use quorum::{QuorumChange, QuorumNode, QuorumReport};
+pub use snapshot::{
+    ClusterSnapshot, ConfigurationSnapshot, DetectionTimes, EventTotals, FailoverSnapshot, HealthLevel,
+    InstanceSnapshot, InstanceState, LocationSnapshot, MemberState, NodeSnapshot, PeerTimings, Problem,
+    ResourceSnapshot, SNAPSHOT_KEEPALIVE, TimeBuckets,
+};
 pub use state::{ChangeReport, Committed, StateReport};
 pub use stats::{GateStats, LinkStats, Stats};
 pub use status::{
@@ -71,6 +77,9 @@ mod tests {
         }
         check(DaemonState::ALL);
         check(Mode::ALL);
+        check(HealthLevel::ALL);
+        check(MemberState::ALL);
+        check(InstanceState::ALL);
         check(LinkState::ALL);
         check(EdgeState::ALL);
         assert_eq!(format!("{:>5}|", LinkState::Up), "   up|");

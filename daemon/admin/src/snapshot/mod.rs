@@ -1,0 +1,277 @@
+//! Builds a [`ClusterSnapshot`] from the values that the daemon's threads hand out.
+
+mod event_counter;
+mod problems;
+
+use std::collections::BTreeMap;
+
+use ringbeat_control::{
+    ClusterSnapshot, ConfigurationSnapshot, FailoverReport, FailoverSnapshot, HealthLevel, InstanceSnapshot,
+    InstanceState, LinkReport, LocationSnapshot, MemberState, NodeSnapshot, PeerReport, PeerTimings,
+    QuorumNode, QuorumReport, ResourceSnapshot, StateReport, Stats,
+};
+use ringbeat_core::policy::desired::{Desired, Kind, Location};
+use ringbeat_core::policy::plan;
+use ringbeat_core::policy::status::{NodeState, Status};
+
+pub use self::event_counter::EventCounter;
+use crate::overview::{self, Overview, Row, Stale};
+use crate::resource_index::ResourceIndex;
+
+/// The main loop's values, all from one iteration.
+#[derive(Clone, Debug)]
+pub struct NodeSample {
+    /// The answer to `status`.
+    pub status: ringbeat_control::Status,
+    /// The answer to `quorum`.
+    pub quorum: QuorumReport,
+    /// The answer to `peers`.
+    pub peers: Vec<PeerReport>,
+    /// The answer to `link`.
+    pub links: Vec<LinkReport>,
+    /// The answer to `stats`.
+    pub stats: Stats,
+    /// The heartbeat histograms.
+    pub timings: Vec<PeerTimings>,
+}
+
+/// Everything that a snapshot is built from.
+#[derive(Clone, Debug)]
+pub struct SnapshotInputs<'a> {
+    /// The wall clock, in ms since 1970.
+    pub time_ms: u64,
+    /// The main loop's values.
+    pub node: NodeSample,
+    /// The store's state. Its `value` is not read.
+    pub store: StateReport,
+    /// The failover thread's report. It says `working` even when it is idle, because telling them apart needs a plan.
+    pub report: FailoverReport,
+    /// Why fencing has failed. This is an error only while a resource waits for it.
+    pub fencing_error: Option<String>,
+    /// The newest cluster configuration on this node; none on a witness.
+    pub desired: Option<&'a Desired>,
+    /// The state of nodes and resources, once all members have reported.
+    pub status: Option<Status>,
+    /// What this daemon's events add up to.
+    pub events: EventCounter,
+}
+
+/// Builds the snapshot. This runs the planner once, so keep it off the real-time threads.
+pub fn build(inputs: SnapshotInputs<'_>) -> ClusterSnapshot {
+    let SnapshotInputs { time_ms, node, store, mut report, fencing_error, desired, status, events } = inputs;
+    let NodeSample { status: daemon, quorum, peers, links, stats, timings } = node;
+    let stale = Stale::of(quorum.quorate, &store);
+    let configuration = configuration(store, desired);
+    let empty = Desired::default();
+    let desired = desired.unwrap_or(&empty);
+    // A blank status says nothing about absent nodes, and without a ring the status is that of an earlier view.
+    let status = status.filter(|_| report.version.is_some() && report.standing != "apart");
+    let plan = status.as_ref().map(|status| plan(desired, status));
+    if let (Some(status), Some(plan), "working") = (&status, &plan, report.standing.as_str()) {
+        if overview::is_idle(status, || plan) {
+            "idle".clone_into(&mut report.standing);
+        } else {
+            report.trouble = report.trouble.or(fencing_error);
+        }
+    }
+    let (fencings, is_empty) = (std::mem::take(&mut report.fencings), report.standing == "empty");
+    let is_witness = quorum.nodes.iter().any(|node| node.id == daemon.node_id && node.witness);
+    let rows =
+        status.as_ref().zip(plan.as_ref()).map(|(status, plan)| overview::rows_of(desired, status, plan));
+    let overview = Overview::with_rows(desired, report, status.as_ref().zip(rows), stale.as_ref());
+    let failover = FailoverSnapshot {
+        state: overview.standing,
+        coordinator: overview.coordinator,
+        known: !is_witness && (overview.is_known || is_empty && stale.is_none()),
+        stale: overview.stale,
+        error: overview.trouble.filter(|_| !is_witness),
+        resources: resources(desired, overview.resources, &events),
+        resources_omitted: 0,
+        actions: overview.acts,
+        failed_actions: overview.failed_actions,
+        fencings,
+        fence_devices: overview.fence_devices,
+    };
+    let nodes = quorum.nodes.iter().map(|node| {
+        let peer = peers.iter().find(|peer| peer.id == node.id).map_or("", |peer| &peer.state);
+        let mut node = member(node, peer, desired, status.as_ref());
+        let joined_ms = events.joined_ms(&node.name);
+        let mut fencings = failover.fencings.iter().filter(|it| it.node == node.name && it.outcome == "done");
+        if node.state == MemberState::Offline && peer != "left" && fencings.any(|it| it.time_ms >= joined_ms)
+        {
+            node.state = MemberState::Fenced;
+        }
+        node
+    });
+    let mut snapshot = ClusterSnapshot {
+        time_ms,
+        health: HealthLevel::Ok,
+        problems: Vec::new(),
+        status: daemon,
+        nodes: nodes.collect(),
+        quorum,
+        peers,
+        links,
+        configuration,
+        failover,
+        stats,
+        timings,
+        events: events.totals.clone(),
+    };
+    snapshot.problems = problems::find(&snapshot);
+    snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);
+    snapshot
+}
+
+/// Whether two snapshots differ in more than times, measurements and counters.
+pub fn has_changed(old: &ClusterSnapshot, new: &ClusterSnapshot) -> bool {
+    let (one, other) = (&old.failover, &new.failover);
+    let actions = |it: &FailoverSnapshot| -> Vec<_> {
+        it.actions.iter().map(|action| (action.task.clone(), action.resource.clone())).collect()
+    };
+    let links = |it: &ClusterSnapshot| -> Vec<_> {
+        let peers = |link: &LinkReport| link.peers.iter().map(|peer| peer.state).collect::<Vec<_>>();
+        it.links.iter().map(|link| (link.state, link.mode, peers(link))).collect()
+    };
+    (&old.problems, &old.quorum, &old.nodes) != (&new.problems, &new.quorum, &new.nodes)
+        || (&old.configuration, &old.status.addresses) != (&new.configuration, &new.status.addresses)
+        || (&one.state, &one.coordinator, &one.resources)
+            != (&other.state, &other.coordinator, &other.resources)
+        || (&one.failed_actions, &one.fencings) != (&other.failed_actions, &other.fencings)
+        || one.fence_devices != other.fence_devices
+        || actions(one) != actions(other)
+        || links(old) != links(new)
+}
+
+/// Halves the lists that grow with the configuration, for a snapshot that exceeds the size limit of an answer. Healthy
+/// resources go first. Returns false if there was nothing left to drop.
+pub fn shrink(snapshot: &mut ClusterSnapshot) -> bool {
+    let (failover, locations) = (&mut snapshot.failover, &mut snapshot.configuration.locations);
+    let before = failover.resources.len();
+    let had_any =
+        before + failover.failed_actions.len() + failover.fence_devices.len() + locations.len() != 0;
+    let keep = before / 2;
+    let unhealthy = failover.resources.iter().filter(|resource| !resource.is_ok()).count();
+    let mut room = keep.saturating_sub(unhealthy);
+    failover.resources.retain(|it| !it.is_ok() || room.checked_sub(1).map(|left| room = left).is_some());
+    failover.resources.truncate(keep);
+    failover.resources_omitted += (before - keep) as u32;
+    failover.failed_actions.truncate(failover.failed_actions.len() / 2);
+    failover.fence_devices.sort_by_key(|test| test.error.is_none());
+    failover.fence_devices.truncate(failover.fence_devices.len() / 2);
+    locations.truncate(locations.len() / 2);
+    had_any
+}
+
+fn configuration(store: StateReport, desired: Option<&Desired>) -> ConfigurationSnapshot {
+    let location = |location: &Location| {
+        Some(LocationSnapshot {
+            name: location.name.clone(),
+            resource: location.resource.clone(),
+            node: location.node.clone()?,
+            role: location.role.map(|role| role.word().to_owned()),
+            score: location.score?.value(),
+        })
+    };
+    let last = store.changes.last();
+    ConfigurationSnapshot {
+        version: store.version.or_else(|| last.map(|change| change.version.clone())),
+        changed_ms: last.map(|change| change.time_ms),
+        changed_by: last.map(|change| change.author.clone()),
+        store: store.standing,
+        store_hint: store.hint,
+        store_error: store.trouble,
+        stonith_enabled: desired.map(|desired| desired.cluster.stonith_enabled),
+        maintenance_mode: desired.map(|desired| desired.cluster.maintenance_mode),
+        fence_devices: desired.iter().flat_map(|it| &it.fence_devices).map(|it| it.name.clone()).collect(),
+        locations: desired.iter().flat_map(|it| &it.locations).filter_map(location).collect(),
+    }
+}
+
+/// `peer` is the failure detector's state of the node.
+fn member(node: &QuorumNode, peer: &str, desired: &Desired, status: Option<&Status>) -> NodeSnapshot {
+    let known = status.and_then(|status| status.nodes.iter().find(|known| known.name == node.name));
+    let wanted = desired.nodes.iter().find(|wanted| wanted.name == node.name);
+    // The view decides membership, because the status follows it with a delay.
+    let state = match (node.member, known.map(|known| known.state)) {
+        (true, None | Some(NodeState::Online)) => MemberState::Online,
+        (true, Some(_)) if node.witness => MemberState::Online,
+        (true, Some(_)) => MemberState::Pending,
+        (false, Some(NodeState::Unclean | NodeState::Online | NodeState::Pending)) => MemberState::Lost,
+        (false, Some(NodeState::Unseen)) => MemberState::Unseen,
+        (false, None) if peer == "unknown" => MemberState::Unseen,
+        (false, None | Some(NodeState::Offline)) => MemberState::Offline,
+    };
+    NodeSnapshot {
+        id: node.id,
+        name: node.name.clone(),
+        state,
+        witness: node.witness,
+        standby: wanted.is_some_and(|wanted| wanted.standby),
+        standby_on_fail: known.is_some_and(|known| known.standby),
+        maintenance: wanted.is_some_and(|wanted| wanted.maintenance) || desired.cluster.maintenance_mode,
+        flapping: known.is_some_and(|known| known.flapping),
+        outdated: known.is_some_and(|known| known.outdated),
+        leaving: node.member && known.is_some_and(|known| known.leaving),
+        resources: status.map_or(0, |status| overview::count_on(status, &node.name) as u32),
+    }
+}
+
+/// The members of a group stay together, in the group's order.
+fn resources(desired: &Desired, rows: Vec<Row>, events: &EventCounter) -> Vec<ResourceSnapshot> {
+    let index = ResourceIndex::new(desired);
+    let mut instances: BTreeMap<String, Vec<InstanceSnapshot>> =
+        desired.resources.iter().map(|resource| (resource.name.clone(), Vec::new())).collect();
+    for row in rows {
+        instances.entry(row.own()).or_default().push(InstanceSnapshot {
+            number: row.resource.split_once(':').and_then(|(_, number)| number.parse().ok()),
+            node: row.node,
+            state: InstanceState::EVERY
+                .into_iter()
+                .find(|state| state.name() == row.state)
+                .unwrap_or_default(),
+            ok: row.is_well,
+            fail_count: row.failures,
+            next: row.next,
+            reason: row.why,
+        });
+    }
+    let mut resources: Vec<ResourceSnapshot> = instances
+        .into_iter()
+        .filter(|(_, instances)| !instances.is_empty())
+        .map(|(name, instances)| ResourceSnapshot {
+            agent: agent(&index, &name),
+            group: index.group(&name).map(|group| group.name.clone()),
+            clone: index.clone_of(&name).map(|clone| clone.name.clone()),
+            promotable: index.clone_of(&name).is_some_and(|clone| clone.promotable),
+            disabled: index.is_stopped(&name),
+            unmanaged: index.is_unmanaged(&name),
+            orphaned: index.resource(&name).is_none(),
+            migration_threshold: index.meta(&name).migration_threshold,
+            failovers: events.failovers(&name, index.clone_of(&name).is_some()),
+            name,
+            instances,
+        })
+        .collect();
+    resources.sort_by_cached_key(|resource| {
+        let members = index.group(&resource.name).map_or(&[][..], |group| &group.members);
+        let first = index.position(members.first().unwrap_or(&resource.name));
+        (first.unwrap_or(usize::MAX), members.iter().position(|member| *member == resource.name))
+    });
+    resources
+}
+
+fn agent(index: &ResourceIndex<'_>, name: &str) -> String {
+    let layers = || index.resource(name).into_iter().chain(index.template(name));
+    let kind = match layers().find_map(|layer| layer.kind) {
+        Some(Kind::Address) => "address",
+        Some(Kind::Service) => "service",
+        Some(Kind::Systemd) => "systemd",
+        Some(Kind::Ocf) => "ocf",
+        Some(Kind::Lsb) => "lsb",
+        None => "",
+    };
+    layers()
+        .find_map(|layer| layer.agent.as_ref())
+        .map_or_else(|| kind.to_owned(), |it| format!("{kind}:{it}"))
+}

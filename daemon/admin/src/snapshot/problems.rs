@@ -1,0 +1,160 @@
+//! Finds the problems in a snapshot. They decide the exit code of `ringbeat mon` and the metric `ringbeat_health`.
+
+use ringbeat_control::HealthLevel::{Critical, Warning};
+use ringbeat_control::{
+    ClusterSnapshot, DaemonState, EdgeState, HealthLevel, InstanceState, LinkState, MemberState,
+    NodeSnapshot, Problem, ResourceSnapshot,
+};
+
+/// A problem lists at most this many names, so that it stays one line.
+const NAMES_MAX: usize = 5;
+
+#[derive(Default)]
+struct ProblemList(Vec<Problem>);
+
+impl ProblemList {
+    fn add(&mut self, severity: HealthLevel, code: &str, text: impl Into<String>) {
+        self.0.push(Problem { severity, code: code.to_owned(), text: text.into() });
+    }
+
+    /// Adds one problem for all of `names`, if there are any.
+    fn add_all<'a>(
+        &mut self,
+        severity: HealthLevel,
+        code: &str,
+        text: &str,
+        names: impl Iterator<Item = &'a String>,
+    ) {
+        let mut names: Vec<&str> = names.map(String::as_str).collect();
+        names.dedup();
+        let more = names.len().saturating_sub(NAMES_MAX);
+        let more = if more == 0 { String::new() } else { format!(" and {more} more") };
+        names.truncate(NAMES_MAX);
+        if !names.is_empty() {
+            self.add(severity, code, format!("{text}: {}{more}", names.join(", ")));
+        }
+    }
+}
+
+/// All problems, critical ones first.
+pub(super) fn find(snapshot: &ClusterSnapshot) -> Vec<Problem> {
+    let mut list = ProblemList::default();
+    cluster(snapshot, &mut list);
+    nodes(snapshot, &mut list);
+    resources(snapshot, &mut list);
+    fencing(snapshot, &mut list);
+    links(snapshot, &mut list);
+    snapshot.status.warnings.iter().for_each(|warning| list.add(Warning, "daemon_warning", warning));
+    list.0.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+    list.0
+}
+
+fn cluster(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
+    let ClusterSnapshot { status, quorum, configuration, failover, .. } = snapshot;
+    if !quorum.quorate {
+        let text = format!(
+            "no quorum: {} of {} votes, {} needed",
+            quorum.total_votes, quorum.expected_votes, quorum.quorum
+        );
+        list.add(Critical, "no_quorum", text);
+    } else if status.ring.state != "operational" {
+        list.add(
+            Warning,
+            "ring_not_operational",
+            "the ring is not operational, so resources cannot be managed",
+        );
+    } else if configuration.store != "settled" {
+        let text =
+            format!("the cluster configuration cannot be changed: the store is {}", configuration.store);
+        list.add(Warning, "store_unavailable", text);
+    }
+    if status.state == DaemonState::Duplicate {
+        list.add(Critical, "duplicate_node", "another machine uses this node's id");
+    }
+    if let Some(error) = &configuration.store_error {
+        list.add(Critical, "store_error", format!("cannot write the cluster configuration: {error}"));
+    }
+    if let Some(error) = &failover.error {
+        list.add(Critical, "failover_blocked", error);
+    }
+    if configuration.maintenance_mode == Some(true) {
+        list.add(
+            Warning,
+            "maintenance_mode",
+            "the cluster is in maintenance mode: resources are not managed",
+        );
+    }
+    let unheld = status.addresses.iter().filter(|address| address.holder.is_none() && quorum.quorate);
+    list.add_all(Critical, "address_down", "floating IP not running", unheld.map(|it| &it.address));
+}
+
+fn nodes(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
+    let mut add = |code, text, applies: &dyn Fn(&NodeSnapshot) -> bool| {
+        list.add_all(Warning, code, text, snapshot.nodes.iter().filter(|it| applies(it)).map(|it| &it.name));
+    };
+    add("node_lost", "node lost", &|node| node.state == MemberState::Lost);
+    add("node_fenced", "node fenced", &|node| node.state == MemberState::Fenced);
+    add("node_offline", "node offline", &|node| {
+        matches!(node.state, MemberState::Offline | MemberState::Unseen)
+    });
+    add("node_standby", "node in standby", &|node| node.standby || node.standby_on_fail);
+    add("node_flapping", "node flapping", &|node| node.flapping);
+    add("node_outdated", "node cannot read the cluster configuration", &|node| node.outdated);
+    if snapshot.configuration.maintenance_mode != Some(true) {
+        add("node_maintenance", "node in maintenance mode", &|node| node.maintenance);
+    }
+}
+
+fn resources(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
+    let failover = &snapshot.failover;
+    let has = |resource: &ResourceSnapshot, state| resource.instances.iter().any(|it| it.state == state);
+    // An unmanaged resource may have been stopped by hand on purpose.
+    let is_down = |it: &ResourceSnapshot| {
+        !it.is_ok() && !it.is_running() && !it.disabled && !it.unmanaged && !has(it, InstanceState::Unknown)
+    };
+    let mut add = |severity, code, text, applies: &dyn Fn(&ResourceSnapshot) -> bool| {
+        list.add_all(
+            severity,
+            code,
+            text,
+            failover.resources.iter().filter(|it| applies(it)).map(|it| &it.name),
+        );
+    };
+    add(Critical, "resource_down", "resource not running", &is_down);
+    add(Warning, "resource_unknown", "resource state unknown", &|it| has(it, InstanceState::Unknown));
+    add(Warning, "resource_degraded", "resource not in its intended state", &|it| {
+        !it.is_ok() && !is_down(it) && !has(it, InstanceState::Unknown)
+    });
+    add(Warning, "resource_not_promoted", "no promoted instance", &|it| {
+        it.promotable && it.is_running() && !has(it, InstanceState::Promoted)
+    });
+    let failed = failover.failed_actions.iter().map(|failure| &failure.resource);
+    list.add_all(Warning, "resource_failures", "resource has failures", failed);
+}
+
+fn fencing(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
+    let failover = &snapshot.failover;
+    let pending = failover.fencings.iter().filter(|fencing| fencing.outcome == "pending");
+    list.add_all(Warning, "fencing_pending", "fencing pending", pending.map(|it| &it.node));
+    let failing = failover.fence_devices.iter().filter(|test| test.error.is_some());
+    list.add_all(Warning, "fence_device_failed", "fence device fails its test", failing.map(|it| &it.device));
+}
+
+fn links(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
+    let is_member = |id| snapshot.nodes.iter().any(|node| node.id == id && node.state.is_member());
+    for link in &snapshot.links {
+        if link.state == LinkState::Down {
+            let reason = link.reason.as_deref().unwrap_or("cannot send");
+            list.add(
+                Warning,
+                "link_down",
+                format!("link {} ({}) is down: {reason}", link.id, link.interface),
+            );
+            continue;
+        }
+        let is_silent = |state| matches!(state, EdgeState::Down | EdgeState::Unknown);
+        let silent = link.peers.iter().filter(|peer| is_silent(peer.state) && is_member(peer.id));
+        let text = format!("no heartbeats on link {} ({}) from", link.id, link.interface);
+        list.add_all(Warning, "link_degraded", &text, silent.map(|peer| &peer.name));
+    }
+}

@@ -1,0 +1,427 @@
+//! The whole cluster as one node sees it at one moment.
+//!
+//! A snapshot holds no resource or fence device parameters. Names, reasons and agent output are raw: escape them with
+//! [`printable`](crate::text::printable) before they reach a terminal.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ActReport, FailedAction, FenceDeviceReport, FencingReport, LinkReport, PeerReport, QuorumReport, Stats,
+    Status,
+};
+
+/// A follower gets a snapshot about this often even if nothing changes, so that it can detect a daemon that hangs.
+pub const SNAPSHOT_KEEPALIVE: Duration = Duration::from_secs(2);
+
+/// The answer to [`Request::Snapshot`](crate::Request::Snapshot).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClusterSnapshot {
+    /// When it was taken, in ms since 1970.
+    pub time_ms: u64,
+    /// The highest severity among `problems`.
+    pub health: HealthLevel,
+    /// Everything that needs attention, critical problems first.
+    pub problems: Vec<Problem>,
+    /// This node's daemon, view, lease and ring.
+    pub status: Status,
+    /// Votes and the quorum rule.
+    pub quorum: QuorumReport,
+    /// All configured nodes, ordered by id.
+    pub nodes: Vec<NodeSnapshot>,
+    /// The failure detector's state of each node.
+    pub peers: Vec<PeerReport>,
+    /// This node's heartbeat links.
+    pub links: Vec<LinkReport>,
+    /// The cluster configuration in force.
+    pub configuration: ConfigurationSnapshot,
+    /// Resources, failures and fencing.
+    pub failover: FailoverSnapshot,
+    /// This node's counters.
+    pub stats: Stats,
+    /// Heartbeat timing of each peer on each link.
+    pub timings: Vec<PeerTimings>,
+    /// Totals of this daemon's events.
+    pub events: EventTotals,
+}
+
+/// How serious a problem is. The levels are those of a Nagios check.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HealthLevel {
+    /// No problem.
+    #[default]
+    Ok,
+    /// Redundancy is reduced, or a change is in progress.
+    Warning,
+    /// A service is down, or the cluster cannot recover from a failure.
+    Critical,
+}
+
+super::named!(HealthLevel { Ok = "ok", Warning = "warning", Critical = "critical" });
+
+/// Something that needs attention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    /// How serious it is.
+    pub severity: HealthLevel,
+    /// A stable name for its class, such as `no_quorum`.
+    pub code: String,
+    /// One line for an administrator.
+    pub text: String,
+}
+
+/// One node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeSnapshot {
+    /// Its id in the node configuration.
+    pub id: u8,
+    /// Its name.
+    pub name: String,
+    /// Its membership state.
+    pub state: MemberState,
+    /// It votes and runs no resources.
+    pub witness: bool,
+    /// An administrator has put it in standby.
+    pub standby: bool,
+    /// It is in standby until a failure with `on_fail = "standby"` is cleaned up.
+    pub standby_on_fail: bool,
+    /// It is in maintenance mode, alone or with the whole cluster.
+    pub maintenance: bool,
+    /// It has reached `node_failure_threshold`.
+    pub flapping: bool,
+    /// Its release cannot read the cluster configuration.
+    pub outdated: bool,
+    /// It is shutting down.
+    pub leaving: bool,
+    /// Resource instances that are active there.
+    pub resources: u32,
+}
+
+/// Whether a node is a member, and if not, what is known about it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberState {
+    /// In the view.
+    Online,
+    /// In the view, but it has not reported its resources yet.
+    Pending,
+    /// Not in the view.
+    Offline,
+    /// Not in the view, and fenced since it was last seen.
+    Fenced,
+    /// Left the view without a clean shutdown, and not fenced. Pacemaker calls this "unclean".
+    Lost,
+    /// Not seen since the cluster started.
+    #[default]
+    Unseen,
+}
+
+super::named!(MemberState {
+    Online = "online",
+    Pending = "pending",
+    Offline = "offline",
+    Fenced = "fenced",
+    Lost = "lost",
+    Unseen = "unseen",
+});
+
+impl MemberState {
+    /// Whether the node is in the view.
+    pub const fn is_member(self) -> bool {
+        matches!(self, Self::Online | Self::Pending)
+    }
+}
+
+/// The cluster configuration and its store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ConfigurationSnapshot {
+    /// The newest version that this node knows.
+    pub version: Option<String>,
+    /// When that version was made, in ms since 1970.
+    pub changed_ms: Option<u64>,
+    /// Who made it.
+    pub changed_by: Option<String>,
+    /// The state of the store, as in [`StateReport::standing`](crate::StateReport::standing).
+    pub store: String,
+    /// How to make the store accept changes again.
+    pub store_hint: Option<String>,
+    /// Why this node's disk does not take writes.
+    pub store_error: Option<String>,
+    /// The property `stonith_enabled`; none on a witness and without a configuration.
+    pub stonith_enabled: Option<bool>,
+    /// The property `maintenance_mode`; none on a witness and without a configuration.
+    pub maintenance_mode: Option<bool>,
+    /// The names of the fence devices.
+    pub fence_devices: Vec<String>,
+    /// Location constraints that name a node.
+    pub locations: Vec<LocationSnapshot>,
+}
+
+/// A location constraint that names a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LocationSnapshot {
+    /// Its name.
+    pub name: String,
+    /// A resource, group, clone or tag.
+    pub resource: String,
+    /// The node.
+    pub node: String,
+    /// The role that it is limited to.
+    pub role: Option<String>,
+    /// Its score; 1,000,000 is INFINITY.
+    pub score: i32,
+}
+
+/// Resources, failures and fencing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailoverSnapshot {
+    /// As in [`FailoverReport::standing`](crate::FailoverReport::standing), or `no quorum`.
+    pub state: String,
+    /// The node that plans.
+    pub coordinator: Option<String>,
+    /// Whether the state of resources is known. It never is on a witness.
+    pub known: bool,
+    /// Why this may be out of date.
+    pub stale: Option<String>,
+    /// Why this node runs nothing, or which fencing has failed.
+    pub error: Option<String>,
+    /// The resources, in the order of the configuration.
+    pub resources: Vec<ResourceSnapshot>,
+    /// Resources left out to keep the answer within its size limit. Healthy ones are left out first.
+    pub resources_omitted: u32,
+    /// Actions in progress on this node.
+    pub actions: Vec<ActReport>,
+    /// Failures that have not been cleaned up.
+    pub failed_actions: Vec<FailedAction>,
+    /// Finished fencings, oldest first, then pending ones.
+    pub fencings: Vec<FencingReport>,
+    /// The last test of each fence device from each node.
+    pub fence_devices: Vec<FenceDeviceReport>,
+}
+
+/// One resource with all its instances.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ResourceSnapshot {
+    /// Its name.
+    pub name: String,
+    /// Its kind and agent, such as `service` or `ocf:heartbeat:pgsql`; empty if it is orphaned.
+    pub agent: String,
+    /// Its group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// The clone of this resource or of its group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clone: Option<String>,
+    /// That clone is promotable.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub promotable: bool,
+    /// It is configured to be stopped.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disabled: bool,
+    /// It is unmanaged or in maintenance mode.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unmanaged: bool,
+    /// It is no longer in the configuration.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub orphaned: bool,
+    /// Its `migration_threshold`, if one is configured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub migration_threshold: Option<u32>,
+    /// How often this daemon has seen it start on another node than before; for a promotable clone, be promoted there.
+    pub failovers: u64,
+    /// Each node where it runs, has failed or will start, and an entry without a node if it runs nowhere.
+    pub instances: Vec<InstanceSnapshot>,
+}
+
+impl ResourceSnapshot {
+    /// Whether every instance is in its intended state.
+    pub fn is_ok(&self) -> bool {
+        self.instances.iter().all(|instance| instance.ok)
+    }
+
+    /// Whether at least one instance provides the service.
+    pub fn is_running(&self) -> bool {
+        self.instances.iter().any(|instance| instance.state.is_running())
+    }
+}
+
+/// A resource on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InstanceSnapshot {
+    /// The node; none if the resource runs nowhere.
+    pub node: Option<String>,
+    /// The instance number, in a globally unique clone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub number: Option<u32>,
+    /// Its state.
+    pub state: InstanceState,
+    /// Whether that is the intended state.
+    pub ok: bool,
+    /// Failures since the last cleanup.
+    pub fail_count: u32,
+    /// The action in progress, or the next one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+    /// The reason for the state or the action.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+}
+
+/// The state of a resource on one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum InstanceState {
+    /// Running in the promoted role.
+    Promoted,
+    /// Running in the unpromoted role.
+    Unpromoted,
+    /// Running.
+    Started,
+    /// In a live migration.
+    Migrating,
+    /// Its process has died, and the node is restarting it.
+    Failing,
+    /// An operation has failed.
+    Failed,
+    /// Running behind a closed gate, so it serves no client.
+    Gated,
+    /// It may still run on a lost node.
+    Lost,
+    /// Not running.
+    Stopped,
+    /// Not known on this node.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+super::named!(InstanceState {
+    Promoted = "promoted",
+    Unpromoted = "unpromoted",
+    Started = "started",
+    Migrating = "migrating",
+    Failing = "failing",
+    Failed = "failed",
+    Gated = "gated",
+    Lost = "lost",
+    Stopped = "stopped",
+    Unknown = "unknown",
+});
+
+impl InstanceState {
+    /// Every state.
+    pub const EVERY: [Self; 10] = [
+        Self::Promoted,
+        Self::Unpromoted,
+        Self::Started,
+        Self::Migrating,
+        Self::Failing,
+        Self::Failed,
+        Self::Gated,
+        Self::Lost,
+        Self::Stopped,
+        Self::Unknown,
+    ];
+
+    /// Whether an instance in this state provides its service.
+    pub const fn is_running(self) -> bool {
+        matches!(self, Self::Promoted | Self::Unpromoted | Self::Started | Self::Migrating)
+    }
+}
+
+/// Heartbeat timing of one peer on one link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerTimings {
+    /// The link's id.
+    pub link: u8,
+    /// The peer's name.
+    pub peer: String,
+    /// Round-trip times.
+    pub round_trip: TimeBuckets,
+    /// Differences between successive one-way times.
+    pub jitter: TimeBuckets,
+    /// Gaps between successive heartbeats.
+    pub silence: TimeBuckets,
+}
+
+/// A histogram of durations: `[upper bound in ns, samples]` for each bucket that is not empty, in ascending order. There are
+/// four buckets per power of two, so a bound is at most 25 % above its samples.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeBuckets(pub Vec<(u64, u64)>);
+
+impl TimeBuckets {
+    /// The number of samples.
+    pub fn total(&self) -> u64 {
+        self.0.iter().map(|(_, count)| count).sum()
+    }
+
+    /// The samples that were added after `earlier`.
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> Self {
+        let before =
+            |bound| earlier.0.iter().find(|(known, _)| *known == bound).map_or(0, |(_, count)| *count);
+        let added = self.0.iter().map(|&(bound, count)| (bound, count.saturating_sub(before(bound))));
+        Self(added.filter(|(_, count)| *count != 0).collect())
+    }
+
+    /// The upper bound of the bucket that holds a quantile, in ns; none without samples.
+    pub fn quantile_ns(&self, permille: u64) -> Option<u64> {
+        let (rank, mut seen) = ((self.total() * permille).div_ceil(1000), 0);
+        self.0.iter().find_map(|&(bound, count)| {
+            seen += count;
+            (seen >= rank).then_some(bound)
+        })
+    }
+}
+
+/// Totals of events since the daemon started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EventTotals {
+    /// Events by kind.
+    pub kinds: BTreeMap<String, u64>,
+    /// Events that came too fast to be counted.
+    pub missed: u64,
+    /// Time from a peer's last heartbeat to the event that reported the failure, by event kind.
+    pub detection: BTreeMap<String, DetectionTimes>,
+}
+
+/// Detection latencies of one kind of failure.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DetectionTimes {
+    /// Their distribution.
+    pub buckets: TimeBuckets,
+    /// Their sum, in ns.
+    pub sum_ns: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantiles_of_an_interval_ignore_earlier_samples() {
+        let (earlier, later) = (TimeBuckets(vec![(10, 90)]), TimeBuckets(vec![(10, 91), (20, 8), (40, 1)]));
+        let added = later.since(&earlier);
+        assert_eq!([later.quantile_ns(500), added.quantile_ns(500)], [Some(10), Some(20)]);
+        assert_eq!(added.quantile_ns(1000), Some(40));
+        assert_eq!(later.since(&later).quantile_ns(500), None);
+    }
+
+    #[test]
+    fn every_instance_state_is_listed_and_new_ones_are_unknown() {
+        assert_eq!(InstanceState::EVERY, InstanceState::ALL);
+        assert_eq!(serde_json::from_str("\"paused\"").ok(), Some(InstanceState::Unknown));
+    }
+}

@@ -1,0 +1,279 @@
+//! Publishes one cluster snapshot to all monitoring clients.
+//!
+//! The main loop and the failover thread only copy values. Planning and encoding run here, once per snapshot however many
+//! clients read it. Without clients no snapshot is taken.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs};
+use ringbeat_control::{
+    ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
+};
+use ringbeat_core::policy::desired::{Desired, Notes};
+use ringbeat_core::state::Place;
+use tokio::sync::broadcast::error::{RecvError, TryRecvError};
+use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::failover::{FailoverDoor, FailoverSample};
+use crate::ring::state::{StateDoor, StateNow};
+use crate::state;
+use crate::sys::clock::wall_ns;
+
+/// How long a snapshot is reused if no event arrives.
+const MAX_AGE: Duration = Duration::from_secs(1);
+/// The delay between an event and the snapshot that shows it. Most failovers finish within it, so sampling does not slow them.
+const SETTLE: Duration = Duration::from_millis(100);
+/// The pause after a snapshot is at least this multiple of its build time, which bounds the CPU share in a large cluster.
+const PAUSE_FACTOR: u32 = 4;
+/// The longest such pause. Clients time out after 5 s.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How long the main loop and the failover thread have to answer.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// More than the control socket and HTTP have connections.
+const QUEUE_MAX: usize = 128;
+
+/// A snapshot, shared by all its readers.
+#[derive(Debug)]
+pub struct PublishedSnapshot {
+    /// The snapshot.
+    pub snapshot: ClusterSnapshot,
+    /// Rises when the cluster's state changes, and not for counters.
+    pub revision: u64,
+    /// Counts all snapshots.
+    serial: u64,
+    line: OnceLock<Vec<u8>>,
+}
+
+impl PublishedSnapshot {
+    /// The answer line for the control socket, encoded on first use.
+    pub fn line(&self) -> &[u8] {
+        self.line.get_or_init(|| {
+            let fitting = |snapshot: &ClusterSnapshot| {
+                let mut line = serde_json::to_vec(&Response::Ok(snapshot)).ok()?;
+                line.push(b'\n');
+                (line.len() <= RESPONSE_BYTES_MAX).then_some(line)
+            };
+            fitting(&self.snapshot).unwrap_or_else(|| {
+                let mut smaller = self.snapshot.clone();
+                while snapshot::shrink(&mut smaller) {
+                    if let Some(line) = fitting(&smaller) {
+                        return line;
+                    }
+                }
+                encode(&Response::Ok(smaller))
+            })
+        })
+    }
+}
+
+type Answer = Result<Arc<PublishedSnapshot>, ErrorReply>;
+
+struct Waiter {
+    /// The serial of a snapshot that the client already has.
+    after: Option<u64>,
+    reply: oneshot::Sender<Answer>,
+}
+
+/// The clients' end of the publisher.
+#[derive(Clone)]
+pub struct SnapshotReader(mpsc::Sender<Waiter>);
+
+impl SnapshotReader {
+    /// A snapshot that reflects all events so far and is about a second old at most.
+    ///
+    /// # Errors
+    /// The main loop or the failover thread does not answer.
+    pub async fn current(&self) -> Answer {
+        self.wait(None).await
+    }
+
+    /// The snapshot after `previous`. It is taken after the next event, or when `previous` has expired.
+    ///
+    /// # Errors
+    /// The main loop or the failover thread does not answer.
+    pub async fn next(&self, previous: &PublishedSnapshot) -> Answer {
+        self.wait(Some(previous.serial)).await
+    }
+
+    async fn wait(&self, after: Option<u64>) -> Answer {
+        let (reply, answered) = oneshot::channel();
+        // A failed send drops `reply`, which is reported below.
+        let _ = self.0.send(Waiter { after, reply }).await;
+        answered.await.unwrap_or_else(|_| Err(ErrorReply::new(code::INTERNAL, "the daemon is stopping")))
+    }
+}
+
+/// The publisher's end, before it runs.
+pub struct SnapshotQueue(mpsc::Receiver<Waiter>);
+
+/// Creates both ends.
+pub fn channel() -> (SnapshotReader, SnapshotQueue) {
+    let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+    (SnapshotReader(sender), SnapshotQueue(receiver))
+}
+
+/// Takes snapshots on demand.
+pub struct SnapshotPublisher {
+    events: broadcast::Receiver<Arc<EventRecord>>,
+    state: StateDoor,
+    failover: FailoverDoor,
+    counter: EventCounter,
+    last: Option<Arc<PublishedSnapshot>>,
+    /// The committed version that `last` shows.
+    version: Option<Place>,
+    /// When `last` stops being current.
+    expires: Instant,
+    /// No snapshot is taken before this.
+    not_before: Instant,
+    unconfirmed: Option<(Place, Option<Arc<Desired>>)>,
+}
+
+impl SnapshotPublisher {
+    /// A publisher that counts the events from `events` on.
+    pub fn new(
+        events: broadcast::Receiver<Arc<EventRecord>>,
+        state: StateDoor,
+        failover: FailoverDoor,
+    ) -> Self {
+        let (now, counter) = (Instant::now(), EventCounter::default());
+        Self {
+            events,
+            state,
+            failover,
+            counter,
+            last: None,
+            version: None,
+            expires: now,
+            not_before: now,
+            unconfirmed: None,
+        }
+    }
+
+    /// Serves `queue` until the daemon stops. `sample` asks the main loop for its values.
+    pub async fn run<F>(mut self, SnapshotQueue(mut queue): SnapshotQueue, sample: impl Fn() -> F)
+    where
+        F: Future<Output = Result<NodeSample, ErrorReply>>,
+    {
+        let mut waiters: Vec<Waiter> = Vec::new();
+        // Set during a burst of events. The channel is not awaited then, so the main loop wakes this thread once per burst.
+        let mut settled: Option<Instant> = None;
+        loop {
+            let due = self.expires.max(self.not_before);
+            tokio::select! {
+                biased;
+                event = self.events.recv(), if settled.is_none() => {
+                    match event {
+                        Ok(event) => self.counter.count(&event),
+                        Err(RecvError::Lagged(missed)) => self.counter.miss(missed),
+                        Err(RecvError::Closed) => return,
+                    }
+                    self.expires = Instant::now();
+                    self.not_before = self.not_before.max(self.expires + SETTLE);
+                    settled = Some(self.expires + SETTLE);
+                }
+                () = sleep_until(settled.unwrap_or(due)), if settled.is_some() || !waiters.is_empty() => {
+                    settled = None;
+                    self.count_events();
+                    waiters.retain(|waiter| !waiter.reply.is_closed());
+                    if !waiters.is_empty() && due <= Instant::now() {
+                        let answer = self.take(sample()).await;
+                        waiters.drain(..).for_each(|waiter| drop(waiter.reply.send(answer.clone())));
+                    }
+                }
+                waiter = queue.recv() => {
+                    let Some(waiter) = waiter else { return };
+                    if self.state.now().committed.map(|entry| entry.version) != self.version {
+                        self.expires = self.expires.min(Instant::now());
+                    }
+                    // A follower that has missed a snapshot gets it even if it has expired.
+                    let is_usable = |last: &&Arc<PublishedSnapshot>| {
+                        waiter.after.map_or(Instant::now() < self.expires, |serial| serial != last.serial)
+                    };
+                    match self.last.as_ref().filter(is_usable) {
+                        Some(last) => drop(waiter.reply.send(Ok(Arc::clone(last)))),
+                        None => waiters.push(waiter),
+                    }
+                }
+            }
+        }
+    }
+
+    fn count_events(&mut self) {
+        loop {
+            match self.events.try_recv() {
+                Ok(event) => self.counter.count(&event),
+                Err(TryRecvError::Lagged(missed)) => self.counter.miss(missed),
+                Err(TryRecvError::Empty | TryRecvError::Closed) => return,
+            }
+        }
+    }
+
+    async fn take(&mut self, sample: impl Future<Output = Result<NodeSample, ErrorReply>>) -> Answer {
+        let start = Instant::now();
+        let answer = self.build(sample).await;
+        let (now, pause) = (Instant::now(), (start.elapsed() * PAUSE_FACTOR).clamp(SETTLE, PAUSE_MAX));
+        self.not_before = now + pause;
+        if let Ok(published) = &answer {
+            (self.last, self.expires) = (Some(Arc::clone(published)), now + MAX_AGE);
+        }
+        answer
+    }
+
+    async fn build(&mut self, sample: impl Future<Output = Result<NodeSample, ErrorReply>>) -> Answer {
+        let deadline = Instant::now() + SAMPLE_TIMEOUT;
+        let silent =
+            |thread| ErrorReply::new(code::INTERNAL, format!("the daemon's {thread} does not answer"));
+        let node = timeout(SAMPLE_TIMEOUT, sample).await.map_err(|_| silent("main loop"))??;
+        let failover = tokio::time::timeout_at(deadline, self.failover.sample()).await;
+        let FailoverSample { report, fencing_error, desired, status } =
+            failover.ok().flatten().ok_or_else(|| silent("failover thread"))?;
+        let state = self.state.now();
+        self.version = state.committed.as_ref().map(|entry| entry.version);
+        let is_witness = node.quorum.nodes.iter().any(|it| it.id == node.status.node_id && it.witness);
+        let (counter, last, mut unconfirmed) =
+            (self.counter.clone(), self.last.clone(), self.unconfirmed.take());
+        let built = tokio::task::spawn_blocking(move || {
+            let desired = match desired {
+                _ if is_witness => None,
+                None => read_unconfirmed(&state, &mut unconfirmed),
+                Some(desired) => {
+                    unconfirmed = None;
+                    Some(desired)
+                }
+            };
+            let snapshot = snapshot::build(SnapshotInputs {
+                time_ms: wall_ns() / 1_000_000,
+                node,
+                store: state::summary(&state),
+                report,
+                fencing_error,
+                desired: desired.as_deref(),
+                status,
+                events: counter,
+            });
+            let (revision, serial) = last.map_or((0, 0), |last| {
+                (last.revision + u64::from(snapshot::has_changed(&last.snapshot, &snapshot)), last.serial + 1)
+            });
+            (PublishedSnapshot { snapshot, revision, serial, line: OnceLock::new() }, unconfirmed)
+        });
+        let (published, unconfirmed) =
+            built.await.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?;
+        self.unconfirmed = unconfirmed;
+        Ok(Arc::new(published))
+    }
+}
+
+/// The newest configuration on this node's disk. After a start without quorum the failover thread has none yet.
+fn read_unconfirmed(
+    state: &StateNow,
+    cache: &mut Option<(Place, Option<Arc<Desired>>)>,
+) -> Option<Arc<Desired>> {
+    let entry = state.history.head()?;
+    if cache.as_ref().is_none_or(|(version, _)| *version != entry.version) {
+        let desired = toml::from_str(Notes::split(&entry.change.text()).0).ok();
+        *cache = Some((entry.version, desired.map(Arc::new)));
+    }
+    cache.as_ref()?.1.clone()
+}
