@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::{
-    ErrorReply, EventRecord, HandoverReport, KeysReport, LinkReport, PeerReport, QuorumReport, Request,
-    RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status, code, encode, parse_request,
+    ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport, QuorumReport, Request, RequestLines,
+    Response, SNAPSHOT_KEEPALIVE, Stats, Status, code, encode, parse_request,
 };
 use rustix::event::{EventfdFlags, eventfd};
 use serde::Serialize;
@@ -24,6 +24,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, broadcast, oneshot};
 
 use crate::failover::{self, FailoverDoor};
+use crate::frontend::events::{self, EventHub};
 use crate::frontend::snapshot::{self, SnapshotPublisher, SnapshotReader};
 use crate::keys::{KeySource, Keys};
 use crate::plane::load::chain;
@@ -50,8 +51,6 @@ pub enum Reply {
     Peers(Vec<PeerReport>),
     /// To `stats`.
     Stats(Box<Stats>),
-    /// To `events`; what comes after these arrives by the broadcast.
-    Events(Vec<EventRecord>),
     /// To `snapshot`: the main loop's part of it.
     Sample(Box<NodeSample>),
     /// To `handover`.
@@ -107,7 +106,7 @@ impl Asks {
 struct Door {
     queue: SyncSender<Ask>,
     wake: Arc<OwnedFd>,
-    news: broadcast::Sender<Arc<EventRecord>>,
+    events: EventHub,
     keys: KeySource,
     state: StateDoor,
     failover: FailoverDoor,
@@ -117,7 +116,7 @@ struct Door {
 /// Opens the socket and starts the thread.
 pub fn start(
     path: &Path,
-    news: broadcast::Sender<Arc<EventRecord>>,
+    events: EventHub,
     keys: KeySource,
     state: StateDoor,
     failover: FailoverDoor,
@@ -126,9 +125,9 @@ pub fn start(
     let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
     let listener = listen(path)?;
     let (snapshots, readers) = snapshot::channel();
-    let publisher = SnapshotPublisher::new(news.subscribe(), state.clone(), failover.clone());
+    let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
     let door =
-        Door { queue, wake: Arc::clone(&wake), news, keys, state, failover, snapshots: snapshots.clone() };
+        Door { queue, wake: Arc::clone(&wake), events, keys, state, failover, snapshots: snapshots.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let sampled = door.clone();
     runtime.spawn(async move { publisher.run(readers, || sample(&sampled)).await });
@@ -166,6 +165,7 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
             return;
         }
     };
+    tokio::spawn(door.events.clone().run());
     // Whoever changed the files of keys before there was a socket has told nobody.
     let first = door.clone();
     tokio::spawn(async move { ask(&first, Request::TakeKeys { without: 0 }).await });
@@ -213,14 +213,19 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
             };
             match request {
                 Err(error) => write(stream, &Response::<()>::Error(error)).await?,
-                Ok(request @ Request::Events { follow: true, .. }) => {
-                    return follow(stream, door, request).await;
+                Ok(Request::Events { follow: true, since, limit }) => {
+                    return follow(stream, door, since, limit).await;
                 }
                 Ok(Request::Snapshot { follow: true }) => return follow_snapshots(stream, door).await,
                 Ok(Request::Snapshot { follow: false }) => match door.snapshots.current().await {
                     Ok(published) => write_line(stream, published.line()).await?,
                     Err(error) => write(stream, &Response::<()>::Error(error)).await?,
                 },
+                Ok(Request::Events { follow: false, since, limit }) => {
+                    let kept = door.events.kept(since, limit);
+                    write(stream, &Response::Ok(events::fitting(&kept))).await?;
+                }
+                Ok(Request::EventLog) => write(stream, &Response::Ok(door.events.log_report())).await?,
                 Ok(Request::State { at }) => {
                     let report = state::report(&door.state.now(), at.as_deref());
                     write(stream, &Response::from(report)).await?;
@@ -296,7 +301,6 @@ async fn answer(stream: &mut UnixStream, reply: Reply) -> io::Result<()> {
         Reply::Links(value) => write(stream, &Response::Ok(value)).await,
         Reply::Peers(value) => write(stream, &Response::Ok(value)).await,
         Reply::Stats(value) => write(stream, &Response::Ok(value)).await,
-        Reply::Events(value) => write(stream, &Response::Ok(value)).await,
         Reply::Sample(_) => Err(io::Error::other("a sample is only for the snapshot publisher")),
         Reply::Handover(value) => write(stream, &Response::Ok(value)).await,
         Reply::Quorum(value) => write(stream, &Response::Ok(value)).await,
@@ -306,16 +310,17 @@ async fn answer(stream: &mut UnixStream, reply: Reply) -> io::Result<()> {
 }
 
 /// First what is kept, then what comes: subscribed before asking, so nothing falls in between.
-async fn follow(stream: &mut UnixStream, door: &Door, request: Request) -> io::Result<()> {
-    let mut news = door.news.subscribe();
-    let kept = match ask(door, request).await {
-        Reply::Events(kept) => kept,
-        other => return answer(stream, other).await,
-    };
+async fn follow(
+    stream: &mut UnixStream,
+    door: &Door,
+    since: Option<u64>,
+    limit: Option<u32>,
+) -> io::Result<()> {
+    let mut news = door.events.news().subscribe();
     let mut last = 0;
-    for event in kept {
+    for event in door.events.kept(since, limit) {
         last = event.seq;
-        write(stream, &Response::Ok(event)).await?;
+        write(stream, &Response::Ok(&*event)).await?;
     }
     let mut nothing = [0; 64];
     loop {

@@ -40,7 +40,9 @@ pub fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Re
         Request::Link => Reply::Links(links(runtime)),
         Request::Peers => Reply::Peers(peers(runtime)),
         Request::Stats => Reply::Stats(Box::new(stats(runtime))),
-        Request::Events { since, limit, .. } => Reply::Events(runtime.started.journal.kept(since, limit)),
+        Request::Events { .. } | Request::EventLog => {
+            Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not keep events"))
+        }
         Request::Snapshot { .. } => Reply::Sample(Box::new(sample(runtime))),
         Request::Handover { ms } => handover(runtime, ms),
         Request::Quorum => Reply::Quorum(Box::new(runtime.quorum_report())),

@@ -229,21 +229,26 @@ pub fn start_with(
     let ring = start_ring(&spec)?;
     let asked = door.0.clone();
     let main = Arc::clone(&wake);
-    let host = Host { interfaces: network.interfaces.clone(), support: support.clone() };
+    let host = Host {
+        interfaces: network.interfaces.clone(),
+        support: support.clone(),
+        control: config.cluster().control().to_owned(),
+    };
     let seat = Seat { config: &config, in_force, door, ring: &ring, main, face, homes, host, sysrq };
     let failover = failover(seat)
         .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for failover: {error}")))?;
     warnings.extend(ring::warning(&config));
-    let journal = Journal::new(config.own().witness());
+    let (journal, events) = crate::frontend::events::open(&config).map_err(|error| {
+        Refusal::because(Exit::Failed, format!("cannot start the event log's thread: {error}"))
+    })?;
     let socket = config.cluster().control();
     let source = KeySource {
         files: KeyFiles::of(config.cluster().authkey()),
         cluster: config.cluster().name().to_owned(),
     };
-    let asks =
-        control::start(socket, journal.news(), source, ring.state().clone(), asked).map_err(|error| {
-            Refusal::because(Exit::Failed, format!("the control socket {}: {error}", socket.display()))
-        })?;
+    let asks = control::start(socket, events, source, ring.state().clone(), asked).map_err(|error| {
+        Refusal::because(Exit::Failed, format!("the control socket {}: {error}", socket.display()))
+    })?;
     watcher
         .start()
         .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for the network: {error}")))?;

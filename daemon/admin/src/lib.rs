@@ -1,20 +1,25 @@
 //! Administration of a cluster, shared by the `ringbeat` command and the daemon.
 //!
-//! Everything here is a function of values that the caller has fetched. The library opens no socket and prints nothing.
+//! The library works on values and connections that the caller provides. It opens no socket and prints nothing.
 
 #![forbid(unsafe_code)]
 
 pub mod canonical;
 pub mod difference;
+pub mod doctor;
 pub mod draft;
 pub mod edits;
 pub mod error;
+pub mod event_filter;
+pub mod event_log;
 pub mod inspection;
 pub mod marks;
 pub mod outlook;
 pub mod overview;
+pub mod redact;
 pub mod resource_index;
 pub mod settings;
 pub mod snapshot;
 pub mod span;
 pub mod validate;
+pub mod why;

@@ -28,6 +28,7 @@ pub mod parameters;
 mod process;
 mod repeat;
 mod run;
+mod script;
 mod service;
 mod sys;
 mod teller;
@@ -51,6 +52,7 @@ pub use self::order::{
 };
 pub use self::process::Exit;
 pub use self::run::OUTPUT_MAX;
+pub use self::script::Script;
 pub use self::service::{Backoff, Care, Limit, Service};
 pub use crate::sys::spawn::remember_limits;
 

@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod event;
 pub mod framing;
 mod request;
 mod response;
@@ -29,6 +30,7 @@ pub mod text;
 pub mod values;
 
 pub use client::{Client, ClientError, Follow, PATIENCE};
+pub use event::{Event, EventKind, LinkUpCause, Message, Severity};
 pub use framing::{RequestLines, encode, parse_request};
 pub use request::Request;
 pub use response::{ErrorReply, Response, code};

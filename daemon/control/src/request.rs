@@ -30,6 +30,8 @@ pub enum Request {
         /// Send another one after each change, and about every [`SNAPSHOT_KEEPALIVE`](crate::SNAPSHOT_KEEPALIVE).
         follow: bool,
     },
+    /// Answered by an [`EventLogReport`](crate::EventLogReport).
+    EventLog,
     /// Announces a planned restart of the daemon; answered by a [`HandoverReport`](crate::HandoverReport).
     Handover {
         /// For how long the daemon will be away at most. More than the daemon's `daemon_stall_ms` is refused.
@@ -141,6 +143,7 @@ enum Wire {
         #[serde(default)]
         follow: bool,
     },
+    EventLog {},
     Handover {
         ms: u32,
     },
@@ -213,6 +216,7 @@ impl From<Wire> for Request {
             Wire::Stats {} => Self::Stats,
             Wire::Events { follow, since, limit } => Self::Events { follow, since, limit },
             Wire::Snapshot { follow } => Self::Snapshot { follow },
+            Wire::EventLog {} => Self::EventLog,
             Wire::Handover { ms } => Self::Handover { ms },
             Wire::Quorum {} => Self::Quorum,
             Wire::QuorumDevice { epoch, votes } => Self::QuorumDevice { epoch, votes },

@@ -88,6 +88,7 @@ fn event(seq: u64) -> EventRecord {
         resource: None,
         evidence: Evidence::default(),
         text: None,
+        details: Default::default(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ringbeat_agents::{Agent, Code, Outcome, Report};
 use ringbeat_common::view::View;
-use ringbeat_control::{FailedAction, FenceDeviceReport};
+use ringbeat_control::{Event, FailedAction, FenceDeviceReport};
 use ringbeat_core::failover::inspection::{health_message, health_report};
 use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::policy::plan::Task;
@@ -149,18 +149,13 @@ impl Worker {
             report.node.clone_from(&node);
             let had_failed = before.iter().any(|it| it.device == report.device && it.error.is_some());
             let device = report.device.clone();
-            let (kind, text) = match &report.error {
-                Some(error) if !had_failed => {
-                    tracing::warn!(device, tested_from = node, error, "a fence device fails its test");
-                    ("fence_device_failed", format!("tested from {node}: {error}"))
-                }
-                None if had_failed => {
-                    tracing::info!(device, tested_from = node, "a fence device has recovered");
-                    ("fence_device_recovered", format!("tested from {node}"))
-                }
+            let tested_from = node.clone();
+            let event = match &report.error {
+                Some(error) if !had_failed => Event::FenceDeviceFailed { tested_from, error: error.clone() },
+                None if had_failed => Event::FenceDeviceRecovered { tested_from },
                 _ => continue,
             };
-            self.teller.tell(Said::Noted { kind, resource: device, stamp_ns: boot_ns(), text });
+            self.teller.tell(Said::Noted { event, resource: device, stamp_ns: boot_ns() });
         }
         self.health.devices.insert(from, devices);
         true
@@ -197,15 +192,16 @@ impl Worker {
     }
 
     /// Takes an event of the journal. A node of an older release sends no report, so this is all that is known of its failures.
-    pub(super) fn note_told(&mut self, told: &Told) {
-        let Told::Failed { slot, key, task, reason } = told else { return };
+    /// Returns the exit code of a failure on this node.
+    pub(super) fn note_told(&mut self, told: &Told) -> Option<i32> {
+        let Told::Failed { slot, key, task, reason } = told else { return None };
         let (resource, time_ms) = (name_of(key), wall_ns() / MS);
         // Any news of a failed resource repeats the event, without a reason.
         let is_known = || {
             self.health.failures.get(&(resource.clone(), *slot)).is_some_and(|it| time_ms < it.time_ms + 1000)
         };
         if task.is_none() && reason.is_empty() && is_known() {
-            return;
+            return None;
         }
         let operation = task.map(|task| task.to_string());
         let failure = if *slot == self.own {
@@ -214,7 +210,8 @@ impl Worker {
         } else {
             Failures::default().record(&resource, operation, reason, time_ms).clone()
         };
-        let node = self.node(*slot);
+        let (node, exit_code) = (self.node(*slot), failure.exit_code);
         self.health.insert(*slot, FailedAction { node, ..failure });
+        exit_code
     }
 }

@@ -4,10 +4,12 @@
 //! at ([`looks`](super::looks)).
 
 mod conflicts;
+mod node_check;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use ringbeat_admin::doctor::NODE_CHECK_REQUEST;
 use ringbeat_agents::Agent;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
 use ringbeat_core::failover::inspection::{self, Finding};
@@ -72,6 +74,9 @@ impl Worker {
             match output {
                 inspection::Output::Submit { bytes } => self.ring.submit(vec![(bytes, false)]),
                 inspection::Output::Answer { number, findings } => self.answer_inspection(number, findings),
+                inspection::Output::Look { question, subject } if subject == NODE_CHECK_REQUEST => {
+                    node_check::start(self.host.control.clone(), self.door.clone(), question);
+                }
                 // A witness carries out nothing.
                 inspection::Output::Look { question, .. } if self.is_witness => {
                     self.inspect(inspection::Input::Looked { question, findings: Vec::new() });

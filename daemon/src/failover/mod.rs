@@ -14,6 +14,7 @@
 mod absent;
 mod acts;
 mod addresses;
+mod config_events;
 mod descriptions;
 mod device_monitor;
 mod failures;
@@ -43,6 +44,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -51,9 +53,10 @@ use bytes::Bytes;
 use ringbeat_agents::Tree;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
-use ringbeat_control::{ErrorReply, FailoverReport, InspectionReport, Request, code};
+use ringbeat_control::{ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, Question};
+use ringbeat_core::policy::desired::Alert;
 use ringbeat_core::state::Entry;
 use rustix::event::{EventfdFlags, eventfd};
 use tokio::sync::oneshot;
@@ -178,18 +181,25 @@ pub enum Said {
         view: View,
     },
     /// For the journal.
-    Told(Told),
+    Told {
+        /// What happened.
+        told: Told,
+        /// Of the agent or the service, for a failure on this node.
+        exit_code: Option<i32>,
+    },
     /// Something about a resource here that the other nodes need not know.
     Noted {
-        /// What: `service_died`, `service_restarted`, `fence_device_failed`, `fence_device_recovered`.
-        kind: &'static str,
+        /// What.
+        event: Event,
         /// Which, with its copy.
         resource: String,
         /// When, in ns.
         stamp_ns: u64,
-        /// More words.
-        text: String,
     },
+    /// An [`Event::ConfigChanged`].
+    ConfigChanged(Event),
+    /// The alerts of the cluster configuration have changed.
+    Alerts(Vec<Alert>),
     /// Whether the watchdog is wanted, and what it is for.
     Watchdog {
         /// After so long it ends the node, in ms; 0: nobody counts on it.
@@ -288,6 +298,8 @@ pub struct Host {
     pub interfaces: InterfaceTable,
     /// Its kernel's features.
     pub support: KernelSupport,
+    /// Its daemon's control socket.
+    pub control: PathBuf,
 }
 
 /// All that the thread needs.

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use bytes::Bytes;
 use ringbeat_agents::{Action, Agents, Attribute, Code, Outcome, Report, Scope, Settings};
 use ringbeat_common::view::View;
-use ringbeat_control::Request;
+use ringbeat_control::{Event, Request};
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
 use ringbeat_core::failover::{self, Ended, Failover, Input, Key, Output, Version};
 use ringbeat_core::limits::WITNESS_ENTRIES_MAX;
@@ -21,6 +21,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use super::acts::{Running, ended_by};
 use super::addresses::{Addresses, Heard};
+use super::config_events::config_events;
 use super::descriptions::Descriptions;
 use super::fences::{FIRST_ORDER, Fenced, Fences};
 use super::health::Health;
@@ -423,8 +424,8 @@ impl Worker {
                 // What others run would crowd its own events out.
                 Output::Told(told) if self.is_witness && !matches!(told, failover::Told::Fenced { .. }) => {}
                 Output::Told(told) => {
-                    self.note_told(&told);
-                    self.teller.tell(Said::Told(told));
+                    let exit_code = self.note_told(&told);
+                    self.teller.tell(Said::Told { told, exit_code });
                 }
             }
         }
@@ -438,6 +439,8 @@ impl Worker {
         let version = version_of(entry);
         match read {
             (desired, None) => {
+                config_events(self.desired.as_deref(), &desired, entry)
+                    .for_each(|said| self.teller.tell(said));
                 (self.version, self.trouble) = (Some(version), None);
                 self.fences.configure(Arc::clone(&desired));
                 self.addresses.prepare(&desired, self.view);
@@ -557,16 +560,19 @@ impl Worker {
             Report::Outcome(outcome) => self.outcome(outcome),
             Report::Attributes(attributes) => attributes.into_iter().for_each(|it| self.attribute(it)),
             Report::Died { resource, exit, again_in, at_ns } => {
-                let then = again_in.map_or("it stays down".to_owned(), |pause| format!("again in {pause:?}"));
-                let text = format!("{exit}; {then}");
-                self.teller.tell(Said::Noted { kind: "service_died", resource, stamp_ns: at_ns, text });
+                let restart_in_ms = again_in.map(|pause| pause.as_millis() as u64);
+                let event = Event::ServiceDied { exit: exit.to_string(), restart_in_ms };
+                self.teller.tell(Said::Noted { event, resource, stamp_ns: at_ns });
             }
             Report::Changed { resource, code, reason } => {
                 self.give(Input::Changed { key: key_of(&resource), ended: ended_by(code), reason });
             }
             Report::Restarted { resource, pid, at_ns } => {
-                let text = format!("process {pid}");
-                self.teller.tell(Said::Noted { kind: "service_restarted", resource, stamp_ns: at_ns, text });
+                self.teller.tell(Said::Noted {
+                    event: Event::ServiceRestarted { pid },
+                    resource,
+                    stamp_ns: at_ns,
+                });
             }
             Report::Log { resource, text, dropped } => {
                 if dropped > 0 {

@@ -1,3 +1,6 @@
 //! Monitoring interfaces. Nothing here runs on a real-time thread.
 
+mod alerts;
+pub(crate) mod event_log;
+pub mod events;
 pub mod snapshot;

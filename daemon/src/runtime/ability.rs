@@ -6,6 +6,8 @@
 use ipnet::IpNet;
 use ringbeat_core::membership::{self, choice::bits};
 
+use ringbeat_control::Event;
+
 use super::Runtime;
 use crate::address::Actions;
 use crate::carrier;
@@ -168,10 +170,7 @@ impl Runtime {
             state.bar.why.clone_from(&why);
         }
         if is_new {
-            let then =
-                if others { "others are to serve it" } else { "nobody else could serve it: it is tried on" };
-            tracing::warn!(why, "an address cannot be put on its interface; {then}");
-            self.tell_gate("address_failed", gate, now_ns, Some(why));
+            self.tell_gate(Event::AddressFailed { reason: why }, gate, now_ns);
         }
         self.look_at_services(now_ns);
     }

@@ -2,10 +2,12 @@
 //!
 //! Deliberately not here: what runs where; the main loop does not know it.
 
+use ringbeat_control::{Event, EventRecord};
 use ringbeat_core::failover::{Beginning, Told};
 use ringbeat_core::membership::Input;
 
 use super::Runtime;
+use super::events::record;
 use crate::failover::{News, Said, name_of};
 use crate::sys::clock::boot_ns;
 
@@ -26,14 +28,13 @@ impl Runtime {
                 Said::MayBegin { id, view, is_leased } => {
                     self.beginnings.push((id, Beginning { view, is_leased }));
                 }
-                Said::Told(told) => self.tell_failover(&told),
-                Said::Noted { kind, resource, stamp_ns, text } => {
-                    let mut event = self.record(kind, stamp_ns);
-                    event.node = Some(self.started.config.own().name().to_owned());
-                    event.node_id = Some(self.started.config.own().id());
-                    (event.resource, event.text) = (Some(resource), Some(text));
+                Said::Told { told, exit_code } => self.tell_failover(told, exit_code),
+                Said::Noted { event, resource, stamp_ns } => {
+                    let event = EventRecord { resource: Some(resource), ..self.own_record(event, stamp_ns) };
                     self.started.journal.tell(event);
                 }
+                Said::ConfigChanged(event) => self.started.journal.tell(record(event, boot_ns())),
+                Said::Alerts(alerts) => self.started.journal.set_alerts(alerts),
                 Said::Watchdog { wanted_ms, extension_ms, needs_fencing } => {
                     self.watch.wish(wanted_ms, extension_ms, needs_fencing);
                 }
@@ -64,7 +65,7 @@ impl Runtime {
             // Another machine has this node's id: it takes no part, and has nothing to let go of.
             None if self.duplicate.is_some() => true,
             None => {
-                tracing::info!("leaving, once nothing of the cluster runs here");
+                self.tell_own(Event::DaemonStopping);
                 self.release_by_ns = Some(release_by_ns(now_ns, 0));
                 self.started.failover.tell(News::Leaving);
                 false
@@ -73,51 +74,39 @@ impl Runtime {
         }
     }
 
-    fn tell_failover(&mut self, told: &Told) {
+    fn tell_failover(&mut self, told: Told, exit_code: Option<i32>) {
         let stamp_ns = boot_ns();
-        let mut event = self.record("", stamp_ns);
-        let (kind, slot, key, text) = match told {
+        let node = |slot: Option<u8>| slot.map(|slot| self.name_of(slot));
+        let (slot, key, event) = match told {
             Told::Coordinates { .. } => {
-                tracing::info!("this node coordinates");
+                tracing::info!("this node is the coordinator");
                 return;
             }
             Told::Planned { steps, remarks } => {
-                tracing::info!(steps, ?remarks, "a plan");
+                tracing::info!(steps, ?remarks, "new transition planned");
                 return;
             }
             Told::Nowhere { resource, reason } => {
-                event.resource = Some(resource.clone());
-                ("resource_nowhere", None, None, reason.clone())
+                let event = record(Event::ResourceNowhere { reason }, stamp_ns);
+                return self.started.journal.tell(EventRecord { resource: Some(resource), ..event });
             }
             Told::Ordered { slot, task, key, target, reason } => {
-                let target = target.map_or(String::new(), |slot| format!(" {}", self.name_of(slot)));
-                ("ordered", Some(*slot), key.as_ref(), format!("{task}{target}: {reason}"))
+                (slot, key, Event::Ordered { action: task.to_string(), target: node(target), reason })
             }
             Told::Started { slot, key, from } => {
-                let from = from.map_or(String::new(), |slot| format!("it was on {}", self.name_of(slot)));
-                ("resource_started", Some(*slot), Some(key), from)
+                (slot, Some(key), Event::ResourceStarted { from: node(from) })
             }
-            Told::Stopped { slot, key } => ("resource_stopped", Some(*slot), Some(key), String::new()),
-            Told::Done { slot, task, key } => ("done", Some(*slot), Some(key), task.to_string()),
+            Told::Stopped { slot, key } => (slot, Some(key), Event::ResourceStopped),
+            Told::Done { slot, task, key } => (slot, Some(key), Event::Done { action: task.to_string() }),
             Told::Failed { slot, key, task, reason } => {
-                let what = task.map_or("it has failed".to_owned(), |task| format!("{task} has failed"));
-                ("resource_failed", Some(*slot), Some(key), format!("{what}: {reason}"))
+                let action = task.map(|task| task.to_string());
+                (slot, Some(key), Event::ResourceFailed { action, reason, exit_code })
             }
-            Told::Fenced { slot, is_dead: true, .. } => ("fenced", Some(*slot), None, String::new()),
-            Told::Fenced { slot, reason, .. } => ("fencing_failed", Some(*slot), None, reason.clone()),
+            Told::Fenced { slot, is_dead: true, .. } => (slot, None, Event::Fenced),
+            Told::Fenced { slot, reason, .. } => (slot, None, Event::FencingFailed { reason }),
         };
-        kind.clone_into(&mut event.kind);
-        event.node = slot.map(|slot| self.name_of(slot));
-        event.node_id = slot.map(|slot| slot + 1);
-        event.resource = event.resource.take().or_else(|| key.map(name_of));
-        event.text = Some(text).filter(|text| !text.is_empty());
-        let (node, resource) = (event.node.as_deref(), event.resource.as_deref());
-        if matches!(kind, "resource_failed" | "fencing_failed" | "resource_nowhere") {
-            tracing::warn!(node, resource, text = event.text.as_deref(), "{kind}");
-        } else {
-            tracing::info!(node, resource, text = event.text.as_deref(), "{kind}");
-        }
-        self.started.journal.tell(event);
+        let event = self.record_of(slot, event, stamp_ns);
+        self.started.journal.tell(EventRecord { resource: key.as_ref().map(name_of), ..event });
     }
 }
 

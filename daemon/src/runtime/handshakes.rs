@@ -3,10 +3,11 @@
 use ringbeat_common::frame::{Frame, Kind, MAGIC, VERSION};
 use ringbeat_common::limits::cell;
 use ringbeat_common::watch::state;
-use ringbeat_control::incarnation_text;
+use ringbeat_control::{Event, incarnation_text};
 use ringbeat_core::{detector, handshake, keyring, membership};
 
 use super::Runtime;
+use super::events::record;
 use crate::plane::inbox::Datagram;
 use crate::sys::clock::boot_ns;
 
@@ -102,11 +103,8 @@ impl Runtime {
         self.started.ring.stand_apart();
         self.view_input(membership::Input::Leaving, boot_ns());
         self.aim();
-        let text = "another machine runs with this node's id; this one takes no part until it is restarted";
-        tracing::warn!(other = %incarnation_text(other).unwrap_or_default(), "{text}");
-        let mut event = self.record("duplicate_self", boot_ns());
+        let mut event = record(Event::DuplicateSelf, boot_ns());
         event.incarnation = incarnation_text(other);
-        event.text = Some(text.to_owned());
         self.started.journal.tell(event);
     }
 }

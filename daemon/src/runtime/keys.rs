@@ -3,11 +3,12 @@
 //! Deliberately not here: the files, which the command changes and the control socket's thread reads, and whom a change
 //! would part (`ringbeat_core::keyring`).
 
-use ringbeat_control::{ErrorReply, KeyStep, KeysReport, NodeKeys, code};
+use ringbeat_control::{ErrorReply, Event, KeyStep, KeysReport, NodeKeys, code};
 use ringbeat_core::keyring::{self, Held, Step};
 use ringbeat_core::membership::choice::bits;
 
 use super::Runtime;
+use super::events::record;
 use crate::keys::{Keys, fingerprint};
 use crate::plane::load::chain;
 use crate::sys::clock::boot_ns;
@@ -42,15 +43,9 @@ impl Runtime {
         self.started.keys = keys;
         let now_ns = boot_ns();
         let accepted: Vec<String> = held.all().skip(1).map(fingerprint).collect();
-        let mut text = format!("uses {}", fingerprint(held.used));
-        if !accepted.is_empty() {
-            text = format!("{text}, accepts {}", accepted.join(" and "));
-        }
+        let event = Event::Keys { used: fingerprint(held.used), accepted };
         self.key_input(keyring::Input::Held(held), now_ns);
-        tracing::info!("keys: {text}");
-        let mut event = self.record("keys", now_ns);
-        event.text = Some(text);
-        self.started.journal.tell(event);
+        self.started.journal.tell(record(event, now_ns));
         Ok(())
     }
 

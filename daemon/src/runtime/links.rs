@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use ringbeat_common::frame::Kind;
 
+use ringbeat_control::Event;
+
 use super::Runtime;
+use super::events::record;
 use crate::network::LinkBinding;
 use crate::network::selfcheck::{self, LinkCheck, Symptom};
 use crate::plane::inbox::{self, Datagram};
@@ -56,10 +59,8 @@ impl Runtime {
             }
         }
         if new.datapath.repairs != old.datapath.repairs {
-            let text = &new.datapath.repairs.1;
-            tracing::warn!(link, interface, "{text}");
-            let mut event = self.record("link_datapath", now_ns);
-            (event.link, event.text) = (Some(link), Some(text.clone()));
+            let mut event = record(Event::LinkDatapath { reason: new.datapath.repairs.1.clone() }, now_ns);
+            event.link = Some(link);
             self.started.journal.tell(event);
         }
     }

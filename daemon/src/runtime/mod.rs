@@ -5,6 +5,7 @@
 //! round, so a loop that hangs anywhere is told by the kernel as stalled.
 
 mod ability;
+mod events;
 mod failover;
 mod handshakes;
 mod keys;
@@ -26,16 +27,15 @@ use ringbeat_common::frame::flags;
 use ringbeat_common::lease::PROMISE_QUARTERS;
 use ringbeat_common::limits::SLOTS_MAX;
 use ringbeat_common::view::View;
-use ringbeat_control::{DaemonState, EventRecord, Evidence, incarnation_text};
+use ringbeat_control::{DaemonState, Event, incarnation_text};
 use ringbeat_core::detector::{self, Detector, LinkTimes};
 use ringbeat_core::failover::Beginning;
 use ringbeat_core::handshake::{self, Handshake};
 use ringbeat_core::keyring::{self, Keyring};
 use ringbeat_core::membership;
-use ringbeat_core::told::{Told, ToldKind};
+use ringbeat_core::told::ToldKind;
 use rustix::event::{PollFd, PollFlags, poll};
 
-use crate::agreed::{digest_of, version_of};
 use crate::carrier::{Carrier, Downcheck};
 use crate::control::Ask;
 use crate::exit::{Exit, Refusal};
@@ -48,6 +48,7 @@ use crate::stop;
 use crate::sys::clock::{boot_ns, timespec};
 use crate::sys::realtime;
 
+use self::events::record;
 pub use self::links::LinkView;
 pub use self::views::{GateState, Views};
 
@@ -208,6 +209,8 @@ impl Runtime {
         self.started.plane.open(incarnation).map_err(|error| Refusal::new(Exit::Failed, &error))?;
         let now_ns = boot_ns();
         self.started.plane.beat(now_ns);
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        self.tell_own(Event::DaemonStarted { version, graceful: self.started.adopted });
         if self.started.adopted {
             self.adopt(now_ns);
         }
@@ -410,55 +413,6 @@ impl Runtime {
         self.started.plane.say(self.detector.heard(), said);
     }
 
-    fn tell(&mut self, told: &Told) {
-        let mut event = self.record(told.kind.name(), told.stamp_ns);
-        if let Some(slot) = told.slot {
-            let node = self.started.config.nodes().iter().find(|node| node.slot() == slot);
-            event.node = node.map(|node| node.name().to_owned());
-            event.node_id = Some(slot + 1);
-        }
-        event.link = told.link;
-        event.incarnation = incarnation_text(told.incarnation);
-        event.evidence = Evidence {
-            heard_ns: told.evidence.heard_ns,
-            unanswered_ns: told.evidence.unanswered_ns,
-            credit_ns: told.evidence.credit_ns,
-            daemon_age_us: told.evidence.daemon_age_us,
-            by_timer: told.evidence.by_timer,
-        };
-        event.text = text_of(told.kind);
-        let (node, link) = (event.node.clone().unwrap_or_default(), told.link);
-        match told.kind {
-            ToldKind::PeerDown | ToldKind::PeerGone | ToldKind::PeerFailed | ToldKind::Alone => {
-                tracing::warn!(node, link, "{}", told.kind.name());
-            }
-            ToldKind::DuplicatePeer { .. } | ToldKind::IncarnationRolledBack { .. } => {
-                tracing::warn!(node, "{}: {}", told.kind.name(), event.text.clone().unwrap_or_default());
-            }
-            _ => tracing::info!(node, link, "{}", told.kind.name()),
-        }
-        self.started.journal.tell(event);
-    }
-
-    fn record(&self, kind: &str, stamp_ns: u64) -> EventRecord {
-        EventRecord {
-            seq: 0,
-            stamp_ns,
-            told_ns: boot_ns(),
-            wall: String::new(),
-            kind: kind.to_owned(),
-            node: None,
-            node_id: None,
-            link: None,
-            incarnation: None,
-            view: None,
-            address: None,
-            resource: None,
-            evidence: Evidence::default(),
-            text: None,
-        }
-    }
-
     fn answer_all(&mut self) {
         self.started.asks.acknowledge();
         while let Some(Ask { request, keys, reply }) = self.started.asks.next() {
@@ -474,9 +428,7 @@ impl Runtime {
         self.started.plane.hand_over(until_ns);
         self.started.failover.tell(crate::failover::News::HandOver { until_ns });
         self.say();
-        let mut event = self.record("handover", boot_ns());
-        event.text = Some(format!("this daemon may be away for {ms} ms"));
-        self.started.journal.tell(event);
+        self.started.journal.tell(record(Event::Handover { ms }, boot_ns()));
         until_ns
     }
 
@@ -522,6 +474,7 @@ impl Runtime {
     }
 
     fn end(&mut self) -> Result<(), Refusal> {
+        self.started.journal.flush();
         let socket = self.started.config.cluster().control();
         let _ = std::fs::remove_file(socket);
         if let Plane::Kernel(plane) = &self.started.plane
@@ -566,29 +519,5 @@ impl Runtime {
         }
         tracing::info!("stopped");
         Ok(())
-    }
-}
-
-/// The figures of a kind, in words.
-fn text_of(kind: ToldKind) -> Option<String> {
-    let incarnation = |incarnation| incarnation_text(incarnation).unwrap_or_else(|| "none".to_owned());
-    match kind {
-        ToldKind::LinkUp { cause } => Some(cause.name().to_owned()),
-        ToldKind::PeerRunning { was_failed: true } => Some("it had counted as failed".to_owned()),
-        ToldKind::PeerRestarted { previous } | ToldKind::IncarnationRolledBack { previous } => {
-            Some(format!("after {}", incarnation(previous)))
-        }
-        ToldKind::DuplicatePeer { superseded } => {
-            Some(format!("two machines have this id; {} came back", incarnation(superseded)))
-        }
-        ToldKind::ConfigDiffers { theirs } if digest_of(theirs) == 0 => {
-            Some(format!("it runs config version {theirs} in an older build, with which no view is shared"))
-        }
-        ToldKind::ConfigDiffers { theirs } => Some(format!(
-            "it runs config version {}, content {:08x}: nodes, votes, lease or addresses differ",
-            version_of(theirs),
-            digest_of(theirs)
-        )),
-        _ => None,
     }
 }

@@ -3,7 +3,7 @@
 //! Deliberately not here: the rule (`ringbeat_core::quorum`), and what is done without a quorum: membership gives
 //! nobody anything then.
 
-use ringbeat_control::{ErrorReply, QuorumChange, QuorumNode, QuorumReport, code};
+use ringbeat_control::{ErrorReply, Event, QuorumChange, QuorumNode, QuorumReport, code};
 use ringbeat_core::membership;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::membership::joint::{Stage, Underway};
@@ -26,15 +26,19 @@ impl Runtime {
             return;
         }
         let view = self.views.membership.installed().view;
-        let kind = if verdict.quorate { "quorum_gained" } else { "quorum_lost" };
-        let mut text = format!(
-            "{}: {} of {} votes, {} needed",
-            verdict.why, verdict.votes, verdict.expected, verdict.needed
-        );
-        if verdict.takeover() == Takeover::Fenced {
-            text.push_str("; what others hold can be taken over only after fencing them");
-        }
-        self.tell_view(kind, &view, boot_ns(), Some(text));
+        let (rule, Verdict { votes, expected, needed, .. }) = (verdict.why.to_string(), *verdict);
+        let event = if verdict.quorate {
+            Event::QuorumGained {
+                rule,
+                votes,
+                expected,
+                needed,
+                needs_fencing: verdict.takeover() == Takeover::Fenced,
+            }
+        } else {
+            Event::QuorumLost { rule, votes, expected, needed }
+        };
+        self.tell_view(event, &view, boot_ns());
     }
 
     /// What an administrator should know while the cluster rests on one node.
@@ -58,7 +62,7 @@ impl Runtime {
     /// The electorate is confirmed: the first one of this cluster, or one that has taken the place of another.
     pub(super) fn confirmed(&mut self, now_ns: u64) {
         if self.started.electorate.outgoing().is_some() {
-            self.tell_change("quorum_changed", now_ns);
+            self.tell_change(|from, to| Event::QuorumChanged { from, to }, now_ns);
         } else {
             tracing::info!("all nodes have been seen with these nodes and votes: views may have a quorum");
         }
@@ -66,11 +70,11 @@ impl Runtime {
     }
 
     /// A change of nodes, votes or rule has gone a step further.
-    pub(super) fn tell_change(&mut self, kind: &str, now_ns: u64) {
+    pub(super) fn tell_change(&mut self, event: fn(u64, u64) -> Event, now_ns: u64) {
         let Some((before, _)) = self.started.electorate.outgoing() else { return };
         let (from, to) = (before.cluster().version(), self.started.config.cluster().version());
         let view = self.views.membership.installed().view;
-        self.tell_view(kind, &view, now_ns, Some(format!("version {from} to {to}")));
+        self.tell_view(event(from, to), &view, now_ns);
     }
 
     /// The change that is under way.

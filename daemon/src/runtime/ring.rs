@@ -1,6 +1,7 @@
 //! The ring's dealings with the rest: what it is told of peers and views, and what it says.
 
 use ringbeat_common::limits::NODES_MAX;
+use ringbeat_control::Event;
 use ringbeat_core::detector::PeerState;
 use ringbeat_core::membership;
 use ringbeat_core::membership::choice::bits;
@@ -29,10 +30,10 @@ impl Runtime {
                     if let Some(quorate) = self.views.membership.quorum().verdict().decided() {
                         self.started.failover.tell(News::Quorum { quorate });
                     }
-                    self.tell_view("ring_formed", &view, stamp_ns, None);
+                    self.tell_view(Event::RingFormed, &view, stamp_ns);
                 }
                 Said::Lost { view } => {
-                    self.tell_view("ring_lost", &view, boot_ns(), None);
+                    self.tell_view(Event::RingLost, &view, boot_ns());
                     self.to_renew = Some((view, true));
                 }
                 Said::Answered { slot } => {
@@ -45,28 +46,18 @@ impl Runtime {
 
     /// A peer has stopped answering on the ring's port, or answers again.
     pub(super) fn tell_ring_reach(&mut self, slot: u8, is_reachable: bool) {
-        let kind = if is_reachable { "ring_reachable" } else { "ring_unreachable" };
-        let mut event = self.record(kind, boot_ns());
-        (event.node, event.node_id) = (Some(self.name_of(slot)), Some(slot + 1));
-        if is_reachable {
-            tracing::info!(node = event.node, "{kind}");
-        } else {
-            event.text = Some(self.ring_warning(slot));
-            tracing::warn!(node = event.node, text = event.text, "{kind}");
-        }
-        self.started.journal.tell(event);
+        let event = if is_reachable { Event::RingReachable } else { self.ring_unreachable() };
+        self.started.journal.tell(self.record_of(slot, event, boot_ns()));
     }
 
     /// Names the ports on which a peer does not answer.
     pub fn ring_warning(&self, slot: u8) -> String {
+        self.ring_unreachable().text(&self.name_of(slot)).unwrap_or_default()
+    }
+
+    fn ring_unreachable(&self) -> Event {
         let ring = self.started.config.ring();
-        let ports: Vec<String> =
-            self.started.links.iter().map(|it| ring.port_on(it.id).to_string()).collect();
-        let name = self.name_of(slot);
-        format!(
-            "{name} answers heartbeats but not on the ring's UDP port {}; open it in the firewalls of {name} and of this node",
-            ports.join(" or ")
-        )
+        Event::RingUnreachable { ports: self.started.links.iter().map(|it| ring.port_on(it.id)).collect() }
     }
 
     /// The members of a view that is to end agree anew, once all of them can: one that stands still or is being replaced

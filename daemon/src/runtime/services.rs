@@ -38,6 +38,8 @@ pub use self::door::{
 use self::door::{ORDERS_MAX, Teller};
 pub use self::former::inherited;
 use self::shut::Shut;
+use ringbeat_control::Event;
+
 use super::Runtime;
 use super::ability::{OVER, UNGATED};
 use crate::address::wire::mac_text;
@@ -501,8 +503,7 @@ impl Runtime {
         }
         held.lost = Some(why.clone());
         let address = held.address;
-        tracing::warn!(%address, why, "an address is lost");
-        self.tell_address("address_failed", Some(address.to_string()), boot_ns(), Some(why.clone()));
+        self.tell_address(Event::AddressFailed { reason: why.clone() }, Some(address.to_string()), boot_ns());
         self.started.desk.teller.tell(ServiceSaid::News(ServiceNews::Lost { address, why }));
     }
 
@@ -538,8 +539,7 @@ impl Runtime {
                 if was_taken_away && let Some(actions) = &self.started.actions {
                     actions.announce(index);
                 }
-                let why = was_taken_away.then(|| "it had been taken away".to_owned());
-                self.tell_address("address_added", text, stamp_ns, why);
+                self.tell_address(Event::AddressAdded { was_removed: was_taken_away }, text, stamp_ns);
             }
             Done::Released { stamp_ns, .. } if stage == Stage::Going => {
                 let waiting = std::mem::take(&mut held.waiting);
@@ -551,11 +551,11 @@ impl Runtime {
                     actions.forget(index);
                 }
                 self.started.desk.settle(waiting, &Ok(Found::Gone));
-                self.tell_address("address_removed", text, stamp_ns, None);
+                self.tell_address(Event::AddressRemoved, text, stamp_ns);
             }
             // Whoever ordered it looks for another node: nothing may come of it here any more.
             Done::Failed { why, .. } if stage == Stage::Coming && !held.waiting.is_empty() => {
-                self.tell_address("address_failed", text, boot_ns(), Some(why.clone()));
+                self.tell_address(Event::AddressFailed { reason: why.clone() }, text, boot_ns());
                 self.shut_off(address.addr(), &Err(ServiceError::Failed(why)));
             }
             Done::Failed { why, .. } if stage != Stage::Going => {
@@ -564,18 +564,15 @@ impl Runtime {
             }
             Done::Stuck { why, .. } => {
                 let waiting = std::mem::take(&mut held.waiting);
-                tracing::warn!(why, "an address cannot be taken off; it stays shut off");
                 self.started.desk.settle(waiting, &Err(ServiceError::Failed(why.clone())));
-                self.tell_address("address_stuck", text, boot_ns(), Some(why));
+                self.tell_address(Event::AddressStuck { reason: why }, text, boot_ns());
             }
             // Behind a closed gate: that is the node which has taken the address over.
             Done::Conflict { .. } if held.is_leased && !is_serving => {}
             Done::Conflict { mac, .. } => {
                 let mac = mac_text(mac);
                 held.conflict = Some((mac.clone(), boot_ns()));
-                tracing::warn!(%address, mac, "address conflict: another host uses a floating IP");
-                let why = format!("{mac} says that it has this address; it is not fought over");
-                self.tell_address("address_conflict", text, boot_ns(), Some(why));
+                self.tell_address(Event::AddressConflict { mac: mac.clone() }, text, boot_ns());
                 self.started.desk.teller.tell(ServiceSaid::News(ServiceNews::Conflict { address, mac }));
             }
             _ => {}
@@ -595,19 +592,10 @@ impl Runtime {
     }
 
     /// An event of an address.
-    pub(super) fn tell_address(
-        &mut self,
-        kind: &str,
-        address: Option<String>,
-        stamp_ns: u64,
-        text: Option<String>,
-    ) {
-        tracing::info!(address, "{kind}");
-        let mut event = self.record(kind, stamp_ns);
-        event.node = Some(self.started.config.own().name().to_owned());
-        event.node_id = Some(self.started.config.own().id());
+    pub(super) fn tell_address(&mut self, event: Event, address: Option<String>, stamp_ns: u64) {
+        let mut event = self.own_record(event, stamp_ns);
         event.view = Some(self.view_report(&self.views.membership.installed().view).to_string());
-        (event.address, event.text) = (address, text);
+        event.address = address;
         self.started.journal.tell(event);
     }
 }

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_common::event::Event;
+use ringbeat_common::event::Event as KernelEvent;
 use ringbeat_common::lease::{GENERATION, SLACK_US, Words};
 use ringbeat_common::limits::GATES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::{Config, Totem};
-use ringbeat_control::ViewReport;
+use ringbeat_control::{Event, ViewReport};
 use ringbeat_core::detector::PeerState;
 use ringbeat_core::keyring::{self, Held};
 use ringbeat_core::limits::CONFIRM_WAIT_NS;
@@ -73,6 +73,8 @@ pub struct Views {
     /// Number of the write that says that this node has parted with what was in force.
     parting: Option<u64>,
     not_before_ns: u64,
+    /// The members in the last `install` event.
+    members: u64,
     /// When a lease by the own votes alone begins.
     pub(super) alone_at_ns: Option<u64>,
     row: u64,
@@ -167,6 +169,7 @@ impl Views {
             office,
             parting: None,
             not_before_ns,
+            members: adopted.map_or(0, |adopted| adopted.installed.view.members),
             alone_at_ns: None,
             row: 0,
             restarting: 0,
@@ -230,7 +233,7 @@ impl Runtime {
                 Output::Reserve { ceiling } => self.started.reserve.want(ceiling),
                 Output::Confirmed => self.confirmed(now_ns),
                 Output::Parted => {
-                    self.tell_change("quorum_joint", now_ns);
+                    self.tell_change(|from, to| Event::QuorumJoint { from, to }, now_ns);
                     self.views.parting = Some(self.started.electorate.part(&self.started.reserve));
                 }
                 Output::Differs { slot, config, lease_us, same_votes } => {
@@ -358,8 +361,7 @@ impl Runtime {
             }
         }
         let wait_ns = self.views.not_before_ns.saturating_sub(now_ns);
-        let text = format!("grants wait {}.{:03} ms", wait_ns / 1_000_000, wait_ns / 1000 % 1000);
-        self.tell_view("announce", &view, now_ns, Some(text));
+        self.tell_view(Event::Announce { grant_wait_us: wait_ns / 1000 }, &view, now_ns);
     }
 
     fn install(&mut self, installed: &Announcement, owned: u64, keeps: bool) {
@@ -377,7 +379,10 @@ impl Runtime {
         self.started.plane.lease().install(view, not_before_ns, owned, keeps, &votes);
         let now_ns = boot_ns();
         self.views.alone_at_ns = self.started.plane.lease().alone_from_ns();
-        self.tell_view("install", &view, now_ns, None);
+        let before = std::mem::replace(&mut self.views.members, view.members);
+        let names = |slots| bits(slots).map(|slot| self.name_of(slot)).collect();
+        let (joined, left) = (names(view.members & !before), names(before & !view.members));
+        self.tell_view(Event::Install { members: names(view.members), joined, left }, &view, now_ns);
         for gate in 0..self.views.gates.len() {
             if owned >> gate & 1 != 0 && !self.views.gates[gate].owned {
                 self.views.gates[gate].owned = true;
@@ -389,9 +394,8 @@ impl Runtime {
         let quorate = self.views.membership.quorum().verdict().decided();
         let has_survivor = self.views.membership.survivor().is_some();
         self.started.ring.form(view, Standing { quorate, is_silent, has_survivor });
-        if let Some(text) = self.survivor_warning() {
-            tracing::warn!("{text}");
-            self.tell_view("sole_survivor", &view, now_ns, Some(text));
+        if let Some(warning) = self.survivor_warning() {
+            self.tell_view(Event::SoleSurvivor { warning }, &view, now_ns);
         }
     }
 
@@ -403,7 +407,7 @@ impl Runtime {
     }
 
     /// The lease has become valid, or has run out.
-    pub(super) fn lease_event(&mut self, event: &Event) {
+    pub(super) fn lease_event(&mut self, event: &KernelEvent) {
         let lease = self.started.plane.lease();
         if event.incarnation != lease.load(GENERATION) {
             // Of a view before this one.
@@ -411,7 +415,7 @@ impl Runtime {
         }
         if event.to == 1 {
             let view = lease.installed();
-            self.tell_view("lease_gained", &view, event.stamp_ns, None);
+            self.tell_view(Event::LeaseGained, &view, event.stamp_ns);
             self.open_gates(event.stamp_ns);
             return;
         }
@@ -432,7 +436,7 @@ impl Runtime {
         self.events_lost += 1;
         if valid {
             let view = lease.installed();
-            self.tell_view("lease_gained", &view, now_ns, None);
+            self.tell_view(Event::LeaseGained, &view, now_ns);
             self.open_gates(now_ns);
         } else {
             self.tell_lost(now_ns, until_ns);
@@ -441,7 +445,7 @@ impl Runtime {
 
     fn tell_lost(&mut self, stamp_ns: u64, until_ns: u64) {
         let view = self.started.plane.lease().installed();
-        self.tell_view("lease_lost", &view, stamp_ns, Some("no quorum grants it".to_owned()));
+        self.tell_view(Event::LeaseLost, &view, stamp_ns);
         // Gates close a little before the lease ends.
         let slack_ns = self.started.plane.lease().load(SLACK_US) * 1000;
         for gate in 0..self.views.gates.len() {
@@ -459,7 +463,7 @@ impl Runtime {
             if state.held {
                 self.announce_address(gate);
             }
-            self.tell_gate("gate_opened", gate, stamp_ns, None);
+            self.tell_gate(Event::GateOpened, gate, stamp_ns);
         }
         self.announce_services();
     }
@@ -480,8 +484,9 @@ impl Runtime {
         if std::mem::take(&mut self.views.gates[gate].open) {
             self.views.gates[gate].closed_ns = stamp_ns;
             let log = self.started.plane.gate_log(gate);
-            let text = format!("first pass {}, last pass {}", log.first_pass_ns, log.last_pass_ns);
-            self.tell_gate("gate_closed", gate, stamp_ns, Some(text));
+            let event =
+                Event::GateClosed { first_pass_ns: log.first_pass_ns, last_pass_ns: log.last_pass_ns };
+            self.tell_gate(event, gate, stamp_ns);
         }
     }
 
@@ -524,25 +529,21 @@ impl Runtime {
                     if state.open && !(again || is_adopted) {
                         self.announce_address(index);
                     }
-                    let text = was_taken_away.then(|| "it had been taken away".to_owned());
-                    self.tell_gate("address_added", index, stamp_ns, text);
+                    self.tell_gate(Event::AddressAdded { was_removed: was_taken_away }, index, stamp_ns);
                 }
                 Done::Released { index, stamp_ns } => {
-                    self.tell_gate("address_removed", index, stamp_ns, None);
+                    self.tell_gate(Event::AddressRemoved, index, stamp_ns);
                 }
                 Done::Failed { index, why } => self.bar(index, why),
                 Done::Stuck { index, why } => {
-                    tracing::warn!(why, "an address cannot be taken off; its gate stays, closed");
-                    self.tell_gate("address_stuck", index, boot_ns(), Some(why));
+                    self.tell_gate(Event::AddressStuck { reason: why }, index, boot_ns());
                 }
                 Done::Conflict { index, mac } => {
                     let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
-                    tracing::warn!(index, mac, "a stranger uses a service address");
-                    let text = format!("{mac} says that it has this address; it is not fought over");
                     if let Some(state) = self.views.gates.get_mut(index) {
-                        state.conflict = Some(mac);
+                        state.conflict = Some(mac.clone());
                     }
-                    self.tell_gate("address_conflict", index, boot_ns(), Some(text));
+                    self.tell_gate(Event::AddressConflict { mac }, index, boot_ns());
                 }
                 Done::Cleared(_) => {}
                 Done::Over => self.look_at_services(boot_ns()),
@@ -550,19 +551,15 @@ impl Runtime {
         }
     }
 
-    pub(super) fn tell_view(&mut self, kind: &str, view: &View, stamp_ns: u64, text: Option<String>) {
-        let view = self.view_report(view).to_string();
-        tracing::info!(view, "{kind}");
-        let mut event = self.record(kind, stamp_ns);
-        event.node = Some(self.started.config.own().name().to_owned());
-        event.node_id = Some(self.started.config.own().id());
-        (event.view, event.text) = (Some(view), text);
+    pub(super) fn tell_view(&mut self, event: Event, view: &View, stamp_ns: u64) {
+        let mut event = self.own_record(event, stamp_ns);
+        event.view = Some(self.view_report(view).to_string());
         self.started.journal.tell(event);
     }
 
-    pub(super) fn tell_gate(&mut self, kind: &str, gate: usize, stamp_ns: u64, text: Option<String>) {
+    pub(super) fn tell_gate(&mut self, event: Event, gate: usize, stamp_ns: u64) {
         let address = self.started.config.services().get(gate).map(ToString::to_string);
-        self.tell_address(kind, address, stamp_ns, text);
+        self.tell_address(event, address, stamp_ns);
     }
 
     /// A view with its nodes' names.

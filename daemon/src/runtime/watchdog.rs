@@ -17,6 +17,8 @@ use std::path::{Path, PathBuf};
 use ringbeat_config::Config;
 use ringbeat_core::failover::{WATCHDOG_FEEDS, has_lease, is_watchdog_extended, watchdog_timeout_s};
 
+use ringbeat_control::Event;
+
 use super::Runtime;
 use crate::failover::News;
 use crate::sys::clock::boot_ns;
@@ -163,7 +165,8 @@ impl Runtime {
                     // All have to hear that before it is disarmed.
                     self.started.failover.tell(News::Watchdog { is_armed: false });
                 }
-                self.tell_watchdog("watchdog_armed", format!("{}, {timeout_s} s", path.display()));
+                let device = path.display().to_string();
+                self.tell_own(Event::WatchdogArmed { device, timeout_s: timeout_s.into() });
             }
             Err(error) => {
                 self.watch.again_ns = now_ns + AGAIN_NS;
@@ -179,7 +182,7 @@ impl Runtime {
         match device.disarm() {
             Ok(()) => {
                 let _ = std::fs::remove_file(&self.watch.mark);
-                self.tell_watchdog("watchdog_disarmed", String::new());
+                self.tell_own(Event::WatchdogDisarmed);
             }
             Err(error) => {
                 tracing::error!(%error, "the watchdog cannot be disarmed: it resets this machine once the daemon has ended");
@@ -195,14 +198,5 @@ impl Runtime {
         if let Some(mut device) = self.watch.device.take().filter(|_| may_feed) {
             let _ = device.feed();
         }
-    }
-
-    fn tell_watchdog(&mut self, kind: &str, text: String) {
-        tracing::info!(text, "{kind}");
-        let mut event = self.record(kind, boot_ns());
-        event.node = Some(self.started.config.own().name().to_owned());
-        event.node_id = Some(self.started.config.own().id());
-        event.text = Some(text).filter(|text| !text.is_empty());
-        self.started.journal.tell(event);
     }
 }

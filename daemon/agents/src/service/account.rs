@@ -8,7 +8,7 @@ use std::fs;
 use crate::sys::spawn::Identity;
 
 /// None: the daemon's own.
-pub(super) fn find(user: Option<&str>, group: Option<&str>) -> Result<Option<Identity>, String> {
+pub(crate) fn find(user: Option<&str>, group: Option<&str>) -> Result<Option<Identity>, String> {
     if user.is_none() && group.is_none() {
         return Ok(None);
     }

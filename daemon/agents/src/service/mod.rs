@@ -16,7 +16,7 @@
 //! Deliberately not here: services that put themselves into the background (their main process is gone then), and any
 //! dependency on others, which are the policy's.
 
-mod account;
+pub(crate) mod account;
 mod health;
 pub(crate) mod keeper;
 mod log;

@@ -1,13 +1,17 @@
 //! What has happened, with its evidence.
 
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 
+use crate::{Event, Message};
+
 /// One event. All `_ns` times without another word are of this node's boot-time clock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventRecord {
     /// Rises by one with each event of this daemon, from 1 on; a gap is a loss.
     pub seq: u64,
-    /// When the kernel saw it; what rests on the daemon's own timers and messages, when that was (docs/operations.md).
+    /// When the kernel saw it; what rests on the daemon's own timers and messages, when that was (docs/reference/events.md).
     pub stamp_ns: u64,
     /// When the daemon told it.
     pub told_ns: u64,
@@ -36,6 +40,33 @@ pub struct EventRecord {
     pub evidence: Evidence,
     /// More words, on one line.
     pub text: Option<String>,
+    /// The kind with its typed fields.
+    #[serde(default, deserialize_with = "known_or_unknown")]
+    pub details: Event,
+}
+
+impl EventRecord {
+    /// The event as a sentence.
+    pub const fn message(&self) -> Message<'_> {
+        Message(self)
+    }
+}
+
+/// Another release may give a kind other fields. The rest of its record is still worth reading.
+fn known_or_unknown<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Event, D::Error> {
+    Ok(Event::deserialize(serde_json::Value::deserialize(from)?).unwrap_or_default())
+}
+
+/// The answer to [`Request::EventLog`](crate::Request::EventLog).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EventLogReport {
+    /// The directory of the log's files.
+    pub directory: PathBuf,
+    /// Events of this daemon that could not be written.
+    pub lost: u64,
+    /// Why the last write failed.
+    pub error: Option<String>,
 }
 
 /// What speaks for an event. What does not apply is 0.

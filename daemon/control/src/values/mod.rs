@@ -11,7 +11,7 @@ mod state;
 mod stats;
 mod status;
 
-pub use events::{EventRecord, Evidence, HandoverReport};
+pub use events::{EventLogReport, EventRecord, Evidence, HandoverReport};
 pub use failover::{
     ActReport, FailedAction, FailoverReport, FenceDeviceReport, FencingReport, FindingReport,
     InspectionReport,

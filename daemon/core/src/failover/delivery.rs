@@ -8,6 +8,7 @@ use super::transition::Desk;
 use super::wire::{self, Fact, Message, Order};
 use super::{Failover, Output, Told};
 use crate::mutation::Mutation;
+use crate::policy::desired::Role;
 use crate::policy::plan::Task;
 
 impl Failover {
@@ -47,7 +48,9 @@ impl Failover {
                 orders.for_each(|order| self.heard(order));
             }
             Message::Update(heard, update) => {
-                let told = self.journal.update(from, &update);
+                let lone = self.catalogue.as_ref().map(|known| known.lone(&update.key.resource));
+                let is_clone = lone.is_some_and(|lone| lone != Some(Role::Started));
+                let told = self.journal.update(from, &update, is_clone && update.key.copy.is_none());
                 self.outputs.extend(told.map(Output::Told));
                 if self.book.is_score(from, &update) {
                     self.desk.hear(News::Preference);

@@ -113,14 +113,16 @@ impl Journal {
         })
     }
 
-    pub(super) fn update(&mut self, slot: u8, update: &Update) -> Option<Told> {
+    /// An instance of an anonymous clone has no identity, so it never comes from another node.
+    pub(super) fn update(&mut self, slot: u8, update: &Update, is_anonymous: bool) -> Option<Told> {
         let key = update.key.clone();
         let failed = |task| Told::Failed { slot, key: key.clone(), task, reason: update.reason.clone() };
         match update.ended {
             Some((task, false)) => Some(failed(Some(task))),
             Some((Task::Probe, true)) => None,
             Some((Task::Start | Task::MigrateFrom, true)) => {
-                let from = self.places.insert(key.clone(), slot).filter(|from| *from != slot);
+                let from =
+                    self.places.insert(key.clone(), slot).filter(|from| *from != slot && !is_anonymous);
                 Some(Told::Started { slot, key, from })
             }
             Some((Task::Stop, true)) => Some(Told::Stopped { slot, key }),

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use ringbeat_core::limits::STATE_VALUE_MAX;
 use ringbeat_core::policy::desired::{
-    CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Desired, MEMBERS_MAX, NAME_BYTES_MAX, NODE_ADDRESSES_MAX,
-    OPERATIONS_MAX, Properties, REACH_ADDRESSES_MAX, REACHES_MAX, RESOURCES_MAX, RULE_DEPTH_MAX, Reach,
-    SERVICE_PARAMETERS, VALUE_BYTES_MAX, VALUES_MAX,
+    ALERTS_MAX, CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Desired, MEMBERS_MAX, NAME_BYTES_MAX,
+    NODE_ADDRESSES_MAX, OPERATIONS_MAX, Properties, REACH_ADDRESSES_MAX, REACHES_MAX, RECIPIENTS_MAX,
+    RESOURCES_MAX, RULE_DEPTH_MAX, Reach, SERVICE_PARAMETERS, VALUE_BYTES_MAX, VALUES_MAX,
 };
 
 const PAGE: &str = include_str!("../../../../docs/reference/cluster-configuration.md");
@@ -49,6 +49,7 @@ const PARTS: &[(&str, &str)] = &[
     ("`[[fence_device]]`", "[[fence_device]]\nzzz = 1"),
     ("`[[fence_level]]`", "[[fence_level]]\nzzz = 1"),
     ("`[[reach]]`", "[[reach]]\nzzz = 1"),
+    ("`[[alert]]`", "[[alert]]\nzzz = 1"),
 ];
 /// Roles and actions of which only some make sense there.
 const SOME: [(&str, &str); 6] = [
@@ -167,6 +168,8 @@ fn limits_are_the_real_ones() {
         RULE_DEPTH_MAX.to_string(),
         REACHES_MAX.to_string(),
         REACH_ADDRESSES_MAX.to_string(),
+        ALERTS_MAX.to_string(),
+        RECIPIENTS_MAX.to_string(),
         NODE_ADDRESSES_MAX.to_string(),
     ];
     let rows = table(LIMITS, "at most").into_iter();

@@ -277,6 +277,7 @@ pub(super) fn events() -> Vec<EventRecord> {
             by_timer: true,
         },
         text: Some("silent on all links".to_owned()),
+        ..EventRecord::default()
     };
     let alone = EventRecord {
         seq: 42,

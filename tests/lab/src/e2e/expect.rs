@@ -129,8 +129,9 @@ pub(super) fn name(event: &EventRecord) -> String {
 /// Whether an event of this kind is about views, the lease or an address: those follow from what happens to links and
 /// peers, and have tests of their own.
 pub(super) fn is_of_views(kind: &str) -> bool {
-    let about = ["lease_", "gate_", "address_", "ring_", "quorum_"];
-    matches!(kind, "announce" | "install") || about.iter().any(|about| kind.starts_with(about))
+    let about = ["lease_", "gate_", "address_", "ring_", "quorum_", "daemon_"];
+    matches!(kind, "announce" | "install" | "config_changed")
+        || about.iter().any(|about| kind.starts_with(about))
 }
 
 /// The other nodes, as the node's daemon sees them.

@@ -249,7 +249,7 @@ esac
         &["reset fails its test from n1", "exit code 1: Connection timed out"],
     )?;
     says(&n1, "doctor", 1, &["reset fails its test from n1"])?;
-    ensure!(n1.log_tail(50)?.contains("a fence device fails its test"), "the log does not say it");
+    ensure!(n1.log_tail(50)?.contains("fence device reset failed its test"), "the log does not say it");
     fs::remove_file(&dead)?;
     wait("its recovery is an event", || has_event("fence_device_recovered"))?;
 

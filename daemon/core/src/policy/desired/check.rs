@@ -80,6 +80,7 @@ impl Desired {
         check.constraints();
         check.devices();
         check.reaches();
+        check.alerts();
         check.faults
     }
 }
@@ -230,7 +231,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn values(&mut self, place: &str, values: &BTreeMap<String, Value>) {
+    pub(super) fn values(&mut self, place: &str, values: &BTreeMap<String, Value>) {
         if values.len() > VALUES_MAX {
             self.fault(place, format!("{} values", values.len()), format!("{VALUES_MAX} are the most"));
         }

@@ -7,6 +7,7 @@
 //!
 //! Deliberately not here: formats that do not tell their types, for scores, values and what is left out need them.
 
+mod alert;
 mod built_in;
 mod check;
 mod constraint;
@@ -21,6 +22,7 @@ mod value;
 
 use serde::{Deserialize, Serialize};
 
+pub use alert::{ALERTS_MAX, Alert, AlertClass, RECIPIENTS_MAX};
 pub use built_in::{NODE_ADDRESSES_MAX, SERVICE_PARAMETERS};
 pub use check::{
     CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Fault, MEMBERS_MAX, NAME_BYTES_MAX, OPERATIONS_MAX,
@@ -86,6 +88,9 @@ pub struct Desired {
     /// Whom nodes should reach.
     #[serde(default, rename = "reach", skip_serializing_if = "Vec::is_empty")]
     pub reaches: Vec<Reach>,
+    /// Scripts that run on events.
+    #[serde(default, rename = "alert", skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<Alert>,
     /// What agents have written down, and what the cluster remembers. It stands in no file.
     #[serde(skip)]
     pub notes: Notes,
@@ -109,6 +114,7 @@ impl Desired {
             fence_devices,
             fence_levels,
             reaches,
+            alerts,
             notes: _,
         } = self;
         (cluster, defaults, nodes) == (&other.cluster, &other.defaults, &other.nodes)
@@ -117,5 +123,6 @@ impl Desired {
             && (locations, colocations, orders) == (&other.locations, &other.colocations, &other.orders)
             && (fence_devices, fence_levels, reaches)
                 == (&other.fence_devices, &other.fence_levels, &other.reaches)
+            && *alerts == other.alerts
     }
 }

@@ -1,0 +1,165 @@
+//! The checks of a snapshot: quorum, nodes, resources and fencing.
+
+use ringbeat_control::{
+    ClusterSnapshot, ErrorReply, HealthLevel, MemberState, NodeSnapshot, Problem, Status,
+};
+
+use super::{Finding, Health};
+
+/// Resources that get a finding of their own. The snapshot's problems count the rest.
+const RESOURCES_MAX: usize = 20;
+
+/// Checks the cluster as one node sees it.
+pub fn cluster_findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+    let absent = snapshot.nodes.iter().filter(|node| !node.state.is_member());
+    let mut findings: Vec<Finding> = absent.map(|node| absent_node(snapshot, node)).collect();
+    findings.extend(snapshot.problems.iter().filter_map(|problem| of_problem(snapshot, problem)));
+    findings.extend(resource_details(snapshot).take(RESOURCES_MAX));
+    let resources = snapshot.failover.resources.len() + snapshot.failover.resources_omitted as usize;
+    for (check, found) in [
+        ("quorum", "the cluster has quorum".to_owned()),
+        ("nodes", format!("all {} are online", snapshot.nodes.len())),
+        ("resources", format!("{resources} configured, all in their intended state")),
+    ] {
+        let is_known = check != "resources" || snapshot.failover.known;
+        if is_known && findings.iter().all(|finding| finding.check != check) {
+            findings.push(Finding::good(check, found));
+        }
+    }
+    findings.sort_by(|one, other| one.check.cmp(&other.check));
+    findings
+}
+
+/// What can be said without a snapshot, which an older daemon refuses.
+pub fn quorum_only(status: &Status, refusal: &ErrorReply) -> [Finding; 2] {
+    let quorum = if status.quorate {
+        Finding::good("quorum", "the cluster has quorum")
+    } else {
+        Finding::new(
+            "quorum",
+            Health::Bad,
+            "no quorum",
+            "run `ringbeat quorum` to see which votes are missing",
+        )
+    };
+    let found = format!("cannot check nodes and resources: {}", refusal.message);
+    [
+        quorum,
+        Finding::new(
+            "nodes",
+            Health::Warning,
+            found,
+            "if Ringbeat was upgraded, run `systemctl restart ringbeatd`",
+        ),
+    ]
+}
+
+fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> Finding {
+    let name = &node.name;
+    let peer = snapshot.peers.iter().find(|peer| peer.id == node.id);
+    let start = format!("run `systemctl start ringbeatd` on {name}");
+    let (health, found, advice) = match peer.map_or("unknown", |peer| peer.state.as_str()) {
+        "left" | "leaving" => (Health::Warning, "was shut down cleanly".to_owned(), start),
+        "gone" => (Health::Bad, "is up, but its daemon exited".to_owned(), format!("read `journalctl -u ringbeatd` there, then {start}")),
+        "stalled" | "failed" => {
+            (Health::Bad, "is up, but its daemon is stalled".to_owned(), format!("check CPU, memory and disks on {name}"))
+        }
+        "up" | "handover" => match peer.and_then(|peer| peer.config_version) {
+            Some(theirs) if theirs != snapshot.status.config_version => (
+                Health::Bad,
+                format!("runs version {theirs} of ringbeat.toml, and this node runs version {}", snapshot.status.config_version),
+                "copy the same file to all nodes, and restart their daemons".to_owned(),
+            ),
+            _ => (
+                Health::Bad,
+                "answers heartbeats, but is not a member".to_owned(),
+                "compare ringbeat.toml on both nodes (nodes, votes, lease and addresses must be equal), and open the ring's UDP \
+                 port in both firewalls"
+                    .to_owned(),
+            ),
+        },
+        _ if node.state == MemberState::Fenced => {
+            (Health::Bad, "was fenced".to_owned(), format!("`ringbeat why {name}` shows the cause; fix it, then power {name} on"))
+        }
+        "unknown" => {
+            let ports: Vec<String> = snapshot.links.iter().map(|link| link.port.to_string()).collect();
+            let advice = format!("{start}; if it runs, check the cables, the authkey and that UDP port {} is open", ports.join(", "));
+            (Health::Bad, "has not answered since this daemon started".to_owned(), advice)
+        }
+        _ => (
+            Health::Bad,
+            "is down: it answers on no link".to_owned(),
+            format!("check its power and its links; `ringbeat why {name}` shows when it was lost"),
+        ),
+    };
+    Finding::new("nodes", health, format!("{name} {found}"), advice)
+}
+
+/// None for the problems that other checks report in more detail.
+fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem) -> Option<Finding> {
+    let (check, advice) = match problem.code.as_str() {
+        "node_lost"
+        | "node_fenced"
+        | "node_offline"
+        | "fence_device_failed"
+        | "link_down"
+        | "link_degraded"
+        | "daemon_warning" => return None,
+        "no_quorum" => (
+            "quorum",
+            "bring the absent nodes back; `ringbeat cluster recover --help` covers nodes that are gone for good",
+        ),
+        "ring_not_operational" => {
+            ("ring", "open the ring's UDP port on all nodes, and check that `cipher` is the same on all")
+        }
+        "store_unavailable" => (
+            "store",
+            snapshot.configuration.store_hint.as_deref().unwrap_or("run doctor again in a few seconds"),
+        ),
+        "store_error" => ("store", "free space in the state directory, or repair its disk"),
+        "duplicate_node" => ("nodes", "stop the wrong machine, then restart the daemon on the right one"),
+        "failover_blocked" | "fencing_pending" => (
+            "fencing",
+            "check the fence device; if the node is certainly off, run `ringbeat fence NODE --reason WHY --confirm`",
+        ),
+        "maintenance_mode" => {
+            ("resources", "when the work is done, remove maintenance_mode with `ringbeat config edit`")
+        }
+        "node_standby" => ("nodes", "when the work is done, run `ringbeat node unstandby NODE`"),
+        "node_maintenance" => ("nodes", "when the work is done, run `ringbeat node unmaintenance NODE`"),
+        "node_flapping" => ("nodes", "`ringbeat why NODE` shows why it keeps failing"),
+        "node_outdated" => ("nodes", "upgrade Ringbeat on that node"),
+        "address_down" => {
+            ("resources", "`ringbeat status` on each node shows why it cannot hold the address")
+        }
+        "resource_failures" => (
+            "resources",
+            "`ringbeat resources` shows the failures; fix the cause, then run `ringbeat resource cleanup NAME`",
+        ),
+        _ => {
+            ("resources", "`ringbeat why NAME` shows the last change, and `ringbeat explain NAME` the scores")
+        }
+    };
+    let health = if problem.severity == HealthLevel::Critical { Health::Bad } else { Health::Warning };
+    Some(Finding::new(check, health, &problem.text, advice))
+}
+
+/// The reason for each resource that is not in its intended state.
+fn resource_details(snapshot: &ClusterSnapshot) -> impl Iterator<Item = Finding> {
+    snapshot.failover.resources.iter().filter_map(|resource| {
+        let instance = resource.instances.iter().find(|it| !it.ok && !it.reason.is_empty())?;
+        let (name, node) =
+            (&resource.name, instance.node.as_ref().map_or_else(String::new, |node| format!(" on {node}")));
+        let advice = if resource.instances.iter().any(|it| it.fail_count > 0) {
+            format!("fix the cause, then run `ringbeat resource cleanup {name}`")
+        } else {
+            format!("`ringbeat explain {name}` shows what keeps it from each node")
+        };
+        Some(Finding::new(
+            "resources",
+            Health::Warning,
+            format!("{name} is {}{node}: {}", instance.state, instance.reason),
+            advice,
+        ))
+    })
+}

@@ -1,0 +1,54 @@
+//! The checks of `ringbeat doctor`. Each finding that is not good says how to fix it.
+
+mod cluster;
+mod devices;
+mod kernel;
+mod node;
+mod nodes;
+mod safety;
+
+use serde::Serialize;
+
+pub use self::cluster::{cluster_findings, quorum_only};
+pub use self::devices::device_findings;
+pub use self::kernel::kernel_findings;
+pub use self::node::NodeCheck;
+pub use self::nodes::{NODE_CHECK_REQUEST, node_findings};
+pub use self::safety::safety_findings;
+
+/// The result of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Health {
+    /// As it should be.
+    Good,
+    /// It works, with a risk or a limit.
+    Warning,
+    /// Something that users rely on does not work.
+    Bad,
+}
+
+/// A check and its result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// The check's name.
+    pub check: String,
+    /// Its result.
+    pub health: Health,
+    /// What was found.
+    pub found: String,
+    /// How to fix it; empty if it is good.
+    pub advice: String,
+}
+
+impl Finding {
+    /// A finding with its advice.
+    pub fn new(check: &str, health: Health, found: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { check: check.to_owned(), health, found: found.into(), advice: advice.into() }
+    }
+
+    /// A check that has passed.
+    pub fn good(check: &str, found: impl Into<String>) -> Self {
+        Self::new(check, Health::Good, found, "")
+    }
+}

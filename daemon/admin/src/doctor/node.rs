@@ -1,0 +1,187 @@
+//! The checks that each node makes of itself: links, datapath, stalls and the daemon's own warnings.
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use ringbeat_control::{
+    Client, ClientError, EdgeState, Event, EventLogReport, EventRecord, LinkReport, LinkState, LinkUpCause,
+    Mode, Request, Stats, Status,
+};
+
+use super::{Finding, Health, kernel_findings};
+use crate::event_log::time_of;
+
+/// The name of the entry that carries a node's settings, to be compared with the other nodes'. It is no problem by itself.
+pub(super) const SETTINGS: &str = "settings";
+/// Loss is measured over this time, because the counters also hold every past outage of a peer.
+const WINDOW: Duration = Duration::from_secs(1);
+/// Events that are searched for missed deadlines, and their greatest age.
+const EVENTS_MAX: u32 = 300;
+const EVENT_AGE_MAX: SignedDuration = SignedDuration::from_hours(1);
+
+/// What one node's daemon reports about itself.
+#[derive(Clone, Debug)]
+pub struct NodeCheck {
+    /// Its status.
+    pub status: Status,
+    /// Its links at the start and at the end of the window.
+    links: [Vec<LinkReport>; 2],
+    stats: Stats,
+    recent: Vec<EventRecord>,
+    log: EventLogReport,
+}
+
+impl NodeCheck {
+    /// Asks a daemon. Takes one second.
+    ///
+    /// # Errors
+    /// The daemon does not answer.
+    pub fn take(client: &mut Client) -> Result<Self, ClientError> {
+        let before = client.link()?;
+        std::thread::sleep(WINDOW);
+        let (links, now) = ([before, client.link()?], Timestamp::now());
+        let mut recent = client.events(None, Some(EVENTS_MAX))?;
+        recent.retain(|event| now.duration_since(time_of(event)) < EVENT_AGE_MAX);
+        // An older daemon has no log.
+        let log = client.ask(Request::EventLog).unwrap_or_default();
+        Ok(Self { status: client.status()?, links, stats: client.stats()?, recent, log })
+    }
+
+    /// The problems of this node, and one entry with its settings.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings = vec![Finding::good(SETTINGS, self.settings())];
+        for (before, link) in self.links[0].iter().zip(&self.links[1]) {
+            self.check_link(before, link, &mut findings);
+        }
+        if self.links[1].len() == 1 {
+            let found = "there is only one heartbeat link, so one cable or switch can split the cluster";
+            findings.push(Finding::new(
+                "links",
+                Health::Warning,
+                found,
+                "add a second [[link]] on a separate network",
+            ));
+        }
+        findings.extend(self.stalls());
+        findings
+            .extend(kernel_findings(&self.status.kernel).into_iter().filter(|it| it.health != Health::Good));
+        if let Some(error) = &self.log.error {
+            let advice = format!("free space for {}", self.log.directory.display());
+            findings.push(Finding::new(
+                "event log",
+                Health::Warning,
+                format!("cannot be written: {error}"),
+                advice,
+            ));
+        }
+        let warning = |text: &String| {
+            Finding::new("warnings", Health::Warning, text, "see `ringbeat status` on that node")
+        };
+        findings.extend(self.status.warnings.iter().map(warning));
+        findings
+    }
+
+    /// What should be equal on all nodes, though members may differ in it.
+    fn settings(&self) -> String {
+        let link = |link: &LinkReport| {
+            format!(", link {}: {} heartbeats of {} µs", link.id, link.count, link.interval_us)
+        };
+        let links: String = self.links[1].iter().map(link).collect();
+        format!("Ringbeat {}, link_mode {}{links}", self.status.version, self.status.ring.link_mode)
+    }
+
+    fn check_link(&self, before: &LinkReport, link: &LinkReport, findings: &mut Vec<Finding>) {
+        let name = format!("link {} ({})", link.id, link.interface);
+        let mut warn = |check: &str, found: String, advice: &str| {
+            findings.push(Finding::new(check, Health::Warning, found, advice))
+        };
+        if link.state == LinkState::Down {
+            let reason = link.reason.as_deref().unwrap_or("it cannot send");
+            return warn(
+                "links",
+                format!("{name} is down: {reason}"),
+                "check the cable, the interface and outgoing firewall rules",
+            );
+        }
+        if link.mode != Mode::Native && !link.forced {
+            let reason = link.fallback.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
+            let advice = format!(
+                "use a NIC and kernel with native XDP, or accept this with datapath = \"{}\" in ringbeat.toml",
+                link.mode
+            );
+            warn("datapath", format!("{name} fell back to {} mode{reason}", link.mode), &advice);
+        }
+        for (reason, what, advice) in [
+            ("forged", "fail authentication", "copy the same authkey to all nodes"),
+            (
+                "unknown_key",
+                "use an unknown key",
+                "finish the key change, or copy the same authkey to all nodes",
+            ),
+            (
+                "foreign",
+                "belong to another cluster name or authkey",
+                "compare the cluster name and the authkey on all nodes",
+            ),
+            ("wrong_link", "belong to another link", "check whether cables or link ids are swapped"),
+        ] {
+            if link.drops.get(reason) > before.drops.get(reason) && link.drops.get(reason) != Some(&0) {
+                warn("links", format!("{name} drops frames that {what}"), advice);
+            }
+        }
+        for (earlier, peer) in before.peers.iter().zip(&link.peers) {
+            let is_member = self.status.view.as_ref().is_some_and(|view| view.members.contains(&peer.name));
+            let (sent, lost) =
+                (peer.sent.saturating_sub(earlier.sent), peer.lost.saturating_sub(earlier.lost));
+            let is_recovery = |event: &&EventRecord| {
+                event.details == Event::LinkUp { cause: LinkUpCause::Recovered }
+                    && (event.link, event.node_id) == (Some(link.id), Some(peer.id))
+            };
+            let missed = self.recent.iter().filter(is_recovery).count();
+            let lossy = "check the cable, the switch port and the error counters of `ip -s link`";
+            // An absent node has a finding of its own. One heartbeat may still be on its way.
+            if !is_member {
+            } else if lost > 1 && lost * 10 < sent * 9 {
+                warn(
+                    "links",
+                    format!(
+                        "{name} loses {} % of its heartbeats to {}",
+                        (lost * 100).div_ceil(sent),
+                        peer.name
+                    ),
+                    lossy,
+                );
+            } else if matches!(peer.state, EdgeState::Down | EdgeState::Unknown) {
+                let advice = format!(
+                    "check the cables, the VLAN, and that UDP port {} is open on both nodes",
+                    link.port
+                );
+                warn("links", format!("{name} gets no heartbeats from {}", peer.name), &advice);
+            } else if missed > 2 {
+                warn(
+                    "links",
+                    format!("{name} to {} missed its deadline {missed} times in the last hour", peer.name),
+                    lossy,
+                );
+            }
+        }
+    }
+
+    /// A stall of half a deadline leaves little margin.
+    fn stalls(&self) -> Option<Finding> {
+        let deadline_us = self.links[1].iter().map(|link| link.deadline_us).min()? as f64;
+        let longest_us = self.links[1]
+            .iter()
+            .map(|link| link.probe_lateness_us.max)
+            .fold(self.stats.tick_late_max_us, f64::max);
+        (longest_us > deadline_us / 2.0).then(|| {
+            let found = format!(
+                "the machine has stalled for up to {:.1} ms since the daemon started; the heartbeat deadline is {:.1} ms",
+                longest_us / 1000.0,
+                deadline_us / 1000.0
+            );
+            let advice = "run `ringbeat tune` for a profile that fits, or remove the cause: CPU overcommit, swap or power saving";
+            Finding::new("stalls", Health::Warning, found, advice)
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! Joins the checks that all members have made of themselves.
+
+use ringbeat_control::InspectionReport;
+
+use super::node::{NodeCheck, SETTINGS};
+use super::{Finding, Health};
+
+/// The text of an `inspect` request that makes every member check itself. It is no configuration, so an older daemon answers
+/// with an error that has no subject.
+pub const NODE_CHECK_REQUEST: &str = "doctor = true\n";
+
+/// The findings of all nodes. One that several nodes have is listed once. `others` is none if they could not be asked.
+pub fn node_findings(own: &NodeCheck, others: Option<InspectionReport>) -> Vec<Finding> {
+    let name = &own.status.node_name;
+    let members = own.status.view.iter().flat_map(|view| view.members.clone());
+    let others = others
+        .unwrap_or_else(|| InspectionReport { silent: members.collect(), ..InspectionReport::default() });
+    // The command has printed this node's kernel features already.
+    let own =
+        own.findings().into_iter().filter(|it| it.check != "kernel").map(|finding| (name.clone(), finding));
+    join(own.collect(), name, others)
+}
+
+fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) -> Vec<Finding> {
+    let unchecked =
+        |found: &str| Finding::new("nodes", Health::Warning, found, "run `ringbeat doctor` on that node");
+    for report in others.findings.into_iter().filter(|report| report.node != own) {
+        let health = if report.is_error { Health::Bad } else { Health::Warning };
+        let finding = match report.of.as_str() {
+            "" => unchecked("the daemon is too old to be checked from here"),
+            SETTINGS => Finding::good(SETTINGS, report.what),
+            check => Finding::new(check, health, report.what, report.hint),
+        };
+        all.push((report.node, finding));
+    }
+    let silent = others.silent.into_iter().filter(|node| node != own);
+    all.extend(silent.map(|node| (node, unchecked("no answer to the request for its checks"))));
+
+    let mut grouped: Vec<(Finding, Vec<String>)> = Vec::new();
+    for (node, finding) in all {
+        match grouped.iter_mut().find(|(known, _)| *known == finding) {
+            Some((_, nodes)) => nodes.push(node),
+            None => grouped.push((finding, vec![node])),
+        }
+    }
+    let checked =
+        grouped.iter().filter(|(it, _)| it.check == SETTINGS).map(|(_, nodes)| nodes.len()).sum::<usize>();
+    let on_nodes = |(finding, mut nodes): (Finding, Vec<String>)| {
+        nodes.sort();
+        Finding { found: format!("on {}: {}", nodes.join(", "), finding.found), ..finding }
+    };
+    let (settings, mut findings): (Vec<_>, Vec<_>) =
+        grouped.into_iter().map(on_nodes).partition(|it| it.check == SETTINGS);
+    if settings.len() > 1 {
+        let found: Vec<String> = settings.into_iter().map(|it| it.found).collect();
+        let advice =
+            "finish the upgrade, or copy the same ringbeat.toml to all nodes and restart their daemons";
+        findings.push(Finding::new(
+            SETTINGS,
+            Health::Warning,
+            format!("the nodes differ: {}", found.join("; ")),
+            advice,
+        ));
+    }
+    for (check, found) in [
+        ("links", "redundant and without loss"),
+        ("datapath", "as configured"),
+        ("stalls", "none longer than half a heartbeat deadline"),
+        (SETTINGS, "equal"),
+    ] {
+        if findings.iter().all(|finding| finding.check != check) {
+            findings.push(Finding::good(check, format!("{found} ({checked} checked)")));
+        }
+    }
+    findings.sort_by(|one, other| one.check.cmp(&other.check));
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use ringbeat_control::FindingReport;
+
+    use super::*;
+
+    #[test]
+    fn equal_findings_are_joined_and_different_settings_are_reported() {
+        let report = |node: &str, of: &str, what: &str| FindingReport {
+            node: node.to_owned(),
+            of: of.to_owned(),
+            what: what.to_owned(),
+            is_error: of.is_empty(),
+            ..FindingReport::default()
+        };
+        let own = [Finding::good(SETTINGS, "fast"), Finding::new("links", Health::Warning, "lossy", "")];
+        let others = InspectionReport {
+            findings: vec![
+                report("n1", SETTINGS, "lan"),
+                report("n1", "links", "lossy"),
+                report("n3", "", "unknown field"),
+            ],
+            silent: vec!["n4".to_owned()],
+            away: Vec::new(),
+        };
+        let findings = join(own.map(|finding| ("n2".to_owned(), finding)).to_vec(), "n2", others);
+        let warnings: Vec<&str> =
+            findings.iter().filter(|it| it.health != Health::Good).map(|it| it.found.as_str()).collect();
+        assert_eq!(
+            warnings,
+            [
+                "on n1, n2: lossy",
+                "on n3: the daemon is too old to be checked from here",
+                "on n4: no answer to the request for its checks",
+                "the nodes differ: on n2: fast; on n1: lan",
+            ]
+        );
+        assert!(findings.iter().all(|finding| finding.health != Health::Bad));
+    }
+}

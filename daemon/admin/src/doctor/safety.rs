@@ -1,0 +1,275 @@
+//! The checks of the two configurations: whether quorum and fencing prevent split brain.
+
+use ringbeat_config::Config;
+use ringbeat_core::policy::Score;
+use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy};
+
+use super::{Finding, Health};
+use crate::edits::effective;
+
+/// Checks the node configuration, with the cluster configuration if it is known.
+pub fn safety_findings(config: &Config, desired: Option<&Desired>) -> Vec<Finding> {
+    let suicide = desired.and_then(|desired| of_suicide(config, desired));
+    [of_quorum(config)].into_iter().chain(of_fencing(config, desired)).chain(suicide).collect()
+}
+
+/// Whether a lease that has run out is always enough to take over.
+fn is_majority(config: &Config) -> bool {
+    let voters = config.voters();
+    config.quorum().least(&voters) > voters.all() / 2
+}
+
+/// What the rule promises.
+fn of_quorum(config: &Config) -> Finding {
+    let (rule, voters) = (config.quorum(), config.voters());
+    if is_majority(config) {
+        let found = "every quorum is a majority, so lease-protected resources fail over without fencing";
+        return Finding::good("takeover", found);
+    }
+    let by = if rule.two_node {
+        "two_node without a witness"
+    } else if rule.device.is_some() {
+        "a quorum device"
+    } else if rule.auto_tie_breaker.is_some() {
+        "auto_tie_breaker"
+    } else {
+        "last_man_standing or allow_downscale"
+    };
+    let is_pair = rule.is_pair(&voters);
+    let then = if is_pair {
+        "one node continues alone once the other has shut down, has lost its daemon, or is fenced"
+    } else {
+        "without a majority, resources fail over only after fencing, and lease-protected ones do not run"
+    };
+    let mut found = format!("with {by} a quorum need not be a majority: {then}");
+    if !rule.is_exclusive() {
+        found.push_str("; two partitions can be quorate at once");
+    }
+    let advice = if is_pair {
+        "add a third voting node, so that any two nodes are a majority; a witness is enough"
+    } else {
+        "remove the option from [quorum], or set fence = \"required\" in [defaults] of the cluster configuration"
+    };
+    Finding::new("takeover", Health::Warning, found, advice)
+}
+
+/// Whether somebody can make sure that a lost node is off. Where the lease is not always enough that is bad.
+fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
+    let short = if is_majority(config) { Health::Warning } else { Health::Bad };
+    let Some(desired) = desired else {
+        let found = "cannot check fence devices without the daemon";
+        return (short == Health::Bad).then(|| Finding::new("fencing", Health::Warning, found, ""));
+    };
+    if desired.cluster.is_availability_first(config.quorum().two_node) {
+        return Some(of_availability_first(config, desired));
+    }
+    if !desired.cluster.stonith_enabled {
+        let mut found =
+            "stonith_enabled = false: OCF, LSB and systemd resources are started while a lost node may still run them".to_owned();
+        if config.is_even_pair() {
+            found.push_str(", and addresses and services stop when one of the two nodes vanishes");
+        }
+        let advice = "configure a [[fence_device]] for each node, and remove stonith_enabled = false";
+        return Some(Finding::new("fencing", short, found, advice));
+    }
+    let nodes = config.nodes().iter().filter(|node| !node.witness()).map(|node| node.name());
+    let bare: Vec<&str> = nodes.filter(|node| desired.fence_levels(node).is_empty()).collect();
+    Some(if bare.is_empty() && config.quorum().two_node && !has_lead(config, desired) {
+        let found =
+            "both nodes are fenced with the same delay, so after a partition they can fence each other";
+        let advice = "set delay_ms on one node's device to more than fencing takes, or add a witness";
+        Finding::new("fencing", Health::Warning, found, advice)
+    } else if bare.is_empty() {
+        Finding::good("fencing", "each node has a fence device")
+    } else if desired.cluster.stonith_watchdog_timeout_ms > 0 && config.is_even_pair() {
+        let found = format!(
+            "no fence device for {}, and the watchdogs of two nodes are never armed",
+            bare.join(", ")
+        );
+        Finding::new(
+            "fencing",
+            Health::Bad,
+            found,
+            "add a witness, or configure a [[fence_device]] for each node",
+        )
+    } else if desired.cluster.stonith_watchdog_timeout_ms > 0 {
+        let found =
+            format!("no fence device for {}: they rely on self-fencing by their watchdogs", bare.join(", "));
+        Finding::new("fencing", Health::Warning, found, "set `watchdog` in ringbeat.toml on each of them")
+    } else {
+        let found = format!(
+            "no fence device for {}: resources that need fencing cannot fail over from there",
+            bare.join(", ")
+        );
+        Finding::new("fencing", short, found, "configure a [[fence_device]] for each node")
+    })
+}
+
+/// What the availability-first choice risks.
+fn of_availability_first(config: &Config, desired: &Desired) -> Finding {
+    if !config.is_even_pair() {
+        let found =
+            "availability_first has no effect: it is for two nodes with equal votes. Fencing is disabled";
+        return Finding::new("fencing", Health::Warning, found, "remove availability_first from [cluster]");
+    }
+    let found = "availability first: a node takes over from a silent peer without fencing, so during a partition every resource can run on both nodes";
+    let advice = if desired.cluster.gateways.is_empty() {
+        "set gateways in [cluster], so that an isolated node stops its resources; for shared or replicated data, use fencing or a witness"
+    } else {
+        "for shared or replicated data, use fencing or a witness"
+    };
+    Finding::new("fencing", Health::Warning, found, advice)
+}
+
+/// Whether this machine ends with its node, where that has to end itself. There may be nobody left to fence it.
+fn of_suicide(config: &Config, desired: &Desired) -> Option<Finding> {
+    let (own, all) = (config.cluster(), &desired.cluster);
+    if all.no_quorum_policy != NoQuorumPolicy::Suicide || config.own().witness() {
+        return None;
+    }
+    let has_watchdog = own.watchdog().is_some() && all.stonith_watchdog_timeout_ms > 0;
+    if has_watchdog && !config.is_even_pair() || own.sysrq().is_some() {
+        return Some(Finding::good("suicide", "a node that self-fences resets its machine"));
+    }
+    let found = "no_quorum_policy is suicide, but nothing resets this machine, so resources that are not lease-protected keep running";
+    let advice =
+        "set `sysrq` in ringbeat.toml, or set `watchdog` there and the property stonith_watchdog_timeout_ms";
+    Some(Finding::new("suicide", Health::Warning, found, advice))
+}
+
+/// Whether one of two nodes that fence one another has more time for it.
+fn has_lead(config: &Config, desired: &Desired) -> bool {
+    let waits = |node: &str| {
+        let first =
+            desired.fence_levels(node).into_iter().find(|level| !level.is_empty()).unwrap_or_default();
+        let delay_ns = first.iter().fold(0u64, |sum, device| sum.saturating_add(device.delay_ns));
+        // Fence agents can wait by themselves.
+        let devices =
+            desired.fence_devices.iter().filter(|known| first.iter().any(|it| it.name == known.name));
+        let of_agents: Vec<String> =
+            devices.filter_map(|device| device.parameters.get("delay")).map(ToString::to_string).collect();
+        (delay_ns, of_agents)
+    };
+    let all: Vec<_> = config.nodes().iter().map(|node| waits(node.name())).collect();
+    // What has no priority has no weight, and neither has its node.
+    let mut priorities =
+        desired.resources.iter().filter_map(|resource| effective(desired, &resource.name).priority);
+    all.windows(2).any(|pair| pair[0] != pair[1])
+        || desired.cluster.priority_fencing_delay_ms > 0 && priorities.any(|it| it != Score::ZERO)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(quorum: &str, nodes: u8) -> Config {
+        let mut text = format!(
+            "[cluster]\nname = \"test\"\n{quorum}\n[[link]]\nid = 0\ninterface = \"hb0\"\nnetwork = \"10.77.0.0/24\"\n"
+        );
+        for id in 1..=nodes {
+            text.push_str(&format!(
+                "[[node]]\nid = {id}\nname = \"n{id}\"\naddresses = [\"10.77.0.{id}\"]\n"
+            ));
+        }
+        Config::parse(&text, "ringbeat.toml", Some("n1")).expect("a good file")
+    }
+
+    #[test]
+    fn a_rule_that_needs_fencing_is_told() {
+        for (quorum, nodes, by) in [
+            ("[quorum]\ntwo_node = true", 2, "two_node without a witness"),
+            ("[quorum.device]\nvotes = 1", 2, "a quorum device"),
+            ("[quorum]\nauto_tie_breaker = true", 4, "auto_tie_breaker"),
+            ("[quorum]\nlast_man_standing = true", 4, "last_man_standing or allow_downscale"),
+        ] {
+            let finding = of_quorum(&config(quorum, nodes));
+            assert!(finding.found.contains(by) && finding.health == Health::Warning, "{finding:?}");
+        }
+        for (quorum, nodes) in
+            [("", 2), ("[quorum]\nwait_for_all = true", 3), ("[quorum]\nexpected_votes = 5", 4)]
+        {
+            assert_eq!(of_quorum(&config(quorum, nodes)).health, Health::Good, "{quorum}");
+        }
+    }
+
+    #[test]
+    fn fence_devices_are_told_as_they_are() {
+        let (alone, three) = (config("[quorum]\ntwo_node = true", 2), config("", 3));
+        let find = |config: &Config, desired: &str| {
+            let desired: Desired = toml::from_str(desired).expect("a desired state");
+            let finding = of_fencing(config, Some(&desired)).expect("a finding");
+            (finding.health, finding.found)
+        };
+        let device = "[[fence_device]]\nname = \"ipmi\"\nagent = \"fence_ipmilan\"\n";
+        assert_eq!(find(&three, device).0, Health::Good);
+        let (health, found) = find(&alone, &format!("{device}nodes = [\"n1\"]"));
+        assert!(health == Health::Bad && found.contains("no fence device for n2:"), "{found}");
+        let (health, found) = find(&three, "");
+        assert!(health == Health::Warning && found.contains("for n1, n2, n3:"), "{found}");
+        let (health, found) = find(&alone, "[cluster]\nstonith_watchdog_timeout_ms = 10000");
+        assert!(health == Health::Bad && found.contains("never armed"), "{found}");
+        let (health, found) = find(&three, "[cluster]\nstonith_watchdog_timeout_ms = 10000");
+        assert!(health == Health::Warning && found.contains("watchdogs"), "{found}");
+        assert_eq!(find(&alone, &format!("[cluster]\nstonith_enabled = false\n{device}")).0, Health::Bad);
+        assert!(of_fencing(&three, None).is_none());
+        assert_eq!(of_fencing(&alone, None).map(|finding| finding.health), Some(Health::Warning));
+    }
+
+    #[test]
+    fn a_node_that_ends_itself_without_its_machine_is_told() {
+        let find_of = |nodes: u8, own: &str, desired: &str| {
+            let desired: Desired = toml::from_str(&format!("[cluster]\n{desired}")).expect("a desired state");
+            of_suicide(&config(own, nodes), &desired).map(|finding| finding.health)
+        };
+        let find = |own: &str, desired: &str| find_of(3, own, desired);
+        let (suicide, armed) = ("no_quorum_policy = \"suicide\"", "stonith_watchdog_timeout_ms = 10000");
+        let (watchdog, both) = ("watchdog = \"/tmp/watchdog\"", format!("{suicide}\n{armed}"));
+        assert_eq!(find("", ""), None);
+        assert_eq!(find("", suicide), Some(Health::Warning));
+        assert_eq!(find("", &both), Some(Health::Warning), "no device");
+        assert_eq!(find(watchdog, suicide), Some(Health::Warning), "never armed");
+        assert_eq!(find(watchdog, &both), Some(Health::Good));
+        assert_eq!(find_of(2, watchdog, &both), Some(Health::Warning), "never armed, either");
+        assert_eq!(find("sysrq = \"/tmp/sysrq\"", suicide), Some(Health::Good));
+    }
+
+    #[test]
+    fn two_nodes_that_can_turn_each_other_off_are_told() {
+        let find = |quorum: &str, desired: &str| {
+            let desired: Desired = toml::from_str(desired).expect("a desired state");
+            of_fencing(&config(quorum, 2), Some(&desired)).expect("a finding")
+        };
+        let devices = |first: &str, second: &str| {
+            format!(
+                "[[fence_device]]\nname = \"a\"\nagent = \"fence_ipmilan\"\nnodes = [\"n1\"]\n{first}\n\
+                 [[fence_device]]\nname = \"b\"\nagent = \"fence_ipmilan\"\nnodes = [\"n2\"]\n{second}\n"
+            )
+        };
+        let web = |priority: u32| {
+            format!(
+                "[[resource]]\nname = \"web\"\nkind = \"service\"\nparameters = {{ command = \"/bin/web\" }}\n\
+                 meta = {{ priority = {priority} }}\n"
+            )
+        };
+        let (plain, weighed) = (devices("", ""), "[cluster]\npriority_fencing_delay_ms = 5000\n");
+        let pair = "[quorum]\ntwo_node = true";
+        for desired in [
+            plain.clone(),
+            devices("delay_ms = 5000", "delay_ms = 5000"),
+            format!("{weighed}{plain}"),
+            format!("{weighed}{plain}{}", web(0)),
+            format!("{plain}{}", web(5)),
+        ] {
+            let finding = find(pair, &desired);
+            assert!(finding.health == Health::Warning && finding.found.contains("each other"), "{finding:?}");
+        }
+        for desired in [
+            devices("delay_ms = 5000", ""),
+            devices("", "parameters = { delay = 5 }"),
+            format!("{weighed}{plain}{}", web(5)),
+        ] {
+            assert_eq!(find(pair, &desired).health, Health::Good, "{desired}");
+        }
+        assert_eq!(find("", &plain).health, Health::Good, "neither of them goes on alone");
+    }
+}

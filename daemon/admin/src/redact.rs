@@ -1,0 +1,187 @@
+//! Removes secrets from what goes into a bug report.
+//!
+//! In a configuration every parameter is hidden unless its name is known to be harmless, and comments are dropped. Free text,
+//! such as logs, cannot be treated that way: there the configured secrets are replaced, and whatever looks like a password.
+
+use std::collections::BTreeSet;
+
+use toml::{Table, Value};
+
+/// What stands in the place of a secret.
+pub const HIDDEN: &str = "(hidden)";
+/// Tables and lists whose contents are the user's own.
+const FREE_FORM: [&str; 5] = ["parameters", "attributes", "recipients", "environment", "secrets"];
+/// Parameters that a bug report needs and that hold no secret.
+const HARMLESS: [&str; 20] = [
+    "address",
+    "interface",
+    "ip",
+    "ipaddr",
+    "ipport",
+    "cidr_netmask",
+    "nic",
+    "port",
+    "plug",
+    "device",
+    "directory",
+    "fstype",
+    "unit",
+    "user",
+    "group",
+    "delay",
+    "method",
+    "lanplus",
+    "rep_mode",
+    "node_list",
+];
+/// Parts of the names of secrets.
+const SECRET_WORDS: [&str; 8] = ["pass", "secret", "token", "key", "community", "credential", "auth", "pw"];
+/// Replacing shorter secrets would garble the text.
+const SECRET_BYTES_MIN: usize = 3;
+
+/// Learns the secrets of configurations, and removes them from texts.
+#[derive(Debug, Default)]
+pub struct Redactor {
+    secrets: BTreeSet<String>,
+}
+
+fn is_secret_name(name: &str) -> bool {
+    let name = name.to_lowercase();
+    // Ringbeat's own words: who made a change, and the counters and events of keys and ring tokens.
+    let is_own = matches!(name.as_str(), "author" | "keys" | "unknown_key" | "authkey")
+        || name.ends_with("_ms")
+        || name.ends_with("_ns");
+    !is_own && SECRET_WORDS.iter().any(|word| name.contains(word))
+}
+
+impl Redactor {
+    /// A configuration without comments and parameter values. One that is not TOML is left out whole.
+    pub fn configuration(&mut self, text: &str) -> String {
+        let Ok(mut table) = text.trim_start_matches('\u{feff}').parse::<Table>() else {
+            return "# Left out: it is not valid TOML, so its secrets cannot be found.\n".to_owned();
+        };
+        table.iter_mut().for_each(|(name, value)| self.hide(name, value, false, false));
+        table.to_string()
+    }
+
+    fn hide(&mut self, name: &str, value: &mut Value, is_free_form: bool, is_secret: bool) {
+        let is_free_form = is_free_form || FREE_FORM.contains(&name.to_lowercase().as_str());
+        let is_secret = is_secret || is_free_form && is_secret_name(name);
+        match value {
+            Value::Table(table) => {
+                table.iter_mut().for_each(|(name, value)| self.hide(name, value, is_free_form, is_secret))
+            }
+            Value::Array(values) => {
+                let words: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
+                self.learn(&words.join(" "));
+                values.iter_mut().for_each(|value| self.hide(name, value, is_free_form, is_secret));
+            }
+            _ if !is_free_form || !is_secret && (value.is_bool() || HARMLESS.contains(&name)) => {}
+            _ => {
+                let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+                self.learn(&text);
+                self.secrets.extend(is_secret.then_some(text));
+                *value = Value::from(HIDDEN);
+            }
+        }
+    }
+
+    /// Remembers what looks like a password within a value, such as a command line.
+    fn learn(&mut self, text: &str) {
+        self.secrets.extend(passwords(text).into_iter().map(|range| text[range].to_owned()));
+    }
+
+    /// The text without the secrets that were learnt, in any of their quoted forms, and without what looks like a password.
+    pub fn text(&self, text: &str) -> String {
+        let mut secrets: Vec<&String> =
+            self.secrets.iter().filter(|secret| secret.len() >= SECRET_BYTES_MIN).collect();
+        // One secret may contain another.
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        let mut text = text.to_owned();
+        for secret in secrets {
+            for quoted in [
+                serde_json::Value::from(secret.as_str()).to_string(),
+                format!("{secret:?}"),
+                format!("\"{secret}\""),
+            ] {
+                text = text.replace(&quoted[1..quoted.len() - 1], HIDDEN);
+            }
+        }
+        let (mut clean, mut copied) = (String::with_capacity(text.len()), 0);
+        for range in passwords(&text) {
+            clean.extend([&text[copied..range.start], HIDDEN]);
+            copied = range.end;
+        }
+        clean + &text[copied..]
+    }
+}
+
+/// The values in `password=x`, `--password x` and `scheme://user:x@host`, in ascending order.
+fn passwords(text: &str) -> Vec<std::ops::Range<usize>> {
+    let (mut found, mut start, mut is_value_next) = (Vec::new(), 0, false);
+    let is_separator = |char: char| char.is_ascii_whitespace() || matches!(char, '"' | '\'' | '\\' | '&');
+    for word in text.split(is_separator) {
+        let end = start + word.len();
+        if !word.is_empty() {
+            let mut assignments = word.match_indices('=').map(|(at, _)| at);
+            let assigned = assignments.find(|at| {
+                is_secret_name(word[..*at].rsplit(['/', '?', ',', ';', '=']).next().unwrap_or_default())
+            });
+            let in_url = || {
+                let host = word.find("://")? + 3;
+                let at = host + word[host..].rfind('@')?;
+                Some(start + host + word[host..at].find(':')? + 1..start + at)
+            };
+            if std::mem::take(&mut is_value_next) {
+                found.push(start..end);
+            } else if let Some(at) = assigned {
+                // In `password="x"` the value is the next word.
+                is_value_next = at + 1 == word.len() && text[end..].starts_with(['"', '\'', '\\']);
+                found.extend((at + 1 < word.len()).then_some(start + at + 1..end));
+            } else {
+                is_value_next = word.starts_with("--") && is_secret_name(word);
+                found.extend(in_url());
+            }
+        }
+        start = end + 1;
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_secret_of_a_configuration_survives_anywhere() {
+        let mut redactor = Redactor::default();
+        let hidden = redactor.configuration(
+            r#"# the old password was s3cr0
+            [[fence_device]]
+            name = "ipmi"
+            parameters = { ip = "10.0.0.9", passwd = 's3cr1 "x', pin = 7531902 }
+            [[resource]]
+            name = "db"
+            parameters = { command = ["/bin/db", "--password", "s3cr2"], environment = { API_TOKEN = "s3cr3" }, check = "http://u:s3cr4@h/" }
+            [[alert]]
+            recipients = ["https://example.org/hook/s3cr5"]"#,
+        );
+        assert!(!hidden.contains("s3cr") && !hidden.contains("7531902"), "{hidden}");
+        assert!(hidden.contains("10.0.0.9") && hidden.contains("name = \"ipmi\""), "{hidden}");
+        let log = redactor.text(r#"login s3cr1 "x failed; {"reason":"s3cr1 \"x"}; s3cr2, s3cr3, s3cr4"#);
+        assert_eq!(log.replace(HIDDEN, "*"), r#"login * failed; {"reason":"*"}; *, *, *"#);
+        assert!(!redactor.configuration("password = s3cr6").contains("s3cr"));
+    }
+
+    #[test]
+    fn what_looks_like_a_password_is_hidden_and_the_rest_is_kept() {
+        let clean = |text| Redactor::default().text(text).replace(HIDDEN, "*");
+        assert_eq!(clean("set db repl_password=aé port=5432"), "set db repl_password=* port=5432");
+        assert_eq!(
+            clean(r#"{"r":"a --token t1 PW=\"t2\" x://u:t3@h"}"#),
+            r#"{"r":"a --token * PW=\"*\" x://u:*@h"}"#
+        );
+        let harmless = r#"keys: uses key 01ab node="n1" token_ms=1000 author=root http://h:80/"#;
+        assert_eq!(clean(harmless), harmless);
+    }
+}

@@ -1,0 +1,107 @@
+//! The changes of a node: each absence from the cluster, from the evidence to the return.
+
+use ringbeat_control::{Event, EventRecord};
+
+use super::{Change, evidence, takeover_steps};
+
+/// Resource events in one timeline, so that a node with a thousand resources still fits a screen.
+const MOVES_MAX: usize = 10;
+
+/// The last `count` changes of `node` as the events of `own` show them, newest first.
+pub fn node_changes(events: &[EventRecord], node: &str, own: &str, count: usize) -> Vec<Change> {
+    let change = |at| if node == own { own_change(events, at) } else { peer_change(events, at, node) };
+    (0..events.len()).rev().filter_map(change).take(count).collect()
+}
+
+fn has_joined(record: &EventRecord, node: &str) -> bool {
+    matches!(&record.details, Event::Install { joined, .. } if joined.iter().any(|name| name == node))
+}
+
+fn has_left(record: &EventRecord, node: &str) -> bool {
+    matches!(&record.details, Event::Install { left, .. } if left.iter().any(|name| name == node))
+}
+
+fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> {
+    if has_joined(&events[at], node) {
+        // A return is the end of the absence before it. Only the first join that the log has stands alone.
+        let is_first = !events[..at].iter().rev().any(|it| has_left(it, node) || has_joined(it, node));
+        let (summary, cause) = (format!("{node} joined the cluster"), format!("{node} answers heartbeats"));
+        return is_first.then(|| Change::new(events, vec![at], summary, cause));
+    }
+    if !has_left(&events[at], node) {
+        return None;
+    }
+    let back = (at..events.len()).find(|at| has_joined(&events[*at], node));
+    let end = back.unwrap_or(events.len());
+    let run_end = (at..end)
+        .find(|at| matches!(events[*at].details, Event::DaemonStopping | Event::DaemonStarted { .. }));
+    let cause = evidence(events, at, node).unwrap_or(at);
+    let mut steps = takeover_steps(events, (cause, at, run_end.unwrap_or(end)), node);
+    let is_move = |at: &usize| matches!(&events[*at].details, Event::ResourceStarted { from: Some(from) } if from == node);
+    steps.extend((at..end).filter(is_move).take(MOVES_MAX).chain([cause]).chain(back));
+    let is_fenced = steps.iter().any(|at| events[*at].details == Event::Fenced);
+    let how = match (&events[cause].details, is_fenced) {
+        (_, true) => "was fenced",
+        (Event::PeerLeaving, false) => "left the cluster",
+        _ => "was lost",
+    };
+    let then = if back.is_some() { "has rejoined" } else { "has not rejoined" };
+    Some(Change::new(events, steps, format!("{node} {how} and {then}"), events[cause].message().to_string()))
+}
+
+/// A node sees its own absence as a start of its daemon, or as the loss of quorum.
+fn own_change(events: &[EventRecord], at: usize) -> Option<Change> {
+    let record = &events[at];
+    let node = record.node.as_deref()?;
+    let is_end =
+        |at: &usize| matches!(events[*at].details, Event::QuorumGained { .. } | Event::DaemonStarted { .. });
+    let end = (at + 1..events.len()).find(is_end);
+    let gained = end.filter(|end| matches!(events[*end].details, Event::QuorumGained { .. }));
+    let is_shutdown = |at: &usize| {
+        matches!(
+            events[*at].details,
+            Event::DaemonStopping | Event::Handover { .. } | Event::DaemonStarted { .. }
+        )
+    };
+    let shutdown = || {
+        let last = (0..at).rev().find(is_shutdown)?;
+        (!matches!(events[last].details, Event::DaemonStarted { .. })).then_some(last)
+    };
+    let (cause, summary) = match &record.details {
+        Event::DaemonStarted { .. } => (shutdown(), record.message().to_string()),
+        Event::DaemonStopping
+            if !events[at + 1..].iter().any(|it| matches!(it.details, Event::DaemonStarted { .. })) =>
+        {
+            (Some(at), format!("{node} is shutting down or has shut down"))
+        }
+        Event::QuorumLost { .. }
+            if shutdown().is_none_or(|at| events[at].details != Event::DaemonStopping) =>
+        {
+            let install = (0..at).rev().find(|at| matches!(events[*at].details, Event::Install { .. }))?;
+            let Event::Install { left, .. } = &events[install].details else { return None };
+            let causes: Vec<usize> = left.iter().filter_map(|peer| evidence(events, install, peer)).collect();
+            let cause = causes.iter().copied().max().unwrap_or(at);
+            let first = causes.iter().copied().min().unwrap_or(install);
+            let lease =
+                (first..end.unwrap_or(events.len())).find(|at| events[*at].details == Event::LeaseLost);
+            let steps = causes.into_iter().chain([install, at]).chain(lease).chain(gained).collect();
+            let then = if gained.is_some() { " and has regained it" } else { "" };
+            return Some(Change::new(
+                events,
+                steps,
+                format!("{node} lost quorum{then}"),
+                events[cause].message().to_string(),
+            ));
+        }
+        _ => return None,
+    };
+    let text = match cause {
+        Some(cause) => events[cause].message().to_string(),
+        None if at == 0 => "the log begins with this start".to_owned(),
+        None => {
+            "the daemon before it did not shut down cleanly (a crash, a reset or fencing); ask another node"
+                .to_owned()
+        }
+    };
+    Some(Change::new(events, [at].into_iter().chain(cause).chain(gained).collect(), summary, text))
+}

@@ -1,0 +1,176 @@
+//! The changes of a resource: its events are cut into changes, and each is traced back to what set it off.
+
+use std::collections::BTreeMap;
+
+use ringbeat_control::{Event, EventRecord};
+
+use super::{Change, elapsed_ms, evidence, takeover_steps};
+use crate::event_filter::is_of_resource;
+
+/// The coordinator acts within this time, in ms, of the event that it reacts to.
+const REACTION_MS: f64 = 2000.0;
+/// Events further apart than this, in ms, are separate changes unless an action is pending.
+const PAUSE_MS: f64 = 60_000.0;
+
+/// The events of one change, as indices.
+struct Episode {
+    events: Vec<usize>,
+    /// The nodes that ran the resource before it.
+    holders: Vec<String>,
+    /// The first index after the change before it.
+    after: usize,
+}
+
+/// The last `count` changes of these resources, newest first.
+pub fn resource_changes(events: &[EventRecord], names: &[String], count: usize) -> Vec<Change> {
+    episodes(events, names).iter().rev().take(count).map(|episode| explain(events, episode)).collect()
+}
+
+/// An event that can make the coordinator move any resource.
+fn is_trigger(event: &Event) -> bool {
+    match event {
+        Event::Install { joined, left, .. } => !joined.is_empty() || !left.is_empty(),
+        Event::ConfigChanged { .. } | Event::DaemonStopping | Event::QuorumLost { .. } => true,
+        Event::DaemonStarted { graceful, .. } => !graceful,
+        _ => false,
+    }
+}
+
+fn is_failure(event: &Event) -> bool {
+    matches!(event, Event::ResourceFailed { .. } | Event::ServiceDied { .. } | Event::AddressFailed { .. })
+}
+
+fn is_start(event: &Event) -> bool {
+    matches!(event, Event::ResourceStarted { .. } | Event::ServiceRestarted { .. } | Event::GateOpened)
+}
+
+/// Notifications only accompany the actions that a timeline shows.
+fn is_shown(event: &Event) -> bool {
+    match event {
+        Event::Ordered { action, .. } | Event::Done { action } => !action.starts_with("notify"),
+        _ => true,
+    }
+}
+
+fn episodes(events: &[EventRecord], names: &[String]) -> Vec<Episode> {
+    let mut episodes: Vec<Episode> = Vec::new();
+    // By instance: the node of its pending action, and the node that runs it.
+    let (mut pending, mut running) = (BTreeMap::new(), BTreeMap::new());
+    let mut is_triggered = false;
+    for (at, record) in events.iter().enumerate() {
+        let event = &record.details;
+        is_triggered |= is_trigger(event);
+        match event {
+            Event::Install { left, .. } => pending.retain(|_, node| !left.iter().any(|name| name == node)),
+            Event::DaemonStarted { .. } => pending.clear(),
+            _ => {}
+        }
+        if !is_shown(event) || !names.iter().any(|name| is_of_resource(record, name)) {
+            continue;
+        }
+        let last = episodes.last().and_then(|episode| episode.events.last()).copied();
+        let is_new = last.is_none_or(|last| {
+            let before = &events[last];
+            let is_settled = is_start(&before.details) || matches!(&before.details, Event::Done { action } if action == "promote");
+            let is_stop = matches!(event, Event::Ordered { action, .. } if matches!(action.as_str(), "stop" | "demote" | "migrate_to"));
+            pending.is_empty()
+                && (is_triggered || elapsed_ms(before, record) > PAUSE_MS || is_settled && (is_stop || is_failure(event)))
+        });
+        if is_new {
+            let holders = running.values().map(|node: &&str| (*node).to_owned()).collect();
+            episodes.push(Episode { events: Vec::new(), holders, after: last.map_or(0, |last| last + 1) });
+        }
+        is_triggered = false;
+        if let Some(episode) = episodes.last_mut() {
+            episode.events.push(at);
+        }
+        let (instance, node) = (record.resource.as_deref(), record.node.as_deref().unwrap_or_default());
+        match event {
+            Event::Ordered { .. } => pending.insert(instance, node),
+            Event::ResourceNowhere { .. } => None,
+            _ => pending.remove(&instance),
+        };
+        match event {
+            Event::ResourceStarted { .. } => running.insert(instance, node),
+            Event::ResourceStopped => running.remove(&instance),
+            _ => None,
+        };
+    }
+    episodes
+}
+
+fn explain(events: &[EventRecord], episode: &Episode) -> Change {
+    let (first, last) = (episode.events[0], episode.events[episode.events.len() - 1]);
+    let mut steps = episode.events.clone();
+    let cause = if is_failure(&events[first].details) {
+        Some(first)
+    } else if let Some((install, node)) = lost_node(events, episode) {
+        let evidence = evidence(events, install, node).unwrap_or(install);
+        steps.extend(takeover_steps(events, (evidence, install, last), node));
+        Some(evidence)
+    } else {
+        trigger(events, episode)
+    };
+    steps.extend(cause);
+    let cause = match (cause, &events[first].details) {
+        (Some(at), _) => events[at].message().to_string(),
+        (None, Event::Ordered { reason, .. } | Event::ResourceNowhere { reason }) => reason.clone(),
+        (None, _) => "this node recorded no cause; ask another node".to_owned(),
+    };
+    Change::new(events, steps, events[last].message().to_string(), cause)
+}
+
+/// The loss of a node that set the change off, with the index of the membership without it.
+fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize, &'e str)> {
+    let first = episode.events[0];
+    let mut returned: Vec<&String> = Vec::new();
+    let mut is_latest = true;
+    for at in (episode.after..first).rev() {
+        match &events[at].details {
+            Event::Install { joined, left, .. } => {
+                // The grace period and fencing may take long, but only a holder's loss makes a resource wait for them.
+                let is_recent = is_latest && elapsed_ms(&events[at], &events[first]) < REACTION_MS;
+                let mut absent = left.iter().filter(|node| !returned.contains(node));
+                let holder = absent.clone().find(|node| episode.holders.contains(node));
+                if let Some(node) = holder.or_else(|| absent.next().filter(|_| is_recent)) {
+                    return Some((at, node));
+                }
+                returned.extend(joined);
+            }
+            Event::DaemonStarted { graceful: false, .. } => return None,
+            _ => {}
+        }
+        is_latest &=
+            !is_trigger(&events[at].details) || matches!(events[at].details, Event::QuorumLost { .. });
+    }
+    // The log may begin after the resource was started. Then only a fencing right before the change names the holder.
+    let lost =
+        (episode.after..first).rev().take_while(|at| !is_trigger(&events[*at].details)).find(|at| {
+            events[*at].details == Event::Fenced && elapsed_ms(&events[*at], &events[first]) < REACTION_MS
+        })?;
+    let node = events[lost].node.as_deref()?;
+    let has_left = |at: &usize| matches!(&events[*at].details, Event::Install { left, .. } if left.iter().any(|it| it == node));
+    Some(((episode.after..lost).rev().find(has_left)?, node))
+}
+
+/// The latest event right before the change that can have caused it.
+fn trigger(events: &[EventRecord], episode: &Episode) -> Option<usize> {
+    let first = &events[episode.events[0]];
+    // A peer's shutdown becomes an event only after its resources have moved.
+    if matches!(&first.details, Event::Ordered { reason, .. } if reason.ends_with("wants to leave")) {
+        let is_own = |at: &usize| events[*at].details == Event::DaemonStopping;
+        return (episode.after..episode.events[0]).rev().find(is_own);
+    }
+    let recent = (episode.after..episode.events[0])
+        .rev()
+        .take_while(|at| elapsed_ms(&events[*at], first) < REACTION_MS);
+    let mut recent = recent.filter(|at| is_trigger(&events[*at].details) || is_failure(&events[*at].details));
+    // A resource stops when the grace period after the loss of quorum is over.
+    let without_quorum = || {
+        let is_of_quorum =
+            |at: &usize| matches!(events[*at].details, Event::QuorumLost { .. } | Event::QuorumGained { .. });
+        let at = (episode.after..episode.events[0]).rev().find(is_of_quorum)?;
+        matches!(events[at].details, Event::QuorumLost { .. }).then_some(at)
+    };
+    recent.next().or_else(without_quorum)
+}

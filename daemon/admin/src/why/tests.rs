@@ -1,0 +1,173 @@
+//! Logs of typical incidents, and the cause that must be found in each.
+
+use jiff::Timestamp;
+use ringbeat_control::{Event, EventRecord, Evidence};
+
+use super::{Change, node_changes, resource_changes};
+
+/// The log of n2, in which `web` has been started on n1.
+struct Log(Vec<EventRecord>);
+
+fn names(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
+}
+
+impl Log {
+    fn new() -> Self {
+        let mut log = Self(Vec::new());
+        log.at(1000, "n2", Event::DaemonStarted { version: "1".to_owned(), graceful: false });
+        log.install(1010, &["n1", "n2", "n3"], &[]).order(1020, "n1", "start").started(1030, "n1", None);
+        log
+    }
+
+    fn at(&mut self, ms: u64, node: &str, details: Event) -> &mut Self {
+        let is_of_web =
+            details.kind().starts_with("resource_") || matches!(details, Event::Ordered { target: None, .. });
+        let stamp_ns = ms * 1_000_000;
+        self.0.push(EventRecord {
+            stamp_ns,
+            told_ns: stamp_ns,
+            wall: Timestamp::from_nanosecond(stamp_ns.into()).expect("a time").to_string(),
+            kind: details.kind().to_owned(),
+            node: Some(node.to_owned()),
+            resource: is_of_web.then(|| "web".to_owned()),
+            evidence: Evidence { heard_ns: stamp_ns - 20_000_000, ..Evidence::default() },
+            details,
+            ..EventRecord::default()
+        });
+        self
+    }
+
+    fn install(&mut self, ms: u64, joined: &[&str], left: &[&str]) -> &mut Self {
+        self.at(
+            ms,
+            "n2",
+            Event::Install { members: names(&["n2"]), joined: names(joined), left: names(left) },
+        )
+    }
+
+    fn lose(&mut self, ms: u64, node: &str) -> &mut Self {
+        self.at(ms, node, Event::PeerDown { missed: 4, links: 2 }).install(ms + 1, &[], &[node])
+    }
+
+    fn order(&mut self, ms: u64, node: &str, action: &str) -> &mut Self {
+        self.at(
+            ms,
+            node,
+            Event::Ordered { action: action.to_owned(), target: None, reason: "equal scores".to_owned() },
+        )
+    }
+
+    fn started(&mut self, ms: u64, node: &str, from: Option<&str>) -> &mut Self {
+        self.at(ms, node, Event::ResourceStarted { from: from.map(str::to_owned) })
+    }
+
+    fn configure(&mut self, ms: u64) -> &mut Self {
+        let (version, author, reason) = ("2.1.1".to_owned(), "root".to_owned(), "move web".to_owned());
+        self.at(ms, "n2", Event::ConfigChanged { version, author, reason })
+    }
+
+    fn web(&self) -> Vec<Change> {
+        resource_changes(&self.0, &names(&["web"]), 9)
+    }
+}
+
+fn timeline(change: &Change) -> Vec<(f64, &str)> {
+    change.timeline.iter().map(|step| (step.offset_ms, step.kind.as_str())).collect()
+}
+
+#[test]
+fn a_crash_is_traced_from_the_last_heartbeat() {
+    let mut log = Log::new();
+    log.lose(9000, "n1").at(9005, "n2", Event::LeaseGained).order(9006, "n2", "start").started(
+        9008,
+        "n2",
+        Some("n1"),
+    );
+    let changes = log.web();
+    assert_eq!(changes.len(), 2);
+    assert_eq!(changes[0].cause, "n1 missed 4 heartbeats on both links");
+    assert_eq!(changes[0].summary, "web started on n2 (was on n1)");
+    assert_eq!(
+        timeline(&changes[0]),
+        [
+            (0.0, "last_heartbeat"),
+            (20.0, "peer_down"),
+            (21.0, "install"),
+            (25.0, "lease_gained"),
+            (26.0, "ordered"),
+            (28.0, "resource_started")
+        ]
+    );
+}
+
+#[test]
+fn slow_fencing_and_other_news_do_not_hide_the_lost_holder() {
+    let mut log = Log::new();
+    log.lose(9000, "n1").configure(99_000).at(100_000, "n1", Event::Fenced).order(100_001, "n2", "start");
+    let change = &log.web()[0];
+    assert!(
+        change.cause.starts_with("n1 missed") && timeline(change).iter().any(|step| step.1 == "fenced"),
+        "{change:?}"
+    );
+}
+
+#[test]
+fn a_blip_that_moved_nothing_is_not_blamed_later() {
+    for node in ["n1", "n3"] {
+        let mut log = Log::new();
+        log.lose(9000, node).install(9300, &[node], &[]).configure(9900).order(9901, "n1", "stop");
+        log.at(9902, "n1", Event::ResourceStopped).order(9903, "n2", "start").started(9904, "n2", Some("n1"));
+        let changes = log.web();
+        assert_eq!((changes.len(), changes[0].timeline.len()), (2, 5));
+        assert!(changes[0].cause.ends_with("move web"), "{changes:?}");
+    }
+}
+
+#[test]
+fn a_failure_is_the_cause_of_its_recovery() {
+    let mut log = Log::new();
+    let failed = Event::ResourceFailed { action: None, reason: "not running".to_owned(), exit_code: None };
+    log.at(1500, "n1", failed).order(1501, "n1", "stop").at(1502, "n1", Event::ResourceStopped);
+    log.order(1503, "n1", "start").started(1504, "n1", None);
+    let change = &log.web()[0];
+    assert_eq!((change.cause.as_str(), change.timeline.len()), ("web failed on n1: not running", 5));
+}
+
+#[test]
+fn the_absence_of_a_node_outlasts_a_restart_of_the_observer() {
+    let mut log = Log::new();
+    log.lose(9000, "n1").order(9006, "n2", "start").started(9008, "n2", Some("n1")).at(
+        20_000,
+        "n2",
+        Event::DaemonStopping,
+    );
+    log.at(30_000, "n2", Event::DaemonStarted { version: "1".to_owned(), graceful: false }).install(
+        30_010,
+        &["n1", "n2"],
+        &[],
+    );
+    let changes = node_changes(&log.0, "n1", "n2", 9);
+    assert_eq!(
+        changes.iter().map(|it| it.summary.as_str()).collect::<Vec<_>>(),
+        ["n1 was lost and has rejoined", "n1 joined the cluster"]
+    );
+    assert_eq!(changes[0].cause, "n1 missed 4 heartbeats on both links");
+    assert_eq!(node_changes(&log.0, "n2", "n2", 1)[0].cause, "n2 began a clean shutdown");
+    log.at(40_000, "n2", Event::DaemonStarted { version: "1".to_owned(), graceful: false });
+    assert!(node_changes(&log.0, "n2", "n2", 1)[0].cause.contains("did not shut down cleanly"));
+}
+
+#[test]
+fn a_node_without_links_blames_itself() {
+    let mut log = Log::new();
+    log.at(9000, "n1", Event::PeerDown { missed: 4, links: 1 }).at(9001, "n2", Event::Alone).install(
+        9002,
+        &[],
+        &["n1", "n3"],
+    );
+    log.at(9003, "n2", Event::QuorumLost { rule: String::new(), votes: 1, expected: 3, needed: 2 });
+    for node in ["n1", "n2"] {
+        assert!(node_changes(&log.0, node, "n2", 1)[0].cause.starts_with("all links of this node are down"));
+    }
+}

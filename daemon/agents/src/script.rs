@@ -1,0 +1,46 @@
+//! One run of a script that belongs to no resource, such as an alert.
+
+use std::future::pending;
+use std::time::Duration;
+
+use crate::process::Exit;
+use crate::run::{Command, End, PATH, run};
+use crate::service::account;
+
+/// A script with its environment. It inherits nothing from the daemon.
+#[derive(Clone, Debug)]
+pub struct Script {
+    /// Its absolute path.
+    pub path: String,
+    /// Its environment, besides `PATH`.
+    pub environment: Vec<(String, String)>,
+    /// The account that runs it; none: the daemon's.
+    pub user: Option<String>,
+    /// After this its process group gets SIGTERM, then SIGKILL.
+    pub timeout: Duration,
+}
+
+impl Script {
+    /// Runs it. Needs a [`tokio::task::LocalSet`].
+    ///
+    /// # Errors
+    /// How it failed, with the last line of its standard error.
+    pub async fn run(self) -> Result<(), String> {
+        let Self { path, mut environment, user, timeout } = self;
+        if !environment.iter().any(|(name, _)| name == "PATH") {
+            environment.push(("PATH".to_owned(), PATH.to_owned()));
+        }
+        let identity = account::find(user.as_deref(), None)?;
+        let command = Command { arguments: vec![path], environment, identity, ..Command::default() };
+        let ended = run(&command, None, timeout, pending()).await.map_err(|error| error.to_string())?;
+        let how = match ended.end {
+            End::Exit(Exit::Exited(0)) => return Ok(()),
+            End::Exit(exit) => exit.to_string(),
+            End::TimedOut | End::CalledOff => format!("timed out after {} ms", timeout.as_millis()),
+        };
+        Err(match ended.errors.lines().rfind(|line| !line.trim().is_empty()) {
+            Some(line) => format!("{how}: {}", &line[..line.floor_char_boundary(300)]),
+            None => how,
+        })
+    }
+}

@@ -1,0 +1,143 @@
+//! Runs `[[alert]]` scripts on a thread of their own, which exists only once an alert has been raised.
+//!
+//! Each alert has its own queue and its own limit on running scripts, so a script that hangs delays no other alert.
+
+mod environment;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use ringbeat_agents::Script;
+use ringbeat_config::Config;
+use ringbeat_control::EventRecord;
+use ringbeat_core::policy::desired::{ALERTS_MAX, Alert};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{LocalSet, spawn_local};
+
+use self::environment::{Notification, notifications};
+
+/// Scripts of one alert that run at the same time.
+const RUNNING_MAX: usize = 16;
+/// Events that wait for one alert. Further ones are dropped.
+const WAITING_MAX: usize = 1024;
+
+/// One event for one alert.
+struct Job {
+    notification: Arc<Notification>,
+    time: Timestamp,
+    sequence: u64,
+}
+
+/// The sending end of one alert's queue.
+struct AlertQueue {
+    alert: Arc<Alert>,
+    jobs: Option<mpsc::Sender<Job>>,
+    is_overflowing: bool,
+}
+
+/// The receiving end, on its way to the thread.
+type NewQueue = (Arc<Alert>, mpsc::Receiver<Job>);
+
+/// The configured alerts.
+pub(super) struct Alerts {
+    own: String,
+    node_ids: Vec<(String, u8)>,
+    queues: Vec<AlertQueue>,
+    thread: Option<mpsc::Sender<NewQueue>>,
+    sequence: u64,
+}
+
+impl Alerts {
+    pub(super) fn new(config: &Config) -> Self {
+        let node_ids = config.nodes().iter().map(|node| (node.name().to_owned(), node.id())).collect();
+        Self { own: config.own().name().to_owned(), node_ids, queues: Vec::new(), thread: None, sequence: 0 }
+    }
+
+    /// An alert that has not changed keeps its queue. The others finish the events that wait for them.
+    pub(super) fn configure(&mut self, alerts: Vec<Alert>) {
+        self.queues.retain(|queue| alerts.contains(&queue.alert));
+        for alert in alerts {
+            if !self.queues.iter().any(|queue| *queue.alert == alert) {
+                self.queues.push(AlertQueue { alert: Arc::new(alert), jobs: None, is_overflowing: false });
+            }
+        }
+    }
+
+    pub(super) fn raise(&mut self, record: &EventRecord, time: Timestamp) {
+        if self.queues.is_empty() {
+            return;
+        }
+        for notification in notifications(record, &self.own, &self.node_ids).into_iter().map(Arc::new) {
+            self.sequence += 1;
+            for queue in self.queues.iter_mut().filter(|it| it.alert.select.contains(&notification.class)) {
+                let job = Job { notification: Arc::clone(&notification), time, sequence: self.sequence };
+                let sent = queue.send(job, &mut self.thread);
+                let was_overflowing = std::mem::replace(&mut queue.is_overflowing, sent.is_err());
+                if let (Err(error), false) = (sent, was_overflowing) {
+                    tracing::warn!(alert = queue.alert.name, "alerts are being dropped: {error}");
+                }
+            }
+        }
+    }
+}
+
+impl AlertQueue {
+    fn send(&mut self, job: Job, thread: &mut Option<mpsc::Sender<NewQueue>>) -> io::Result<()> {
+        let jobs = match &self.jobs {
+            Some(jobs) => jobs,
+            None => {
+                let thread = match thread {
+                    Some(thread) => thread,
+                    None => thread.insert(start_thread()?),
+                };
+                let (jobs, queue) = mpsc::channel(WAITING_MAX);
+                let sent = thread.try_send((Arc::clone(&self.alert), queue));
+                sent.map_err(|_| io::Error::other("the alert thread does not respond"))?;
+                self.jobs.insert(jobs)
+            }
+        };
+        jobs.try_send(job).map_err(|_| io::Error::other(format!("{WAITING_MAX} events wait for the script")))
+    }
+}
+
+fn start_thread() -> io::Result<mpsc::Sender<NewQueue>> {
+    let (sender, mut queues) = mpsc::channel::<NewQueue>(ALERTS_MAX);
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
+    let accept = async move {
+        while let Some((alert, jobs)) = queues.recv().await {
+            spawn_local(serve(alert, jobs));
+        }
+    };
+    let run = move || LocalSet::new().block_on(&runtime, accept);
+    std::thread::Builder::new().name("ringbeat-alerts".to_owned()).spawn(run)?;
+    Ok(sender)
+}
+
+async fn serve(alert: Arc<Alert>, mut jobs: mpsc::Receiver<Job>) {
+    let places = Arc::new(Semaphore::new(RUNNING_MAX));
+    let recipients: Vec<Option<&str>> = match &alert.recipients[..] {
+        [] => vec![None],
+        recipients => recipients.iter().map(|recipient| Some(recipient.as_str())).collect(),
+    };
+    while let Some(job) = jobs.recv().await {
+        for recipient in &recipients {
+            let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+            let script = Script {
+                path: alert.path.clone(),
+                environment: job.notification.environment(&alert, *recipient, job.time, job.sequence),
+                user: alert.user.clone(),
+                timeout: Duration::from_millis(alert.timeout_ms),
+            };
+            let alert = Arc::clone(&alert);
+            spawn_local(async move {
+                if let Err(error) = script.run().await {
+                    tracing::warn!(alert = alert.name, path = alert.path, "the alert script failed: {error}");
+                }
+                drop(place);
+            });
+        }
+    }
+}
