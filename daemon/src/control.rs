@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::{
     ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport, QuorumReport, Request, RequestLines,
-    Response, SNAPSHOT_KEEPALIVE, Stats, Status, code, encode, parse_request,
+    Response, SNAPSHOT_KEEPALIVE, Stats, Status, TestReport, code, encode, parse_request,
 };
 use rustix::event::{EventfdFlags, eventfd};
 use serde::Serialize;
@@ -59,6 +59,8 @@ pub enum Reply {
     Quorum(Box<QuorumReport>),
     /// To all about keys.
     Keys(Box<KeysReport>),
+    /// To `test_session`.
+    Test(TestReport),
     /// To what cannot be done.
     Error(ErrorReply),
 }
@@ -304,6 +306,7 @@ async fn answer(stream: &mut UnixStream, reply: Reply) -> io::Result<()> {
         Reply::Sample(_) => Err(io::Error::other("a sample is only for the snapshot publisher")),
         Reply::Handover(value) => write(stream, &Response::Ok(value)).await,
         Reply::Quorum(value) => write(stream, &Response::Ok(value)).await,
+        Reply::Test(value) => write(stream, &Response::Ok(value)).await,
         Reply::Keys(value) => write(stream, &Response::Ok(value)).await,
         Reply::Error(error) => write(stream, &Response::<()>::Error(error)).await,
     }

@@ -44,6 +44,7 @@ pub fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Re
             Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not keep events"))
         }
         Request::Snapshot { .. } => Reply::Sample(Box::new(sample(runtime))),
+        Request::TestSession { step } => runtime.test_step(step).map_or_else(Reply::Error, Reply::Test),
         Request::Handover { ms } => handover(runtime, ms),
         Request::Quorum => Reply::Quorum(Box::new(runtime.quorum_report())),
         Request::QuorumDevice { epoch, votes } => {

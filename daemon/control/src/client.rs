@@ -12,7 +12,7 @@ use thiserror::Error;
 use crate::{
     ClusterSnapshot, Committed, ErrorReply, EventRecord, FailoverReport, HandoverReport, InspectionReport,
     KeyStep, KeysReport, LinkReport, PeerReport, QuorumReport, RESPONSE_BYTES_MAX, Request, Response,
-    StateReport, Stats, Status, code,
+    StateReport, Stats, Status, TestReport, TestStep, code,
 };
 
 /// How long a client waits for the daemon to accept, to read, and to answer, each by itself.
@@ -112,6 +112,11 @@ impl Client {
     /// Tells the daemon what the quorum device says of a view; see [`Request::QuorumDevice`].
     pub fn quorum_device(&mut self, epoch: u64, votes: bool) -> Result<QuorumReport, ClientError> {
         self.ask(Request::QuorumDevice { epoch, votes })
+    }
+
+    /// Starts, polls or stops a test session.
+    pub fn test_session(&mut self, step: TestStep) -> Result<TestReport, ClientError> {
+        self.ask(Request::TestSession { step }).map_err(|error| error.or_too_old("test_session"))
     }
 
     /// The keys that nodes hold.

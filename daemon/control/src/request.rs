@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::KeyStep;
+use crate::{KeyStep, TestStep};
 
 /// One request: a JSON object whose `request` is the name in `snake_case`, with the fields beside it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,11 @@ pub enum Request {
     },
     /// Answered by an [`EventLogReport`](crate::EventLogReport).
     EventLog,
+    /// Starts, polls or stops a test session; answered by a [`TestReport`](crate::TestReport).
+    TestSession {
+        /// Which of them.
+        step: TestStep,
+    },
     /// Announces a planned restart of the daemon; answered by a [`HandoverReport`](crate::HandoverReport).
     Handover {
         /// For how long the daemon will be away at most. More than the daemon's `daemon_stall_ms` is refused.
@@ -144,6 +149,9 @@ enum Wire {
         follow: bool,
     },
     EventLog {},
+    TestSession {
+        step: TestStep,
+    },
     Handover {
         ms: u32,
     },
@@ -216,6 +224,7 @@ impl From<Wire> for Request {
             Wire::Stats {} => Self::Stats,
             Wire::Events { follow, since, limit } => Self::Events { follow, since, limit },
             Wire::Snapshot { follow } => Self::Snapshot { follow },
+            Wire::TestSession { step } => Self::TestSession { step },
             Wire::EventLog {} => Self::EventLog,
             Wire::Handover { ms } => Self::Handover { ms },
             Wire::Quorum {} => Self::Quorum,

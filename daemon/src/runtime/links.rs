@@ -82,7 +82,12 @@ impl Runtime {
             };
             let (link, mut strays) = (self.started.links[index], 0);
             let receive = |frame: &mut ringbeat_common::frame::Frame| {
-                if !matches!(Kind::from_u8(frame.kind()), Some(Kind::Probe | Kind::Answer)) {
+                let kind = Kind::from_u8(frame.kind());
+                if matches!(kind, Some(Kind::TestProbe | Kind::TestAnswer)) {
+                    // Not counted as strays: a test must not change a link's datapath.
+                    return plane.relay().receive(&link, frame);
+                }
+                if !matches!(kind, Some(Kind::Probe | Kind::Answer)) {
                     return Outcome::Handshake;
                 }
                 let outcome = plane.relay().receive(&link, frame);

@@ -15,6 +15,8 @@ mod quorum;
 mod restart;
 mod ring;
 pub mod services;
+mod test_requests;
+mod test_session;
 mod views;
 mod watchdog;
 
@@ -26,6 +28,7 @@ use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::frame::flags;
 use ringbeat_common::lease::PROMISE_QUARTERS;
 use ringbeat_common::limits::SLOTS_MAX;
+use ringbeat_common::test_session::FIRST_TEST_CELL;
 use ringbeat_common::view::View;
 use ringbeat_control::{DaemonState, Event, incarnation_text};
 use ringbeat_core::detector::{self, Detector, LinkTimes};
@@ -106,6 +109,8 @@ pub struct Runtime {
     handover_until_ns: u64,
     look_ns: u64,
     downcheck: Downcheck,
+    /// The last session of `ringbeat bench` or `ringbeat tune`.
+    test_session: Option<test_session::TestSession>,
 }
 
 /// Runs until a signal ends it.
@@ -200,6 +205,7 @@ impl Runtime {
             handover_until_ns: 0,
             look_ns: 0,
             downcheck,
+            test_session: None,
         }
     }
 
@@ -320,6 +326,10 @@ impl Runtime {
 
     fn take_events(&mut self, now_ns: u64) {
         while let Some(event) = self.started.plane.next_event() {
+            if event.cell >= FIRST_TEST_CELL {
+                self.test_session.iter_mut().for_each(|session| session.take(&event, boot_ns()));
+                continue;
+            }
             if event.cell == LEASE_CELL {
                 self.lease_event(&event);
                 continue;
@@ -474,6 +484,7 @@ impl Runtime {
     }
 
     fn end(&mut self) -> Result<(), Refusal> {
+        self.test_session = None;
         self.started.journal.flush();
         let socket = self.started.config.cluster().control();
         let _ = std::fs::remove_file(socket);

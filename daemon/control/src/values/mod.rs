@@ -10,6 +10,7 @@ mod snapshot;
 mod state;
 mod stats;
 mod status;
+mod test_session;
 
 pub use events::{EventLogReport, EventRecord, Evidence, HandoverReport};
 pub use failover::{
@@ -30,6 +31,10 @@ pub use stats::{GateStats, LinkStats, Stats};
 pub use status::{
     AddressReport, Bpf, DaemonState, KernelFeature, LeaseReport, Realtime, RingLink, RingReport, Status,
     ViewReport, Votes,
+};
+pub use test_session::{
+    TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS, TEST_PROBES_PER_SECOND_MAX, TestLinkReport, TestReport, TestSample,
+    TestStep, TestTarget, TestTargetReport,
 };
 
 /// Names the variants of an enum as serde does in `snake_case`, for text.

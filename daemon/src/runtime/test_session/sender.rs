@@ -1,0 +1,94 @@
+//! The thread that sends the probes of a test session, for as long as the session runs.
+//!
+//! It is not the probe thread, whose CPU reservation is sized for the real heartbeats. It runs below every other real-time
+//! thread of the daemon, and gives up real-time scheduling above half a core.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
+
+use ringbeat_common::frame::{Frame, flags};
+use ringbeat_common::lease::Words as _;
+use ringbeat_common::test_session::{cell_row, running, word};
+
+use crate::network::SharedLink;
+use crate::plane::FrameKeys;
+use crate::plane::test_table::TestTable;
+use crate::probe::Pace;
+use crate::sys::clock::{boot_ns, sleep_until};
+use crate::sys::realtime::Courtesy;
+
+const PRIORITY: i32 = 40;
+/// The thread sleeps in every round, so it never runs into the daemon's real-time budget.
+const SLEEP_MIN_NS: u64 = 20_000;
+/// How soon the thread notices the end of its session.
+const SLEEP_MAX_NS: u64 = 20_000_000;
+
+/// The probes of one test cell.
+pub(super) struct ProbeStream {
+    pub(super) link: Arc<SharedLink>,
+    /// The probe without its stamp, flags and tag.
+    pub(super) template: Frame,
+    pub(super) interval_ns: u64,
+    pub(super) sent: AtomicU64,
+}
+
+/// What the thread shares with the main loop.
+pub(super) struct ProbeSender {
+    pub(super) session: u64,
+    pub(super) table: Arc<TestTable>,
+    pub(super) keys: FrameKeys,
+    /// By test cell.
+    pub(super) streams: Vec<ProbeStream>,
+    /// The slots that get no more probes.
+    pub(super) dropped_peers: AtomicU64,
+}
+
+impl ProbeSender {
+    pub(super) fn start(self: &Arc<Self>, is_realtime: bool) -> io::Result<JoinHandle<()>> {
+        let sender = Arc::clone(self);
+        let thread = std::thread::Builder::new().name("ringbeat-test".to_owned()).stack_size(128 << 10);
+        thread.spawn(move || sender.run(Courtesy::enter(is_realtime.then_some(PRIORITY))))
+    }
+
+    fn run(&self, mut courtesy: Courtesy) {
+        let (mut now_ns, mut stamp_ns) = (boot_ns(), 0);
+        let on_grid =
+            |stream: &ProbeStream| Pace::new(stream.interval_ns, now_ns - now_ns % stream.interval_ns);
+        let mut paces: Vec<Pace> = self.streams.iter().map(on_grid).collect();
+        while running(&&*self.table, now_ns).is_some_and(|(session, _)| session == self.session) {
+            for (index, pace) in paces.iter_mut().enumerate() {
+                if pace.due(now_ns).is_some() {
+                    // The peer takes a stamp that does not rise for a replay.
+                    stamp_ns = boot_ns().max(stamp_ns + 1);
+                    self.send(index, stamp_ns);
+                }
+            }
+            now_ns = boot_ns();
+            courtesy.look(now_ns);
+            let next_ns = paces.iter().map(Pace::next_ns).min().unwrap_or(u64::MAX);
+            sleep_until(next_ns.clamp(now_ns + SLEEP_MIN_NS, now_ns + SLEEP_MAX_NS));
+            now_ns = boot_ns();
+        }
+    }
+
+    fn send(&self, index: usize, stamp_ns: u64) {
+        let (stream, row) = (&self.streams[index], self.table.at(cell_row(index)));
+        let (mut probe, binding) = (stream.template, stream.link.binding());
+        let is_dropped = self.dropped_peers.load(Ordering::Relaxed) & 1 << probe.target() != 0;
+        let Some(sockets) = binding.sockets.as_ref().filter(|_| !is_dropped) else { return };
+        if (1..=stamp_ns).contains(&row.load(word::FAULT_NS)) {
+            probe.set_flags(flags::TEST_FAULT);
+        }
+        probe.set_stamp(stamp_ns);
+        self.keys.seal(&mut probe);
+        row.swap_if(word::UNANSWERED_NS, 0, stamp_ns);
+        if sockets.send(probe.target(), &probe.to_bytes()).is_ok() {
+            stream.sent.fetch_add(1, Ordering::Relaxed);
+        } else {
+            // As with a real probe: one that could not leave raises no alarm.
+            row.swap_if(word::UNANSWERED_NS, stamp_ns, 0);
+        }
+    }
+}
