@@ -7,6 +7,7 @@ use std::fmt::{self, Write as _};
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 
+use ringbeat_control::text::printable;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
@@ -29,7 +30,7 @@ pub(crate) fn start() -> WorkerGuard {
         tracing_subscriber::registry().with(filter).with(JournalLayer(writer)).init();
         return guard;
     }
-    let (writer, guard) = queue.finish(io::stderr());
+    let (writer, guard) = queue.finish(EscapedLines(io::stderr()));
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(false).init();
     guard
 }
@@ -42,6 +43,21 @@ fn journal() -> Option<JournalSocket> {
     }
     let socket = UnixDatagram::unbound().ok()?;
     std::path::Path::new(JOURNAL_SOCKET).exists().then_some(JournalSocket(socket))
+}
+
+/// Writes each event as one line without control characters. The appender's thread passes one event per write.
+struct EscapedLines<W>(W);
+
+impl<W: Write> Write for EscapedLines<W> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event));
+        self.0.write_all(format!("{}\n", printable(&text)).as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 /// Sends each write as one entry.
@@ -77,8 +93,9 @@ struct JournalEntry {
 }
 
 impl JournalEntry {
-    /// The form with a length, in which a value's newline cannot begin another field.
+    /// Appends a field in the form with a length. Control characters are escaped.
     fn put(&mut self, name: &str, value: &str) {
+        let value = printable(value);
         let value = &value[..value.floor_char_boundary(VALUE_BYTES_MAX)];
         let length = (value.len() as u64).to_le_bytes();
         self.bytes.extend([name.as_bytes(), b"\n", &length, value.as_bytes(), b"\n"].concat());
@@ -123,6 +140,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn control_characters_reach_neither_log() {
+        for is_journal in [false, true] {
+            let (mut ours, theirs) = std::os::unix::net::UnixStream::pair().expect("sockets");
+            let log = || tracing::info!(resource = %"a\rb", "{}", "c\nd\u{202e}\x1b[2J");
+            let queue = NonBlockingBuilder::default();
+            let (writer, guard) =
+                if is_journal { queue.finish(theirs) } else { queue.finish(EscapedLines(theirs)) };
+            if is_journal {
+                tracing::subscriber::with_default(
+                    tracing_subscriber::registry().with(JournalLayer(writer)),
+                    log,
+                );
+            } else {
+                tracing::subscriber::with_default(
+                    tracing_subscriber::fmt().with_writer(writer).finish(),
+                    log,
+                );
+            }
+            drop(guard);
+            let mut text = String::new();
+            io::Read::read_to_string(&mut ours, &mut text).expect("an entry");
+            assert!(
+                text.contains(r"c\nd\u202e") && text.contains(r"a\rb") && !text.contains("\x1b["),
+                "{text:?}"
+            );
+        }
+    }
+
+    #[test]
     fn an_event_becomes_one_entry_with_its_fields() {
         let (mut ours, theirs) = std::os::unix::net::UnixStream::pair().expect("sockets");
         let (writer, guard) = NonBlockingBuilder::default().finish(theirs);
@@ -133,7 +179,7 @@ mod tests {
         let mut entry = Vec::new();
         io::Read::read_to_end(&mut ours, &mut entry).expect("an entry");
         let wanted: &[u8] =
-            b"NODE\n\x03\0\0\0\0\0\0\0n\n2\nLINK\n\x01\0\0\0\0\0\0\x001\nPRIORITY\n\x01\0\0\0\0\0\0\x004\n";
+            b"NODE\n\x04\0\0\0\0\0\0\0n\\n2\nLINK\n\x01\0\0\0\0\0\0\x001\nPRIORITY\n\x01\0\0\0\0\0\0\x004\n";
         assert!(
             entry.starts_with(wanted) && entry.ends_with(b"peer_down node=\"n\\n2\" link=1\n"),
             "{entry:?}"

@@ -41,6 +41,45 @@ impl Draft {
         self.entries(list).into_iter().find(|entry| text_at(&**entry, "name") == name)
     }
 
+    /// The name of the clone that `name` is, or that clones it or its group.
+    pub(crate) fn clone_of(&mut self, name: &str) -> Option<String> {
+        let has_it = |group: &&mut dyn TableLike| {
+            let members = group.get("members").and_then(Item::as_array);
+            members.is_some_and(|members| members.iter().any(|member| member.as_str() == Some(name)))
+        };
+        let group =
+            self.entries("group").into_iter().find(has_it).map(|group| text_at(group, "name").to_owned());
+        let of = group.as_deref().unwrap_or(name);
+        let mut clones = self.entries("clone").into_iter();
+        let clone =
+            clones.find(|clone| text_at(&**clone, "name") == name || text_at(&**clone, "of") == of)?;
+        Some(text_at(clone, "name").to_owned())
+    }
+
+    /// Sets or removes a key of `[cluster]`.
+    pub(crate) fn set_property(&mut self, key: &str, value: Option<Value>) {
+        let root = self.document.as_table_mut();
+        match value {
+            Some(value) => {
+                root.entry("cluster").or_insert_with(toml_edit::table);
+                set(root, &["cluster", key], value);
+            }
+            // Comments above the table would go with it.
+            None => match root.get_mut("cluster").and_then(Item::as_table_mut) {
+                Some(table)
+                    if table
+                        .decor()
+                        .prefix()
+                        .and_then(RawString::as_str)
+                        .is_some_and(|it| it.contains('#')) =>
+                {
+                    table.remove(key);
+                }
+                _ => unset(root, &["cluster", key]),
+            },
+        }
+    }
+
     /// The list that has a resource, group or clone of that name.
     pub fn list_of(&mut self, name: &str) -> Option<&'static str> {
         NAMED[..3].iter().copied().find(|list| self.entry(list, name).is_some())
@@ -188,7 +227,7 @@ fn each_table(table: &mut Table, visit: &mut dyn FnMut(&mut Table)) {
 }
 
 /// The tables of a list, in either way of writing them.
-fn tables(item: &mut Item) -> Vec<&mut dyn TableLike> {
+pub(crate) fn tables(item: &mut Item) -> Vec<&mut dyn TableLike> {
     match item {
         Item::ArrayOfTables(tables) => tables.iter_mut().map(|table| table as &mut dyn TableLike).collect(),
         Item::Value(Value::Array(values)) => {
@@ -196,6 +235,20 @@ fn tables(item: &mut Item) -> Vec<&mut dyn TableLike> {
             tables.map(|table| table as &mut dyn TableLike).collect()
         }
         _ => Vec::new(),
+    }
+}
+
+/// Removes one table of such a list.
+pub(crate) fn remove_table(list: &mut Item, index: usize) {
+    match list {
+        Item::ArrayOfTables(tables) => drop(tables.remove(index)),
+        Item::Value(Value::Array(values)) => {
+            values.remove(index);
+            if !values.to_string().contains('\n') {
+                values.fmt();
+            }
+        }
+        _ => {}
     }
 }
 

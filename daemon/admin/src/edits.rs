@@ -3,12 +3,16 @@
 //! Where a value would only repeat what holds anyway, it is taken away instead. Deliberately not here: whether the result makes
 //! sense; it is checked as a whole afterwards.
 
+mod operations;
+
 use ringbeat_core::policy::desired::{Desired, Meta, Moment, Role};
 use toml_edit::{Array, TableLike, Value};
 
 use crate::draft::{Draft, set, unset};
 use crate::error::EditError;
 use crate::settings::{Attribute, Operation, Setting, plain};
+
+pub use operations::{remove_operation, set_operation};
 
 /// What an edit may look at.
 #[derive(Clone, Debug)]
@@ -44,6 +48,7 @@ pub struct Fresh<'a> {
 pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
     let (kind, agent) =
         fresh.agent.split_once(':').map_or((fresh.agent, None), |(kind, agent)| (kind, Some(agent)));
+    let kind = &*kind.to_ascii_lowercase();
     if !["address", "service", "systemd", "ocf", "lsb"].contains(&kind) {
         return Err(EditError::Refused {
             what: format!("`{}` names no agent", fresh.agent),
@@ -60,7 +65,7 @@ pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
     }
     write_settings(entry, fresh.settings);
     if !fresh.operations.is_empty() {
-        let operations: Array = fresh.operations.iter().map(|operation| operation.0.clone()).collect();
+        let operations: Array = fresh.operations.iter().map(Operation::without_removals).collect();
         set(entry, &["operations"], operations.into());
     }
     if fresh.is_disabled {
@@ -80,8 +85,27 @@ pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
         }
     }
     if fresh.is_cloned {
-        let of = fresh.group.unwrap_or(fresh.name);
-        draft.add("clone", [("name", format!("{of}-clone").into()), ("of", of.into())]);
+        ensure_clone(draft, fresh.group.unwrap_or(fresh.name))?;
+    }
+    write_clone_settings(draft, fresh.name, fresh.settings)
+}
+
+/// Clones a resource or group, unless it is in a clone already.
+pub fn ensure_clone(draft: &mut Draft, name: &str) -> Result<(), EditError> {
+    owner(draft, name)?;
+    if draft.clone_of(name).is_none() {
+        draft.add("clone", [("name", format!("{name}-clone").into()), ("of", name.into())]);
+    }
+    Ok(())
+}
+
+fn write_clone_settings(draft: &mut Draft, name: &str, settings: &[Setting]) -> Result<(), EditError> {
+    for setting in settings.iter().filter(|setting| setting.table == "clone") {
+        let clone = draft.clone_of(name).ok_or_else(|| EditError::Refused {
+            what: format!("cannot set clone.{}: {name} is not cloned", setting.key),
+            help: "add --clone or --promotable".to_owned(),
+        })?;
+        write_value(owner(draft, &clone)?, &[&setting.key], setting);
     }
     Ok(())
 }
@@ -94,16 +118,19 @@ pub fn remove(draft: &mut Draft, name: &str) -> Result<(), EditError> {
 /// Sets or removes values of a resource, group or clone.
 pub fn configure(draft: &mut Draft, name: &str, settings: &[Setting]) -> Result<(), EditError> {
     write_settings(owner(draft, name)?, settings);
-    Ok(())
+    write_clone_settings(draft, name, settings)
 }
 
 fn write_settings(entry: &mut dyn TableLike, settings: &[Setting]) {
-    for setting in settings {
-        let place = [setting.table, setting.key.as_str()];
-        match setting.as_toml() {
-            Some(value) => set(entry, &place, value),
-            None => unset(entry, &place),
-        }
+    for setting in settings.iter().filter(|setting| setting.table != "clone") {
+        write_value(entry, &[setting.table, &setting.key], setting);
+    }
+}
+
+fn write_value(entry: &mut dyn TableLike, place: &[&str], setting: &Setting) {
+    match setting.as_toml() {
+        Some(value) => set(entry, place, value),
+        None => unset(entry, place),
     }
 }
 
@@ -178,6 +205,14 @@ pub fn flag_node(draft: &mut Draft, node: &str, flag: &str, is_set: bool) {
         set(node_entry(draft, node), &[flag], true.into());
     } else if let Some(entry) = draft.entry("node", node) {
         unset(entry, &[flag]);
+    }
+}
+
+/// Turns maintenance mode of the whole cluster on or off. Off also ends the maintenance of single nodes.
+pub fn set_maintenance_mode(draft: &mut Draft, ground: &Ground, is_on: bool) {
+    draft.set_property("maintenance_mode", is_on.then(|| true.into()));
+    for node in ground.desired.nodes.iter().filter(|node| node.maintenance && !is_on) {
+        flag_node(draft, &node.name, "maintenance", false);
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use ringbeat_config::lenient::{field_named, fields_of, variant_named};
+use ringbeat_core::policy::desired::{self, Meta, Role};
 use toml_edit::{InlineTable, Value};
 
 use crate::span::Span;
@@ -9,7 +11,7 @@ use crate::span::Span;
 /// A value of a resource. Without a word before the key it is a parameter, which agents get as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// `parameters`, `meta` or `utilization`.
+    /// `parameters`, `meta`, `utilization`, or `clone` for an option of its clone.
     pub table: &'static str,
     /// The key in that table.
     pub key: String,
@@ -22,21 +24,28 @@ impl FromStr for Setting {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (key, value) = text.split_once('=').unwrap_or_default();
-        let tables = ["parameters", "meta", "utilization"];
+        let tables = ["parameters", "meta", "utilization", "clone"];
         let within =
             tables.iter().find_map(|table| Some((*table, key.strip_prefix(table)?.strip_prefix('.')?)));
         let (table, key) = within.unwrap_or(("parameters", key));
         if key.is_empty() {
-            return Err("write KEY=VALUE, meta.KEY=VALUE or utilization.KEY=VALUE".to_owned());
+            return Err(
+                "write KEY=VALUE, meta.KEY=VALUE, clone.KEY=VALUE or utilization.KEY=VALUE".to_owned()
+            );
         }
         let mut setting =
             Self { table, key: key.to_owned(), value: (!value.is_empty()).then(|| value.to_owned()) };
-        if table == "meta" {
-            setting.key = key.replace('-', "_");
-            if setting.key == "failure_timeout" {
-                setting.key.push_str("_ms");
-                setting.value = setting.value.map(|value| ms(&value)).transpose()?.map(|ms| ms.to_string());
+        let fields = match table {
+            "meta" => fields_of::<Meta>(),
+            "clone" => fields_of::<desired::Clone>(),
+            _ => &[],
+        };
+        if let Some(field) = field_named(key, fields) {
+            if field.ends_with("_ms") {
+                setting.value =
+                    setting.value.map(|value| ms(key, &value)).transpose()?.map(|ms| ms.to_string());
             }
+            field.clone_into(&mut setting.key);
         }
         Ok(setting)
     }
@@ -72,7 +81,7 @@ impl FromStr for Attribute {
     }
 }
 
-/// How an action is run: `monitor:interval=10s,timeout=20s,on-fail=fence`.
+/// How an action is run: `monitor:interval=10s,timeout=20s,on-fail=fence`. An empty value removes its key.
 #[derive(Clone, Debug)]
 pub struct Operation(pub InlineTable);
 
@@ -82,23 +91,52 @@ impl FromStr for Operation {
     fn from_str(text: &str) -> Result<Self, String> {
         let (action, values) = text.split_once(':').unwrap_or((text, ""));
         let mut table = InlineTable::new();
-        table.insert("action", action.replace('-', "_").into());
+        table.insert("action", action.to_ascii_lowercase().replace('-', "_").into());
         for pair in values.split(',').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or_default();
-            match key {
-                "interval" | "timeout" => table.insert(format!("{key}_ms"), ms(value)?.into()),
-                "on-fail" | "on_fail" => table.insert("on_fail", value.into()),
-                "role" => table.insert("role", value.to_ascii_lowercase().into()),
-                "depth" => table.insert("depth", plain(value)),
-                _ => return Err(format!("`{pair}`: use interval=, timeout=, on-fail=, role= or depth=")),
+            let field =
+                field_named(key, fields_of::<desired::Operation>()).filter(|field| *field != "action");
+            let field = field
+                .ok_or_else(|| format!("`{pair}`: use interval=, timeout=, on-fail=, role= or depth="))?;
+            let value = match field {
+                _ if value.is_empty() => "".into(),
+                "role" => role(value)?.word().into(),
+                _ if field.ends_with("_ms") => ms(key, value)?.into(),
+                _ => plain(value),
             };
+            if table.insert(field, value).is_some() {
+                return Err(format!("`{key}` is given twice"));
+            }
         }
         Ok(Self(table))
     }
 }
 
-fn ms(text: &str) -> Result<i64, String> {
-    text.parse().map(Span::ms)
+impl Operation {
+    /// As a new operation is written.
+    pub(crate) fn without_removals(&self) -> InlineTable {
+        let mut table = self.0.clone();
+        table.retain(|_, value| value.as_str() != Some(""));
+        table
+    }
+}
+
+/// A role in any accepted spelling.
+pub fn role(text: &str) -> Result<Role, String> {
+    let roles = [Role::Started, Role::Promoted, Role::Unpromoted, Role::Stopped];
+    let word = variant_named(text, &roles.map(Role::word));
+    let found = roles.into_iter().find(|role| Some(role.word()) == word);
+    found.ok_or_else(|| format!("`{text}` is not a role; use started, promoted, unpromoted or stopped"))
+}
+
+/// A number alone is in the unit of the key's suffix, and without a suffix in seconds, as for `pcs`.
+fn ms(key: &str, text: &str) -> Result<i64, String> {
+    let key = key.to_ascii_lowercase();
+    let unit = key
+        .rsplit(['_', '-'])
+        .next()
+        .filter(|unit| ["ms", "us"].contains(unit) && text.parse::<u64>().is_ok());
+    format!("{text}{}", unit.unwrap_or_default()).parse().map(Span::ms)
 }
 
 /// A number and `true` are what they are.
@@ -129,6 +167,9 @@ mod tests {
             ("meta.is-managed=false", "meta", "is_managed", "false"),
             ("meta.resource-stickiness=INFINITY", "meta", "resource_stickiness", "\"INFINITY\""),
             ("meta.failure-timeout=10m", "meta", "failure_timeout_ms", "600000"),
+            ("meta.failure_timeout_ms=500", "meta", "failure_timeout_ms", "500"),
+            ("meta.Takeover-Delay=2", "meta", "takeover_delay_ms", "2000"),
+            ("clone.promoted-max=2", "clone", "promoted_max", "2"),
             ("utilization.cpu=2", "utilization", "cpu", "2"),
         ] {
             let setting: Setting = text.parse().expect(text);

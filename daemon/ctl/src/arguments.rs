@@ -8,6 +8,7 @@ use clap_complete::Shell;
 use crate::attribute::AttributeVerb;
 use crate::constraint::ConstraintVerb;
 use crate::cpg::CpgVerb;
+use crate::desired::backup::{BackupOptions, RestoreOptions};
 use crate::desired::change::Manner;
 use crate::exit::Exit;
 use crate::fence::FenceCase;
@@ -199,9 +200,9 @@ pub(crate) enum QuorumVerb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigVerb {
-    /// Reads the configuration as the daemon would, and explains what is wrong.
+    /// Validate a node configuration or a cluster configuration.
     Check {
-        /// This file, and not that of --config.
+        /// A file of either kind, or - for standard input [default: that of --config].
         file: Option<PathBuf>,
     },
     /// Prints a commented configuration to start from.
@@ -210,11 +211,21 @@ pub(crate) enum ConfigVerb {
     ///
     /// It comes back once the change is on the disks of a majority.
     Apply {
-        /// The file, TOML.
+        /// The TOML file, or - for standard input.
         file: PathBuf,
         #[command(flatten)]
         manner: Manner,
     },
+    /// Edit the cluster configuration in $VISUAL or $EDITOR, and apply it.
+    ///
+    /// After an error the editor opens again. Edits that are not applied stay in a temporary file.
+    Edit(Manner),
+    /// Save the cluster configuration and ringbeat.toml in an archive.
+    Backup(BackupOptions),
+    /// Apply the cluster configuration of a backup.
+    ///
+    /// --force also accepts the backup of another cluster and, with --local, replaces an existing ringbeat.toml.
+    Restore(RestoreOptions),
     /// Prints the desired state, or an older version of it.
     Show {
         /// As `config history` tells them [default: the last].

@@ -4,6 +4,7 @@
 
 use clap::{Subcommand, ValueEnum};
 use ringbeat_admin::edits::{constrain, remove_constraint, score};
+use ringbeat_admin::settings::role;
 use ringbeat_core::policy::desired::{Desired, Moment, OrderKind, ResourceSet, Role};
 use serde::Serialize;
 use toml_edit::Value;
@@ -14,6 +15,8 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table};
+
+const ACTIONS: [&str; 4] = ["start", "stop", "promote", "demote"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConstraintVerb {
@@ -30,6 +33,9 @@ pub(crate) enum ConstraintVerb {
         resource: String,
         /// The node.
         node: String,
+        /// Only for instances in this role: promoted or unpromoted.
+        #[arg(long, value_parser = role)]
+        role: Option<Role>,
         /// How much, up to INFINITY; less than 0 is dislike.
         #[arg(long, default_value = "INFINITY", allow_hyphen_values = true)]
         score: String,
@@ -45,6 +51,12 @@ pub(crate) enum ConstraintVerb {
         resource: String,
         /// The one that is followed.
         with: String,
+        /// The role of RESOURCE: started, promoted or unpromoted.
+        #[arg(long, value_parser = role)]
+        role: Option<Role>,
+        /// The role of WITH, as in --with-role promoted.
+        #[arg(long, value_parser = role, value_name = "ROLE")]
+        with_role: Option<Role>,
         /// How much, up to INFINITY; less than 0 keeps them apart.
         #[arg(long, default_value = "INFINITY", allow_hyphen_values = true)]
         score: String,
@@ -60,8 +72,14 @@ pub(crate) enum ConstraintVerb {
         first: String,
         /// The one that waits.
         then: String,
+        /// The action of FIRST: start, stop, promote or demote.
+        #[arg(long, value_name = "ACTION", default_value = "start", value_parser = ACTIONS, ignore_case = true, hide_possible_values = true)]
+        first_action: String,
+        /// The action of THEN.
+        #[arg(long, value_name = "ACTION", default_value = "start", value_parser = ACTIONS, ignore_case = true, hide_possible_values = true)]
+        then_action: String,
         /// mandatory; optional: only if both start anyway; serialize: never at once.
-        #[arg(long, value_enum, default_value_t = Strictness::Mandatory, hide_possible_values = true)]
+        #[arg(long, value_enum, default_value_t = Strictness::Mandatory, ignore_case = true, hide_possible_values = true)]
         kind: Strictness,
         /// The constraint's name [default: made of the others].
         #[arg(long)]
@@ -70,6 +88,7 @@ pub(crate) enum ConstraintVerb {
         manner: Manner,
     },
     /// Takes a constraint out.
+    #[command(visible_alias = "delete")]
     Remove {
         /// Its name.
         name: String,
@@ -118,22 +137,36 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ConstraintVerb>) -> Result
     match verb {
         None => list(&cluster, None),
         Some(ConstraintVerb::List { resource }) => list(&cluster, resource.as_deref()),
-        Some(ConstraintVerb::Location { resource, node, score: how, name, manner }) => {
-            let values = vec![("resource", resource.into()), ("node", node.into()), ("score", score(how))];
-            add(manner, "location", (name.as_deref(), format!("{resource}-on-{node}")), resource, values)
+        Some(ConstraintVerb::Location { resource, node, role, score: how, name, manner }) => {
+            let mut values =
+                vec![("resource", resource.into()), ("node", node.into()), ("score", score(how))];
+            values.extend(role.map(|role| ("role", role.word().into())));
+            let made = format!("{}-on-{node}", in_role(resource, *role));
+            add(manner, "location", (name.as_deref(), made), resource, values)
         }
-        Some(ConstraintVerb::Colocation { resource, with, score: how, name, manner }) => {
-            let values = vec![("resource", resource.into()), ("with", with.into()), ("score", score(how))];
-            add(manner, "colocation", (name.as_deref(), format!("{resource}-with-{with}")), resource, values)
+        Some(ConstraintVerb::Colocation { resource, with, role, with_role, score: how, name, manner }) => {
+            let mut values =
+                vec![("resource", resource.into()), ("with", with.into()), ("score", score(how))];
+            values.extend(role.map(|role| ("role", role.word().into())));
+            values.extend(with_role.map(|role| ("with_role", role.word().into())));
+            let made = format!("{}-with-{}", in_role(resource, *role), in_role(with, *with_role));
+            add(manner, "colocation", (name.as_deref(), made), resource, values)
         }
-        Some(ConstraintVerb::Order { first, then, kind, name, manner }) => {
+        Some(ConstraintVerb::Order { first, then, first_action, then_action, kind, name, manner }) => {
             let mut values = vec![("first", first.into()), ("then", then.into())];
+            let mut made = format!("{then}-after-{first}");
+            let [first_action, then_action] = [first_action, then_action].map(|it| it.to_ascii_lowercase());
+            // Both are written, because in the file `then_action` defaults to `first_action`.
+            if first_action != "start" || then_action != "start" {
+                made = format!("{then_action}-{then}-after-{first_action}-{first}");
+                values.extend([("first_action", first_action.into()), ("then_action", then_action.into())]);
+            }
             match kind {
                 Strictness::Mandatory => {}
                 Strictness::Optional => values.push(("kind", "optional".into())),
                 Strictness::Serialize => values.push(("kind", "serialize".into())),
             }
-            add(manner, "order", (name.as_deref(), format!("{then}-after-{first}")), then, values)
+            add(manner, "order", (name.as_deref(), made), then, values)
         }
         Some(ConstraintVerb::Remove { name, manner }) => {
             let words = format!("constraint remove {name}");
@@ -141,6 +174,11 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ConstraintVerb>) -> Result
                 .edit(|draft, ground| remove_constraint(draft, ground, name))
         }
     }
+}
+
+/// A resource's part of a constraint's default name.
+fn in_role(resource: &str, role: Option<Role>) -> String {
+    role.map_or_else(|| resource.to_owned(), |role| format!("{resource}-{}", role.word()))
 }
 
 fn list(cluster: &Cluster<'_>, resource: Option<&str>) -> Result<Exit, Failure> {

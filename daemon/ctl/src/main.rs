@@ -17,6 +17,7 @@ mod cpg;
 mod desired;
 mod device_health;
 mod doctor;
+mod escape;
 mod exit;
 mod failed_actions;
 mod failure;
@@ -47,8 +48,7 @@ fn main() -> ExitCode {
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments.with_setup_format(),
         Err(error) => {
-            // Nobody left to read it is no reason for another code.
-            let _ = error.print();
+            output::report_usage(&error);
             return if error.use_stderr() { Exit::Usage } else { Exit::Fine }.into();
         }
     };

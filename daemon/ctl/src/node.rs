@@ -26,10 +26,10 @@ pub(crate) enum NodeVerb {
     Standby(NodeCase),
     /// Lets it run resources again.
     Unstandby(NodeCase),
-    /// Leaves what is on a node as it is, neither touched nor watched.
-    Maintenance(NodeCase),
-    /// Has the cluster look after it again.
-    Unmaintenance(NodeCase),
+    /// Stop managing and monitoring a node's resources; they keep running.
+    Maintenance(MaintenanceCase),
+    /// End maintenance.
+    Unmaintenance(MaintenanceCase),
     /// Prints a node's attributes, or sets some; NAME= takes one away.
     Attribute {
         /// The node.
@@ -47,6 +47,19 @@ pub(crate) enum NodeVerb {
 pub(crate) struct NodeCase {
     /// The node.
     node: String,
+    #[command(flatten)]
+    manner: Manner,
+}
+
+/// A node or the whole cluster, and how to change it.
+#[derive(Debug, Args)]
+pub(crate) struct MaintenanceCase {
+    /// The node.
+    #[arg(required_unless_present = "all")]
+    node: Option<String>,
+    /// All nodes: the cluster property maintenance_mode.
+    #[arg(long, conflicts_with = "node")]
+    all: bool,
     #[command(flatten)]
     manner: Manner,
 }
@@ -77,8 +90,8 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&NodeVerb>) -> Result<Exit,
         None | Some(NodeVerb::List) => list(&cluster),
         Some(NodeVerb::Standby(case)) => flag("standby", case, "standby", true),
         Some(NodeVerb::Unstandby(case)) => flag("unstandby", case, "standby", false),
-        Some(NodeVerb::Maintenance(case)) => flag("maintenance", case, "maintenance", true),
-        Some(NodeVerb::Unmaintenance(case)) => flag("unmaintenance", case, "maintenance", false),
+        Some(NodeVerb::Maintenance(case)) => maintenance(cluster, case, true),
+        Some(NodeVerb::Unmaintenance(case)) => maintenance(cluster, case, false),
         Some(NodeVerb::Attribute { node, attributes, .. }) if attributes.is_empty() => {
             attribute::list(&cluster, Some(node))
         }
@@ -86,6 +99,24 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&NodeVerb>) -> Result<Exit,
             attribute::set(cluster, node, attributes, manner)
         }
     }
+}
+
+fn maintenance(cluster: Cluster<'_>, case: &MaintenanceCase, is_on: bool) -> Result<Exit, Failure> {
+    let node = case.node.as_deref().map(|node| known(&cluster, node)).transpose()?;
+    if node.is_some() && !is_on && cluster.desired()?.cluster.maintenance_mode {
+        cluster
+            .output
+            .warn("the whole cluster stays in maintenance until `ringbeat node unmaintenance --all`");
+    }
+    let verb = if is_on { "maintenance" } else { "unmaintenance" };
+    let words = format!("node {verb} {}", case.node.as_deref().unwrap_or("--all"));
+    Change { cluster, manner: &case.manner, words, about: Vec::new() }.edit(|draft, ground| {
+        match &node {
+            Some(node) => edits::flag_node(draft, node, "maintenance", is_on),
+            None => edits::set_maintenance_mode(draft, ground, is_on),
+        }
+        Ok(())
+    })
 }
 
 /// A node's name as the configuration has it.

@@ -1,11 +1,13 @@
-//! The only place that prints.
+//! The only place that prints. Everything but [`Output::raw`] escapes control characters.
 
 use std::io::{self, IsTerminal, Write};
 
 use miette::{GraphicalReportHandler, GraphicalTheme};
+use ringbeat_control::text::{is_unprintable, printable, printable_lines};
 use serde::Serialize;
 
 use crate::arguments::Format;
+use crate::escape;
 use crate::failure::Failure;
 use crate::table::{Paint, Screen, one_line};
 
@@ -51,16 +53,17 @@ impl Output {
     /// Prints a step of a long task. With JSON it goes to the standard error, and only if that is a terminal. A closed
     /// output is ignored, so that it cannot stop the task half way.
     pub(crate) fn narrate(self, render: impl FnOnce(Screen) -> String) {
+        let text = || escape::painted(&render(self.screen), self.screen.paint);
         if self.is_text() {
-            let _ = self.raw(render(self.screen).as_bytes());
+            let _ = self.raw(text().as_bytes());
         } else if io::stderr().is_terminal() {
-            let _ = io::stderr().write_all(render(self.screen).as_bytes());
+            let _ = io::stderr().write_all(text().as_bytes());
         }
     }
 
     /// Prints a warning on the standard error, in any format.
     pub(crate) fn warn(self, text: &str) {
-        let _ = writeln!(io::stderr(), "ringbeat: {}", one_line(text));
+        let _ = writeln!(io::stderr(), "ringbeat: {}", printable(text));
     }
 
     /// Asks whoever sits at the terminal, and hands back their line; none where there is no terminal.
@@ -68,7 +71,7 @@ impl Output {
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
             return Ok(None);
         }
-        write!(io::stderr(), "{question}")?;
+        write!(io::stderr(), "{}", printable_lines(question))?;
         let mut line = String::new();
         io::stdin().read_line(&mut line)?;
         Ok(Some(line.trim().to_owned()))
@@ -81,8 +84,8 @@ impl Output {
         render: impl FnOnce(&T, Screen) -> String,
     ) -> Result<(), Failure> {
         let document = match self.format {
-            Format::Json => serde_json::to_string_pretty(value).map_err(io::Error::from)? + "\n",
-            Format::Text => render(value, self.screen),
+            Format::Json => json_line(serde_json::to_string_pretty(value))?,
+            Format::Text => escape::rendered(value, self.screen, render),
         };
         self.raw(document.as_bytes())
     }
@@ -94,10 +97,18 @@ impl Output {
         render: impl FnOnce(&T, Screen) -> String,
     ) -> Result<(), Failure> {
         let line = match self.format {
-            Format::Json => serde_json::to_string(value).map_err(io::Error::from)? + "\n",
-            Format::Text => render(value, self.screen),
+            Format::Json => json_line(serde_json::to_string(value))?,
+            Format::Text => escape::rendered(value, self.screen, render),
         };
         self.raw(line.as_bytes())
+    }
+
+    /// Prints a value whose text form is a TOML file.
+    pub(crate) fn toml<T: Serialize>(self, value: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        match self.format {
+            Format::Json => self.value(value, |_, _| String::new()),
+            Format::Text => self.raw(escape::toml_text(&text(), io::stdout().is_terminal()).as_bytes()),
+        }
     }
 
     /// Prints bytes that have one form only.
@@ -106,6 +117,22 @@ impl Output {
         stdout.write_all(bytes)?;
         Ok(stdout.flush()?)
     }
+}
+
+/// serde_json escapes C0 only. The other control characters can stand only in strings, where `\uXXXX` means the same.
+fn json_line(json: serde_json::Result<String>) -> io::Result<String> {
+    Ok(format!("{}\n", printable_lines(&json?)))
+}
+
+/// Prints clap's help, version or usage error. A usage error quotes the arguments.
+pub(crate) fn report_usage(error: &clap::Error) {
+    let has_controls =
+        std::env::args_os().any(|argument| argument.to_string_lossy().chars().any(is_unprintable));
+    let _ = if error.use_stderr() && has_controls {
+        io::stderr().write_all(printable_lines(&error.render().to_string()).as_bytes())
+    } else {
+        error.print()
+    };
 }
 
 /// Tells of a failure: in JSON where the answer would have been, else in words on the standard error.
@@ -117,7 +144,7 @@ pub(crate) fn report(failure: &Failure, format: Format) {
     let _ = match format {
         Format::Json => {
             let document = serde_json::json!({ "error": failure.report() });
-            writeln!(io::stdout(), "{document}")
+            writeln!(io::stdout(), "{}", printable(&document.to_string()))
         }
         Format::Text => io::stderr().write_all(in_words(failure).as_bytes()),
     };
@@ -125,17 +152,23 @@ pub(crate) fn report(failure: &Failure, format: Format) {
 
 fn in_words(failure: &Failure) -> String {
     if let Failure::Config(error) = failure {
-        let colour = wants_colour(&io::stderr());
-        let theme = if colour { GraphicalTheme::unicode() } else { GraphicalTheme::unicode_nocolor() };
-        let handler = GraphicalReportHandler::new_themed(theme).with_width(DIAGNOSTIC_WIDTH);
-        let mut text = String::new();
-        if handler.render_report(&mut text, error.as_ref()).is_ok() {
-            return text;
+        let render = |theme| {
+            let (handler, mut text) =
+                (GraphicalReportHandler::new_themed(theme).with_width(DIAGNOSTIC_WIDTH), String::new());
+            handler.render_report(&mut text, error.as_ref()).ok().map(|()| text)
+        };
+        if let Some(plain) = render(GraphicalTheme::unicode_nocolor()) {
+            let escaped = printable_lines(&plain);
+            let has_colour = escaped == plain && wants_colour(&io::stderr());
+            return has_colour
+                .then(|| render(GraphicalTheme::unicode()))
+                .flatten()
+                .unwrap_or_else(|| escaped.into_owned());
         }
     }
-    let mut text = format!("ringbeat: {}\n", failure.message());
+    let mut text = format!("ringbeat: {}\n", printable_lines(&failure.message()));
     if let Some(help) = failure.help() {
-        text.push_str(&format!("  help: {help}\n"));
+        text.push_str(&format!("  help: {}\n", printable_lines(&help)));
     }
     text
 }

@@ -1,6 +1,6 @@
 //! `ringbeat resource`: what runs where, and changes of it in the words that the users of `pcs` and `crm` know.
 //!
-//! Deliberately not here: operations, templates and sets of a resource that exists; those are changed in a file.
+//! Deliberately not here: templates and sets; those are changed in a file.
 
 use std::time::Duration;
 
@@ -40,24 +40,18 @@ pub(crate) enum ResourceVerb {
     /// Adds a resource.
     ///
     /// As in: ringbeat resource add ip address address=10.0.0.9/24
+    #[command(visible_alias = "create")]
     #[command(override_usage = "ringbeat resource add NAME AGENT [KEY=VALUE]... [-- PROGRAM ARG...]")]
     Add(AddCase),
     /// Takes one out, with its constraints; it is stopped.
     ///
     /// The members of a group, and what a clone copies, stay.
+    #[command(visible_alias = "delete")]
     Remove(NameCase),
     /// Changes its values; KEY= takes one away.
     ///
     /// As in: ringbeat resource set web port=81 meta.priority=5
-    Set {
-        /// The resource; for meta.KEY also a group or clone.
-        name: String,
-        /// Parameters, meta.KEY=VALUE, utilization.KEY=VALUE.
-        #[arg(required = true, value_name = "KEY=VALUE")]
-        settings: Vec<Setting>,
-        #[command(flatten)]
-        manner: Manner,
-    },
+    Set(SetCase),
     /// Has it run on a node, until `clear` or for a time.
     Move(PlaceCase),
     /// Keeps it from a node, until `clear` or for a time.
@@ -122,7 +116,7 @@ pub(crate) struct AddCase {
     name: String,
     /// address, service, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT.
     agent: String,
-    /// Parameters, meta.KEY=VALUE, utilization.KEY=VALUE.
+    /// Parameters, meta.KEY=VALUE, clone.KEY=VALUE, utilization.KEY=VALUE.
     #[arg(value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
     /// How an action is run, as in monitor:interval=10s,timeout=20s.
@@ -134,6 +128,9 @@ pub(crate) struct AddCase {
     /// Run it, or its group, on every node.
     #[arg(long = "clone")]
     is_cloned: bool,
+    /// Clone it, or its group, and promote one instance.
+    #[arg(long)]
+    promotable: bool,
     /// Do not start it yet.
     #[arg(long = "disabled")]
     is_disabled: bool,
@@ -142,6 +139,31 @@ pub(crate) struct AddCase {
     /// Of a service: the program and its arguments.
     #[arg(last = true, value_name = "ARG")]
     command: Vec<String>,
+}
+
+/// Changes of an existing resource.
+#[derive(Debug, Args)]
+pub(crate) struct SetCase {
+    /// The resource; for meta.KEY and clone.KEY also a group or clone.
+    name: String,
+    /// Parameters, meta.KEY=VALUE, clone.KEY=VALUE, utilization.KEY=VALUE.
+    #[arg(value_name = "KEY=VALUE")]
+    #[arg(required_unless_present_any = ["operations", "removed_operations", "is_cloned", "promotable"])]
+    settings: Vec<Setting>,
+    /// Change or add an operation, as in monitor:interval=10s,timeout=20s.
+    #[arg(long = "op", value_name = "ACTION:…")]
+    operations: Vec<Operation>,
+    /// Remove an operation, as in stop or monitor:interval=10s.
+    #[arg(long = "remove-op", value_name = "ACTION:…")]
+    removed_operations: Vec<Operation>,
+    /// Clone it: run it on every node.
+    #[arg(long = "clone")]
+    is_cloned: bool,
+    /// Clone it if necessary, and promote one instance.
+    #[arg(long)]
+    promotable: bool,
+    #[command(flatten)]
+    manner: Manner,
 }
 
 /// Does what is asked for.
@@ -160,12 +182,7 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
         None | Some(ResourceVerb::List) => list(&cluster),
         Some(ResourceVerb::Show { name }) => show(&cluster, name),
         Some(ResourceVerb::Add(case)) => add(cluster, case),
-        Some(ResourceVerb::Set { name, settings, manner }) => {
-            let keys: Vec<&str> = settings.iter().map(|setting| setting.key.as_str()).collect();
-            let words = format!("resource set {name} {}", keys.join(" "));
-            Change { cluster, manner, words, about: vec![name.clone()] }
-                .edit(|draft, _| edits::configure(draft, name, settings))
-        }
+        Some(ResourceVerb::Set(case)) => set(cluster, case),
         Some(ResourceVerb::Move(case)) => place(cluster, "move", case, marks::move_to),
         Some(ResourceVerb::Ban(case)) => place(cluster, "ban", case, marks::ban),
         Some(ResourceVerb::Remove(case)) => {
@@ -241,16 +258,40 @@ fn add(cluster: Cluster<'_>, case: &AddCase) -> Result<Exit, Failure> {
     let fresh = Fresh {
         name: &case.name,
         agent: &case.agent,
-        settings: &case.settings,
+        settings: &with_promotable(&case.settings, case.promotable),
         operations: &case.operations,
         command: &case.command,
         group: case.group.as_deref(),
-        is_cloned: case.is_cloned,
+        is_cloned: case.is_cloned || case.promotable,
         is_disabled: case.is_disabled,
     };
     let words = format!("resource add {} {}", case.name, case.agent);
     Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }
         .edit(|draft, _| edits::add(draft, fresh))
+}
+
+fn set(cluster: Cluster<'_>, case: &SetCase) -> Result<Exit, Failure> {
+    let (name, settings) = (&case.name, with_promotable(&case.settings, case.promotable));
+    let mut keys: Vec<&str> = settings.iter().map(|setting| setting.key.as_str()).collect();
+    keys.extend((!case.operations.is_empty() || !case.removed_operations.is_empty()).then_some("operations"));
+    keys.extend(case.is_cloned.then_some("clone"));
+    let words = format!("resource set {name} {}", keys.join(" "));
+    Change { cluster, manner: &case.manner, words, about: vec![name.clone()] }.edit(|draft, ground| {
+        if case.is_cloned || case.promotable {
+            edits::ensure_clone(draft, name)?;
+        }
+        edits::configure(draft, name, &settings)?;
+        for operation in &case.removed_operations {
+            edits::remove_operation(draft, &ground.desired, name, operation)?;
+        }
+        case.operations.iter().try_for_each(|operation| edits::set_operation(draft, name, operation))
+    })
+}
+
+/// `--promotable` is short for `--clone clone.promotable=true`.
+fn with_promotable(settings: &[Setting], promotable: bool) -> Vec<Setting> {
+    let setting = Setting { table: "clone", key: "promotable".to_owned(), value: Some("true".to_owned()) };
+    settings.iter().cloned().chain(promotable.then_some(setting)).collect()
 }
 
 fn place(

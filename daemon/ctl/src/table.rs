@@ -67,7 +67,7 @@ pub(crate) fn one_line(text: &str) -> String {
     if text.is_empty() {
         return "-".to_owned();
     }
-    text.chars().map(|char| if char.is_control() { ' ' } else { char }).collect()
+    text.chars().map(|char| if ringbeat_control::text::is_unprintable(char) { ' ' } else { char }).collect()
 }
 
 /// One field of a record.

@@ -42,6 +42,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         }
         Verb::Config { verb: ConfigVerb::Show { version } } => desired::show(&cluster, version.as_deref()),
         Verb::Config { verb: ConfigVerb::History } => desired::history(&cluster),
+        Verb::Config { verb: ConfigVerb::Edit(manner) } => desired::editor::edit(cluster, manner),
+        Verb::Config { verb: ConfigVerb::Backup(options) } => desired::backup::backup(&cluster, options),
+        Verb::Config { verb: ConfigVerb::Restore(options) } => desired::backup::restore(cluster, options),
         Verb::Explain { resource, source } => failover::why(&cluster, resource, source),
         Verb::Simulate { verb } => simulate::run(&cluster, verb),
         Verb::Cluster { verb: ClusterVerb::Setup(options) } => setup::run(output, options),
@@ -95,9 +98,8 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Events { follow: true, since, limit } => follow(arguments, output, *since, *limit),
         Verb::Stats => output.value(&connect(arguments)?.stats()?, render::stats),
         Verb::Handover { ms } => output.value(&connect(arguments)?.handover(*ms)?, render::handover),
-        Verb::Config { verb: ConfigVerb::Check { file } } => {
-            check(output, file.as_deref().unwrap_or(&arguments.config))
-        }
+        Verb::Config { verb: ConfigVerb::Check { file } } => desired::check::check(cluster, file.as_deref()),
+        Verb::Config { verb: ConfigVerb::Edit(_) | ConfigVerb::Backup(_) | ConfigVerb::Restore(_) } => Ok(()),
         Verb::Config { verb: ConfigVerb::Example } => output.raw(Config::example().as_bytes()),
         Verb::Config { verb: ConfigVerb::Show { .. } | ConfigVerb::History } | Verb::Explain { .. } => Ok(()),
         Verb::Key { verb } => key::run(&arguments.config, cluster.socket, output, verb),
@@ -152,11 +154,6 @@ fn follow(
         output.line(&event?, render::event)?;
     }
     Err(Failure::StreamEnded)
-}
-
-fn check(output: Output, path: &Path) -> Result<(), Failure> {
-    let config = Config::load(path, hostname().as_deref())?;
-    output.value(&config, |config, _| render::config(config, path))
 }
 
 fn keygen(output: Output, path: &Path) -> Result<(), Failure> {

@@ -2,6 +2,9 @@
 //!
 //! The daemon is played, the planner is the real one: with each look at it the cluster has carried out one plan more.
 
+#[path = "desired/everyday.rs"]
+mod everyday;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -269,7 +269,7 @@ fn print(output: Output, event: Event) -> Result<(), Failure> {
 fn join(client: &mut Client, output: Output, group: &str) -> Result<(), Failure> {
     client.join(group.as_bytes())?;
     if stdin().is_terminal() {
-        eprintln!("ringbeat: each line is sent to {group}; Ctrl-D ends");
+        output.warn(&format!("each line is sent to {group}; Ctrl-D ends"));
     }
     let (lines, heard) = std::sync::mpsc::channel();
     // It ends with the input, or with this process.

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::difference::{Difference, differences};
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::edits::Ground;
@@ -15,6 +16,7 @@ use ringbeat_admin::error::EditError;
 use ringbeat_admin::inspection::{self, Remark};
 use ringbeat_admin::outlook::{Outlook, removed_running};
 use ringbeat_admin::span::Span;
+use ringbeat_control::text::printable;
 use ringbeat_control::{ClientError, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_core::policy::Status;
@@ -106,6 +108,11 @@ impl Applied {
         Self { version, changes: differences(before, after), remarks: Vec::new(), then, outcome: None }
     }
 
+    /// The result of an edit that changes nothing.
+    pub(crate) fn unchanged() -> Self {
+        Self::new(None, ("", ""), None)
+    }
+
     /// The preview of a restart is that of its stop, and then the starts in reverse.
     pub(crate) fn start_again(&mut self) {
         self.changes.clear();
@@ -151,7 +158,7 @@ impl Change<'_> {
         let desired = parse_stored(&before)?;
         let mut draft = Draft::parse(&before).map_err(invalid(STORED))?;
         edit(&mut draft, &Ground { desired, now: now() })?;
-        let after = draft.text();
+        let after = canonicalize(&draft.text()).map_err(invalid(NAME))?.text.into_owned();
         match self.propose((&before, version.as_deref()), &after, false) {
             Err(Failure::Client(ClientError::Refused(reply)))
                 if reply.code == code::WRONG_STATE && !is_last =>
@@ -170,8 +177,12 @@ impl Change<'_> {
     /// Makes a whole text the desired state. What somebody else did meanwhile is not overwritten.
     pub(crate) fn replace(&self, text: &str) -> Result<Exit, Failure> {
         let (before, version) = current(self.cluster.socket)?;
-        let applied = self.propose((&before, version.as_deref()), text, true);
-        self.finish(applied.map_err(|failure| self.explained(failure))?)
+        self.finish(self.replace_version((&before, version.as_deref()), text)?)
+    }
+
+    /// Replaces the given text and version, and prints nothing.
+    pub(crate) fn replace_version(&self, base: (&str, Option<&str>), text: &str) -> Result<Applied, Failure> {
+        self.propose(base, text, true).map_err(|failure| self.explained(failure))
     }
 
     /// Why a change is refused, with what to do where one of two nodes is alone.
@@ -225,7 +236,9 @@ impl Change<'_> {
         applied.remarks = self.inspect(&former, &desired, is_whole)?;
         if applied.has_errors() && !check && !force {
             let errors = applied.remarks.iter().filter(|remark| remark.is_error);
-            return Err(Failure::Unfit { errors: errors.map(Remark::line).collect() });
+            return Err(Failure::Unfit {
+                errors: errors.map(|error| printable(&error.line()).into_owned()).collect(),
+            });
         }
         if !check {
             if !self.manner.yes {
@@ -404,7 +417,7 @@ fn text(applied: &Applied, screen: Screen) -> String {
     let mut text = render::differences(&applied.changes);
     for remark in &applied.remarks {
         let word = if remark.is_error { "error" } else { "warning" };
-        text.push_str(&format!("{word} {}\n", remark.line()));
+        text.push_str(&format!("{word} {}\n", printable(&remark.line())));
     }
     if let Some(outlook) = &applied.then {
         let shown = screen.columns.map_or(usize::MAX, |_| STEPS_SHOWN);

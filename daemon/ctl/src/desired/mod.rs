@@ -3,17 +3,23 @@
 //! It is one text that all nodes have. A change names the version that it was made from, so of two people who change it at once
 //! one is told to look again.
 
+mod archive;
+pub(crate) mod backup;
 pub(crate) mod change;
+pub(crate) mod check;
+pub(crate) mod editor;
 mod removal;
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 
+use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
 use ringbeat_admin::error::InvalidConfig;
 use ringbeat_admin::validate;
-pub(crate) use ringbeat_admin::{edits, outlook};
-use ringbeat_config::Config;
+pub(crate) use ringbeat_admin::edits;
+use ringbeat_config::{Config, FileKind};
+use ringbeat_control::text::printable;
 use ringbeat_control::{Client, StateReport};
 use ringbeat_core::limits::STATE_VALUE_MAX;
 use ringbeat_core::policy::desired::{Desired, Moment};
@@ -32,17 +38,29 @@ pub(crate) const STORED: &str = "the cluster configuration";
 
 /// Makes a file the desired state, or says what that would change.
 pub(crate) fn apply(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<Exit, Failure> {
-    let (text, name) = (read(file)?, file.to_string_lossy());
-    // Here it is still known by its name.
-    let desired = parse_edited(&text, "", &name, &cluster.nodes()?)?;
+    let name = source_name(file);
+    let text = prepare(&cluster, &read(file)?, &name, manner)?;
+    let words = format!("config apply {}", file.display());
+    Change { cluster, manner, words, about: Vec::new() }.replace(&text)
+}
+
+/// Validates a whole configuration from the file `name`, and returns its canonical text.
+fn prepare(cluster: &Cluster<'_>, text: &str, name: &str, manner: &Manner) -> Result<String, Failure> {
+    let refuse = |fault: &str| invalid(name)(InvalidConfig::new(fault));
+    let CanonicalConfig { text, desired } = canonicalize(text).map_err(|error| match FileKind::of(text) {
+        Some(FileKind::Node) => refuse(
+            "this is a node configuration (ringbeat.toml), not a cluster configuration; copy it to each node",
+        ),
+        _ => invalid(name)(error),
+    })?;
+    validate::check(&desired, &cluster.nodes()?).map_err(invalid(name))?;
     // A failed `config show >FILE` or a full disk leaves such a file.
     if desired == Desired::default() && !manner.force {
-        let fault =
-            "the file is empty, and would stop and remove every resource; add --force if you mean that";
-        return Err(Failure::Desired { file: name.into_owned(), faults: vec![fault.to_owned()] });
+        return Err(refuse(
+            "the file is empty, and would stop and remove every resource; add --force if you mean that",
+        ));
     }
-    let words = format!("config apply {name}");
-    Change { cluster, manner, words, about: Vec::new() }.replace(&text)
+    Ok(text.into_owned())
 }
 
 /// Makes an older version the desired state again.
@@ -79,7 +97,7 @@ pub(crate) fn show(cluster: &Cluster<'_>, version: Option<&str>) -> Result<Exit,
         stale: stale.as_ref().map(Stale::reason),
         last_known: last_known.and_then(|(value, version)| Some(LastKnown { version: version?, value })),
     };
-    cluster.output.value(&shown, |shown, _| match (&shown.last_known, &stale) {
+    cluster.output.toml(&shown, || match (&shown.last_known, &stale) {
         (Some(LastKnown { version, value }), Some(stale)) => {
             let why = if *stale == Stale::NoQuorum { "no quorum" } else { "not confirmed" };
             format!("# {why}: last known configuration, version {version}\n{value}")
@@ -112,24 +130,40 @@ pub(crate) fn nodes(config: &Path, hostname: Option<&str>) -> Result<Vec<String>
     Ok(config.nodes().iter().map(|node| node.name().to_owned()).collect())
 }
 
-/// Reads a file that may be a desired state.
+fn is_stdin(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+/// A file's name in messages.
+fn source_name(path: &Path) -> String {
+    if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() }
+}
+
+/// Reads a configuration file; `-` is the standard input.
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
-    let unreadable =
-        |reason: String| Failure::Desired { file: path.display().to_string(), faults: vec![reason] };
-    let mut text = String::new();
-    let file = File::open(path).map_err(|error| unreadable(error.to_string()))?;
-    let read = file.take(STATE_VALUE_MAX as u64 + 1).read_to_string(&mut text);
-    match read.map_err(|error| unreadable(error.to_string()))? {
-        bytes if bytes > STATE_VALUE_MAX => {
-            Err(unreadable(format!("it is longer than {STATE_VALUE_MAX} bytes, the most there can be")))
-        }
-        _ => Ok(text),
+    let unreadable = |reason: String| invalid(&source_name(path))(InvalidConfig::new(reason));
+    let (mut bytes, limit) = (Vec::new(), STATE_VALUE_MAX as u64 + 1);
+    let read = if is_stdin(path) {
+        io::stdin().take(limit).read_to_end(&mut bytes)
+    } else {
+        File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
+    };
+    if read.map_err(|error| unreadable(error.to_string()))? > STATE_VALUE_MAX {
+        return Err(unreadable(format!("it is longer than {STATE_VALUE_MAX} bytes, the most there can be")));
     }
+    String::from_utf8(bytes).map_err(|error| {
+        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = before.split(|byte| *byte == b'\n').count();
+        unreadable(format!("line {line}: not UTF-8 text; save the file as UTF-8"))
+    })
 }
 
 /// Names the file, or other source, of an invalid configuration.
 pub(crate) fn invalid(source: &str) -> impl Fn(InvalidConfig) -> Failure {
-    move |error| Failure::Desired { file: source.to_owned(), faults: error.faults }
+    move |error| Failure::Desired {
+        file: source.to_owned(),
+        faults: error.faults.iter().map(|fault| printable(fault).into_owned()).collect(),
+    }
 }
 
 /// Parses the stored configuration.

@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::validate;
 use ringbeat_config::Config;
 use ringbeat_core::policy::desired::{Action, Desired};
@@ -149,15 +150,14 @@ impl Source {
         };
         let (text, name) = (read(file)?, file.to_string_lossy());
         let refuse = |error: &toml::de::Error| invalid(&name)(validate::toml_error(&text, error));
-        let mut table: toml::Table = toml::from_str(&text).map_err(|error| refuse(&error))?;
+        let mut table: toml::Table = toml::from_str(&text).unwrap_or_default();
         let status = table.remove("status");
         let status = status.map(Status::deserialize).transpose().map_err(|error| refuse(&error))?;
         let desired = match status {
             // Read as text it says at which line it is wrong.
-            None => toml::from_str(&text),
-            Some(_) => Desired::deserialize(table),
+            None => canonicalize(&text).map_err(invalid(&name))?.desired,
+            Some(_) => Desired::deserialize(table).map_err(|error| refuse(&error))?,
         };
-        let desired = desired.map_err(|error| refuse(&error))?;
         if let Some(status) = status {
             let known: Vec<String> = status.nodes.iter().map(|node| node.name.clone()).collect();
             validate::check(&desired, &known).map_err(invalid(&name))?;

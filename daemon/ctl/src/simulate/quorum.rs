@@ -107,7 +107,7 @@ pub(crate) fn run(config: &Path, output: Output, case: &QuorumCase) -> Result<Ex
 }
 
 /// The configuration of any machine: which node this is does not matter here.
-pub(super) fn configured(path: &Path) -> Result<Config, Failure> {
+pub(crate) fn configured(path: &Path) -> Result<Config, Failure> {
     let text = std::fs::read_to_string(path).map_err(|source| match source.kind() {
         std::io::ErrorKind::NotFound => ConfigError::FileMissing { path: path.to_owned() },
         _ => ConfigError::FileUnreadable { path: path.to_owned(), source },

@@ -1,0 +1,71 @@
+//! `ringbeat config check`: validates a node configuration or a cluster configuration, without a daemon.
+
+use std::path::Path;
+
+use ringbeat_admin::canonical::canonicalize;
+use ringbeat_admin::validate;
+use ringbeat_config::{Config, FileKind};
+use serde::Serialize;
+
+use super::{invalid, is_stdin, read, source_name};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::render;
+use crate::simulate::quorum::configured;
+use crate::verbs::hostname;
+
+/// A valid cluster configuration.
+#[derive(Serialize)]
+struct CheckedConfig {
+    kind: &'static str,
+    file: String,
+    resources: usize,
+    constraints: usize,
+    fence_devices: usize,
+    /// False if this machine has no usable node configuration.
+    node_names_checked: bool,
+}
+
+/// Checks `file`, or this node's configuration.
+pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>) -> Result<(), Failure> {
+    let path = file.unwrap_or(cluster.config);
+    let host = hostname();
+    let config = match file.map(read) {
+        Some(Ok(text)) if FileKind::of(&text) == Some(FileKind::Cluster) => {
+            return check_cluster(cluster, &text, source_name(path));
+        }
+        // A pipe can be read only once, and its text may be meant for another machine: the key file is not checked.
+        Some(text) if is_stdin(path) || path.exists() && !path.is_file() && !path.is_dir() => {
+            Config::parse(&text?, &source_name(path), host.as_deref())?
+        }
+        _ => Config::load(path, host.as_deref())?,
+    };
+    cluster.output.value(&config, |config, _| render::config(config, path))
+}
+
+fn check_cluster(cluster: &Cluster<'_>, text: &str, file: String) -> Result<(), Failure> {
+    let desired = canonicalize(text).map_err(invalid(&file))?.desired;
+    let config = configured(cluster.config).ok();
+    let nodes: Vec<String> =
+        config.iter().flat_map(Config::nodes).map(|node| node.name().to_owned()).collect();
+    validate::check(&desired, &nodes).map_err(invalid(&file))?;
+    let checked = CheckedConfig {
+        kind: "cluster",
+        file,
+        resources: desired.resources.len(),
+        constraints: desired.locations.len() + desired.colocations.len() + desired.orders.len(),
+        fence_devices: desired.fence_devices.len(),
+        node_names_checked: config.is_some(),
+    };
+    cluster.output.value(&checked, |checked, _| {
+        let CheckedConfig { file, resources, constraints, fence_devices, .. } = checked;
+        let rest = if checked.node_names_checked {
+            "`ringbeat config apply --check` also checks the agents on each node".to_owned()
+        } else {
+            format!("node names and some limits were not checked: {} is missing or invalid", cluster.config.display())
+        };
+        format!(
+            "{file}: valid cluster configuration (resources: {resources}, constraints: {constraints}, fence devices: {fence_devices})\n{rest}\n"
+        )
+    })
+}
