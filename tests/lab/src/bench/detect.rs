@@ -88,6 +88,22 @@ pub(super) fn run(args: &BenchArgs, scenario: Scenario, runs: usize) -> Result<D
 fn measure(args: &BenchArgs, lab: &Lab, scenario: Scenario, runs: usize) -> Result<Detected> {
     lab.start_all()?;
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
+    measure_on(lab, &machine, args.load, scenario, runs)
+}
+
+/// The median verdict and event, in ms, when all links of n2 are cut in a lab that runs.
+pub(crate) fn medians_of_cuts(lab: &Lab, runs: usize) -> Result<(f64, f64)> {
+    let detected = measure_on(lab, &Machine::start(false, 0, 0)?, 0, Scenario::Cut, runs)?;
+    Ok((detected.verdict_ms.p50, detected.told_ms.p50))
+}
+
+fn measure_on(
+    lab: &Lab,
+    machine: &Machine,
+    load: usize,
+    scenario: Scenario,
+    runs: usize,
+) -> Result<Detected> {
     let (mut verdicts, mut tellings, mut missed) = (Vec::new(), Vec::new(), 0);
     let mut times = Vec::new();
     for run in 0..runs {
@@ -132,8 +148,8 @@ fn measure(args: &BenchArgs, lab: &Lab, scenario: Scenario, runs: usize) -> Resu
     );
     Ok(Detected {
         scenario,
-        profile: args.profile.clone(),
-        load: args.load,
+        profile: lab.spec().profile.clone(),
+        load,
         runs,
         missed,
         verdict_ms: Quantiles::of(verdicts),

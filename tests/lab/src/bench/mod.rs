@@ -6,7 +6,7 @@
 mod awake;
 pub(crate) mod calm;
 mod datapath;
-mod detect;
+pub(crate) mod detect;
 pub(crate) mod failover;
 mod floor;
 pub(crate) mod machine;
