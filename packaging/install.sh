@@ -48,7 +48,7 @@ remove_files() {
         fi
     done
     files | while read -r file; do rm -f "$prefix/$file"; done
-    find "$prefix/share/doc/ringbeat" -type d -empty -delete
+    find "$prefix/share/doc/ringbeat" "$prefix/share/ringbeat" -type d -empty -delete
     systemd daemon-reload
     echo "Ringbeat is removed. /etc/ringbeat, /etc/default/ringbeat and /var/lib/ringbeat are kept."
 }

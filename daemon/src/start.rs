@@ -249,6 +249,16 @@ pub fn start_with(
     let asks = control::start(socket, events, source, ring.state().clone(), asked).map_err(|error| {
         Refusal::because(Exit::Failed, format!("the control socket {}: {error}", socket.display()))
     })?;
+    // Not fatal: a monitoring port must not keep a node out of its cluster.
+    if let Some(address) = config.http_listen()
+        && let Err(error) = crate::frontend::http::start(address, asks.snapshots())
+    {
+        let text = format!(
+            "HTTP is off: cannot listen on {address}: {error}; fix http.listen and restart ringbeatd"
+        );
+        tracing::warn!("{text}");
+        warnings.push(text);
+    }
     watcher
         .start()
         .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for the network: {error}")))?;

@@ -19,12 +19,14 @@ const MAINTAINER: &str = "Ringbeat maintainers <ringbeat@example.org>";
 const DOC: &str = "usr/share/doc/ringbeat";
 
 /// Files of the source tree, and where they are installed.
-const COPIED: [(&str, &str); 5] = [
+const COPIED: [(&str, &str); 7] = [
     ("packaging/ringbeatd.service", "usr/lib/systemd/system/ringbeatd.service"),
     ("packaging/ringbeatd-witness@.service", "usr/lib/systemd/system/ringbeatd-witness@.service"),
     ("packaging/ringbeat.default", "etc/default/ringbeat"),
     ("packaging/man/ringbeatd.8", "usr/share/man/man8/ringbeatd.8"),
     ("packaging/man/ringbeat.toml.5", "usr/share/man/man5/ringbeat.toml.5"),
+    ("packaging/monitoring/ringbeat-alerts.yml", "usr/share/ringbeat/monitoring/ringbeat-alerts.yml"),
+    ("packaging/monitoring/ringbeat-dashboard.json", "usr/share/ringbeat/monitoring/ringbeat-dashboard.json"),
 ];
 /// Arguments of `ringbeat`, and where its output is installed.
 const GENERATED: [([&str; 2], &str); 4] = [

@@ -108,6 +108,9 @@ pub enum ConfigError {
     /// No such datapath.
     #[error("there is no datapath {value:?}")]
     BadDatapath { value: String, at: Place },
+    /// Not an address to listen on.
+    #[error("http.listen cannot be {value:?}")]
+    BadListen { value: String, at: Place },
     /// Heartbeats and ring on one port.
     #[error("heartbeats and ring would both have port {port} on link {link}")]
     PortTaken { link: u8, port: u16, at: Place },
@@ -202,6 +205,7 @@ impl ConfigError {
             Self::BadPath { .. } => "config.bad_path",
             Self::BadProfile { .. } => "config.bad_profile",
             Self::BadDatapath { .. } => "config.bad_datapath",
+            Self::BadListen { .. } => "config.bad_listen",
             Self::BadWord { .. } => "config.bad_word",
             Self::PortTaken { .. } => "config.port_taken",
             Self::BadNetwork { .. } => "config.bad_network",
@@ -263,6 +267,10 @@ impl ConfigError {
             Self::BadService { help, .. } => (*help).into(),
             Self::BadDatapath { .. } => {
                 format!("the datapaths are: {}", Datapath::ALL.map(Datapath::name).join(", "))
+            }
+            Self::BadListen { .. } => {
+                "write \"127.0.0.1:9664\" for local clients, or \"0.0.0.0:9664\" or \"[::]:9664\" for all"
+                    .into()
             }
             Self::PortTaken { .. } => {
                 "give link.port or ring.port another value; link `id` has ring.port plus `id`".into()
@@ -340,6 +348,7 @@ impl ConfigError {
             | Self::BadPath { at, .. }
             | Self::BadProfile { at, .. }
             | Self::BadDatapath { at, .. }
+            | Self::BadListen { at, .. }
             | Self::BadWord { at, .. }
             | Self::PortTaken { at, .. }
             | Self::BadService { at, .. }

@@ -25,9 +25,10 @@ mod service;
 mod totem;
 mod validate;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -64,6 +65,7 @@ pub struct Config {
     links: Vec<Link>,
     nodes: Vec<Node>,
     services: Vec<Service>,
+    http_listen: Option<SocketAddr>,
     me: usize,
 }
 
@@ -156,6 +158,11 @@ impl Config {
     /// How the ordered ring goes over the links.
     pub const fn ring(&self) -> &RingConfig {
         &self.ring
+    }
+
+    /// Where the HTTP endpoint listens; none if it is off.
+    pub const fn http_listen(&self) -> Option<SocketAddr> {
+        self.http_listen
     }
 
     /// The rule of quorum, checked against the nodes.
@@ -413,7 +420,7 @@ impl Node {
 /// The resolved view: every default filled in, and which node this is.
 impl Serialize for Config {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut view = serializer.serialize_struct("Config", 7)?;
+        let mut view = serializer.serialize_struct("Config", 8)?;
         view.serialize_field("cluster", &self.cluster)?;
         view.serialize_field("ring", &self.ring)?;
         view.serialize_field("quorum", &quorum::Shown(&self.quorum, &self.voters()))?;
@@ -421,6 +428,10 @@ impl Serialize for Config {
         view.serialize_field("links", &self.links)?;
         view.serialize_field("nodes", &self.nodes)?;
         view.serialize_field("addresses", &self.services)?;
+        match self.http_listen {
+            Some(listen) => view.serialize_field("http", &BTreeMap::from([("listen", listen)]))?,
+            None => view.skip_field("http")?,
+        }
         view.end()
     }
 }

@@ -17,6 +17,7 @@ pub(crate) struct RawConfig {
     pub(crate) cluster: Spanned<RawCluster>,
     pub(crate) ring: Option<RawRing>,
     pub(crate) quorum: Option<Spanned<RawQuorum>>,
+    pub(crate) http: Option<RawHttp>,
     #[serde(default)]
     pub(crate) link: Vec<RawLink>,
     #[serde(default)]
@@ -41,6 +42,13 @@ pub(crate) struct RawCluster {
     pub(crate) realtime: Option<bool>,
     pub(crate) watchdog: Option<Spanned<String>>,
     pub(crate) sysrq: Option<Spanned<String>>,
+}
+
+/// `[http]`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RawHttp {
+    pub(crate) listen: Option<Spanned<String>>,
 }
 
 /// `[ring]`.

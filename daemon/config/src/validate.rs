@@ -4,7 +4,7 @@
 //! would mislead. Each rule stands once, here. Deliberately not here: anything that needs this machine.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -62,7 +62,9 @@ pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) ->
             at: check.place(slack.map_or(cluster_span, Spanned::span), "more than half of the lease"),
         });
     }
-    Ok(Config { cluster, ring, quorum, links, nodes, services, me })
+    let listen = raw.http.and_then(|http| http.listen);
+    let http_listen = listen.map(|listen| check.listen(&listen)).transpose()?;
+    Ok(Config { cluster, ring, quorum, links, nodes, services, http_listen, me })
 }
 
 pub(crate) struct Check<'a> {
@@ -72,6 +74,14 @@ pub(crate) struct Check<'a> {
 impl Check<'_> {
     pub(crate) fn place(&self, span: Span, label: impl Into<String>) -> Place {
         Place::new(self.source, span, label)
+    }
+
+    fn listen(&self, value: &Spanned<String>) -> Result<SocketAddr, ConfigError> {
+        let address = value.get_ref().parse().ok().filter(|address: &SocketAddr| address.port() != 0);
+        address.ok_or_else(|| ConfigError::BadListen {
+            value: value.get_ref().clone(),
+            at: self.place(value.span(), "not an IP address with a port"),
+        })
     }
 
     fn cluster(&self, raw: &RawCluster) -> Result<Cluster, ConfigError> {

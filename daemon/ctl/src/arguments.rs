@@ -13,6 +13,7 @@ use crate::desired::change::Manner;
 use crate::exit::Exit;
 use crate::fence::FenceCase;
 use crate::key::KeyVerb;
+use crate::mon::MonOptions;
 use crate::node::NodeVerb;
 use crate::resource::ResourceVerb;
 use crate::setup::ClusterVerb;
@@ -63,6 +64,12 @@ pub(crate) enum Format {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
+    /// Show the cluster on one screen and follow its changes.
+    Mon(MonOptions),
+    /// Show live heartbeat timing, resources and events.
+    Top,
+    /// Print this node's metrics in the Prometheus text format.
+    Metrics,
     /// The daemon on one page: state, quorum, view, lease, addresses.
     Status,
     /// The links, and each peer on each: round trips, losses, drops.

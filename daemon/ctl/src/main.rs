@@ -25,6 +25,7 @@ mod fence;
 mod kernel;
 mod key;
 mod man;
+mod mon;
 mod node;
 mod output;
 mod overview;
@@ -35,6 +36,7 @@ mod setup;
 mod simulate;
 mod stale;
 mod table;
+mod top;
 mod verbs;
 
 use std::process::ExitCode;

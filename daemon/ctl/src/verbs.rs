@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory;
 use clap_complete::Shell;
+use ringbeat_admin::snapshot::metrics;
 use ringbeat_config::{AuthKey, CONFIG_BYTES_MAX, Config, KEY_BYTES_MADE};
 use ringbeat_control::{Client, SOCKET_PATH};
 use serde_json::json;
@@ -30,6 +31,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
     let socket = control_socket(arguments);
     let cluster = Cluster { config: &arguments.config, socket: &socket, output };
     match &arguments.verb {
+        Verb::Mon(options) => crate::mon::run(&cluster, options),
+        Verb::Top => crate::top::run(&cluster),
         Verb::Quorum { verb } => quorum(arguments, output, verb.as_ref()),
         Verb::Resource { verb } => resource::run(cluster, verb.as_ref()),
         Verb::Node { verb } => node::run(cluster, verb.as_ref()),
@@ -89,7 +92,8 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Fence(_) | Verb::Config { verb: ConfigVerb::Apply { .. } | ConfigVerb::Rollback { .. } } => {
             Ok(())
         }
-        Verb::Cluster { .. } => Ok(()),
+        Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top => Ok(()),
+        Verb::Metrics => output.raw(metrics::encode(cluster.client()?.snapshot()?.into()).as_bytes()),
         Verb::Link { id } => links(arguments, output, *id),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),
         Verb::Events { follow: false, since, limit } => {

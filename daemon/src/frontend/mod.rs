@@ -3,4 +3,5 @@
 mod alerts;
 pub(crate) mod event_log;
 pub mod events;
+pub mod http;
 pub mod snapshot;

@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs};
 use ringbeat_control::{
     ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
@@ -38,15 +39,21 @@ const QUEUE_MAX: usize = 128;
 #[derive(Debug)]
 pub struct PublishedSnapshot {
     /// The snapshot.
-    pub snapshot: ClusterSnapshot,
+    pub snapshot: Arc<ClusterSnapshot>,
     /// Rises when the cluster's state changes, and not for counters.
     pub revision: u64,
     /// Counts all snapshots.
     serial: u64,
     line: OnceLock<Vec<u8>>,
+    metrics: OnceLock<Bytes>,
 }
 
 impl PublishedSnapshot {
+    /// The body of `/metrics`, encoded on first use.
+    pub fn metrics(&self) -> Bytes {
+        self.metrics.get_or_init(|| snapshot::metrics::encode(Arc::clone(&self.snapshot)).into()).clone()
+    }
+
     /// The answer line for the control socket, encoded on first use.
     pub fn line(&self) -> &[u8] {
         self.line.get_or_init(|| {
@@ -56,7 +63,7 @@ impl PublishedSnapshot {
                 (line.len() <= RESPONSE_BYTES_MAX).then_some(line)
             };
             fitting(&self.snapshot).unwrap_or_else(|| {
-                let mut smaller = self.snapshot.clone();
+                let mut smaller = ClusterSnapshot::clone(&self.snapshot);
                 while snapshot::shrink(&mut smaller) {
                     if let Some(line) = fitting(&smaller) {
                         return line;
@@ -256,7 +263,8 @@ impl SnapshotPublisher {
             let (revision, serial) = last.map_or((0, 0), |last| {
                 (last.revision + u64::from(snapshot::has_changed(&last.snapshot, &snapshot)), last.serial + 1)
             });
-            (PublishedSnapshot { snapshot, revision, serial, line: OnceLock::new() }, unconfirmed)
+            let (snapshot, line, metrics) = (Arc::new(snapshot), OnceLock::new(), OnceLock::new());
+            (PublishedSnapshot { snapshot, revision, serial, line, metrics }, unconfirmed)
         });
         let (published, unconfirmed) =
             built.await.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?;

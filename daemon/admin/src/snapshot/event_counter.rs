@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use ringbeat_common::histogram::{bucket, upper_ns};
-use ringbeat_control::{EventRecord, EventTotals};
+use ringbeat_control::{Event, EventRecord, EventTotals};
 use ringbeat_core::policy::desired::RESOURCES_MAX;
 
 /// Events that report a failure after missed heartbeats.
-pub(crate) const DETECTIONS: [&str; 2] = ["link_down", "peer_down"];
+pub(super) const DETECTIONS: [&str; 2] = ["link_down", "peer_down"];
 
 /// Running totals of one daemon's events.
 #[derive(Clone, Debug, Default)]
@@ -24,8 +24,7 @@ pub struct EventCounter {
 struct MoveCounter(BTreeMap<String, (Option<u8>, u64)>);
 
 impl MoveCounter {
-    /// `has_moved` decides for a resource that is seen for the first time.
-    fn note(&mut self, event: &EventRecord, has_moved: bool) {
+    fn note(&mut self, event: &EventRecord) {
         let Some(resource) = &event.resource else { return };
         if let Some((node, moves)) = self.0.get_mut(resource) {
             *moves += u64::from(std::mem::replace(node, event.node_id) != event.node_id);
@@ -35,7 +34,7 @@ impl MoveCounter {
         if self.0.len() >= 2 * RESOURCES_MAX {
             self.0.clear();
         }
-        self.0.insert(resource.clone(), (event.node_id, u64::from(has_moved)));
+        self.0.insert(resource.clone(), (event.node_id, 0));
     }
 
     fn moves(&self, resource: &str) -> u64 {
@@ -47,14 +46,14 @@ impl EventCounter {
     /// Counts one event.
     pub fn count(&mut self, event: &EventRecord) {
         *self.totals.kinds.entry(event.kind.clone()).or_default() += 1;
-        match (event.kind.as_str(), &event.node) {
-            ("peer_up", Some(node)) => {
+        match (&event.details, &event.node) {
+            (Event::PeerUp, Some(node)) => {
                 let time = event.wall.parse::<jiff::Timestamp>().unwrap_or_default();
                 self.joined_ms.insert(node.clone(), time.as_millisecond().unsigned_abs());
             }
-            ("resource_started", _) => self.starts.note(event, false),
-            ("done", _) if event.text.as_deref() == Some("promote") => self.promotions.note(event, false),
-            (kind, _) if DETECTIONS.contains(&kind) && event.evidence.heard_ns != 0 => {
+            (Event::ResourceStarted { .. }, _) => self.starts.note(event),
+            (Event::Done { action }, _) if action == "promote" => self.promotions.note(event),
+            _ if DETECTIONS.contains(&event.kind.as_str()) && event.evidence.heard_ns != 0 => {
                 let latency_ns = event.told_ns.saturating_sub(event.evidence.heard_ns);
                 let times = self.totals.detection.entry(event.kind.clone()).or_default();
                 times.sum_ns += latency_ns;

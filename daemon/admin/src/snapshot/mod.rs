@@ -1,6 +1,7 @@
 //! Builds a [`ClusterSnapshot`] from the values that the daemon's threads hand out.
 
 mod event_counter;
+pub mod metrics;
 mod problems;
 
 use std::collections::BTreeMap;
@@ -232,8 +233,13 @@ fn resources(desired: &Desired, rows: Vec<Row>, events: &EventCounter) -> Vec<Re
                 .unwrap_or_default(),
             ok: row.is_well,
             fail_count: row.failures,
+            // The planner's reason is about the next placement, which explains nothing here.
+            reason: if row.state == "lost" && row.next.is_none() {
+                "its node is lost".to_owned()
+            } else {
+                row.why
+            },
             next: row.next,
-            reason: row.why,
         });
     }
     let mut resources: Vec<ResourceSnapshot> = instances

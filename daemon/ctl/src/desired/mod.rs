@@ -15,9 +15,9 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
+pub(crate) use ringbeat_admin::edits;
 use ringbeat_admin::error::InvalidConfig;
 use ringbeat_admin::validate;
-pub(crate) use ringbeat_admin::edits;
 use ringbeat_config::{Config, FileKind};
 use ringbeat_control::text::printable;
 use ringbeat_control::{Client, StateReport};

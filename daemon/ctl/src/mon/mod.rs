@@ -1,0 +1,124 @@
+//! `ringbeat mon`: the cluster on one screen, once or after each change.
+
+mod page;
+pub(crate) mod words;
+
+use std::io;
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+use ringbeat_admin::snapshot::has_changed;
+use ringbeat_control::{Client, ClientError, ClusterSnapshot, HealthLevel, code};
+use serde_json::json;
+
+use self::page::Page;
+use crate::arguments::Format;
+use crate::cluster::Cluster;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output;
+
+/// The pause between attempts to reach the daemon.
+pub(crate) const RECONNECT: Duration = Duration::from_millis(250);
+
+/// The options of `mon`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exit codes with -1, as for a Nagios check:\n  0  OK\n  1  WARNING\n  2  CRITICAL\n  \
+                        3  UNKNOWN: the daemon gave no answer"
+)]
+pub(crate) struct MonOptions {
+    /// Print once and exit.
+    #[arg(short = '1', long)]
+    one_shot: bool,
+}
+
+/// Runs the command. Its exit codes are those of a Nagios check, so every failure ends with 3.
+pub(crate) fn run(cluster: &Cluster<'_>, options: &MonOptions) -> Result<Exit, Failure> {
+    match if options.one_shot { once(cluster) } else { watch(cluster) } {
+        Err(Failure::ReaderGone) => Err(Failure::ReaderGone),
+        Err(failure) if cluster.output.is_text() => {
+            // A check's result is read from the standard output.
+            let page = Page::unknown(&failure);
+            cluster.output.value(&(), |(), screen| page.whole(screen.paint))?;
+            Ok(Exit::Unreachable)
+        }
+        Err(failure) => {
+            output::report(&failure, Format::Json);
+            Ok(Exit::Unreachable)
+        }
+        exit => exit,
+    }
+}
+
+fn once(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
+    let snapshot = cluster.client()?.snapshot()?;
+    match cluster.output.value(&snapshot, |snapshot, screen| Page::of(snapshot, None).whole(screen.paint)) {
+        // `mon -1 | head -1` still needs the right code.
+        Ok(()) | Err(Failure::ReaderGone) => {}
+        Err(failure) => return Err(failure),
+    }
+    Ok(match snapshot.health {
+        HealthLevel::Ok => Exit::Fine,
+        HealthLevel::Warning => Exit::Error,
+        HealthLevel::Critical => Exit::NotQuorate,
+    })
+}
+
+/// Whether another attempt can succeed: the daemon is down, restarting or overloaded.
+pub(crate) fn is_temporary(error: &ClientError) -> bool {
+    error.is_unreachable() || [code::BUSY, code::INTERNAL].contains(&error.code())
+}
+
+fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
+    let output = cluster.output;
+    // The last thing printed, so that a pipe gets only changes.
+    let mut shown: Option<ClusterSnapshot> = None;
+    let mut is_outage_shown = false;
+    loop {
+        let error = match Client::connect(cluster.socket) {
+            Ok(client) => {
+                let mut last_error = ClientError::Closed;
+                for snapshot in client.follow_snapshots() {
+                    let snapshot = match snapshot {
+                        Ok(snapshot) => snapshot,
+                        Err(error) => {
+                            last_error = error;
+                            break;
+                        }
+                    };
+                    let size = terminal_size().filter(|_| output.is_text());
+                    if size.is_some() || shown.as_ref().is_none_or(|shown| has_changed(shown, &snapshot)) {
+                        output.line(&snapshot, |snapshot, screen| {
+                            Page::of(snapshot, size.map(|(_, rows)| rows)).update(screen.paint, size)
+                        })?;
+                    }
+                    (shown, is_outage_shown) = (Some(snapshot), false);
+                }
+                last_error
+            }
+            Err(error) => error,
+        };
+        if !is_temporary(&error) {
+            return Err(error.into());
+        }
+        let (failure, size) = (Failure::from(error), terminal_size().filter(|_| output.is_text()));
+        if size.is_some() || !is_outage_shown {
+            output.line(&json!({ "error": failure.report() }), |_, screen| {
+                Page::unknown(&failure).reconnecting().update(screen.paint, size)
+            })?;
+        }
+        (shown, is_outage_shown) = (None, true);
+        thread::sleep(RECONNECT);
+    }
+}
+
+/// Columns and rows, if the standard output is a terminal that can move its cursor.
+fn terminal_size() -> Option<(usize, usize)> {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+    let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
+    // A serial console may not know its size.
+    let known = |size: u16, default| if size == 0 { default } else { usize::from(size) };
+    (!is_dumb).then(|| (known(size.ws_col, 80), known(size.ws_row, 24)))
+}
