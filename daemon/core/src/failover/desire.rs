@@ -23,14 +23,18 @@ impl Failover {
         for news in self.own.learn(&catalogue, &mut self.outputs) {
             self.tell_news(Some(news));
         }
-        (self.catalogue, self.partial) = (Some(Arc::new(catalogue)), None);
+        self.forget_removed_on_absent(&catalogue);
+        let catalogue = Arc::new(catalogue);
+        (self.catalogue, self.partial) = (Some(Arc::clone(&catalogue)), None);
         self.own.traits.instead = Version::default();
         if !self.is_new_witness() && std::mem::take(&mut self.own.traits.unread) != Version::default() {
             self.submit(&Message::Traits(self.own.traits.clone()));
         }
         self.note_written();
         let written = self.written_on(self.config.own).cloned().unwrap_or_default();
-        for update in self.own.recall(&written, true) {
+        let mut updates = self.own.recall(&written, true);
+        updates.extend(self.own.forget_removed(&catalogue));
+        for update in updates {
             self.tell_news(Some(update));
         }
         self.obey_held();

@@ -192,6 +192,22 @@ impl Failover {
         (self.past.is_new, self.past.is_urgent) = (true, true);
     }
 
+    /// An absent node cannot forget the failures of a resource that `next` removes, so the coordinator cleans them up.
+    pub(super) fn forget_removed_on_absent(&mut self, next: &Catalogue) {
+        let Some(last) = self.catalogue.as_ref().filter(|_| self.coordinator() == Some(self.config.own))
+        else {
+            return;
+        };
+        let mut cleanups = BTreeSet::new();
+        for slot in self.config.peers.keys().filter(|slot| !self.view.has(**slot)) {
+            let failed = self.failures_on(*slot).into_keys().map(|name| Key::of(&name).resource);
+            let removed =
+                failed.filter(|name| last.resource(name).is_some() && next.resource(name).is_none());
+            cleanups.extend(removed.map(|name| (Some(name), Some(*slot))));
+        }
+        cleanups.into_iter().for_each(|cleanup| self.wish_cleanup(cleanup));
+    }
+
     /// What is written down is known to all.
     pub(super) fn note_written(&mut self) {
         let Some(catalogue) = self.catalogue.clone() else { return };

@@ -432,6 +432,9 @@ impl Own {
             // Nobody knows what it runs with: a restart does no harm.
             record.definition = UNKNOWN;
         }
+        if catalogue.is_some_and(|catalogue| cleanup::is_gone(&key, record, catalogue)) {
+            record.clean();
+        }
         record.hold(self.quorate);
         self.ended.insert((key.clone(), task), is_well);
         Some(Update { key, record: record.clone(), ended: Some((task, is_well)), reason })

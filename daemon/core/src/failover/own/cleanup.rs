@@ -8,13 +8,32 @@ use ringbeat_common::view::View;
 
 use super::{Own, end_monitors, plain};
 use crate::failover::catalogue::{Catalogue, operation};
-use crate::failover::record::{Ended, Key};
+use crate::failover::record::{Ended, Key, Record};
 use crate::failover::wire::Update;
 use crate::failover::{Act, Output};
 use crate::policy::desired::{Action, Moment};
 use crate::policy::plan::Task;
 
+/// Whether a resource with failures is no longer configured and has stopped here. A failed stop still counts as active, so it is
+/// not forgotten.
+pub(super) fn is_gone(key: &Key, record: &Record, catalogue: &Catalogue) -> bool {
+    record.failures().is_some()
+        && !record.is_active()
+        && record.in_flight.is_none()
+        && catalogue.resource(&key.resource).is_none()
+}
+
 impl Own {
+    /// Forgets the failures of removed resources, so that a new resource of the same name does not inherit them.
+    pub(in crate::failover) fn forget_removed(&mut self, catalogue: &Catalogue) -> Vec<Update> {
+        let gone = self.records.iter_mut().filter(|(key, record)| is_gone(key, record, catalogue));
+        gone.map(|(key, record)| {
+            record.clean();
+            Update { key: key.clone(), record: record.clone(), ended: None, reason: String::new() }
+        })
+        .collect()
+    }
+
     /// Forgets failures of one resource, or of all: the news.
     pub(in crate::failover) fn clean(
         &mut self,

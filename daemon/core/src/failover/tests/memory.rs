@@ -100,6 +100,54 @@ fn what_the_disk_has_missed_is_made_up_for_and_new_failures_are_counted_on_top()
 }
 
 #[test]
+fn a_removed_resource_takes_its_failures_along() {
+    // It fails on n0 and then runs there again, runs elsewhere, or n0 is lost.
+    for (threshold, members) in [(5, 0b111), (1, 0b111), (1, 0b110)] {
+        let text = format!("[defaults]\nmigration_threshold = {threshold}\n{WEB}");
+        let mut cluster = Cluster::new(3, &text);
+        cluster.run();
+        cluster.answer(Task::Monitor(1000), Ended::Failed);
+        cluster.run();
+        assert_eq!(cluster.count("n0"), 1);
+        cluster.view(members);
+        for (index, text) in [(2, ""), (3, &text)] {
+            let value: Arc<Desired> = Arc::new(toml::from_str(text).expect("TOML"));
+            for slot in 0..3 {
+                let version = Version { view: View::NONE, index };
+                cluster.feed(slot, Input::Desired { version, value: value.clone() });
+            }
+            cluster.turn();
+            cluster.run();
+        }
+        cluster.pass_time(5000 * MS);
+        assert_eq!(cluster.count("n0"), 0, "{threshold} {members:b}");
+        assert!(
+            cluster.remembered.iter().all(|memory| memory.failures.is_empty()),
+            "{threshold} {members:b}"
+        );
+    }
+}
+
+#[test]
+fn a_failed_stop_of_a_removed_resource_is_not_forgotten() {
+    let mut cluster = Cluster::new(3, WEB);
+    cluster.run();
+    let remove = |cluster: &mut Cluster, index| {
+        for slot in 0..3 {
+            cluster.feed(
+                slot,
+                Input::Desired { version: Version { view: View::NONE, index }, value: Arc::default() },
+            );
+        }
+        cluster.turn();
+    };
+    remove(&mut cluster, 2);
+    cluster.answer(Task::Stop, Ended::Failed);
+    remove(&mut cluster, 3);
+    assert_eq!(cluster.count("n0"), 1);
+}
+
+#[test]
 fn many_failures_are_few_writes() {
     let endless = format!("{WEB}meta = {{ migration_threshold = 0 }}\n");
     let mut desired: Desired = toml::from_str(&endless).expect("TOML");
