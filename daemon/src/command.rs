@@ -13,7 +13,7 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use crate::exit::Exit;
 use crate::plane::features;
 use crate::sys::{realtime, resident};
-use crate::{logging, runtime, start, witness};
+use crate::{logging, runtime, start, state, witness};
 
 /// A disk with less room is full, in bytes: a new store needs about as much.
 const ROOM_BYTES_MIN: u64 = 2 << 20;
@@ -49,6 +49,9 @@ struct Arguments {
     /// Try this kernel's features, print the result as JSON, and exit: 0 if all are there, else 9.
     #[arg(long, conflicts_with_all = ["clear_pins", "witness"])]
     probe: bool,
+    /// The daemon's own child process, which validates one proposal.
+    #[arg(long, hide = true)]
+    validate_proposal: bool,
 }
 
 /// Reads the arguments, starts, runs until told to stop.
@@ -60,6 +63,9 @@ pub fn run() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { Exit::Usage as u8 } else { 0 });
         }
     };
+    if arguments.validate_proposal {
+        return state::validation::child_main();
+    }
     abort_on_panic();
     realtime::prepare_heaps();
     ringbeat_agents::remember_limits();

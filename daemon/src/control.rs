@@ -30,6 +30,7 @@ use crate::keys::{KeySource, Keys};
 use crate::plane::load::chain;
 use crate::ring::state::StateDoor;
 use crate::state;
+use crate::state::validation::ProposalValidator;
 
 /// Connections at a time.
 const CONNECTIONS_MAX: usize = 64;
@@ -111,6 +112,7 @@ struct Door {
     events: EventHub,
     keys: KeySource,
     state: StateDoor,
+    validator: ProposalValidator,
     failover: FailoverDoor,
     snapshots: SnapshotReader,
 }
@@ -121,6 +123,7 @@ pub fn start(
     events: EventHub,
     keys: KeySource,
     state: StateDoor,
+    validator: ProposalValidator,
     failover: FailoverDoor,
 ) -> io::Result<Asks> {
     let (queue, asked) = sync_channel(QUEUE_MAX);
@@ -128,8 +131,16 @@ pub fn start(
     let listener = listen(path)?;
     let (snapshots, readers) = snapshot::channel();
     let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
-    let door =
-        Door { queue, wake: Arc::clone(&wake), events, keys, state, failover, snapshots: snapshots.clone() };
+    let door = Door {
+        queue,
+        wake: Arc::clone(&wake),
+        events,
+        keys,
+        state,
+        validator,
+        failover,
+        snapshots: snapshots.clone(),
+    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let sampled = door.clone();
     runtime.spawn(async move { publisher.run(readers, || sample(&sampled)).await });
@@ -233,8 +244,12 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
                     write(stream, &Response::from(report)).await?;
                 }
                 Ok(Request::Propose { from, author, reason, value, whole }) => {
-                    let change = state::Proposed { from, author, reason, value };
-                    let answer = state::propose(&door.state, change).await;
+                    let answer = match door.validator.accept(value, &door.state).await {
+                        Ok(value) => {
+                            state::propose(&door.state, state::Proposed { from, author, reason, value }).await
+                        }
+                        Err(error) => Err(error),
+                    };
                     if whole && answer.is_ok() {
                         door.failover.tell(failover::News::Renew);
                     }

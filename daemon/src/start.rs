@@ -246,9 +246,11 @@ pub fn start_with(
         files: KeyFiles::of(config.cluster().authkey()),
         cluster: config.cluster().name().to_owned(),
     };
-    let asks = control::start(socket, events, source, ring.state().clone(), asked).map_err(|error| {
-        Refusal::because(Exit::Failed, format!("the control socket {}: {error}", socket.display()))
-    })?;
+    let validator = crate::state::validation::ProposalValidator::new(&config, path);
+    let asks =
+        control::start(socket, events, source, ring.state().clone(), validator, asked).map_err(|error| {
+            Refusal::because(Exit::Failed, format!("the control socket {}: {error}", socket.display()))
+        })?;
     // Not fatal: a monitoring port must not keep a node out of its cluster.
     if let Some(address) = config.http_listen()
         && let Err(error) = crate::frontend::http::start(address, asks.snapshots())

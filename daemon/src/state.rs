@@ -1,5 +1,7 @@
 //! The cluster's state for who asks over the control socket: as text, and changed by compare-and-set.
 
+pub mod validation;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -293,6 +293,10 @@ fn two_clusters_rest_on_one_machine_each() {
         }
         let before = daemon.rss_bytes();
         serves.describe(daemon);
+        // Validation must not make a witness parse the text itself.
+        let invalid = (0..40).map(services).collect::<String>();
+        let refused = daemon.client().expect("it answers").propose(None, "test", "", &invalid);
+        assert!(refused.is_err_and(|error| error.code() == "invalid_config"));
         let rss_bytes = daemon.rss_bytes();
         println!("{rss_bytes} bytes in {threads:?}, {before} before there was a desired state");
         assert!(rss_bytes <= RSS_MAX_BYTES, "a witness has {rss_bytes} bytes in memory");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringbeat_admin::error::EditError;
 use ringbeat_client::Error as Cpg;
 use ringbeat_config::{ConfigError, KeyError};
-use ringbeat_control::{ClientError, ErrorReply, FailoverReport};
+use ringbeat_control::{ClientError, ErrorReply, FailoverReport, code};
 use serde::Serialize;
 use thiserror::Error;
 
@@ -123,9 +123,12 @@ impl Failure {
         EditError::no_such_resource(name, known).into()
     }
 
-    pub(crate) const fn exit(&self) -> Exit {
+    pub(crate) fn exit(&self) -> Exit {
         match self {
             Self::Client(error) if error.is_unreachable() => Exit::Unreachable,
+            Self::Client(ClientError::Refused(reply)) if reply.code == code::INVALID_CONFIG => {
+                Exit::BadConfig
+            }
             Self::StreamEnded | Self::Cpg(Cpg::Connect { .. } | Cpg::HungUp(_)) => Exit::Unreachable,
             Self::Cpg(_) | Self::NotBack(_) => Exit::Error,
             Self::Config(_) | Self::Desired { .. } | Self::Unfit { .. } => Exit::BadConfig,

@@ -437,7 +437,7 @@ fn it_is_changed_and_changed_back() {
     assert!(node.says("config show").contains(STATE), "as it was written");
     fs::write(node.path("state.toml"), STATE.replace("first = \"db\"", "first = \"dx\"")).expect("written");
     said.push_str(&node.says("config apply state.toml"));
-    fs::write(node.path("state.toml"), STATE.replace("kind = \"ocf\"", "kind = ocf")).expect("written");
+    fs::write(node.path("state.toml"), STATE.replace("kind = \"ocf\"", "kind = ocf:")).expect("written");
     said.push_str(&node.says("config apply state.toml"));
     is_golden("desired.txt", &said);
 }
