@@ -7,6 +7,7 @@
 //! cargo-deny (`verify` says how to get it), and anything that changes the machine's configuration.
 
 pub(crate) mod packaging;
+mod promtool;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -43,6 +44,8 @@ enum Source {
     BpfLinker,
     /// cargo-deb, compiled from the crate registry.
     CargoDeb,
+    /// promtool, unpacked from a Debian package.
+    Promtool,
     /// A Debian package; the program shows that it is there where there is no dpkg to ask.
     Debian { program: &'static str },
 }
@@ -101,7 +104,7 @@ const THINGS: [Thing; 7] = [
 
 /// What tests of agents need beside these: the real agents, and what they look after. A machine that starts the services of new
 /// packages by itself does so with nginx, PostgreSQL and Redis, and with Pacemaker and Corosync, which `crm_simulate` comes with.
-const AGENTS: [Thing; 12] = [
+const AGENTS: [Thing; 13] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
@@ -114,6 +117,13 @@ const AGENTS: [Thing; 12] = [
     agents("kmod", "an OCF agent asks it for file systems", "modprobe"),
     agents("curl", "an OCF agent asks nginx with it", "curl"),
     agents("python3", "a service that tests run", "python3"),
+    Thing {
+        name: "promtool",
+        why: "tests check the metrics and the alert rules with it",
+        required: false,
+        without: "those tests are skipped, and fail with CI=true",
+        source: Source::Promtool,
+    },
 ];
 
 const fn agents(name: &'static str, why: &'static str, program: &'static str) -> Thing {
@@ -219,6 +229,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
         Source::Rustup { file } => has_file(toolchain.as_deref(), file),
         Source::BpfLinker => has_bpf_linker(workspace),
         Source::CargoDeb => has_cargo_deb(workspace),
+        Source::Promtool => promtool::is_there(workspace),
         Source::Debian { program } => packages.has(thing.name, program),
     };
     let (there, missing): (Vec<&Thing>, Vec<&Thing>) = things.iter().partition(|thing| is_there(thing));
@@ -234,6 +245,9 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
                 install(thing, command, || has_file(toolchain.as_deref(), file))
             }
             Source::CargoDeb => install(thing, install_cargo_deb(workspace), || has_cargo_deb(workspace)),
+            Source::Promtool => {
+                install(thing, promtool::installer(workspace), || promtool::is_there(workspace))
+            }
             _ => install(thing, cargo_install(workspace), || has_bpf_linker(workspace)),
         };
         states.push((thing, state));

@@ -52,6 +52,12 @@ pub struct BenchArgs {
     name: String,
 }
 
+impl BenchArgs {
+    const fn is_monitored(&self) -> bool {
+        matches!(self.bench, Bench::Failover { monitored: true, .. })
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Format {
     /// For people
@@ -85,6 +91,9 @@ enum Bench {
         /// Give the nodes clocks that run 10 % slow and 10 % fast
         #[arg(long)]
         skew: bool,
+        /// Keep ten `mon` connections and one scrape a second on every node, and report the daemons' memory
+        #[arg(long)]
+        monitored: bool,
     },
     /// Random outages of 5 ms to 2.5 s, of one node's ports or the whole network; fails on any fencing or needless restart
     Blips {
@@ -172,15 +181,15 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             print(args, &report).and_then(|()| no_violation(&report.wrong))
         }
         Bench::Detect { scenario, runs } => print(args, &detect::run(args, *scenario, *runs)?),
-        Bench::Failover { resource: failover::services::Resource::Address, scenario, runs, skew } => {
+        Bench::Failover { resource: failover::services::Resource::Address, scenario, runs, skew, .. } => {
             let scenario = scenario.context("an address needs a --scenario")?;
             print(args, &failover::run(args, scenario, *runs, *skew)?)
         }
-        Bench::Failover { resource: failover::services::Resource::Desired, scenario, runs, skew } => {
+        Bench::Failover { resource: failover::services::Resource::Desired, scenario, runs, skew, .. } => {
             let scenario = scenario.context("an address needs a --scenario")?;
             print(args, &failover::run_desired(args, scenario, *runs, *skew)?)
         }
-        Bench::Failover { resource, scenario, runs, skew } => {
+        Bench::Failover { resource, scenario, runs, skew, .. } => {
             print(args, &failover::services::run(args, *resource, *scenario, *runs, *skew)?)
         }
         Bench::Calm { seconds } => print(args, &calm::run(args, *seconds)?),

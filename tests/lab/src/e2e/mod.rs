@@ -26,6 +26,7 @@ mod lab;
 mod links;
 mod locks;
 mod memory;
+mod monitoring;
 mod moves;
 mod network;
 mod outages;
@@ -209,6 +210,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         moves::TESTS,
         memory::TESTS,
         validation::TESTS,
+        monitoring::TESTS,
         docs::TESTS,
     ]
     .into_iter()

@@ -4,6 +4,7 @@
 //! Each run is one fault and its mending, and what is judged is the whole of it: a node that comes back too early
 //! would answer then.
 
+pub(crate) mod monitors;
 mod scenario;
 pub(crate) mod series;
 pub(crate) mod services;
@@ -23,7 +24,7 @@ use serde::Serialize;
 
 pub(crate) use self::scenario::{Expected, Scenario};
 pub(crate) use self::tenures::Tenures;
-use self::{scenario::Strike, tenures::Verdict};
+use self::{monitors::Monitored, scenario::Strike, tenures::Verdict};
 use super::{
     BenchArgs, Quantiles,
     machine::{Machine, MachineReport, drift},
@@ -134,12 +135,17 @@ impl Gaps {
 }
 
 /// Runs the scenario so often.
-pub(super) fn run(args: &BenchArgs, scenario: Scenario, runs: usize, skewed: bool) -> Result<Failover> {
+pub(super) fn run(
+    args: &BenchArgs,
+    scenario: Scenario,
+    runs: usize,
+    skewed: bool,
+) -> Result<Monitored<Failover>> {
     let spec = LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() };
     let lab = Lab::up(spec)?;
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
-    let result = Bench { lab: &lab, scenario, skewed, address: probed(&lab)?, is_desired: false }
-        .measure(&machine, args.load, runs);
+    let bench = Bench { lab: &lab, scenario, skewed, address: probed(&lab)?, is_desired: false };
+    let result = monitors::around(args.is_monitored(), &lab, || bench.measure(&machine, args.load, runs));
     lab.down()?;
     result
 }
@@ -150,14 +156,15 @@ pub(super) fn run_desired(
     scenario: Scenario,
     runs: usize,
     skewed: bool,
-) -> Result<Failover> {
+) -> Result<Monitored<Failover>> {
     let lab = Lab::up(desired_spec(LabSpec {
         name: args.name.clone(),
         profile: args.profile.clone(),
         ..LabSpec::default()
     }))?;
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
-    let result = desired(&lab, scenario, skewed)?.measure(&machine, args.load, runs);
+    let bench = desired(&lab, scenario, skewed)?;
+    let result = monitors::around(args.is_monitored(), &lab, || bench.measure(&machine, args.load, runs));
     lab.down()?;
     result
 }

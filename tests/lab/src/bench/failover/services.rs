@@ -80,12 +80,12 @@ pub(in crate::bench) fn run(
     scenario: Option<Scenario>,
     runs: usize,
     skewed: bool,
-) -> Result<Services> {
+) -> Result<super::monitors::Monitored<Services>> {
     let spec = LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() };
     let lab = Lab::up(spec)?;
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
     let bench = Bench { lab: &lab, resource, scenario, skewed };
-    let result = bench.measure(&machine, runs);
+    let result = super::monitors::around(args.is_monitored(), &lab, || bench.measure(&machine, runs));
     lab.down()?;
     result
 }
