@@ -42,7 +42,7 @@ target-role = "Master"
 [[location]]
 name = "l"
 resource = "db"
-expires = 2030-01-02T03:04:05Z
+expires = 2030-01-02T08:34:05+05:30
 rule = { score = "-Infinity", all = [{ Attribute = { name = "pingd", is = "Not-Defined" } }] }
 "#;
 
@@ -159,6 +159,8 @@ fn an_unclear_value_is_refused_with_its_line_and_cause() {
         ("stonith_timout = \"1s\"", "did you mean `stonith_timeout_ms`?"),
         ("Grace-Period = \"1s\"", "another spelling of `grace_period_ms`"),
         ("grace_period_ms = yes", "syntax error: duplicate key"),
+        ("batch_limit\u{a0}= 1", "a special space, U+00A0"),
+        ("stonith_action = \u{201c}off\u{201d}", "a typographic quote"),
         ("[[resource]]", "the key `name` is missing in `resource`"),
         ("[resource]", "must be a list of tables, [[resource]]"),
     ] {

@@ -75,7 +75,7 @@ pub enum Canonical {
 pub fn read<T: DeserializeOwned>(text: &str) -> Result<Reading<'_, T>, ReadError> {
     let (toml, unquoted) = mask(text);
     let table = DeTable::parse(&toml).map_err(|error| ReadError {
-        problem: Problem::Syntax(error.message().to_owned()),
+        problem: Problem::Syntax(syntax_message(text, &error)),
         key: String::new(),
         span: Some(error.span().unwrap_or(0..0)),
     })?;
@@ -83,6 +83,20 @@ pub fn read<T: DeserializeOwned>(text: &str) -> Result<Reading<'_, T>, ReadError
     let file = reader::File { text, unquoted, rewrites: RefCell::default() };
     let value = T::deserialize(reader::ValueReader::root(&file, &root))?;
     Ok(Reading { value, rewrites: file.rewrites.into_inner(), toml })
+}
+
+/// Names a character that was pasted from a web page or a word processor, because it looks like a correct one.
+fn syntax_message(text: &str, error: &toml::de::Error) -> String {
+    let (before, after) = error.span().and_then(|span| text.split_at_checked(span.start)).unwrap_or_default();
+    let line = [before.rsplit('\n').next(), after.split('\n').next()].into_iter().flatten();
+    let lookalike = line.flat_map(str::chars).find_map(|char| match char {
+        '\u{2018}'..='\u{201e}' => Some((char, "a typographic quote", "\"")),
+        '\u{2010}'..='\u{2015}' | '\u{2212}' => Some((char, "a typographic dash", "-")),
+        '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}' => Some((char, "a special space", "a plain space")),
+        _ => None,
+    });
+    let hint = lookalike.map(|(char, name, plain)| format!(" (the line has {name}, U+{:04X}; write {plain})", u32::from(char)));
+    format!("{}{}", error.message(), hint.unwrap_or_default())
 }
 
 /// The keys of a struct that derives `Deserialize`.

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use ringbeat_core::policy::desired::Health;
+use ringbeat_core::policy::desired::{Health, Moment};
 use ringbeat_core::policy::score::Score;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IntoDeserializer, MapAccess, SeqAccess, Visitor};
@@ -123,7 +123,7 @@ impl<'a> ValueReader<'a> {
     }
 
     fn read<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, ReadError> {
-        // `Health` buffers its input before it says what it wants, so only its name tells.
+        // `Health` and `Moment` do not tell a deserializer what they want, so they are recognised by name.
         let value = if type_name::<S::Value>() == type_name::<Health>() {
             match variant_named(&self.word(), &HEALTH_WORDS) {
                 Some(word) => seed.deserialize(StrDeserializer::new(self.canonical_text(word))),
@@ -131,6 +131,13 @@ impl<'a> ValueReader<'a> {
                     .score("green, yellow, red or a score")
                     .and_then(|score| seed.deserialize(score.into_deserializer())),
             }
+        } else if type_name::<S::Value>() == type_name::<Option<Moment>>()
+            && Moment::parse(&self.word()).is_none()
+            && let Some(moment) = words::parse_moment(&self.word())
+        {
+            let text = moment.to_string();
+            let value = toml::Value::from(self.canonical_text(&text));
+            seed.deserialize(value).map_err(ReadError::custom)
         } else {
             seed.deserialize(self)
         };

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use jiff::{Span, SpanRelativeTo};
+use jiff::{Span, SpanRelativeTo, Timestamp};
+use ringbeat_core::policy::desired::Moment;
 
 /// The unit that a key's suffix names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +68,11 @@ pub(super) fn infinity(word: &str) -> Option<&'static str> {
         "-infinity" | "-inf" => Some("-INFINITY"),
         _ => None,
     }
+}
+
+/// A point in time with any offset from UTC, to the second.
+pub(super) fn parse_moment(text: &str) -> Option<Moment> {
+    Some(Moment(text.parse::<Timestamp>().ok()?.as_second().try_into().ok()?))
 }
 
 /// Parses a duration with units: `250us`, `30s`, `1.5 min`, `1h30m`, `2d`, `PT30S`. The error is the cause.
