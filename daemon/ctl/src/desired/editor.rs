@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ringbeat_admin::difference::differences;
+use ringbeat_admin::error::InvalidConfig;
 use ringbeat_control::text::printable;
 
 use super::change::{Applied, Change, Manner};
-use super::{current, prepare, read};
+use super::{current, invalid, prepare, read};
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -58,9 +59,9 @@ fn edit_until_valid(change: &Change<'_>, path: &Path, before: &str) -> Result<Ap
         refused = saved;
         output::report(&failure, crate::arguments::Format::Text);
         match output.ask("Edit again? [Y/n] ")? {
-            Some(answer) if answer.to_ascii_lowercase().starts_with('n') => return Err(failure),
-            None if runs == UNATTENDED_RUNS_MAX => return Err(failure),
-            _ => {}
+            Some(answer) if !answer.to_ascii_lowercase().starts_with('n') => {}
+            None if runs < UNATTENDED_RUNS_MAX => {}
+            _ => return Err(invalid(&path.to_string_lossy())(InvalidConfig::new("not applied"))),
         }
     }
 }

@@ -4,6 +4,8 @@
 //! has become of it looks first. So a change that was acknowledged and lost, or came about twice, shows in the last
 //! text.
 
+mod edits;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -35,6 +37,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "state/parted_amid_a_change", needs: ALL, timeout: LONG, run: parted_amid_a_change },
     Test { name: "state/history_and_rollback", needs: ALL, timeout: LONG, run: history_and_rollback },
     Test { name: "state/two_from_one_version", needs: ALL, timeout: LONG, run: two_from_one_version },
+    Test { name: "state/invalid_proposals", needs: ALL, timeout: LONG, run: edits::invalid_proposals },
+    Test { name: "state/removed_with_failures", needs: ALL, timeout: LONG, run: edits::removed_with_its_failures },
     Test { name: "state/killed_amid_changes", needs: ALL, timeout: LONG, run: killed_amid_changes },
     Test { name: "state/all_killed", needs: ALL, timeout: LONG, run: all_killed },
     Test { name: "state/removed_store", needs: ALL, timeout: LONG, run: removed_store },
