@@ -6,6 +6,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
 use crate::attribute::AttributeVerb;
+use crate::bench::BenchOptions;
+use crate::bench::tune::TuneOptions;
 use crate::constraint::ConstraintVerb;
 use crate::cpg::CpgVerb;
 use crate::desired::backup::{BackupOptions, RestoreOptions};
@@ -138,6 +140,16 @@ pub(crate) enum Verb {
     },
     /// Checks this node's cluster by name, and says what to do.
     Doctor,
+    /// Measure how soon a failed peer is detected.
+    ///
+    /// Failures are simulated in a test session beside the real heartbeats, so membership and resources are not affected.
+    /// Exits with 5 if a peer or link was skipped.
+    Bench(BenchOptions),
+    /// Count each profile's false alarms, and recommend one.
+    ///
+    /// All profiles run in a test session beside the real heartbeats, so membership and resources are not affected.
+    /// Exits with 5 if no profile fits, or a peer or link was skipped.
+    Tune(TuneOptions),
     /// Announces a planned restart of this node's daemon.
     ///
     /// The daemon may be away for so long, and its successor goes on as it was; to be restarted right after this.

@@ -11,6 +11,7 @@
 
 mod arguments;
 mod attribute;
+mod bench;
 mod cluster;
 mod constraint;
 mod cpg;

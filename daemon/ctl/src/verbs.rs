@@ -52,6 +52,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Simulate { verb } => simulate::run(&cluster, verb),
         Verb::Cluster { verb: ClusterVerb::Setup(options) } => setup::run(output, options),
         Verb::Cluster { verb: ClusterVerb::Recover(options) } => crate::recover::run(&cluster, options),
+        Verb::Bench(options) => crate::bench::run(cluster, options),
+        Verb::Tune(options) => crate::bench::tune::run(&cluster, options),
         Verb::Doctor => doctor::run(&arguments.config, &socket, output),
         Verb::Cpg { verb } => {
             let socket = ringbeat_client::socket_beside(&socket);
@@ -92,7 +94,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Fence(_) | Verb::Config { verb: ConfigVerb::Apply { .. } | ConfigVerb::Rollback { .. } } => {
             Ok(())
         }
-        Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top => Ok(()),
+        Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
         Verb::Metrics => output.raw(metrics::encode(cluster.client()?.snapshot()?.into()).as_bytes()),
         Verb::Link { id } => links(arguments, output, *id),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),

@@ -1,5 +1,6 @@
 //! The scenarios, and the order in which one set of guests goes through them.
 
+mod bench;
 mod links;
 mod package;
 mod service;
@@ -36,6 +37,7 @@ const GROUPS: [ScenarioGroup; 3] = [
         set_up: tutorial::follow,
         scenarios: &[
             ("xdp", tutorial::uses_xdp),
+            ("bench", bench::detection),
             ("journal", service::journal),
             ("sighup", service::sighup),
             ("limits", service::limits),
@@ -59,6 +61,7 @@ const GROUPS: [ScenarioGroup; 3] = [
             ("vlan", links::vlan),
             ("jumbo", links::jumbo),
             ("tunnel", links::tunnel),
+            ("bench-links", bench::detection),
             ("vmxnet3-carrier", links::vmxnet3_carrier),
             ("vmxnet3-down-up", links::vmxnet3_down_up),
             ("vmxnet3-mtu", links::vmxnet3_mtu),

@@ -4,6 +4,8 @@
 //! clean up harms no other. To add tests, write a module with a `TESTS` table and name it in `groups`.
 
 mod address;
+mod bench;
+mod bench_failover;
 mod changes;
 mod codes;
 mod daemons;
@@ -211,6 +213,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         memory::TESTS,
         validation::TESTS,
         monitoring::TESTS,
+        bench::TESTS,
+        bench_failover::TESTS,
         docs::TESTS,
     ]
     .into_iter()

@@ -1,0 +1,287 @@
+//! The moves of `ringbeat bench failover`, made with two location constraints.
+//!
+//! One bans the resource from its home node; the other pins it there and takes effect whenever the ban is gone. Both expire, the
+//! ban first. So the resource returns home even if no process of the benchmark survives.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use ringbeat_admin::draft::Draft;
+use ringbeat_admin::edits::Ground;
+use ringbeat_admin::error::EditError;
+use ringbeat_admin::outlook::Outlook;
+use ringbeat_control::EventRecord;
+use ringbeat_core::policy::desired::{Desired, Location, Moment, Role};
+use ringbeat_core::policy::score::Score;
+use serde::{Deserialize, Serialize};
+use toml_edit::Value;
+
+use super::{refusal, to_ms};
+use crate::cluster::Cluster;
+use crate::desired::change::{Change, Manner, now};
+use crate::failure::Failure;
+use crate::overview::{Row, rows};
+use crate::table::one_line;
+
+const BAN: &str = "bench-failover-ban";
+const PIN: &str = "bench-failover-home";
+const POLL: Duration = Duration::from_millis(25);
+/// Constraints expire in whole seconds, by clocks that differ a little.
+const EXPIRY_SLACK_S: u64 = 2;
+
+/// One move, timed by the events of this node's daemon.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Move {
+    pub(super) from: String,
+    pub(super) to: String,
+    /// From the first action to the end of the stop; none for a live migration or a promotion.
+    pub(super) stop_ms: Option<f64>,
+    /// From then until it runs.
+    pub(super) start_ms: Option<f64>,
+    pub(super) total_ms: f64,
+}
+
+/// The resource to move.
+pub(super) struct Subject<'a> {
+    pub(super) cluster: Cluster<'a>,
+    pub(super) name: String,
+    /// Where it ran at the start.
+    pub(super) home: String,
+    /// The promoted role of a clone moves, not its instances.
+    is_promoted: bool,
+    timeout: Duration,
+}
+
+impl<'a> Subject<'a> {
+    /// Refuses unless the cluster is idle and the resource runs well on exactly one node.
+    pub(super) fn find(cluster: Cluster<'a>, name: &str, timeout: Duration) -> Result<Self, Failure> {
+        let ((report, status), desired) = (cluster.known_present()?, cluster.desired()?);
+        let own: Vec<Row> = rows(&desired, &status).into_iter().filter(|row| row.is_of(name)).collect();
+        if own.is_empty() {
+            let known =
+                desired.resources.iter().map(|it| &it.name).chain(desired.groups.iter().map(|it| &it.name));
+            return Err(EditError::no_such_resource(name, known).into());
+        }
+        refuse_second_benchmark(&desired, now())?;
+        if !status.quorate || report.standing != "idle" || own.iter().any(|row| !row.is_well) {
+            let what = format!("{name} is not running normally, or the cluster is busy or has no quorum");
+            return Err(refusal(what, "`ringbeat resources` shows why"));
+        }
+        let is_promoted = own.iter().any(|row| row.state == "promoted");
+        let is_clone = own.iter().any(|row| row.resource.contains(':'));
+        let Some(home) = sole_node(&own, is_promoted).filter(|_| is_promoted || !is_clone) else {
+            let help = "name a running resource, a group, or a clone with one promoted instance";
+            return Err(refusal(format!("{name} is stopped, or is not bound to one node"), help));
+        };
+        Ok(Self { cluster, name: name.to_owned(), home, is_promoted, timeout })
+    }
+
+    /// What the first move would do. Refuses if that leaves a resource without a node, or moves nothing.
+    pub(super) fn preview(&self) -> Result<Outlook, Failure> {
+        let ((_, status), mut desired) = (self.cluster.known_present()?, self.cluster.desired()?);
+        desired.locations.retain(|it| it.name != BAN && it.name != PIN);
+        desired.locations.push(Location {
+            name: BAN.to_owned(),
+            resource: self.name.clone(),
+            node: Some(self.home.clone()),
+            score: Some(Score::MINUS_INFINITY),
+            role: self.is_promoted.then_some(Role::Promoted),
+            ..Location::default()
+        });
+        let (outlook, name) = (Outlook::new(&desired, &status), &self.name);
+        let help = format!("`ringbeat explain {name}` shows where it may run; nothing was changed");
+        if let Some(stranded) = outlook.stranded.first() {
+            let what = format!(
+                "moving {name} would leave {} without a node: {}",
+                stranded.resource, stranded.reason
+            );
+            return Err(refusal(one_line(&what), help));
+        }
+        let arrivals: &[&str] = if self.is_promoted { &["promote"] } else { &["start", "migrate_from"] };
+        if !outlook.steps.iter().any(|step| step.node != self.home && arrivals.contains(&step.task.as_str()))
+        {
+            return Err(refusal(
+                format!("{name} cannot move: it is unmanaged, or no other node can take it"),
+                help,
+            ));
+        }
+        Ok(outlook)
+    }
+
+    /// Moves it away from home, or back. `is_cancelled` ends the wait early, with none.
+    pub(super) fn make_move(
+        &self,
+        step: MoveStep,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<Option<Move>, Failure> {
+        let from = self.settled_node()?.unwrap_or_default();
+        let since = self.cluster.client()?.events(None, Some(1))?.last().map(|event| event.seq);
+        self.commit(step)?;
+        let Some(to) = self.wait(step == MoveStep::Home, is_cancelled)? else { return Ok(None) };
+        let names: Vec<String> = self.own_rows()?.1.into_iter().map(|row| row.resource).collect();
+        // The main loop publishes the last event a moment after the status shows it.
+        sleep(POLL);
+        let mut events = self.cluster.client()?.events(since, None)?;
+        events.retain(|event| event.resource.as_ref().is_some_and(|name| names.contains(name)));
+        let unseen =
+            || refusal("the daemon has no events of the move", "`ringbeat events` shows what happened");
+        timed(&events, from, to).map(Some).ok_or_else(unseen)
+    }
+
+    /// Brings it home and removes the constraints, unless there are none. Errors are retried: the daemon may be restarting.
+    pub(super) fn restore(&self) -> Result<(), Failure> {
+        let has =
+            |name: &str| Ok::<_, Failure>(self.cluster.desired()?.locations.iter().any(|it| it.name == name));
+        if !self.retry(|| has(PIN))? {
+            return Ok(());
+        }
+        self.retry(|| if has(BAN)? { self.commit(MoveStep::Home) } else { Ok(()) })?;
+        let arrived = self.wait(true, &|| false);
+        // If it cannot return, the pin must not stay either.
+        self.retry(|| self.commit(MoveStep::Clear))?;
+        arrived.map(drop)
+    }
+
+    fn retry<T>(&self, attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+        let end = Instant::now() + self.timeout;
+        loop {
+            match attempt() {
+                Err(_) if Instant::now() < end => sleep(8 * POLL),
+                result => return result,
+            }
+        }
+    }
+
+    fn commit(&self, step: MoveStep) -> Result<(), Failure> {
+        let words = match step {
+            MoveStep::FirstAway | MoveStep::Away => "away from",
+            MoveStep::Home => "back to",
+            MoveStep::Clear => "done, remove the constraints for",
+        };
+        let words = format!("bench failover {}: {words} {}", self.name, self.home);
+        let manner = Manner { yes: true, ..Manner::default() };
+        let change = Change { cluster: self.cluster, manner: &manner, words, about: Vec::new() };
+        change.commit(|draft, ground| self.edit(draft, ground, step)).map(drop)
+    }
+
+    fn edit(&self, draft: &mut Draft, ground: &Ground, step: MoveStep) -> Result<(), EditError> {
+        if step == MoveStep::FirstAway {
+            refuse_second_benchmark(&ground.desired, ground.now)?;
+        }
+        draft.remove("location", BAN);
+        draft.remove("location", PIN);
+        let lifetime_s = self.timeout.as_secs() + EXPIRY_SLACK_S;
+        let mut add = |name: &str, score: &str, lifetimes: u64| {
+            let expires = Moment(ground.now.0 + lifetimes * lifetime_s).to_string();
+            let values = [("name", name), ("resource", &self.name), ("node", &self.home), ("score", score)];
+            let role = self.is_promoted.then_some(("role", "promoted"));
+            let values = values.into_iter().chain(role).chain([("expires", expires.as_str())]);
+            draft.add("location", values.map(|(key, value)| (key, Value::from(value))));
+        };
+        match step {
+            MoveStep::FirstAway | MoveStep::Away => {
+                add(BAN, "-INFINITY", 1);
+                add(PIN, "INFINITY", 2);
+            }
+            MoveStep::Home => add(PIN, "INFINITY", 1),
+            MoveStep::Clear => {}
+        }
+        Ok(())
+    }
+
+    /// Waits until the cluster is idle with the resource at home, or elsewhere. Returns its node; none if cancelled.
+    fn wait(&self, at_home: bool, is_cancelled: &dyn Fn() -> bool) -> Result<Option<String>, Failure> {
+        let end = Instant::now() + self.timeout;
+        while !is_cancelled() {
+            match self.settled_node() {
+                Ok(Some(node)) if (node == self.home) == at_home => return Ok(Some(node)),
+                _ if Instant::now() < end => sleep(POLL),
+                last => {
+                    last?;
+                    let way = if at_home { "back to" } else { "away from" };
+                    let what =
+                        format!("{} did not move {way} {} within {:?}", self.name, self.home, self.timeout);
+                    return Err(refusal(what, "`ringbeat resources` shows why; --timeout allows more time"));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Its node, if the cluster has carried out the newest configuration.
+    fn settled_node(&self) -> Result<Option<String>, Failure> {
+        let (is_idle, own) = self.own_rows()?;
+        Ok(sole_node(&own, self.is_promoted).filter(|_| is_idle))
+    }
+
+    fn own_rows(&self) -> Result<(bool, Vec<Row>), Failure> {
+        let (newest, desired) = (self.cluster.client()?.state(None)?.version, self.cluster.desired()?);
+        let (report, status) = self.cluster.known_present()?;
+        let own = rows(&desired, &status).into_iter().filter(|row| row.is_of(&self.name)).collect();
+        Ok((report.standing == "idle" && report.version == newest, own))
+    }
+}
+
+/// A change of the two constraints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MoveStep {
+    /// As [`Self::Away`], but refused while another benchmark has its constraints in place.
+    FirstAway,
+    Away,
+    Home,
+    Clear,
+}
+
+/// Every running resource with its node and state. Instances of a clone may swap their numbers, so those are left out.
+pub(super) fn placement(cluster: &Cluster<'_>) -> Result<Vec<(String, String, &'static str)>, Failure> {
+    let ((_, status), desired) = (cluster.known_present()?, cluster.desired()?);
+    Ok(rows(&desired, &status)
+        .into_iter()
+        .filter_map(|row| Some((row.own(), row.node?, row.state)))
+        .collect())
+}
+
+/// Whether a move was refused because the constraints belong to another benchmark.
+pub(super) fn is_second_benchmark(failure: &Failure) -> bool {
+    failure.message().starts_with(SECOND_BENCHMARK)
+}
+
+const SECOND_BENCHMARK: &str = "another `ringbeat bench failover` is running";
+
+fn refuse_second_benchmark(desired: &Desired, now: Moment) -> Result<(), EditError> {
+    let pin = desired.locations.iter().find(|it| it.name == PIN && it.expires.is_none_or(|end| now < end));
+    pin.map_or(Ok(()), |pin| {
+        Err(EditError::Refused {
+            what: format!("{SECOND_BENCHMARK} for {}, or was killed", pin.resource),
+            help: format!(
+                "wait until it ends, or until the constraint {PIN} expires; see `ringbeat constraint`"
+            ),
+        })
+    })
+}
+
+/// The one node on which all of these run, or are promoted.
+fn sole_node(own: &[Row], is_promoted: bool) -> Option<String> {
+    let own: Vec<&Row> = own.iter().filter(|row| !is_promoted || row.state == "promoted").collect();
+    let node = own.first()?.node.clone()?;
+    let runs = |row: &&Row| matches!(row.state, "started" | "promoted") && row.node.as_ref() == Some(&node);
+    own.iter().all(runs).then_some(node)
+}
+
+/// The times of a move, from the events about the resource.
+fn timed(events: &[EventRecord], from: String, to: String) -> Option<Move> {
+    let last = |kind: &str, node: &str| {
+        let found = events.iter().rfind(|event| event.kind == kind && event.node.as_deref() == Some(node));
+        found.map(|event| event.stamp_ns)
+    };
+    let begin_ns = events.iter().find(|event| event.kind == "ordered")?.stamp_ns;
+    let end_ns = last("resource_started", &to).or_else(|| last("done", &to))?;
+    let stop_ns = last("resource_stopped", &from).filter(|ns| (begin_ns..=end_ns).contains(ns));
+    Some(Move {
+        stop_ms: stop_ns.map(|ns| to_ms(ns - begin_ns)),
+        start_ms: stop_ns.map(|ns| to_ms(end_ns - ns)),
+        total_ms: to_ms(end_ns.checked_sub(begin_ns)?),
+        from,
+        to,
+    })
+}

@@ -1,0 +1,177 @@
+//! The client of a test session: which peers and links to test, and the polling of the daemon.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ringbeat_config::Profile;
+use ringbeat_control::{
+    Client, ClientError, EdgeState, LinkReport, TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS, TestReport, TestStep,
+    TestTarget, TestTargetReport, code,
+};
+use serde::Serialize;
+
+use super::refusal;
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::table::one_line;
+
+const POLL: Duration = Duration::from_millis(100);
+/// Peers are tested in turn where all at once would take more test probes per second than this.
+const PROBES_PER_SECOND: u64 = 12_000;
+/// The session of a command that was killed ends within this time.
+const BUSY_TIMEOUT: Duration = Duration::from_millis(TEST_POLL_TIMEOUT_MS + 500);
+
+/// Which peers and links to test.
+#[derive(Debug, Args)]
+pub(super) struct Selection {
+    /// Test only this peer; may be repeated
+    #[arg(long = "peer", value_name = "NODE")]
+    peers: Vec<String>,
+    /// Test only this link; may be repeated
+    #[arg(long = "link", value_name = "ID")]
+    links: Vec<u8>,
+}
+
+/// A peer, or one link of it, that was not tested to the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Skipped {
+    pub(super) peer: String,
+    /// None for all links.
+    pub(super) link: Option<u8>,
+    pub(super) reason: String,
+}
+
+impl Skipped {
+    pub(super) fn line(&self) -> String {
+        let link = self.link.map(|id| format!(" on link {id}")).unwrap_or_default();
+        one_line(&format!("{}{link} was skipped: {}", self.peer, self.reason))
+    }
+}
+
+/// What can be tested from this node.
+pub(super) struct TestPlan {
+    pub(super) cluster: String,
+    pub(super) node: String,
+    pub(super) links: Vec<LinkReport>,
+    /// Each peer with those of its links that are up.
+    pub(super) peers: Vec<(String, Vec<u8>)>,
+    pub(super) skipped: Vec<Skipped>,
+}
+
+impl TestPlan {
+    pub(super) fn new(cluster: &Cluster<'_>, selection: &Selection) -> Result<Self, Failure> {
+        let mut client = cluster.client()?;
+        let (status, mut links) = (client.status()?, client.link()?);
+        let known: Vec<u8> = links.iter().map(|link| link.id).collect();
+        if let Some(&id) = selection.links.iter().find(|id| !known.contains(id)) {
+            return Err(Failure::NoSuchLink { id, known });
+        }
+        let mut names: Vec<String> =
+            links.iter().take(1).flat_map(|it| &it.peers).map(|it| it.name.clone()).collect();
+        if names.is_empty() || selection.peers.contains(&status.node_name) {
+            let what = format!("{} cannot test itself", status.node_name);
+            return Err(refusal(what, "a test needs another node as its peer"));
+        }
+        if let Some(name) = selection.peers.iter().find(|name| !names.contains(name)) {
+            return Err(Failure::NoSuchNode { name: one_line(name), known: names });
+        }
+        links.retain(|link| selection.links.is_empty() || selection.links.contains(&link.id));
+        names.retain(|name| selection.peers.is_empty() || selection.peers.contains(name));
+        let (mut peers, mut skipped) = (Vec::new(), Vec::new());
+        for peer in names {
+            let is_up =
+                |link: &&LinkReport| link.peers.iter().any(|it| it.name == peer && it.state == EdgeState::Up);
+            let (up, down): (Vec<_>, Vec<_>) = links.iter().partition(is_up);
+            let skip = |link, reason: &str| Skipped { peer: peer.clone(), link, reason: reason.to_owned() };
+            if up.is_empty() {
+                skipped.push(skip(None, "the node is not reachable"));
+            } else {
+                skipped.extend(down.iter().map(|link| skip(Some(link.id), "the link is not up")));
+                peers.push((peer, up.iter().map(|link| link.id).collect()));
+            }
+        }
+        Ok(Self { cluster: status.cluster, node: status.node_name, links, peers, skipped })
+    }
+
+    /// The sessions that test each peer with each of `profiles`; none stands for the configured timing.
+    pub(super) fn batches(&self, profiles: &[Option<Profile>]) -> Vec<Vec<TestTarget>> {
+        let mut batches: Vec<Vec<TestTarget>> = Vec::new();
+        let (mut cells, mut rate) = (0, 0);
+        for (peer, ids) in &self.peers {
+            let links = || self.links.iter().filter(|link| ids.contains(&link.id));
+            let rate_of = |profile: &Option<Profile>| -> u64 {
+                links()
+                    .map(|link| {
+                        1_000_000 / profile.map_or(link.interval_us, |it| it.interval_us().into()).max(1)
+                    })
+                    .sum()
+            };
+            let more = (ids.len() * profiles.len(), profiles.iter().map(rate_of).sum::<u64>());
+            let targets = profiles.iter().map(|profile| TestTarget {
+                peer: peer.clone(),
+                links: ids.clone(),
+                profile: profile.map(|it| it.name().to_owned()),
+            });
+            (cells, rate) = (cells + more.0, rate + more.1);
+            match batches.last_mut() {
+                Some(batch) if cells <= TEST_LINKS_MAX && rate <= PROBES_PER_SECOND => batch.extend(targets),
+                _ => {
+                    batches.push(targets.collect());
+                    (cells, rate) = more;
+                }
+            }
+        }
+        batches
+    }
+
+    /// The error of a test without any result.
+    pub(super) fn nothing_tested(&self) -> Failure {
+        let reasons: Vec<String> = self.skipped.iter().map(Skipped::line).collect();
+        refusal(
+            format!("no peer could be tested: {}", reasons.join("; ")),
+            "`ringbeat link` shows the state of each peer",
+        )
+    }
+}
+
+/// Runs one session until `is_done`, which sees the results so far after each poll, with all samples.
+pub(super) fn run(
+    cluster: &Cluster<'_>,
+    targets: &[TestTarget],
+    runs: u32,
+    mut is_done: impl FnMut(&[TestTargetReport]) -> bool,
+) -> Result<Vec<TestTargetReport>, Failure> {
+    let mut client = cluster.client()?;
+    let TestReport { id, targets: mut results } = start(&mut client, targets, runs)?;
+    loop {
+        let is_last = is_done(&results) || results.iter().all(|target| target.skipped.is_some());
+        if !is_last {
+            sleep(POLL);
+        }
+        let step = if is_last { TestStep::Stop { id } } else { TestStep::Poll { id } };
+        let mut newer = client.test_session(step)?.targets;
+        let links = newer.iter_mut().flat_map(|target| &mut target.links);
+        for (link, older) in links.zip(results.into_iter().flat_map(|target| target.links)) {
+            let recent = std::mem::replace(&mut link.samples, older.samples);
+            link.samples.extend(recent);
+        }
+        results = newer;
+        if is_last {
+            return Ok(results);
+        }
+    }
+}
+
+fn start(client: &mut Client, targets: &[TestTarget], runs: u32) -> Result<TestReport, Failure> {
+    let end = Instant::now() + BUSY_TIMEOUT;
+    loop {
+        let step = TestStep::Start { targets: targets.to_vec(), runs };
+        match client.test_session(step) {
+            Err(ClientError::Refused(reply)) if reply.code == code::BUSY && Instant::now() < end => {
+                sleep(POLL)
+            }
+            started => return Ok(started?),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! `ringbeat tune`: runs every profile beside the real heartbeats, counts its false alarms, and recommends one.
+
+use std::fmt::Write as _;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ringbeat_admin::span::Span;
+use ringbeat_config::Profile;
+use ringbeat_control::{TestTarget, TestTargetReport};
+use serde::Serialize;
+
+use super::session::{self, Selection, Skipped, TestPlan};
+use super::{progress_bar, refusal, to_ms};
+use crate::cluster::Cluster;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::table::Column::{Left, Right};
+use crate::table::{Cell, Screen, Table, Tone, one_line};
+
+/// The part of its timeout that the longest silence of a recommended profile may use.
+const SILENCE_SHARE_MAX: f64 = 0.75;
+/// The part of its probes that must have been sent on time; with fewer, false alarms go unseen.
+const SENT_SHARE_MIN: f64 = 0.9;
+/// The least time for each peer: ten probes of the slowest profile.
+const WATCH_MIN: Duration = Duration::from_secs(1);
+
+/// The arguments of `ringbeat tune`.
+#[derive(Debug, Args)]
+pub(crate) struct TuneOptions {
+    /// How long to watch, as in 30s, 10m or 12h
+    #[arg(long, value_name = "TIME", default_value = "60s")]
+    duration: Span,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+/// The result, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+struct TuneReport {
+    node: String,
+    /// For how long each peer was watched.
+    seconds_per_peer: f64,
+    /// The longest stall of this node.
+    stall_max_ms: f64,
+    /// The fastest profile that fits all links; none if none does.
+    recommended: Option<Profile>,
+    /// All links together, the fastest profile first.
+    profiles: Vec<ProfileResult>,
+    links: Vec<LinkAdvice>,
+    skipped: Vec<Skipped>,
+}
+
+#[derive(Debug, Serialize)]
+struct LinkAdvice {
+    link: u8,
+    interface: String,
+    configured: String,
+    recommended: Option<Profile>,
+    profiles: Vec<ProfileResult>,
+}
+
+/// How one profile did.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+struct ProfileResult {
+    profile: Profile,
+    timeout_ms: f64,
+    /// Timeouts of a peer on one link.
+    link_alarms: u64,
+    /// Timeouts of a peer on all its links at once. Each would have caused a failover.
+    node_alarms: u64,
+    /// Stalls of this node that lasted a whole timeout. Its peers may have lost it then.
+    stalls: u64,
+    silence_max_ms: f64,
+    probes_due: u64,
+    probes_sent: u64,
+    probes_answered: u64,
+    /// Why the profile does not fit; none if it does.
+    objection: Option<&'static str>,
+}
+
+pub(crate) fn run(cluster: &Cluster<'_>, options: &TuneOptions) -> Result<Exit, Failure> {
+    let mut plan = TestPlan::new(cluster, &options.selection)?;
+    let batches = plan.batches(&Profile::ALL.map(Some));
+    let turns = batches.len().max(1) as u32;
+    let each = options.duration.0 / turns;
+    if each < WATCH_MIN {
+        let help = format!("give --duration {}s or more", WATCH_MIN.as_secs() * u64::from(turns));
+        return Err(refusal("the duration is too short to watch each peer for a second", help));
+    }
+    let (bar, begin) = (progress_bar(options.duration.0.as_secs(), "s"), Instant::now());
+    let mut watched = Vec::new();
+    for batch in batches {
+        let mut since = None;
+        let results = session::run(cluster, &batch, 0, |_| {
+            bar.set_position(begin.elapsed().as_secs());
+            since.get_or_insert_with(Instant::now).elapsed() >= each
+        })?;
+        for (target, result) in batch.into_iter().zip(results) {
+            match result.skipped {
+                Some(reason) => plan.skipped.push(Skipped { peer: target.peer, link: None, reason }),
+                None => watched.push((target, result)),
+            }
+        }
+    }
+    drop(bar);
+    plan.skipped.dedup();
+    if watched.is_empty() {
+        return Err(plan.nothing_tested());
+    }
+    let report = TuneReport::new(plan, &watched, each);
+    cluster.output.value(&report, text)?;
+    Ok(if report.skipped.is_empty() && report.recommended.is_some() { Exit::Fine } else { Exit::NotAsWanted })
+}
+
+impl TuneReport {
+    fn new(plan: TestPlan, watched: &[(TestTarget, TestTargetReport)], each: Duration) -> Self {
+        let results =
+            |link| Profile::ALL.map(|profile| ProfileResult::new(profile, link, watched, each)).to_vec();
+        let is_watched = |id| watched.iter().any(|(target, _)| target.links.contains(&id));
+        let links = plan.links.into_iter().filter(|link| is_watched(link.id)).map(|link| {
+            let profiles = results(Some(link.id));
+            let (interface, configured) = (link.interface, link.profile);
+            LinkAdvice { link: link.id, interface, configured, recommended: recommend(&profiles), profiles }
+        });
+        let stalls = watched.iter().flat_map(|(_, result)| &result.links).map(|link| link.stall_max_ns);
+        let profiles = results(None);
+        Self {
+            node: plan.node,
+            seconds_per_peer: each.as_secs_f64(),
+            stall_max_ms: to_ms(stalls.max().unwrap_or(0)),
+            recommended: recommend(&profiles),
+            profiles,
+            links: links.collect(),
+            skipped: plan.skipped,
+        }
+    }
+}
+
+impl ProfileResult {
+    /// Sums up one link, or all of them.
+    fn new(
+        profile: Profile,
+        only: Option<u8>,
+        watched: &[(TestTarget, TestTargetReport)],
+        each: Duration,
+    ) -> Self {
+        let mut sum = Self::empty(profile);
+        for (target, result) in watched.iter().filter(|(it, _)| it.profile.as_deref() == Some(profile.name()))
+        {
+            let links =
+                target.links.iter().zip(&result.links).filter(|(id, _)| only.is_none_or(|only| only == **id));
+            let mut stalls = None;
+            for (_, link) in links {
+                sum.link_alarms += link.false_alarms;
+                sum.silence_max_ms = sum.silence_max_ms.max(to_ms(link.silence_max_ns));
+                sum.probes_due += (each.as_micros() as u64 / link.interval_us.max(1)).saturating_sub(1);
+                sum.probes_sent += link.sent;
+                sum.probes_answered += link.answered;
+                // A link that never answered has raised no alarm either.
+                sum.objection = sum.objection.or((link.answered == 0).then_some("no answer"));
+                stalls = stalls.max(Some(link.stalls));
+            }
+            // Peers that are watched at the same time see the same stalls.
+            sum.stalls = sum.stalls.max(stalls.unwrap_or(0));
+            sum.node_alarms += stalls.map_or(0, |_| result.false_alarms);
+        }
+        Self { objection: sum.objection.or_else(|| sum.judge()), ..sum }
+    }
+
+    fn empty(profile: Profile) -> Self {
+        Self {
+            profile,
+            timeout_ms: f64::from(profile.interval_us() * profile.count()) / 1000.0,
+            link_alarms: 0,
+            node_alarms: 0,
+            stalls: 0,
+            silence_max_ms: 0.0,
+            probes_due: 0,
+            probes_sent: 0,
+            probes_answered: 0,
+            objection: None,
+        }
+    }
+
+    fn judge(&self) -> Option<&'static str> {
+        if self.link_alarms != 0 {
+            Some("false alarms")
+        } else if self.stalls != 0 {
+            Some("machine stalls")
+        } else if (self.probes_sent as f64) < self.probes_due as f64 * SENT_SHARE_MIN {
+            Some("CPU too busy")
+        } else {
+            (self.silence_max_ms > self.timeout_ms * SILENCE_SHARE_MAX).then_some("no margin")
+        }
+    }
+}
+
+/// The fastest profile that fits, and after which all slower ones do: a fast one may have been lucky.
+fn recommend(profiles: &[ProfileResult]) -> Option<Profile> {
+    profiles.iter().rev().take_while(|it| it.objection.is_none()).last().map(|it| it.profile)
+}
+
+fn text(report: &TuneReport, screen: Screen) -> String {
+    let counts = ["TIMEOUT", "LINK ALARMS", "NODE ALARMS", "STALLS", "MAX SILENCE"].map(Right);
+    let mut table = Table::new([Left("PROFILE")].into_iter().chain(counts).chain([Left("RESULT")]));
+    for it in &report.profiles {
+        let counts = [it.link_alarms, it.node_alarms, it.stalls].map(|count| Cell::from(count.to_string()));
+        let result = it.objection.map_or(Cell::toned("fits", Tone::Good), |why| Cell::toned(why, Tone::Bad));
+        let head = [it.profile.name().into(), format!("{} ms", it.timeout_ms).into()];
+        table.push(
+            head.into_iter().chain(counts).chain([format!("{:.2} ms", it.silence_max_ms).into(), result]),
+        );
+    }
+    let mut links = Table::new([Left("LINK"), Left("INTERFACE"), Left("CONFIGURED"), Left("RECOMMENDED")]);
+    for link in &report.links {
+        let recommended = link.recommended.map_or("none", Profile::name);
+        links.push([&link.link.to_string(), &link.interface, &link.configured, recommended].map(Cell::from));
+    }
+    let mut text = format!(
+        "{} watched each peer for {:.0} s. Its longest stall was {:.2} ms.\n\n{}\n{}\n",
+        one_line(&report.node),
+        report.seconds_per_peer,
+        report.stall_max_ms,
+        table.render(screen),
+        links.render(screen)
+    );
+    for skipped in &report.skipped {
+        let _ = writeln!(text, "{}", skipped.line());
+    }
+    text + &match report.recommended {
+        Some(profile) => format!(
+            "Recommended: profile = \"{}\"\nRun this on every node under peak load, and take the slowest recommendation.\n",
+            profile.name()
+        ),
+        None => "No profile fits. Check the links for loss with `ringbeat link`.\n".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_profile_needs_no_alarm_no_stall_all_probes_and_a_margin() {
+        let calm = ProfileResult {
+            silence_max_ms: 6.0,
+            probes_due: 100,
+            probes_sent: 99,
+            ..ProfileResult::empty(Profile::Lan)
+        };
+        assert_eq!(calm.judge(), None);
+        assert_eq!(ProfileResult { link_alarms: 1, ..calm }.judge(), Some("false alarms"));
+        assert_eq!(ProfileResult { stalls: 1, ..calm }.judge(), Some("machine stalls"));
+        assert_eq!(ProfileResult { probes_sent: 50, ..calm }.judge(), Some("CPU too busy"));
+        assert_eq!(ProfileResult { silence_max_ms: 16.0, ..calm }.judge(), Some("no margin"));
+    }
+
+    #[test]
+    fn a_lucky_fast_profile_is_not_recommended() {
+        let failing = |failing: &[Profile]| {
+            let result = |it| ProfileResult {
+                objection: failing.contains(&it).then_some(""),
+                ..ProfileResult::empty(it)
+            };
+            recommend(&Profile::ALL.map(result))
+        };
+        assert_eq!(failing(&[]), Some(Profile::Metal));
+        assert_eq!(failing(&[Profile::Fast]), Some(Profile::Lan));
+        assert_eq!(failing(&[Profile::Wan]), None);
+    }
+}

@@ -1,0 +1,227 @@
+//! `ringbeat bench` and `ringbeat tune` on a live cluster: what they measure, and that the cluster does not notice them.
+
+use std::fs;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use super::{
+    ALL, Ctx, TIMEOUT, Test,
+    address::{AWAY_MS, holder, patient, whole},
+    expect::{Ears, all_up, client, cluster, status, wait},
+    services::LONG,
+};
+use crate::{Cut, Lab, LabSpec, Node, StartOptions, bench::detect};
+
+pub(super) const TESTS: &[Test] = &[
+    Test { name: "bench/agrees_with_the_lab", needs: ALL, timeout: LONG, run: agrees_with_the_lab },
+    Test { name: "bench/unnoticed_on_xdp", needs: ALL, timeout: TIMEOUT, run: |ctx| unnoticed(ctx, "auto") },
+    Test {
+        name: "bench/unnoticed_on_sockets",
+        needs: ALL,
+        timeout: TIMEOUT,
+        run: |ctx| unnoticed(ctx, "socket"),
+    },
+    Test { name: "bench/killed_or_restarted", needs: ALL, timeout: TIMEOUT, run: killed_or_restarted },
+    Test { name: "bench/skips_old_and_dead_peers", needs: ALL, timeout: TIMEOUT, run: skips_peers },
+    Test { name: "bench/tune_counts_outages", needs: ALL, timeout: TIMEOUT, run: tune_counts_outages },
+];
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+/// Comparisons with the lab before a difference counts: a stall of the machine moves either median.
+const ATTEMPTS: usize = 3;
+
+/// Starts `ringbeat` with these words in a node.
+pub(super) fn spawn(node: &Node<'_>, words: &str) -> Result<Child> {
+    let mut command = node.command("ringbeat")?;
+    command.args(words.split(' ')).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    node.spawn(&mut command)
+}
+
+/// Waits for a command, checks its exit code, and returns all that it printed.
+pub(super) fn finish(command: Child, code: i32) -> Result<String> {
+    let output = command.wait_with_output()?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.code() == Some(code), "{}, and not {code}: {text}", output.status);
+    Ok(text)
+}
+
+/// Runs a command with `-o json`.
+pub(super) fn json_of(node: &Node<'_>, words: &str, code: i32) -> Result<Value> {
+    Ok(serde_json::from_str(&finish(spawn(node, &format!("-o json {words}"))?, code)?)?)
+}
+
+/// A cluster with a timeout of 500 ms, so that no stall of the machine causes an event.
+fn calm_cluster(ctx: &Ctx, mut spec: LabSpec) -> Result<Lab> {
+    patient(&mut spec);
+    spec.link_extra.insert("count".to_owned(), "100".to_owned());
+    let lab = cluster(ctx, spec)?;
+    whole(&lab)?;
+    Ok(lab)
+}
+
+fn has_test_thread(node: &Node<'_>) -> Result<bool> {
+    let pid = node.daemon()?.context("no daemon")?.pid;
+    let names = fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    Ok(names
+        .flat_map(|task| fs::read_to_string(task.path().join("comm")))
+        .any(|name| name == "ringbeat-test\n"))
+}
+
+fn dropped_frames(lab: &Lab) -> Result<Vec<u64>> {
+    lab.nodes().map(|node| Ok(client(&node)?.stats()?.dropped)).collect()
+}
+
+fn agrees_with_the_lab(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, ctx.spec())?;
+    let mut seen = String::new();
+    for _ in 0..ATTEMPTS {
+        all_up(&lab)?;
+        let report = json_of(&lab.node("n1")?, "bench --peer n2 --runs 60", 0)?;
+        let (verdict_ms, event_ms) = detect::medians_of_cuts(&lab, 15)?;
+        let bench = ["verdict_ms", "event_ms"].map(|key| report[key]["p50"].as_f64().unwrap_or(0.0));
+        seen = format!("verdict and event: bench {bench:.2?} ms, lab [{verdict_ms:.2}, {event_ms:.2}] ms");
+        ctx.step(&seen);
+        if bench.iter().zip([verdict_ms, event_ms]).all(|(bench, lab)| (bench - lab).abs() <= 0.1 * lab) {
+            return lab.down();
+        }
+    }
+    anyhow::bail!("the medians differ by more than 10 %: {seen}")
+}
+
+/// Every node tests both others at once. The test links time out after 20 ms, again and again, and the real ones never.
+fn unnoticed(ctx: &mut Ctx, datapath: &str) -> Result<()> {
+    let spec = LabSpec { datapath: Some(datapath.to_owned()), ipv6: datapath == "auto", ..ctx.spec() };
+    let lab = calm_cluster(ctx, spec)?;
+    let (n1, held) = (lab.node("n1")?, holder(&lab)?);
+    super::expect::quiet();
+    let (before, dropped, mut ears) = (status(&n1)?, dropped_frames(&lab)?, Ears::on(&lab, &NODES)?);
+    let words = "-o json bench --profile lan --runs 20 --html /run/bench.html";
+    for command in lab.nodes().map(|node| spawn(&node, words)).collect::<Result<Vec<_>>>()? {
+        let report: Value = serde_json::from_str(&finish(command, 0)?)?;
+        for (peer, link) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+            let link = &report["peers"][peer]["links"][link];
+            let [verdict, event] =
+                ["verdict_ms", "event_ms"].map(|key| link[key]["p50"].as_f64().unwrap_or(0.0));
+            ensure!(link["completed"] == 20 && 12.0 < verdict && verdict <= event && event < 250.0, "{link}");
+            ensure!((link["mode"] == "socket") == (datapath == "socket"), "{link}");
+        }
+    }
+    let page = fs::read_to_string(n1.root()?.join("run/bench.html"))?;
+    ensure!(page.matches("<svg").count() == 4 && page.contains("Peer n3"), "{page}");
+    let text = finish(spawn(&n1, "bench --peer n3 --link 1 --runs 2")?, 0)?;
+    ensure!(
+        text.contains("Peer reported as lost: p50 ") && text.contains('#') && !text.contains('\x1b'),
+        "{text}"
+    );
+    for name in NODES {
+        let events = ears.of(name)?.told()?;
+        ensure!(events.is_empty(), "{name} has events: {events:?}");
+    }
+    let after = status(&n1)?;
+    ensure!((after.view, after.lease.lapses) == (before.view, before.lease.lapses) && holder(&lab)? == held);
+    ensure!(dropped_frames(&lab)? == dropped, "test frames were counted as dropped");
+    lab.down()
+}
+
+fn killed_or_restarted(ctx: &mut Ctx) -> Result<()> {
+    let lab = calm_cluster(ctx, ctx.spec())?;
+    let (n1, held) = (lab.node("n1")?, holder(&lab)?);
+    let endless = || {
+        let command = spawn(&n1, "bench --profile lan --runs 100000")?;
+        wait("the session runs", || has_test_thread(&n1)).map(|()| command)
+    };
+    let restart = |node: &Node<'_>| {
+        client(node)?.handover(AWAY_MS - 1000)?;
+        node.stop(TIMEOUT)?;
+        node.start(&StartOptions::default())?;
+        node.wait_ready(TIMEOUT)
+    };
+    ctx.step("a second session is refused, and that of a killed command ends");
+    let mut command = endless()?;
+    let second =
+        n1.request(&json!({"request": "test_session", "step": {"start": {"targets": [], "runs": 1}}}))?;
+    ensure!(second["error"]["code"] == "busy", "{second}");
+    command.kill()?;
+    command.wait()?;
+    wait("the session ends", || Ok(!has_test_thread(&n1)?))?;
+    ctx.step("a graceful restart of the daemon");
+    let command = endless()?;
+    restart(&n1)?;
+    ensure!(!command.wait_with_output()?.status.success(), "the command has not noticed the restart");
+    ensure!(status(&n1)?.adopted.is_some() && !has_test_thread(&n1)? && holder(&lab)? == held);
+    all_up(&lab)?;
+    json_of(&n1, "bench --profile lan --runs 3", 0)?;
+    ctx.step("a crash of the daemon");
+    let command = endless()?;
+    n1.kill()?;
+    finish(command, 3)?;
+    n1.start(&StartOptions::default())?;
+    all_up(&lab)?;
+    json_of(&n1, "bench --profile lan --runs 3", 0)?;
+    ensure!(
+        client(&n1)?.stats()?.extra["detector_stale_events"] < 3,
+        "test events have reached the detector"
+    );
+    lab.down()
+}
+
+fn skips_peers(ctx: &mut Ctx) -> Result<()> {
+    let mut spec = ctx.spec();
+    spec.link_extra.insert("count".to_owned(), "100".to_owned());
+    let lab = Lab::up(spec)?;
+    for node in lab.nodes() {
+        node.start(&StartOptions {
+            speaks: (node.name() == "n2").then_some((1, 1)),
+            ..StartOptions::default()
+        })?;
+    }
+    all_up(&lab)?;
+    let n1 = lab.node("n1")?;
+    let report = json_of(&n1, "bench --profile lan --runs 3", 5)?;
+    let skipped = &report["skipped"][0];
+    ensure!(skipped["peer"] == "n2" && skipped["reason"].to_string().contains("too old"), "{report}");
+    ensure!(report["completed"] == 3 && report["peers"][0]["peer"] == "n3", "{report}");
+    for (words, wanted) in [
+        ("bench --peer n2", "too old"),
+        ("bench --peer n9", "there is no node n9"),
+        ("bench --peer n1", "cannot test itself"),
+        ("tune --link 7", "there is no link 7"),
+        ("tune --duration 0", "too short"),
+        ("bench --html /nowhere/bench.html", "cannot write /nowhere/bench.html"),
+    ] {
+        let text = finish(spawn(&n1, words)?, 1)?;
+        ensure!(text.contains(wanted), "{words}: {text}");
+    }
+    ctx.step("a peer fails in the middle");
+    let command = spawn(&n1, "bench --peer n3 --profile lan --runs 100000")?;
+    wait("the session runs", || has_test_thread(&n1))?;
+    super::expect::quiet();
+    lab.crash("n3")?;
+    let text = finish(command, 5)?;
+    ensure!(text.contains("n3 was skipped: the node is not reachable"), "{text}");
+    lab.down()
+}
+
+/// Outages of 120 ms are false alarms for every profile but `wan`; those of one link are no node alarms.
+fn tune_counts_outages(ctx: &mut Ctx) -> Result<()> {
+    let lab = calm_cluster(ctx, ctx.spec())?;
+    let n1 = lab.node("n1")?;
+    let command = spawn(&n1, "-o json tune --peer n2 --duration 4s")?;
+    wait("the session runs", || has_test_thread(&n1))?;
+    for cut in [Cut::node("n2"), Cut::node("n2"), Cut::node("n2").link(1)] {
+        std::thread::sleep(Duration::from_millis(300));
+        lab.cut(&cut)?;
+        std::thread::sleep(Duration::from_millis(120));
+        lab.heal(None)?;
+    }
+    let output = command.wait_with_output()?;
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    let alarms = |profile: usize, key: &str| report["profiles"][profile][key].as_u64().unwrap_or(u64::MAX);
+    let (fast, wan) = (1, 3);
+    ensure!(alarms(fast, "node_alarms") >= 2 && alarms(fast, "link_alarms") > 2 * 2, "{report}");
+    ensure!(alarms(wan, "link_alarms") == 0 && report["recommended"] == "wan", "{report}");
+    lab.down()
+}
