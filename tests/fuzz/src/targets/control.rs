@@ -6,11 +6,12 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringbeat_config::KeyFiles;
+use ringbeat_config::{Config, KeyFiles};
 use ringbeat_control::{ErrorReply, RESPONSE_BYTES_MAX, Request, Response, code};
 use ringbeatd::control::{Asks, Reply, start};
 use ringbeatd::keys::KeySource;
 use ringbeatd::ring::state::StateDoor;
+use ringbeatd::state::validation::ProposalValidator;
 use rustix::event::{PollFd, PollFlags, poll};
 
 /// Longer than this nobody may have to wait, however busy the machine is.
@@ -23,7 +24,6 @@ fn answer(asks: &Asks) {
         asks.acknowledge();
         while let Some(ask) = asks.next() {
             let reply = match ask.request {
-                Request::Events { .. } => Reply::Events(Vec::new()),
                 Request::Link => Reply::Links(Vec::new()),
                 Request::Peers => Reply::Peers(Vec::new()),
                 _ => Reply::Error(ErrorReply::new(code::WRONG_STATE, "nobody is at home")),
@@ -47,12 +47,20 @@ thread_local! {
 fn serve() -> Served {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("control.sock");
-    let (news, _) = tokio::sync::broadcast::channel(16);
+    let text = format!(
+        "[cluster]\nname = \"fuzz\"\nstate = {:?}\n[[link]]\nid = 0\ninterface = \"hb0\"\nnetwork = \"10.77.0.0/24\"\n\
+         [[node]]\nid = 1\nname = \"n1\"\naddresses = [\"10.77.0.1\"]\n\
+         [[node]]\nid = 2\nname = \"n2\"\naddresses = [\"10.77.0.2\"]\n",
+        folder.path()
+    );
+    let config = Config::parse(&text, "ringbeat.toml", Some("n1")).expect("a valid configuration");
+    let (_, events) = ringbeatd::frontend::events::open(&config).expect("a thread");
     // No key is there: who asks to read them is told so.
     let keys = KeySource { files: KeyFiles::of(&folder.path().join("authkey")), cluster: "fuzz".to_owned() };
     let (failover, _) = ringbeatd::failover::door().expect("an eventfd");
     let state = StateDoor::without_ring().expect("an eventfd");
-    let asks = start(&path, news, keys, state, failover).expect("a socket");
+    let validator = ProposalValidator::new(&config, &path.with_extension("toml"));
+    let asks = start(&path, events, keys, state, validator, failover).expect("a socket");
     std::thread::spawn(move || answer(&asks));
     Served { path, _folder: folder }
 }
@@ -88,6 +96,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         Request::Stats,
         Request::Events { follow: false, since: Some(3), limit: None },
         Request::Events { follow: true, since: None, limit: Some(2) },
+        Request::EventLog,
         Request::Handover { ms: 900 },
     ];
     let mut lines: Vec<Vec<u8>> = requests.iter().filter_map(|one| serde_json::to_vec(one).ok()).collect();
