@@ -157,7 +157,10 @@ fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize,
 fn trigger(events: &[EventRecord], episode: &Episode) -> Option<usize> {
     let first = &events[episode.events[0]];
     // A peer's shutdown becomes an event only after its resources have moved.
-    if matches!(&first.details, Event::Ordered { reason, .. } if reason.ends_with("wants to leave")) {
+    // Older releases and their logs say "wants to leave".
+    let is_shutdown =
+        |reason: &str| reason.ends_with("is shutting down") || reason.ends_with("wants to leave");
+    if matches!(&first.details, Event::Ordered { reason, .. } if is_shutdown(reason)) {
         let is_own = |at: &usize| events[*at].details == Event::DaemonStopping;
         return (episode.after..episode.events[0]).rev().find(is_own);
     }

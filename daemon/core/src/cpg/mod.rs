@@ -78,7 +78,7 @@ impl Reason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Refused {
     /// Two of one process would be one member.
-    #[error("this process is in the group already")]
+    #[error("this process is already in the group")]
     Exists,
     /// A closed group takes messages of members only.
     #[error("this process is not in the group")]
@@ -87,7 +87,7 @@ pub enum Refused {
     #[error("the group is full ({GROUP_MEMBERS_MAX} members)")]
     Full,
     /// The processes of this node are in as many groups as they may.
-    #[error("the processes of this node have {GROUP_PLACES_MAX} places in groups, the most there can be")]
+    #[error("this node's processes have reached the limit of {GROUP_PLACES_MAX} group memberships")]
     TooMany,
 }
 

@@ -285,7 +285,7 @@ impl Failover {
                         self.config.own,
                         None,
                         false,
-                        "its watchdog is not armed any more".to_string(),
+                        "its watchdog is no longer armed".to_string(),
                     );
                 }
             }

@@ -252,7 +252,11 @@ impl Own {
     ) -> Option<Update> {
         let (key, task) = (order.key.clone()?, order.task);
         if !is_whole && matches!(task, Task::Start | Task::MigrateFrom | Task::Promote | Task::Reload) {
-            return Some(self.refuse(&key, task, "this node's build cannot read the desired state"));
+            return Some(self.refuse(
+                &key,
+                task,
+                "this node's version cannot read the cluster configuration",
+            ));
         }
         let is_known = self.definitions.contains_key(&key) || catalogue.resource(&key.resource).is_some();
         if !is_whole && task == Task::Probe && !is_known {
@@ -303,9 +307,9 @@ impl Own {
         let is_free = !is_busy && !has_changed && !self.traits.is_released;
         let Some(resource) = known.filter(|_| is_free) else {
             let reason = match (is_busy, has_changed) {
-                (true, _) => "something else is under way",
-                (_, true) => "it has another address by now, or is kept single otherwise",
-                _ => "this node does not know it",
+                (true, _) => "another action is in progress",
+                (_, true) => "its address or `fence` setting has changed since planning",
+                _ => "the resource is not configured on this node",
             };
             return Some(self.refuse(&key, task, reason));
         };

@@ -16,7 +16,7 @@ use super::status::{Failed, Instance, Migration, NodeState, Status};
 
 /// A stop that fails, and is not to fence its node, is tried until the resource has failed so often there.
 const STOPS_MAX: u32 = 3;
-const ACTIVE_TWICE: &str = "it is active more than once, and multiple_active is block";
+const ACTIVE_TWICE: &str = "it is active on multiple nodes, and multiple_active is block";
 const IN_STANDBY: &str = "is in standby";
 
 impl<'a> Board<'a> {
@@ -325,10 +325,10 @@ impl<'a> Board<'a> {
             let lost = host.state == NodeState::Unclean;
             // Also one that is excused: what nobody has looked for may run there under its former name.
             if lost && !host.probed || host.state == NodeState::Unseen && cluster.startup_fencing {
-                let reason = format!("nobody knows whether it runs {required}");
+                let reason = format!("it is not known whether it runs {required}");
                 host.fence.get_or_insert(reason);
             } else if lost && !self.status.majority && !host.excused {
-                let reason = format!("it is lost, and may have a quorum too, and start {required}");
+                let reason = format!("it is lost, and may also be quorate and start {required}");
                 host.fence.get_or_insert(reason);
             }
         }
@@ -522,7 +522,7 @@ impl<'a> Board<'a> {
         }
         match instance.in_flight {
             Some(Action::MigrateTo | Action::MigrateFrom) => {
-                unit.blocked = Some("it is on its way");
+                unit.blocked = Some("it is migrating");
                 unit.managed = false;
             }
             // If it is to stay, it has to be brought back.
@@ -573,7 +573,7 @@ impl<'a> Board<'a> {
                 let member = &mut self.units[member];
                 member
                     .blocked
-                    .get_or_insert("its group is active more than once, and multiple_active is block");
+                    .get_or_insert("its group is active on multiple nodes, and multiple_active is block");
                 (member.managed, member.stuck) = (false, true);
             }
         }
@@ -595,7 +595,7 @@ fn hosts<'a>(desired: &'a Desired, status: &'a Status) -> Vec<Host<'a>> {
             name: &node.name,
             state: node.state,
             standby: if node.outdated {
-                Some("cannot read the desired state")
+                Some("cannot read the cluster configuration")
             } else {
                 (node.standby || settings.is_some_and(|node| node.standby)).then_some(IN_STANDBY)
             },
@@ -625,7 +625,7 @@ fn hosts<'a>(desired: &'a Desired, status: &'a Status) -> Vec<Host<'a>> {
     };
     if hosts.iter().any(can_run) {
         for host in hosts.iter_mut().filter(|host| host.standby.is_none() && is_flapping(host.name)) {
-            host.standby = Some("was lost too often");
+            host.standby = Some("is flapping");
         }
     }
     hosts

@@ -115,11 +115,11 @@ impl Board<'_> {
             let stopping = record.is_some_and(|instance| instance.in_flight == Some(Action::Stop));
             let twice = found.active.len() > 1 && found.multiple != MultipleActive::StopUnexpected;
             course.restart = if stopping {
-                Some("a stop is under way".to_string())
+                Some("a stop is in progress".to_string())
             } else if found.failed {
                 Some("it failed".to_string())
             } else if twice {
-                Some("it is active more than once".to_string())
+                Some("it is active on multiple nodes".to_string())
             } else {
                 (changed == Some(Changed::Restart)).then(|| "its configuration changed".to_string())
             };
@@ -195,7 +195,7 @@ impl Board<'_> {
             });
             if (!steady || near_falls && turn.firsts.len() > 1) && turn.symmetrical {
                 let name = first.map_or("", |first| self.units[first].name.as_str());
-                let reason = || format!("it needs {name}, which does not stay as it is");
+                let reason = || format!("it depends on {name}, which is changing state");
                 let course = &courses[*then];
                 let running = self.rests(*then, course);
                 let promoted =

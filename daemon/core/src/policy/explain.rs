@@ -23,16 +23,16 @@ impl Board<'_> {
         let text = match reason {
             Reason::Nothing => "it was not placed",
             Reason::Best => "highest score",
-            Reason::Stays => "equal scores, and it is there",
+            Reason::Stays => "equal scores; already running there",
             Reason::Only => "the only node that can run it",
-            Reason::Serves => "it serves there, and is silent elsewhere",
-            Reason::Bound => "it is on its way there",
+            Reason::Serves => "it serves there, and its gate is closed on the other nodes",
+            Reason::Bound => "it is migrating there",
             Reason::Even => match self.desired.cluster.placement_strategy {
                 PlacementStrategy::Balanced => {
-                    "equal scores; most room, then fewest resources, then the name"
+                    "equal scores; most free capacity, then fewest resources, then node name"
                 }
-                PlacementStrategy::Minimal => "equal scores; the first by name",
-                _ => "equal scores; fewest resources, then the name",
+                PlacementStrategy::Minimal => "equal scores; first by node name",
+                _ => "equal scores; fewest resources, then node name",
             },
             Reason::Unmanaged => "it is not managed",
             Reason::Blocked => found.blocked.unwrap_or("it is blocked"),
@@ -44,33 +44,31 @@ impl Board<'_> {
             Reason::NoQuorum => "there is no quorum",
             Reason::Frozen => "there is no quorum, and no_quorum_policy is freeze",
             Reason::NoLease if self.desired.cluster.stonith_enabled => {
-                "without a majority of the votes there is no lease, and only that keeps it single; with fence = \"required\" \
-                 fencing does"
+                "it needs a lease, which needs a majority of the votes; set fence = \"required\" to fail \
+                 over after fencing"
             }
-            Reason::NoLease => {
-                "without a majority of the votes there is no lease, and only that keeps it single; nobody is fenced here"
-            }
+            Reason::NoLease => "it needs a lease, which needs a majority of the votes; fencing is disabled",
             Reason::OutOfReach => "it may still run on a lost node that cannot be fenced",
-            Reason::Orphan if found.copy.is_some() => "there are copies enough",
-            Reason::Orphan => "it is not configured any more",
+            Reason::Orphan if found.copy.is_some() => "no more clone instances are needed",
+            Reason::Orphan => "it is no longer configured",
             Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::Lock) => {
-                "it waits for its node, which was shut down"
+                "it is locked to a node that was shut down (shutdown_lock)"
             }
             Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::AddressLimit) => {
-                return format!("no node has room: a node holds at most {NODE_ADDRESSES_MAX} floating IPs");
+                return format!("all nodes are at the limit of {NODE_ADDRESSES_MAX} floating IPs");
             }
             Reason::Nowhere => "no node can run it",
-            Reason::Enough => "there are copies enough",
+            Reason::Enough => "no more clone instances are needed",
             Reason::Waits(first) => {
-                return format!("it needs {}, which does not run", self.units[first].name);
+                return format!("it depends on {}, which is not running", self.units[first].name);
             }
             Reason::Taken(other) => {
-                return format!("{} has its address, and is not stopped", self.units[other].name);
+                return format!("{} uses the same address and has not stopped", self.units[other].name);
             }
             Reason::Held(then) => {
                 let then = &self.units[then];
                 let state = if then.waiting { "waits for an unreachable node" } else { "is not managed" };
-                return format!("{} needs it, and {state}", then.name);
+                return format!("{} depends on it, and {state}", then.name);
             }
         };
         text.to_string()
@@ -92,11 +90,13 @@ impl Board<'_> {
                     format!("{source} {at}")
                 }
             }
-            [_, _, ..] => "it is active more than once".to_string(),
+            [_, _, ..] => "it is active on multiple nodes".to_string(),
             _ => match (found.role, course.role) {
                 (Role::Promoted, Role::Promoted) => reason,
-                (_, Role::Promoted) => "the best copy to promote".to_string(),
-                (Role::Promoted, _) => "another copy is promoted, or none may be".to_string(),
+                (_, Role::Promoted) => "the best instance to promote".to_string(),
+                (Role::Promoted, _) => {
+                    "another instance is promoted, or promotion is not allowed".to_string()
+                }
                 _ => reason,
             },
         }
@@ -162,10 +162,10 @@ impl Board<'_> {
             Cause::Stickiness => "stickiness".to_string(),
             Cause::Unmanaged => "not managed".to_string(),
             Cause::Failures(count) => format!("failed {count} times there"),
-            Cause::StartFailed => "did not start there".to_string(),
+            Cause::StartFailed => "failed to start there".to_string(),
             Cause::GivenUp => "failed, and on_fail is stop".to_string(),
-            Cause::Undiscovered => "other nodes are named as the only ones".to_string(),
-            Cause::Lock => "it waits for the node that was shut down".to_string(),
+            Cause::Undiscovered => "resource discovery is exclusive to other nodes".to_string(),
+            Cause::Lock => "locked to a node that was shut down".to_string(),
             Cause::Follows(number) => {
                 format!("{} with {}", bond(number), self.units[self.bonds[number].leader].name)
             }
@@ -173,11 +173,11 @@ impl Board<'_> {
                 format!("{} of {}", bond(number), self.units[self.bonds[number].follower].name)
             }
             Cause::Promotion => "promotion score".to_string(),
-            Cause::Capacity => "not enough room".to_string(),
+            Cause::Capacity => "not enough capacity".to_string(),
             Cause::AddressLimit => format!("at most {NODE_ADDRESSES_MAX} floating IPs on a node"),
-            Cause::CopiesFull => "copies enough".to_string(),
+            Cause::CopiesFull => "clone instance limit reached".to_string(),
             Cause::TargetRole => "target_role is stopped".to_string(),
-            Cause::TooActive => "active more than once".to_string(),
+            Cause::TooActive => "active on multiple nodes".to_string(),
         }
     }
 }
@@ -187,13 +187,13 @@ fn source_state(board: &Board<'_>, host: HostId) -> &'static str {
     use super::status::NodeState;
     let found = &board.hosts[host];
     match found.state {
-        _ if board.is_fencing_deferred(host) => "is lost, and is fenced unless it returns in time",
+        _ if board.is_fencing_deferred(host) => "is lost, and will be fenced unless it returns in time",
         _ if found.fence.is_some() => "has to be fenced",
-        NodeState::Pending => "has not said what it runs",
+        NodeState::Pending => "has not reported its resources yet",
         NodeState::Offline => "is offline",
         NodeState::Unclean => "is lost",
         NodeState::Unseen => "was never seen",
-        NodeState::Online if found.leaving => "wants to leave",
+        NodeState::Online if found.leaving => "is shutting down",
         NodeState::Online if found.maintenance && found.standby.is_none() => "is in maintenance",
         NodeState::Online => found.standby.unwrap_or_default(),
     }

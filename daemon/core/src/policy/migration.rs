@@ -69,7 +69,8 @@ impl Drawing<'_, '_> {
     /// Clears away what a migration has left at the end at which the resource is not.
     pub(super) fn add_remnant(&mut self, unit: UnitId, deeds: &mut Deeds) {
         let Some(host) = self.board.units[unit].remnant else { return };
-        let reason = if self.has_sent(unit, host) { "it has moved" } else { "its migration has never begun" };
+        let reason =
+            if self.has_sent(unit, host) { "it has migrated" } else { "its migration never started" };
         let stop = self.act(unit, host, Task::Stop, reason.to_string());
         deeds.stops.push(stop);
         deeds.leaves.push((host, stop));
@@ -81,7 +82,7 @@ impl Drawing<'_, '_> {
         let send =
             (!self.has_sent(unit, source)).then(|| self.act(unit, source, Task::MigrateTo, reason.clone()));
         let take = self.act(unit, target, Task::MigrateFrom, reason);
-        let stop = self.step(Some(unit), source, Task::Stop, "it has moved".to_string());
+        let stop = self.step(Some(unit), source, Task::Stop, "it has migrated".to_string());
         self.graph.firm(take, stop);
         if let Some(send) = send {
             self.graph.firm(send, take);

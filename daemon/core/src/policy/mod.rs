@@ -67,7 +67,7 @@ pub fn plan(desired: &Desired, status: &Status) -> Plan {
     for constraint in broken {
         let name = desired.orders.get(constraint).map(|order| order.name.as_str());
         let name = name.map_or("the order of a group".to_string(), |name| format!("order {name}"));
-        board.remarks.push(format!("{name} contradicts others, and was left out where it does"));
+        board.remarks.push(format!("{name} conflicts with other orders, and is ignored where it conflicts"));
     }
     for host in (0..board.hosts.len()).filter(|host| board.hosts[*host].leaving).collect::<Vec<_>>() {
         if let Some(unit) = board.keeping_host(host, &courses).filter(|it| board.units[*it].blocked.is_some())

@@ -65,7 +65,8 @@ impl Drawing<'_, '_> {
         let (board, firsts) = (self.board, steps.len());
         let is_well = |host: HostId| board.is_here(host) && board.hosts[host].fence.is_none();
         for (single, host) in copies.into_iter().filter(|(_, host)| is_well(*host)) {
-            let notice = self.step(Some(single), host, task, "others of its clone change".to_string());
+            let notice =
+                self.step(Some(single), host, task, "other instances of its clone are changing".to_string());
             steps[..firsts].iter().for_each(|step| self.graph.firm(*step, notice));
             self.wait_for_checks(single, notice);
             steps.push(notice);

@@ -140,7 +140,7 @@ impl fmt::Display for Task {
         match self {
             Self::Probe => f.write_str("probe"),
             Self::Fence => f.write_str("fence"),
-            Self::EndMonitor(interval) => write!(f, "end monitor {interval} ms of"),
+            Self::EndMonitor(interval) => write!(f, "cancel monitor {interval} ms of"),
             Self::Demote => f.write_str("demote"),
             Self::Stop => f.write_str("stop"),
             Self::MigrateTo => f.write_str("migrate_to"),
@@ -186,7 +186,7 @@ impl fmt::Display for Plan {
                 _ => write!(f, " on {}", step.node)?,
             }
             if step.in_flight {
-                write!(f, ", under way")?;
+                write!(f, ", in progress")?;
             }
             if self.is_deferred(step) {
                 write!(f, ", unless it returns in time")?;
@@ -204,7 +204,7 @@ impl fmt::Display for Plan {
             writeln!(f, "{} waits for {} since {}", lock.resource, lock.node, lock.since)?;
         }
         for wait in &self.waits {
-            writeln!(f, "{} is waited for, {} ms more", wait.node, wait.remaining_ms)?;
+            writeln!(f, "waiting for {}, at most {} ms more", wait.node, wait.remaining_ms)?;
         }
         for remark in &self.remarks {
             writeln!(f, "remark: {remark}")?;

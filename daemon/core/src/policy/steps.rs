@@ -261,8 +261,12 @@ impl<'b, 'a> Drawing<'b, 'a> {
             // The stop would end its monitors, but some agents have it down after a demotion already: that is no failure.
             let monitors = self.board.record(unit, host).map_or(&[][..], |instance| &instance.monitors[..]);
             for interval in monitors {
-                let end =
-                    self.step(Some(unit), host, Task::EndMonitor(*interval), "it is to stop".to_string());
+                let end = self.step(
+                    Some(unit),
+                    host,
+                    Task::EndMonitor(*interval),
+                    "it is about to stop".to_string(),
+                );
                 self.graph.firm(end, demote);
             }
         }
@@ -543,7 +547,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             if board.keeping_host(host, self.courses).is_some() {
                 continue;
             }
-            let release = self.step(None, host, Task::Release, "it wants to leave".to_string());
+            let release = self.step(None, host, Task::Release, "it is shutting down".to_string());
             for unit in 0..board.units.len() {
                 for (left, stop) in self.deeds[unit].leaves.clone() {
                     if left == host {

@@ -281,8 +281,8 @@ impl Rule {
         refuse(
             self.last_man_standing && !voters.each_has_one(),
             "last_man_standing",
-            "it counts nodes, and a node here has another number of votes than 1",
-            "give every node one vote, or leave last_man_standing out",
+            "it requires exactly one vote per node",
+            "give every node one vote, or remove last_man_standing",
         )?;
         if let Some(device) = self.device {
             self.check_device(&device, voters)?;
@@ -292,20 +292,20 @@ impl Rule {
         refuse(
             self.allow_downscale && given >= all,
             "allow_downscale",
-            "what is expected falls to expected_votes at the least, and that is not less than all votes",
-            "set expected_votes to the votes of the nodes that always stay, or leave allow_downscale out",
+            "it needs expected_votes, its lower limit, to be less than the sum of all votes",
+            "set expected_votes to the votes of the permanent nodes, or remove allow_downscale",
         )?;
         refuse(
             !self.allow_downscale && given < all + device,
             "expected_votes",
-            "there are more votes than that, so two partitions could have a quorum at once",
-            "leave it out: it is the sum of all votes, the quorum device's among them",
+            "it is less than the sum of all votes, so two partitions could be quorate at once",
+            "remove it: the default is the sum of all votes, including the quorum device's",
         )?;
         refuse(
             given / 2 + 1 > all + device,
             "expected_votes",
-            "all nodes together would have no quorum",
-            "leave it out: it is the sum of all votes, the quorum device's among them",
+            "it is so high that all nodes together would have no quorum",
+            "remove it: the default is the sum of all votes, including the quorum device's",
         )
     }
 
@@ -316,32 +316,31 @@ impl Rule {
         let refuse = |why, help| Err(Odds { key: "two_node", why, help });
         if voters.everybody.count_ones() != 2 || !voters.each_has_one() {
             return refuse(
-                "it is for two nodes with one vote each",
-                "leave it out: with a third vote, a witness's as well, one of three may fail, and nothing needs fencing",
+                "it requires exactly two nodes with one vote each",
+                "remove it: with a third vote, such as a witness, the cluster survives the loss of one node",
             );
         }
         if self.expected_votes.is_some_and(|votes| votes != 2) {
-            return refuse(
-                "two votes are expected then, and expected_votes says another number",
-                "leave it out",
-            );
+            return refuse("it requires expected_votes to be 2", "remove expected_votes");
         }
         if self.auto_tie_breaker.is_some() {
             return refuse(
-                "either node is quorate by itself, so auto_tie_breaker would never be asked",
-                "keep one: auto_tie_breaker lets one certain node go on alone, two_node either, after fencing the other",
+                "it conflicts with auto_tie_breaker, because either node is quorate by itself",
+                "keep one: with auto_tie_breaker one fixed node continues alone; with two_node either does, \
+                 after fencing the other",
             );
         }
         if self.last_man_standing || self.allow_downscale {
             return refuse(
-                "one vote is enough already, and cannot become less",
-                "leave the other option out",
+                "it conflicts with last_man_standing and allow_downscale, because one vote is already \
+                 enough",
+                "remove last_man_standing and allow_downscale",
             );
         }
         if self.device.is_some() {
             return refuse(
-                "the quorum device has the third vote, which decides between the two",
-                "leave two_node out",
+                "it conflicts with a quorum device, whose vote decides between the two nodes",
+                "remove two_node",
             );
         }
         Ok(())
@@ -352,21 +351,21 @@ impl Rule {
         if self.last_man_standing {
             return refuse(
                 "last_man_standing",
-                "the quorum device's votes are chosen for all nodes, and would outweigh those that are left",
-                "keep one of the two; a device with its default votes lets the last node go on as well",
+                "it conflicts with a quorum device, whose votes would outweigh the remaining nodes",
+                "keep one of the two; a device with its default votes also lets the last node continue",
             );
         }
         if self.auto_tie_breaker.is_some() {
             return refuse(
                 "auto_tie_breaker",
-                "the quorum device breaks ties, and could decide for the other half",
+                "it conflicts with a quorum device, which could break a tie for the other half",
                 "keep one of the two",
             );
         }
         if self.allow_downscale {
             return refuse(
                 "allow_downscale",
-                "the quorum device's votes are chosen for all nodes, and would outweigh those that are left",
+                "it conflicts with a quorum device, whose votes would outweigh the remaining nodes",
                 "keep one of the two",
             );
         }
@@ -374,7 +373,7 @@ impl Rule {
             return refuse(
                 "device.votes",
                 "without the quorum device all nodes together would have no quorum",
-                "leave it out: it is one less than the votes of all nodes",
+                "remove it: the default is the sum of the nodes' votes minus one",
             );
         }
         let fewest = bits(voters.everybody).map(|slot| voters.votes[usize::from(slot)]).min().unwrap_or(0);
@@ -382,8 +381,9 @@ impl Rule {
         if device.master_wins && others > self.expected(voters) / 2 {
             return refuse(
                 "device.master_wins",
-                "one node could win by the quorum device while the others have a quorum without it",
-                "leave device.votes out, so that nobody has a quorum against it, or master_wins",
+                "one node could be quorate through the quorum device while the others are quorate without \
+                 it",
+                "remove device.votes, so that quorum needs the device or all nodes, or remove master_wins",
             );
         }
         Ok(())

@@ -53,13 +53,13 @@ impl fmt::Display for Why {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = |slot: u8| u32::from(slot) + 1;
         match *self {
-            Self::NoView => out.write_str("there is no view yet"),
+            Self::NoView => out.write_str("no membership has formed yet"),
             Self::Votes => out.write_str("enough votes"),
-            Self::TwoNode => out.write_str("two_node: one of two is enough"),
+            Self::TwoNode => out.write_str("two_node: one of two votes is enough"),
             Self::TieWon { by } => write!(out, "half of the votes, and node {} breaks the tie", id(by)),
-            Self::MasterWins => out.write_str("the quorum device has decided for these"),
+            Self::MasterWins => out.write_str("the quorum device voted for this partition"),
             Self::OthersMayGoOn => out.write_str(
-                "enough votes, but most of those who were quorate last are elsewhere, and may go on",
+                "enough votes, but most of the last quorate partition is absent and may still be quorate",
             ),
             Self::Survivor { by } => write!(out, "node {} continues as the sole survivor", id(by)),
             Self::SurvivorOutside { by } => {
@@ -67,13 +67,14 @@ impl fmt::Display for Why {
             }
             Self::TooFew => out.write_str("too few votes"),
             Self::TieLost { by } => {
-                write!(out, "half of the votes, and node {}, which breaks the tie, is elsewhere", id(by))
+                write!(out, "half of the votes, and the tie-breaker node {} is absent", id(by))
             }
             Self::WaitsForAll { missing } => {
-                write!(out, "all nodes have to be seen at once first; missing: {}", Ids(missing))
+                write!(out, "waiting until all nodes have been seen together; missing: {}", Ids(missing))
             }
             Self::NotJoint => out.write_str(
-                "nodes or votes are being changed, which needs a majority of those before and of those after",
+                "a change of nodes or votes is in progress, and needs a majority of both the old and the \
+                 new voters",
             ),
             Self::DeviceAsked => out.write_str("the quorum device has not answered yet"),
         }

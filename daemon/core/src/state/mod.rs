@@ -228,10 +228,13 @@ pub enum Output {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
     /// Something is too long.
-    #[error("the state has {STATE_VALUE_MAX} bytes at the most, a name or a reason {STATE_TEXT_MAX}")]
+    #[error(
+        "the cluster configuration is limited to {STATE_VALUE_MAX} bytes, and a name or a reason to \
+         {STATE_TEXT_MAX}"
+    )]
     TooLong,
     /// Others wait already.
-    #[error("{STATE_PROPOSALS_MAX} changes of this node wait for an answer already")]
+    #[error("{STATE_PROPOSALS_MAX} changes from this node are already pending; try again later")]
     TooMany,
 }
 

@@ -33,7 +33,7 @@ fn placed_on<'a>(plan: &'a Plan, node: Option<&str>) -> Vec<&'a str> {
 fn a_new_address_does_not_displace_a_running_one() {
     let plan = plan(&addresses(NODE_ADDRESSES_MAX + 1, ""), &status(&["n1"], 1..NODE_ADDRESSES_MAX + 1));
     assert_eq!(placed_on(&plan, None), ["ip0"]);
-    assert_eq!(plan.placements[0].reason, "no node has room: a node holds at most 1024 floating IPs");
+    assert_eq!(plan.placements[0].reason, "all nodes are at the limit of 1024 floating IPs");
 }
 
 #[test]

@@ -363,7 +363,7 @@ fn full_node(ctx: &mut Ctx) -> Result<()> {
     command(&n1, &["node", "standby", "n3"])?;
     settled("two nodes hold all", &["n1", "n2"], NODE_ADDRESSES_MAX + 1)?;
     let (_, said) = command(&n1, &["node", "standby", "n2", "--check"])?;
-    ensure!(said.contains("at most 1024 floating IPs"), "--check does not name the limit: {said}");
+    ensure!(said.contains("1024 floating IPs"), "--check does not name the limit: {said}");
     command(&n1, &["node", "standby", "n2"])?;
     settled("n1 is full", &["n1"], NODE_ADDRESSES_MAX)?;
     ensure!(held(&lab.node("n2")?)?.is_empty());

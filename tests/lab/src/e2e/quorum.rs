@@ -207,7 +207,7 @@ fn two_node(ctx: &mut Ctx) -> Result<()> {
     kill(&lab, "n2")?;
     watch.start(&lab, "n1")?;
     let said = stand(&lab, &["n1"], false)?;
-    ensure!(said.why.contains("seen at once first; missing: 2"), "{said:?}");
+    ensure!(said.why.contains("seen together; missing: 2"), "{said:?}");
     ensure!(command(&lab.node("n1")?)?.0 == 2, "quorate by its exit code");
     watch.nobody_serves(&lab)?;
     never_quorate(&client(&lab.node("n1")?)?.events(None, None)?)?;
@@ -290,7 +290,7 @@ fn auto_tie_breaker(ctx: &mut Ctx) -> Result<()> {
     let said = stand(&lab, &["n1", "n2"], true)?;
     ensure!(said.why.contains("node 1 breaks the tie") && said.takeover == "fenced", "{said:?}");
     let lost = stand(&lab, &["n3", "n4"], false)?;
-    ensure!(lost.why.contains("node 1, which breaks the tie, is elsewhere"), "{lost:?}");
+    ensure!(lost.why.contains("tie-breaker node 1 is absent"), "{lost:?}");
     ensure!(command(&lab.node("n1")?)?.0 == 0 && command(&lab.node("n4")?)?.0 == 2, "other exit codes");
     watch.nobody_serves(&lab)?;
     lab.heal(None)?;

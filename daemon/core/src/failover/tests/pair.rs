@@ -57,7 +57,7 @@ fn without_fencing_the_one_that_is_left_serves_nothing() {
     assert!(cluster.run().is_empty() && cluster.fences.is_empty());
     let reason =
         &cluster.coordinator().plan().expect("there is one").of("vip").next().expect("there is one").reason;
-    assert!(reason.contains("nobody is fenced"), "{reason}");
+    assert!(reason.contains("fencing is disabled"), "{reason}");
 }
 
 /// The other one is lost, ran nothing, and may be starting the same just now. What runs here it leaves alone.

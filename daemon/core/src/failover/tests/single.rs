@@ -165,5 +165,5 @@ fn without_a_majority_nothing_is_started_that_needs_a_lease() {
     let plan = cluster.coordinator().plan().expect("there is one");
     assert!(plan.is_idle());
     let reason = &plan.of("vip").next().expect("there is one").reason;
-    assert!(reason.contains("no lease"), "{reason}");
+    assert!(reason.contains("needs a lease"), "{reason}");
 }

@@ -47,14 +47,18 @@ impl Check<'_> {
         };
         for name in needed.iter().filter(|name| !whole.parameters.contains_key(**name)) {
             let hint = format!("add {name} to its parameters");
-            self.fault(place, format!("it has no parameter `{name}`"), hint);
+            self.fault(place, format!("the required parameter `{name}` is missing"), hint);
         }
         for name in whole.parameters.keys().filter(|name| !known.contains(&name.as_str())) {
-            let hint = format!("its parameters are {}", known.join(", "));
+            let hint = format!("valid parameters: {}", known.join(", "));
             self.fault(place, format!("{what} has no parameter `{name}`"), hint);
         }
         if kind == Kind::Address && whole.parameters.contains_key("address") && whole.address().is_none() {
-            self.fault(place, "its address is not one with a prefix", "write it as in 10.0.0.7/24");
+            self.fault(
+                place,
+                "`address` is not an IP address with a prefix length",
+                "write it as in 10.0.0.7/24",
+            );
         }
     }
 
@@ -68,7 +72,11 @@ impl Check<'_> {
             names.insert(&resource.name, address);
             if let Some(other) = owners.insert(address, &resource.name) {
                 let place = format!("resource {}", resource.name);
-                self.fault(&place, format!("`{other}` has {address} already"), "an address has one name");
+                self.fault(
+                    &place,
+                    format!("`{other}` already uses {address}"),
+                    "use each address in one resource only",
+                );
             }
         }
         // A state that is in force is checked without nodes.
@@ -83,8 +91,12 @@ impl Check<'_> {
             let group = desired.groups.iter().find(|group| group.name == clone.of);
             let members = group.map_or(std::slice::from_ref(&clone.of), |group| &group.members);
             if let Some(name) = members.iter().find(|member| names.contains_key(member.as_str())) {
-                let hint = "clone what is reached by it, and leave the address out";
-                self.fault(&format!("clone {}", clone.name), format!("`{name}` is an address"), hint);
+                let hint = "remove the address from the clone; a floating IP runs on one node";
+                self.fault(
+                    &format!("clone {}", clone.name),
+                    format!("`{name}` is a floating IP, which cannot be cloned"),
+                    hint,
+                );
             }
         }
     }

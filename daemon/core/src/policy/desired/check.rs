@@ -128,7 +128,11 @@ impl<'a> Check<'a> {
             [(resources, RESOURCES_MAX, "resources"), (constraints, CONSTRAINTS_MAX, "constraints")]
         {
             if count > most {
-                self.fault("the whole", format!("{count} {what}"), format!("{most} are the most"));
+                self.fault(
+                    "cluster configuration",
+                    format!("{count} {what}"),
+                    format!("the limit is {most}"),
+                );
             }
         }
     }
@@ -140,15 +144,15 @@ impl<'a> Check<'a> {
         }
         let cluster = &self.desired.cluster;
         if cluster.migration_limit == Some(0) {
-            let hint = "migration_limit is 1 at the least; leave it out for no limit";
-            self.fault("cluster", "nothing could ever move alive", hint);
+            let hint = "set migration_limit to 1 or more, or remove it for no limit";
+            self.fault("cluster", "migration_limit = 0 would block every live migration", hint);
         }
         let times = [
             ("operation_timeout_ms", cluster.operation_timeout_ms, "an operation"),
             ("stonith_timeout_ms", cluster.stonith_timeout_ms, "a fence agent"),
         ];
         for (name, _, who) in times.into_iter().filter(|(_, time_ms, _)| *time_ms == 0) {
-            self.fault("cluster", format!("{who} has no time at all"), format!("{name} must be 1 or more"));
+            self.fault("cluster", format!("the timeout of {who} is 0"), format!("{name} must be 1 or more"));
         }
     }
 
@@ -156,9 +160,10 @@ impl<'a> Check<'a> {
     fn watchdog(&mut self) {
         let wanted_ms = self.desired.cluster.stonith_watchdog_timeout_ms;
         if self.is_new() && (1..WATCHDOG_MS_MIN).contains(&wanted_ms) {
-            let what = format!("no watchdog ends a node within {wanted_ms} ms");
+            let what = format!("a watchdog cannot reset a node within {wanted_ms} ms");
             let hint = format!(
-                "stonith_watchdog_timeout_ms is in ms, {WATCHDOG_MS_MIN} at the least: for 10 s write 10000"
+                "stonith_watchdog_timeout_ms is in ms and must be at least {WATCHDOG_MS_MIN}: for 10 s \
+                 write 10000"
             );
             self.fault("cluster", what, hint);
         }
@@ -184,7 +189,7 @@ impl<'a> Check<'a> {
                 self.fault(
                     &place,
                     what,
-                    "every resource, group, clone, template and tag needs a name of its own",
+                    "every resource, group, clone, template and tag needs a unique name",
                 );
             }
         }
@@ -196,7 +201,11 @@ impl<'a> Check<'a> {
             let place = format!("{word} {name}");
             self.name(&place, name);
             if !seen.insert(name) {
-                self.fault(&place, "the name is taken by another constraint", "give each a name of its own");
+                self.fault(
+                    &place,
+                    "the name is taken by another constraint",
+                    "give each constraint a unique name",
+                );
             }
         }
     }
@@ -205,7 +214,7 @@ impl<'a> Check<'a> {
         let fits = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_' | '.');
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(fits) {
             let hint = format!("use 1 to {NAME_BYTES_MAX} of a-z, A-Z, 0-9, '-', '_' and '.'");
-            self.fault(place, format!("`{name}` cannot be a name"), hint);
+            self.fault(place, format!("`{name}` is not a valid name"), hint);
         }
     }
 
@@ -215,11 +224,11 @@ impl<'a> Check<'a> {
             let place = format!("node {}", node.name);
             self.node(&place, &node.name);
             if !seen.insert(&node.name) {
-                self.fault(&place, "it is there twice", "put all that is wanted of it into one [[node]]");
+                self.fault(&place, "the node is listed twice", "merge its settings into one [[node]]");
             }
             self.values(&place, &node.attributes);
             if let Some((name, _)) = node.utilization.iter().find(|(_, room)| **room < 0) {
-                self.fault(&place, format!("utilization `{name}` is less than 0"), "0 is no room at all");
+                self.fault(&place, format!("utilization `{name}` is less than 0"), "use 0 or more");
             }
         }
     }
@@ -233,21 +242,21 @@ impl<'a> Check<'a> {
 
     pub(super) fn values(&mut self, place: &str, values: &BTreeMap<String, Value>) {
         if values.len() > VALUES_MAX {
-            self.fault(place, format!("{} values", values.len()), format!("{VALUES_MAX} are the most"));
+            self.fault(place, format!("{} values", values.len()), format!("the limit is {VALUES_MAX}"));
         }
         for (name, value) in values {
             if value.size() > VALUE_BYTES_MAX {
                 self.fault(
                     place,
                     format!("`{name}` is too long"),
-                    format!("{VALUE_BYTES_MAX} bytes are the most"),
+                    format!("the limit is {VALUE_BYTES_MAX} bytes"),
                 );
             }
             if name.is_empty() || value.list().iter().any(|text| text.contains('\0')) {
                 self.fault(
                     place,
-                    format!("`{name}` has no name, or a zero byte"),
-                    "no program could be told it",
+                    format!("`{name}` has an empty name, or a zero byte in its value"),
+                    "give it a name, and remove any zero byte",
                 );
             }
         }
@@ -259,7 +268,11 @@ impl<'a> Check<'a> {
         if let Some(name) = &resource.template {
             match self.desired.templates.iter().find(|template| template.name == *name) {
                 Some(_) if word == "template" => {
-                    self.fault(&place, "a template of a template", "write it out; templates do not nest");
+                    self.fault(
+                        &place,
+                        "a template cannot use another template",
+                        "remove `template`, and copy its settings here",
+                    );
                 }
                 Some(template) => {
                     whole = Cow::Owned(resource.over(template));
@@ -276,14 +289,14 @@ impl<'a> Check<'a> {
         self.meta(&place, &resource.meta, whole.kind);
         self.operations(&place, resource, whole.kind);
         if let Some((name, _)) = resource.utilization.iter().find(|(_, need)| **need < 0) {
-            self.fault(&place, format!("utilization `{name}` is less than 0"), "0 is no need at all");
+            self.fault(&place, format!("utilization `{name}` is less than 0"), "use 0 or more");
         }
         if word == "template" {
             return;
         }
         let Some(kind) = whole.kind else {
             let hint = "add kind = \"address\", \"service\", \"systemd\", \"ocf\" or \"lsb\"";
-            return self.fault(&place, "it has no kind", hint);
+            return self.fault(&place, "`kind` is missing", hint);
         };
         match (kind, &whole.agent) {
             (Kind::Address | Kind::Service, Some(_)) => {
@@ -292,14 +305,14 @@ impl<'a> Check<'a> {
             (Kind::Systemd | Kind::Lsb | Kind::Ocf, None) => {
                 self.fault(
                     &place,
-                    "it has no agent",
-                    "add agent = the unit, the script, or PROVIDER:NAME for ocf",
+                    "`agent` is missing",
+                    "set agent to the systemd unit, the LSB script, or PROVIDER:NAME for ocf",
                 );
             }
             (Kind::Ocf, Some(agent)) if agent.split(':').filter(|part| !part.is_empty()).count() != 2 => {
                 self.fault(
                     &place,
-                    format!("`{agent}` names no agent"),
+                    format!("`{agent}` is not a valid OCF agent name"),
                     "write PROVIDER:NAME, as in heartbeat:nginx",
                 );
             }
@@ -312,9 +325,9 @@ impl<'a> Check<'a> {
         let desired = self.desired;
         if desired.fence_devices.len() + desired.fence_levels.len() > DEVICES_MAX {
             self.fault(
-                "the whole",
+                "cluster configuration",
                 "too many fence devices and levels",
-                format!("{DEVICES_MAX} are the most"),
+                format!("the limit is {DEVICES_MAX}"),
             );
         }
         let mut seen = BTreeSet::new();
@@ -323,10 +336,10 @@ impl<'a> Check<'a> {
             self.name(&place, &device.name);
             self.values(&place, &device.parameters);
             if !seen.insert(device.name.as_str()) {
-                self.fault(&place, "there are two of this name", "rename one of them");
+                self.fault(&place, "the name is used twice", "rename one of them");
             }
             if device.agent.is_empty() {
-                self.fault(&place, "it has no agent", "add agent = \"fence_ipmilan\", for instance");
+                self.fault(&place, "`agent` is missing", "add one, for example agent = \"fence_ipmilan\"");
             }
             for node in device.nodes.iter().chain(device.plugs.keys()) {
                 self.node(&place, node);
@@ -336,7 +349,7 @@ impl<'a> Check<'a> {
             let place = format!("fence level of `{}`", level.node);
             self.node(&place, &level.node);
             if level.devices.is_empty() {
-                self.fault(&place, "it has no devices", "it would turn nothing off: remove it");
+                self.fault(&place, "it has no devices", "list its devices, or remove the level");
             }
             for device in level.devices.iter().filter(|device| !seen.contains(device.as_str())) {
                 self.fault(
@@ -350,8 +363,8 @@ impl<'a> Check<'a> {
 
     fn meta(&mut self, place: &str, meta: &Meta, kind: Option<Kind>) {
         if meta.fence == Some(Fence::Lease) && kind.is_some_and(|kind| kind.fence() != Fence::Lease) {
-            let hint = "the kernel can isolate addresses and services only: fence = \"required\" or \"none\"";
-            self.fault(place, "the lease cannot keep it single", hint);
+            let hint = "a lease protects only addresses and services: set fence = \"required\" or \"none\"";
+            self.fault(place, "fence = \"lease\" cannot protect this kind of resource", hint);
         }
     }
 
@@ -363,15 +376,15 @@ impl<'a> Check<'a> {
                 self.fault(
                     &place,
                     "it has no members, or too many",
-                    format!("1 to {MEMBERS_MAX} are possible"),
+                    format!("list 1 to {MEMBERS_MAX} members"),
                 );
             }
             self.meta(&place, &group.meta, None);
             for member in &group.members {
                 self.expect(&place, member, &[Named::Resource]);
                 if let Some(other) = owner.insert(member, &group.name) {
-                    let what = format!("`{member}` is in group `{other}` already");
-                    self.fault(&place, what, "a resource belongs to one group, and once");
+                    let what = format!("`{member}` is already in group `{other}`");
+                    self.fault(&place, what, "list each resource once, in one group");
                 }
             }
         }
@@ -388,8 +401,8 @@ impl<'a> Check<'a> {
             if let Some(other) = owner.insert(&clone.of, &clone.name) {
                 self.fault(
                     &place,
-                    format!("`{}` is cloned by `{other}` already", clone.of),
-                    "one clone is enough",
+                    format!("`{}` is already cloned by `{other}`", clone.of),
+                    "remove one of the clones",
                 );
             }
             if grouped.contains(&clone.of) {
@@ -397,14 +410,18 @@ impl<'a> Check<'a> {
             }
             let counts = [clone.clone_max, clone.clone_node_max, clone.promoted_max, clone.promoted_node_max];
             if counts.iter().flatten().any(|count| *count > COPIES_MAX) {
-                self.fault(&place, "too many copies", format!("{COPIES_MAX} are the most"));
+                self.fault(&place, "too many clone instances", format!("the limit is {COPIES_MAX}"));
             }
             if clone.clone_node_max.is_some_and(|most| most > 1) && !clone.globally_unique {
-                let hint = "add globally_unique = true, or leave clone_node_max out";
-                self.fault(&place, "copies that are all alike run once on a node", hint);
+                let hint = "add globally_unique = true, or remove clone_node_max";
+                self.fault(&place, "an anonymous clone runs at most one instance per node", hint);
             }
             if !clone.promotable && (clone.promoted_max.is_some() || clone.promoted_node_max.is_some()) {
-                self.fault(&place, "its copies cannot be promoted", "add promotable = true");
+                self.fault(
+                    &place,
+                    "promoted_max or promoted_node_max is set, but the clone is not promotable",
+                    "add promotable = true",
+                );
             }
         }
     }
@@ -416,7 +433,7 @@ impl<'a> Check<'a> {
                 self.fault(
                     &place,
                     "it has no members, or too many",
-                    format!("1 to {MEMBERS_MAX} are possible"),
+                    format!("list 1 to {MEMBERS_MAX} members"),
                 );
             }
             for member in &tag.members {
@@ -461,8 +478,8 @@ mod tests {
         for timeout_ms in [0, 2000, 10_000] {
             assert_eq!(of(timeout_ms, &["n1"]), [""; 0]);
         }
-        let told = "cluster: no watchdog ends a node within 10 ms; stonith_watchdog_timeout_ms is in ms, 2000 at the least: \
-                    for 10 s write 10000";
+        let told = "cluster: a watchdog cannot reset a node within 10 ms; stonith_watchdog_timeout_ms is in ms \
+                    and must be at least 2000: for 10 s write 10000";
         assert_eq!(of(10, &["n1"]), [told]);
         assert_eq!(of(1999, &["n1"]).len(), 1);
         assert_eq!(of(10, &[]), [""; 0], "it is in force");
@@ -480,7 +497,7 @@ mod tests {
         assert_eq!(of("ocf", &["n1"]), [""; 0]);
         let found = of("service", &["n1"]);
         assert!(
-            found.iter().any(|it| it.starts_with("resource db, operation monitor: no monitor")),
+            found.iter().any(|it| it.starts_with("resource db, operation monitor: a monitor with role")),
             "{found:?}"
         );
     }

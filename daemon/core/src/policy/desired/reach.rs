@@ -64,15 +64,15 @@ impl Check<'_> {
     pub(super) fn reaches(&mut self) {
         let reaches = &self.desired.reaches;
         if reaches.len() > REACHES_MAX {
-            let what = format!("{} attributes of what is reached", reaches.len());
-            self.fault("the whole", what, format!("{REACHES_MAX} are the most"));
+            let what = format!("{} ping checks ([[reach]])", reaches.len());
+            self.fault("cluster configuration", what, format!("the limit is {REACHES_MAX}"));
         }
         let mut seen = BTreeSet::new();
         for reach in reaches {
             let place = format!("reach {}", reach.name);
             self.name(&place, &reach.name);
             if !seen.insert(&reach.name) {
-                self.fault(&place, "there are two of this name", "name one of them otherwise");
+                self.fault(&place, "the name is used twice", "rename one of them");
             }
             self.reached(&place, &reach.addresses);
             self.numbers(&place, reach);
@@ -93,20 +93,27 @@ impl Check<'_> {
 
     fn reached(&mut self, place: &str, addresses: &[IpAddr]) {
         if addresses.is_empty() || addresses.len() > REACH_ADDRESSES_MAX {
-            let hint = format!("1 to {REACH_ADDRESSES_MAX} are possible, as in addresses = [\"10.0.0.1\"]");
+            let hint = format!("list 1 to {REACH_ADDRESSES_MAX} addresses, as in addresses = [\"10.0.0.1\"]");
             self.fault(place, "it has no addresses, or too many", hint);
         }
         let mut seen = BTreeSet::new();
         for address in addresses {
             if !seen.insert(address) {
-                self.fault(place, format!("{address} is there twice"), "each counts once");
+                self.fault(place, format!("{address} is listed twice"), "remove the duplicate");
             }
             let is_nobody = address.is_unspecified() || address.is_multicast() || address.is_loopback();
             // It would need an interface.
             let is_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
             if is_nobody || is_local {
                 let hint = "name a router, or another machine in the clients' network";
-                self.fault(place, format!("{address} is no other machine's"), hint);
+                self.fault(
+                    place,
+                    format!(
+                        "{address} cannot be pinged: it is a loopback, link-local, multicast or unspecified \
+                     address"
+                    ),
+                    hint,
+                );
             }
         }
     }
@@ -121,18 +128,17 @@ impl Check<'_> {
         ];
         for (name, value, least, most) in numbers {
             if !(least..=most).contains(&value) {
-                let hint = format!("{least} to {most} are possible");
+                let hint = format!("use {least} to {most}");
                 self.fault(place, format!("{name} is {value}"), hint);
             }
         }
         // An echo that was lost is made good by the next look, if that comes in time.
         let look_ms = reach.interval_ms.saturating_add(reach.timeout_ms);
         if (1..=look_ms).contains(&reach.dampen_ms) {
-            let hint =
-                format!("make it more than interval_ms and timeout_ms, {look_ms}, or 0 for no dampening");
+            let hint = format!("set it above interval_ms + timeout_ms ({look_ms}), or to 0 for no dampening");
             self.fault(
                 place,
-                format!("dampen_ms is {}: it ends before the next look", reach.dampen_ms),
+                format!("dampen_ms is {}, which expires before the next ping", reach.dampen_ms),
                 hint,
             );
         }
@@ -164,35 +170,35 @@ mod tests {
     fn each_fault_is_told_with_its_place_and_what_to_do() {
         let one = |more: &str| faults(&format!("[[reach]]\nname = \"lan\"\n{more}\n"));
         let with = |more: &str| one(&format!("addresses = [\"10.0.0.1\"]\n{more}"));
-        let hint = "1 to 32 are possible, as in addresses = [\"10.0.0.1\"]";
+        let hint = "list 1 to 32 addresses, as in addresses = [\"10.0.0.1\"]";
         assert_eq!(one(""), [format!("reach lan: it has no addresses, or too many; {hint}")]);
         let many: Vec<String> = (0..33).map(|last| format!("10.0.0.{last}")).collect();
         assert_eq!(one(&format!("addresses = {many:?}")).len(), 1);
         let twice = "addresses = [\"10.0.0.1\", \"10.0.0.1\"]";
-        assert_eq!(one(twice), ["reach lan: 10.0.0.1 is there twice; each counts once"]);
+        assert_eq!(one(twice), ["reach lan: 10.0.0.1 is listed twice; remove the duplicate"]);
         for nobody in ["127.0.0.1", "0.0.0.0", "224.0.0.1", "::1", "fe80::1"] {
             let found = one(&format!("addresses = [\"{nobody}\"]"));
-            let what = format!("reach lan: {nobody} is no other machine's");
+            let what = format!("reach lan: {nobody} cannot be pinged");
             assert!(found.len() == 1 && found[0].starts_with(&what), "{found:?}");
         }
-        assert_eq!(with("attempts = 0"), ["reach lan: attempts is 0; 1 to 10 are possible"]);
-        assert_eq!(with("interval_ms = 9"), ["reach lan: interval_ms is 9; 100 to 3600000 are possible"]);
-        assert_eq!(with("timeout_ms = 9"), ["reach lan: timeout_ms is 9; 100 to 3600000 are possible"]);
-        assert_eq!(with("multiplier = 0"), ["reach lan: multiplier is 0; 1 to 1000000 are possible"]);
+        assert_eq!(with("attempts = 0"), ["reach lan: attempts is 0; use 1 to 10"]);
+        assert_eq!(with("interval_ms = 9"), ["reach lan: interval_ms is 9; use 100 to 3600000"]);
+        assert_eq!(with("timeout_ms = 9"), ["reach lan: timeout_ms is 9; use 100 to 3600000"]);
+        assert_eq!(with("multiplier = 0"), ["reach lan: multiplier is 0; use 1 to 1000000"]);
         assert_eq!(with("dampen_ms = 0"), [""; 0]);
         let found = with("interval_ms = 10000");
-        assert!(found.len() == 1 && found[0].contains("it ends before the next look"), "{found:?}");
+        assert!(found.len() == 1 && found[0].contains("expires before the next ping"), "{found:?}");
         let name = "[[reach]]\nname = \"a b\"\naddresses = [\"10.0.0.1\"]\n";
-        assert!(faults(name)[0].contains("`a b` cannot be a name"));
+        assert!(faults(name)[0].contains("`a b` is not a valid name"));
     }
 
     #[test]
     fn they_have_names_of_their_own_and_are_few() {
         let text = "[[reach]]\naddresses = [\"10.0.0.1\"]\n".repeat(2);
-        assert_eq!(faults(&text), ["reach pingd: there are two of this name; name one of them otherwise"]);
+        assert_eq!(faults(&text), ["reach pingd: the name is used twice; rename one of them"]);
         let reach = |number| format!("[[reach]]\nname = \"r{number}\"\naddresses = [\"10.0.0.1\"]\n");
         assert_eq!(faults(&(0..16).map(reach).collect::<String>()), [""; 0]);
         let found = faults(&(0..17).map(reach).collect::<String>());
-        assert_eq!(found, ["the whole: 17 attributes of what is reached; 16 are the most"]);
+        assert_eq!(found, ["cluster configuration: 17 ping checks ([[reach]]); the limit is 16"]);
     }
 }

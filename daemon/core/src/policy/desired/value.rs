@@ -75,7 +75,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text, a number, true or false, or a list of them")
+        f.write_str("a string, a number, true or false, or a list of them")
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Value, E> {
@@ -103,7 +103,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
         while let Some(item) = items.next_element::<Value>()? {
             match item {
                 Value::Text(text) => list.push(text),
-                Value::List(_) => return Err(A::Error::custom("a list within a list")),
+                Value::List(_) => return Err(A::Error::custom("lists cannot be nested")),
             }
         }
         Ok(Value::List(list))
@@ -221,7 +221,7 @@ impl Serialize for Moment {
 impl<'de> Deserialize<'de> for Moment {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let expected = "a moment by UTC, such as \"2026-12-31T23:59:59Z\"";
+        let expected = "a UTC time, such as \"2026-12-31T23:59:59Z\"";
         Self::parse(&text).ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), &expected))
     }
 }

@@ -100,7 +100,10 @@ fn nobody_starts_before_all_were_there_once() {
     let mut cluster = of_votes(&[1; 4], Rule { wait_for_all: Some(true), ..plain() });
     cluster.meet(&[0, 1, 2]);
     assert_eq!(cluster.verdict(0).why, Why::WaitsForAll { missing: 0b1000 });
-    assert_eq!(cluster.verdict(0).why.to_string(), "all nodes have to be seen at once first; missing: 4");
+    assert_eq!(
+        cluster.verdict(0).why.to_string(),
+        "waiting until all nodes have been seen together; missing: 4"
+    );
     cluster.meet(&[0, 1, 2, 3]);
     cluster.only(&[0, 1, 2]);
     assert_eq!(cluster.quorate(), [0, 1, 2], "once is enough");

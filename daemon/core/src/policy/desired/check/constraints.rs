@@ -24,7 +24,11 @@ impl Check<'_> {
         let place = format!("location {}", location.name);
         self.any(&place, &location.resource);
         if location.role == Some(Role::Stopped) {
-            self.fault(&place, "what is stopped is nowhere", "use promoted, or leave role out");
+            self.fault(
+                &place,
+                "a constraint cannot apply to the stopped role",
+                "use promoted, or remove role",
+            );
         }
         match (&location.node, &location.rule) {
             (Some(node), None) => {
@@ -49,8 +53,8 @@ impl Check<'_> {
         if scores != 1 {
             self.fault(
                 place,
-                format!("{scores} scores"),
-                "write one: score, or the rule's score or score_attribute",
+                format!("the constraint has {scores} scores"),
+                "set exactly one: score, or the rule's score or score_attribute",
             );
         }
         if rule.all.is_empty() && rule.any.is_empty() {
@@ -60,8 +64,8 @@ impl Check<'_> {
             if condition.depth() > RULE_DEPTH_MAX {
                 self.fault(
                     place,
-                    "conditions too deep within others",
-                    format!("{RULE_DEPTH_MAX} deep is the most"),
+                    "conditions are nested too deeply",
+                    format!("the limit is {RULE_DEPTH_MAX} levels"),
                 );
             } else {
                 self.condition(place, condition);
@@ -79,8 +83,12 @@ impl Check<'_> {
             Condition::Attribute(test) => {
                 let asks = matches!(test.is, Comparison::Defined | Comparison::NotDefined);
                 if asks == test.value.is_some() {
-                    let hint = "`defined` and `not_defined` have no value, the others need one";
-                    self.fault(place, format!("the condition on `{}` is not whole", test.name), hint);
+                    let hint = "`defined` and `not_defined` take no value; the other comparisons need one";
+                    self.fault(
+                        place,
+                        format!("the condition on `{}` has a missing or unexpected value", test.name),
+                        hint,
+                    );
                 }
             }
             Condition::Period(period) => {
@@ -103,7 +111,7 @@ impl Check<'_> {
             ("minutes", test.minutes, [0, 59]),
         ];
         if ranges.iter().any(|(_, range, _)| range.is_some_and(|[first, last]| first > last)) {
-            let hint = "write [first, last]; over midnight, use two";
+            let hint = "write [first, last]; use two ranges to span midnight";
             self.fault(place, "a range ends before it begins", hint);
         }
         if !self.is_new() {
@@ -112,8 +120,8 @@ impl Check<'_> {
         for (name, range, [least, most]) in ranges {
             let is_beyond = |range: &[u32; 2]| range.iter().any(|number| !(least..=most).contains(number));
             if let Some(range) = range.filter(is_beyond) {
-                let hint = format!("{least} to {most} are possible");
-                self.fault(place, format!("{name} are {range:?}"), hint);
+                let hint = format!("use {least} to {most}");
+                self.fault(place, format!("{name} = {range:?} is out of range"), hint);
             }
         }
     }
@@ -124,16 +132,20 @@ impl Check<'_> {
         self.pair_or_sets(&place, &colocation.resource, &colocation.with, sets, "resource and with");
         let roles = sets.iter().map(|set| set.role).chain([colocation.role, colocation.with_role]);
         if self.is_new() && roles.flatten().any(|role| role == Role::Stopped) {
-            self.fault(&place, "what is stopped is nowhere", "use promoted, or leave role out");
+            self.fault(
+                &place,
+                "a constraint cannot apply to the stopped role",
+                "use promoted, or remove role",
+            );
         }
         let has_action = sets.iter().any(|set| set.action.is_some());
         let is_one_enough = sets.iter().any(|set| !set.require_all);
-        let (beside, own) = (!sets.is_empty(), "write role in the sets");
+        let (beside, own) = (!sets.is_empty(), "set role in each set");
         let useless = [
-            ("`role` beside sets", beside && colocation.role.is_some(), own),
-            ("`with_role` beside sets", beside && colocation.with_role.is_some(), own),
-            ("`action` in a set", has_action, "remove it: a colocation goes by role"),
-            ("`require_all` in a set", is_one_enough, "remove it: it is for orders"),
+            ("`role` together with sets", beside && colocation.role.is_some(), own),
+            ("`with_role` together with sets", beside && colocation.with_role.is_some(), own),
+            ("`action` in a set", has_action, "remove it: a colocation uses roles, not actions"),
+            ("`require_all` in a set", is_one_enough, "remove it: it applies only to order constraints"),
         ];
         self.useless(&place, &useless);
     }
@@ -150,13 +162,13 @@ impl Check<'_> {
             self.fault(&place, format!("`{}` cannot be ordered", action.word()), hint);
         }
         if order.kind == OrderKind::Serialize && order.symmetrical == Some(true) {
-            self.fault(&place, "what is serialized has no opposite", "remove symmetrical");
+            self.fault(&place, "a serialize order cannot be symmetrical", "remove symmetrical");
         }
         let has_role = order.sets.iter().any(|set| set.role.is_some());
-        let (beside, own) = (!order.sets.is_empty(), "write action in the sets");
+        let (beside, own) = (!order.sets.is_empty(), "set action in each set");
         let useless = [
-            ("`first_action` beside sets", beside && order.first_action.is_some(), own),
-            ("`then_action` beside sets", beside && order.then_action.is_some(), own),
+            ("`first_action` together with sets", beside && order.first_action.is_some(), own),
+            ("`then_action` together with sets", beside && order.then_action.is_some(), own),
             ("`role` in a set", has_role, "write action, as in action = \"promote\""),
         ];
         self.useless(&place, &useless);
@@ -185,13 +197,17 @@ impl Check<'_> {
                 self.any(place, one);
                 self.any(place, other);
                 if one == other {
-                    self.fault(place, format!("`{one}` with itself"), "name two resources");
+                    self.fault(
+                        place,
+                        format!("`{one}` is constrained to itself"),
+                        "name two different resources",
+                    );
                 }
             }
             (None, None, false) => {
                 for set in sets {
                     if set.resources.is_empty() || set.resources.len() > MEMBERS_MAX {
-                        let hint = format!("1 to {MEMBERS_MAX} are possible");
+                        let hint = format!("list 1 to {MEMBERS_MAX} resources");
                         self.fault(place, "a set has no resources, or too many", hint);
                     }
                     for name in &set.resources {

@@ -15,7 +15,7 @@ impl Check<'_> {
             self.fault(
                 place,
                 format!("{} operations", operations.len()),
-                format!("{OPERATIONS_MAX} are the most"),
+                format!("the limit is {OPERATIONS_MAX}"),
             );
         }
         let mut seen = BTreeSet::new();
@@ -26,7 +26,7 @@ impl Check<'_> {
                 self.fault(&place, "only a monitor has an interval", "remove interval_ms");
             }
             if operation.timeout_ms == Some(0) {
-                self.fault(&place, "it has no time at all", "timeout_ms must be 1 or more");
+                self.fault(&place, "the timeout is 0", "timeout_ms must be 1 or more");
             }
             if operation.role.is_some() && action != Action::Monitor {
                 self.fault(&place, "only a monitor has a role", "remove role");
@@ -40,7 +40,7 @@ impl Check<'_> {
                     && operation.role == Some(Role::Promoted);
             if operation.on_fail == Some(OnFail::Demote) && !of_promoted {
                 let hint = "on_fail = \"demote\" is for promote, and for recurring monitors with role = \"promoted\"";
-                self.fault(&place, "there is nothing to demote", hint);
+                self.fault(&place, "on_fail = \"demote\" is not valid for this operation", hint);
             }
             if !seen.insert((action, operation.interval_ms)) {
                 self.twice(&place);
@@ -69,13 +69,13 @@ impl Check<'_> {
     }
 
     fn twice(&mut self, place: &str) {
-        let hint = "two monitors need different intervals, also if their roles differ";
-        self.fault(place, "it is there twice", hint);
+        let hint = "two monitors need different intervals, even if their roles differ";
+        self.fault(place, "the operation is defined twice", hint);
     }
 
     fn never_runs(&mut self, place: &str) {
-        let hint = "remove it: what runs of this kind is always known";
-        self.fault(place, "no monitor runs where it is stopped", hint);
+        let hint = "remove it: the state of addresses and services is always known";
+        self.fault(place, "a monitor with role = \"stopped\" never runs for this kind", hint);
     }
 }
 
