@@ -8,12 +8,15 @@ use clap_complete::Shell;
 use crate::attribute::AttributeVerb;
 use crate::bench::BenchOptions;
 use crate::bench::tune::TuneOptions;
+use crate::bug_report::ReportOptions;
 use crate::constraint::ConstraintVerb;
 use crate::cpg::CpgVerb;
 use crate::desired::backup::{BackupOptions, RestoreOptions};
 use crate::desired::change::Manner;
 use crate::exit::Exit;
 use crate::fence::FenceCase;
+use crate::history::events::EventsOptions;
+use crate::history::why::WhyOptions;
 use crate::key::KeyVerb;
 use crate::mon::MonOptions;
 use crate::node::NodeVerb;
@@ -24,8 +27,6 @@ use crate::simulate::failover::Source;
 
 /// Where the cluster's key is, unless told otherwise.
 pub(crate) const KEY_PATH: &str = "/etc/ringbeat/authkey";
-/// How many events a follower sees first, unless told otherwise.
-pub(crate) const FOLLOW_FIRST: u32 = 10;
 
 /// Asks the cluster's daemon on this node, checks the configuration, makes keys.
 #[derive(Debug, Parser)]
@@ -81,18 +82,10 @@ pub(crate) enum Verb {
     },
     /// Every node as it is known here: its state, whom it hears.
     Peers,
-    /// What has happened, oldest first, with stamps and evidence.
-    Events {
-        /// Go on, line by line, as it happens.
-        #[arg(short, long)]
-        follow: bool,
-        /// Only events after this sequence number.
-        #[arg(short, long, value_name = "SEQ")]
-        since: Option<u64>,
-        /// Only the newest N; with -f those to begin with [default: all, or 10].
-        #[arg(short = 'n', long = "lines", value_name = "N")]
-        limit: Option<u32>,
-    },
+    /// List events, oldest first.
+    Events(EventsOptions),
+    /// Show the last change of a resource or node, from cause to action.
+    Why(WhyOptions),
     /// Counters of the daemon and of the kernel's programs.
     Stats,
     /// Whether this node's view is quorate, and with whose votes.
@@ -138,8 +131,10 @@ pub(crate) enum Verb {
         #[command(flatten)]
         source: Source,
     },
-    /// Checks this node's cluster by name, and says what to do.
+    /// Check this node and the cluster for problems.
     Doctor,
+    /// Write an archive for a bug report, without keys or passwords.
+    Report(ReportOptions),
     /// Measure how soon a failed peer is detected.
     ///
     /// Failures are simulated in a test session beside the real heartbeats, so membership and resources are not affected.

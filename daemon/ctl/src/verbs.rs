@@ -11,7 +11,7 @@ use ringbeat_config::{AuthKey, CONFIG_BYTES_MAX, Config, KEY_BYTES_MADE};
 use ringbeat_control::{Client, SOCKET_PATH};
 use serde_json::json;
 
-use crate::arguments::{Arguments, ConfigVerb, FOLLOW_FIRST, QuorumVerb, Verb};
+use crate::arguments::{Arguments, ConfigVerb, QuorumVerb, Verb};
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -98,10 +98,9 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Metrics => output.raw(metrics::encode(cluster.client()?.snapshot()?.into()).as_bytes()),
         Verb::Link { id } => links(arguments, output, *id),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),
-        Verb::Events { follow: false, since, limit } => {
-            output.value(connect(arguments)?.events(*since, *limit)?.as_slice(), render::events)
-        }
-        Verb::Events { follow: true, since, limit } => follow(arguments, output, *since, *limit),
+        Verb::Events(options) => crate::history::events::run(cluster, options),
+        Verb::Why(options) => crate::history::why::run(cluster, options),
+        Verb::Report(options) => crate::bug_report::run(cluster, options),
         Verb::Stats => output.value(&connect(arguments)?.stats()?, render::stats),
         Verb::Handover { ms } => output.value(&connect(arguments)?.handover(*ms)?, render::handover),
         Verb::Config { verb: ConfigVerb::Check { file } } => desired::check::check(cluster, file.as_deref()),
@@ -147,19 +146,6 @@ fn links(arguments: &Arguments, output: Output, id: Option<u8>) -> Result<(), Fa
         }
     }
     output.value(links.as_slice(), render::links)
-}
-
-fn follow(
-    arguments: &Arguments,
-    output: Output,
-    since: Option<u64>,
-    limit: Option<u32>,
-) -> Result<(), Failure> {
-    let limit = limit.or_else(|| since.is_none().then_some(FOLLOW_FIRST));
-    for event in connect(arguments)?.follow(since, limit)? {
-        output.line(&event?, render::event)?;
-    }
-    Err(Failure::StreamEnded)
 }
 
 fn keygen(output: Output, path: &Path) -> Result<(), Failure> {

@@ -54,6 +54,7 @@ fn event(seq: u64) -> EventRecord {
         resource: None,
         evidence: Evidence::default(),
         text: None,
+        details: Default::default(),
     }
 }
 
@@ -357,7 +358,7 @@ fn the_doctor_names_what_is_not_well() {
     for found in [
         "config: ok: valid\n",
         "takeover: warning: with two_node without a witness",
-        "fencing: warning: the daemon does not tell",
+        "fencing: warning: cannot check fence devices",
         "daemon: bad: the daemon is not running",
     ] {
         assert!(out.contains(found), "{found}: {out}");

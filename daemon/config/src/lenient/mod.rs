@@ -92,10 +92,14 @@ fn syntax_message(text: &str, error: &toml::de::Error) -> String {
     let lookalike = line.flat_map(str::chars).find_map(|char| match char {
         '\u{2018}'..='\u{201e}' => Some((char, "a typographic quote", "\"")),
         '\u{2010}'..='\u{2015}' | '\u{2212}' => Some((char, "a typographic dash", "-")),
-        '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}' => Some((char, "a special space", "a plain space")),
+        '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}' => {
+            Some((char, "a special space", "a plain space"))
+        }
         _ => None,
     });
-    let hint = lookalike.map(|(char, name, plain)| format!(" (the line has {name}, U+{:04X}; write {plain})", u32::from(char)));
+    let hint = lookalike.map(|(char, name, plain)| {
+        format!(" (the line has {name}, U+{:04X}; write {plain})", u32::from(char))
+    });
     format!("{}{}", error.message(), hint.unwrap_or_default())
 }
 

@@ -15,7 +15,6 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
-pub(crate) use ringbeat_admin::edits;
 use ringbeat_admin::error::InvalidConfig;
 use ringbeat_admin::validate;
 use ringbeat_config::{Config, FileKind};

@@ -8,10 +8,6 @@ use ringbeat_control::{EventRecord, Evidence};
 
 use crate::table::{Screen, Tone, fold, one_line};
 
-pub(crate) fn events(records: &[EventRecord], screen: Screen) -> String {
-    records.iter().map(|record| event(record, screen)).collect()
-}
-
 pub(crate) fn event(record: &EventRecord, screen: Screen) -> String {
     let kind = one_line(&record.kind);
     let painted = screen.paint.apply(tone(&record.kind), &kind);
@@ -79,6 +75,10 @@ mod tests {
     use super::*;
     use crate::render::{assert_golden, samples};
     use crate::table::Paint;
+
+    fn events(records: &[EventRecord], screen: Screen) -> String {
+        records.iter().map(|record| event(record, screen)).collect()
+    }
 
     #[test]
     fn golden() {

@@ -1,6 +1,7 @@
 //! `ringbeat doctor`: a record for each check, and what to do below it.
 
-use crate::doctor::{Finding, Health};
+use ringbeat_admin::doctor::{Finding, Health};
+
 use crate::table::{Screen, Tone, one_line};
 
 pub(crate) fn findings(findings: &[Finding], screen: Screen) -> String {
@@ -12,7 +13,7 @@ pub(crate) fn findings(findings: &[Finding], screen: Screen) -> String {
             Health::Bad => (Tone::Bad, "bad"),
         };
         let word = screen.paint.apply(tone, word);
-        text.push_str(&format!("{}: {word}: {}\n", finding.check, one_line(&finding.found)));
+        text.push_str(&format!("{}: {word}: {}\n", one_line(&finding.check), one_line(&finding.found)));
         if !finding.advice.is_empty() {
             text.push_str(&format!("  help: {}\n", one_line(&finding.advice)));
         }

@@ -18,7 +18,7 @@ mod status;
 
 pub(crate) use config::config;
 pub(crate) use differences::differences;
-pub(crate) use events::{event, events};
+pub(crate) use events::event;
 pub(crate) use findings::findings;
 pub(crate) use handover::handover;
 pub(crate) use keys::keys;

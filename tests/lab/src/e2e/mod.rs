@@ -10,6 +10,7 @@ mod changes;
 mod codes;
 mod daemons;
 mod docs;
+mod doctor;
 mod endings;
 mod expect;
 mod fencing;
@@ -19,6 +20,7 @@ mod frame;
 mod grace;
 mod groups;
 mod heirs;
+mod history;
 mod hostile;
 mod interface;
 mod kernels;
@@ -207,6 +209,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         upgrade::TESTS,
         transitions::TESTS,
         truth::TESTS,
+        history::TESTS,
+        doctor::TESTS,
         stops::TESTS,
         kinds::TESTS,
         moves::TESTS,

@@ -38,7 +38,12 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "state/history_and_rollback", needs: ALL, timeout: LONG, run: history_and_rollback },
     Test { name: "state/two_from_one_version", needs: ALL, timeout: LONG, run: two_from_one_version },
     Test { name: "state/invalid_proposals", needs: ALL, timeout: LONG, run: edits::invalid_proposals },
-    Test { name: "state/removed_with_failures", needs: ALL, timeout: LONG, run: edits::removed_with_its_failures },
+    Test {
+        name: "state/removed_with_failures",
+        needs: ALL,
+        timeout: LONG,
+        run: edits::removed_with_its_failures,
+    },
     Test { name: "state/killed_amid_changes", needs: ALL, timeout: LONG, run: killed_amid_changes },
     Test { name: "state/all_killed", needs: ALL, timeout: LONG, run: all_killed },
     Test { name: "state/removed_store", needs: ALL, timeout: LONG, run: removed_store },

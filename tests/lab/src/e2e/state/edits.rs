@@ -21,7 +21,8 @@ pub(super) fn invalid_proposals(ctx: &mut Ctx) -> Result<()> {
             ("[cluster]\nstonith_enabled = \"no\"", "only the canonical spelling is stored"),
         ] {
             match client.propose(before.version.as_deref(), "test", "", &format!("{text}\n{padding}")) {
-                Err(ClientError::Refused(reply)) if reply.code == code::INVALID_CONFIG && reply.message.contains(cause) => {}
+                Err(ClientError::Refused(reply))
+                    if reply.code == code::INVALID_CONFIG && reply.message.contains(cause) => {}
                 other => bail!("{text}: {other:?}"),
             }
         }
@@ -39,7 +40,8 @@ pub(super) fn removed_with_its_failures(ctx: &mut Ctx) -> Result<()> {
     wait("web has failed on all nodes", || Ok(listed()?.matches("failed: start of web").count() == 3))?;
     succeeds(&node, &["resource", "delete", "web", "--wait"])?;
     wait("web is no longer listed", || Ok(!listed()?.contains("web")))?;
-    let said = succeeds(&node, &["resource", "create", "web", "service", "--wait", "--", "/bin/sleep", "600"])?;
+    let said =
+        succeeds(&node, &["resource", "create", "web", "service", "--wait", "--", "/bin/sleep", "600"])?;
     ensure!(!said.contains("failed"), "{said}");
     lab.down()
 }

@@ -1,0 +1,179 @@
+//! `ringbeat report`: one archive with what a bug report needs. It never reads a key file, and every entry is redacted.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use clap::Args;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use jiff::ZonedDateTime;
+use ringbeat_admin::redact::Redactor;
+use ringbeat_control::Request;
+use serde::Serialize;
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::table::{Paint, Screen, one_line};
+use crate::verbs::hostname;
+use crate::{doctor, history, render};
+
+/// Programs whose output describes the machine.
+const PROGRAMS: [(&str, &[&str]); 5] = [
+    ("uname.txt", &["uname", "-a"]),
+    ("addresses.txt", &["ip", "-details", "-statistics", "address"]),
+    ("routes.txt", &["ip", "route", "show", "table", "all"]),
+    (
+        "journal.txt",
+        &[
+            "journalctl",
+            "--no-pager",
+            "--output=short-iso-precise",
+            "--lines=20000",
+            "--identifier=ringbeatd",
+        ],
+    ),
+    ("os-release.txt", &["cat", "/etc/os-release"]),
+];
+const FILE: Screen = Screen { paint: Paint::Plain, columns: None };
+
+#[derive(Debug, Args)]
+pub(crate) struct ReportOptions {
+    /// The archive to create [default: ringbeat-NODE-TIME.tar.gz].
+    file: Option<PathBuf>,
+}
+
+#[derive(Debug, Serialize)]
+struct Written<'a> {
+    path: &'a Path,
+    files: Vec<&'static str>,
+    /// What could not be collected, and why.
+    missing: &'a [String],
+}
+
+#[derive(Default)]
+struct Contents {
+    files: Vec<(&'static str, String)>,
+    missing: Vec<String>,
+    redactor: Redactor,
+}
+
+impl Contents {
+    fn add(&mut self, name: &'static str, text: Result<String, String>) {
+        match text {
+            Ok(text) => self.files.push((name, text)),
+            Err(error) => self.missing.push(format!("{name}: {}", one_line(&error))),
+        }
+    }
+}
+
+pub(crate) fn run(cluster: &Cluster<'_>, options: &ReportOptions) -> Result<(), Failure> {
+    let now = ZonedDateTime::now();
+    let node = cluster.own().ok().or_else(hostname).unwrap_or_default();
+    let name = format!("ringbeat-{}-{}", node.replace('/', "_"), now.strftime("%Y%m%d-%H%M%S"));
+    let path = options.file.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
+    let failed = |error: io::Error| Failure::Wish {
+        what: format!("cannot write {}: {error}", path.display()),
+        help: "name a new file in a directory with free space".to_owned(),
+    };
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
+    let contents = collect(cluster);
+    if let Err(error) = archive(file, &name, &contents, now.timestamp().as_second().unsigned_abs()) {
+        let _ = fs::remove_file(&path);
+        return Err(failed(error));
+    }
+    let written = Written {
+        path: &path,
+        files: contents.files.iter().map(|(name, _)| *name).collect(),
+        missing: &contents.missing,
+    };
+    cluster.output.value(&written, |written, _| {
+        let missing: String = written.missing.iter().map(|missing| format!("Not included: {missing}\n")).collect();
+        format!(
+            "Wrote {} ({} files).\n{missing}Keys and passwords are left out. Host names, addresses and the output of services are not: \
+             review it before you publish it.\n",
+            one_line(&path.to_string_lossy()),
+            written.files.len()
+        )
+    })
+}
+
+fn collect(cluster: &Cluster<'_>) -> Contents {
+    let mut contents = Contents::default();
+    let json = |value: &dyn Fn() -> serde_json::Result<String>| value().map_err(|error| error.to_string());
+    contents.add("version.txt", Ok(format!("ringbeat {}\n", env!("CARGO_PKG_VERSION"))));
+    let node = fs::read(cluster.config)
+        .map(|bytes| contents.redactor.configuration(&String::from_utf8_lossy(&bytes)));
+    contents.add("ringbeat.toml", node.map_err(|error| error.to_string()));
+    let configuration = cluster_configuration(cluster, &mut contents);
+    contents.add("cluster.toml", configuration.map_err(|failure| failure.message()));
+    for (name, request) in
+        [("status.json", Request::Status), ("snapshot.json", Request::Snapshot { follow: false })]
+    {
+        let answer = cluster.client().and_then(|mut client| Ok(client.ask::<serde_json::Value>(request)?));
+        contents.add(name, answer.map(|value| format!("{value:#}\n")).map_err(|failure| failure.message()));
+    }
+    contents.add("doctor.txt", Ok(render::findings(&doctor::examine(cluster.config, cluster.socket), FILE)));
+    match history::load(cluster) {
+        Ok(events) => {
+            contents.add(
+                "events.txt",
+                Ok(events.iter().map(|event| history::events::readable(event, FILE)).collect()),
+            );
+            let lines = || events.iter().map(|event| Ok(serde_json::to_string(event)? + "\n")).collect();
+            contents.add("events.jsonl", json(&lines));
+        }
+        Err(failure) => contents.add("events.jsonl", Err(failure.message())),
+    }
+    for (name, words) in PROGRAMS {
+        contents.add(name, output_of(words));
+    }
+    contents
+}
+
+/// Older versions are read too, because logs may quote a password that has been replaced since.
+fn cluster_configuration(cluster: &Cluster<'_>, contents: &mut Contents) -> Result<String, Failure> {
+    let mut client = cluster.client()?;
+    let state = client.state(None)?;
+    let mut history = String::new();
+    for change in &state.changes {
+        history += &format!(
+            "{} at {} ms by {}: {}\n",
+            change.version,
+            change.time_ms,
+            one_line(&change.author),
+            one_line(&change.reason)
+        );
+        if let Ok(older) = client.state(Some(&change.version)) {
+            contents.redactor.configuration(&older.value.unwrap_or_default());
+        }
+    }
+    contents.add("history.txt", Ok(history));
+    Ok(contents.redactor.configuration(&state.value.unwrap_or_default()))
+}
+
+fn output_of(words: &[&str]) -> Result<String, String> {
+    let output = Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("cannot run {}: {error}", words[0]))?;
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(format!("{} failed: {}", words[0], String::from_utf8_lossy(&output.stderr).trim()))
+    }
+}
+
+fn archive(file: File, directory: &str, contents: &Contents, modified_s: u64) -> io::Result<()> {
+    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+    let missing = (!contents.missing.is_empty()).then(|| ("missing.txt", contents.missing.join("\n") + "\n"));
+    for (name, text) in contents.files.iter().chain(&missing) {
+        let text = contents.redactor.text(text);
+        let mut header = tar::Header::new_gnu();
+        header.set_size(text.len() as u64);
+        header.set_mode(0o600);
+        header.set_mtime(modified_s);
+        archive.append_data(&mut header, Path::new(directory).join(name), text.as_bytes())?;
+    }
+    archive.into_inner()?.finish()?.sync_all()
+}

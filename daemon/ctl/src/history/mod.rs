@@ -1,0 +1,73 @@
+//! The commands that read a node's event history: `events` and `why`.
+
+pub(crate) mod events;
+pub(crate) mod why;
+
+use std::path::PathBuf;
+
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
+use ringbeat_admin::{event_filter, event_log};
+use ringbeat_config::Config;
+use ringbeat_control::{ClientError, EventLogReport, EventRecord, Request};
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::verbs::hostname;
+
+/// The log on disk, completed by the daemon's memory. If the daemon is down, the log alone.
+pub(crate) fn load(cluster: &Cluster<'_>) -> Result<Vec<EventRecord>, Failure> {
+    let mut client = match cluster.client() {
+        Ok(client) => client,
+        Err(failure) => {
+            let Ok(config) = Config::load(cluster.config, hostname().as_deref()) else { return Err(failure) };
+            let logged = event_log::read(&event_log::directory(config.cluster().state())).unwrap_or_default();
+            if logged.is_empty() {
+                return Err(failure);
+            }
+            cluster.output.warn("the daemon does not answer; this is its event log on disk");
+            return Ok(logged);
+        }
+    };
+    let directory: Option<PathBuf> = match client.ask::<EventLogReport>(Request::EventLog) {
+        Ok(report) => {
+            if let Some(error) = &report.error {
+                cluster
+                    .output
+                    .warn(&format!("the event log is incomplete, because it cannot be written: {error}"));
+            }
+            Some(report.directory)
+        }
+        Err(ClientError::Refused(_)) => {
+            cluster
+                .output
+                .warn("this daemon is too old to keep an event log; only events since its start are shown");
+            None
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let logged = directory.map(|directory| {
+        event_log::read(&directory).unwrap_or_else(|error| {
+            cluster.output.warn(&format!("cannot read the event log in {}: {error}", directory.display()));
+            Vec::new()
+        })
+    });
+    Ok(event_log::merge(logged.unwrap_or_default(), client.events(None, None)?))
+}
+
+/// The resources that a name stands for: itself, unless the cluster configuration makes it a group or a clone.
+fn resources_of(cluster: &Cluster<'_>, name: &str) -> Vec<String> {
+    event_filter::resources_of(&cluster.desired().unwrap_or_default(), name)
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, String> {
+    event_filter::parse_time(text, &ZonedDateTime::now())
+}
+
+/// An event's time in the local time zone, to the millisecond.
+pub(crate) fn local_time(wall: &str) -> String {
+    let local = |time: Timestamp| {
+        time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S%.3f").to_string()
+    };
+    wall.parse().map_or_else(|_| crate::table::one_line(wall), local)
+}

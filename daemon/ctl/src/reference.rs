@@ -1,0 +1,100 @@
+//! Tests that generate the references of commands and events, and fail when the pages are out of date.
+//!
+//! Run them with `BLESS=1` to rewrite the pages.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use clap::{Arg, Command, CommandFactory};
+use ringbeat_control::{Event, Severity};
+
+use crate::arguments::Arguments;
+
+/// Everything below this line of a page is generated.
+const MARK: &str =
+    "<!-- Generated from the source. To update: BLESS=1 cargo test -p ringbeat reference -->\n";
+
+fn check_page(name: &str, generated: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference").join(name);
+    let page = std::fs::read_to_string(&path).expect("the page");
+    let (head, old) = page.split_once(MARK).expect("the mark");
+    if std::env::var_os("BLESS").is_some() {
+        std::fs::write(&path, format!("{head}{MARK}{generated}")).expect("written");
+    } else {
+        assert!(old == generated, "docs/reference/{name} is out of date; run this test with BLESS=1");
+    }
+}
+
+/// Help text as Markdown, on one line.
+fn inline(text: &str) -> String {
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let escape = |(at, part): (usize, &str)| match at % 2 {
+        0 => part.replace('<', "\\<").replace('[', "\\[").replace('*', "\\*"),
+        _ => part.to_owned(),
+    };
+    text.split('`').enumerate().map(escape).collect::<Vec<_>>().join("`").replace('|', "\\|")
+}
+
+fn option(argument: &Arg) -> String {
+    let short = argument.get_short().filter(|_| argument.get_long().is_some());
+    let short = short.map_or_else(String::new, |short| format!("-{short}, "));
+    let help = argument.get_long_help().or(argument.get_help());
+    let mut help = inline(&help.map(ToString::to_string).unwrap_or_default());
+    let defaults: Vec<_> =
+        argument.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
+    if argument.get_action().takes_values() && !defaults.is_empty() {
+        help = format!("{} (default: {})", help.trim_end_matches('.'), inline(&defaults.join(", ")));
+    }
+    format!("| `{short}{}` | {help} |\n", argument.to_string().replace('|', "\\|"))
+}
+
+fn describe(command: &mut Command, depth: usize, page: &mut String) {
+    let name = command.get_bin_name().unwrap_or(command.get_name()).to_owned();
+    let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
+    let usage = command.render_usage().to_string().replace("Usage: ", "").replace("\n       ", "\n");
+    let _ = write!(page, "\n{} {name}\n\n", "#".repeat(depth.clamp(1, 2) + 1));
+    for paragraph in about.split("\n\n") {
+        let _ = write!(page, "{}\n\n", inline(paragraph));
+    }
+    let aliases: Vec<&str> = command.get_visible_aliases().collect();
+    if !aliases.is_empty() {
+        let _ = write!(page, "Alias: {}.\n\n", aliases.join(", "));
+    }
+    let _ = writeln!(page, "```text\n{usage}\n```");
+    let is_own =
+        |it: &&Arg| !it.is_hide_set() && it.get_id() != "help" && (depth == 0 || !it.is_global_set());
+    let options: String = command.get_arguments().filter(is_own).map(option).collect();
+    if !options.is_empty() {
+        let _ = write!(page, "\n| Argument | Meaning |\n|---|---|\n{options}");
+    }
+    for subcommand in command.get_subcommands_mut().filter(|it| !it.is_hide_set()) {
+        describe(subcommand, depth + 1, page);
+    }
+}
+
+#[test]
+fn the_command_reference_is_current() {
+    let mut command = Arguments::command().disable_help_subcommand(true).term_width(0);
+    command.build();
+    let mut page = String::new();
+    describe(&mut command, 0, &mut page);
+    check_page("commands.md", &page);
+}
+
+#[test]
+fn the_event_reference_is_current() {
+    let mut page = "\n| Kind | Meaning | What to do | Fields of `details` |\n|---|---|---|---|\n".to_owned();
+    for kind in Event::KINDS {
+        let level = if kind.severity == Severity::Warning { " (WARN)" } else { "" };
+        let fields: Vec<String> = kind.fields.iter().map(|field| format!("`{field}`")).collect();
+        let _ = writeln!(
+            page,
+            "| `{}`{level} | {} | {} | {} |",
+            kind.name,
+            kind.meaning,
+            kind.advice,
+            fields.join(", ")
+        );
+    }
+    check_page("events.md", &page);
+}
