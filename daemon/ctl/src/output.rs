@@ -31,6 +31,11 @@ impl Output {
         Self { format, screen: Screen { paint, columns } }
     }
 
+    /// Whether the standard output gets colour.
+    pub(crate) const fn paint(self) -> Paint {
+        self.screen.paint
+    }
+
     /// Whether people read it.
     pub(crate) fn is_text(self) -> bool {
         self.format == Format::Text

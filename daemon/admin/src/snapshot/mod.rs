@@ -80,7 +80,7 @@ pub fn build(inputs: SnapshotInputs<'_>) -> ClusterSnapshot {
     let rows =
         status.as_ref().zip(plan.as_ref()).map(|(status, plan)| overview::rows_of(desired, status, plan));
     let overview = Overview::with_rows(desired, report, status.as_ref().zip(rows), stale.as_ref());
-    let failover = FailoverSnapshot {
+    let mut failover = FailoverSnapshot {
         state: overview.standing,
         coordinator: overview.coordinator,
         known: !is_witness && (overview.is_known || is_empty && stale.is_none()),
@@ -93,9 +93,15 @@ pub fn build(inputs: SnapshotInputs<'_>) -> ClusterSnapshot {
         fencings,
         fence_devices: overview.fence_devices,
     };
+    if quorum.quorate {
+        failover.resources.iter_mut().for_each(forget_recovered);
+    }
     let nodes = quorum.nodes.iter().map(|node| {
         let peer = peers.iter().find(|peer| peer.id == node.id).map_or("", |peer| &peer.state);
         let mut node = member(node, peer, desired, status.as_ref());
+        let instances = failover.resources.iter().flat_map(|resource| &resource.instances);
+        let running = instances.filter(|it| it.state.is_running() && it.node.as_ref() == Some(&node.name));
+        node.resources = running.count() as u32;
         let joined_ms = events.joined_ms(&node.name);
         let mut fencings = failover.fencings.iter().filter(|it| it.node == node.name && it.outcome == "done");
         if node.state == MemberState::Offline && peer != "left" && fencings.any(|it| it.time_ms >= joined_ms)
@@ -214,7 +220,7 @@ fn member(node: &QuorumNode, peer: &str, desired: &Desired, status: Option<&Stat
         flapping: known.is_some_and(|known| known.flapping),
         outdated: known.is_some_and(|known| known.outdated),
         leaving: node.member && known.is_some_and(|known| known.leaving),
-        resources: status.map_or(0, |status| overview::count_on(status, &node.name) as u32),
+        resources: 0,
     }
 }
 
@@ -265,6 +271,19 @@ fn resources(desired: &Desired, rows: Vec<Row>, events: &EventCounter) -> Vec<Re
         (first.unwrap_or(usize::MAX), members.iter().position(|member| *member == resource.name))
     });
     resources
+}
+
+/// The status keeps an instance on a lost node until that node returns or is fenced. If no fencing is planned, the lease has
+/// ended the instance, and it is no problem once the resource runs elsewhere.
+fn forget_recovered(resource: &mut ResourceSnapshot) {
+    if resource.unmanaged || !(resource.is_running() || resource.disabled) {
+        return;
+    }
+    for instance in
+        resource.instances.iter_mut().filter(|it| it.state == InstanceState::Lost && it.next.is_none())
+    {
+        (instance.state, instance.ok) = (InstanceState::Stopped, true);
+    }
 }
 
 fn agent(index: &ResourceIndex<'_>, name: &str) -> String {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use ringbeat_admin::snapshot::has_changed;
 use ringbeat_control::{Client, ClientError, ClusterSnapshot, HealthLevel, code};
+use serde::Serialize;
 use serde_json::json;
 
 use self::page::Page;
@@ -17,7 +18,7 @@ use crate::arguments::Format;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::output;
+use crate::output::{self, Output};
 
 /// The pause between attempts to reach the daemon.
 pub(crate) const RECONNECT: Duration = Duration::from_millis(250);
@@ -67,7 +68,7 @@ fn once(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
 }
 
 /// Whether another attempt can succeed: the daemon is down, restarting or overloaded.
-pub(crate) fn is_temporary(error: &ClientError) -> bool {
+fn is_temporary(error: &ClientError) -> bool {
     error.is_unreachable() || [code::BUSY, code::INTERNAL].contains(&error.code())
 }
 
@@ -90,9 +91,7 @@ fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
                     };
                     let size = terminal_size().filter(|_| output.is_text());
                     if size.is_some() || shown.as_ref().is_none_or(|shown| has_changed(shown, &snapshot)) {
-                        output.line(&snapshot, |snapshot, screen| {
-                            Page::of(snapshot, size.map(|(_, rows)| rows)).update(screen.paint, size)
-                        })?;
+                        show(output, &snapshot, || Page::of(&snapshot, size.map(|(_, rows)| rows)), size)?;
                     }
                     (shown, is_outage_shown) = (Some(snapshot), false);
                 }
@@ -105,12 +104,29 @@ fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
         }
         let (failure, size) = (Failure::from(error), terminal_size().filter(|_| output.is_text()));
         if size.is_some() || !is_outage_shown {
-            output.line(&json!({ "error": failure.report() }), |_, screen| {
-                Page::unknown(&failure).reconnecting().update(screen.paint, size)
-            })?;
+            show(
+                output,
+                &json!({ "error": failure.report() }),
+                || Page::unknown(&failure).reconnecting(),
+                size,
+            )?;
         }
         (shown, is_outage_shown) = (None, true);
         thread::sleep(RECONNECT);
+    }
+}
+
+/// Prints one update. A page escapes its own text, and its cursor movements must stay as they are.
+fn show(
+    output: Output,
+    value: &impl Serialize,
+    page: impl FnOnce() -> Page,
+    size: Option<(usize, usize)>,
+) -> Result<(), Failure> {
+    if output.is_text() {
+        output.raw(page().update(output.paint(), size).as_bytes())
+    } else {
+        output.line(value, |_, _| String::new())
     }
 }
 

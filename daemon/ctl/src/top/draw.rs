@@ -48,10 +48,10 @@ pub(super) fn draw(frame: &mut Frame<'_>, model: &mut TopModel) {
     frame.render_widget(Paragraph::new(header), top);
     frame.render_widget(Line::from("q quit   Tab next pane   Up/Down/PgUp/PgDn scroll").dim(), footer);
 
-    // The links get up to half of the screen: a title, a heading, and equal rows.
+    // The links get up to half of the screen: a title, a heading, and equal rows. A tall row needs a blank line.
     let edges = rows(model.snapshot.timings.len()).max(1);
     let room = (body.height / 2).saturating_sub(2).max(1);
-    let row_height = (room / edges).clamp(1, SPARKLINE_ROWS_MAX);
+    let row_height = Some((room / edges).min(SPARKLINE_ROWS_MAX)).filter(|height| *height > 2).unwrap_or(1);
     let [upper, lower] = Layout::vertical([Length((edges * row_height).min(room) + 2), Fill(1)]).areas(body);
     let listed = model.snapshot.failover.resources.len() + model.snapshot.status.addresses.len();
     let [left, right] = if body.width >= WIDE {
@@ -123,7 +123,7 @@ fn pane(
     let block = Block::new().borders(Borders::TOP).border_style(Style::new().dim());
     let inner = block.inner(area);
     let window = model.window(pane, total, room(inner.height).into());
-    let part = if window.len() < total {
+    let part = if !window.is_empty() && window.len() < total {
         format!(" {}-{} of {total}", window.start + 1, window.end)
     } else {
         String::new()
@@ -163,7 +163,7 @@ fn links(frame: &mut Frame<'_>, model: &mut TopModel, area: Rect, row_height: u1
         edges().skip(window.start).take(window.len()).zip(areas.step_by(row_height.into()))
     {
         // A blank line parts tall sparklines. The text is on their last line.
-        let height = if row_height > 2 { row_height - 1 } else { row_height };
+        let height = (row_height - 1).max(1);
         let [name, state, trip, trips, jitter, jitters, margin, lost] =
             columns.areas(Rect { height, ..row }.intersection(inner));
         let samples = model.samples.get(&(link.id, peer.name.clone()));

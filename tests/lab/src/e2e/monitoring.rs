@@ -293,8 +293,10 @@ fn metrics(ctx: &mut Ctx) -> Result<()> {
     let n1 = lab.node("n1")?;
     ensure!(http(&n1, "GET /readyz")? == (200, "ok\n".to_owned()), "not ready");
     lab.crash("n3")?;
-    wait("web has moved", || Ok(matches!(&runs_on(&n1, "web")?[..], [node] if node != "n3")))?;
-    let holder = runs_on(&n1, "web")?.concat();
+    // The status keeps the instance on the lost node.
+    let holder = || Ok(runs_on(&n1, "web")?.into_iter().find(|node| node != "n3"));
+    wait("web has moved", || holder().map(|holder| holder.is_some()))?;
+    let holder = holder()?.context("web has stopped")?;
     let active = format!(
         "ha_cluster_pacemaker_resources{{node=\"{holder}\",resource=\"web\",role=\"started\",managed=\"true\",\
          status=\"active\",agent=\"service\",group=\"site\",clone=\"\"}} 1\n"
@@ -305,6 +307,7 @@ fn metrics(ctx: &mut Ctx) -> Result<()> {
         "ringbeat_resource_ok{resource=\"web\"} 1\n",
         "ringbeat_resource_failovers_total{resource=\"web\"} 1\n",
         "ringbeat_resource_failovers_total{resource=\"log\"} 0\n",
+        "ringbeat_resource_ok{resource=\"log\"} 1\n",
         "ringbeat_peer_up{link=\"1\",peer=\"n3\"} 0\n",
         "\nringbeat_lease_margin_seconds 0.0",
         "ha_cluster_corosync_quorum_votes{type=\"total_votes\"} 2\n",

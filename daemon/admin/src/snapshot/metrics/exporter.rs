@@ -155,10 +155,8 @@ fn resources(snapshot: &ClusterSnapshot, out: &mut SampleWriter<'_>) {
     for (resource, instance, name, node) in instances(snapshot) {
         let role = match instance.state {
             Unknown => continue,
-            // The lease has ended it, and no fencing is needed.
-            Lost if instance.next.is_none() && resource.is_running() => continue,
             // Pacemaker lists a stopped resource once, without a node.
-            Stopped if !node.is_empty() && (instance.ok || resource.instances.len() > 1) => continue,
+            Stopped if !node.is_empty() && resource.instances.len() > 1 => continue,
             Stopped => "stopped",
             Failed if instance.next.is_none() && resource.instances.iter().any(|it| it.node.is_none()) => {
                 "stopped"
