@@ -104,11 +104,11 @@ pub fn fault(interface: &str) -> Option<&'static str> {
 pub fn unsuited(ifindex: u32) -> Option<String> {
     match Netlink::open().and_then(|mut netlink| netlink.kind(ifindex)) {
         Ok(TYPE_ETHER | libc::ARPHRD_LOOPBACK) => None,
-        Ok(kind) => Some(format!("it is no Ethernet (type {kind}), and the gate reads Ethernet headers")),
+        Ok(kind) => Some(format!("not an Ethernet interface (type {kind}); floating IPs need Ethernet")),
         Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(libc::ENODEV) => {
             Some("no such interface".to_owned())
         }
-        Err(error) => Some(format!("what it is cannot be told: {error}")),
+        Err(error) => Some(format!("cannot read the interface type: {error}")),
     }
 }
 

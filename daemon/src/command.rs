@@ -20,33 +20,33 @@ const ROOM_BYTES_MIN: u64 = 2 << 20;
 /// Before it ends for a full disk: systemd gives up after five starts within ten seconds.
 const FULL_PAUSE: Duration = Duration::from_secs(3);
 
-/// The Ringbeat daemon.
+/// The Ringbeat cluster daemon: membership, quorum, resources and fencing.
 ///
 /// Exit codes:
-///   0  stopped
+///   0  stopped cleanly
 ///   1  failed while running, or the disk is full
-///   4  configuration refused
-///   5  already running
+///   4  the node configuration or the cluster key is invalid
+///   5  ringbeatd is already running
 ///   6  a link's port is in use
-///   7  state folder not usable
-///   8  pins of another version in the way
-///   9  forced datapath not to be had
-///  64  usage
+///   7  the state directory cannot be used
+///   8  BPF pins of an incompatible version exist (see --clear-pins)
+///   9  the configured datapath is not available
+///  64  invalid command line
 #[derive(Parser)]
 #[command(name = "ringbeatd", version, verbatim_doc_comment)]
 struct Arguments {
-    /// The configuration file.
+    /// The node configuration file.
     #[arg(long, default_value = ringbeat_config::CONFIG_PATH)]
     config: PathBuf,
-    /// Remove the pins of this cluster and go: the node falls silent.
+    /// Remove this cluster's pinned BPF programs and exit; the node stops answering heartbeats.
     #[arg(long)]
     clear_pins: bool,
-    /// Start only if the configuration has this node as a witness.
+    /// Refuse to start unless this node is configured as a witness.
     ///
-    /// A node with `witness = true` runs as one without this, too.
+    /// A node with `witness = true` runs as a witness even without this option.
     #[arg(long)]
     witness: bool,
-    /// Try this kernel's features, print the result as JSON, and exit: 0 if all are there, else 9.
+    /// Test this kernel's features, print the result as JSON, and exit with 0 if all work, else 9.
     #[arg(long, conflicts_with_all = ["clear_pins", "witness"])]
     probe: bool,
     /// The daemon's own child process, which validates one proposal.
@@ -79,7 +79,8 @@ pub fn run() -> ExitCode {
     }
     // A core dump would hold the cluster's keys.
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
-        tracing::warn!(%error, "a core dump of this process would hold the cluster's keys: allow none");
+        tracing::warn!(%error, "cannot disable core dumps, which would contain the cluster keys; set LimitCORE=0 or `ulimit -c \
+             0`");
     }
     let is_meant = if arguments.witness { witness::check(&arguments.config) } else { Ok(()) };
     let ended = is_meant.and_then(|()| {

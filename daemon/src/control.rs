@@ -174,7 +174,7 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
     let listener = match UnixListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => {
-            tracing::error!(%error, "the control socket is not served");
+            tracing::error!(%error, "cannot serve the control socket");
             return;
         }
     };
@@ -193,14 +193,17 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
         let place = Arc::clone(&places).try_acquire_owned();
         tokio::spawn(async move {
             let refusal = match place {
-                Err(_) => ErrorReply::new(code::BUSY, format!("{CONNECTIONS_MAX} clients are being served")),
+                Err(_) => ErrorReply::new(
+                    code::BUSY,
+                    format!("the limit of {CONNECTIONS_MAX} control connections is reached; try again later"),
+                ),
                 Ok(_place) if is_root(&stream) => {
                     if let Err(error) = converse(&mut stream, &door).await {
-                        tracing::debug!(%error, "a control client went away");
+                        tracing::debug!(%error, "a control client disconnected");
                     }
                     return;
                 }
-                Ok(_place) => ErrorReply::new(code::DENIED, "only root may ask"),
+                Ok(_place) => ErrorReply::new(code::DENIED, "permission denied"),
             };
             let _ = write(&mut stream, &Response::<()>::Error(refusal)).await;
         });
@@ -287,10 +290,7 @@ async fn ask(door: &Door, request: Request) -> Reply {
     };
     match door.queue.try_send(Ask { request, keys, reply }) {
         Err(TrySendError::Full(_)) => {
-            return Reply::Error(ErrorReply::new(
-                code::BUSY,
-                "the daemon is behind with its answers; ask again",
-            ));
+            return Reply::Error(ErrorReply::new(code::BUSY, "the daemon is busy; try again"));
         }
         Err(TrySendError::Disconnected(_)) => {
             return Reply::Error(ErrorReply::new(code::INTERNAL, "the daemon is stopping"));
@@ -300,7 +300,7 @@ async fn ask(door: &Door, request: Request) -> Reply {
     let _ = rustix::io::write(&*door.wake, &1u64.to_ne_bytes());
     match tokio::time::timeout(PATIENCE, answered).await {
         Ok(Ok(reply)) => reply,
-        _ => Reply::Error(ErrorReply::new(code::INTERNAL, "the daemon's main loop does not answer")),
+        _ => Reply::Error(ErrorReply::new(code::INTERNAL, "the daemon's main loop does not respond")),
     }
 }
 
@@ -347,7 +347,7 @@ async fn follow(
                 Ok(event) if event.seq > last => write(stream, &Response::Ok(&*event)).await?,
                 Ok(_) => {}
                 Err(broadcast::error::RecvError::Lagged(missed)) => {
-                    let error = ErrorReply::new(code::LAGGED, format!("{missed} events were not read in time"));
+                    let error = ErrorReply::new(code::LAGGED, format!("{missed} events were dropped because the client read too slowly"));
                     return write(stream, &Response::<()>::Error(error)).await;
                 }
                 Err(broadcast::error::RecvError::Closed) => return Ok(()),
@@ -362,7 +362,7 @@ async fn sample(door: &Door) -> Result<NodeSample, ErrorReply> {
     match ask(door, Request::Snapshot { follow: false }).await {
         Reply::Sample(sample) => Ok(*sample),
         Reply::Error(error) => Err(error),
-        _ => Err(ErrorReply::new(code::INTERNAL, "the main loop answered another request")),
+        _ => Err(ErrorReply::new(code::INTERNAL, "the main loop sent an unexpected reply")),
     }
 }
 

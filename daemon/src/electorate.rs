@@ -55,8 +55,8 @@ pub enum ElectorateError {
     },
     /// The file holds something else.
     #[error(
-        "{path} does not hold nodes and votes, one set a line, but {found:?}; stop the daemons on all nodes and remove \
-         the file on every node, or restore it"
+        "{path} is damaged: expected one set of nodes and votes per line, found {found:?}; restore it, or \
+         stop ringbeatd on all nodes and remove the file on every node"
     )]
     Spoiled {
         /// Which.
@@ -66,9 +66,9 @@ pub enum ElectorateError {
     },
     /// Nodes that are not configured any more may have a quorum without the others.
     #[error(
-        "nodes and votes have changed too much: {nodes} alone had a quorum of those that this node ran with before, and \
-         the configuration has none of them any more, so they could go on beside this one; change fewer nodes at a time, \
-         or stop the daemons on all nodes, old ones too, and remove {path} on every node"
+        "too many nodes or votes changed at once: the removed nodes {nodes} had a quorum of the previous \
+         configuration, and could form a second cluster; change fewer nodes at a time, or stop ringbeatd on \
+         all nodes, including the removed ones, and remove {path} on every node"
     )]
     Stranded {
         /// Their ids, in words.
@@ -78,25 +78,28 @@ pub enum ElectorateError {
     },
     /// One change has begun, and the file has another.
     #[error(
-        "nodes, votes or rule are being changed, and this node has parted with those before: start it with the configuration \
-         that it had, and change that once `ringbeat quorum` shows no change any more"
+        "a change of nodes, votes or quorum options is still in progress, and this node has already left \
+         the previous configuration: start it with the configuration that it last ran, and make the next \
+         change when `ringbeat quorum` shows none in progress"
     )]
     Lasting,
     /// It was in force once.
     #[error(
-        "this configuration was left for another one; raise `version` in [cluster] above that of before, on every node"
+        "this node configuration has been superseded; to go back to it, raise `version` in [cluster] above \
+         the current one on every node"
     )]
     Left,
     /// Two changes of different kinds.
     #[error(
-        "nodes, votes or rule have changed together with addresses or the length of the lease (interval times count of the \
-         slowest link); make one change after the other"
+        "nodes, votes or quorum options changed together with [[address]] entries or the lease length (the \
+         detection timeout of the slowest link); make one change at a time"
     )]
     Mixed,
     /// An older build left no copy of it.
     #[error(
-        "{path} does not say which configuration was in force before nodes, votes or rule have changed; start this node once \
-         with the former file, or stop the daemons on all nodes and remove {path} on every node"
+        "nodes, votes or quorum options changed, but {path} does not record the previous configuration; \
+         start this node once with the previous file, or stop ringbeatd on all nodes and remove {path} on \
+         every node"
     )]
     Unknown {
         /// The file.
@@ -104,15 +107,15 @@ pub enum ElectorateError {
     },
     /// The copy is of something else.
     #[error(
-        "{path}: the copy of the configuration in force has other votes than the line for it: the file is damaged; restore it, or \
-         stop the daemons on all nodes and remove it on every node"
+        "{path} is damaged: its saved configuration does not match its recorded votes; restore it, or stop \
+         ringbeatd on all nodes and remove it on every node"
     )]
     Torn {
         /// The file.
         path: PathBuf,
     },
     /// The copy cannot be read.
-    #[error("{path}, the configuration in force: {source}")]
+    #[error("{path}: cannot read the saved configuration: {source}")]
     InForce {
         /// The file.
         path: PathBuf,
@@ -121,9 +124,9 @@ pub enum ElectorateError {
     },
     /// Too many changes that were not completed.
     #[error(
-        "nodes and votes have been changed {ELECTORATES_KEPT} times, and never were all nodes seen under a change; go \
-         back to one that {path} names until `ringbeat status` says quorate, or stop the daemons on all nodes and remove \
-         the file on every node"
+        "nodes or votes were changed {ELECTORATES_KEPT} times, and no change was completed by all nodes; go \
+         back to a set listed in {path} until `ringbeat status` shows quorum, or stop ringbeatd on all \
+         nodes and remove the file on every node"
     )]
     TooMany {
         /// The file.
@@ -168,7 +171,7 @@ impl Kept {
         let path = config.cluster().state().join("electorate");
         let (found, copy) = read(&path)?;
         let next = electorate_of(config);
-        let known = copy.as_deref().map(|text| Config::parse(text, "the configuration in force", hostname));
+        let known = copy.as_deref().map(|text| Config::parse(text, "the saved configuration", hostname));
         let known = known.transpose();
         let copied = known.as_ref().ok().and_then(Option::as_ref);
         let record = start(found.clone(), &next, config, copied, &path)?;

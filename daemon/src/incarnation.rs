@@ -22,8 +22,9 @@ pub enum IncarnationError {
     },
     /// The file holds something else.
     #[error(
-        "{path} does not hold a counter but {found:?}; peers know what it was (`ringbeat peers`): write a higher \
-         number there, or remove the file if this node is new"
+        "{path} is damaged: expected a counter, found {found:?}; read this node's incarnation with \
+         `ringbeat peers` on another node and write a higher number to the file, or remove the file if this \
+         node is new"
     )]
     Spoiled {
         /// Which.
@@ -32,13 +33,13 @@ pub enum IncarnationError {
         found: String,
     },
     /// Every number has been used.
-    #[error("{path} has reached its end; give the node a new id")]
+    #[error("the incarnation counter in {path} is exhausted; give the node a new id")]
     Exhausted {
         /// Which.
         path: PathBuf,
     },
     /// The kernel gave no randomness.
-    #[error("no randomness for the salt: {0}")]
+    #[error("cannot get random bytes for the incarnation: {0}")]
     Salt(getrandom::Error),
 }
 

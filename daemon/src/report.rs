@@ -57,16 +57,17 @@ pub fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Re
             may.map_or_else(Reply::Error, |()| Reply::Keys(Box::new(runtime.keys_report())))
         }
         // The control socket asks the ring's thread for these, past the main loop.
-        Request::State { .. } | Request::Propose { .. } => {
-            Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not know the cluster's state"))
-        }
+        Request::State { .. } | Request::Propose { .. } => Reply::Error(ErrorReply::new(
+            code::INTERNAL,
+            "the main loop does not serve the cluster configuration",
+        )),
         Request::Failover
         | Request::Inspect { .. }
         | Request::Cleanup { .. }
         | Request::Fence { .. }
         | Request::TurnOn { .. }
         | Request::SetAttribute { .. } => {
-            Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not know what runs where"))
+            Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not serve the resource status"))
         }
         Request::TakeKeys { without } => {
             let taken = keys.map_or(Ok(()), |keys| runtime.take_keys(keys, without));
@@ -103,13 +104,13 @@ fn sample(runtime: &Runtime) -> NodeSample {
 fn handover(runtime: &mut Runtime, ms: u32) -> Reply {
     let most = runtime.started.config.cluster().daemon_stall_ms();
     if ms == 0 || ms > most {
-        let text = format!("{ms} ms is not between 1 and daemon_stall_ms, {most}");
+        let text = format!("{ms} ms is out of range: use 1 to {most} (daemon_stall_ms)");
         return Reply::Error(ErrorReply::new(code::OUT_OF_RANGE, text));
     }
     if runtime.state() == DaemonState::Leaving {
         return Reply::Error(ErrorReply::new(
             code::WRONG_STATE,
-            "this daemon is leaving, and has released what it held",
+            "the daemon is shutting down, and has already released its resources",
         ));
     }
     if let Some(why) = runtime.restart_obstacle() {
@@ -137,12 +138,18 @@ fn status(runtime: &Runtime) -> Status {
         if realtime.probe.starts_with("fifo") || realtime::is_breathless() {
             "normal: given up".clone_into(&mut realtime.probe);
         }
-        warnings.push("real-time scheduling was given up: a thread ran over its budget".to_owned());
+        warnings
+            .push("real-time scheduling was turned off because a thread exceeded its CPU budget".to_owned());
     } else if !realtime.granted && realtime.probe != STARTING && started.config.cluster().realtime() {
-        warnings.push(format!("probes: {}; memory: {}", realtime.probe, realtime.memory));
+        warnings.push(format!(
+            "real-time setup is incomplete: heartbeat thread: {}; memory: {}",
+            realtime.probe, realtime.memory
+        ));
     }
     if let Some(other) = runtime.duplicate.and_then(incarnation_text) {
-        warnings.push(format!("another machine runs with this node's id, as incarnation {other}"));
+        warnings.push(format!(
+            "duplicate node id: another machine runs with this node's id, as incarnation {other}"
+        ));
     }
     if let Some(why) = started.others.as_ref().and_then(plane::Others::last_fault) {
         warnings.push(why.to_owned());
@@ -152,15 +159,17 @@ fn status(runtime: &Runtime) -> Status {
         let unmet: Vec<String> = bits(membership.unmet()).map(|slot| runtime.name_of(slot)).collect();
         let what = "no quorum until every node has been seen once with these nodes and votes";
         warnings.push(if unmet.is_empty() {
-            format!("{what}: all have been, and the leases of before are waited for")
+            format!("{what}: all have been seen; waiting for the previous leases to expire")
         } else {
             format!("{what}; not seen yet: {}", unmet.join(", "))
         });
     }
     if let Some(change) = runtime.change_report() {
         let QuorumChange { from, to, can_begin, .. } = change;
-        let what = if can_begin { "are being changed" } else { "cannot be changed as they are configured" };
-        warnings.push(format!("nodes, votes or rule {what} (version {from} to {to}): see `ringbeat quorum`"));
+        let what = if can_begin { "are being changed" } else { "cannot be changed as configured" };
+        warnings.push(format!(
+            "nodes, votes or quorum options {what} (version {from} to {to}): see `ringbeat quorum`"
+        ));
     }
     warnings.extend(runtime.survivor_warning());
     warnings.extend(bits(membership.ring_unreachable()).map(|slot| runtime.ring_warning(slot)));
@@ -168,13 +177,14 @@ fn status(runtime: &Runtime) -> Status {
     let services = started.config.services().len();
     if verdict.takeover() == Takeover::Fenced && services != 0 {
         warnings.push(format!(
-            "{}, but no majority: `[[address]]` entries have no holder until the absent nodes are back or known to be off; see \
-             `ringbeat cluster recover --help`",
+            "{}, but no majority: `[[address]]` entries cannot be assigned until the absent nodes are back \
+             or known to be off; see `ringbeat cluster recover --help`",
             verdict.why
         ));
     }
     if runtime.keyring.held().all().count() > 1 {
-        warnings.push("a key change is under way: `ringbeat key status` shows what is left to do".to_owned());
+        warnings
+            .push("a key change is in progress: `ringbeat key status` shows the remaining steps".to_owned());
     }
     let ring = started.ring.report();
     warnings.extend(another_pace(started.config.ring().totem(), &ring));
@@ -220,8 +230,8 @@ fn another_pace(totem: &Totem, ring: &RingReport) -> Option<String> {
     // A report that has not been made yet has neither.
     (ring.token_ms != 0 && (token_ms, hold_ms) != (ring.token_ms, ring.hold_ms)).then(|| {
         format!(
-            "the ring turns by another node's times, token {} and hold {} ms, where this one has {token_ms} and {hold_ms}: \
-             let [ring] be the same on every node",
+            "the ring uses another node's timing (token {} and hold {} ms), but this node has {token_ms} \
+             and {hold_ms}: make [ring] the same on every node",
             ring.token_ms, ring.hold_ms
         )
     })
@@ -232,8 +242,8 @@ fn older_protocol(ours: Versions, ring: &RingReport) -> Option<String> {
     let spoken = ring.protocol;
     (spoken != 0 && spoken < u64::from(ours.newest)).then(|| {
         format!(
-            "the ring speaks version {spoken} of messages, for one of its members knows no newer one, and this node knows {}: \
-             finish the upgrade",
+            "the ring uses protocol version {spoken} because a member supports no newer one; this node \
+             supports {}: finish the rolling upgrade",
             ours.newest
         )
     })
@@ -243,8 +253,8 @@ fn older_protocol(ours: Versions, ring: &RingReport) -> Option<String> {
 fn strange_protocol(peer: &str, ours: Versions, theirs: Versions) -> String {
     let [ours, theirs] = [ours, theirs].map(|it| format!("{} to {}", it.oldest, it.newest));
     format!(
-        "{peer} speaks versions {theirs} of messages and this node {ours}, so no view is shared: bring one of them to a build \
-         that speaks a version of both"
+        "{peer} supports protocol versions {theirs} and this node {ours}, so they cannot form a cluster: \
+         install releases with a common version"
     )
 }
 

@@ -39,8 +39,9 @@ pub enum ReserveError {
     },
     /// The file holds something else.
     #[error(
-        "{path} does not hold a ceiling of epochs and a lease but {found:?}; look at the epoch in `ringbeat status` on \
-         another node, write a greater one and {LEASE_MAX_NS} there, or remove the file if this node is new"
+        "{path} is damaged: expected an epoch limit and a lease length, found {found:?}; read the epoch \
+         with `ringbeat status` on another node and write a greater one and {LEASE_MAX_NS} to the file, or \
+         remove the file if this node is new"
     )]
     Spoiled {
         /// Which.
@@ -149,7 +150,7 @@ impl Reserve {
 /// Writes until it is written.
 fn persist(path: &Path, text: &str) {
     while let Err(error) = write_durably(path, text) {
-        tracing::error!(path = %path.display(), %error, "what has to be durable cannot be written");
+        tracing::error!(path = %path.display(), %error, "cannot write a state file; retrying (check the disk)");
         std::thread::sleep(AGAIN);
     }
 }

@@ -14,7 +14,7 @@ pub(crate) const STARTING: &str = "starting";
 
 pub(crate) fn prepare(config: &Config) -> Realtime {
     if !config.cluster().realtime() {
-        let off = "normal: the configuration says so".to_owned();
+        let off = "normal: realtime = false".to_owned();
         return Realtime { probe: off.clone(), memory: off, granted: false };
     }
     let memory = match realtime::lock_memory() {
@@ -22,7 +22,7 @@ pub(crate) fn prepare(config: &Config) -> Realtime {
         Err(error) => format!("not locked: {error}"),
     };
     if let Err(error) = realtime::set_budget() {
-        tracing::warn!(%error, "real-time threads run without a budget");
+        tracing::warn!(%error, "cannot set a CPU budget for the real-time threads");
     }
     Realtime { probe: STARTING.to_owned(), memory, granted: false }
 }
@@ -74,7 +74,7 @@ pub(crate) fn enter_courteously(
         }
         let entered = realtime::enter(priority);
         if let Err(error) = &entered {
-            tracing::info!(%error, priority, "a thread runs with normal scheduling");
+            tracing::info!(%error, priority, "cannot set real-time scheduling for a thread");
         }
         entered.ok().map(|()| priority)
     }

@@ -83,7 +83,7 @@ impl LinkSockets {
             Ok(socket)
         };
         let bind = |bound: SocketAddr, shares: bool| -> Result<Socket, SocketError> {
-            let socket = make(bound).map_err(fail("no socket", ""))?;
+            let socket = make(bound).map_err(fail("cannot create a socket", ""))?;
             let bind = |socket: &Socket| {
                 socket.set_reuse_address(shares)?;
                 socket.bind(&SockAddr::from(bound))?;
@@ -91,8 +91,8 @@ impl LinkSockets {
             };
             bind(&socket).map_err(fail(
                 "cannot bind",
-                ". Is the address on the interface, and no other program on the port? Each cluster on an interface needs a \
-                 port of its own",
+                ". Check that the address is on the interface and that no other program uses the port. Each \
+                 cluster on an interface needs its own port",
             ))?;
             Ok(socket)
         };
@@ -109,7 +109,7 @@ impl LinkSockets {
             port,
             broadcast: scoped(broadcast(network), port, ifindex),
         };
-        without_checksum(&sockets.own, own).map_err(fail("cannot do without a UDP checksum", ""))?;
+        without_checksum(&sockets.own, own).map_err(fail("cannot disable UDP checksums", ""))?;
         Ok(sockets)
     }
 
@@ -169,7 +169,7 @@ impl LinkSockets {
 fn accept_own_address(interface: &str) {
     let path = format!("/proc/sys/net/ipv4/conf/{interface}/accept_local");
     if let Err(error) = std::fs::write(&path, "1") {
-        tracing::warn!(%path, %error, "a second machine with this node's id and address would not be noticed");
+        tracing::warn!(%path, %error, "cannot set accept_local; a second machine with this node's id and address would not be detected");
     }
 }
 

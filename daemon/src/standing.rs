@@ -32,8 +32,8 @@ pub enum StandingError {
     },
     /// The file holds something else.
     #[error(
-        "{path} does not hold expected votes and a standing but {found:?}; copy it from another node, or remove it: fewer \
-         votes may be expected then than there are"
+        "{path} is damaged: expected votes and a quorum state, found {found:?}; copy it from another node, \
+         or remove it, which may lower the expected votes"
     )]
     Spoiled {
         /// Which.

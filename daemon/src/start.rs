@@ -130,10 +130,12 @@ pub fn start_with(
     failover: impl FnOnce(Seat<'_>) -> io::Result<FailoverPlane>,
 ) -> Result<Started, Refusal> {
     let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
-    let wake =
-        Arc::new(wake.map_err(|error| Refusal::because(Exit::Failed, format!("no eventfd: {error}")))?);
-    let stop = Stop::listen(Arc::clone(&wake))
-        .map_err(|error| Refusal::because(Exit::Failed, format!("no signals: {error}")))?;
+    let wake = Arc::new(
+        wake.map_err(|error| Refusal::because(Exit::Failed, format!("cannot create an eventfd: {error}")))?,
+    );
+    let stop = Stop::listen(Arc::clone(&wake)).map_err(|error| {
+        Refusal::because(Exit::Failed, format!("cannot install signal handlers: {error}"))
+    })?;
     let (config, files, text) = load(path)?;
     stop.check_restarts_by(SuccessorCheck { path: path.to_owned(), running: config.clone() });
     let sysrq = sysrq(&config)?;
@@ -179,9 +181,9 @@ pub fn start_with(
     let adopted = if let Plane::Kernel(kernel) = &plane { kernel.adopted() } else { None };
     if adopted.is_some() && !electorate.goes_on() {
         // The view that would go on may be one of other nodes or votes.
-        let text = "the daemon before this one is not known to have run with these nodes and votes, so this one cannot \
-                    go on for it; start it again when the announced hand-over is over, and raise cluster.version with \
-                    every change";
+        let text = "cannot complete the graceful restart: the previous daemon may have run with other nodes or \
+             votes; start ringbeatd again after the restart has timed out, and raise cluster.version with \
+             every change";
         return Err(Refusal::because(Exit::Failed, text));
     }
     electorate.write().map_err(|error| Refusal::new(Exit::State, &error))?;
@@ -189,7 +191,7 @@ pub fn start_with(
     let homes = homes(&config, &mut plane, &mut support);
     let cgroups = homes.cgroups.clone();
     let (mut face, desk) = ServiceDesk::open(Arc::clone(&wake))
-        .map_err(|error| Refusal::because(Exit::Failed, format!("no eventfd: {error}")))?;
+        .map_err(|error| Refusal::because(Exit::Failed, format!("cannot create an eventfd: {error}")))?;
     if let Plane::Kernel(kernel) = &plane
         && others.is_some()
     {
@@ -212,8 +214,8 @@ pub fn start_with(
             incarnation::next(config.cluster().state()).map_err(|error| Refusal::new(Exit::State, &error))?
         }
     };
-    let door =
-        failover::door().map_err(|error| Refusal::because(Exit::Failed, format!("no eventfd: {error}")))?;
+    let door = failover::door()
+        .map_err(|error| Refusal::because(Exit::Failed, format!("cannot create an eventfd: {error}")))?;
     let in_force = electorate.outgoing().map(|(before, _)| before);
     let spec = ring::Spec {
         config: &config,
@@ -235,8 +237,9 @@ pub fn start_with(
         control: config.cluster().control().to_owned(),
     };
     let seat = Seat { config: &config, in_force, door, ring: &ring, main, face, homes, host, sysrq };
-    let failover = failover(seat)
-        .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for failover: {error}")))?;
+    let failover = failover(seat).map_err(|error| {
+        Refusal::because(Exit::Failed, format!("cannot start the failover thread: {error}"))
+    })?;
     warnings.extend(ring::warning(&config));
     let (journal, events) = crate::frontend::events::open(&config).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the event log's thread: {error}"))
@@ -249,7 +252,10 @@ pub fn start_with(
     let validator = crate::state::validation::ProposalValidator::new(&config, path);
     let asks =
         control::start(socket, events, source, ring.state().clone(), validator, asked).map_err(|error| {
-            Refusal::because(Exit::Failed, format!("the control socket {}: {error}", socket.display()))
+            Refusal::because(
+                Exit::Failed,
+                format!("cannot open the control socket {}: {error}", socket.display()),
+            )
         })?;
     // Not fatal: a monitoring port must not keep a node out of its cluster.
     if let Some(address) = config.http_listen()
@@ -261,13 +267,14 @@ pub fn start_with(
         tracing::warn!("{text}");
         warnings.push(text);
     }
-    watcher
-        .start()
-        .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for the network: {error}")))?;
+    watcher.start().map_err(|error| {
+        Refusal::because(Exit::Failed, format!("cannot start the network thread: {error}"))
+    })?;
     if let Plane::Kernel(kernel) = &plane {
         let enter = scheduling::enter_probe(&config, &granted, true);
-        probe::start(network.links.clone(), Arc::clone(kernel.relay()), Arc::clone(&book), enter)
-            .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for the probes: {error}")))?;
+        probe::start(network.links.clone(), Arc::clone(kernel.relay()), Arc::clone(&book), enter).map_err(
+            |error| Refusal::because(Exit::Failed, format!("cannot start the heartbeat thread: {error}")),
+        )?;
     }
     if let Err(error) = relocked.and(witness::shed(&config)) {
         let mut said = granted.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -336,7 +343,7 @@ fn others(
     let (programs, pins) = (plane.gates()?.programs().ok()?, pins.filter(|_| !config.own().witness())?);
     let own = config.services().iter().filter_map(|service| service.interface().map(str::to_owned)).collect();
     let started = Others::start(programs, pins, own, !config.services().is_empty(), Arc::clone(wake));
-    let started = started.map_err(|error| format!("no thread for the gates: {error}"));
+    let started = started.map_err(|error| format!("cannot start the gate thread: {error}"));
     support.note(Feature::AddressGate, started.as_ref().map_err(String::clone));
     started.ok()
 }
@@ -350,7 +357,7 @@ fn homes(config: &Config, plane: &mut Plane, support: &mut KernelSupport) -> Hom
     let leased = tree.as_ref().map(Tree::leased).map_err(String::clone);
     let gate = support.has(Feature::ServiceGate).and(leased).and_then(|leased| plane.gate_services(&leased));
     if let Err(why) = &gate {
-        tracing::info!(why, "no leased service runs here");
+        tracing::info!(why, "this node cannot run lease-protected services");
     }
     support.note(Feature::ServiceGate, gate.clone());
     Homes { cgroups: tree.ok(), gate }
@@ -377,13 +384,13 @@ fn actions(config: &Config, interfaces: &InterfaceTable) -> Result<Option<Action
     let wanted = config.cluster().realtime();
     let enter = move || {
         if wanted && let Err(error) = realtime::enter(LOOP_PRIORITY) {
-            tracing::info!(%error, "addresses are held with normal scheduling");
+            tracing::info!(%error, "cannot set real-time scheduling for the address thread");
         }
     };
     let started = Actions::start(config.services(), interfaces, enter);
     started
         .map(Some)
-        .map_err(|error| Refusal::because(Exit::Failed, format!("no thread for addresses: {error}")))
+        .map_err(|error| Refusal::because(Exit::Failed, format!("cannot start the address thread: {error}")))
 }
 
 /// The addresses that a former daemon had gates for, and whether one of them is on an interface without Ringbeat's mark
@@ -413,7 +420,10 @@ fn clear_addresses(
     adopted: Option<Vec<(IpAddr, u32)>>,
 ) -> Result<(), Refusal> {
     let failed = |error: &dyn std::fmt::Display| {
-        Refusal::because(Exit::Failed, format!("addresses of a former daemon cannot be taken off: {error}"))
+        Refusal::because(
+            Exit::Failed,
+            format!("cannot remove the floating IPs that a previous daemon left: {error}"),
+        )
     };
     let clear = |actions: &Actions| {
         let cleared = match adopted {
@@ -436,7 +446,8 @@ fn no_gated_services(config: &Config) -> Result<(), Refusal> {
     let Some(path) = running.first() else { return Ok(()) };
     let path = path.display();
     let text = format!(
-        "leased services run in {path}, and their gate would go: end them (`echo 1 > {path}/cgroup.kill`), and try again"
+        "lease-protected services still run in {path} and would lose their gate: kill them (`echo 1 > \
+         {path}/cgroup.kill`), and try again"
     );
     Err(Refusal::because(Exit::Failed, text))
 }
@@ -450,8 +461,9 @@ pub fn clear_pins(path: &Path) -> Result<(), Refusal> {
     let interfaces = InterfaceTable::default();
     let (former, _) = leased(&config, &interfaces)?;
     clear_addresses(actions(&config, &interfaces)?.as_ref(), &interfaces, &former, None)?;
-    Pins::remove_home(Path::new(BPFFS), config.cluster().name())
-        .map_err(|error| Refusal::because(Exit::Pins, format!("the pins in {BPFFS}: {error}")))
+    Pins::remove_home(Path::new(BPFFS), config.cluster().name()).map_err(|error| {
+        Refusal::because(Exit::Pins, format!("cannot clear the BPF pins in {BPFFS}: {error}"))
+    })
 }
 
 pub(crate) fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
@@ -475,7 +487,7 @@ fn refuse(error: &ConfigError) -> Refusal {
 fn sysrq(config: &Config) -> Result<Option<Sysrq>, Refusal> {
     let Some(path) = config.cluster().sysrq().filter(|_| !config.own().witness()) else { return Ok(None) };
     Sysrq::open(path).map(Some).map_err(|error| {
-        let text = format!("cluster.sysrq: {} cannot be opened for writing: {error}", path.display());
+        let text = format!("cluster.sysrq: cannot open {} for writing: {error}", path.display());
         Refusal::because(Exit::Configuration, text)
     })
 }
@@ -498,8 +510,12 @@ fn lock_file(path: &Path) -> Result<File, Refusal> {
     }
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
     let file = file.map_err(|error| failed(&error))?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive)
-        .map_err(|_| Refusal::because(Exit::Running, format!("another daemon holds {}", path.display())))?;
+    flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
+        Refusal::because(
+            Exit::Running,
+            format!("ringbeatd is already running: another daemon holds {}", path.display()),
+        )
+    })?;
     Ok(file)
 }
 

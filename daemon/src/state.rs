@@ -80,9 +80,12 @@ pub(crate) fn text_version(history: &History, of: Place) -> Place {
 /// A version that is remembered.
 fn find(now: &StateNow, at: &str) -> Result<Arc<Entry>, ErrorReply> {
     let known = now.history.entries().iter().rev().find(|entry| version(entry.version) == at);
-    known
-        .cloned()
-        .ok_or_else(|| ErrorReply::new(code::WRONG_STATE, format!("no version {at:?} is remembered")))
+    known.cloned().ok_or_else(|| {
+        ErrorReply::new(
+            code::WRONG_STATE,
+            format!("version {at:?} is not in the history; see `ringbeat config history`"),
+        )
+    })
 }
 
 /// Proposes a change, and waits until it is durable on a majority.
@@ -106,8 +109,9 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
             Err(_) => {
                 let (standing, hint) = standing(door.now().standing);
                 let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
-                let text = "the change is not on the disks of a majority yet, and was given up; look at the state before \
-                            you propose it again, for it may have come about, and still may once there is a majority";
+                let text = "timed out before the change was persisted on a majority of the nodes; it may have been \
+                     applied, or may be once a majority is back, so check `ringbeat config show` before you \
+                     repeat it";
                 return Err(wrong(format!("{text} ({standing}).{hint}")));
             }
         };
@@ -129,10 +133,12 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
         Ok(Outcome::Stale { last }) => {
             let last = text_version(&door.now().history, last);
             let last = if last == Place::NONE { "there is none yet".to_owned() } else { version(last) };
-            Err(wrong(format!("it was made from another version than the last one: {last}")))
+            Err(wrong(format!("the change was made from another version than the current one: {last}")))
         }
         Ok(Outcome::Unknown) => Err(wrong(
-            "it may have come about: there have been more changes since than are remembered".to_owned(),
+            "the change may have been applied, but it is no longer in the history; check `ringbeat config \
+             show`"
+                .to_owned(),
         )),
         Err(error) => Err(ErrorReply::new(code::TOO_LARGE, error.to_string())),
     }
@@ -171,30 +177,36 @@ const fn standing(standing: Standing) -> (&'static str, Option<&'static str>) {
     match standing {
         Standing::Apart => ("apart", None),
         Standing::Merging => ("merging", None),
-        Standing::Founding => ("founding", Some("A voter's disk has yet to take the state.")),
+        Standing::Founding => ("founding", Some("Waiting for a voter to persist the cluster configuration.")),
         Standing::Settled => ("settled", None),
         Standing::Short(Short::Votes) => (
             "short of votes",
             Some(
-                "More nodes whose stores have a vote are needed; at the first start, and after a change of nodes, all. \
-                 If the absent nodes are off and will stay off, see `ringbeat cluster recover --help`.",
+                "More nodes with an up-to-date configuration store must be online; at the first start, and \
+                 after a change of nodes, all of them. If the absent nodes are off and will stay off, see \
+                 `ringbeat cluster recover --help`.",
             ),
         ),
         Standing::Short(Short::Lost) => (
             "lost",
             Some(
-                "Too many stores came back empty. Bring one of the old ones back, or remove state.redb on all nodes \
-                 and begin anew.",
+                "Too many nodes have lost their configuration store. Bring back a node that still has one, \
+                 or remove state.redb on all nodes and start with an empty configuration.",
             ),
         ),
-        Standing::Short(Short::Strangers) => {
-            ("strangers", Some("Some nodes bring the state of another cluster: remove state.redb there."))
-        }
-        Standing::Short(Short::Late) => {
-            ("late", Some("A store is of a later view than this one: the next views will pass it."))
-        }
+        Standing::Short(Short::Strangers) => (
+            "strangers",
+            Some("Some nodes have the configuration store of another cluster: remove state.redb on them."),
+        ),
+        Standing::Short(Short::Late) => (
+            "late",
+            Some(
+                "A node's configuration store is from a later view than the current one. This resolves \
+                 itself with the next views.",
+            ),
+        ),
         Standing::Short(Short::Unreadable) => {
-            ("unreadable", Some("The members run versions too far apart: upgrade this node."))
+            ("unreadable", Some("The members run incompatible versions: upgrade this node."))
         }
     }
 }

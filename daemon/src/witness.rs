@@ -21,8 +21,8 @@ pub(crate) fn check(path: &Path) -> Result<(), Refusal> {
         return Ok(());
     }
     let text = format!(
-        "--witness: {} is no witness in {}. Give its [[node]] `witness = true`, on every node, or start it without \
-         --witness",
+        "--witness: {} is not a witness in {}. Set `witness = true` in its [[node]] on every node, or start \
+         without --witness",
         own.name(),
         path.display()
     );
@@ -38,8 +38,9 @@ pub(crate) fn nothing_left(config: &Config) -> Result<(), Refusal> {
     // A mounted file system, for one, has no process.
     if let [first, rest @ ..] = &Starts::new(config.cluster().control()).of_agents()[..] {
         let text = format!(
-            "a witness runs nothing, and a daemon before this one has started what {} tells of, and {} more: start and stop the daemon \
-             as no witness once more, or stop these by hand and remove their files",
+            "a witness cannot run resources, but a previous daemon started the one recorded in {}, and {} \
+             more: start and stop ringbeatd once more as a normal node, or stop them by hand and remove \
+             their files",
             first.display(),
             rest.len()
         );
@@ -54,7 +55,7 @@ pub(crate) fn nothing_left(config: &Config) -> Result<(), Refusal> {
     }
     let (running, path) = (running.join(", "), tree.path().display());
     let text = format!(
-        "a witness runs nothing, and a daemon before this one has left {running} running: end that (`echo 1 > \
+        "a witness cannot run resources, but a previous daemon left {running} running: kill them (`echo 1 > \
          {path}/cgroup.kill`), and try again"
     );
     Err(Refusal::because(Exit::Failed, text))

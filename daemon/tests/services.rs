@@ -218,7 +218,7 @@ fn addresses_come_and_go_while_the_daemon_runs() {
     assert_ne!(daemon.ask("heard 10.78.0.100 10000"), "nothing");
     assert_eq!(daemon.ask(&format!("look {ADDRESS} svc0")), "Ok(Here)");
     assert_eq!(daemon.ask(&format!("hold {ADDRESS} svc0")), "Ok(Here)", "once more");
-    assert!(daemon.ask("hold 10.78.0.100/16 svc0").contains("release it first"));
+    assert!(daemon.ask("hold 10.78.0.100/16 svc0").contains("stop it first"));
     // Whoever takes it off has it back.
     ground.ip("address del 10.78.0.100/24 dev svc0");
     ground.until("put back", |ground| ground.has(ADDRESS));
@@ -260,7 +260,7 @@ fn what_a_dead_daemon_held_is_taken_off_by_the_next() {
         return;
     };
     let mut daemon = ground.daemon();
-    assert!(daemon.ask("hold 10.78.0.99/24 svc0").contains("in the configuration file"));
+    assert!(daemon.ask("hold 10.78.0.99/24 svc0").contains("of the node configuration"));
     assert_eq!(daemon.ask(&format!("hold {ADDRESS} svc0")), "Ok(Here)");
     daemon.end(Signal::KILL);
     assert!(ground.has(ADDRESS));

@@ -266,7 +266,7 @@ fn two_clusters_rest_on_one_machine_each() {
             let config = cluster.config("serves", &format!("{}-serves", cluster.name));
             let (code, said) = machine.refused(&config, &["--witness"]);
             assert_eq!(code, Some(Exit::Configuration as i32), "{said}");
-            assert_contains(&said, "serves is no witness");
+            assert_contains(&said, "serves is not a witness");
             machine.start(&config, &[])
         })
         .collect();
@@ -285,7 +285,7 @@ fn two_clusters_rest_on_one_machine_each() {
     for (daemon, serves) in witnesses.iter().zip(&serving) {
         let status = daemon.until("a view", |status| status.quorate);
         assert_eq!(status.warnings, Vec::<String>::new());
-        assert_contains(&status.addresses, "a witness holds no address");
+        assert_contains(&status.addresses, "a witness holds no floating IPs");
         let threads = daemon.threads();
         for name in ["address", "agents", "gates"] {
             let name = format!("ringbeat-{name}");
@@ -345,13 +345,13 @@ fn two_clusters_share_an_interface() {
     assert_ne!(mode(&of_first[1]), "socket");
     assert_eq!(mode(&of_second[1]), "socket");
     let status = of_second[1].until("its status", |_| true);
-    assert_contains(&status.warnings, "an XDP program is there already");
+    assert_contains(&status.warnings, "another XDP program is already attached");
     // Whatever two daemons could take from one another is refused to the second.
     for (name, ports, hosts, code, why) in [
-        ("other", [5405, 5621], [1, 2], Exit::Interface, "a port of its own"),
-        ("other", [5405, 5621], [11, 12], Exit::Interface, "a port of its own"),
+        ("other", [5405, 5621], [1, 2], Exit::Interface, "needs its own port"),
+        ("other", [5405, 5621], [11, 12], Exit::Interface, "needs its own port"),
         ("other", [5605, 5421], [1, 2], Exit::Interface, "[ring] port"),
-        ("north", [5605, 5621], [1, 2], Exit::Running, "its cluster has the same name"),
+        ("north", [5605, 5621], [1, 2], Exit::Running, "another cluster has the same name"),
     ] {
         let file = format!("refused-{}-{}-{}", ports[0], ports[1], hosts[0]);
         let config = cluster(name, ports, hosts).config("witness", &file);
@@ -391,7 +391,7 @@ fn nothing_runs_on_a_witness() {
     left.kill().and_then(|()| left.wait()).expect("it is out");
     tree.tidy();
     assert_eq!(refused.0, Some(Exit::Failed as i32), "{refused:?}");
-    assert_contains(&refused.1, "has left web running");
+    assert_contains(&refused.1, "left web running");
     assert!(!tree.path().exists());
     // What has no process is known by the note of its start alone.
     let note = folder.path().join("mounted.starts/data.toml");

@@ -47,12 +47,10 @@ const LOOK_LAST: Duration = Duration::from_millis(20);
 #[derive(Debug, Error)]
 pub enum CgroupError {
     /// Version 1 alone, or none.
-    #[error(
-        "cgroup v2 is mounted nowhere (see cgroups(7)): mount it, for instance at /sys/fs/cgroup/unified"
-    )]
+    #[error("cgroup v2 is not mounted (see cgroups(7)): mount it, for example at /sys/fs/cgroup/unified")]
     NotMounted,
     /// This process has none below that mount.
-    #[error("/proc/self/cgroup does not say where this process is in cgroup v2")]
+    #[error("/proc/self/cgroup has no cgroup v2 entry")]
     Nowhere,
     /// It may not be written.
     #[error("{path}: {error}; a systemd unit needs Delegate=yes")]

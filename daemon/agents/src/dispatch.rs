@@ -115,7 +115,7 @@ pub(crate) async fn dispatch(
             }
             Message::Known(text) => {
                 if let Err(error) = desk.known.borrow_mut().tell(&text) {
-                    tracing::warn!(%error, "agents that ask are answered what was known before");
+                    tracing::warn!(%error, "cannot update the cluster status for agents; they see the previous one");
                 }
             }
             Message::Care(resource, care) => desk.lane(&resource, false).set_care(care),
@@ -168,7 +168,7 @@ impl Desk {
     /// Why there is no gate, if there is none.
     fn ungated(&self) -> Option<&str> {
         match (&self.settings.cgroups, &self.settings.gate) {
-            (None, _) => Some("it has no cgroup v2"),
+            (None, _) => Some("cgroup v2 is not available"),
             (_, Err(why)) => Some(why),
             _ => None,
         }
@@ -180,15 +180,15 @@ impl Desk {
         let begins = matches!(order.action, Action::Start | Action::Promote | Action::MigrateFrom);
         let (code, why) =
             if name.is_empty() || name.len() > RESOURCE_NAME_MAX || name.contains(['/', '\0', '\n']) {
-                (Code::Configured, format!("{name:?} cannot be the name of a resource"))
+                (Code::Configured, format!("{name:?} is not a valid resource name"))
             } else if self.open.borrow().contains_key(&order.id) {
-                (Code::Generic, format!("there is an order {} already", order.id))
+                (Code::Generic, format!("action {} is already in progress", order.id))
             } else if self.open.borrow().len() >= ORDERS_MAX {
-                (Code::Generic, format!("more than {ORDERS_MAX} orders wait"))
+                (Code::Generic, format!("more than {ORDERS_MAX} actions are queued"))
             } else if order.every.is_some() && !matches!(order.action, Action::Monitor { .. }) {
-                (Code::Configured, format!("{} does not repeat", order.action.name()))
+                (Code::Configured, format!("{} cannot be a recurring operation", order.action.name()))
             } else if let Some(why) = self.ungated().filter(|_| order.is_gated && begins) {
-                (Code::Installed, format!("there is no gate for it on this node: {why}"))
+                (Code::Installed, format!("this node cannot run lease-protected services: {why}"))
             } else {
                 return Ok(());
             };
@@ -273,7 +273,7 @@ impl Desk {
             return self.call(lane, order, recalled).await;
         }
         let reason =
-            "its agent does not say that it can reboot, so the node may still run, and stays cut off"
+            "the fence agent does not advertise reboot, so the node may still be running, and stays cut off"
                 .to_owned();
         Outcome { code: Code::Unimplemented, reason, ..Outcome::of(order, told.started_ns) }
     }
@@ -308,7 +308,7 @@ impl Desk {
                     (Code::Success, _) => Ok(()),
                     failed => Err(failed),
                 },
-                action => Err((Code::Unimplemented, format!("a service knows no {}", action.name()))),
+                action => Err((Code::Unimplemented, format!("a service does not support {}", action.name()))),
             }
         };
         let outcome = self.finish(order, done, recalled).await;
@@ -334,7 +334,7 @@ impl Desk {
         (outcome.code, outcome.reason) = match ended {
             Ok(Ok(())) => (Code::Success, String::new()),
             Ok(Err(failed)) => failed,
-            Err(_) => (Code::TimedOut, format!("not done within {:?}", order.timeout)),
+            Err(_) => (Code::TimedOut, format!("timed out after {:?}", order.timeout)),
         };
         outcome
     }
@@ -405,11 +405,11 @@ impl Desk {
         (outcome.code, outcome.reason) = match ended.end {
             End::Exit(Exit::Exited(status)) => ((call.code)(status), String::new()),
             End::Exit(exit) => (Code::Generic, exit.to_string()),
-            End::TimedOut => (Code::TimedOut, format!("not done within {:?}", order.timeout)),
+            End::TimedOut => (Code::TimedOut, format!("timed out after {:?}", order.timeout)),
             End::CalledOff => (Code::Cancelled, String::new()),
         };
         if ended.is_stuck {
-            outcome.reason = format!("{}; something of it does not end even by SIGKILL", outcome.reason);
+            outcome.reason = format!("{}; some of its processes survived SIGKILL", outcome.reason);
         }
         let attributes = call.attributes.map(Slate::read).unwrap_or_default();
         if !attributes.is_empty() {
@@ -436,7 +436,7 @@ impl Desk {
             Agent::Lsb(script) => agent::lsb::call(order, script),
             Agent::Fence(agent) => agent::fence::call(order, agent),
             Agent::Service(_) | Agent::Systemd(_) | Agent::Check(_) => {
-                Err((Code::Unimplemented, "it is no program".to_owned()))
+                Err((Code::Unimplemented, "this kind of resource has no agent to execute".to_owned()))
             }
         }
     }

@@ -68,9 +68,12 @@ impl Home {
     pub(crate) async fn end_strays(&self) {
         for stray in self.places.iter().flat_map(Places::all).flat_map(|path| Cgroup::children(path)) {
             if stray.label().as_deref() == Some(AT_WORK) {
-                tracing::warn!(resource = self.resource, "an action of the daemon before this one is ended");
+                tracing::warn!(
+                    resource = self.resource,
+                    "killing an action that the previous daemon left running"
+                );
                 if !stray.clear().await {
-                    tracing::warn!(resource = self.resource, "something of it does not end even by SIGKILL");
+                    tracing::warn!(resource = self.resource, "some of its processes survived SIGKILL");
                 }
             }
         }

@@ -86,10 +86,10 @@ pub struct Hint {
 #[derive(Debug, Error)]
 pub enum MetadataError {
     /// It is not XML.
-    #[error("the meta-data is no XML: {0}")]
+    #[error("the meta-data is not valid XML: {0}")]
     Xml(#[from] roxmltree::Error),
     /// It is something else.
-    #[error("the meta-data starts with <{0}> and not with <resource-agent>")]
+    #[error("the meta-data starts with <{0}> instead of <resource-agent>")]
     Foreign(String),
 }
 

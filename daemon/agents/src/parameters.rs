@@ -37,9 +37,10 @@ pub fn flaws(agent: &Metadata, parameters: &BTreeMap<String, String>, given: &[&
             continue;
         }
         if wanted.default.as_deref().is_none_or(str::is_empty) {
-            let summary = if wanted.summary.is_empty() { "it says no more" } else { &wanted.summary };
+            let summary =
+                if wanted.summary.is_empty() { "the agent does not describe it" } else { &wanted.summary };
             flaws.push(Flaw {
-                what: format!("it lacks the parameter `{}`", wanted.name),
+                what: format!("the required parameter `{}` is missing", wanted.name),
                 hint: format!("add it: {summary}"),
             });
         }
@@ -50,9 +51,7 @@ pub fn flaws(agent: &Metadata, parameters: &BTreeMap<String, String>, given: &[&
             |other: &&str| *other > name.as_str() && parameters.get(*other).is_some_and(|it| it != value);
         if let Some(other) = agent.aliases(name).into_iter().find(differs) {
             flaws.push(Flaw {
-                what: format!(
-                    "`{name}` and `{other}` are two names of one parameter, and their values differ"
-                ),
+                what: format!("`{name}` and `{other}` are aliases of one parameter, but their values differ"),
                 hint: "remove one of them".to_owned(),
             });
         }
@@ -62,11 +61,11 @@ pub fn flaws(agent: &Metadata, parameters: &BTreeMap<String, String>, given: &[&
             None => {
                 let names: Vec<&str> = agent.parameters.iter().map(|known| known.name.as_str()).collect();
                 let hint = match names.iter().find(|known| is_close(known, name)) {
-                    Some(close) => format!("it has `{close}`"),
-                    None if names.is_empty() => "it has none".to_owned(),
-                    None => format!("it has {}", names.join(", ")),
+                    Some(close) => format!("did you mean `{close}`?"),
+                    None if names.is_empty() => "the agent takes no parameters".to_owned(),
+                    None => format!("valid parameters: {}", names.join(", ")),
                 };
-                flaws.push(Flaw { what: format!("its agent knows no parameter `{name}`"), hint });
+                flaws.push(Flaw { what: format!("its agent has no parameter `{name}`"), hint });
             }
         }
     }
@@ -89,10 +88,13 @@ fn misread(parameter: &Parameter, value: &str) -> Option<Flaw> {
     let wanted = match kind {
         "boolean" => "write true or false".to_owned(),
         "select" => format!("choose one of {}", parameter.options.join(", ")),
-        "time" => "write a time, as in 20s".to_owned(),
+        "time" => "write a duration, such as 20s".to_owned(),
         _ => "write a whole number".to_owned(),
     };
-    Some(Flaw { what: format!("its agent cannot read `{value}` as `{}`", parameter.name), hint: wanted })
+    Some(Flaw {
+        what: format!("`{value}` is not a valid value for the parameter `{}`", parameter.name),
+        hint: wanted,
+    })
 }
 
 /// One letter too many, too few, another one, or two that have changed places; or only another way to write it.
@@ -161,13 +163,13 @@ mod tests {
         assert_eq!(
             all,
             [
-                "it lacks the parameter `socket`; add it: Where it is",
-                "its agent cannot read `soon` as `after`; write a time, as in 20s",
-                "its agent cannot read `green` as `colour`; choose one of red, blue",
-                "its agent cannot read `a bit` as `dim`; write true or false",
-                "its agent knows no parameter `dmi`; it has `dim`",
-                "its agent knows no parameter `wats`; it has `watts`",
-                "its agent cannot read `many` as `watts`; write a whole number",
+                "the required parameter `socket` is missing; add it: Where it is",
+                "`soon` is not a valid value for the parameter `after`; write a duration, such as 20s",
+                "`green` is not a valid value for the parameter `colour`; choose one of red, blue",
+                "`a bit` is not a valid value for the parameter `dim`; write true or false",
+                "its agent has no parameter `dmi`; did you mean `dim`?",
+                "its agent has no parameter `wats`; did you mean `watts`?",
+                "`many` is not a valid value for the parameter `watts`; write a whole number",
             ]
         );
         assert!(told(&[("socket", "1"), ("shape", "round")], &[])[0].contains("it has socket, action"));

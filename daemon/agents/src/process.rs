@@ -32,9 +32,9 @@ impl std::fmt::Display for Exit {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Exited(status) => write!(formatter, "exited with {status}"),
-            Self::Signalled(signal) => write!(formatter, "ended by signal {signal}"),
-            Self::Unknown => formatter.write_str("ended, nobody knows how"),
-            Self::Unanswering => formatter.write_str("did not answer its check, and was ended"),
+            Self::Signalled(signal) => write!(formatter, "terminated by signal {signal}"),
+            Self::Unknown => formatter.write_str("exited with an unknown status"),
+            Self::Unanswering => formatter.write_str("failed its health check and was stopped"),
         }
     }
 }
@@ -68,7 +68,7 @@ impl Process {
                 process.ended().await;
             }
         });
-        Err(io::Error::new(io::ErrorKind::TimedOut, "the program cannot be read in time"))
+        Err(io::Error::new(io::ErrorKind::TimedOut, "timed out loading the executable"))
     }
 
     /// One that is there already, if it is the one that started then.

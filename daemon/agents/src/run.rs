@@ -58,13 +58,13 @@ impl Command {
     pub(crate) fn program(&self, streams: [OwnedFd; 3], cgroup: Option<&Cgroup>) -> io::Result<Program> {
         let text = |text: &str| {
             CString::new(text)
-                .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a zero byte in an argument"))
+                .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "an argument contains a zero byte"))
         };
         let path = self.arguments.first().ok_or(io::ErrorKind::InvalidInput)?;
         if !path.starts_with('/') {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("{path}: the path of a program starts with /"),
+                format!("{path}: the path of an executable must be absolute"),
             ));
         }
         let variables = self.environment.iter().map(|(name, value)| text(&format!("{name}={value}")));

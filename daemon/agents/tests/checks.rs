@@ -104,7 +104,7 @@ fn a_pid_file_may_be_a_link_to_a_file_and_to_nothing_else() {
     };
     assert_eq!(told("file", &file).0, Code::Success);
     assert_eq!(told("nothing", &stand.path("none")).0, Code::NotRunning);
-    let wrong = (Code::Generic, "the pid file is no regular file".to_owned());
+    let wrong = (Code::Generic, "the pid file is not a regular file".to_owned());
     assert_eq!(told("device", Path::new("/dev/null")), wrong);
     assert_eq!(told("folder", stand.folder.path()), wrong);
 }

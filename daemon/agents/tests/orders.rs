@@ -44,7 +44,7 @@ fn each_exit_code_has_its_name() {
         assert!(outcome.started_ns > 0 && outcome.ended_ns > outcome.started_ns);
     }
     let outcome = stand.run(odd(&stand, "a", Action::Start, "signal"));
-    assert_eq!((outcome.code, outcome.reason.as_str()), (Code::Generic, "ended by signal 9"));
+    assert_eq!((outcome.code, outcome.reason.as_str()), (Code::Generic, "terminated by signal 9"));
 }
 
 /// Its outcome is told once, for it is always the same.

@@ -558,7 +558,7 @@ fn what_needs_a_gate_runs_behind_it_or_not_at_all() {
     let Some(stand) = stand_with(ungated) else { return };
     let outcome = gated(&stand, Action::Start);
     assert_eq!(outcome.code, Code::Installed);
-    assert_eq!(outcome.reason, "there is no gate for it on this node: no program for it");
+    assert_eq!(outcome.reason, "this node cannot run lease-protected services: no program for it");
     assert_eq!(gated(&stand, Action::Stop).code, Code::Success, "a stop is always possible");
     stand.must("web", Action::Start, &service);
 }

@@ -101,13 +101,13 @@ pub enum Error {
         source: io::Error,
     },
     /// The daemon has hung up: it has stopped, or this program did not read.
-    #[error("the daemon has hung up{0}")]
+    #[error("the daemon closed the connection{0}")]
     HungUp(String),
     /// The connection failed.
-    #[error("the connection to the daemon: {0}")]
+    #[error("the connection to the daemon failed: {0}")]
     Io(#[from] io::Error),
     /// The daemon says what this library does not understand.
-    #[error("the daemon does not speak version {} of this protocol", wire::VERSION)]
+    #[error("the daemon does not support CPG protocol version {}", wire::VERSION)]
     Protocol,
     /// The daemon does not do what it was asked for.
     #[error("{text}")]
@@ -119,9 +119,9 @@ pub enum Error {
     },
     /// Nothing was sent: it would have to wait. While [`Client::flow_control`] is true, [`Event::FlowControl`] tells when it would
     /// not; else the message before is still leaving, no event follows, and [`Client::flush`] waits for that.
-    #[error("the ring takes no more for now")]
+    #[error("the ring is congested; try again")]
     TryAgain,
     /// A group's name.
-    #[error("a group's name has 1 to {} bytes", wire::NAME_MAX)]
+    #[error("a group name must be 1 to {} bytes long", wire::NAME_MAX)]
     Name,
 }

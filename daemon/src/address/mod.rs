@@ -100,15 +100,15 @@ pub enum Done {
 pub enum ClearError {
     /// Some are there.
     #[error(
-        "{0}. Until it is off its gate stays, closed: `ip address del ADDRESS dev INTERFACE` takes it off, then start \
-         this daemon again"
+        "{0}. Its gate stays closed until the address is removed: run `ip address del ADDRESS dev \
+         INTERFACE`, then start ringbeatd again"
     )]
     Left(String),
     /// Nobody answers.
-    #[error("the thread of addresses did not answer within {CLEAR_PATIENCE:?}; the gates stay, closed")]
+    #[error("the address thread did not respond within {CLEAR_PATIENCE:?}; the gates stay closed")]
     Late,
     /// Nobody will.
-    #[error("the thread of addresses has ended for want of netlink; the gates stay, closed")]
+    #[error("the address thread has exited because netlink is unavailable; the gates stay closed")]
     Over,
 }
 
@@ -141,7 +141,7 @@ impl Actions {
         std::thread::Builder::new().name("ringbeat-address".to_owned()).spawn(move || {
             enter();
             if let Err(error) = runtime.block_on(Worker::new(places, interfaces, &teller).run(theirs)) {
-                tracing::error!(%error, "addresses cannot be held any more: restart this daemon");
+                tracing::error!(%error, "cannot manage floating IPs any more; restart ringbeatd");
                 teller.tell(Done::Over);
             }
         })?;

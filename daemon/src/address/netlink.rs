@@ -59,10 +59,10 @@ pub enum NetlinkError {
     #[error("{0}")]
     Refused(io::Error),
     /// There was no answer, or none that can be read.
-    #[error("no answer by netlink: {0}")]
+    #[error("no valid netlink reply: {0}")]
     Unanswered(String),
     /// There is no netlink.
-    #[error("no netlink: {0}")]
+    #[error("cannot use netlink: {0}")]
     Gone(io::Error),
 }
 
@@ -155,7 +155,9 @@ impl Netlink {
                 return Ok(found);
             }
         }
-        Err(NetlinkError::Unanswered(format!("addresses changed under {DUMPS_MAX} looks")))
+        Err(NetlinkError::Unanswered(format!(
+            "the addresses changed during each of {DUMPS_MAX} attempts to list them"
+        )))
     }
 
     /// Puts a marked address on an interface. One that is there already is updated if `replaces`, and else refused with EEXIST.
@@ -233,7 +235,7 @@ impl Netlink {
             kind = Some(u16::from_ne_bytes([low, high]));
             Ok(())
         })?;
-        kind.ok_or_else(|| NetlinkError::Unanswered(format!("nothing about interface {ifindex}")))
+        kind.ok_or_else(|| NetlinkError::Unanswered(format!("no data for interface {ifindex}")))
     }
 
     /// Asks, and hands every message of the answer to `take`. False if a change has interrupted the dump.
@@ -271,7 +273,7 @@ fn answer(
     buffer: &mut [u8],
     mut take: impl FnMut(&[u8]) -> Result<(), NetlinkError>,
 ) -> Result<bool, NetlinkError> {
-    let cut_short = || NetlinkError::Unanswered("cut short".to_owned());
+    let cut_short = || NetlinkError::Unanswered("truncated message".to_owned());
     let mut whole = true;
     loop {
         let (length, sent) = match recv(socket, &mut *buffer, RecvFlags::TRUNC) {
@@ -307,7 +309,7 @@ fn answer(
 pub(crate) fn read(bytes: &[u8]) -> Result<RouteNetlinkMessage, NetlinkError> {
     match NetlinkMessage::deserialize(bytes).map(|message| message.payload) {
         Ok(NetlinkPayload::InnerMessage(message)) => Ok(message),
-        Ok(_) => Err(NetlinkError::Unanswered("a message of another kind".to_owned())),
+        Ok(_) => Err(NetlinkError::Unanswered("unexpected message type".to_owned())),
         Err(error) => Err(NetlinkError::Unanswered(error.to_string())),
     }
 }

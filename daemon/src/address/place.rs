@@ -176,7 +176,10 @@ impl Place {
         }
         // Should nobody else be able to, it is tried on.
         self.try_at = Some(now + FIGHT_PAUSE);
-        Some(format!("{} on {}: something else takes it off again and again", self.address, self.interface))
+        Some(format!(
+            "{} on {}: another program keeps removing the address; check the network manager",
+            self.address, self.interface
+        ))
     }
 
     /// Another host claims the address. Whether to report that: if it does so often, or when it cannot be the former holder.

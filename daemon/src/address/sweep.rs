@@ -50,8 +50,7 @@ impl Sweep {
     pub(super) fn remove(&self, netlink: &mut Netlink) -> Result<BTreeMap<IpAddr, String>, String> {
         let list = |netlink: &mut Netlink| {
             let there = netlink.addresses();
-            let there =
-                there.map_err(|error| format!("what is on the interfaces cannot be told ({error})"))?;
+            let there = there.map_err(|error| format!("cannot list the interfaces' addresses ({error})"))?;
             Ok::<Vec<Found>, String>(there.into_iter().filter(|found| self.takes(found)).collect())
         };
         let mut whys: Vec<(Found, NetlinkError)> = Vec::new();
@@ -67,7 +66,8 @@ impl Sweep {
         }
         let describe = |found: &Found| {
             let why = whys.iter().find(|(other, _)| other == found);
-            let why = why.map_or_else(|| "it came back".to_owned(), |(_, why)| why.to_string());
+            let why =
+                why.map_or_else(|| "it reappeared after removal".to_owned(), |(_, why)| why.to_string());
             format!("{}/{} on {}: {why}", found.address, found.prefix_len, name_of(found.ifindex))
         };
         Ok(left.iter().map(|found| (found.address, describe(found))).collect())
@@ -146,7 +146,7 @@ mod tests {
         let sweep = Sweep { gone: [ip("192.0.2.77")].into(), ..Sweep::default() };
         let mut netlink = Netlink::deaf();
         let why = sweep.run(&mut netlink).expect_err("nobody has answered");
-        assert!(why.contains("cannot be told"), "{why}");
+        assert!(why.contains("cannot list"), "{why}");
         sweep.run(&mut netlink).expect("it was never there");
     }
 }

@@ -76,11 +76,12 @@ impl<'teller> Worker<'teller> {
     pub(super) async fn run(mut self, mut orders: UnboundedReceiver<Order>) -> Result<(), NetlinkError> {
         let mut netlink = Netlink::open()?;
         let notes = Notes::listen(GROUPS_ADDRESS)
-            .inspect_err(|error| tracing::warn!(%error, "addresses are looked at once a second only"))
+            .inspect_err(|error| tracing::warn!(%error, "cannot subscribe to address changes; polling once a second instead"))
             .ok();
         // A socket of its own, so that a flood of addresses does not displace these.
         let links = Notes::listen(GROUP_LINK)
-            .inspect_err(|error| tracing::warn!(%error, "changes of interfaces cause no announcement"))
+            .inspect_err(|error| tracing::warn!(%error, "cannot subscribe to interface changes; floating IPs are not announced again when an \
+                 interface comes up"))
             .ok();
         let mut looked = Instant::now();
         let mut look_at = looked + LOOK;
@@ -270,7 +271,7 @@ impl<'teller> Worker<'teller> {
             sent = sent.and(self.lines.probe(address, ifindex));
         }
         if let Err(error) = sent {
-            tracing::debug!(%address, %error, "an announcement could not leave");
+            tracing::debug!(%address, %error, "cannot send a gratuitous ARP or neighbor advertisement");
         }
     }
 
@@ -286,7 +287,7 @@ impl<'teller> Worker<'teller> {
         };
         let is_first = !self.places.iter().any(is_beside);
         if let Err(error) = self.lines.listen(address, ifindex, is_first) {
-            tracing::warn!(%address, %error, "strangers are not heard");
+            tracing::warn!(%address, %error, "cannot listen for address conflicts");
         }
     }
 
@@ -299,13 +300,13 @@ impl<'teller> Worker<'teller> {
         let there = match netlink.addresses() {
             Ok(there) => there,
             Err(error) => {
-                tracing::debug!(%error, "the interfaces' addresses cannot be told");
+                tracing::debug!(%error, "cannot list the interfaces' addresses");
                 self.blind += 1;
                 if self.blind >= BLIND_MAX {
                     let held = self.places.iter().filter(|(_, place)| place.held_since.is_some());
                     for (index, place) in held {
                         let why =
-                            format!("nobody can tell whether {} is still there: {error}", place.address);
+                            format!("cannot check whether {} is still configured: {error}", place.address);
                         self.teller.tell(Done::Failed { index: *index, why });
                     }
                 }
@@ -338,7 +339,7 @@ impl<'teller> Worker<'teller> {
                 && is_unmarked
                 && let Err(error) = netlink.add(address, place.address.prefix_len(), ifindex, true)
             {
-                tracing::warn!(%address, %error, "a floating IP cannot be marked again");
+                tracing::warn!(%address, %error, "cannot mark a floating IP as added by Ringbeat again");
             }
         }
     }
@@ -354,7 +355,7 @@ impl<'teller> Worker<'teller> {
             let moved = remove_alone(netlink, found)
                 .and_then(|()| netlink.add(found.address, found.prefix_len, found.ifindex, false));
             if let Err(error) = moved {
-                tracing::debug!(address = %found.address, %error, "a floating IP stays ahead of the host's address");
+                tracing::debug!(address = %found.address, %error, "cannot reorder a floating IP behind the host's own address");
             }
         }
     }
@@ -390,7 +391,7 @@ fn add(
     if !dump.as_ref().is_some_and(is_ours)
         && !is_ours(dump.insert(netlink.addresses().map_err(|error| error.to_string())?))
     {
-        return Err("it is there already, and Ringbeat has not added it".to_owned());
+        return Err("the address is already configured, and Ringbeat did not add it".to_owned());
     }
     netlink.add(address, prefix_len, ifindex, true).map_err(|error| error.to_string())
 }

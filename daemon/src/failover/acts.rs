@@ -108,7 +108,11 @@ impl Worker {
             {
                 self.addresses.withdraw(act);
             }
-            self.ended(id, Ended::Cancelled, "this node has had no valid lease for so long".to_owned());
+            self.ended(
+                id,
+                Ended::Cancelled,
+                "this node had no valid lease before the action timed out".to_owned(),
+            );
         }
     }
 

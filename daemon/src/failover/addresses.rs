@@ -84,7 +84,7 @@ impl Addresses {
             Task::Start => What::Hold { address, interface, is_leased: act.fence == Fence::Lease },
             Task::Stop => What::Release { address },
             Task::Probe | Task::Monitor(_) => What::Look { address, interface },
-            task => return Err(format!("an address knows no {task}")),
+            task => return Err(format!("a floating IP does not support {task}")),
         };
         self.keys.insert(address, act.key.clone());
         self.face.door.order(ServiceOrder { id: act.id, view: act.view, what });
@@ -122,7 +122,7 @@ impl Addresses {
                 let (ended, reason) = match result {
                     Ok(Found::Here | Found::Open(_)) => (Ended::Well, String::new()),
                     Ok(Found::Gone) => (Ended::Stopped, String::new()),
-                    Ok(Found::Stale) => (Ended::Cancelled, "its view is over".to_owned()),
+                    Ok(Found::Stale) => (Ended::Cancelled, "the membership changed".to_owned()),
                     Err(error) => (ended_by(&error), error.to_string()),
                 };
                 Some(Heard::Ended { id, ended, reason, is_down })
@@ -177,7 +177,7 @@ pub(super) fn place_of(resource: &Resource) -> Result<(IpNet, String), String> {
     let address = parameter("address");
     let parsed = address
         .parse()
-        .map_err(|_| format!("{address:?} is no address with its prefix, as in 10.0.0.7/24"))?;
+        .map_err(|_| format!("{address:?} is not an IP address with a prefix length, such as 10.0.0.7/24"))?;
     Ok((parsed, parameter("interface").to_owned()))
 }
 

@@ -22,9 +22,9 @@ pub(super) const FIRST_ORDER: u64 = 1 << 62;
 const FIRST_ON: u64 = 1 << 63;
 
 /// Who has fenced a node that no device was asked for.
-const BY_WORD: &str = "somebody's word";
+const BY_WORD: &str = "confirmed by an administrator";
 /// Why no device is asked any more.
-const GONE: &str = "the node is not configured any more";
+const GONE: &str = "the node is no longer configured";
 
 /// What a fencing has come to.
 pub(super) struct Fenced {
@@ -132,7 +132,7 @@ impl Fences {
         for report in spared.filter_map(|(slot, _)| self.pending.remove(slot)) {
             tracing::info!(
                 node = report.node,
-                "it is back within the delay of its fencing, which is called off"
+                "fencing cancelled: the node returned within the fencing delay"
             );
         }
         delayed
@@ -187,7 +187,7 @@ impl Fences {
         if is_last {
             report.outcome = if report.text.is_empty() { "done" } else { "failed" }.to_owned();
             let FencingReport { node, outcome, text, .. } = &*report;
-            tracing::info!(node, outcome, text, "a node was to be turned on");
+            tracing::info!(node, outcome, text, "request to power on a node finished");
         }
     }
 
@@ -204,13 +204,13 @@ impl Fences {
             _ => Answer::Failed,
         };
         if matches!(answer, Answer::Failed | Answer::IsOn) {
-            let why = if answer == Answer::IsOn { "it still has power" } else { &outcome.reason };
+            let why = if answer == Answer::IsOn { "the node is still powered on" } else { &outcome.reason };
             let text = format!("{}: {why}", outcome.resource);
             tracing::warn!(device = outcome.resource, why, "a fence device has failed");
             match target {
                 Some(slot) if outcome.action == Action::OnAgain => {
                     // It is fenced, and stays off: nobody else would say so.
-                    let begun = self.begun(slot, "it was to come back");
+                    let begun = self.begun(slot, "power on after fencing");
                     let report = FencingReport { outcome: "failed".to_owned(), text, ..begun };
                     self.turned_on.insert(slot, report);
                 }
@@ -491,7 +491,7 @@ pub(super) mod tests {
         let (orders, ..) = fences.poll();
         fences.answered(&outcome(&orders[0], Code::Success, "on"));
         let (_, _, fenced) = fences.poll();
-        assert!(!fenced[0].is_dead && fenced[0].reason.contains("still has power"), "{}", fenced[0].reason);
+        assert!(!fenced[0].is_dead && fenced[0].reason.contains("still powered on"), "{}", fenced[0].reason);
     }
 
     #[test]

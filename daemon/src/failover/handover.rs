@@ -19,7 +19,7 @@ impl Worker {
         attributes.retain(|name, _| name.starts_with("#health") || is_reach(name));
         let text = toml::to_string(&attributes).unwrap_or_default();
         if let Err(error) = fs::write(&self.bequest, format!("{until_ns}\n{text}")) {
-            tracing::warn!(%error, file = %self.bequest.display(), "the next daemon begins without this node's attributes");
+            tracing::warn!(%error, file = %self.bequest.display(), "cannot save the node attributes; they are lost in this restart");
         }
     }
 

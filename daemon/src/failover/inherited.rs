@@ -28,7 +28,7 @@ impl Worker {
         let wanted = self.wanted_so_far();
         for it in inherited {
             let Some(definition) = known_as(wanted.iter().map(|wanted| wanted_as(wanted, &it))) else {
-                tracing::info!(address = %it.address, "it was handed over, and nobody is known to want it like this");
+                tracing::info!(address = %it.address, "a floating IP kept over the restart matches no known resource, and is not adopted");
                 continue;
             };
             let key = Key { resource: definition.name.clone(), copy: None };

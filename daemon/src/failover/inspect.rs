@@ -34,7 +34,8 @@ impl Worker {
         match self.inspection.ask(wanted, boot_ns()) {
             Some(number) => drop(self.inspecting.insert(number, reply)),
             None => {
-                let text = "the nodes are asked too much at once: ask again, or of less";
+                let text =
+                    "too many checks are in progress, or the configuration to check is too large; try again";
                 let _ = reply.send(Err(ErrorReply::new(code::TOO_LARGE, text)));
             }
         }
@@ -105,7 +106,7 @@ impl Worker {
                     if let Err(error) =
                         std::thread::Builder::new().name("ringbeat-look".to_owned()).spawn(look)
                     {
-                        tracing::warn!(%error, "nobody looks whether this node could carry out a state");
+                        tracing::warn!(%error, "cannot start a thread to validate the cluster configuration on this node");
                         continue;
                     }
                     let orders = self.looks.begin(question, wanted, &mut self.descriptions);
@@ -173,7 +174,7 @@ fn read(subject: &str) -> Result<Desired, Finding> {
         is_error: true,
         of: String::new(),
         what: format!("this node cannot read it: {error}"),
-        hint: "all nodes must run a build that knows it".to_owned(),
+        hint: "upgrade all nodes to a version that supports it".to_owned(),
     })
 }
 

@@ -81,7 +81,7 @@ impl Ledger {
         let answer = self.asked.as_mut().map_or(Err(TryRecvError::Empty), Receiver::try_recv);
         let answered = match answer {
             Err(TryRecvError::Empty) => Ok(()),
-            Err(TryRecvError::Closed) => Err("the ring has gone".to_owned()),
+            Err(TryRecvError::Closed) => Err("the ring has stopped".to_owned()),
             Ok(Err(error)) => Err(error.to_string()),
             Ok(Ok(_)) => {
                 // It came about, or somebody else was faster: the state shows it.
@@ -93,12 +93,12 @@ impl Ledger {
             answered.and_then(|()| if self.asked.is_none() { self.propose(state) } else { Ok(()) });
         if let Err(why) = proposed {
             if !self.wanted.is_empty() {
-                tracing::warn!(why, "what agents have written down is lost");
+                tracing::warn!(why, "cannot persist the attributes that agents set; they are lost");
             }
             if self.memory.is_some() {
                 tracing::warn!(
                     why,
-                    "failures and fencings are not written down: a restart of all nodes forgets them"
+                    "cannot persist fail counts and fencing history; they are lost if all nodes restart"
                 );
             }
             (self.asked, self.wanted, self.memory) = (None, BTreeMap::new(), None);
@@ -110,13 +110,13 @@ impl Ledger {
             .partition(|(_, until_ns)| self.wanted.is_empty() || is_over(*until_ns));
         self.waiting = waiting;
         if !done.is_empty() && !self.wanted.is_empty() {
-            tracing::warn!("what agents have written down is not on the disks of a majority yet");
+            tracing::warn!("attributes that agents set are not persisted on a majority of the nodes yet");
         }
         done.into_iter().map(|(outcome, _)| outcome).collect()
     }
 
     fn propose(&mut self, state: &StateDoor) -> Result<(), String> {
-        let last = state.now().committed.ok_or("there is no state to write it into")?;
+        let last = state.now().committed.ok_or("there is no cluster configuration to store it in")?;
         let last_text = last.change.text();
         let (text, notes) = Notes::split(&last_text);
         let mut notes: Notes = toml::from_str(notes).map_err(|error| error.to_string())?;
@@ -128,7 +128,7 @@ impl Ledger {
             names.push(name.clone());
             let has_room = notes.note(node.as_deref(), name, value.as_deref());
             if !has_room {
-                tracing::warn!(name, "agents have written down too much already: it is not");
+                tracing::warn!(name, "cannot persist an attribute that an agent set: too many attributes");
             }
             has_room
         });
@@ -140,10 +140,10 @@ impl Ledger {
         }
         if let Some(memory) = &self.memory {
             notes.memory = Memory::clone(memory);
-            names.push("failures and fencings".to_owned());
+            names.push("fail counts and fencing history".to_owned());
         }
         let written = toml::to_string(&notes).map_err(|error| error.to_string())?;
-        let mut reason = format!("noted: {}", names.join(", "));
+        let mut reason = format!("persisted: {}", names.join(", "));
         reason.truncate(reason.floor_char_boundary(STATE_TEXT_MAX));
         self.asked = Some(state.propose(Change {
             from: last.version,

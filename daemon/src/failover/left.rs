@@ -53,7 +53,7 @@ impl Worker {
                 (None, None) => {
                     tracing::warn!(
                         resource = name,
-                        "it was left running, and is not configured any more: it is ended"
+                        "stopping an orphaned resource: it is still running but no longer configured"
                     );
                     // Its agent is not known any more: all its processes are ended, whoever has started them.
                     let service = Agent::Service(Box::new(Service::new(Vec::new())));

@@ -97,7 +97,7 @@ impl Looks {
         };
         let name = look.units.remove(&outcome.id).unwrap_or_default();
         if outcome.code == Code::Installed {
-            let hint = "install what brings it, or keep the resource away from this node";
+            let hint = "install the package that provides it, or ban the resource from this node";
             look.findings.push(error(&name, outcome.reason.clone(), hint));
         }
         true
@@ -132,7 +132,7 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
                 findings.extend(flaws.map(|flaw| error(&resource.name, flaw.what, &flaw.hint)));
             }
             Err(Silence::Missing) => {
-                let hint = "install the package that has it, or keep the resource away from this node";
+                let hint = "install the package that provides it, or ban the resource from this node";
                 findings.push(error(&resource.name, format!("its agent {named} is not installed"), hint));
             }
             Err(Silence::Failed(why)) => findings.push(mute(&resource.name, named, why)),
@@ -151,7 +151,8 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
                 is_error: false,
                 of: name.clone(),
                 what: format!("its agent {agent} is not installed"),
-                hint: "install the package that has it, or another node has to fence".to_owned(),
+                hint: "install the package that provides it; until then this node cannot use the device"
+                    .to_owned(),
             }),
             Err(Silence::Failed(why)) => findings.push(mute(name, agent, why)),
         }
@@ -163,16 +164,16 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
 fn unfit(device: &FenceDevice, described: &Metadata) -> Option<Finding> {
     let FenceDevice { name, agent, .. } = device;
     if described.actions.iter().any(|action| action.is_on_target) {
-        let what = format!("its agent {agent} needs each node to unfence itself, which Ringbeat does not do");
-        return Some(error(name, what, "use a device that takes the power or a port, or the watchdog"));
+        let what = format!("its agent {agent} needs unfencing, which Ringbeat does not support");
+        return Some(error(name, what, "use a power or switch-port fence device, or the watchdog"));
     }
     if described.can(Action::Off) && !described.can(Action::Status) && !device.is_blind {
         let what = format!("its agent {agent} has no `status` action, so a fencing cannot be confirmed");
         let hint = "set is_blind = true to trust its `off` action";
         return Some(Finding { is_error: false, ..error(name, what, hint) });
     }
-    let what = format!("its agent {agent} cannot reboot: whom it fences stays cut off");
-    let hint = "restart such a node yourself, and then use `ringbeat fence --on`";
+    let what = format!("its agent {agent} cannot reboot, so a fenced node stays cut off");
+    let hint = "reboot a fenced node yourself, then run `ringbeat fence --on`";
     (!described.can(Action::Reboot)).then(|| Finding { is_error: false, ..error(name, what, hint) })
 }
 
@@ -194,7 +195,7 @@ fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding
         _ => return None,
     };
     let why = host.support.has(feature).err()?;
-    let hint = "run `ringbeat doctor` there, or keep the resource away from this node";
+    let hint = "run `ringbeat doctor` there, or ban the resource from this node";
     Some(error(&resource.name, format!("this node cannot {what}: {why}"), hint))
 }
 
@@ -213,12 +214,12 @@ fn file(resource: &Resource, host: &Host) -> Option<Finding> {
             let Some(interface) = parameter("interface").and_then(|it| it.text()).filter(|it| !it.is_empty())
             else {
                 let why = host.interfaces.choose(None, resource.address()?).err()?;
-                let hint = "correct the address, name its `interface`, or keep it away from this node";
+                let hint = "correct the address, set its `interface`, or ban the resource from this node";
                 return Some(error(&resource.name, why, hint));
             };
             let is_there = socket(AddressFamily::INET, SocketType::DGRAM, None)
                 .is_ok_and(|socket| name_to_index(&socket, interface).is_ok());
-            let hint = "correct its name, or keep the address away from this node";
+            let hint = "correct the interface name, or ban the resource from this node";
             (!is_there).then(|| error(&resource.name, format!("there is no interface {interface}"), hint))
         }
         Kind::Service => {
@@ -226,7 +227,7 @@ fn file(resource: &Resource, host: &Host) -> Option<Finding> {
                 return Some(error(&resource.name, why, "correct its parameters"));
             }
             let program = parameter("command")?.list().first()?;
-            program_at(&resource.name, program, "its program").or_else(|| {
+            program_at(&resource.name, program, "its command").or_else(|| {
                 let check = parameter("check")?.list().first().filter(|check| check.starts_with('/'))?;
                 program_at(&resource.name, check, "its check")
             })
@@ -242,14 +243,16 @@ fn file(resource: &Resource, host: &Host) -> Option<Finding> {
 }
 
 fn program_at(of: &str, path: &str, what: &str) -> Option<Finding> {
-    let hint = "install it, or keep the resource away from this node";
+    let hint = "install it, or ban the resource from this node";
     match fs::metadata(path) {
-        _ if !path.starts_with('/') => {
-            Some(error(of, format!("{what} {path} has no path"), "write all of it, from / on"))
-        }
+        _ if !path.starts_with('/') => Some(error(
+            of,
+            format!("{what} {path} is not an absolute path"),
+            "write the full path, starting with /",
+        )),
         Ok(found) if found.is_file() && found.permissions().mode() & 0o111 != 0 => None,
-        Ok(_) => Some(error(of, format!("{what} {path} cannot be executed"), "correct its path or its mode")),
-        Err(why) => Some(error(of, format!("{what} {path} is not there: {why}"), hint)),
+        Ok(_) => Some(error(of, format!("{what} {path} is not executable"), "correct its path or its mode")),
+        Err(why) => Some(error(of, format!("{what} {path} was not found: {why}"), hint)),
     }
 }
 
@@ -261,8 +264,8 @@ fn mute(of: &str, agent: &str, why: &str) -> Finding {
     Finding {
         is_error: false,
         of: of.to_owned(),
-        what: format!("its agent {agent} does not say what it takes: {why}"),
-        hint: "look at its parameters yourself".to_owned(),
+        what: format!("cannot read the metadata of its agent {agent}: {why}"),
+        hint: "check its parameters yourself".to_owned(),
     }
 }
 
@@ -305,9 +308,9 @@ mod tests {
             .collect();
         let begins = [
             "far: there is no interface moon0",
-            "shy: its program /no/such/program is not there",
-            "flat: its program /etc/passwd cannot be executed",
-            "bare: its program sh has no path",
+            "shy: its command /no/such/program was not found",
+            "flat: its command /etc/passwd is not executable",
+            "bare: its command sh is not an absolute path",
             "odd: check: \"udp:1\"",
             "ill: its check /no/such/check is not there",
             "old: its script /etc/init.d/no-such-script is not there",
@@ -359,7 +362,7 @@ mod tests {
             told,
             [
                 (true, "c", "there is no unit c"),
-                (true, "a", "its agent knows no parameter `fake`"),
+                (true, "a", "its agent has no parameter `fake`"),
                 (false, "pdu", "its agent fence_pdu is not installed"),
             ]
         );

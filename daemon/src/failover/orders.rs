@@ -122,10 +122,10 @@ const fn action_of(act: &Act) -> Action {
 }
 
 pub(super) fn agent_of(resource: &Resource) -> Result<Agent, String> {
-    let named = || resource.agent.clone().ok_or_else(|| "it names no agent".to_owned());
+    let named = || resource.agent.clone().ok_or_else(|| "`agent` is missing".to_owned());
     match resource.kind {
-        None => Err("its kind is not said".to_owned()),
-        Some(Kind::Address) => Err("addresses are no agent's".to_owned()),
+        None => Err("`kind` is missing".to_owned()),
+        Some(Kind::Address) => Err("an address resource has no agent".to_owned()),
         Some(Kind::Service) => service_of(resource).map(|service| Agent::Service(Box::new(service))),
         Some(Kind::Systemd) => named().map(Agent::Systemd),
         Some(Kind::Lsb) => named().map(Agent::Lsb),
@@ -143,8 +143,8 @@ fn service_of(resource: &Resource) -> Result<Service, String> {
     let mut service = Service::new(Vec::new());
     for (name, value) in &resource.parameters {
         let text =
-            || value.text().map(str::to_owned).ok_or_else(|| format!("{name} is one text, not a list"));
-        let number = || text()?.parse::<u64>().map_err(|_| format!("{name} is a number, not {value}"));
+            || value.text().map(str::to_owned).ok_or_else(|| format!("{name} must be a string, not a list"));
+        let number = || text()?.parse::<u64>().map_err(|_| format!("{name} must be a number, not {value}"));
         match name.as_str() {
             "command" => command = Some(value.list().to_vec()),
             "user" => service.user = Some(text()?),
@@ -163,10 +163,11 @@ fn service_of(resource: &Resource) -> Result<Service, String> {
             },
         }
     }
-    service.command = command.filter(|command| !command.is_empty()).ok_or("it has no command")?;
+    service.command =
+        command.filter(|command| !command.is_empty()).ok_or("the parameter `command` is missing")?;
     if let Some(expected) = expected {
         let Some(Check::Http { statuses, .. }) = &mut service.check else {
-            return Err("check_status needs a check of http://ADDRESS:PORT/PATH".to_owned());
+            return Err("check_status needs a check of the form http://ADDRESS:PORT/PATH".to_owned());
         };
         *statuses = expected;
     }
@@ -194,8 +195,9 @@ pub(super) fn care_of(resource: &Resource) -> Care {
 
 fn environment(value: &Value) -> Result<BTreeMap<String, String>, String> {
     let pair = |text: &String| {
-        let (name, value) =
-            text.split_once('=').ok_or_else(|| format!("environment: {text:?} is no NAME=value"))?;
+        let (name, value) = text
+            .split_once('=')
+            .ok_or_else(|| format!("environment: {text:?} is not of the form NAME=value"))?;
         Ok((name.to_owned(), value.to_owned()))
     };
     value.list().iter().map(pair).collect()
@@ -206,10 +208,12 @@ fn check(value: &Value) -> Result<Check, String> {
     if value.list().first().is_some_and(|program| program.starts_with('/')) {
         return Ok(Check::Program(value.list().to_vec()));
     }
-    let bare = || format!("check: {value} is a list, so it begins with a program: write its path from / on");
+    let bare =
+        || format!("check: {value} is a list, so it must start with the absolute path of an executable");
     let text = value.text().ok_or_else(bare)?;
     let address = |text: &str| {
-        let wrong = |_| format!("check: {text:?} is no ADDRESS:PORT; names are not looked up");
+        let wrong =
+            |_| format!("check: {text:?} is not of the form ADDRESS:PORT; host names are not resolved");
         text.parse::<SocketAddr>().map_err(wrong)
     };
     if let Some(rest) = text.strip_prefix("tcp:") {
@@ -220,12 +224,12 @@ fn check(value: &Value) -> Result<Check, String> {
     }
     if let Some(path) = text.strip_prefix("pidfile:") {
         let whole = path.starts_with('/').then(|| Check::Process { pid_file: path.into() });
-        return whole.ok_or_else(|| format!("check: {path:?} is no whole path; write all of it, from / on"));
+        return whole.ok_or_else(|| format!("check: {path:?} is not an absolute path"));
     }
     let Some(rest) = text.strip_prefix("http://") else {
         return Err(format!(
-            "check: {text:?} is no tcp:ADDRESS:PORT, http://ADDRESS:PORT/PATH, unix:PATH or pidfile:PATH, \
-             nor the path of a program"
+            "check: {text:?} must be tcp:ADDRESS:PORT, http://ADDRESS:PORT/PATH, unix:PATH, pidfile:PATH or \
+             the absolute path of an executable"
         ));
     };
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -245,7 +249,8 @@ fn check_status(value: &Value) -> Result<Vec<RangeInclusive<u16>>, String> {
         let ends = status(first).zip(status(last)).filter(|(first, last)| first <= last);
         ends.map(|(first, last)| first..=last)
     };
-    let wrong = |text: &str| format!("check_status: {text:?} is no HTTP status, nor a range as in 200-299");
+    let wrong =
+        |text: &str| format!("check_status: {text:?} is not an HTTP status or a range such as 200-299");
     let parts = value.list().iter().flat_map(|text| text.split(',')).map(str::trim);
     parts.map(|part| range(part).ok_or_else(|| wrong(part))).collect()
 }
@@ -254,7 +259,7 @@ fn signal(text: &str) -> Result<i32, String> {
     let name = text.strip_prefix("SIG").unwrap_or(text);
     let known = SIGNALS.iter().find(|(known, _)| *known == name).map(|(_, number)| *number);
     let number = known.or_else(|| text.parse().ok().filter(|number| (1..=64).contains(number)));
-    number.ok_or_else(|| format!("stop_signal: {text:?} is no signal"))
+    number.ok_or_else(|| format!("stop_signal: {text:?} is not a signal name or number"))
 }
 
 #[cfg(test)]
@@ -337,14 +342,14 @@ mod tests {
             service_of(&resource(&text)).expect_err("refused")
         };
         assert!(wrong("comand = 1").contains("comand"));
-        assert!(wrong("user = \"a\"").contains("no command"));
+        assert!(wrong("user = \"a\"").contains("`command` is missing"));
         assert!(wrong("check = \"udp:1\"").contains("udp:1"));
         assert!(wrong("stop_signal = \"SIGNONE\"").contains("SIGNONE"));
         assert!(wrong("environment = \"A\"").contains("NAME=value"));
-        assert!(wrong("check = \"pidfile:web.pid\"").contains("from / on"));
+        assert!(wrong("check = \"pidfile:web.pid\"").contains("not an absolute path"));
         for other in ["", "check = \"tcp:127.0.0.1:80\"\n"] {
             let told = wrong(&format!("command = \"/bin/web\"\n{other}check_status = 200"));
-            assert_eq!(told, "check_status needs a check of http://ADDRESS:PORT/PATH");
+            assert_eq!(told, "check_status needs a check of the form http://ADDRESS:PORT/PATH");
         }
     }
 
@@ -363,7 +368,7 @@ mod tests {
         assert_eq!(check(&"/bin/is-well".into()), Ok(Check::Program(list(&["/bin/is-well"]))));
         for wrong in [&["is-well", "--fast"][..], &["tcp:127.0.0.1:80"], &[]] {
             let told = check(&Value::List(list(wrong))).expect_err("refused");
-            assert!(told.ends_with("write its path from / on"), "{told}");
+            assert!(told.ends_with("the absolute path of an executable"), "{told}");
         }
     }
 
@@ -379,7 +384,7 @@ mod tests {
         assert_eq!(of(Value::List(["200-299", "304"].map(str::to_owned).to_vec())), several);
         for wrong in ["", "2xx", "99", "600", "65736", "-200", "200-", "299-200", "200 204", "200,"] {
             let told = of(wrong.into()).expect_err("refused");
-            assert!(told.starts_with("check_status: ") && told.contains("no HTTP status"), "{told}");
+            assert!(told.starts_with("check_status: ") && told.contains("not an HTTP status"), "{told}");
         }
     }
 

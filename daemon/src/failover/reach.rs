@@ -81,7 +81,7 @@ impl Reaches {
             tracing::warn!(
                 attribute,
                 reason,
-                "what this node reaches is not known, and the attribute stays as it is: see to the reason"
+                "cannot run the ping check; the attribute keeps its last value"
             );
         }
         look.is_blind = !has_looked;

@@ -97,7 +97,9 @@ impl Worker {
     pub(super) fn answer(&mut self, request: Request) -> Result<FailoverReport, ErrorReply> {
         match request {
             Request::Fence { confirmed: false, .. } | Request::TurnOn { .. } if self.is_witness => {
-                let text = "this node is a witness, and asks no fence device: ask another node".to_owned();
+                let text =
+                    "this node is a witness and does not use fence devices; run the command on another node"
+                        .to_owned();
                 return Err(ErrorReply::new(code::WRONG_STATE, text));
             }
             Request::Fence { node, reason, confirmed, stays_off } => {
@@ -113,7 +115,7 @@ impl Worker {
                 let is_long = name.len().max(value.as_ref().map_or(0, String::len)) > ATTRIBUTE_BYTES_MAX;
                 if name.is_empty() || is_long {
                     let text =
-                        format!("names and values of attributes have 1 to {ATTRIBUTE_BYTES_MAX} bytes");
+                        format!("attribute names and values must be 1 to {ATTRIBUTE_BYTES_MAX} bytes long");
                     return Err(ErrorReply::new(code::OUT_OF_RANGE, text));
                 }
                 self.give(Input::Attribute { name, value });
@@ -127,11 +129,14 @@ impl Worker {
     fn vouch(&mut self, slot: u8, node: &str) -> Result<(), ErrorReply> {
         let refused = |why: String| Err(ErrorReply::new(code::WRONG_STATE, why));
         if self.is_apart {
-            return refused("there is no view now, so nobody can tell who is away: try again".to_owned());
+            return refused(
+                "this node is in no membership now, so it cannot tell which nodes are absent; try again"
+                    .to_owned(),
+            );
         }
         if self.view.has(slot) {
             return refused(format!(
-                "{node} is not off: it takes part in the view. Leave out the confirmation to fence it"
+                "{node} is not off: it is a cluster member. To fence it, run the command without --confirm"
             ));
         }
         let nodes = self.names.keys().fold(0, |set, slot| set | 1 << slot);
@@ -146,14 +151,14 @@ impl Worker {
     fn turn_on(&mut self, node: &str, reason: &str) -> Result<(), ErrorReply> {
         let slot = self.slot(node)?;
         let why = if !self.is_apart && self.view.has(slot) {
-            "takes part in the view"
+            "is a cluster member"
         } else if self.pending().iter().any(|fencing| fencing.node == node) {
             "is being fenced"
         } else {
             self.fences.turn_on(slot, reason).into_iter().for_each(|order| self.agents.order(order));
             return Ok(());
         };
-        Err(ErrorReply::new(code::WRONG_STATE, format!("{node} is not turned on: it {why}")))
+        Err(ErrorReply::new(code::WRONG_STATE, format!("cannot power on {node}: it {why}")))
     }
 
     /// Fencings that have not ended, whoever carries them out. Since when is known only there.
@@ -173,7 +178,7 @@ impl Worker {
         let found = self.names.iter().find(|(_, node)| *node == name).map(|(slot, _)| *slot);
         found.ok_or_else(|| {
             let all: Vec<&str> = self.names.values().map(String::as_str).collect();
-            ErrorReply::new(code::OUT_OF_RANGE, format!("no node {name:?}; there are {}", all.join(", ")))
+            ErrorReply::new(code::OUT_OF_RANGE, format!("no node {name:?}; the nodes are {}", all.join(", ")))
         })
     }
 
@@ -211,7 +216,7 @@ impl Worker {
             }
         }
         let unwritten = |error: toml::ser::Error| {
-            ErrorReply::new(code::INTERNAL, format!("no text for the status: {error}"))
+            ErrorReply::new(code::INTERNAL, format!("cannot serialize the status: {error}"))
         };
         let status = status.map(|status| toml::to_string(&status)).transpose().map_err(unwritten)?;
         Ok(FailoverReport { status, reloadable: self.machine.reloadable(), ..report })

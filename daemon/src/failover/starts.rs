@@ -84,7 +84,7 @@ impl Starts {
         };
         if let Err(error) = write() {
             self.forget(key);
-            tracing::warn!(%error, resource = key.resource, folder = %self.folder.display(), "the next daemon will not know how it was started");
+            tracing::warn!(%error, resource = key.resource, folder = %self.folder.display(), "cannot save the resource's start parameters; they will be unknown after ringbeatd restarts");
         }
     }
 

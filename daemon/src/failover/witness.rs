@@ -22,7 +22,8 @@ const SHED_PAUSE_NS: u64 = 5_000_000_000;
 const SHED_FROM_KIB: u64 = 9 << 10;
 
 /// Why a witness cannot tell what runs.
-pub(super) const EXCUSE: &str = "a witness does not read the desired state: ask a node that runs resources";
+pub(super) const EXCUSE: &str =
+    "a witness does not read the cluster configuration; run the command on a node that runs resources";
 
 impl Worker {
     /// Gives back what is still to be taken as on any node.

@@ -373,7 +373,7 @@ impl Worker {
             News::Renew => self.give(Input::Renew),
             News::MayBegin { id, may: true, at_ns } => self.let_begin(id, at_ns),
             News::MayBegin { id, may: false, .. } => {
-                self.ended(id, Ended::Cancelled, "its view is over".to_owned());
+                self.ended(id, Ended::Cancelled, "the membership changed".to_owned());
             }
             News::Watchdog { is_armed } => self.give(Input::Watchdog { is_armed }),
             News::HandOver { until_ns } => self.bequeath(until_ns),
@@ -413,7 +413,10 @@ impl Worker {
                 }
                 Output::Starve { reason } if self.sysrq.is_some() => self.end(&reason),
                 Output::Starve { reason } => {
-                    tracing::error!(reason, "this node is fenced by its watchdog, which is not fed any more");
+                    tracing::error!(
+                        reason,
+                        "self-fencing: the watchdog is no longer fed and will reset this node"
+                    );
                     self.teller.tell(Said::Starve);
                 }
                 Output::Open { view } => self.addresses.open(view),
@@ -455,7 +458,8 @@ impl Worker {
             (partial, Some(error)) => {
                 tracing::error!(
                     error,
-                    "this build cannot carry out the cluster's desired state: nothing is started here"
+                    "this version cannot apply the cluster configuration, so no resource starts here; \
+                     upgrade this node"
                 );
                 self.addresses.prepare(&partial, self.view);
                 self.misread(version, partial, &error);
@@ -467,7 +471,7 @@ impl Worker {
 
     /// What this build cannot read is as much as nothing, but for what runs here, and for what was written down.
     fn misread(&mut self, version: Version, partial: Arc<Desired>, why: &str) {
-        self.trouble = Some(format!("this build cannot carry out the desired state: {why}"));
+        self.trouble = Some(format!("this version cannot apply the cluster configuration: {why}"));
         self.watchdog_ms = partial.cluster.stonith_watchdog_timeout_ms;
         self.tell_watchdog();
         let last = if self.desired.is_none() { self.last_read(version) } else { None };
@@ -548,7 +552,9 @@ impl Worker {
                 self.ended(id, ended, reason);
             }
             Heard::Lost { key, reason } => self.give(Input::Changed { key, ended: Ended::Failed, reason }),
-            Heard::Conflict { address, mac } => tracing::warn!(%address, mac, "a stranger uses an address"),
+            Heard::Conflict { address, mac } => {
+                tracing::warn!(%address, mac, "address conflict: another host uses a floating IP")
+            }
         }
     }
 
@@ -576,7 +582,7 @@ impl Worker {
             }
             Report::Log { resource, text, dropped } => {
                 if dropped > 0 {
-                    tracing::info!(resource, dropped, "bytes of its output were too many");
+                    tracing::info!(resource, dropped, "the resource wrote too much output; some was dropped");
                 }
                 text.lines().for_each(|line| tracing::info!(resource, "{line}"));
             }
@@ -657,9 +663,9 @@ impl Worker {
     /// This node has to end itself. The death of the daemon closes its gates. The rest ends with the machine: at once where `sysrq`
     /// is configured, else by a watchdog that nobody feeds.
     fn end(&self, reason: &str) -> ! {
-        tracing::error!(reason, "this node ends itself");
+        tracing::error!(reason, "self-fencing this node");
         if let Some(Err(error)) = self.sysrq.as_ref().map(|sysrq| sysrq.reset(RESET_NS)) {
-            tracing::error!(%error, "its machine is not reset");
+            tracing::error!(%error, "cannot reset this machine through sysrq");
         }
         std::process::abort();
     }

@@ -39,7 +39,7 @@ impl LogProgress {
         let directory = directory.display();
         match (&*known, &error) {
             (None, Some(error)) => tracing::warn!(%directory, "cannot write the event log: {error}"),
-            (Some(_), None) => tracing::info!(%directory, "the event log is written again"),
+            (Some(_), None) => tracing::info!(%directory, "writing to the event log has resumed"),
             _ => {}
         }
         *known = error;

@@ -18,9 +18,9 @@ const RETRY: Duration = Duration::from_secs(5);
 const RELAPSE: Duration = Duration::from_secs(20);
 /// The least time between two repairs where the mode is forced: each may reset the NIC.
 const FORCED_PAUSE: Duration = Duration::from_secs(60);
-const TAKEN: &str = "an XDP program is there already, of another cluster for instance, and the kernel takes one for each \
-                     interface; give each cluster an interface or a VLAN of its own, or remove a stopped cluster's \
-                     directory in /sys/fs/bpf with `ringbeatd --clear-pins`";
+const TAKEN: &str = "another XDP program is already attached, perhaps by another cluster, and an interface takes only one; \
+     give each cluster its own interface or VLAN, or remove a stopped cluster's directory in /sys/fs/bpf \
+     with `ringbeatd --clear-pins`";
 
 /// The programs of one link.
 pub(super) struct LinkDatapath {
@@ -51,7 +51,7 @@ impl LinkDatapath {
         let Some(interface) = interface.filter(|it| it.is_ethernet && !it.is_local) else {
             self.detach_xdp(None);
             self.relay.egress.detach(&format!("tcx-{}-", self.link), None);
-            let why = interface.map(|it| format!("{} carries no Ethernet frames", it.name));
+            let why = interface.map(|it| format!("{} is not an Ethernet interface", it.name));
             self.interface = None;
             self.state = DatapathState { repairs: self.state.repairs.clone(), ..DatapathState::socket(why) };
             return self.state.clone();
@@ -70,7 +70,7 @@ impl LinkDatapath {
         self.relay.egress.detach(&format!("tcx-{}-", self.link), Some(&pin));
         let attached = self.relay.egress.attach(&pin, ifindex, Hook::Egress);
         if let Err(error) = &attached {
-            tracing::debug!(link = self.link, %error, "probes are completed before they are sent");
+            tracing::debug!(link = self.link, %error, "cannot attach the egress program; heartbeats are completed in user space");
         }
         self.state.has_egress = attached.is_ok();
     }
@@ -112,7 +112,7 @@ impl LinkDatapath {
         let is_within = |time| self.repaired_at.is_some_and(|at: Instant| at.elapsed() < time);
         let (why, is_hopeless) = match symptom {
             Symptom::NotReceiving => ("XDP does not receive the heartbeats", is_within(RELAPSE)),
-            Symptom::AnswersLost => ("the answers of XDP do not reach the peers", true),
+            Symptom::AnswersLost => ("XDP replies do not reach the peers", true),
         };
         let is_forced = self.wanted != Datapath::Auto;
         if is_forced && is_hopeless && is_within(FORCED_PAUSE) {

@@ -136,7 +136,7 @@ impl NetworkWatcher {
         if self.notes.as_ref().is_none_or(Carrier::drain) {
             match Interfaces::read() {
                 Ok(interfaces) => self.interfaces.0.store(Arc::new(interfaces)),
-                Err(error) => tracing::warn!(%error, "cannot list interfaces; links keep those they have"),
+                Err(error) => tracing::warn!(%error, "cannot list interfaces; links keep their current ones"),
             }
         }
     }
@@ -168,7 +168,7 @@ impl NetworkWatcher {
             }
         }
         if let Some(Err(error)) = self.kernel.as_ref().map(|(_, table)| table.set_lower(&lower)) {
-            tracing::debug!(%error, "bond members cannot be named; the self-check will fall back");
+            tracing::debug!(%error, "cannot register the bond members; the link will fall back to another datapath");
         }
         lasting
     }
@@ -177,7 +177,7 @@ impl NetworkWatcher {
         if let Some((relay, _)) = &self.kernel
             && let Err(error) = relay.follow(&self.network().links, &self.wake, self.realtime)
         {
-            tracing::debug!(%error, "the main loop reads the links without XDP");
+            tracing::debug!(%error, "cannot start the relay thread; the main loop reads the links without XDP");
         }
     }
 }

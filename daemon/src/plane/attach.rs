@@ -105,7 +105,7 @@ impl InterfaceProgram {
     fn attach_unpinned(&self, pin: &str, ifindex: u32, hook: Hook) -> io::Result<()> {
         if self.needs_filters {
             return Err(io::Error::other(
-                "without pins, a tc filter would be left behind when the daemon dies",
+                "without BPF pins, a tc filter would be left behind if the daemon died",
             ));
         }
         if !self.replace_unpinned(pin) {

@@ -69,12 +69,12 @@ impl Feature {
                 "heartbeats use sockets: a stalled or dead daemon is detected by timeout, like a dead node"
             }
             Self::CrashEvidence => "a dead daemon is detected by timeout (daemon_stall_ms), not at once",
-            Self::AddressGate => "this node holds no floating IP",
-            Self::ServiceGate => "this node runs no lease-protected service",
+            Self::AddressGate => "this node cannot hold floating IPs",
+            Self::ServiceGate => "this node cannot run lease-protected services",
             Self::Tcx => {
                 "classic tc filters are used: deleting the clsact qdisc opens the gate until it is restored"
             }
-            Self::Pins => "this node holds no floating IP and runs no lease-protected service",
+            Self::Pins => "this node cannot hold floating IPs or run lease-protected services",
             Self::GracefulRestart => "a restart of the daemon moves this node's resources",
         }
     }

@@ -57,7 +57,7 @@ impl TcFilter {
     pub(super) fn remove(self) {
         let request = RouteNetlinkMessage::DelTrafficFilter(self.message());
         if let Err(error) = Netlink::open().and_then(|mut it| it.exchange(request, NLM_F_ACK, |_| Ok(()))) {
-            tracing::debug!(filter = %self, %error, "a tc filter was not deleted");
+            tracing::debug!(filter = %self, %error, "cannot delete a tc filter");
         }
     }
 
@@ -82,16 +82,14 @@ impl TcFilter {
         match netlink.exchange(RouteNetlinkMessage::NewQueueDiscipline(message.clone()), flags, |_| Ok(())) {
             Ok(_) => Ok(()),
             // A request that names a kind is refused if the qdisc is of another.
-            Err(error) if is_code(&error, libc::EEXIST) => ask(
-                netlink,
-                RouteNetlinkMessage::GetQueueDiscipline(message),
-            )
-            .map(drop)
-            .map_err(|error| {
-                format!(
-                    "it has an `ingress` qdisc; replace that by `clsact`, which has both directions ({error})"
-                )
-            }),
+            Err(error) if is_code(&error, libc::EEXIST) => {
+                ask(netlink, RouteNetlinkMessage::GetQueueDiscipline(message)).map(drop).map_err(|error| {
+                    format!(
+                        "the interface has an `ingress` qdisc; replace it with `clsact`, which covers both \
+                     directions ({error})"
+                    )
+                })
+            }
             Err(error) => Err(format!("cannot add a clsact qdisc (module sch_ingress): {error}")),
         }
     }

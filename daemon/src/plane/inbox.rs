@@ -40,7 +40,7 @@ pub fn drain(
             match receive(&mut frame) {
                 Outcome::Answer(answer) => {
                     if let Err(error) = sockets.send_to(from, &answer.to_bytes()) {
-                        tracing::trace!(to = %from, %error, "an answer could not be sent");
+                        tracing::trace!(to = %from, %error, "cannot send a heartbeat reply");
                     }
                 }
                 Outcome::Handshake => keep(Datagram::Handshake(frame)),

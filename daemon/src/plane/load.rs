@@ -41,10 +41,10 @@ const ARM_PAUSE: Duration = Duration::from_millis(2);
 #[derive(Debug, Error)]
 pub enum LoadError {
     /// Not in this build.
-    #[error("this build has no kernel programs: {0}")]
+    #[error("this build has no BPF programs: {0}")]
     NotBuilt(&'static str),
     /// The kernel did not take the object.
-    #[error("the kernel refused the programs: {0}")]
+    #[error("the kernel refused the BPF programs: {0}")]
     Refused(#[from] EbpfError),
     /// The kernel did not take a program.
     #[error("program {name}: {}", chain(source))]
@@ -68,13 +68,13 @@ pub enum LoadError {
         why: String,
     },
     /// A map of the object is not there.
-    #[error("map {0} is missing from the object")]
+    #[error("map {0} is missing from the BPF object")]
     NoMap(&'static str),
     /// The timer did not start.
-    #[error("the kernel has no timer for us (verdict {0})")]
+    #[error("cannot start the BPF timer (result {0})")]
     NoTimer(u32),
     /// A planned hand-over has ended before this daemon was registered.
-    #[error("the announced hand-over has ended before this daemon was ready; start it again")]
+    #[error("the graceful restart timed out before ringbeatd was ready; start it again")]
     TooLate,
     /// A map could not be mapped or pinned.
     #[error("map {name}: {why}")]
@@ -155,7 +155,7 @@ impl Loaded {
         // Without a map there is nothing to be found.
         let store = pins.and_then(|pins| Store::new(pins, object, constants).ok());
         if let Some((programs, kept)) = store.and_then(|store| store.find()) {
-            tracing::debug!("the programs of the daemon before are kept");
+            tracing::debug!("reusing the BPF programs of the previous daemon");
             let refusals = Refusals::new();
             return Ok(Self { programs, kept, refusals, found_pins, held: Vec::new(), said: None });
         }
@@ -323,7 +323,8 @@ impl Loaded {
                 .attach(&folder, direction, CgroupAttachMode::Single)
                 .and_then(|id| program.take_link(id))
                 .map_err(|error| fail(chain(&error)))?;
-            let attached = FdLink::try_from(attached).map_err(|_| fail("no BPF link (5.7 on)".to_owned()))?;
+            let attached = FdLink::try_from(attached)
+                .map_err(|_| fail("BPF links are not supported (Linux 5.7 or later is needed)".to_owned()))?;
             // The new one is there before the old one goes.
             if let Some(pins) = pins {
                 let _ = fs::remove_file(pins.path(&pin));

@@ -45,7 +45,7 @@ pub use reading::CellReading;
 pub use socket::SocketPlane;
 
 /// Why nothing leased is held without the kernel's programs.
-const UNGATED: &str = "this node has no gate; `ringbeat doctor` says why";
+const UNGATED: &str = "the BPF gate is not available on this node; run `ringbeat doctor` for the cause";
 
 /// How frames of a link reach the rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -243,7 +243,7 @@ impl Plane {
             && let Err(error) = gates.forget(address)
         {
             // It stays behind a gate that never opens; the next start removes it.
-            tracing::warn!(%address, why = load::chain(&error), "an address keeps its place in the table of gates");
+            tracing::warn!(%address, why = load::chain(&error), "cannot remove an address from the gate table; it stays blocked until the next start");
         }
     }
 

@@ -26,7 +26,7 @@ use crate::sys::socket::{ethernet_interfaces, interface_index, is_interface};
 /// Between two looks for interfaces, should netlink have lost a note.
 const LOOK_NS: u64 = 1_000_000_000;
 /// Why there will be no more gates.
-const OVER: &str = "the thread of gates has ended: restart this daemon";
+const OVER: &str = "the gate thread has exited; restart ringbeatd";
 
 enum News {
     /// Why a gate is missing on some interface, if one is.
@@ -174,7 +174,10 @@ impl Keeper {
             }
             if fault != line.said {
                 if let Some(why) = &fault {
-                    tracing::warn!(why, "a gate is missing: nothing more is taken up here until it stands");
+                    tracing::warn!(
+                        why,
+                        "a gate is missing: this node takes no more floating IPs until it is attached"
+                    );
                 }
                 line.said.clone_from(&fault);
                 if !line.tell(News::Fault(fault)) {
@@ -189,8 +192,7 @@ impl Keeper {
 
     /// Every interface that is there now; the last error, if one of them stays without.
     fn pass(&mut self) -> Result<(), String> {
-        let mut there =
-            ethernet_interfaces().map_err(|error| format!("interfaces cannot be listed: {error}"))?;
+        let mut there = ethernet_interfaces().map_err(|error| format!("cannot list interfaces: {error}"))?;
         let mut result = self.restore_filters(&there);
         there.retain(|(name, _)| !self.own.contains(name));
         let present: BTreeSet<u32> = there.iter().map(|(_, ifindex)| *ifindex).collect();
@@ -211,7 +213,7 @@ impl Keeper {
             }
             match gated {
                 Ok(()) => drop(self.gated.insert(ifindex)),
-                Err(why) => result = Err(format!("no gate on {name}: {why}")),
+                Err(why) => result = Err(format!("cannot attach the gate to {name}: {why}")),
             }
         }
         result
@@ -227,7 +229,7 @@ impl Keeper {
             {
                 self.programs.note_loss();
                 self.asked.values_mut().filter(|told| **told == *ifindex).for_each(|told| *told = 0);
-                result = Err(format!("no gate on {name}: {why}"));
+                result = Err(format!("cannot attach the gate to {name}: {why}"));
             }
         }
         result
@@ -252,7 +254,7 @@ impl Keeper {
                 }
                 self.programs.attach_both(ifindex)?;
                 if !interface_index(interface).is_ok_and(|index| index == ifindex) {
-                    return Err("it has been replaced by another one".to_owned());
+                    return Err("the interface was replaced by another of the same name".to_owned());
                 }
                 *told = ifindex;
                 Ok(())

@@ -83,7 +83,7 @@ pub enum PinError {
         source: io::Error,
     },
     /// The folder belongs to somebody who could put anything there.
-    #[error("{path} belongs to user {owner}, who is not this daemon's; remove it to go on")]
+    #[error("{path} belongs to user {owner}, not to the user of ringbeatd; remove it and start again")]
     Owner {
         /// Which.
         path: PathBuf,
@@ -92,8 +92,8 @@ pub enum PinError {
     },
     /// Pins of an ABI that this build does not adopt.
     #[error(
-        "{path} holds pins of map ABI {found}; this daemon adopts {ABI_OLDEST} to {ABI}. Stop the daemon that owns \
-         them, then remove that folder"
+        "{path} holds BPF pins of map ABI {found}; this daemon supports {ABI_OLDEST} to {ABI}. Stop the \
+         daemon that owns them, then remove that directory"
     )]
     Abi {
         /// Where.
@@ -103,7 +103,7 @@ pub enum PinError {
     },
     /// A pinned map is not what its name says.
     #[error(
-        "{path} is not of map ABI {ABI}: {found}, expected {expected}. It is not ours; remove it to go on"
+        "{path} does not match map ABI {ABI}: found {found}, expected {expected}; remove it and start again"
     )]
     Layout {
         /// Where.
@@ -115,12 +115,12 @@ pub enum PinError {
     },
     /// Another daemon on this machine has them.
     #[error(
-        "another daemon on this machine has {0}: it runs already, or its cluster has the same name (names that differ in a \
-         dot and a _ alone are the same here), and one of the two has to be called something else"
+        "another daemon on this machine uses {0}: ringbeatd is already running, or another cluster has the \
+         same name and must be renamed ('.' and '_' in names count as the same)"
     )]
     Taken(PathBuf),
     /// A pinned map cannot be read.
-    #[error("{path} cannot be read: {source}")]
+    #[error("cannot read {path}: {source}")]
     Unreadable {
         /// Where.
         path: PathBuf,
@@ -356,7 +356,7 @@ fn take_over_older(home: &Path, folder: &Path) -> Result<(), PinError> {
     check_layout(&older)?;
     let _ = fs::remove_dir(folder);
     fs::rename(&older, folder).map_err(|source| PinError::Folder { path: older.clone(), source })?;
-    tracing::info!(from = ABI_OLDEST, to = ABI, "pins of the version before this one adopted");
+    tracing::info!(from = ABI_OLDEST, to = ABI, "adopted the BPF pins of the previous version");
     Ok(())
 }
 

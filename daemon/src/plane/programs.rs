@@ -148,7 +148,9 @@ impl<'a> Store<'a> {
             });
             match kept {
                 Ok(pin) => names.push(pin),
-                Err(why) => tracing::info!(name, why, "a program is not kept: the next start takes longer"),
+                Err(why) => {
+                    tracing::info!(name, why, "cannot pin a BPF program; the next start will take longer")
+                }
             }
         }
         names

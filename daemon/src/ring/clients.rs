@@ -32,7 +32,7 @@ const ALL_WAITING_MAX: usize = 24 << 20;
 const HELLO_MAX: usize = 64;
 /// Nobody is let in for so long when there are no descriptors left.
 const SHUT_NS: u64 = 100_000_000;
-const APART: &str = "this daemon takes no part in the cluster";
+const APART: &str = "this node is not a cluster member";
 /// Bytes that one read takes.
 const READ_BYTES: usize = 256 << 10;
 /// Bytes that a client's messages lie in one piece up to: a longer message is a piece of its own.
@@ -211,7 +211,7 @@ impl Client {
             self.forget();
         }
         if self.waiting > WAITING_MAX {
-            self.ends = Some("it did not read what it was told");
+            self.ends = Some("the client read its messages too slowly");
         }
     }
 
@@ -349,13 +349,13 @@ impl Clients {
                 Ok((stream, _)) => stream,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) => {
-                    tracing::debug!(%error, "no program is let in for a moment");
+                    tracing::debug!(%error, "cannot accept CPG clients for now");
                     self.shut_until_ns = now_ns + SHUT_NS;
                     return;
                 }
             };
             if let Err(error) = stream.set_nonblocking(true) {
-                tracing::debug!(%error, "a program was not let in");
+                tracing::debug!(%error, "cannot accept a CPG client");
                 continue;
             }
             let pid =
@@ -364,7 +364,7 @@ impl Clients {
             let refusal = if self.is_apart {
                 Some((Code::Apart, APART.to_owned()))
             } else if self.clients.len() >= CLIENTS_MAX {
-                Some((Code::Full, format!("{CLIENTS_MAX} programs are connected, the most there can be")))
+                Some((Code::Full, format!("the limit of {CLIENTS_MAX} CPG clients is reached")))
             } else {
                 None
             };
@@ -382,7 +382,7 @@ impl Clients {
         self.is_apart = true;
         for client in &mut self.clients {
             client.tell(&Answer::Refused { of: 0, code: Code::Apart, text: APART.to_owned() });
-            client.ends = Some("this daemon takes no part");
+            client.ends = Some("this node is not a cluster member");
         }
     }
 
@@ -407,7 +407,7 @@ impl Clients {
         while all > ALL_WAITING_MAX {
             let most = self.clients.iter_mut().filter(|client| client.ends.is_none());
             let Some(most) = most.max_by_key(|client| client.waiting) else { return };
-            most.ends = Some("it did not read what it was told");
+            most.ends = Some("the client read its messages too slowly");
             all -= most.waiting;
         }
     }

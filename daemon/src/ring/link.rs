@@ -374,7 +374,7 @@ impl Link {
             link = self.id,
             was = self.ceiling,
             is = ceiling,
-            "the ring's frames have another length"
+            "the ring's maximum frame size changed"
         );
         self.ceiling = ceiling;
         self.peers.iter_mut().flatten().for_each(|peer| peer.path.set_ceiling(ceiling, now_ns));
@@ -485,7 +485,7 @@ impl Link {
                 // The ring asks for what is missing.
                 self.counts.refused += run as u64;
                 self.is_refused |= matches!(error.raw_os_error(), Some(libc::EMSGSIZE | libc::EINVAL));
-                tracing::trace!(link = self.id, %error, "frames of the ring could not leave");
+                tracing::trace!(link = self.id, %error, "cannot send ring frames");
             }
         }
     }

@@ -75,7 +75,7 @@ impl Links {
         self.wanted = link_specs(&self.config, paths);
         self.links.retain(|link| self.wanted.contains(&link.spec));
         for (link, error) in self.open_missing() {
-            tracing::warn!(link, %error, "the ring cannot use the link yet; it tries again every second");
+            tracing::warn!(link, %error, "the ring cannot use the link yet; retrying every second");
         }
         (self.due_ns, self.is_changed) = (now_ns, true);
     }
@@ -91,7 +91,8 @@ impl Links {
                 Ok(link) if link.ceiling() < PATH_FLOOR => {
                     let room = link.ceiling();
                     let text = format!(
-                        "the ring needs {PATH_FLOOR} bytes in a frame, and the MTU leaves room for {room}"
+                        "the MTU is too small: the ring needs {PATH_FLOOR} bytes per frame, and only {room} \
+                         fit"
                     );
                     refused.push((spec.id, io::Error::other(text)));
                 }

@@ -124,7 +124,10 @@ pub enum Said {
 #[derive(Debug, Error)]
 pub enum RingError {
     /// A link without a socket.
-    #[error("the ring on link {link}: {source}. Is another program on the port ([ring] port)?")]
+    #[error(
+        "cannot open the ring socket on link {link}: {source}. Is another program using the port ([ring] \
+         port)?"
+    )]
     Link {
         /// Which.
         link: u8,
@@ -132,7 +135,7 @@ pub enum RingError {
         source: io::Error,
     },
     /// The socket of process groups.
-    #[error("the socket of process groups, {}: {source}", path.display())]
+    #[error("cannot open the CPG socket {}: {source}", path.display())]
     Socket {
         /// Which.
         path: PathBuf,
@@ -140,13 +143,13 @@ pub enum RingError {
         source: io::Error,
     },
     /// The store of the cluster's state.
-    #[error("the cluster's state: {0}")]
+    #[error("cannot open the configuration store: {0}")]
     State(#[source] StoreError),
     /// The kernel gave no randomness.
-    #[error("no randomness for the proposals of this life: {0}")]
+    #[error("cannot get random bytes for proposal ids: {0}")]
     Life(getrandom::Error),
     /// The thread.
-    #[error("no thread for the ring: {0}")]
+    #[error("cannot start the ring thread: {0}")]
     Thread(#[source] io::Error),
 }
 
@@ -367,9 +370,7 @@ impl Drop for RingPlane {
 /// What somebody should know of the configuration.
 pub fn warning(config: &Config) -> Option<String> {
     let open = config.ring().cipher() == Cipher::None;
-    open.then(|| {
-        "the ring's frames are neither sealed nor authenticated ([ring] cipher = \"none\")".to_owned()
-    })
+    open.then(|| "ring traffic is neither encrypted nor authenticated ([ring] cipher = \"none\")".to_owned())
 }
 
 /// What frames are sealed with, and what else opens them.

@@ -146,7 +146,8 @@ impl StateSeat {
             Store::open(config.cluster().state(), boot_ns, pace, woken).map_err(RingError::State)?;
         if record.place.view.epoch > spec.ceiling {
             tracing::warn!(
-                "the epochs beside the cluster's state were lost: its store has no vote until it has synced"
+                "the epoch file in the state directory was lost; this node's configuration store has no \
+                 vote until it has synced"
             );
             record = record.without_vote();
         }

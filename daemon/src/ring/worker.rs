@@ -271,7 +271,7 @@ impl Worker {
                 Err(Refused::Replayed) => self.counts.replayed += 1,
                 Err(why) => {
                     self.counts.refused += 1;
-                    tracing::trace!(link, ?why, "a frame of the ring was not opened");
+                    tracing::trace!(link, ?why, "cannot decrypt a ring frame");
                 }
             }
         }
@@ -399,7 +399,7 @@ impl Worker {
         while let Some((bytes, _)) = self.waiting.front() {
             if bytes.len() > RING_MESSAGE_MAX {
                 // It would stand in front of all others for ever.
-                tracing::error!(bytes = bytes.len(), "a message is too long for the ring, and is dropped");
+                tracing::error!(bytes = bytes.len(), "dropped a message that is too long for the ring");
                 self.waiting.pop_front();
             } else if self.ring.submit_all(&mut self.waiting, now_ns) {
                 self.carry_out();
@@ -440,13 +440,8 @@ impl Worker {
                     }
                     Next::Request(request) => self.request(place, request, now_ns),
                     Next::Broken => {
-                        refuse(
-                            client,
-                            0,
-                            Code::Protocol,
-                            "this is not a request of this protocol".to_owned(),
-                        );
-                        client.ends = Some("it does not speak this protocol");
+                        refuse(client, 0, Code::Protocol, "not a valid CPG request".to_owned());
+                        client.ends = Some("protocol error");
                         break;
                     }
                     Next::Nothing => break,
@@ -455,7 +450,7 @@ impl Worker {
             if let Some((client, _)) = self.clients.at(place)
                 && client.is_done()
             {
-                client.ends = client.ends.or(Some("it has gone"));
+                client.ends = client.ends.or(Some("the client disconnected"));
             }
         }
     }
@@ -470,9 +465,9 @@ impl Worker {
                     client,
                     kind::HELLO,
                     Code::Protocol,
-                    format!("this daemon speaks version {}", wire::VERSION),
+                    format!("this daemon supports CPG protocol version {}", wire::VERSION),
                 );
-                client.ends = Some("it speaks another version");
+                client.ends = Some("unsupported protocol version");
                 return;
             }
             client.is_known = true;
@@ -480,15 +475,15 @@ impl Worker {
             return;
         }
         if !client.is_known {
-            refuse(client, 0, Code::Protocol, "say hello first".to_owned());
-            client.ends = Some("it did not say hello");
+            refuse(client, 0, Code::Protocol, "the first request must be a hello".to_owned());
+            client.ends = Some("the client sent no hello");
             return;
         }
         match request {
             Request::Hello { .. } => {}
             Request::Join { .. } if self.is_witness => {
                 let text =
-                    "this node is a witness, and serves no process groups: run the program on another node";
+                    "this node is a witness and serves no process groups; run the client on another node";
                 refuse(client, kind::JOIN, Code::Full, text.to_owned());
             }
             Request::Join { group } => {
@@ -515,7 +510,8 @@ impl Worker {
             Request::Send { group, piece, bytes } => {
                 let length = bytes.len();
                 if length > wire::PIECE_MAX {
-                    let text = format!("{length} bytes in one piece, {} at the most", wire::PIECE_MAX);
+                    let text =
+                        format!("a fragment of {length} bytes exceeds the limit of {}", wire::PIECE_MAX);
                     if let Some((client, _)) = self.clients.at(place) {
                         refuse(client, kind::SEND, Code::TooLong, text);
                     }
@@ -572,7 +568,7 @@ impl Worker {
         while let Some(mut client) = self.clients.take_ended() {
             let pid = client.pid;
             let why = client.ends.unwrap_or_default();
-            tracing::debug!(pid, why, "a program of process groups is let go");
+            tracing::debug!(pid, why, "closing a CPG client connection");
             self.counts.let_go += 1;
             client.write();
             drop(client);

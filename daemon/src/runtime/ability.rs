@@ -16,11 +16,12 @@ use crate::sys::clock::boot_ns;
 use crate::sys::socket::{interface_index, interface_name};
 
 /// Why a node without the thread of gates holds no address.
-pub(super) const UNGATED: &str = "the gates of other interfaces cannot be kept";
+pub(super) const UNGATED: &str = "cannot maintain the gates on other interfaces";
 /// Why a node without the thread of addresses holds none.
-pub(super) const OVER: &str = "the thread of addresses has ended for want of netlink: restart this daemon";
+pub(super) const OVER: &str =
+    "the address thread has exited because netlink is unavailable; restart ringbeatd";
 /// Why a witness holds none.
-const WITNESS: &str = "a witness holds no address";
+const WITNESS: &str = "a witness holds no floating IPs";
 /// For how long a node that could not put an address on its interface leaves it to others; twice as long each time that
 /// follows, so that with failback an address does not move to and fro all day.
 const BAR_NS: u64 = 10_000_000_000;
@@ -141,7 +142,7 @@ impl Runtime {
         }
         self.started.plane.gate(interface)?;
         if index()? != ifindex {
-            return Err("it has been replaced by another one".to_owned());
+            return Err("the interface was replaced by another of the same name".to_owned());
         }
         if self.started.actions.as_ref().is_some_and(Actions::is_over) {
             return Err(OVER.to_owned());

@@ -44,7 +44,7 @@ impl Runtime {
     pub(super) fn give_nonces(&mut self, now_ns: u64) -> bool {
         let mut bytes = vec![0; self.handshake.nonces_wanted() * 8];
         if let Err(error) = getrandom::fill(&mut bytes) {
-            tracing::error!(%error, "no randomness: no new peer can be accepted");
+            tracing::error!(%error, "cannot get random bytes, so no new peer can be accepted");
             return false;
         }
         let nonces = bytes.as_chunks::<8>().0.iter().map(|bytes| u64::from_le_bytes(*bytes)).collect();
@@ -59,14 +59,14 @@ impl Runtime {
         let bytes = frame.to_bytes();
         let sent = if broadcast { sockets.send_to_all(&bytes) } else { sockets.send(target, &bytes) };
         if let Err(error) = sent {
-            tracing::debug!(link, target, %error, "a frame of the handshake could not leave");
+            tracing::debug!(link, target, %error, "cannot send a handshake frame");
         }
     }
 
     pub(super) fn accept(&mut self, slot: u8, incarnation: u64, previous: Option<u64>) {
         self.started.plane.lease().replace(slot);
         if let Err(error) = self.started.plane.accept(slot, incarnation) {
-            tracing::error!(slot, %error, "the kernel did not take an accepted incarnation");
+            tracing::error!(slot, %error, "cannot write a peer's incarnation to the BPF map");
             return;
         }
         // What the ring still holds is of the old life; the detector is told by the stamp.

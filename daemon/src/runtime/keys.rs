@@ -33,7 +33,7 @@ impl Runtime {
         let frames = keys.frames();
         self.started.identity.keys = frames;
         self.started.plane.rekey(frames).map_err(|error| {
-            let text = format!("the kernel did not take the keys: {}; restart the daemon", chain(&error));
+            let text = format!("cannot load the keys into the kernel: {}; restart ringbeatd", chain(&error));
             tracing::error!("{text}");
             ErrorReply::new(code::INTERNAL, text)
         })?;
@@ -66,7 +66,7 @@ impl Runtime {
             return Ok(());
         }
         let why = |slot| match self.keyring.said(slot) {
-            None => "has not said which keys it holds".to_owned(),
+            None => "has not reported its keys".to_owned(),
             Some(said) if !said.accepts(after.used) => format!("does not accept {}", fingerprint(after.used)),
             Some(said) => format!("uses {}", fingerprint(said.used)),
         };
@@ -75,8 +75,8 @@ impl Runtime {
         let names: Vec<String> =
             bits(parted).map(|slot| format!("--without {}", self.name_of(slot))).collect();
         let text = format!(
-            "this would part the cluster: {}. `ringbeat key status` shows what is left to do; `{}` leaves behind whoever \
-             cannot follow",
+            "this would split the cluster: {}. `ringbeat key status` shows the remaining steps; `{}` \
+             continues without those nodes",
             each.join(", "),
             names.join(" ")
         );

@@ -50,12 +50,12 @@ impl Runtime {
         } else if new.fault.is_none()
             && (&new.interface, new.datapath.mode) != (&old.interface, old.datapath.mode)
         {
-            tracing::info!(link, interface, mode, "the link has its interface");
+            tracing::info!(link, interface, mode, "the link is bound to its interface");
             // A repair is logged below, with the same reason.
             if let Some(why) =
                 new.datapath.fallback.as_ref().filter(|_| new.datapath.repairs == old.datapath.repairs)
             {
-                tracing::warn!(link, mode, why, "not the mode that was tried first");
+                tracing::warn!(link, mode, why, "the link fell back to another datapath");
             }
         }
         if new.datapath.repairs != old.datapath.repairs {

@@ -10,7 +10,7 @@ use crate::carrier;
 use crate::sys::socket::interface_name;
 
 /// Why a link with a carrier cannot send.
-const REFUSED: &str = "the kernel refuses its probes";
+const REFUSED: &str = "the kernel refuses to send its heartbeats";
 
 impl Runtime {
     /// Compares the cells with what the detector knows: a full ring loses events, never states.

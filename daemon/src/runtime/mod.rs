@@ -170,7 +170,9 @@ impl Runtime {
         });
         let downcheck = Downcheck::new(started.config.ring().totem().downcheck_ms);
         let carrier = Carrier::listen()
-            .inspect_err(|error| tracing::warn!(%error, "carriers are looked at now and then only"))
+            .inspect_err(
+                |error| tracing::warn!(%error, "cannot subscribe to carrier changes; polling instead"),
+            )
             .ok();
         let links = started.links.len();
         let others = started.config.nodes().iter().map(|node| node.slot()).filter(|slot| *slot != own);
@@ -229,7 +231,7 @@ impl Runtime {
         let said = incarnation_text(incarnation).unwrap_or_default();
         let node = self.started.config.own().name();
         let adopted = self.started.adopted;
-        tracing::info!(node, incarnation = %said, adopted, "open");
+        tracing::info!(node, incarnation = %said, adopted, "heartbeats started");
         Ok(())
     }
 
@@ -478,7 +480,7 @@ impl Runtime {
         // The last grant may leave in this moment.
         let promised_ns = boot_ns() + u64::from(self.started.config.lease_us()) * 1000 / 4 * PROMISE_QUARTERS;
         self.leave_at_ns = Some(said_ns.max(promised_ns + LEAVE_MIN_NS));
-        tracing::info!("leaving");
+        tracing::info!("leaving the cluster");
         self.say();
         self.view_input(membership::Input::Leaving, now_ns);
     }
@@ -491,7 +493,7 @@ impl Runtime {
         if let Plane::Kernel(plane) = &self.started.plane
             && self.handover_until_ns > boot_ns()
         {
-            tracing::info!("handed over");
+            tracing::info!("exiting for a graceful restart; resources keep running");
             plane.go();
             self.hand_over_watchdog();
             return Ok(());
@@ -499,7 +501,8 @@ impl Runtime {
         self.started.plane.close();
         if self.watch.guards() {
             tracing::error!(
-                "what needs fencing still runs here: the watchdog stays armed, and resets this machine"
+                "resources that need fencing still run here: the watchdog stays armed and will reset this \
+                 machine"
             );
         } else {
             self.disarm();
@@ -508,7 +511,10 @@ impl Runtime {
             let desired = self.started.plane.gates().map(|gates| gates.desired().all()).unwrap_or_default();
             // With the pins the gates would go.
             actions.clear(&desired).map_err(|error| {
-                Refusal::because(Exit::Failed, format!("stopped, but addresses cannot be taken off: {error}"))
+                Refusal::because(
+                    Exit::Failed,
+                    format!("stopped, but cannot remove the floating IPs: {error}"),
+                )
             })?;
         }
         if let Some(cgroups) = &self.started.cgroups {
@@ -517,7 +523,7 @@ impl Runtime {
         let gated = Pins::gated_services(Path::new(BPFFS), self.started.config.cluster().name());
         match (&self.started.pins, &self.started.plane) {
             (Some(_), _) if !gated.is_empty() => {
-                tracing::warn!(?gated, "leased services outlive this daemon: their gate stays, closed");
+                tracing::warn!(?gated, "lease-protected services are still running; their gate stays closed");
             }
             (Some(_), Plane::Kernel(plane)) => plane.park(),
             (Some(pins), Plane::Socket(_)) => pins.remove_all(),
@@ -526,7 +532,7 @@ impl Runtime {
         if boot_ns() > self.started.plane.lease().promised_ns()
             && let Err(error) = reserve::note_clean(&self.started.clean_note)
         {
-            tracing::warn!(%error, "the next start will wait for promises that are over");
+            tracing::warn!(%error, "cannot record the clean shutdown; the next start will wait for old leases to expire");
         }
         tracing::info!("stopped");
         Ok(())

@@ -49,8 +49,8 @@ impl Runtime {
         let absent = bits(absent).map(|slot| self.name_of(slot)).collect::<Vec<String>>().join(", ");
         Some(if membership.has_presumed_peer_down() {
             format!(
-                "availability first: {name} serves without {absent}, which is silent and may serve the same resources. If it \
-                 is off, run `ringbeat fence {absent} --confirm --reason TEXT`"
+                "availability_first: {name} runs resources without {absent}, which is unreachable and may \
+                 run the same ones. If it is off, run `ringbeat fence {absent} --confirm --reason TEXT`"
             )
         } else {
             format!(
@@ -64,7 +64,7 @@ impl Runtime {
         if self.started.electorate.outgoing().is_some() {
             self.tell_change(|from, to| Event::QuorumChanged { from, to }, now_ns);
         } else {
-            tracing::info!("all nodes have been seen with these nodes and votes: views may have a quorum");
+            tracing::info!("all nodes have been seen with these nodes and votes; quorum is now possible");
         }
         self.started.electorate.confirm(&self.started.reserve);
     }

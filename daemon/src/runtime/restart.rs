@@ -16,12 +16,12 @@ impl Runtime {
     /// Why the kernel could not stand in for this daemon during a restart.
     pub fn restart_obstacle(&self) -> Option<String> {
         let text = if !self.started.plane.is_kernel() {
-            "heartbeats use plain sockets, which stop with the daemon; restart the daemon as it is"
+            "heartbeats use plain sockets, which stop with the daemon; use a normal restart"
         } else if self.started.pins.is_none() {
-            "nothing is pinned, so there is nothing to hand over; restart the daemon as it is"
+            "the BPF programs are not pinned, so they stop with the daemon; use a normal restart"
         } else if self.lacks_votes_for_state() {
-            "too few nodes are here for the next daemon to get the desired state; start the others, or, of two nodes, \
-             turn the other one off and say so with `ringbeat fence NODE --confirm`"
+            "too few nodes are online for the restarted daemon to load the cluster configuration; start the \
+             others or, with two nodes, power off the other one and run `ringbeat fence NODE --confirm`"
         } else {
             return self.socket_only_peer();
         };

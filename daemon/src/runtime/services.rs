@@ -382,7 +382,7 @@ impl Runtime {
         if self.started.plane.gates().is_some()
             && let Err(why) = self.started.plane.point(address, desired)
         {
-            tracing::warn!(%address, why, "an address cannot be shut off before it is taken off");
+            tracing::warn!(%address, why, "cannot close the gate of a floating IP before removing it");
         }
         // Who waits for it to go already, goes on waiting.
         let is_new = std::mem::replace(&mut held.stage, Stage::Going) != Stage::Going;
@@ -410,7 +410,7 @@ impl Runtime {
         let ifindex = held.ifindex;
         match self.gated_interface(interface, true) {
             Ok(Some(there)) if there != ifindex => {
-                let why = "it has been replaced by another one".to_owned();
+                let why = "the interface was replaced by another of the same name".to_owned();
                 Some(Err(ServiceError::Interface { interface: interface.to_owned(), why }))
             }
             // Gates that are being renewed stand.
@@ -429,7 +429,7 @@ impl Runtime {
     fn configured_as(&self, address: IpAddr) -> Option<&'static str> {
         let config = &self.started.config;
         if config.services().iter().any(|service| service.address() == address) {
-            Some("in the configuration file, and held by that")
+            Some("an [[address]] of the node configuration")
         } else if config.nodes().iter().any(|node| node.addresses().contains(&NodeAddress::Ip(address)))
             || self.links.iter().filter_map(|link| link.binding.path.as_ref()).any(|path| path.has(address))
         {
@@ -457,7 +457,9 @@ impl Runtime {
         let own = started.config.services().iter().position(|service| service.interface() == Some(interface));
         let stands = match own.and_then(|gate| self.views.gates.get(gate)) {
             Some(state) if state.ifindex == ifindex => Some(started.plane.gate(interface)),
-            Some(state) => Some(Err(state.error.clone().unwrap_or_else(|| "it has no gate yet".to_owned()))),
+            Some(state) => {
+                Some(Err(state.error.clone().unwrap_or_else(|| "the gate is not attached yet".to_owned())))
+            }
             None => others.whole(interface, ifindex),
         };
         match (stands, others.fault()) {

@@ -72,7 +72,7 @@ impl Runtime {
         let cells: usize = targets.iter().map(|target| target.links.len()).sum();
         if !(1..=TEST_LINKS_MAX).contains(&cells) || targets.iter().any(|target| target.links.is_empty()) {
             return out_of_range(format!(
-                "each target needs a link, and a session 1 to {TEST_LINKS_MAX} in all"
+                "each target needs a link, and a session can test 1 to {TEST_LINKS_MAX} links in total"
             ));
         }
         let planned = targets.iter().map(|target| self.plan_target(target)).collect::<Result<Vec<_>, _>>()?;

@@ -238,7 +238,8 @@ impl Runtime {
                 }
                 Output::Differs { slot, config, lease_us, same_votes } => {
                     let node = self.name_of(slot);
-                    let text = "no view with a node of another configuration";
+                    let text = "cannot form a membership with a node whose node configuration differs; compare \
+                         ringbeat.toml on both";
                     tracing::warn!(node, config, lease_us, same_votes, "{text}");
                 }
                 Output::ProbeRing { peers } => self.started.ring.probe(peers),
@@ -322,7 +323,7 @@ impl Runtime {
                     if let Refused::Apart { from, speaks } = why {
                         self.views.apart.insert(from, speaks);
                     }
-                    tracing::trace!(link, ?why, "a message was not taken");
+                    tracing::trace!(link, ?why, "rejected a membership message");
                 }
             }
         }
@@ -345,7 +346,7 @@ impl Runtime {
                 let Some(sockets) = &view.binding.sockets else { continue };
                 let sealed = self.views.office.seal(number, slot, life, link.id, bytes);
                 if let Err(error) = sockets.send(slot, &sealed) {
-                    tracing::trace!(link = link.id, slot, %error, "a message could not leave");
+                    tracing::trace!(link = link.id, slot, %error, "cannot send a membership message");
                 }
             }
         }

@@ -142,7 +142,7 @@ impl Runtime {
         if now_ns >= watch.fed_ns + every_ns && (is_idle || watch.may_feed(has_lease, now_ns)) {
             watch.fed_ns = now_ns;
             if let Some(Err(error)) = watch.device.as_mut().map(Watchdog::feed) {
-                tracing::error!(%error, "the watchdog cannot be fed: it is about to reset this machine");
+                tracing::error!(%error, "cannot feed the watchdog: it is about to reset this machine");
             }
         }
     }
@@ -153,7 +153,9 @@ impl Runtime {
         let wanted_s = watchdog_timeout_s(self.watch.wanted_ms);
         let Some((path, timeout_s)) = left.or_else(|| Some((configured?, wanted_s))) else {
             self.watch.again_ns = u64::MAX;
-            tracing::warn!("stonith_watchdog_timeout_ms is set, and `watchdog` in [cluster] names no device");
+            tracing::warn!(
+                "stonith_watchdog_timeout_ms is set, but `watchdog` in [cluster] of ringbeat.toml is not"
+            );
             return;
         };
         // Where it cannot be written the next daemon only goes without it.
@@ -170,7 +172,7 @@ impl Runtime {
             }
             Err(error) => {
                 self.watch.again_ns = now_ns + AGAIN_NS;
-                tracing::warn!(%error, device = %path.display(), "the watchdog cannot be armed");
+                tracing::warn!(%error, device = %path.display(), "cannot arm the watchdog");
             }
         }
     }
@@ -185,7 +187,7 @@ impl Runtime {
                 self.tell_own(Event::WatchdogDisarmed);
             }
             Err(error) => {
-                tracing::error!(%error, "the watchdog cannot be disarmed: it resets this machine once the daemon has ended");
+                tracing::error!(%error, "cannot disarm the watchdog: it will reset this machine after ringbeatd exits");
                 (self.watch.device, self.watch.never_stops) = (Some(device), true);
             }
         }

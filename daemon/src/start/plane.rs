@@ -62,8 +62,10 @@ impl PlaneSetup<'_> {
         support.note(Feature::Pins, pins.clone());
         if let Err(why) = &pins {
             tracing::warn!("{why}");
-            self.warnings
-                .push(format!("{why}; a killed daemon is seen as silence, and no floating IP is held"));
+            self.warnings.push(format!(
+                "{why}; a daemon crash is detected only by timeout, and this node cannot hold floating \
+                     IPs"
+            ));
         }
         let (pins, is_new) = (pins.ok(), !has_promises && former.is_empty());
         let plane = if wanted != Datapath::Socket && support.has_heartbeats().is_ok() {
@@ -107,7 +109,7 @@ impl PlaneSetup<'_> {
             {
                 Err(Refusal::new(Exit::Pins, &error))
             }
-            opened => Ok(opened.map_err(|error| format!("nothing is pinned: {}", chain(&error)))),
+            opened => Ok(opened.map_err(|error| format!("cannot pin the BPF programs: {}", chain(&error)))),
         }
     }
 
@@ -156,7 +158,9 @@ impl PlaneSetup<'_> {
         }
         let plane = self.sockets(None, &support)?;
         if !self.config.services().is_empty() {
-            self.warnings.push("there is no gate: this node grants, and holds no address".to_owned());
+            self.warnings.push(
+                "the BPF gate is not available: this node votes, but cannot hold floating IPs".to_owned(),
+            );
         }
         Ok(ChosenPlane { plane, pins: None, has_promises: false, support })
     }
@@ -165,17 +169,19 @@ impl PlaneSetup<'_> {
         let is_wanted = self.config.cluster().datapath() == Datapath::Socket;
         let why = support.has_heartbeats().err().filter(|_| !is_wanted);
         self.warnings
-            .extend(why.iter().map(|why| format!("plain sockets instead of the kernel plane: {why}")));
-        self.warnings.push("with plain sockets a killed daemon is seen as silence, not at once".to_owned());
-        let why = why.unwrap_or_else(|| "the configuration says so".to_owned());
-        tracing::warn!(%why, "no kernel plane: plain sockets serve all links");
+            .extend(why.iter().map(|why| format!("heartbeats use plain sockets instead of BPF: {why}")));
+        self.warnings
+            .push("with plain sockets a daemon crash is detected by timeout, not at once".to_owned());
+        let why = why.unwrap_or_else(|| "datapath = \"socket\" is configured".to_owned());
+        tracing::warn!(%why, "BPF heartbeats are off: all links use plain sockets");
         self.watcher.use_sockets(why);
         // It shares a lock with the main loop, and its work is what peers send: no SCHED_DEADLINE share would be right.
         let enter = scheduling::enter_probe(self.config, self.granted, false);
         let links = self.watcher.network().links;
         let plane = SocketPlane::start(self.identity, gates, &links, Arc::clone(self.book), enter);
-        let plane =
-            plane.map_err(|error| Refusal::because(Exit::Failed, format!("no socket plane: {error}")))?;
+        let plane = plane.map_err(|error| {
+            Refusal::because(Exit::Failed, format!("cannot set up heartbeats on plain sockets: {error}"))
+        })?;
         Ok(Plane::Socket(Box::new(plane)))
     }
 }

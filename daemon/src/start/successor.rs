@@ -21,7 +21,7 @@ impl SuccessorCheck {
     /// Reads the files, so it may block. Returns the cluster id of the next daemon's key, or why it could not take over.
     pub fn run(&self) -> Result<u64, String> {
         let refused =
-            |refusal: Refusal| format!("the next daemon would refuse to start: {}", refusal.message);
+            |refusal: Refusal| format!("ringbeatd would refuse to start again: {}", refusal.message);
         let (next, keys, text) = load(&self.path).map_err(refused)?;
         sysrq(&next).map_err(refused)?;
         let (old, new) = (self.running.cluster(), next.cluster());
@@ -41,7 +41,7 @@ impl SuccessorCheck {
         let id = config_id(&self.running);
         if !voters.goes_on() || id != config_id(&next) && !voters.before().contains(&digest_of(id)) {
             return Err(format!(
-                "the nodes or votes in {} do not follow from the present ones",
+                "the nodes or votes in {} are not a valid change from the current ones",
                 self.path.display()
             ));
         }

@@ -15,7 +15,7 @@ pub fn without_files<T: Send>(make: impl FnOnce() -> T + Send) -> io::Result<T> 
     thread::scope(|scope| {
         let blind = thread::Builder::new().name("ringbeat-load".to_owned()).spawn_scoped(scope, || {
             if let Err(error) = refuse_opening() {
-                tracing::debug!(%error, "no filter of system calls");
+                tracing::debug!(%error, "cannot install the seccomp filter");
             }
             make()
         })?;

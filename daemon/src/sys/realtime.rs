@@ -82,7 +82,7 @@ impl Share {
 /// Puts the calling thread into SCHED_DEADLINE, with the first of these shares that the cores have not promised to others.
 /// Gives that.
 pub fn enter_deadline(shares: impl Iterator<Item = Share>) -> io::Result<Share> {
-    let mut refused = io::Error::other("half a core would not be enough for so many probes");
+    let mut refused = io::Error::other("this many heartbeats would need more than half a CPU core");
     for share in shares {
         match schedule_deadline(share) {
             Ok(()) => return Ok(share),

@@ -18,7 +18,7 @@ pub fn keep_little() {
     WATCHED.get_or_init(|| {
         return_long_blocks();
         let watched = map_by_pages();
-        watched.inspect_err(|error| tracing::info!(%error, "some megabytes more of code stay in memory")).ok()
+        watched.inspect_err(|error| tracing::info!(%error, "cannot release unused code pages; the daemon uses a few more MB of memory")).ok()
     });
 }
 

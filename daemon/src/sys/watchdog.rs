@@ -55,12 +55,12 @@ impl Watchdog {
             }
             // The others would take over from a node that nothing resets.
             Err(Errno::NOTTY) => {
-                return Err(io::Error::other("it is no watchdog: correct `watchdog` in [cluster]"));
+                return Err(io::Error::other("not a watchdog device: correct `watchdog` in [cluster]"));
             }
             Ok(()) if granted.unsigned_abs() <= timeout_s => {}
             Ok(()) => {
                 watchdog.disarm()?;
-                return Err(io::Error::other(format!("its shortest time is {granted} s")));
+                return Err(io::Error::other(format!("its shortest timeout is {granted} s")));
             }
             Err(error) => {
                 watchdog.disarm()?;
@@ -133,6 +133,6 @@ mod tests {
     #[test]
     fn what_only_takes_the_food_is_not_armed() {
         let error = Watchdog::arm(Path::new("/dev/null"), 10).expect_err("it resets nothing");
-        assert!(error.to_string().contains("no watchdog"), "{error}");
+        assert!(error.to_string().contains("not a watchdog"), "{error}");
     }
 }

@@ -11,14 +11,14 @@ use crate::file::FORMAT;
 #[derive(Debug, Error)]
 pub enum StoreError {
     /// No room.
-    #[error("{}: the disk is full, or this user's share of it; make room there", path.display())]
+    #[error("{}: the disk is full or the quota is exceeded; free some space", path.display())]
     Full {
         /// Where.
         path: PathBuf,
     },
     /// It can only be read.
     #[error(
-        "{}: the file system can only be read; `dmesg` may say since when and why. Mount it writable again",
+        "{}: the file system is read-only; check `dmesg` for the cause, and remount it read-write",
         path.display()
     )]
     ReadOnly {
@@ -34,14 +34,16 @@ pub enum StoreError {
         source: io::Error,
     },
     /// Somebody else's file.
-    #[error("{} is not a store of Ringbeat; move it away, and this node gets the state from the others", path.display())]
+    #[error("{} is not a Ringbeat configuration store; move it away, and this node will copy the cluster \
+         configuration from its peers", path.display())]
     Foreign {
         /// Where.
         path: PathBuf,
     },
     /// It was one.
     #[error(
-        "{} is damaged ({what}); keep a copy, then move it away, and this node gets the state from the others",
+        "{} is damaged ({what}); keep a copy and move it away, and this node will copy the cluster \
+         configuration from its peers",
         path.display()
     )]
     Damaged {
@@ -51,7 +53,7 @@ pub enum StoreError {
         what: String,
     },
     /// A later version wrote it.
-    #[error("{} has format {found}, and this version knows {FORMAT}; install the version that wrote it", path.display())]
+    #[error("{} has format {found}, but this version supports {FORMAT}; install the version that wrote it", path.display())]
     Newer {
         /// Where.
         path: PathBuf,
@@ -65,7 +67,7 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// The thread.
-    #[error("no thread for the store: {0}")]
+    #[error("cannot start the store thread: {0}")]
     Thread(#[source] io::Error),
 }
 

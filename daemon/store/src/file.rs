@@ -213,7 +213,7 @@ fn read(database: &Database) -> Result<(Record, Vec<Place>), Trouble> {
     match format_of(&about)? {
         Some(1..=FORMAT) => {}
         Some(found) if found > FORMAT => return Err(Trouble::Newer(found)),
-        _ => return Err(Trouble::Spoiled("it has no format")),
+        _ => return Err(Trouble::Spoiled("the format version is missing")),
     }
     let mut changes: Vec<(Vec<u8>, BytesMut)> = Vec::new();
     for row in transaction.open_table(CHANGES)?.iter()? {
@@ -236,7 +236,7 @@ fn read(database: &Database) -> Result<(Record, Vec<Place>), Trouble> {
         Some(mark) => unmark(Bytes::copy_from_slice(mark.value())),
         None => Some(Record::default()),
     };
-    let record = record.ok_or(Trouble::Spoiled("what it says of itself cannot be read"))?;
+    let record = record.ok_or(Trouble::Spoiled("its metadata cannot be read"))?;
     let versions = entries.iter().map(|entry| entry.version).collect();
     Ok((Record { history: entries.into_iter().collect(), ..record }, versions))
 }
@@ -435,7 +435,7 @@ mod tests {
         set_format(&file, FORMAT + 1);
         drop(file);
         let error = StoreFile::open(&path).map(drop).expect_err("a later one");
-        let expected = format!("has format {}, and this version knows {FORMAT}", FORMAT + 1);
+        let expected = format!("has format {}, but this version supports {FORMAT}", FORMAT + 1);
         assert!(error.to_string().contains(&expected), "{error}");
     }
 

@@ -106,7 +106,7 @@ impl Store {
     /// The thread died of a fault of its own.
     pub fn close(self) -> io::Result<()> {
         drop(self.orders);
-        self.thread.join().map_err(|_| io::Error::other("the store's thread has died"))
+        self.thread.join().map_err(|_| io::Error::other("the store thread has died"))
     }
 }
 
@@ -171,8 +171,8 @@ impl<F: Fn()> Writer<F> {
             return;
         }
         match &trouble {
-            Some(trouble) => tracing::error!("the cluster's state cannot be written: {trouble}"),
-            None => tracing::info!("the cluster's state can be written again"),
+            Some(trouble) => tracing::error!("cannot write the configuration store: {trouble}"),
+            None => tracing::info!("the configuration store is writable again"),
         }
         *told = trouble;
         drop(told);

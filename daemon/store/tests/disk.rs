@@ -108,7 +108,7 @@ fn a_full_disk_is_told_and_waited_for() {
     wait(&store, &woken).expect("room for a megabyte");
     store.write(record(4), false);
     let trouble = wait(&store, &woken).expect_err("no room for four");
-    assert!(trouble.contains("the disk is full") && trouble.contains("make room"), "{trouble}");
+    assert!(trouble.contains("the disk is full") && trouble.contains("free some space"), "{trouble}");
     mount(folder.path(), "remount,size=64m");
     wait_out(&store);
     store.close().expect("closed");

@@ -14,13 +14,15 @@ pub(crate) fn call(order: &Order, agent: &str) -> Result<Call, Refusal> {
         Action::Status => ("status", of_status),
         Action::ValidateAll => ("validate-all", of_action),
         Action::MetaData => ("metadata", of_action),
-        action => return Err((Code::Unimplemented, format!("a fence agent knows no {}", action.name()))),
+        action => {
+            return Err((Code::Unimplemented, format!("a fence agent does not support {}", action.name())));
+        }
     };
     let mut input = format!("action={name}\n");
     for (option, value) in &order.parameters {
         // A line break would be another option, `action` for instance.
         if option.contains(['=', '\n', '\0']) || value.contains(['\n', '\0']) {
-            return Err((Code::Configured, format!("{option:?} cannot be handed to a fence agent")));
+            return Err((Code::Configured, format!("{option:?} cannot be passed to a fence agent")));
         }
         if option != "action" {
             input.push_str(&format!("{option}={value}\n"));

@@ -10,7 +10,9 @@ pub(crate) fn call(order: &Order, script: &str) -> Result<Call, Refusal> {
         Action::Stop => ("stop", of_action),
         Action::Monitor { .. } => ("status", of_status),
         Action::ReloadAgent => ("reload", of_action),
-        action => return Err((Code::Unimplemented, format!("an LSB script knows no {}", action.name()))),
+        action => {
+            return Err((Code::Unimplemented, format!("an LSB script does not support {}", action.name())));
+        }
     };
     let arguments = vec![path_in("/etc/init.d", script)?, name.to_owned()];
     let environment = vec![("PATH".to_owned(), PATH.to_owned()), ("LC_ALL".to_owned(), "C".to_owned())];

@@ -26,7 +26,7 @@ fn path_in(folder: &str, name: &str) -> Result<String, Refusal> {
     if name.starts_with('/') {
         Ok(name.to_owned())
     } else if name.is_empty() || name.contains('/') || name.starts_with('.') {
-        Err((Code::Configured, format!("`{name}` is neither the name of an agent nor a path")))
+        Err((Code::Configured, format!("`{name}` is neither an agent name nor a path")))
     } else {
         Ok(format!("{folder}/{name}"))
     }

@@ -36,7 +36,7 @@ pub(crate) struct Places<'a> {
 pub(crate) fn call(order: &Order, provider: &str, kind: &str, places: Places<'_>) -> Result<Call, Refusal> {
     for name in [provider, kind] {
         if name.is_empty() || name.contains('/') || name.starts_with('.') {
-            return Err((Code::Configured, format!("ocf:{provider}:{kind} is no agent's name")));
+            return Err((Code::Configured, format!("ocf:{provider}:{kind} is not a valid agent name")));
         }
     }
     let root = places.root.display();
@@ -85,7 +85,7 @@ pub(crate) fn call(order: &Order, provider: &str, kind: &str, places: Places<'_>
 
 fn set(environment: &mut Vec<(String, String)>, name: String, value: String) -> Result<(), Refusal> {
     if name.contains(['=', '\0']) || value.contains('\0') {
-        return Err((Code::Configured, format!("{name:?} cannot be handed to an agent")));
+        return Err((Code::Configured, format!("{name:?} cannot be passed to an agent")));
     }
     environment.retain(|(other, _)| *other != name);
     environment.push((name, value));

@@ -64,7 +64,7 @@ pub(crate) async fn act(
     timeout: Duration,
 ) -> Result<(), Refusal> {
     if bus.is_none() && !Path::new(BOOTED).exists() {
-        return Err((Code::Installed, "systemd does not run on this node".to_owned()));
+        return Err((Code::Installed, "systemd is not running on this node".to_owned()));
     }
     let has_type = unit.rsplit_once('.').is_some_and(|(_, end)| TYPES.contains(&end));
     let unit = if has_type { unit.to_owned() } else { format!("{unit}.service") };
@@ -82,28 +82,30 @@ pub(crate) async fn act(
 
 /// One attempt; [`Code::TimedOut`]: nobody has answered.
 async fn attempt(bus: Option<&str>, unit: &str, action: Action) -> Result<(), Refusal> {
-    let unreachable = |error| (Code::TimedOut, format!("the bus of systemd cannot be reached: {error}"));
+    let unreachable = |error| (Code::TimedOut, format!("cannot connect to systemd over D-Bus: {error}"));
     let systemd = Systemd::open(bus).await.map_err(unreachable)?;
     match action {
         Action::Start => systemd.job("StartUnit", unit).await?,
         Action::Stop => systemd.job("StopUnit", unit).await?,
         Action::ReloadAgent => systemd.job("ReloadUnit", unit).await?,
         Action::Monitor { .. } => {}
-        action => return Err((Code::Unimplemented, format!("a unit knows no {}", action.name()))),
+        action => {
+            return Err((Code::Unimplemented, format!("a systemd unit does not support {}", action.name())));
+        }
     }
     let state = systemd.settled(unit).await?;
     match (action, state.as_str()) {
         // A unit that has failed does not run either.
         (Action::Stop, "inactive" | "failed") => Ok(()),
         // A socket, a timer or another unit may have started it again.
-        (Action::Stop, _) => Err((Code::Generic, format!("{unit} is {state} after its stop"))),
+        (Action::Stop, _) => Err((Code::Generic, format!("{unit} is {state} after it was stopped"))),
         (_, "active") => Ok(()),
         (Action::Monitor { .. }, "inactive") => Err((Code::NotRunning, String::new())),
         _ => {
             let cause = systemd.failure_cause(unit).await.unwrap_or_default();
             let is_monitor = matches!(action, Action::Monitor { .. });
             let code = if is_monitor { Code::NotRunning } else { Code::Generic };
-            Err((code, format!("{unit} is {state}{cause}; `systemctl status {unit}` says why")))
+            Err((code, format!("{unit} is {state}{cause}; see `systemctl status {unit}`")))
         }
     }
 }
@@ -127,7 +129,8 @@ impl Systemd {
         let job: OwnedObjectPath =
             self.ask(ROOT, MANAGER, method, &(unit, "replace")).await.map_err(refuse)?;
         let number = job.rsplit('/').next().and_then(|number| number.parse::<u32>().ok());
-        let number = number.ok_or_else(|| (Code::Generic, format!("{job} is no job of systemd's")))?;
+        let number =
+            number.ok_or_else(|| (Code::Generic, format!("systemd returned an invalid job path {job}")))?;
         let mut pause = ASK_FIRST;
         loop {
             match self.ask::<OwnedObjectPath>(ROOT, MANAGER, "GetJob", &number).await {
@@ -151,7 +154,10 @@ impl Systemd {
                 // Its start waits for another unit, and will come.
                 "inactive" | "failed" if self.has_job(&path).await? => sleep(pause).await,
                 "failed" if self.has_survivors(&path, unit).await? => {
-                    return Err((Code::Generic, format!("{unit} has failed, and processes of it still run")));
+                    return Err((
+                        Code::Generic,
+                        format!("{unit} has failed, and some of its processes are still running"),
+                    ));
                 }
                 // A unit runs on when its file is removed.
                 "inactive" | "failed" if self.property(&path, "LoadState").await? == "not-found" => {

@@ -81,7 +81,7 @@ impl Check {
                     (Code::Generic, "no address answers".to_owned(), reached)
                 }
                 Ok(reached) => (Code::Success, String::new(), reached),
-                Err(error) => (Code::Permission, format!("no ICMP socket: {error}"), Vec::new()),
+                Err(error) => (Code::Permission, format!("cannot open an ICMP socket: {error}"), Vec::new()),
             }
         } else {
             match tokio::time::timeout(timeout, self.answer()).await {
@@ -124,7 +124,7 @@ fn is_absence(error: &io::Error) -> bool {
 fn number_in(pid_file: &Path) -> io::Result<i32> {
     let found = File::options().read(true).custom_flags(libc::O_PATH).open(pid_file)?;
     if !found.metadata()?.is_file() {
-        return Err(io::Error::other("the pid file is no regular file"));
+        return Err(io::Error::other("the pid file is not a regular file"));
     }
     let itself = format!("/proc/self/fd/{}", found.as_raw_fd());
     let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(itself)?;
@@ -132,7 +132,7 @@ fn number_in(pid_file: &Path) -> io::Result<i32> {
     let length = rustix::io::read(&file, &mut text)?;
     let text = String::from_utf8_lossy(&text[..length]);
     let number = text.split_whitespace().next().and_then(|first| first.parse().ok());
-    number.ok_or_else(|| io::Error::other("no number in the pid file"))
+    number.ok_or_else(|| io::Error::other("the pid file contains no process id"))
 }
 
 async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
@@ -143,7 +143,7 @@ async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
 
 async fn ask(address: SocketAddr, path: &str, host: Option<&str>) -> io::Result<u16> {
     if [path, host.unwrap_or_default()].iter().any(|text| text.contains(['\r', '\n', ' '])) {
-        return Err(io::Error::other("white space in the path or the host"));
+        return Err(io::Error::other("the path or the host contains white space"));
     }
     let mut stream = connect(address).await?;
     let host = host.map_or_else(|| address.to_string(), str::to_owned);
@@ -162,5 +162,5 @@ async fn ask(address: SocketAddr, path: &str, host: Option<&str>) -> io::Result<
         }
         while lines.next_segment().await?.is_some_and(|field| !field.trim_ascii().is_empty()) {}
     }
-    last.ok_or_else(|| io::Error::other("no answer in HTTP/1"))
+    last.ok_or_else(|| io::Error::other("the reply is not HTTP/1"))
 }

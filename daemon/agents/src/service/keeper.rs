@@ -234,10 +234,10 @@ impl Keeper {
         match (state, &self.service.check) {
             (State::Down, _) => (Code::NotRunning, String::new()),
             (State::Failed(why), _) => (Code::NotRunning, why),
-            (State::Ending, _) => (Code::Generic, "it is being ended".to_owned()),
+            (State::Ending, _) => (Code::Generic, "it is stopping".to_owned()),
             (State::Stuck, _) => stuck(),
             (State::Up(_), _) if self.is_outdated => {
-                (Code::Generic, "it runs as it was configured before: it has to be started anew".to_owned())
+                (Code::Generic, "it runs with its previous configuration and must be restarted".to_owned())
             }
             (State::Up(_), None) => (Code::Success, String::new()),
             (State::Up(pid), Some(check)) => {
@@ -265,11 +265,11 @@ impl Keeper {
 }
 
 fn stuck() -> (Code, String) {
-    (Code::Generic, "something of it does not end even by SIGKILL".to_owned())
+    (Code::Generic, "some of its processes survived SIGKILL".to_owned())
 }
 
 fn over(_: watch::error::RecvError) -> (Code, String) {
-    (Code::Generic, "nobody keeps it any more".to_owned())
+    (Code::Generic, "the service is no longer supervised".to_owned())
 }
 
 struct Task {
@@ -332,7 +332,7 @@ impl Task {
                     self.home.tidy();
                     if let Err(error) = self.home.orphans.end().await {
                         let hint = "use a kernel with CONFIG_INET_DIAG_DESTROY";
-                        tracing::warn!(resource = self.resource, %error, hint, "its connections outlive it");
+                        tracing::warn!(resource = self.resource, %error, hint, "cannot close the stopped service's connections");
                     }
                     self.tell(if is_down { State::Down } else { State::Stuck });
                     self.wish.changed().await
@@ -406,15 +406,17 @@ impl Task {
         let Some(process) = main.and_then(|(pid, started)| Process::adopt(pid, started).ok()) else {
             tracing::warn!(
                 resource = self.resource,
-                "a service's main process has ended while nobody looked: so does the rest"
+                "a service's main process exited while ringbeatd was down; killing its other processes"
             );
             self.clear().await;
             return false;
         };
-        tracing::info!(resource = self.resource, pid = process.pid(), "a service that runs is taken over");
+        tracing::info!(resource = self.resource, pid = process.pid(), "adopted a running service");
         match log::pipe_of(process.pid()) {
             Ok(pipe) => self.follow(pipe),
-            Err(error) => tracing::info!(resource = self.resource, %error, "what it writes is not seen"),
+            Err(error) => {
+                tracing::info!(resource = self.resource, %error, "cannot capture the service's output")
+            }
         }
         self.tell(State::Up(process.pid()));
         self.process = Some(process);
@@ -426,7 +428,7 @@ impl Task {
         let started = if self.clear().await {
             self.launch().await
         } else {
-            Err(io::Error::other("its last life does not end"))
+            Err(io::Error::other("its previous processes could not be killed"))
         };
         match started {
             Ok(process) => {
@@ -454,7 +456,7 @@ impl Task {
                 self.start_at = Instant::now() + NEVER;
                 // Of its first start he hears who has ordered it.
                 if self.deaths > 0 {
-                    self.give_up(format!("it cannot be started again: {error}"));
+                    self.give_up(format!("cannot restart it: {error}"));
                 }
             }
         }
@@ -536,13 +538,17 @@ impl Task {
                 tracing::warn!(
                     resource = self.resource,
                     why,
-                    "it does not answer its check, and is left as it is"
+                    "the service fails its health check, and is left running"
                 );
                 self.process = Some(process);
                 self.tell_change(Code::Generic, why);
             }
             Err(why) => {
-                tracing::warn!(resource = self.resource, why, "it does not answer its check, and is ended");
+                tracing::warn!(
+                    resource = self.resource,
+                    why,
+                    "the service fails its health check; stopping it"
+                );
                 self.tell(State::Ending);
                 if self.end(Some(process), self.service.stop_patience).await {
                     self.died(pid, Exit::Unanswering, wish);

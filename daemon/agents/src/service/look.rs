@@ -77,7 +77,7 @@ async fn run_beside(
     call_off: impl Future<Output = ()>,
 ) -> io::Result<Ended> {
     if !home.end(CGROUP).await {
-        return Err(io::Error::other("something of the last one does not end even by SIGKILL"));
+        return Err(io::Error::other("processes of the previous check survived SIGKILL"));
     }
     let ended = run(command, home.room(CGROUP, is_gated)?, timeout, call_off).await;
     // An agent leaves what it has started; this one has nothing to leave.
@@ -113,7 +113,7 @@ mod tests {
             for (words, reason) in [
                 (&["/bin/false"][..], "its check exited with 1"),
                 (&["/bin/sh", "-c", "echo one; echo $COLOUR $1; exit 7", "sh", "a b"], "green a b"),
-                (&["/bin/sh", "-c", "kill -9 $$"], "its check ended by signal 9"),
+                (&["/bin/sh", "-c", "kill -9 $$"], "its check terminated by signal 9"),
             ] {
                 assert_eq!(told(&home, words, PATIENCE).await, (Code::Generic, reason.to_owned()));
             }

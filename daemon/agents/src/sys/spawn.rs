@@ -74,12 +74,12 @@ impl Step {
     const fn name(self) -> &'static str {
         match self {
             Self::Session => "setsid",
-            Self::Streams => "its standard streams",
-            Self::Limits => "its limits",
-            Self::Directory => "its working directory",
-            Self::Groups => "its supplementary groups",
-            Self::Group => "its group",
-            Self::User => "its user",
+            Self::Streams => "cannot set up its standard streams",
+            Self::Limits => "cannot set its resource limits",
+            Self::Directory => "cannot enter its working directory",
+            Self::Groups => "cannot set its supplementary groups",
+            Self::Group => "cannot set its group",
+            Self::User => "cannot set its user",
             Self::Execute => "exec",
         }
     }
@@ -438,7 +438,7 @@ mod tests {
         assert!(error.to_string().starts_with("exec: "), "{error}");
         let error =
             run(&["/bin/true"], |program| program.directory = text("/nowhere")).expect_err("no folder");
-        assert!(error.to_string().starts_with("its working directory: "), "{error}");
+        assert!(error.to_string().starts_with("cannot enter its working directory: "), "{error}");
     }
 
     #[test]

@@ -39,7 +39,8 @@ pub(super) fn conflicts(wanted: &Desired, host: &Host, in_use: &BTreeSet<IpAddr>
 
 fn on_interface(ifindex: u32, resources: &BTreeMap<IpAddr, &Resource>) -> Vec<Finding> {
     let users = find_users(ifindex, &resources.keys().copied().collect());
-    let users = users.inspect_err(|error| tracing::debug!(ifindex, %error, "no probe for address conflicts"));
+    let users =
+        users.inspect_err(|error| tracing::debug!(ifindex, %error, "cannot probe for address conflicts"));
     let finding = |(address, mac): (IpAddr, [u8; 6])| {
         let resource = resources[&address];
         let what = format!("address conflict: the host with MAC address {} uses {address}", mac_text(mac));

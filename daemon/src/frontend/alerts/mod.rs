@@ -98,7 +98,8 @@ impl AlertQueue {
                 self.jobs.insert(jobs)
             }
         };
-        jobs.try_send(job).map_err(|_| io::Error::other(format!("{WAITING_MAX} events wait for the script")))
+        jobs.try_send(job)
+            .map_err(|_| io::Error::other(format!("{WAITING_MAX} events are already queued for the script")))
     }
 }
 

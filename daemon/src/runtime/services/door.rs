@@ -139,7 +139,7 @@ pub struct Inherited {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ServiceError {
     /// It cannot be an address of the desired state, on any node.
-    #[error("{address} cannot be held for the desired state: it is {why}")]
+    #[error("{address} cannot be used for an address resource: it is {why}")]
     Unsuited {
         /// Which.
         address: IpNet,
@@ -150,7 +150,7 @@ pub enum ServiceError {
     #[error("{0}")]
     Conflict(String),
     /// This node holds no leased address at all.
-    #[error("no leased address is held on this node: {0}")]
+    #[error("this node cannot hold floating IPs: {0}")]
     Ungated(String),
     /// Nothing can be held on that interface now.
     #[error("{interface}: {why}")]
@@ -169,7 +169,7 @@ pub enum ServiceError {
         why: &'static str,
     },
     /// It is held here otherwise.
-    #[error("{address} is held on {interface}: release it first")]
+    #[error("{address} is already active on {interface}: stop it first")]
     Elsewhere {
         /// As it is held.
         address: IpNet,
@@ -181,13 +181,13 @@ pub enum ServiceError {
     #[error("{0}")]
     Failed(String),
     /// Another order for the same address came before this one was done.
-    #[error("a later order took its place")]
+    #[error("superseded by a later action")]
     Superseded,
     /// There are too many.
-    #[error("more than {DESIRED_MAX} addresses of the desired state on one node")]
+    #[error("more than {DESIRED_MAX} address resources on one node")]
     Full,
     /// The main loop does not take so many orders at once, or has ended.
-    #[error("the main loop takes no more orders now")]
+    #[error("the main loop accepts no more actions now")]
     Busy,
 }
 

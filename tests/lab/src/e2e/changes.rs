@@ -305,7 +305,7 @@ fn refused(ctx: &mut Ctx) -> Result<()> {
     ctx.step("votes and addresses at once");
     let both = version(&plain, 1, 2).replacen("votes = 1", "votes = 2", 1);
     let address = "[[address]]\naddress = \"10.78.0.101/24\"\ninterface = \"svc0\"\n\n[[address]]";
-    refuses(both.replacen("[[address]]", address, 1), "one change after the other")?;
+    refuses(both.replacen("[[address]]", address, 1), "one change at a time")?;
     ctx.step("votes that the others have not heard of");
     configure(&n1, |_| version(&plain, 1, 2).replacen("votes = 1", "votes = 0", 1))?;
     n1.start(&StartOptions::default())?;

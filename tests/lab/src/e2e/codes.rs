@@ -87,7 +87,7 @@ fn each_exit_code(ctx: &mut Ctx) -> Result<()> {
         ctx.step(code);
         apply(&n1, &format!("{desired}{}", odd(&agent, code)))?;
         let wanted = if WELL.contains(&code) { (0, 1) } else { (lab.nodes().count(), 0) };
-        let says = if code == FLOOD { "not done within".to_owned() } else { format!("it says {code}") };
+        let says = if code == FLOOD { "timed out after".to_owned() } else { format!("it says {code}") };
         let names = ["start", "monitor"].map(|at| format!("{at}-{code}"));
         let outcomes = || names.iter().map(|name| outcome(&n1, name)).collect::<Result<Vec<_>>>();
         let what = format!("each has failed on {} nodes, and runs on {}", wanted.0, wanted.1);
@@ -139,7 +139,7 @@ fn checked_by_a_program(ctx: &mut Ctx) -> Result<()> {
     apply(&n1, &desired(true))?;
     wait("it runs", || Ok(outcome(&n1, "web")? == Some((0, 1))))?;
     fs::remove_file(&file)?;
-    wait("it is ended", || is_told("service_died", "did not answer its check"))?;
+    wait("it is ended", || is_told("service_died", "failed its health check"))?;
     fs::write(&file, "")?;
     apply(&n1, &desired(false))?;
     // Its node may hear of that a little later.

@@ -303,7 +303,7 @@ fn by_hand(ctx: &mut Ctx) -> Result<()> {
     };
     let refused = fence("--on")?;
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    ensure!(!refused.status.success() && said.contains("takes part in the view"), "{refused:?}");
+    ensure!(!refused.status.success() && said.contains("is a cluster member"), "{refused:?}");
     let off = fence("--off")?;
     ensure!(off.status.success(), "{off:?}");
     disk.goes_elsewhere()?;

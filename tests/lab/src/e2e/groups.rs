@@ -178,7 +178,7 @@ fn parameters(ctx: &mut Ctx) -> Result<()> {
     ensure!(lost()? == before, "the ring is lost again and again");
     let warned = |name: &str| -> Result<bool> {
         let warnings = status(&lab.node(name)?)?.warnings;
-        Ok(warnings.iter().any(|warning| warning.contains("another node's times")))
+        Ok(warnings.iter().any(|warning| warning.contains("another node's timing")))
     };
     ensure!(warned("n1")? && warned("n2")?, "nobody says that the files differ");
     lab.down()

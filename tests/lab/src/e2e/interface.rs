@@ -304,7 +304,7 @@ fn taken_away_on_and_on(ctx: &mut Ctx) -> Result<()> {
     let client = lab.node("client")?;
     wait("another node serves the address", || Ok(holder(&lab)? != held && answers(&client, ADDRESS)?))?;
     let why = status(&node)?.addresses[0].error.clone().unwrap_or_default();
-    ensure!(why.contains("again and again"), "{held} says {why:?}");
+    ensure!(why.contains("keeps removing"), "{held} says {why:?}");
     wait(&format!("{held} is able again"), || Ok(status(&node)?.addresses[0].error.is_none()))?;
     lab.down()
 }
@@ -388,7 +388,7 @@ fn no_ethernet(ctx: &mut Ctx) -> Result<()> {
     for node in lab.nodes() {
         let address = status(&node)?.addresses[0].clone();
         let error = address.error.clone().with_context(|| format!("{address:?}"))?;
-        ensure!(error.contains("no Ethernet") && address.holder.is_none(), "{address:?}");
+        ensure!(error.contains("not an Ethernet interface") && address.holder.is_none(), "{address:?}");
         ensure!(!is_anywhere(&node)?, "{}", all_addresses(&node)?);
     }
     lab.down()

@@ -483,7 +483,10 @@ fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     let why = bridged.fallback.clone().unwrap_or_default();
     ensure!(!why.is_empty() && other.fallback.is_none(), "{bridged:?}");
     let log = n1.log_tail(1000)?;
-    let told = log.lines().filter(|line| line.contains("WARN") && line.contains("not the mode")).count();
+    let told = log
+        .lines()
+        .filter(|line| line.contains("WARN") && line.contains("fell back to another datapath"))
+        .count();
     ensure!(told == 1, "told {told} times:\n{log}");
     let shown = n1.output("ringbeat", &["link", "0"])?;
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();

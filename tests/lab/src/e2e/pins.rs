@@ -87,7 +87,7 @@ fn no_bpffs(ctx: &mut Ctx) -> Result<()> {
     all_hear(&lab)?;
     let status = ask(&n1, "status")?;
     ensure!(status["pins"].is_null(), "pinned where there is no bpffs: {}", status["pins"]);
-    ensure!(warnings(&n1)?.contains("nothing is pinned"), "not warned: {}", warnings(&n1)?);
+    ensure!(warnings(&n1)?.contains("cannot pin the BPF programs"), "not warned: {}", warnings(&n1)?);
     let links = ask(&n1, "link")?;
     ensure!(links[0]["mode"] == "native" && links[1]["mode"] == "native", "{links}");
     let refused = n1.request(&json!({"request": "handover", "ms": 100}))?;
@@ -101,7 +101,10 @@ fn no_bpffs(ctx: &mut Ctx) -> Result<()> {
         Ok(opens("n2")? || opens("n3")?)
     })?;
     let own = ask(&n1, "status")?["addresses"][0].clone();
-    ensure!(own["error"].as_str().is_some_and(|error| error.contains("nothing is pinned")), "{own}");
+    ensure!(
+        own["error"].as_str().is_some_and(|error| error.contains("cannot pin the BPF programs")),
+        "{own}"
+    );
     ctx.step("killed, it is seen as silence; its successor is heard");
     n1.kill()?;
     let n2 = lab.node("n2")?;
@@ -128,10 +131,10 @@ fn no_capabilities(ctx: &mut Ctx) -> Result<()> {
         ensure!(why.to_lowercase().contains("permi"), "the reason is not told: {why:?}");
     }
     let warned = warnings(&n1)?;
-    ensure!(warned.contains("plain sockets instead of the kernel plane"), "{warned}");
+    ensure!(warned.contains("plain sockets instead of BPF"), "{warned}");
     ensure!(!is_attached(&n1)?, "a program without the right to load one");
     let logged = n1.log_tail(1000)?;
-    let times = logged.matches("no kernel plane").count();
+    let times = logged.matches("BPF heartbeats are off").count();
     ensure!(times == 1, "the fallback is logged {times} times");
     lab.down()
 }
@@ -153,11 +156,11 @@ fn forced_without(ctx: &mut Ctx) -> Result<()> {
 }
 
 fn foreign_map(ctx: &mut Ctx) -> Result<()> {
-    stranger(ctx, &format!("abi{ABI}/NODE"), "is not of map ABI 2")
+    stranger(ctx, &format!("abi{ABI}/NODE"), "does not match map ABI 2")
 }
 
 fn foreign_abi(ctx: &mut Ctx) -> Result<()> {
-    stranger(ctx, "abi99/NODE", "holds pins of map ABI 99")
+    stranger(ctx, "abi99/NODE", "holds BPF pins of map ABI 99")
 }
 
 /// A pin that is not ours is refused, told and left alone; without it the daemon starts.
@@ -436,7 +439,7 @@ fn others_than_root(ctx: &mut Ctx) -> Result<()> {
     ctx.step("by credentials, where the mode was opened");
     fs::set_permissions(n1.socket()?, fs::Permissions::from_mode(0o666))?;
     let (code, said) = as_nobody()?;
-    ensure!(code == Some(1) && said.contains("only root may ask"), "{code:?}: {said}");
+    ensure!(code == Some(1) && said.contains("permission denied"), "{code:?}: {said}");
     ensure!(ask(&n1, "status")?["state"] == "running", "root is not answered");
     std::thread::sleep(Duration::from_millis(100));
     is_calm(&lab)?;

@@ -180,7 +180,7 @@ fn two_node(ctx: &mut Ctx) -> Result<()> {
         let (code, text) = command(&node)?;
         ensure!(code == 0 && text.contains("only after the node before has been fenced"), "{code}: {text}");
         let warnings = status(&node)?.warnings;
-        ensure!(warnings.iter().any(|text| text.contains("have no holder")), "{warnings:?}");
+        ensure!(warnings.iter().any(|text| text.contains("cannot be assigned")), "{warnings:?}");
         Ok(())
     };
     ctx.step("they lose one another");

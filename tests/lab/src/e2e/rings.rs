@@ -419,7 +419,10 @@ fn another_cipher(ctx: &mut Ctx) -> Result<()> {
     node.start(&StartOptions::default())?;
     node.wait_ready(PATIENCE)?;
     let warned = status(&node)?.warnings;
-    ensure!(warned.iter().any(|warning| warning.contains("neither sealed nor authenticated")), "{warned:?}");
+    ensure!(
+        warned.iter().any(|warning| warning.contains("neither encrypted nor authenticated")),
+        "{warned:?}"
+    );
     wait("frames do not open", || Ok(status(&node)?.ring.frames_refused > 0))?;
     let ((), lapses) = lapses_beside(&lab, || {
         thread::sleep(Duration::from_secs(5));

@@ -191,7 +191,7 @@ fn minority_is_refused(ctx: &mut Ctx) -> Result<()> {
     let (code, told) = apply(&n3, &text(3), &["--reason", "alone"])?;
     ensure!(code == 1, "exit code {code}: {told}");
     ensure!(
-        told.contains("majority") && told.contains("short of votes") && told.contains("are needed"),
+        told.contains("majority") && told.contains("short of votes") && told.contains("must be online"),
         "{told}"
     );
     let version = applied(&n1, &text(2), "without n3")?;
@@ -212,7 +212,7 @@ fn parted_amid_a_change(ctx: &mut Ctx) -> Result<()> {
     agreed(&lab)?;
     lab.cut(&Cut::node("n3"))?;
     let (code, told) = apply(&n3, &text(3), &["--reason", "alone"])?;
-    ensure!(code == 1 && told.contains("majority") && told.contains("given up"), "{code}: {told}");
+    ensure!(code == 1 && told.contains("majority") && told.contains("timed out"), "{code}: {told}");
     lab.heal(None)?;
     let agreed = agreed(&lab)?;
     ensure!(
@@ -250,7 +250,7 @@ fn history_and_rollback(ctx: &mut Ctx) -> Result<()> {
         ensure!(second == text(2), "{second}");
     }
     let (code, told) = command(&nodes[0], &["config", "rollback", "9.9.9"])?;
-    ensure!(code == 1 && told.contains("\"9.9.9\" is remembered"), "{code}: {told}");
+    ensure!(code == 1 && told.contains("\"9.9.9\" is not in the history"), "{code}: {told}");
     lab.down()
 }
 
@@ -274,7 +274,7 @@ fn two_from_one_version(ctx: &mut Ctx) -> Result<()> {
             (Ok(won), Err(lost)) | (Err(lost), Ok(won)) => (won, lost.to_string()),
             both => return Err(anyhow!("round {round}: {both:?}")),
         };
-        let last = format!("another version than the last one: {}", won.version);
+        let last = format!("another version than the current one: {}", won.version);
         ensure!(lost.contains(&last), "round {round}: {won:?}, and {lost}");
         let agreed = agreed(&lab)?;
         ensure!(agreed.version.as_ref() == Some(&won.version), "round {round}: {agreed:?}");
@@ -494,7 +494,7 @@ fn disk_breaks(ctx: &mut Ctx) -> Result<()> {
     )?;
     add_text(&n1, &text(2))?;
     wait("n3 says why it writes nothing", || {
-        Ok(said(&n3)?.trouble.is_some_and(|trouble| trouble.contains("can only be read")))
+        Ok(said(&n3)?.trouble.is_some_and(|trouble| trouble.contains("is read-only")))
     })?;
     goes_on(&n3, &text(2))?;
     ctx.step("well again");

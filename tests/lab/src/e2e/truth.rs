@@ -115,7 +115,7 @@ fn failing(ctx: &mut Ctx) -> Result<()> {
     let stuck = node.root()?.join("run/stuck");
     fs::write(&stuck, "")?;
     kill(&node, &pid)?;
-    says(&n3, "resources", 5, &[&format!("{} failing", node.name()), "ended by signal 15"])?;
+    says(&n3, "resources", 5, &[&format!("{} failing", node.name()), "terminated by signal 15"])?;
     fs::write(node.root()?.join("run/web.pid"), "1\n")?;
     says(&n3, "resources", 0, &[&format!("{} started", node.name())])?;
     ensure!(!run(&n3, "resources")?.1.contains("failed:"), "a service that has recovered has no failure");
@@ -280,7 +280,7 @@ fn fence_apc_example(ctx: &mut Ctx) -> Result<()> {
     ensure!(code == 0 && !told.contains("error"), "{code}: {told}");
     let (code, told) = command(&n1, &example.replace("ip = \"192.0.2.9\", ", ""), &["--check"])?;
     ensure!(
-        code == 4 && told.contains("lacks the parameter `ip`") && !told.contains("ipaddr"),
+        code == 4 && told.contains("required parameter `ip` is missing") && !told.contains("ipaddr"),
         "{code}: {told}"
     );
     lab.down()

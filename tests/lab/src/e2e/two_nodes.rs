@@ -133,7 +133,7 @@ fn crashed(ctx: &mut Ctx) -> Result<()> {
     let vouch = ["fence", &held, "--reason", "no power", "--confirm", "--yes"];
     let vouched = pair.lab.node(&other)?.output("ringbeat", &vouch)?;
     let said = String::from_utf8_lossy(&vouched.stderr).into_owned();
-    ensure!(!vouched.status.success() && said.contains("takes part in the view"), "{vouched:?}");
+    ensure!(!vouched.status.success() && said.contains("is a cluster member"), "{vouched:?}");
 
     ctx.step("the device fails");
     pair.fence.is_broken(&held)?;

@@ -21,13 +21,15 @@ pub(super) const TESTS: &[Test] = &[
         name: "services/elsewhere_without_bpffs",
         needs: ALL,
         timeout: LONG,
-        run: |ctx| elsewhere(ctx, "umount /sys/fs/bpf", &StartOptions::default(), "nothing is pinned"),
+        run: |ctx| {
+            elsewhere(ctx, "umount /sys/fs/bpf", &StartOptions::default(), "cannot pin the BPF programs")
+        },
     },
     Test {
         name: "services/elsewhere_without_capabilities",
         needs: ALL,
         timeout: LONG,
-        run: |ctx| elsewhere(ctx, ":", &without_bpf(), "the kernel refused the programs"),
+        run: |ctx| elsewhere(ctx, ":", &without_bpf(), "the kernel refused the BPF programs"),
     },
 ];
 

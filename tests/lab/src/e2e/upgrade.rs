@@ -87,7 +87,8 @@ fn one_at_a_time(ctx: &mut Ctx) -> Result<()> {
             let all = nodes.iter().map(status).collect::<Result<Vec<_>>>()?;
             Ok(all.iter().all(|it| it.ring.state == "operational" && it.ring.protocol == spoken))
         })?;
-        let hint = status(node)?.warnings.iter().any(|warning| warning.contains("finish the upgrade"));
+        let hint =
+            status(node)?.warnings.iter().any(|warning| warning.contains("finish the rolling upgrade"));
         ensure!(hint == (spoken == 1), "{:?}", status(node)?.warnings);
         // Long enough to be packed, once all can read that.
         apply(node, &(service(done) + &"# a comment\n".repeat(1000)))?;
@@ -157,8 +158,8 @@ fn too_far_apart(ctx: &mut Ctx) -> Result<()> {
         let says = |node: &Node<'_>, what: &str| -> Result<bool> {
             Ok(status(node)?.warnings.iter().any(|warning| warning.contains(what)))
         };
-        Ok(says(&n1, "n3 speaks versions 3 to 4 of messages and this node 1 to 2")?
-            && says(&n3, "n1 speaks versions 1 to 2 of messages and this node 3 to 4")?)
+        Ok(says(&n1, "n3 supports protocol versions 3 to 4 and this node 1 to 2")?
+            && says(&n3, "n1 supports protocol versions 1 to 2 and this node 3 to 4")?)
     })?;
     let [here, there] = [status(&n1)?, status(&n3)?];
     ensure!(here.quorate && here.view.is_some_and(|view| view.members.len() == 2), "n1 and n2 do not go on");

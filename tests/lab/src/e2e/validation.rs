@@ -61,9 +61,9 @@ fn each_node_looks(ctx: &mut Ctx) -> Result<()> {
         ctx.step(&told);
         ensure!(code == exit, "exit code {code}: {told}");
         for part in [
-            "on n2: web: its program /run/web is not there",
-            "on n1, n2, n3: disk: its agent knows no parameter `faek`; it has `fake`",
-            "on n1, n2, n3: page: check_status: \"2xx\" is no HTTP status",
+            "on n2: web: its command /run/web was not found",
+            "on n1, n2, n3: disk: its agent has no parameter `faek`; did you mean `fake`?",
+            "on n1, n2, n3: page: check_status: \"2xx\" is not an HTTP status",
         ] {
             ensure!(told.contains(part), "nobody says {part:?}: {told}");
         }
