@@ -16,7 +16,7 @@ pub(super) fn invalid_proposals(ctx: &mut Ctx) -> Result<()> {
     for padding in [String::new(), "#".repeat(100_000)] {
         for (text, cause) in [
             ("not TOML", "line 1: syntax error"),
-            ("[[resource]]\nname = \"a\\u001b\"", "`a\\u001b` cannot be a name"),
+            ("[[resource]]\nname = \"a\\u001b\"", "`a\\u001b` is not a valid name"),
             ("[[node]]\nname = \"n9\"", "there is no node `n9`"),
             ("[cluster]\nstonith_enabled = \"no\"", "only the canonical spelling is stored"),
         ] {
