@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use clap::Args;
 use ringbeat_admin::outlook::Outlook;
 use ringbeat_admin::span::Span;
+use ringbeat_core::limits::STATE_HISTORY_MAX;
 use serde::Serialize;
 
 use super::latency::Latency;
@@ -16,14 +17,17 @@ use crate::failure::Failure;
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table, one_line};
 
+/// Each move is a change of the configuration. More would push most of the user's own changes out of the history.
+const RUNS_MAX: i64 = 15;
+
 /// The arguments of `ringbeat bench failover`.
 #[derive(Debug, Args)]
 pub(super) struct FailoverOptions {
     /// The resource, group or promotable clone to move
     #[arg(long, value_name = "NAME")]
     pub(super) resource: String,
-    /// How often to move it away and back
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    /// How often to move it away and back, at most 15
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=RUNS_MAX))]
     pub(super) runs: u32,
     /// Give up if one move takes longer
     #[arg(long, value_name = "TIME", default_value = "60s")]
@@ -93,7 +97,8 @@ fn plan_text(subject: &Subject<'_>, outlook: &Outlook, runs: u32) -> String {
     }
     let changes = 2 * runs + 1;
     text + &format!(
-        "Temporary constraints are removed at the end; `config history` gains {changes} entries.\n"
+        "Its constraints are removed at the end.\n\
+         It uses {changes} of the {STATE_HISTORY_MAX} entries that `config history` keeps.\n"
     )
 }
 

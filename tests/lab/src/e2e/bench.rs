@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::process::{Child, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -79,7 +79,7 @@ fn agrees_with_the_lab(ctx: &mut Ctx) -> Result<()> {
     let mut seen = String::new();
     for _ in 0..ATTEMPTS {
         all_up(&lab)?;
-        let report = json_of(&lab.node("n1")?, "bench --peer n2 --runs 60", 0)?;
+        let report = json_of(&lab.node("n1")?, "bench --runs 60", 0)?;
         let (verdict_ms, event_ms) = detect::medians_of_cuts(&lab, 15)?;
         let bench = ["verdict_ms", "event_ms"].map(|key| report[key]["p50"].as_f64().unwrap_or(0.0));
         seen = format!("verdict and event: bench {bench:.2?} ms, lab [{verdict_ms:.2}, {event_ms:.2}] ms");
@@ -209,6 +209,7 @@ fn skips_peers(ctx: &mut Ctx) -> Result<()> {
 fn tune_counts_outages(ctx: &mut Ctx) -> Result<()> {
     let lab = calm_cluster(ctx, ctx.spec())?;
     let n1 = lab.node("n1")?;
+    let (begin, ticks) = (Instant::now(), client(&n1)?.stats()?.ticks);
     let command = spawn(&n1, "-o json tune --peer n2 --duration 4s")?;
     wait("the session runs", || has_test_thread(&n1))?;
     for cut in [Cut::node("n2"), Cut::node("n2"), Cut::node("n2").link(1)] {
@@ -218,6 +219,9 @@ fn tune_counts_outages(ctx: &mut Ctx) -> Result<()> {
         lab.heal(None)?;
     }
     let output = command.wait_with_output()?;
+    // The timer has run every 250 µs for `metal`. The real cells and their stall credit saw only their own runs, one in 5 ms.
+    let real_runs = u128::from(client(&n1)?.stats()?.ticks - ticks);
+    ensure!(real_runs <= begin.elapsed().as_millis() / 4, "{real_runs} real timer runs in {:?}", begin.elapsed());
     let report: Value = serde_json::from_slice(&output.stdout)?;
     let alarms = |profile: usize, key: &str| report["profiles"][profile][key].as_u64().unwrap_or(u64::MAX);
     let (fast, wan) = (1, 3);

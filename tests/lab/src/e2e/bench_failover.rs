@@ -69,7 +69,7 @@ impl Scene {
     fn caught_away(&self, more: &str) -> Result<(Child, ProcessId)> {
         let from = self.sheet.lines()?.len();
         self.sheet.hold("start")?;
-        let command = spawn(&self.n1()?, &format!("bench failover --resource db --runs 1000 --yes{more}"))?;
+        let command = spawn(&self.n1()?, &format!("bench failover --resource db --runs 15 --yes{more}"))?;
         wait("it starts elsewhere", || {
             Ok(self.sheet.since(from)?.iter().any(|line| line.contains("begins start")))
         })?;
