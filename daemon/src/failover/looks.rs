@@ -312,8 +312,8 @@ mod tests {
             "flat: its command /etc/passwd is not executable",
             "bare: its command sh is not an absolute path",
             "odd: check: \"udp:1\"",
-            "ill: its check /no/such/check is not there",
-            "old: its script /etc/init.d/no-such-script is not there",
+            "ill: its check /no/such/check was not found",
+            "old: its script /etc/init.d/no-such-script was not found",
         ];
         assert_eq!(found.len(), begins.len(), "{found:#?}");
         assert!(found.iter().zip(begins).all(|(found, begin)| found.starts_with(begin)), "{found:#?}");
