@@ -172,6 +172,8 @@ mod tests {
                 "`many` is not a valid value for the parameter `watts`; write a whole number",
             ]
         );
-        assert!(told(&[("socket", "1"), ("shape", "round")], &[])[0].contains("it has socket, action"));
+        assert!(
+            told(&[("socket", "1"), ("shape", "round")], &[])[0].contains("valid parameters: socket, action")
+        );
     }
 }
