@@ -51,7 +51,7 @@ pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
     let kind = &*kind.to_ascii_lowercase();
     if !["address", "service", "systemd", "ocf", "lsb"].contains(&kind) {
         return Err(EditError::Refused {
-            what: format!("`{}` names no agent", fresh.agent),
+            what: format!("`{}` is not a valid agent name", fresh.agent),
             help: "write address, service, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT".to_owned(),
         });
     }

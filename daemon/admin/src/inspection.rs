@@ -109,11 +109,11 @@ pub fn remarks(report: InspectionReport, before: &Desired, after: &Desired) -> V
         }
     }
     for (nodes, what) in [
-        (report.silent, "no answer in time, so nobody knows whether it will work there"),
-        (report.away, "not in the cluster now, so nobody has looked there"),
+        (report.silent, "the node did not answer in time, so the change was not validated there"),
+        (report.away, "the node is offline, so the change was not validated there"),
     ] {
         if !nodes.is_empty() {
-            let (what, hint) = (what.to_owned(), "check again when they are back".to_owned());
+            let (what, hint) = (what.to_owned(), "run `ringbeat doctor` when the node is back".to_owned());
             all.insert(Remark { what, hint, ..Remark::default() }, nodes);
         }
     }

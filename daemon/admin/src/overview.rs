@@ -46,7 +46,8 @@ impl Stale {
                 "no quorum: this is the last state known to this node, and may be out of date".to_owned()
             }
             Self::Unconfirmed { standing } => format!(
-                "this is the last state known to this node; no majority has confirmed it yet (the store is {standing})"
+                "this is the last state known to this node; no majority has confirmed it yet \
+                 (store state: {standing})"
             ),
         }
     }
@@ -187,10 +188,10 @@ pub fn mark_failing(rows: &mut [Row], failures: &[FailedAction]) {
 
 fn unknown(desired: &Desired, report: &FailoverReport, stale: Option<&Stale>) -> Vec<Row> {
     let why = match report.standing.as_str() {
-        FailoverReport::UNSEEN => "this is a witness",
+        FailoverReport::UNSEEN => "this node is a witness",
         _ if stale == Some(&Stale::NoQuorum) => NO_QUORUM,
         "apart" => NO_RING,
-        _ => "not all members have said yet what they run",
+        _ => "not all nodes have reported their resource status yet",
     };
     let index = ResourceIndex::new(desired);
     let row = |name: &String| Row {
@@ -300,7 +301,7 @@ impl Scene<'_> {
         let next = match instance.in_flight {
             Some(action) if !matches!(action, Action::Monitor | Action::Notify) => {
                 let why = self.next(node, instance.copy).map(|(_, why)| why);
-                Some((format!("{} under way", action.word()), why.unwrap_or_default()))
+                Some((format!("{} in progress", action.word()), why.unwrap_or_default()))
             }
             _ => self.next(node, instance.copy),
         };
@@ -315,10 +316,14 @@ impl Scene<'_> {
             role => role.word(),
         };
         let reason = match place {
-            _ if word == "gated" => "its node's gate is closed, so it serves no client".to_owned(),
+            _ if word == "gated" => {
+                "its node's gate is closed (no valid lease), so its traffic is blocked".to_owned()
+            }
             Some(place) => place.reason.clone(),
             None if is_active => placements.first().map(|place| place.reason.clone()).unwrap_or_default(),
-            None => format!("it failed here; `ringbeat resource cleanup {}` forgets that", self.name),
+            None => {
+                format!("it failed here; clear the failure with `ringbeat resource cleanup {}`", self.name)
+            }
         };
         let mut row = self.row((Some(node), instance.copy), word, next, &reason);
         row.failures = instance.fail_count;

@@ -76,7 +76,7 @@ impl FromStr for Attribute {
             Some((name, value)) if !name.is_empty() => {
                 Ok(Self { name: name.to_owned(), value: (!value.is_empty()).then(|| value.to_owned()) })
             }
-            _ => Err("write NAME=VALUE, or NAME= to take it away".to_owned()),
+            _ => Err("write NAME=VALUE, or NAME= to remove the attribute".to_owned()),
         }
     }
 }

@@ -31,7 +31,7 @@ impl FromStr for Span {
             parsed.and_then(|time| if time > LONGEST { Err("the maximum is ten years") } else { Ok(time) });
         parsed
             .map(Self)
-            .map_err(|cause| format!("`{text}` is not a time, as in 90s, 10m, 1h30m or 2d: {cause}"))
+            .map_err(|cause| format!("`{text}` is not a duration such as 90s, 10m, 1h30m or 2d: {cause}"))
     }
 }
 

@@ -64,10 +64,10 @@ impl Place {
 #[expect(missing_docs, reason = "the fields are the words of the message above them")]
 pub enum ConfigError {
     /// No such file.
-    #[error("there is no configuration file {}", path.display())]
+    #[error("the node configuration {} does not exist", path.display())]
     FileMissing { path: PathBuf },
     /// The file cannot be read.
-    #[error("the configuration file {} cannot be read", path.display())]
+    #[error("cannot read the node configuration {}", path.display())]
     FileUnreadable { path: PathBuf, source: std::io::Error },
     /// The file is longer than [`CONFIG_BYTES_MAX`].
     #[error("{file} is larger than {CONFIG_BYTES_MAX} bytes")]
@@ -91,7 +91,7 @@ pub enum ConfigError {
     #[error("`{key}` {cause}")]
     Unclear { key: String, cause: String, help: String, at: Place },
     /// A number that is too small or too large.
-    #[error("`{key}` is {value}, allowed is {least} to {most}")]
+    #[error("`{key}` is {value}; the valid range is {least} to {most}")]
     OutOfRange { key: &'static str, value: i128, least: u64, most: u64, at: Place },
     /// A value that is good by itself, and not beside the others.
     #[error("`{key}` cannot be {value}: {reason}")]
@@ -103,25 +103,25 @@ pub enum ConfigError {
     #[error("{value:?} is not a valid path for `{key}`")]
     BadPath { key: &'static str, value: String, rule: &'static str, at: Place },
     /// No such profile.
-    #[error("there is no profile {value:?}")]
+    #[error("unknown profile {value:?}")]
     BadProfile { value: String, at: Place },
     /// No such datapath.
-    #[error("there is no datapath {value:?}")]
+    #[error("unknown datapath {value:?}")]
     BadDatapath { value: String, at: Place },
     /// Not an address to listen on.
     #[error("http.listen cannot be {value:?}")]
     BadListen { value: String, at: Place },
     /// Heartbeats and ring on one port.
-    #[error("heartbeats and ring would both have port {port} on link {link}")]
+    #[error("heartbeats and the ring would both use port {port} on link {link}")]
     PortTaken { link: u8, port: u16, at: Place },
     /// Not one of a few words.
     #[error("{key} cannot be {value:?}")]
     BadWord { key: &'static str, value: String, known: Vec<&'static str>, at: Place },
     /// Not a network, or not one that a link can use.
-    #[error("{value:?} is not a network for a link: {reason}")]
+    #[error("{value:?} is not a valid link network: {reason}")]
     BadNetwork { value: String, reason: String, at: Place },
     /// Not a multicast group, or not of the link's family.
-    #[error("{value:?} is not a multicast group of {family}, as the link's network is")]
+    #[error("{value:?} is not an {family} multicast group, which the link's network requires")]
     BadGroup { value: String, family: &'static str, at: Place },
     /// Two links in one network.
     #[error("the networks of links {first} and {second} overlap")]
@@ -136,7 +136,7 @@ pub enum ConfigError {
     #[error("the file has no [[link]]")]
     NoLink { at: Place },
     /// No node at all.
-    #[error("the file has {given} [[node]], a cluster has at least {NODES_LEAST}")]
+    #[error("the file has {given} [[node]] tables; a cluster needs at least {NODES_LEAST}")]
     TooFewNodes { given: usize, at: Place },
     /// Two nodes with one id.
     #[error("node id {id} is given twice")]
@@ -145,22 +145,22 @@ pub enum ConfigError {
     #[error("node name {name:?} is given twice")]
     DuplicateNodeName { name: String, at: Place },
     /// Neither an IP address nor a host name.
-    #[error("{value:?} is not a node's IP address or host name")]
+    #[error("{value:?} is not a valid IP address or host name for a node")]
     BadAddress { value: String, at: Place },
     /// More or fewer addresses than links.
-    #[error("node {node:?} needs one address for each link, {links} in all, and has {given}")]
+    #[error("node {node:?} needs one address for each link ({links}), but has {given}")]
     AddressCount { node: String, given: usize, links: usize, at: Place },
     /// An IPv6 address on an IPv4 link, or the other way round.
-    #[error("address {address} is not of the family of link {link}, whose network is {network}")]
+    #[error("address {address} has the wrong IP version for link {link}, whose network is {network}")]
     FamilyMismatch { address: IpAddr, link: u8, network: IpNet, at: Place },
     /// An address that the link's network does not have.
     #[error("address {address} is outside the network {network} of link {link}")]
     AddressOutside { address: IpAddr, link: u8, network: IpNet, belongs: Option<u8>, at: Place },
     /// The network's own or its broadcast address.
-    #[error("address {address} is the {what} address of {network}, no host can have it")]
+    #[error("address {address} is the {what} address of {network}, not a host address")]
     AddressReserved { address: IpAddr, network: IpNet, what: &'static str, at: Place },
     /// An address that no client could be served on, or a lease that it could not have.
-    #[error("{value:?} cannot be a service address: {reason}")]
+    #[error("{value:?} cannot be a floating IP: {reason}")]
     BadService { value: String, reason: String, help: &'static str, at: Place },
     /// Two nodes with one address.
     #[error("address {address} is given twice")]
@@ -169,20 +169,20 @@ pub enum ConfigError {
     #[error("no node has a vote")]
     NoVotes { at: Place },
     /// `cluster.node` names no node.
-    #[error("this node is said to be {name:?}, which is not a node of the cluster")]
+    #[error("the local node is set to {name:?}, but no [[node]] has that name")]
     UnknownNode { name: String, names: Vec<String>, at: Place },
     /// No node has this host's name.
-    #[error("which node this is cannot be told: {}", host_named(hostname.as_deref()))]
+    #[error("cannot identify the local node: {}", host_named(hostname.as_deref()))]
     OwnNodeNotFound { hostname: Option<String>, names: Vec<String>, at: Place },
     /// The key file is refused.
-    #[error("the key file of the cluster is refused")]
+    #[error("cannot use the cluster key file")]
     Key { source: KeyError, at: Option<Place> },
 }
 
 fn host_named(hostname: Option<&str>) -> String {
     hostname.map_or_else(
-        || "the name of this host is not known".to_owned(),
-        |name| format!("no node has this host's name, {name:?}"),
+        || "the host name is unknown".to_owned(),
+        |name| format!("no [[node]] matches the host name {name:?}"),
     )
 }
 
@@ -235,14 +235,15 @@ impl ConfigError {
     pub fn help(&self) -> String {
         match self {
             Self::FileMissing { .. } => {
-                "write it, the same on every node; the documentation has a commented example to start from"
+                "create it with `ringbeat cluster setup`, or start from `ringbeat config \
+                 example`; it is the same on every node"
                     .into()
             }
-            Self::FileUnreadable { .. } => "run as root, and see that the path is a readable file".into(),
+            Self::FileUnreadable { .. } => "run as root, and check that the path is a readable file".into(),
             Self::FileTooLarge { .. } => {
-                "is this the right file? a configuration has a few thousand bytes".into()
+                "check the path: a node configuration is only a few kilobytes".into()
             }
-            Self::NotUtf8 { .. } => "save the file as UTF-8, or write the marked character anew".into(),
+            Self::NotUtf8 { .. } => "save the file as UTF-8, or retype the marked character".into(),
             Self::Syntax { .. } => {
                 "the file is TOML 1.0: [tables], key = value, strings in \"quotes\"".into()
             }
@@ -273,32 +274,29 @@ impl ConfigError {
                     .into()
             }
             Self::PortTaken { .. } => {
-                "give link.port or ring.port another value; link `id` has ring.port plus `id`".into()
+                "change link.port or ring.port; the ring uses ring.port plus the link id".into()
             }
-            Self::BadWord { known, .. } => format!("it is one of: {}", known.join(", ")),
+            Self::BadWord { known, .. } => format!("valid values: {}", known.join(", ")),
             Self::BadGroup { .. } => {
-                "take one for private use, as \"239.192.77.1\" or \"ff15::77:1\", or leave mcastaddr out"
-                    .into()
+                "use a private group such as \"239.192.77.1\" or \"ff15::77:1\", or remove mcastaddr".into()
             }
             Self::BadNetwork { .. } => {
                 "write address/prefix with the host bits zero, as in \"10.77.0.0/24\" or \"fd77:0:0:1::/64\""
                     .into()
             }
             Self::NetworkOverlap { .. } => {
-                "give each link a network of its own: two links in one network fail together".into()
+                "give each link its own network: two links in one network fail together".into()
             }
-            Self::DuplicateLinkId { .. } => "give each link an id of its own, from 0 on".into(),
+            Self::DuplicateLinkId { .. } => "give each link its own id, starting at 0".into(),
             Self::DuplicateInterface { .. } => {
-                "a second link on one interface is no second way: remove one".into()
+                "two links on one interface are not redundant: remove one, or use another interface".into()
             }
             Self::NoLink { .. } => "add a [[link]] with an id, and each node's address on it".into(),
             Self::TooFewNodes { .. } => "add a [[node]] with id, name and addresses for each member".into(),
             Self::DuplicateNodeId { .. } => {
-                "ids are never shared nor given anew: choose an unused one".into()
+                "choose an unused id; node ids must not be shared or reused".into()
             }
-            Self::DuplicateNodeName { .. } => {
-                "names tell nodes apart, in any case of letters: change one".into()
-            }
+            Self::DuplicateNodeName { .. } => "rename one node; names must be unique, ignoring case".into(),
             Self::BadAddress { value, .. } => value.split_once('/').map_or_else(
                 || "write it as in \"10.77.0.1\", \"fd77:0:0:1::1\" or \"n1.example.net\"".into(),
                 |(address, _)| format!("write it without the prefix: {address:?}"),
@@ -311,12 +309,13 @@ impl ConfigError {
             }
             Self::AddressOutside { belongs: Some(link), .. } => {
                 format!(
-                    "it is inside the network of link {link}: addresses stand in ascending order of link ids"
+                    "it is inside the network of link {link}: list the addresses in ascending \
+                     order of link ids"
                 )
             }
             Self::AddressReserved { network, .. } => format!("choose another address inside {network}"),
-            Self::DuplicateAddress { .. } => "give each node an address of its own on each link".into(),
-            Self::NoVotes { .. } => "give votes = 1 to the nodes that make the quorum".into(),
+            Self::DuplicateAddress { .. } => "give each node its own address on each link".into(),
+            Self::NoVotes { .. } => "set votes = 1 on at least one node".into(),
             Self::UnknownNode { name, names, .. } => nearest(name, names).map_or_else(
                 || format!("the nodes are: {}", names.join(", ")),
                 |near| format!("did you mean {near:?}? the nodes are: {}", names.join(", ")),

@@ -134,48 +134,48 @@ fn check_rights(path: &Path, mode: u32, owner: u32, euid: u32) -> Result<(), Key
 #[expect(missing_docs, reason = "the fields are the words of the message above them")]
 pub enum KeyError {
     /// No such file.
-    #[error("there is no key file {}", path.display())]
+    #[error("the key file {} does not exist", path.display())]
     Missing { path: PathBuf },
     /// It cannot be opened or read.
-    #[error("the key file {} cannot be read", path.display())]
+    #[error("cannot read the key file {}", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
     /// A folder, a fifo, a device.
     #[error("{} is not a regular file", path.display())]
     NotAFile { path: PathBuf },
     /// Somebody besides its owner may read or write it.
-    #[error("the key file {} has mode {mode:04o}: others than its owner can get at it", path.display())]
+    #[error("the key file {} has mode {mode:04o}: users other than its owner can access it", path.display())]
     Exposed { path: PathBuf, mode: u32 },
     /// It belongs to another user.
-    #[error("the key file {} belongs to user {owner}, not to root nor to user {euid}", path.display())]
+    #[error("the key file {} is owned by user {owner}, not by root or user {euid}", path.display())]
     ForeignOwner { path: PathBuf, owner: u32, euid: u32 },
     /// Too short to be a secret, or too long to be a key.
     #[error(
-        "the key file {} has {bytes} bytes, allowed is {KEY_BYTES_LEAST} to {KEY_BYTES_MAX}", path.display()
+        "the key file {} has {bytes} bytes; the valid size is {KEY_BYTES_LEAST} to {KEY_BYTES_MAX}", path.display()
     )]
     BadSize { path: PathBuf, bytes: u64 },
     /// A key is never overwritten.
-    #[error("{} exists already", path.display())]
+    #[error("{} already exists", path.display())]
     Exists { path: PathBuf },
     /// The folder for the new key is not there.
-    #[error("the folder of {} does not exist", path.display())]
+    #[error("the directory of {} does not exist", path.display())]
     NoFolder { path: PathBuf },
     /// The new key cannot be written.
-    #[error("the key file {} cannot be written", path.display())]
+    #[error("cannot write the key file {}", path.display())]
     Unwritable { path: PathBuf, source: io::Error },
     /// Another command changes the keys of this node.
-    #[error("another command changes the keys in {}", path.display())]
+    #[error("another command is changing the keys in {}", path.display())]
     Busy { path: PathBuf },
     /// A change to another key is under way.
-    #[error("a change to another key is under way: {} is there", path.display())]
+    #[error("a rotation to another key is in progress: {} exists", path.display())]
     UnderWay { path: PathBuf },
     /// The key before the present one is still accepted.
-    #[error("the last key change is not at its end: {} is there", path.display())]
+    #[error("the previous key rotation is not finished: {} exists", path.display())]
     NotAtItsEnd { path: PathBuf },
     /// There is nothing to change to.
-    #[error("there is no next key: {} is not there", path.display())]
+    #[error("there is no next key: {} does not exist", path.display())]
     NoNext { path: PathBuf },
     /// The kernel gave no randomness.
-    #[error("the kernel gives no randomness")]
+    #[error("cannot get random bytes from the kernel")]
     NoRandomness { source: io::Error },
 }
 
@@ -204,25 +204,27 @@ impl KeyError {
     pub fn help(&self) -> String {
         match self {
             Self::Missing { .. } => {
-                "`ringbeat keygen` makes one; then copy it to every node of the cluster, mode 0400".into()
+                "copy it from another node, mode 0400; for a new cluster, create one with \
+                 `ringbeat keygen`"
+                    .into()
             }
-            Self::Unreadable { .. } => "run as root, and see that the path is a readable file".into(),
-            Self::NotAFile { .. } => "name the file that `ringbeat keygen` made".into(),
+            Self::Unreadable { .. } => "run as root, and check that the path is a readable file".into(),
+            Self::NotAFile { .. } => "name a key file created by `ringbeat keygen`".into(),
             Self::Exposed { path, .. } => {
                 format!(
-                    "chmod 0400 {}; if others have had access, make a new key with `ringbeat keygen`",
+                    "chmod 0400 {}; if other users had access, create a new key with `ringbeat keygen`",
                     path.display()
                 )
             }
             Self::ForeignOwner { path, .. } => format!(
-                "chown root: {}; or, where the daemon runs as that user, do this as that user, too",
+                "chown root: {}; or, if the daemon runs as that user, run this command as that user",
                 path.display()
             ),
             Self::BadSize { .. } => {
-                "`ringbeat keygen` makes a good one; it must be the same on every node".into()
+                "create a valid key with `ringbeat keygen`; it must be the same on every node".into()
             }
             Self::Exists { path } => format!(
-                "a key that is in use is not overwritten; if no node needs it any more: rm {}",
+                "an existing key is never overwritten; if no node needs it any more: rm {}",
                 path.display()
             ),
             Self::NoFolder { path } => {
@@ -230,19 +232,17 @@ impl KeyError {
                 format!("mkdir -p -m 0755 {}", folder.display())
             }
             Self::Unwritable { .. } => {
-                "run as root, and see that the file system is writable and not full".into()
+                "run as root, and check that the file system is writable and not full".into()
             }
-            Self::Busy { .. } => "wait for its end, then do it again".into(),
+            Self::Busy { .. } => "wait until it has finished, then try again".into(),
             Self::UnderWay { .. } => {
-                "finish it with `ringbeat key use`, or give it up with `ringbeat key drop --next`".into()
+                "finish it with `ringbeat key use`, or cancel it with `ringbeat key drop --next`".into()
             }
             Self::NotAtItsEnd { .. } => {
-                "`ringbeat key drop` ends it, once no node uses that key any more".into()
+                "finish it with `ringbeat key drop`, once no node uses the former key".into()
             }
-            Self::NoNext { .. } => "`ringbeat key add FILE` first, on every node".into(),
-            Self::NoRandomness { .. } => {
-                "getrandom(2) must be allowed: look at the sandbox's seccomp rules".into()
-            }
+            Self::NoNext { .. } => "run `ringbeat key add FILE` on every node first".into(),
+            Self::NoRandomness { .. } => "allow getrandom(2) in the sandbox's seccomp rules".into(),
         }
     }
 }

@@ -137,8 +137,8 @@ impl Config {
             Ok(keys) => Ok((parsed.config, keys, text)),
             Err(source) => {
                 let (span, label) = match parsed.authkey {
-                    Some(span) => (span, "named here"),
-                    None => (parsed.cluster, "nothing here names another"),
+                    Some(span) => (span, "set here"),
+                    None => (parsed.cluster, "authkey is not set here, so the default path applies"),
                 };
                 Err(ConfigError::Key { source, at: Some(Place::new(&parsed.source, span, label)) })
             }
@@ -254,7 +254,7 @@ fn read_text(path: &Path, file_name: &str) -> Result<String, ConfigError> {
         let lossy = String::from_utf8_lossy(error.as_bytes()).into_owned();
         let span = start..start + char::REPLACEMENT_CHARACTER.len_utf8();
         let source = Arc::new(NamedSource::new(file_name, lossy));
-        ConfigError::NotUtf8 { at: Place::new(&source, span, "not a character") }
+        ConfigError::NotUtf8 { at: Place::new(&source, span, "invalid UTF-8") }
     })
 }
 

@@ -70,10 +70,11 @@ pub(crate) fn rule(
         return Err(ConfigError::AtOdds {
             key: "quorum.expected_votes_tracking",
             value: "false".into(),
-            reason: "allow_downscale needs it: nodes that have left could start again and be a quorum"
+            reason: "allow_downscale requires it: otherwise departed nodes could restart and form a \
+             second quorum"
                 .to_owned(),
-            help: "leave it out".to_owned(),
-            at: check.place(value.span(), "at odds with the rest"),
+            help: "remove this key".to_owned(),
+            at: check.place(value.span(), "conflicts with other settings"),
         });
     }
     rule.check(&voters).map_err(|odds| refused(check, table, &odds, all))?;
@@ -127,13 +128,13 @@ fn tie_breaker(
     };
     match breaker {
         None => Err(odds(
-            "it names no node, or one twice",
-            "write \"lowest\", \"highest\", or ids of nodes with spaces between them, as in \"1 3 5\"",
+            "it must list at least one node, and each node only once",
+            "write \"lowest\", \"highest\", or node ids separated by spaces, as in \"1 3 5\"",
         )),
         Some(TieBreaker::Lowest) if !is_set => Ok(None),
         Some(_) if !is_set => Err(odds(
-            "it says who breaks ties, and auto_tie_breaker is not set",
-            "add auto_tie_breaker = true, or leave this out",
+            "it has no effect unless auto_tie_breaker is set",
+            "add auto_tie_breaker = true, or remove this key",
         )),
         breaker => Ok(breaker),
     }
@@ -160,7 +161,7 @@ fn refused(check: &Check<'_>, table: &Spanned<RawQuorum>, odds: &Odds, all: u64)
         _ => ("quorum.expected_votes", of_number(raw.expected_votes.as_ref())),
     };
     let (value, span) = given.unwrap_or_else(|| (all.to_string(), table.span()));
-    let at = check.place(span, "at odds with the rest");
+    let at = check.place(span, "conflicts with other settings");
     ConfigError::AtOdds {
         key,
         value: value.into(),

@@ -71,12 +71,12 @@ pub(crate) fn services(
     for raw in raw {
         let refuse = |reason: &str, help: &'static str| {
             let value = raw.address.get_ref().clone();
-            let at = Place::new(source, raw.address.span(), "not usable as a service address");
+            let at = Place::new(source, raw.address.span(), "not usable as a floating IP");
             Err(ConfigError::BadService { value, reason: reason.to_owned(), help, at })
         };
         let Ok(address) = raw.address.get_ref().parse::<IpNet>() else {
             return refuse(
-                "it is not address/prefix",
+                "it is not in the form address/prefix",
                 "write it as in \"10.78.0.100/24\" or \"fd78::100/64\"",
             );
         };
@@ -85,27 +85,27 @@ pub(crate) fn services(
         }
         let ip = address.addr();
         if services.iter().any(|service| service.address() == ip) {
-            return refuse("it is given twice", "one address is held by one node: remove one of the two");
+            return refuse("it is given twice", "remove one of the two entries");
         }
         if nodes.iter().any(|node| node.addresses().contains(&NodeAddress::Ip(ip))) {
-            return refuse("it is a node's heartbeat address", "choose one that belongs to no node");
+            return refuse("it is a node's heartbeat address", "choose an address that belongs to no node");
         }
         if services.len() == ADDRESSES_MAX {
-            return refuse("there are 62 before it", "62 addresses are the most that a cluster holds");
+            return refuse(
+                "there are too many [[address]] entries",
+                "the maximum is 62; remove some entries",
+            );
         }
         if let Some(name) = raw.interface.as_ref().filter(|name| !is_interface_name(name.get_ref())) {
             return Err(ConfigError::BadName {
                 key: "address.interface",
                 value: name.get_ref().clone(),
-                rule: "use an interface's name as in `ip link`: 1 to 15 bytes, no space, '/', ':' or '%'",
-                at: Place::new(source, name.span(), "not an interface for a service address"),
+                rule: "use an interface name as shown by `ip link`: 1 to 15 bytes, no space, '/', ':' or '%'",
+                at: Place::new(source, name.span(), "not a valid interface name"),
             });
         }
         if nodes.iter().all(Node::witness) {
-            return refuse(
-                "every node is a witness",
-                "a node without witness = true must be there to hold it",
-            );
+            return refuse("every node is a witness", "remove witness = true from at least one node");
         }
         let failback = raw.failback.unwrap_or(false);
         let interface = raw.interface.as_ref().map(|name| name.get_ref().clone());
@@ -122,10 +122,10 @@ fn lease_fits(source: &Source, raw: &[RawService], links: &[Link]) -> Result<(),
         Some(first) if longest_ns > LEASE_MAX_NS => Err(ConfigError::BadService {
             value: first.address.get_ref().clone(),
             reason: format!(
-                "the slowest link's deadline, {} ms, is too long for a lease",
+                "the slowest link's detection timeout, {} ms, is too long for a lease",
                 longest_ns / 1_000_000
             ),
-            help: "with a service address no link's interval x count is above 2000 ms",
+            help: "with a floating IP, set interval_us x count to at most 2000 ms on every link",
             at: Place::new(source, first.address.span(), "needs a lease"),
         }),
         _ => Ok(()),
@@ -139,20 +139,20 @@ pub fn unusable(address: IpNet) -> Option<&'static str> {
         return Some("multicast");
     }
     if ip.is_unspecified() {
-        return Some("no address at all");
+        return Some("the unspecified address");
     }
     if ip.is_loopback() {
         return Some("the loopback address");
     }
     if matches!(ip, IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some()) {
-        return Some("IPv4 written as IPv6");
+        return Some("an IPv4-mapped IPv6 address");
     }
     if address.max_prefix_len() - address.prefix_len() >= 2 {
         if ip == address.network() {
-            return Some("its network's own address");
+            return Some("the network address of its subnet");
         }
         if ip.is_ipv4() && ip == address.broadcast() {
-            return Some("its network's broadcast address");
+            return Some("the broadcast address of its subnet");
         }
     }
     None

@@ -75,7 +75,7 @@ impl Totem {
         // Only what is given can be at odds with the rest: what is not follows from it.
         let fits = |fits: bool, key, given: Given<'_>, reason: String, help: String| match given {
             Some(value) if !fits => {
-                let at = check.place(value.span(), "at odds with the rest");
+                let at = check.place(value.span(), "conflicts with other settings");
                 Err(ConfigError::AtOdds { key, value: value.get_ref().to_string().into(), reason, help, at })
             }
             _ => Ok(()),
@@ -88,8 +88,14 @@ impl Totem {
             token_us >= 2 * deadline_us,
             "ring.token_ms",
             raw.token_ms.as_ref(),
-            format!("heartbeats take up to {deadline_us} us to find a dead node, and are to be first"),
-            format!("choose {} or more, two deadlines of the slowest link", (2 * deadline_us).div_ceil(1000)),
+            format!(
+                "heartbeats take up to {deadline_us} us to detect a dead node, and must detect it \
+             before the token times out"
+            ),
+            format!(
+                "choose {} or more, twice the detection timeout of the slowest link",
+                (2 * deadline_us).div_ceil(1000)
+            ),
         )?;
 
         let key = "ring.max_network_delay_us";
@@ -100,7 +106,8 @@ impl Totem {
             key,
             given,
             format!(
-                "a probe and its answer would take longer than the slowest link's deadline, {deadline_us} us"
+                "a heartbeat round trip would exceed the slowest link's detection timeout, \
+                 {deadline_us} us"
             ),
             format!("choose {} or less, or a slower profile for the links", deadline_us / 2),
         )?;
@@ -118,9 +125,7 @@ impl Totem {
             repetitions * delay_us <= token_us,
             key,
             count,
-            format!(
-                "the token would be sent again before it can have arrived: that takes up to {delay_us} us"
-            ),
+            format!("the token would be retransmitted before it can arrive, which takes up to {delay_us} us"),
             format!("choose {} or less, token_ms / max_network_delay_us", token_us / delay_us),
         )?;
         let usual = 10 * token_us / (10 * repetitions + 2);
@@ -131,16 +136,14 @@ impl Totem {
             21 * (retransmit_us + 1) >= 20 * delay_us,
             key,
             retransmit,
-            format!(
-                "the token would be sent again before it can have arrived: that takes up to {delay_us} us"
-            ),
+            format!("the token would be retransmitted before it can arrive, which takes up to {delay_us} us"),
             "choose max_network_delay_us or more".to_owned(),
         )?;
         fits(
             retransmit_us * (10 * repetitions + 2) <= 10 * token_us,
             key,
             retransmit,
-            format!("{repetitions} repetitions would not fit into token_ms = {token_ms}"),
+            format!("{repetitions} retransmissions would not fit into token_ms = {token_ms}"),
             format!("choose {usual} or less, token_ms / (token_retransmits_before_loss_const + 0.2)"),
         )?;
 
@@ -151,8 +154,8 @@ impl Totem {
             hold_ms < most_ms,
             "ring.hold_ms",
             raw.hold_ms.as_ref(),
-            format!("a token that rests so long would be taken for lost: token_ms is {token_ms}"),
-            format!("choose less than {most_ms}, token_ms less token_retransmit_us"),
+            format!("a token held this long would be declared lost: token_ms is {token_ms}"),
+            format!("choose less than {most_ms}, token_ms minus token_retransmit_us"),
         )?;
 
         let usual = (12 * token_ms).div_ceil(10);
@@ -162,7 +165,9 @@ impl Totem {
             consensus_ms >= usual,
             "ring.consensus_ms",
             given,
-            format!("nodes would begin anew before they can know of a lost token: token_ms is {token_ms}"),
+            format!(
+                "consensus would time out before all nodes can detect a lost token: token_ms is {token_ms}"
+            ),
             format!("choose {usual} or more, 1.2 x token_ms"),
         )?;
         let usual = JOIN_MAX_MS.min(consensus_ms / 3);
@@ -171,7 +176,10 @@ impl Totem {
             join_ms < consensus_ms,
             "ring.join_ms",
             raw.join_ms.as_ref(),
-            format!("nothing would be said twice before it is given up: consensus_ms is {consensus_ms}"),
+            format!(
+                "consensus would time out before a join message is retransmitted: consensus_ms is \
+             {consensus_ms}"
+            ),
             "choose less than consensus_ms".to_owned(),
         )?;
         let given = raw.send_join_ms.as_ref();
@@ -180,7 +188,7 @@ impl Totem {
             send_join_ms < join_ms,
             "ring.send_join_ms",
             given,
-            format!("news would wait until they are due for repetition: join_ms is {join_ms}"),
+            format!("join messages would be delayed past their retransmission: join_ms is {join_ms}"),
             "choose less than join_ms; below 32 nodes 0 is best".to_owned(),
         )?;
 
@@ -191,7 +199,7 @@ impl Totem {
             max_messages <= window_size,
             "ring.max_messages",
             given,
-            format!("one node would send more than all may: window_size is {window_size}"),
+            format!("one node's limit would exceed that of the whole ring: window_size is {window_size}"),
             "choose window_size or less".to_owned(),
         )?;
         let miss_count = number("ring.miss_count_const", raw.miss_count_const.as_ref(), 1, 100, 2)?;
@@ -201,7 +209,10 @@ impl Totem {
             fail_recv >= 10 * miss_count,
             "ring.fail_recv_const",
             given,
-            format!("a packet is asked for only after {miss_count} rotations, and has to come before this"),
+            format!(
+                "a missing packet is requested only after {miss_count} token rotations, and needs \
+             time to arrive"
+            ),
             format!("choose {} or more, ten times miss_count_const", 10 * miss_count),
         )?;
 

@@ -43,7 +43,7 @@ pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) ->
     if let Some((link, _)) = links.iter().find(|(link, _)| link.port == ring.port_on(link.id)) {
         let given = raw.link.iter().find(|raw| *raw.id.get_ref() == i128::from(link.id));
         let span = given.and_then(|raw| raw.port.as_ref()).map_or(cluster_span, Spanned::span);
-        let at = check.place(span, "taken twice");
+        let at = check.place(span, "port already in use");
         return Err(ConfigError::PortTaken { link: link.id, port: link.port, at });
     }
     let nodes = check.nodes(&raw.node, &links, &cluster_span)?;
@@ -137,7 +137,7 @@ impl Check<'_> {
             key,
             value: value.get_ref().clone(),
             known,
-            at: self.place(value.span(), "not one of the words"),
+            at: self.place(value.span(), "not a valid value"),
         };
         let cipher = match raw.and_then(|raw| raw.cipher.as_ref()) {
             None => Cipher::default(),
@@ -198,7 +198,7 @@ impl Check<'_> {
             return Err(ConfigError::BadName {
                 key: "link.interface",
                 value: name.get_ref().clone(),
-                rule: "use an interface's name as in `ip link`: 1 to 15 bytes, no space, '/', ':' or '%'",
+                rule: "use an interface name as shown by `ip link`: 1 to 15 bytes, no space, '/', ':' or '%'",
                 at: self.place(name.span(), "not an interface name"),
             });
         }
@@ -307,8 +307,9 @@ impl Check<'_> {
             return Err(ConfigError::BadName {
                 key: "node.name",
                 value: name.clone(),
-                rule: "use a host's name: 1 to 63 letters, digits, '-' and '.', with a letter or digit at both ends",
-                at: self.place(raw.name.span(), "not a host's name"),
+                rule: "use a host name: 1 to 63 letters, digits, '-' and '.', with a letter or digit \
+                 at both ends",
+                at: self.place(raw.name.span(), "not a valid host name"),
             });
         }
         let given = raw.addresses.get_ref();
@@ -340,8 +341,9 @@ impl Check<'_> {
             key: "node.addresses",
             value: address.to_string().into(),
             reason: format!("the same link has {other}"),
-            help: "a link is either IPv4 or IPv6; addresses stand in ascending order of link ids".to_owned(),
-            at: self.place(value.span(), "the other IP version"),
+            help: "a link is either IPv4 or IPv6; list the addresses in ascending order of link ids"
+                .to_owned(),
+            at: self.place(value.span(), "wrong IP version"),
         })
     }
 
@@ -376,7 +378,7 @@ impl Check<'_> {
         }
         match reserved(address, network) {
             Some(what) => {
-                Err(ConfigError::AddressReserved { address, network, what, at: at("no host's address") })
+                Err(ConfigError::AddressReserved { address, network, what, at: at("not a host address") })
             }
             None => Ok(given),
         }
@@ -414,13 +416,13 @@ impl Check<'_> {
     fn path(&self, key: &'static str, value: &Spanned<String>, most: usize) -> Result<PathBuf, ConfigError> {
         let path = value.get_ref();
         let rule = if !path.starts_with('/') {
-            "write the whole path from / on: a daemon has no folder of its own to start from"
+            "use an absolute path, starting with /"
         } else if path.contains('\0') {
-            "a path has no zero bytes"
+            "remove the NUL byte from the path"
         } else if path.len() > most && most == SOCKET_PATH_BYTES_MAX {
-            "the path of a socket has at most 107 bytes: choose a shorter one, as in /run"
+            "a socket path is limited to 107 bytes: choose a shorter one, such as one in /run"
         } else if path.len() > most {
-            "a path has at most 4095 bytes: choose a shorter one"
+            "a path is limited to 4095 bytes: choose a shorter one"
         } else {
             return Ok(PathBuf::from(path));
         };
@@ -482,7 +484,7 @@ pub(crate) fn is_interface_name(name: &str) -> bool {
 }
 
 fn network(text: &str) -> Result<IpNet, String> {
-    let network: IpNet = text.parse().map_err(|_| "it is not address/prefix".to_owned())?;
+    let network: IpNet = text.parse().map_err(|_| "it is not in the form address/prefix".to_owned())?;
     let address = network.addr();
     if network.trunc() != network {
         return Err(format!("host bits are set, the network is {}", network.trunc()));
@@ -494,7 +496,9 @@ fn network(text: &str) -> Result<IpNet, String> {
         return Err("it is multicast".to_owned());
     }
     match address {
-        IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => Err("write IPv4 as IPv4".to_owned()),
+        IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => {
+            Err("it is IPv4-mapped; write it as plain IPv4".to_owned())
+        }
         _ => Ok(network),
     }
 }

@@ -286,13 +286,13 @@ pub enum ClientError {
         path: PathBuf,
     },
     /// There is a socket, and nobody behind it.
-    #[error("the daemon is not running: nobody listens at the control socket {}", path.display())]
+    #[error("the daemon is not running: no process listens on the control socket {}", path.display())]
     NobodyListens {
         /// The socket.
         path: PathBuf,
     },
     /// This user may not.
-    #[error("the control socket {} is closed to this user", path.display())]
+    #[error("permission denied on the control socket {}", path.display())]
     Denied {
         /// The socket.
         path: PathBuf,
@@ -309,25 +309,25 @@ pub enum ClientError {
         source: io::Error,
     },
     /// The connection broke.
-    #[error("the connection to the daemon broke")]
+    #[error("the connection to the daemon was lost")]
     Broken {
         /// How.
         source: io::Error,
     },
     /// The daemon closed before it had answered.
-    #[error("the daemon closed the connection before it had answered")]
+    #[error("the daemon closed the connection without answering")]
     Closed,
     /// The answer is over its bound.
     #[error("the daemon's answer is longer than {RESPONSE_BYTES_MAX} bytes")]
     TooLong,
     /// The answer is not what this version expects.
-    #[error("the daemon's answer is not understood")]
+    #[error("cannot parse the daemon's answer")]
     NotUnderstood {
         /// What is wrong with it.
         source: serde_json::Error,
     },
     /// The daemon says no.
-    #[error("the daemon refuses: {0}")]
+    #[error("the daemon refused the request: {0}")]
     Refused(ErrorReply),
 }
 
@@ -367,16 +367,17 @@ impl ClientError {
             Self::NoSocket { .. } => {
                 Some("start it with `systemctl start ringbeatd`, or name its socket with --socket")
             }
-            Self::NobodyListens { .. } => Some(
-                "it has ended without a word: see `systemctl status ringbeatd` and `journalctl -u ringbeatd`",
-            ),
+            Self::NobodyListens { .. } => {
+                Some("it may have crashed: see `systemctl status ringbeatd` and `journalctl -u ringbeatd`")
+            }
             Self::Denied { .. } => Some("run this as root"),
             Self::Silent => Some(
-                "it is stopped or starved: see its state in `ps -C ringbeatd -o pid,stat,wchan` and the load",
+                "it may be stopped or overloaded: check `ps -C ringbeatd -o pid,stat,wchan` and \
+                 the system load",
             ),
-            Self::Closed | Self::Broken { .. } => Some("did it end? see `journalctl -u ringbeatd`"),
+            Self::Closed | Self::Broken { .. } => Some("it may have exited: see `journalctl -u ringbeatd`"),
             Self::TooLong | Self::NotUnderstood { .. } => {
-                Some("are the command and the daemon of one version? compare `ringbeat --version`")
+                Some("the versions may differ: compare `ringbeat --version` with `ringbeatd --version`")
             }
             Self::Unconnected { .. } | Self::Refused(_) => None,
         }

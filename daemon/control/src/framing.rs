@@ -86,7 +86,7 @@ pub fn parse_request(line: &[u8]) -> Result<Request, ErrorReply> {
         return Err(too_long());
     }
     if line.trim_ascii().is_empty() {
-        return Err(ErrorReply::new(code::BAD_REQUEST, "an empty line is no request"));
+        return Err(ErrorReply::new(code::BAD_REQUEST, "an empty line is not a request"));
     }
     serde_json::from_slice(line).map_err(|error| ErrorReply::new(code::BAD_REQUEST, error.to_string()))
 }
@@ -98,7 +98,10 @@ pub fn encode<T: Serialize>(response: &Response<T>) -> Vec<u8> {
         Ok(line) if line.len() < RESPONSE_BYTES_MAX => Ok(line),
         Ok(line) => Err(ErrorReply::new(
             code::TOO_LARGE,
-            format!("the answer has {} bytes, {RESPONSE_BYTES_MAX} is the most: ask for less", line.len()),
+            format!(
+                "the answer has {} bytes, and the limit is {RESPONSE_BYTES_MAX}: request less data",
+                line.len()
+            ),
         )),
         Err(error) => Err(ErrorReply::new(code::INTERNAL, error.to_string())),
     };
@@ -110,7 +113,7 @@ pub fn encode<T: Serialize>(response: &Response<T>) -> Vec<u8> {
 }
 
 fn too_long() -> ErrorReply {
-    ErrorReply::new(code::TOO_LARGE, format!("a request has {REQUEST_BYTES_MAX} bytes at most"))
+    ErrorReply::new(code::TOO_LARGE, format!("a request is limited to {REQUEST_BYTES_MAX} bytes"))
 }
 
 #[cfg(test)]

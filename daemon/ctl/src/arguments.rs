@@ -28,19 +28,19 @@ use crate::simulate::failover::Source;
 /// Where the cluster's key is, unless told otherwise.
 pub(crate) const KEY_PATH: &str = "/etc/ringbeat/authkey";
 
-/// Asks the cluster's daemon on this node, checks the configuration, makes keys.
+/// Monitor, configure and control a Ringbeat high-availability cluster.
 #[derive(Debug, Parser)]
 #[command(name = "ringbeat", version, after_help = Exit::chapter(), arg_required_else_help = true)]
 pub(crate) struct Arguments {
-    /// text, or json: the values as they are.
+    /// Output format: text or json.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Text, hide_possible_values = true)]
     pub(crate) output: Format,
 
-    /// Its control socket [default: that of the configuration].
+    /// Control socket [default: from ringbeat.toml].
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) socket: Option<PathBuf>,
 
-    /// Configuration.
+    /// Node config.
     #[arg(long, global = true, value_name = "PATH", default_value = ringbeat_config::CONFIG_PATH)]
     pub(crate) config: PathBuf,
 
@@ -73,58 +73,58 @@ pub(crate) enum Verb {
     Top,
     /// Print this node's metrics in the Prometheus text format.
     Metrics,
-    /// The daemon on one page: state, quorum, view, lease, addresses.
+    /// Show this node's state, quorum, membership and lease.
     Status,
-    /// The links, and each peer on each: round trips, losses, drops.
+    /// Show heartbeat links: round-trip times, losses and drops.
     Link {
-        /// This link only.
+        /// Show only this link.
         id: Option<u8>,
     },
-    /// Every node as it is known here: its state, whom it hears.
+    /// Show the state of each peer, and the nodes that it hears.
     Peers,
     /// List events, oldest first.
     Events(EventsOptions),
     /// Show the last change of a resource or node, from cause to action.
     Why(WhyOptions),
-    /// Counters of the daemon and of the kernel's programs.
+    /// Show the counters of the daemon and its BPF programs.
     Stats,
-    /// Whether this node's view is quorate, and with whose votes.
+    /// Show quorum state and votes.
     Quorum {
         #[command(subcommand)]
         verb: Option<QuorumVerb>,
     },
-    /// What runs where, and why something does not.
+    /// Show, add, change and move resources.
     #[command(visible_alias = "resources")]
     Resource {
         #[command(subcommand)]
         verb: Option<ResourceVerb>,
     },
-    /// Who takes part, and how much runs there; standby.
+    /// Show nodes; set standby and maintenance.
     Node {
         #[command(subcommand)]
         verb: Option<NodeVerb>,
     },
-    /// Where resources may run, which together, and in which order.
+    /// Manage location, colocation and order constraints.
     Constraint {
         #[command(subcommand)]
         verb: Option<ConstraintVerb>,
     },
-    /// Attributes of nodes, for rules.
+    /// Manage node attributes, which rules can test.
     Attribute {
         #[command(subcommand)]
         verb: Option<AttributeVerb>,
     },
-    /// Ends a node by its fence devices, whatever it runs.
+    /// Fence a node (power it off or reboot it).
     ///
-    /// As in: ringbeat fence n2 --reason "hangs, and does not answer by ssh"
+    /// Example: ringbeat fence n2 --reason "hangs, no answer over ssh"
     #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
     Fence(FenceCase),
-    /// What if: who would be quorate, what would run where.
+    /// Predict quorum and resource placement after a failure.
     Simulate {
         #[command(subcommand)]
         verb: SimulateVerb,
     },
-    /// Why a resource is where it is, with the scores of all nodes.
+    /// Explain a resource's placement, with each node's score.
     Explain {
         /// The resource, group or clone.
         resource: String,
@@ -145,15 +145,15 @@ pub(crate) enum Verb {
     /// All profiles run in a test session beside the real heartbeats, so membership and resources are not affected.
     /// Exits with 5 if no profile fits, or a peer or link was skipped.
     Tune(TuneOptions),
-    /// Announces a planned restart of this node's daemon.
+    /// Prepare a graceful restart of this node's daemon.
     ///
-    /// The daemon may be away for so long, and its successor goes on as it was; to be restarted right after this.
+    /// Restart ringbeatd within --ms, and resources keep running.
     Handover {
-        /// For how many ms, daemon_stall_ms at most.
+        /// Time allowed for the restart, in ms; at most daemon_stall_ms.
         #[arg(long, default_value_t = 1000)]
         ms: u32,
     },
-    /// Process groups: who is where, send, watch, measure, check.
+    /// List, watch, test and benchmark closed process groups (CPG).
     Cpg {
         #[command(subcommand)]
         verb: CpgVerb,
@@ -163,27 +163,27 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: ClusterVerb,
     },
-    /// This node's configuration, and the cluster's desired state.
+    /// Show, validate and change the configuration.
     Config {
         #[command(subcommand)]
         verb: ConfigVerb,
     },
-    /// Changes the cluster's key while it runs: add, use, drop.
+    /// Rotate the cluster key without downtime: add, use, drop.
     Key {
         #[command(subcommand)]
         verb: KeyVerb,
     },
-    /// Makes the cluster's key; never overwrites one.
+    /// Generate a cluster key; never overwrites an existing one.
     ///
-    /// 256 bytes of the kernel's randomness, mode 0400; to be copied to every node.
+    /// Writes 256 random bytes with mode 0400. Copy the file to every node.
     Keygen {
-        /// Where to.
+        /// The key file to create.
         #[arg(long, default_value = KEY_PATH)]
         path: PathBuf,
     },
-    /// Prints the completions for a shell.
+    /// Print a shell completion script.
     ///
-    /// As in: ringbeat completions bash > /etc/bash_completion.d/ringbeat
+    /// Example: ringbeat completions bash > /etc/bash_completion.d/ringbeat
     Completions {
         /// The shell.
         shell: Shell,
@@ -199,14 +199,14 @@ pub(crate) enum Verb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuorumVerb {
-    /// For the program of a quorum device: tells the daemon whether it gives its votes.
+    /// Report a quorum device's vote to the daemon.
     ///
-    /// To be said for each new view, and again within its timeout_ms.
+    /// The device's client must repeat this for each new view (membership), and within the device's timeout_ms.
     Device {
-        /// yes or no.
+        /// Whether the device grants its votes: yes or no.
         #[arg(value_parser = ["yes", "no"], hide_possible_values = true)]
         votes: String,
-        /// The epoch of the view that the device was asked for.
+        /// The epoch of the view that the vote applies to.
         #[arg(long)]
         view: u64,
     },
@@ -216,14 +216,15 @@ pub(crate) enum QuorumVerb {
 pub(crate) enum ConfigVerb {
     /// Validate a node configuration or a cluster configuration.
     Check {
-        /// A file of either kind, or - for standard input [default: that of --config].
+        /// A file of either kind, or - for standard input [default: the --config file].
         file: Option<PathBuf>,
     },
-    /// Prints a commented configuration to start from.
+    /// Print a commented example of ringbeat.toml.
     Example,
-    /// Makes a file the cluster's desired state: resources, constraints, nodes.
+    /// Replace the cluster configuration with a file.
     ///
-    /// It comes back once the change is on the disks of a majority.
+    /// The file holds resources, constraints and node settings. Returns when a majority of the nodes has stored the
+    /// change.
     Apply {
         /// The TOML file, or - for standard input.
         file: PathBuf,
@@ -240,16 +241,16 @@ pub(crate) enum ConfigVerb {
     ///
     /// --force also accepts the backup of another cluster and, with --local, replaces an existing ringbeat.toml.
     Restore(RestoreOptions),
-    /// Prints the desired state, or an older version of it.
+    /// Print the cluster configuration, or an older version of it.
     Show {
-        /// As `config history` tells them [default: the last].
+        /// A version from `config history` [default: the latest].
         version: Option<String>,
     },
-    /// Who has changed the desired state, when and what for.
+    /// List configuration changes: who, when and why.
     History,
-    /// Makes an older version the desired state again, as a new change.
+    /// Apply an older configuration version as a new change.
     Rollback {
-        /// As `config history` tells them.
+        /// A version from `config history`.
         version: String,
         #[command(flatten)]
         manner: Manner,

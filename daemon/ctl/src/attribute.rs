@@ -17,24 +17,24 @@ use crate::table::{Cell, Screen, Table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AttributeVerb {
-    /// The attributes of all nodes; the same without a verb.
+    /// List node attributes (the default).
     List {
-        /// Of this node only.
+        /// Show only this node.
         node: Option<String>,
     },
-    /// Sets attributes of a node.
+    /// Set attributes of a node.
     ///
-    /// As in: ringbeat attribute set rack=a --node n2
+    /// Example: ringbeat attribute set rack=a --node n2
     Set {
-        /// As in rack=a.
+        /// The attributes, such as rack=a.
         #[arg(required = true, value_name = "NAME=VALUE")]
         attributes: Vec<Attribute>,
         #[command(flatten)]
         of: OfNode,
     },
-    /// Takes attributes of a node away.
+    /// Remove attributes of a node.
     Unset {
-        /// Their names.
+        /// The attribute names.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         #[command(flatten)]
@@ -45,10 +45,10 @@ pub(crate) enum AttributeVerb {
 /// Whose, and for how long.
 #[derive(Debug, Args)]
 pub(crate) struct OfNode {
-    /// The node [default: this one].
+    /// The node [default: the local node].
     #[arg(long)]
     node: Option<String>,
-    /// Only until this node starts anew; it stands in no file.
+    /// Transient attribute: not stored, and lost when this node restarts.
     #[arg(long, conflicts_with_all = ["check", "reason", "wait"])]
     until_restart: bool,
     #[command(flatten)]
@@ -86,8 +86,8 @@ fn change(cluster: Cluster<'_>, attributes: &[Attribute], of: &OfNode) -> Result
     }
     if !node.eq_ignore_ascii_case(&own) {
         return Err(Failure::Wish {
-            what: format!("this is {own}, and only a node itself keeps what lasts until it starts anew"),
-            help: format!("run this on {node}, or leave --until-restart out"),
+            what: format!("--until-restart works only for the local node, which is {own}"),
+            help: format!("run this on {node}, or omit --until-restart"),
         });
     }
     let mut rows = Vec::new();

@@ -20,14 +20,14 @@ const ACTIONS: [&str; 4] = ["start", "stop", "promote", "demote"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConstraintVerb {
-    /// All constraints; the same without a verb.
+    /// List constraints (the default).
     List {
-        /// Of this resource, group or clone only.
+        /// Show only the constraints of this resource, group or clone.
         resource: Option<String>,
     },
-    /// A resource likes a node, or does not.
+    /// Make a resource prefer or avoid a node.
     ///
-    /// As in: ringbeat constraint location web n1 --score=-INFINITY
+    /// Example: ringbeat constraint location web n1 --score=-INFINITY
     Location {
         /// The resource, group or clone.
         resource: String,
@@ -36,41 +36,41 @@ pub(crate) enum ConstraintVerb {
         /// Only for instances in this role: promoted or unpromoted.
         #[arg(long, value_parser = role)]
         role: Option<Role>,
-        /// How much, up to INFINITY; less than 0 is dislike.
+        /// Score, up to INFINITY; a negative score avoids the node.
         #[arg(long, default_value = "INFINITY", allow_hyphen_values = true)]
         score: String,
-        /// The constraint's name [default: made of the others].
+        /// The constraint's name [default: generated].
         #[arg(long)]
         name: Option<String>,
         #[command(flatten)]
         manner: Manner,
     },
-    /// A resource goes where another one is.
+    /// Place a resource on the same node as another.
     Colocation {
-        /// The one that follows.
+        /// The dependent resource.
         resource: String,
-        /// The one that is followed.
+        /// The primary resource, which RESOURCE follows.
         with: String,
         /// The role of RESOURCE: started, promoted or unpromoted.
         #[arg(long, value_parser = role)]
         role: Option<Role>,
-        /// The role of WITH, as in --with-role promoted.
+        /// The role of WITH, such as promoted.
         #[arg(long, value_parser = role, value_name = "ROLE")]
         with_role: Option<Role>,
-        /// How much, up to INFINITY; less than 0 keeps them apart.
+        /// Score, up to INFINITY; a negative score keeps them apart.
         #[arg(long, default_value = "INFINITY", allow_hyphen_values = true)]
         score: String,
-        /// The constraint's name [default: made of the others].
+        /// The constraint's name [default: generated].
         #[arg(long)]
         name: Option<String>,
         #[command(flatten)]
         manner: Manner,
     },
-    /// A resource starts after another one, and stops before it.
+    /// Start a resource after another, and stop it before.
     Order {
-        /// The one that goes first.
+        /// The resource that starts first.
         first: String,
-        /// The one that waits.
+        /// The resource that waits for FIRST.
         then: String,
         /// The action of FIRST: start, stop, promote or demote.
         #[arg(long, value_name = "ACTION", default_value = "start", value_parser = ACTIONS, ignore_case = true, hide_possible_values = true)]
@@ -78,19 +78,19 @@ pub(crate) enum ConstraintVerb {
         /// The action of THEN.
         #[arg(long, value_name = "ACTION", default_value = "start", value_parser = ACTIONS, ignore_case = true, hide_possible_values = true)]
         then_action: String,
-        /// mandatory; optional: only if both start anyway; serialize: never at once.
+        /// mandatory, optional (only if both are starting) or serialize (never concurrently).
         #[arg(long, value_enum, default_value_t = Strictness::Mandatory, ignore_case = true, hide_possible_values = true)]
         kind: Strictness,
-        /// The constraint's name [default: made of the others].
+        /// The constraint's name [default: generated].
         #[arg(long)]
         name: Option<String>,
         #[command(flatten)]
         manner: Manner,
     },
-    /// Takes a constraint out.
+    /// Remove a constraint.
     #[command(visible_alias = "delete")]
     Remove {
-        /// Its name.
+        /// The constraint's name.
         name: String,
         #[command(flatten)]
         manner: Manner,
@@ -209,7 +209,8 @@ fn constraints(desired: &Desired) -> Vec<ConstraintRow> {
     };
     for it in &desired.locations {
         let rule_score = it.rule.as_ref().and_then(|rule| rule.score);
-        let place = it.node.as_ref().map_or("where its rule holds".to_owned(), |node| format!("on {node}"));
+        let place =
+            it.node.as_ref().map_or("on nodes that match its rule".to_owned(), |node| format!("on {node}"));
         rows.push(ConstraintRow {
             name: it.name.clone(),
             kind: "location",

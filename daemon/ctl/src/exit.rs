@@ -36,13 +36,13 @@ impl Exit {
 
     const fn meaning(self) -> &'static str {
         match self {
-            Self::Fine => "fine",
-            Self::Error => "an error; the message says which",
-            Self::NotQuorate => "not quorate; what was printed may be out of date",
-            Self::Unreachable => "no daemon answered",
-            Self::BadConfig => "the configuration is refused",
-            Self::NotAsWanted => "not all runs as it is wanted, or that is not known",
-            Self::Usage => "the command line is not understood",
+            Self::Fine => "success",
+            Self::Error => "error; see the message",
+            Self::NotQuorate => "no quorum; the output may be out of date",
+            Self::Unreachable => "cannot reach the daemon",
+            Self::BadConfig => "invalid configuration",
+            Self::NotAsWanted => "the cluster is not in the configured state, or its state is unknown",
+            Self::Usage => "invalid command line",
         }
     }
 

@@ -21,7 +21,7 @@ pub(crate) enum Failure {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// One of two nodes, alone, would have to change what both have.
-    #[error("the daemon refuses: {reply}")]
+    #[error("the daemon refused the request: {reply}")]
     Alone {
         /// What it says.
         reply: ErrorReply,
@@ -29,13 +29,13 @@ pub(crate) enum Failure {
         away: String,
     },
     /// The daemon went away while its events were followed.
-    #[error("the daemon closed the stream of events")]
+    #[error("the daemon closed the event stream")]
     StreamEnded,
     /// The daemon's process groups.
     #[error(transparent)]
     Cpg(#[from] ringbeat_client::Error),
     /// A message that was sent to a group.
-    #[error("nothing came back within {} s", .0.as_secs())]
+    #[error("the message was not delivered within {} s", .0.as_secs())]
     NotBack(Duration),
     /// The configuration is refused.
     #[error(transparent)]
@@ -71,7 +71,7 @@ pub(crate) enum Failure {
         faults: Vec<String>,
     },
     /// A desired state that cannot work on the nodes.
-    #[error("it cannot work:\n  {}", errors.join("\n  "))]
+    #[error("the configuration failed validation on the nodes:\n  {}", errors.join("\n  "))]
     Unfit {
         /// Why not, and where.
         errors: Vec<String>,
@@ -85,7 +85,7 @@ pub(crate) enum Failure {
         nearest: Option<String>,
     },
     /// What runs is wanted, and the members have still to say it.
-    #[error("what runs is not known yet: the cluster is {standing}")]
+    #[error("the resource status is not known yet (cluster state: {standing})")]
     NotKnownYet {
         /// As the daemon says it.
         standing: String,
@@ -99,10 +99,10 @@ pub(crate) enum Failure {
         help: String,
     },
     /// Whoever read what is printed has gone, and that is their right.
-    #[error("nobody reads on")]
+    #[error("standard output was closed")]
     ReaderGone,
     /// It cannot be printed.
-    #[error("cannot write to the standard output")]
+    #[error("cannot write to standard output")]
     Output(#[source] io::Error),
 }
 
@@ -179,14 +179,14 @@ impl Failure {
         match self {
             Self::Client(error) => error.hint().map(str::to_owned),
             Self::Alone { away, .. } => Some(format!(
-                "{away} is silent, and may have changed the configuration too. Start it, or make sure that it is off and run \
-                 `ringbeat fence {away} --reason WHY --confirm`"
+                "{away} is unreachable, and may have changed the configuration too. Start it, or \
+                 make sure that it is off and run `ringbeat fence {away} --reason WHY --confirm`"
             )),
-            Self::StreamEnded => Some("did it end? see `journalctl -u ringbeatd`".to_owned()),
+            Self::StreamEnded => Some("it may have exited: see `journalctl -u ringbeatd`".to_owned()),
             Self::Cpg(Cpg::Connect { .. }) => {
                 Some("is ringbeatd running? see `systemctl status ringbeatd`".to_owned())
             }
-            Self::NotBack(_) => Some("does the ring turn? see `ringbeat status`".to_owned()),
+            Self::NotBack(_) => Some("check that the ring is operational with `ringbeat status`".to_owned()),
             Self::Cpg(_) => None,
             Self::Config(error) => Some(error.help()),
             Self::Key(error) => Some(error.help()),
@@ -197,15 +197,17 @@ impl Failure {
             }
             Self::NoSuchNode { known, .. } => Some(format!("the nodes are: {}", known.join(", "))),
             Self::NoSuchResource { nearest: Some(nearest), .. } => Some(format!("did you mean {nearest}?")),
-            Self::NoSuchResource { .. } => Some("`ringbeat resources` names them all".to_owned()),
+            Self::NoSuchResource { .. } => Some("`ringbeat resources` lists all resources".to_owned()),
             Self::NotKnownYet { standing } if standing == FailoverReport::UNSEEN => {
-                Some("this is a witness: ask a node that runs resources".to_owned())
+                Some("this node is a witness: run the command on a node that runs resources".to_owned())
             }
             Self::NotKnownYet { .. } => {
-                Some("ask again in a moment; `ringbeat status` says how the ring is".to_owned())
+                Some("try again in a moment; `ringbeat status` shows the state of the ring".to_owned())
             }
             Self::Wish { help, .. } => Some(help.clone()),
-            Self::Unfit { .. } => Some("add --force if you know better; nothing was changed".to_owned()),
+            Self::Unfit { .. } => {
+                Some("nothing was changed; fix the errors, or add --force to apply it anyway".to_owned())
+            }
             Self::Desired { .. } | Self::ReaderGone | Self::Output(_) => None,
         }
     }

@@ -29,35 +29,35 @@ const WORD_PATIENCE: Span = Span(Duration::from_secs(10));
 pub(crate) struct FenceCase {
     #[command(subcommand)]
     verb: Option<FenceVerb>,
-    /// The node.
+    /// The node to fence.
     #[arg(required = true)]
     node: Option<String>,
-    /// Why; it stands in the history.
+    /// Reason, recorded in the fencing history.
     #[arg(long, value_name = "TEXT", required = true)]
     reason: Option<String>,
-    /// The node is off: somebody has made sure, and no device is asked. If it still runs, data is lost.
+    /// Confirm manually that the node is off; no fence device is used. If it still runs, data can be lost.
     #[arg(long = "confirm")]
     is_off: bool,
-    /// It stays off, whatever stonith_action says.
+    /// Power the node off, regardless of stonith_action.
     #[arg(long, conflicts_with_all = ["is_off", "reboot"])]
     off: bool,
-    /// It is turned on again, whatever stonith_action says.
+    /// Reboot the node, regardless of stonith_action.
     #[arg(long, conflicts_with = "is_off")]
     reboot: bool,
-    /// It is off, and gets power again; nothing is ended.
+    /// Power on a node that is off; does not fence it.
     #[arg(long, conflicts_with_all = ["is_off", "off", "reboot"])]
     on: bool,
-    /// It is meant: ask nobody.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Come back when it is done or has failed, or after TIME, 5m by default.
+    /// Wait until fencing succeeds or fails, at most TIME (default 5m).
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
     wait: Option<Span>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FenceVerb {
-    /// Who was fenced, when, by whom, why, and how that went.
+    /// Show the fencing history.
     History,
 }
 
@@ -96,9 +96,9 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FenceCase) -> Result<Exit, Failu
             break;
         }
         let what = match (case.on, case.is_off) {
-            (true, _) => "it is being turned on",
-            (_, true) => "all are told that it is off",
-            _ => "it is being fenced",
+            (true, _) => "power-on requested",
+            (_, true) => "confirmed as off",
+            _ => "fencing requested",
         };
         cluster.output.progress(&format!("{node}: {what}"));
         thread::sleep(LOOK);
@@ -131,27 +131,30 @@ fn confirm(cluster: &Cluster<'_>, node: &str, is_off: bool) -> Result<(), Failur
             ""
         };
         let question = format!(
-            "What {node} ran will be started elsewhere. If it still runs, or can reach what it shares with others, data is lost.\n\
-             {recovery}\
-             Look at the machine, not at the network. Type {node} to say that it is off: "
+            "The resources of {node} will be started on other nodes. If it still runs or can \
+             reach shared storage, data can be lost.\n{recovery}Check the machine itself, not \
+             the network. Type {node} to confirm that it is off: "
         );
         return confirmed(node, cluster.output.ask(&question)?.as_deref());
     }
     // Whatever the daemon cannot say now is no reason not to fence.
     let status = cluster.present().ok().and_then(|(_, status)| status);
     let there = match &status {
-        None => "nobody knows what runs there".to_owned(),
+        None => "its resources are unknown".to_owned(),
         Some(status) => {
             let there = status.instances.iter().filter(|it| it.node == node && it.role.is_active());
             let there: Vec<&str> = there.map(|it| it.resource.as_str()).collect();
             if there.is_empty() {
-                "nothing runs there".to_owned()
+                "it runs no resources".to_owned()
             } else {
                 format!("it runs {}", there.join(", "))
             }
         }
     };
-    let question = format!("{node} will be ended, whatever it does; {there}.\nType {node} to fence it: ");
+    let question = format!(
+        "{node} will be powered off or rebooted without a clean shutdown; {there}.\nType {node} to \
+     fence it: "
+    );
     confirmed(node, cluster.output.ask(&question)?.as_deref())
 }
 
@@ -159,12 +162,12 @@ fn confirm(cluster: &Cluster<'_>, node: &str, is_off: bool) -> Result<(), Failur
 fn confirmed(node: &str, typed: Option<&str>) -> Result<(), Failure> {
     let why = match typed {
         Some(typed) if typed == node => return Ok(()),
-        Some(typed) => format!("`{typed}` is not its name"),
-        None => "nobody is there to confirm it".to_owned(),
+        Some(typed) => format!("`{typed}` is not the node's name"),
+        None => "there is no terminal to ask for confirmation".to_owned(),
     };
     Err(Failure::Wish {
         what: format!("{node} was not fenced: {why}"),
-        help: "type its name when you are asked, or add --yes".to_owned(),
+        help: "type the node's name when asked, or add --yes".to_owned(),
     })
 }
 
@@ -186,7 +189,7 @@ fn text(fencings: &[FencingReport], screen: Screen) -> String {
             Cell::from(&fencing.text),
         ]);
     }
-    if table.is_empty() { "nobody was fenced\n".to_owned() } else { table.render(screen) }
+    if table.is_empty() { "no node has been fenced\n".to_owned() } else { table.render(screen) }
 }
 
 #[cfg(test)]

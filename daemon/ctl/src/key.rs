@@ -21,23 +21,23 @@ const WHOEVER: u64 = u64::MAX;
 /// A step of a key change.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyVerb {
-    /// Which keys all nodes hold, and what the next step waits for.
+    /// Show each node's keys, and the nodes that the next step waits for.
     Status,
-    /// First, on every node: accepts the key in a file, too.
+    /// Step 1, on every node: also accept the key in a file.
     ///
-    /// `ringbeat keygen --path FILE` makes one. The former key comes back that way, too.
+    /// Create the key with `ringbeat keygen --path FILE`. To go back to the former key, add that one.
     Add {
-        /// The same key on every node.
+        /// The key file; the same on every node.
         file: PathBuf,
     },
-    /// Second, on every node: uses that key, and accepts the former one still.
+    /// Step 2, on every node: send with the new key, and still accept the former.
     Use {
         #[command(flatten)]
         without: Without,
     },
-    /// Third, on every node: accepts the former key no more.
+    /// Step 3, on every node: stop accepting the former key.
     Drop {
-        /// Instead of the former key the next one, before it is used: gives the change up.
+        /// Cancel the rotation: drop the new key before it is used.
         #[arg(long)]
         next: bool,
         #[command(flatten)]
@@ -48,7 +48,7 @@ pub(crate) enum KeyVerb {
 /// Whom a step may leave behind.
 #[derive(Debug, Args)]
 pub(crate) struct Without {
-    /// Leaves this node behind; may be given again.
+    /// Do not wait for this node; can be repeated.
     #[arg(long, value_name = "NODE")]
     without: Vec<String>,
 }
@@ -118,7 +118,10 @@ fn files(config: &Path) -> Result<KeyFiles, Failure> {
 
 fn kept(output: Output, file: &Path) -> Result<(), Failure> {
     output.value(&json!({ "path": file, "running": false }), |_, _| {
-        format!("{}: kept; no daemon runs here, and the next one accepts it\n", file.display())
+        format!(
+            "{}: saved; the daemon is not running, and will accept the key when it starts\n",
+            file.display()
+        )
     })
 }
 

@@ -20,21 +20,21 @@ use crate::table::{Cell, Screen, Table, Tone};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
-    /// Who takes part, and how much runs there; the same without a verb.
+    /// List nodes with their state and resource count (the default).
     List,
-    /// Moves everything away from a node, until `unstandby`.
+    /// Move all resources off a node, until `unstandby`.
     Standby(NodeCase),
-    /// Lets it run resources again.
+    /// Allow a node to run resources again.
     Unstandby(NodeCase),
     /// Stop managing and monitoring a node's resources; they keep running.
     Maintenance(MaintenanceCase),
     /// End maintenance.
     Unmaintenance(MaintenanceCase),
-    /// Prints a node's attributes, or sets some; NAME= takes one away.
+    /// Show or set a node's attributes; NAME= removes one.
     Attribute {
         /// The node.
         node: String,
-        /// As in rack=a.
+        /// The attributes, such as rack=a.
         #[arg(value_name = "NAME=VALUE")]
         attributes: Vec<Attribute>,
         #[command(flatten)]
@@ -138,8 +138,8 @@ fn nodes(desired: &Desired, status: &Status) -> Vec<NodeRow> {
         let flags = [
             (wanted.is_some_and(|wanted| wanted.standby), "standby"),
             (node.standby, "standby until cleanup"),
-            (node.flapping, "lost too often"),
-            (node.outdated, "cannot read the desired state"),
+            (node.flapping, "flapping"),
+            (node.outdated, "cannot read the cluster configuration"),
             (
                 wanted.is_some_and(|wanted| wanted.maintenance) || desired.cluster.maintenance_mode,
                 "maintenance",

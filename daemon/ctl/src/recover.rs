@@ -46,7 +46,7 @@ impl RecoveryReport {
                  Start {off} only with working heartbeat links to {members}.\n"
             )
         } else {
-            format!("declared off: {off}\nThe cluster does not serve yet; see `ringbeat status`.\n")
+            format!("declared off: {off}\nThe cluster is not running resources yet; see `ringbeat status`.\n")
         }
     }
 }

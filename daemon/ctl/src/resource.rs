@@ -30,56 +30,57 @@ const RESTART_PATIENCE: Span = Span(Duration::from_secs(300));
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ResourceVerb {
-    /// What runs where, and why something does not; the same without a verb.
+    /// List resources, their nodes, and why any is stopped (the default).
     List,
-    /// Where one runs, how it is written, and its constraints.
+    /// Show a resource's status, configuration and constraints.
     Show {
         /// The resource, group or clone.
         name: String,
     },
-    /// Adds a resource.
+    /// Add a resource.
     ///
-    /// As in: ringbeat resource add ip address address=10.0.0.9/24
+    /// Example: ringbeat resource add ip address address=10.0.0.9/24
     #[command(visible_alias = "create")]
     #[command(override_usage = "ringbeat resource add NAME AGENT [KEY=VALUE]... [-- PROGRAM ARG...]")]
     Add(AddCase),
-    /// Takes one out, with its constraints; it is stopped.
+    /// Stop a resource and remove it with its constraints.
     ///
-    /// The members of a group, and what a clone copies, stay.
+    /// Removing a group or clone keeps the resources in it.
     #[command(visible_alias = "delete")]
     Remove(NameCase),
-    /// Changes its values; KEY= takes one away.
+    /// Change a resource's settings; KEY= removes one.
     ///
-    /// As in: ringbeat resource set web port=81 meta.priority=5
+    /// Example: ringbeat resource set web port=81 meta.priority=5
     Set(SetCase),
-    /// Has it run on a node, until `clear` or for a time.
+    /// Move a resource to a node, until `clear` or for a duration.
     Move(PlaceCase),
-    /// Keeps it from a node, until `clear` or for a time.
+    /// Ban a resource from a node, until `clear` or for a duration.
     Ban(PlaceCase),
-    /// Takes back what `move` and `ban` have set.
+    /// Remove the constraints created by `move` and `ban`.
     Clear(NameCase),
-    /// Lets it run.
+    /// Allow a resource to run.
     Enable(NameCase),
-    /// Stops it, until `enable`.
+    /// Stop a resource, until `enable`.
     Disable(NameCase),
-    /// Has the cluster look after it again.
+    /// Let the cluster manage a resource again.
     Manage(NameCase),
-    /// Leaves it as it is: the cluster neither starts nor stops it.
+    /// Stop managing a resource: the cluster neither starts nor stops it.
     Unmanage(NameCase),
-    /// Forgets failures, so that it may run there again.
+    /// Clear a resource's fail counts and failed actions.
     Cleanup {
         /// The resource, group or clone [default: all].
         name: Option<String>,
-        /// On this node only.
+        /// Only on this node.
         #[arg(long)]
         node: Option<String>,
-        /// Come back when the cluster has acted on it, or after TIME, 5m by default.
+        /// Wait until the cluster has no pending actions, at most TIME (default 5m).
         #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
         wait: Option<Span>,
     },
-    /// Stops it and what needs it, and starts them again.
+    /// Restart a resource and the resources that depend on it.
     ///
-    /// It is disabled for as long as that takes. If this is interrupted, `ringbeat resource enable` starts it.
+    /// The resource is disabled during the restart. If the command is interrupted, start it with `ringbeat resource
+    /// enable`.
     Restart(NameCase),
 }
 
@@ -99,10 +100,10 @@ pub(crate) struct PlaceCase {
     name: String,
     /// The node.
     node: String,
-    /// For so long only, as in 1h30m.
+    /// Expire after this duration, such as 1h30m.
     #[arg(long = "for", value_name = "TIME")]
     lasting: Option<Span>,
-    /// Only its promoted copy.
+    /// Apply only to the promoted instance.
     #[arg(long)]
     promoted: bool,
     #[command(flatten)]
@@ -112,20 +113,20 @@ pub(crate) struct PlaceCase {
 /// A new resource.
 #[derive(Debug, Args)]
 pub(crate) struct AddCase {
-    /// Its name.
+    /// The name of the new resource.
     name: String,
     /// address, service, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT.
     agent: String,
     /// Parameters, meta.KEY=VALUE, clone.KEY=VALUE, utilization.KEY=VALUE.
     #[arg(value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
-    /// How an action is run, as in monitor:interval=10s,timeout=20s.
+    /// Add an operation, as in monitor:interval=10s,timeout=20s.
     #[arg(long = "op", value_name = "ACTION:…")]
     operations: Vec<Operation>,
-    /// Behind the others of this group, which is made if there is none.
+    /// Append it to this group, which is created if necessary.
     #[arg(long)]
     group: Option<String>,
-    /// Run it, or its group, on every node.
+    /// Clone it, or its group: run it on every node.
     #[arg(long = "clone")]
     is_cloned: bool,
     /// Clone it, or its group, and promote one instance.
@@ -136,7 +137,7 @@ pub(crate) struct AddCase {
     is_disabled: bool,
     #[command(flatten)]
     manner: Manner,
-    /// Of a service: the program and its arguments.
+    /// For a service: the executable and its arguments.
     #[arg(last = true, value_name = "ARG")]
     command: Vec<String>,
 }
@@ -352,7 +353,7 @@ fn cleaned_text(cleaned: &Cleaned, screen: Screen) -> String {
     let resource = cleaned.resource.as_deref().unwrap_or("all resources");
     let node = cleaned.node.as_deref().unwrap_or("all nodes");
     let outcome = cleaned.outcome.as_ref().map(|outcome| outcome_text(outcome, screen)).unwrap_or_default();
-    format!("failures of {resource} on {node} are forgotten\n{outcome}")
+    format!("cleared the failures of {resource} on {node}\n{outcome}")
 }
 
 /// Disables it, waits, and sets its role as it was before.
@@ -362,7 +363,7 @@ fn restart(cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
     if before.or(edits::inherited(&desired, name).target_role) == Some(Role::Stopped) {
         return Err(Failure::Wish {
             what: format!("{name} is disabled"),
-            help: format!("`ringbeat resource enable {name}` starts it"),
+            help: format!("start it with `ringbeat resource enable {name}`"),
         });
     }
     let words = format!("resource restart {name}");
@@ -383,7 +384,7 @@ fn restart(cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
     let started =
         again.commit(|draft, _| edits::set_role(draft, name, before)).map_err(|failure| Failure::Wish {
             what: format!("{name} was stopped, and not started again: {}", failure.message()),
-            help: format!("`ringbeat resource enable {name}` starts it"),
+            help: format!("start it with `ringbeat resource enable {name}`"),
         })?;
     let exit = change.finish(started)?;
     Ok(if is_stopped?.0 { exit } else { Exit::NotAsWanted })

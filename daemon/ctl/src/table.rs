@@ -191,7 +191,7 @@ impl Table {
         }
         if !left_out.is_empty() {
             text.push_str(&format!(
-                "(columns left out: {}; a wider terminal or a pipe has them)\n",
+                "(columns omitted: {}; widen the terminal or pipe the output to see them)\n",
                 left_out.len()
             ));
         }

@@ -151,7 +151,7 @@ fn links(arguments: &Arguments, output: Output, id: Option<u8>) -> Result<(), Fa
 fn keygen(output: Output, path: &Path) -> Result<(), Failure> {
     AuthKey::generate(path)?;
     output.value(&json!({ "path": path, "bytes": KEY_BYTES_MADE, "mode": "0400" }), |_, _| {
-        format!("{}: made, {KEY_BYTES_MADE} bytes, mode 0400; copy it to every node\n", path.display())
+        format!("{}: created, {KEY_BYTES_MADE} bytes, mode 0400; copy it to every node\n", path.display())
     })
 }
 

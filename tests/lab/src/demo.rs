@@ -35,13 +35,13 @@ const TELLING: Duration = Duration::from_secs(3);
 /// Arguments of `demo`.
 #[derive(Debug, clap::Args)]
 pub struct DemoArgs {
-    /// The links' profile
+    /// Heartbeat profile of the links
     #[arg(long, default_value = "fast")]
     profile: String,
-    /// The lab's name
+    /// Name of the lab
     #[arg(long, default_value = "demo")]
     name: String,
-    /// Leave the lab standing, for `lab exec` and the like
+    /// Keep the lab running afterwards, for `lab exec`
     #[arg(long)]
     keep: bool,
 }
@@ -49,16 +49,19 @@ pub struct DemoArgs {
 /// Shows the whole story once.
 pub fn run(args: &DemoArgs) -> Result<()> {
     if remove(&args.name)? {
-        println!("(a lab named {} was there; it is down now)", args.name);
+        println!("(removed an existing lab named {})", args.name);
     }
     let lab =
         Lab::up(LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() })?;
     let shown = show(&lab);
     if args.keep {
-        println!("\nthe lab stands: cargo xtask lab --name {} exec n1 -- ringbeat status", args.name);
+        println!(
+            "\nthe lab is still running: cargo xtask lab --name {} exec n1 -- ringbeat status",
+            args.name
+        );
     } else {
         lab.down()?;
-        println!("\nthe lab is down, nothing is left of it");
+        println!("\nthe lab has been removed");
     }
     shown
 }
@@ -68,40 +71,39 @@ fn show(lab: &Lab) -> Result<()> {
     println!("Three nodes, two heartbeat links each, profile {}.\n", lab.spec().profile);
     lab.start_all()?;
     all_up(lab)?;
-    println!("All hear one another. A second of beats:\n");
+    println!("All nodes are up. One second of heartbeats:\n");
     thread::sleep(Duration::from_secs(1));
     links(lab)?;
 
     let fault =
         Fault { title: "n2's daemon is killed (SIGKILL)", kind: "peer_gone", about: "n2", by: &["n1", "n3"] };
     fault.happens(lab, &mut story, || lab.node("n2")?.kill())?;
-    println!("  Its kernel goes on answering, and says so: evidence, not a timeout.");
+    println!("  Its kernel still answers and reports the crash, so the peers need no timeout.");
     let dead = lab.node("n2")?.daemon()?.is_none_or(|daemon| daemon.wait_dead(PATIENCE));
-    ensure!(dead, "the killed daemon still lives");
+    ensure!(dead, "the killed daemon is still running");
     lab.node("n2")?.start(&StartOptions::default())?;
     all_up(lab)?;
-    println!("  Started again, as a new incarnation; all hear one another.");
+    println!("  Daemon restarted; all nodes are up.");
 
-    let fault =
-        Fault { title: "n3 vanishes, the whole host", kind: "peer_down", about: "n3", by: &["n1", "n2"] };
+    let fault = Fault { title: "n3 loses power", kind: "peer_down", about: "n3", by: &["n1", "n2"] };
     fault.happens(lab, &mut story, || lab.crash("n3"))?;
     lab.boot("n3")?;
     lab.node("n3")?.start(&StartOptions::default())?;
     all_up(lab)?;
-    println!("  Booted again; all hear one another.");
+    println!("  Rebooted; all nodes are up.");
 
     let sent = lost(lab, "n1", 1, "n2")?;
     let fault = Fault { title: "link 0 of n2 is cut", kind: "link_late", about: "n2", by: &["n1", "n3"] };
     fault.happens(lab, &mut story, || lab.cut(&Cut::node("n2").link(0)))?;
     thread::sleep(Duration::from_millis(200));
     let lost = lost(lab, "n1", 1, "n2")? - sent;
-    println!("  n2 stays up through link 1, where {lost} beats were lost. Nobody is told as down.");
+    println!("  n2 stays up through link 1, where {lost} heartbeats were lost. No node is reported down.");
     let fault =
         Fault { title: "link 1 of n2 is cut, too", kind: "peer_down", about: "n2", by: &["n1", "n3"] };
     fault.happens(lab, &mut story, || lab.cut(&Cut::node("n2").link(1)))?;
     lab.heal(None)?;
     all_up(lab)?;
-    println!("  Healed; all hear one another, after the damping of a link that has flapped.");
+    println!("  Links restored; all nodes are up after the flap damping delay.");
 
     let fault = Fault {
         title: "n1's daemon is stopped (SIGSTOP)",
@@ -111,32 +113,32 @@ fn show(lab: &Lab) -> Result<()> {
     };
     fault.happens(lab, &mut story, || lab.node("n1")?.pause())?;
     lab.node("n1")?.resume()?;
-    println!("  Its kernel answers all the while: stalled, and neither down nor gone.");
+    println!("  Its kernel keeps answering, so n1 is reported as stalled, not as down.");
     all_up(lab)?;
 
-    println!("\nThe service address {}, asked 5,000 times a second at each node:", probed(lab)?);
-    let killed =
-        Move { title: "its holder's daemon is killed", fault: "SIGKILL to the daemon", ends: End::Latch };
+    println!("\nThe floating IP {}, probed 5,000 times a second on each node:", probed(lab)?);
+    let killed = Move {
+        title: "the active node's daemon is killed",
+        fault: "SIGKILL to the daemon",
+        ends: End::Latch,
+    };
     let held = killed.happens(lab, &mut story, |lab, holder| lab.node(holder)?.kill())?;
     let dead = lab.node(&held)?.daemon()?.is_none_or(|daemon| daemon.wait_dead(PATIENCE));
-    ensure!(dead, "the killed daemon still lives");
+    ensure!(dead, "the killed daemon is still running");
     lab.node(&held)?.start(&StartOptions::default())?;
     all_up(lab)?;
-    println!("  Started again; the address stays where it is.");
-    let vanished = Move {
-        title: "its holder vanishes, the whole host",
-        fault: "all its links are dead",
-        ends: End::Grants,
-    };
+    println!("  Daemon restarted; the floating IP does not move back.");
+    let vanished =
+        Move { title: "the active node loses power", fault: "all its links are down", ends: End::Grants };
     let held = vanished.happens(lab, &mut story, |lab, holder| lab.crash(holder))?;
     lab.boot(&held)?;
     lab.node(&held)?.start(&StartOptions::default())?;
     all_up(lab)?;
-    println!("  Booted again; the address stays where it is.");
+    println!("  Rebooted; the floating IP does not move back.");
 
     shop::show(lab, &mut story)?;
 
-    println!("\nIn short, from the fault on:");
+    println!("\nSummary, measured from each fault:");
     story.iter().for_each(|line| println!("  {line}"));
     Ok(())
 }
@@ -151,14 +153,14 @@ fn holder(lab: &Lab) -> Result<String> {
                 return Ok(status.node_name);
             }
         }
-        ensure!(Instant::now() < end, "nobody serves the address");
+        ensure!(Instant::now() < end, "no node holds the floating IP");
         thread::sleep(Duration::from_millis(20));
     }
 }
 
 /// What every move of the address has. Where a daemon is killed, its lease is out before anybody else knows.
 pub(crate) const MOMENTS: [&str; 7] =
-    ["fault", "verdict", "told", "announced", "lease out", "gate opened", "first answer"];
+    ["fault", "detected", "reported", "announced", "lease ended", "gate opened", "first answer"];
 
 /// The address moves because something happens to its holder.
 struct Move {
@@ -201,7 +203,7 @@ impl Move {
             if let Some(first) = prober.first_of_others(id, fault_ns) {
                 break first;
             }
-            ensure!(Instant::now() < end, "nobody else answers within {TELLING:?}");
+            ensure!(Instant::now() < end, "no other node answered within {TELLING:?}");
             thread::sleep(Duration::from_millis(2));
         };
         thread::sleep(Duration::from_millis(50));
@@ -213,12 +215,12 @@ impl Move {
         // Who hears of it from another one may go along before its own kernel says so.
         for other in lab.nodes().filter(|node| ![held.as_str(), &next].contains(&node.name())) {
             let told = told_of(&client(&other)?.events(None, None)?, &held, other.name(), fault_ns, first);
-            moments.extend(told.into_iter().filter(|(_, name, _)| ["verdict", "told"].contains(name)));
+            moments.extend(told.into_iter().filter(|(_, name, _)| ["detected", "reported"].contains(name)));
         }
         moments.push((fault_ns, "fault", format!("{held}: {}", self.fault)));
         moments.push((first.received_ns, "first answer", format!("{next} answers the client")));
         let last = answers.iter().filter(|answer| answer.node == id).map(|answer| answer.received_ns).max();
-        moments.extend(last.map(|last_ns| (last_ns, "", format!("{held}: the last answer"))));
+        moments.extend(last.map(|last_ns| (last_ns, "", format!("{held}: last answer to the client"))));
         moments.extend(self.lease_out(&held, &lease.copy(0), &latch.copy(0)));
         moments.sort_by_key(|(at_ns, ..)| *at_ns);
         // Of two survivors the first one's word counts.
@@ -231,7 +233,7 @@ impl Move {
         }
         let late =
             answers.iter().filter(|answer| answer.node != first.node && answer.sent_ns > first.received_ns);
-        println!("  {} answers of anybody else after that.", late.count());
+        println!("  {} answers from any other node after that.", late.count());
         check(&moments)?;
         let ms = (first.received_ns - fault_ns) as f64 / 1e6;
         story.push(format!("{ms:>7.1} ms  {} ({held}): answered by {next}", self.title));
@@ -242,13 +244,13 @@ impl Move {
     /// view, and what was carried over from the view before, have run out.
     fn lease_out(&self, held: &str, lease: &LeaseTable, latch: &Latch) -> Option<Moment> {
         let (at_ns, text) = match self.ends {
-            End::Latch => (latch.gone_ns, "the kernel sees the daemon go, and shuts the gate"),
+            End::Latch => (latch.gone_ns, "the kernel detects the daemon's exit and closes the gate"),
             End::Grants => {
                 let granted_us = Stamped(lease.words[UNTIL]).us();
-                (granted_us.max(lease.words[GATES + 1]) * 1000, "what was granted has run out")
+                (granted_us.max(lease.words[GATES + 1]) * 1000, "the lease has expired")
             }
         };
-        (at_ns != 0).then(|| (at_ns, "lease out", format!("{held}: {text}")))
+        (at_ns != 0).then(|| (at_ns, "lease ended", format!("{held}: {text}")))
     }
 }
 
@@ -259,22 +261,31 @@ fn told_of(events: &[EventRecord], held: &str, next: &str, fault_ns: u64, first:
         let view = event.view.as_deref().unwrap_or_default();
         let (name, text) = match event.kind.as_str() {
             "peer_gone" | "peer_down" if event.node.as_deref() == Some(held) => {
-                let evidence =
-                    if event.evidence.by_timer { "silent for too long" } else { "a frame says gone" };
-                moments.push((event.told_ns, "told", format!("{next}: {} {held}", event.kind)));
-                ("verdict", format!("{next}: the kernel: {evidence}"))
+                let evidence = if event.evidence.by_timer {
+                    "heartbeat timeout"
+                } else {
+                    "the peer's kernel reports the crash"
+                };
+                moments.push((event.told_ns, "reported", format!("{next}: {} {held}", event.kind)));
+                ("detected", format!("{next}: detected in the kernel: {evidence}"))
             }
             "announce" => {
                 if let Some(wait_ns) = waited_ns(event).filter(|wait_ns| *wait_ns > 0) {
                     let over_ns = event.stamp_ns + wait_ns;
-                    moments.push((over_ns, "", format!("{next}: what it had promised to {held} is over")));
+                    moments.push((
+                        over_ns,
+                        "",
+                        format!("{next}: the lease that it granted to {held} has expired"),
+                    ));
                 }
-                ("announced", format!("{next}: view {view}: nothing more is granted to those outside"))
+                ("announced", format!("{next}: view {view}: stops renewing the leases of non-members"))
             }
-            "install" => ("", format!("{next}: view installed, all its members stand by it")),
-            "address_added" => ("", format!("{next}: address on its interface, behind the closed gate")),
-            "lease_gained" => ("", format!("{next}: a quorum grants it the lease")),
-            "gate_opened" => ("gate opened", format!("{next}: packets pass")),
+            "install" => ("", format!("{next}: view installed, confirmed by all members")),
+            "address_added" => {
+                ("", format!("{next}: floating IP added to its interface; the gate is still closed"))
+            }
+            "lease_gained" => ("", format!("{next}: a majority grants it the lease")),
+            "gate_opened" => ("gate opened", format!("{next}: traffic passes")),
             _ => continue,
         };
         moments.push((event.stamp_ns, name, text));
@@ -287,12 +298,12 @@ fn check(moments: &[Moment]) -> Result<()> {
     let at = |wanted: &str| moments.iter().find(|(_, name, _)| *name == wanted).map(|(at_ns, ..)| *at_ns);
     let missing: Vec<&str> = MOMENTS.into_iter().filter(|name| at(name).is_none()).collect();
     ensure!(missing.is_empty(), "not seen: {}", missing.join(", "));
-    ensure!(at("lease out") <= at("gate opened"), "the next gate opened before the old lease was out");
+    ensure!(at("lease ended") <= at("gate opened"), "the next gate opened before the old lease was out");
     // Where a daemon is killed its lease is out before anybody else knows.
     for [earlier, later] in [
-        ["fault", "verdict"],
-        ["verdict", "told"],
-        ["verdict", "announced"],
+        ["fault", "detected"],
+        ["detected", "reported"],
+        ["detected", "announced"],
         ["announced", "gate opened"],
         ["gate opened", "first answer"],
     ] {
@@ -337,18 +348,19 @@ impl Fault<'_> {
                     && event.stamp_ns >= fault_ns
             };
             let Some(event) = watch.next(TELLING, is_it)? else {
-                bail!("{by} did not tell {} of {} within {TELLING:?}", self.kind, self.about);
+                bail!("{by} did not report {} for {} within {TELLING:?}", self.kind, self.about);
             };
-            let evidence = if event.evidence.by_timer { "silence" } else { "a frame" };
-            lines.push((event.stamp_ns, format!("{by}: the kernel's verdict, by {evidence}")));
-            lines.push((event.told_ns, format!("{by}: told {} {}", self.kind, self.about)));
+            let evidence =
+                if event.evidence.by_timer { "heartbeat timeout" } else { "the peer's own report" };
+            lines.push((event.stamp_ns, format!("{by}: detected in the kernel, by {evidence}")));
+            lines.push((event.told_ns, format!("{by}: reported {} {}", self.kind, self.about)));
             slowest_ns = slowest_ns.max(event.told_ns);
         }
         let ms = |at_ns: u64| (at_ns - fault_ns) as f64 / 1e6;
         lines.sort_by_key(|(at_ns, _)| *at_ns);
         lines.iter().for_each(|(at_ns, text)| println!("  {:>9.3} ms  {text}", ms(*at_ns)));
         let both = self.by.join(" and ");
-        story.push(format!("{:>7.1} ms  {}: told by {both}, {}", ms(slowest_ns), self.title, self.kind));
+        story.push(format!("{:>7.1} ms  {}: detected by {both}, {}", ms(slowest_ns), self.title, self.kind));
         Ok(())
     }
 }
@@ -390,7 +402,7 @@ fn links(lab: &Lab) -> Result<()> {
     let asked_ms = (boottime_ns() - started) as f64 / 1e6;
     let rss: Vec<String> =
         ages.iter().map(|(name, kib)| format!("{name} {:.1} MiB", *kib as f64 / 1024.0)).collect();
-    println!("\n  daemons: {} (asked all three in {asked_ms:.1} ms)", rss.join(", "));
+    println!("\n  daemons: {} (queried all three in {asked_ms:.1} ms)", rss.join(", "));
     Ok(())
 }
 

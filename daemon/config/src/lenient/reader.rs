@@ -253,7 +253,9 @@ impl<'de> Deserializer<'de> for ValueReader<'_> {
             DeValue::String(_) | DeValue::Datetime(_) => self.deserialize_str(visitor),
             DeValue::Integer(_) => {
                 let number = self.plain_integer().and_then(|number| number.try_into().ok());
-                visitor.visit_i64(number.ok_or_else(|| self.wrong_type("in quotes, being so long"))?)
+                visitor.visit_i64(
+                    number.ok_or_else(|| self.wrong_type("in quotes, because the number is too large"))?,
+                )
             }
             DeValue::Float(float) => visitor.visit_f64(float.as_str().parse().map_err(ReadError::custom)?),
             DeValue::Boolean(value) => visitor.visit_bool(*value),

@@ -25,66 +25,67 @@ const LOOK: Duration = Duration::from_millis(100);
 /// What to do with process groups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CpgVerb {
-    /// All groups and their members, as this node sees them.
+    /// List all groups and their members.
     List,
-    /// Joins a group, sends the lines of the standard input, prints what comes.
+    /// Join a group, send each line of standard input, and print received messages.
     Join {
-        /// Its name, 1 to 128 bytes.
+        /// The group name, 1 to 128 bytes.
         group: String,
     },
-    /// Joins a group and prints what comes, line by line.
+    /// Join a group and print received messages.
     Watch {
-        /// Its name.
+        /// The group name.
         group: String,
-        /// End after so many messages.
+        /// Exit after this many messages.
         #[arg(short = 'n', long = "lines", value_name = "N")]
         limit: Option<u64>,
     },
-    /// Joins a group, sends one message, and waits until it has come back.
+    /// Send one message to a group and wait for its delivery.
     Send {
-        /// Its name.
+        /// The group name.
         group: String,
         /// The message.
         message: String,
     },
-    /// Measures what the ring does, with the same on other nodes.
+    /// Measure ring throughput or latency; run it on several nodes.
     Bench {
-        /// What this one does.
+        /// This node's role in the benchmark.
         #[arg(value_enum)]
         role: Role,
         /// The group.
         #[arg(long, default_value = "ringbeat-bench")]
         group: String,
-        /// Bytes of a message.
+        /// Message size in bytes.
         #[arg(long, default_value_t = 1024)]
         size: usize,
-        /// For how long.
+        /// Duration in seconds.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
-        /// Round trips of `ping` and `own` [default: as many as there is time for].
+        /// Number of round trips for `ping` and `own` [default: until the time is up].
         #[arg(short = 'n', long = "runs", value_name = "N")]
         runs: Option<u64>,
-        /// Between two of them, in ms.
+        /// Pause between round trips, in ms.
         #[arg(long, default_value_t = 0.0)]
         pause_ms: f64,
-        /// Begin once the group has so many members.
+        /// Start when the group has this many members.
         #[arg(long, default_value_t = 1)]
         members: usize,
     },
-    /// Sends numbered messages and checks all that come.
+    /// Send numbered messages and verify their delivery.
     ///
-    /// None may be lost, or come twice, out of order or damaged. To be run on several nodes at once; it ends with 1 if something was wrong.
+    /// Detects lost, duplicated, reordered and corrupted messages. Run it on several nodes at once. Exits with 1 if it
+    /// finds a violation.
     Verify {
         /// The group.
         #[arg(long, default_value = "ringbeat-verify")]
         group: String,
-        /// For how long.
+        /// Duration in seconds.
         #[arg(long, default_value_t = 10.0)]
         seconds: f64,
-        /// Messages a second.
+        /// Messages per second.
         #[arg(long, default_value_t = 200.0)]
         rate: f64,
-        /// The longest message, in bytes.
+        /// Maximum message size in bytes.
         #[arg(long, default_value_t = 100_000)]
         size: usize,
     },
@@ -93,15 +94,15 @@ pub(crate) enum CpgVerb {
 /// What a process of a measurement does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Role {
-    /// Sends as much as the ring takes, and counts what comes.
+    /// Send as fast as possible, and count received messages.
     Flood,
-    /// Counts what comes.
+    /// Count received messages.
     Sink,
-    /// Sends back what `ping` sends.
+    /// Reply to the messages of `ping`.
     Echo,
-    /// Sends, and waits for the answer of an `echo`.
+    /// Measure the round trip to an `echo`.
     Ping,
-    /// Sends, and waits until the message comes back to itself.
+    /// Measure the time until a message is delivered to its sender.
     Own,
 }
 
@@ -257,7 +258,7 @@ fn in_words(event: &EventReport) -> String {
         EventReport::Message { group, node, pid, text, .. } => format!("{group} {node}.{pid} {text}\n"),
         EventReport::NotSent { text } => format!("not sent: {text}\n"),
         EventReport::FlowControl { enabled } => {
-            format!("flow control {}\n", if *enabled { "on: the ring takes no more for now" } else { "off" })
+            format!("flow control {}\n", if *enabled { "on: the ring's send queue is full" } else { "off" })
         }
     }
 }
@@ -358,7 +359,12 @@ fn send(client: &mut Client, output: Output, group: &str, message: &str) -> Resu
         members: others.map(MemberReport::from).collect(),
     };
     output.value(&report, |report, _| {
-        format!("{}: {} bytes, told to {} other members\n", report.group, report.bytes, report.members.len())
+        format!(
+            "{}: {} bytes, delivered to {} other members\n",
+            report.group,
+            report.bytes,
+            report.members.len()
+        )
     })
 }
 

@@ -140,7 +140,10 @@ fn converse(client: &mut Client, checker: &mut Checker, plan: &Plan<'_>) -> Resu
     }
     let sent = checker.report.sent;
     if back != sent {
-        checker.wrong(format!("{} of the own {sent} messages never came back", sent - back));
+        checker.wrong(format!(
+            "{} of the {sent} messages sent were not delivered back to this node",
+            sent - back
+        ));
     }
     Ok(())
 }
@@ -198,15 +201,15 @@ impl Checker {
         self.report.delivered += 1;
         self.report.bytes += bytes.len() as u64;
         let Some(checked) = Checked::of(bytes) else {
-            self.wrong(format!("a message of {from} of {} bytes is damaged", bytes.len()));
+            self.wrong(format!("a message from {from} ({} bytes) is corrupted", bytes.len()));
             return;
         };
         if !self.members.contains(&from) {
-            self.wrong(format!("a message of {from}, who is not among the members"));
+            self.wrong(format!("received a message from {from}, which is not a member"));
         }
         let (run, next) = *self.next.entry(from).or_insert((checked.run, checked.counter));
         if run == checked.run && next != checked.counter {
-            self.wrong(format!("message {} of {from}, where {next} was to come", checked.counter));
+            self.wrong(format!("received message {} from {from}, expected {next}", checked.counter));
         }
         self.next.insert(from, (checked.run, checked.counter + 1));
         self.compare(from, &checked);
@@ -219,7 +222,7 @@ impl Checker {
         let Some(sum) = usize::try_from(at).ok().and_then(|at| chain.sums.get(at)) else {
             if checked.place > chain.place {
                 self.wrong(format!(
-                    "{from} is {} messages ahead of what it has sent",
+                    "{from} is {} messages ahead of those delivered from it",
                     checked.place - chain.place
                 ));
             }
@@ -228,7 +231,10 @@ impl Checker {
         let is_the_same = *sum == checked.sum;
         self.report.compared += 1;
         if !is_the_same {
-            self.wrong(format!("{from} has had another order, {} messages after a mark", checked.place));
+            self.wrong(format!(
+                "{from} saw a different message order, {} messages after a checkpoint",
+                checked.place
+            ));
         }
     }
 

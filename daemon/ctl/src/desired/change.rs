@@ -37,7 +37,7 @@ const TRIES_MAX: usize = 8;
 /// Between two looks at what the cluster does.
 const LOOK: Duration = Duration::from_millis(200);
 /// What a refused text is called: nobody has it as a file.
-const NAME: &str = "the changed state";
+const NAME: &str = "the changed configuration";
 /// The steps that a terminal gets; more are only counted.
 const STEPS_SHOWN: usize = 20;
 
@@ -48,19 +48,19 @@ const _: () = assert!(2 * STATE_VALUE_MAX + 12 * STATE_TEXT_MAX + 256 <= REQUEST
 /// How a change is made.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Manner {
-    /// Only say what would change, and what the cluster would do.
+    /// Dry run: show the change and the actions that it would cause.
     #[arg(long)]
     pub(crate) check: bool,
-    /// Change it even though a node says that it cannot work there, or the file is empty.
+    /// Apply even if validation fails on a node, or the file is empty.
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask before running resources are removed.
     #[arg(long)]
     pub(crate) yes: bool,
-    /// What for, for the history.
+    /// Reason for the change, recorded in the history.
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
-    /// Come back when the cluster has done it, or after TIME, 5m by default.
+    /// Wait until the cluster has applied the change, at most TIME (default 5m).
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
     pub(crate) wait: Option<Span>,
 }
@@ -258,15 +258,15 @@ impl Change<'_> {
     /// Asks all nodes whether they can run the new configuration.
     fn inspect(&self, before: &Desired, after: &Desired, is_whole: bool) -> Result<Vec<Remark>, Failure> {
         let request = inspection::request(before, after, is_whole).map_err(|error| Failure::Wish {
-            what: format!("the nodes cannot be asked: {error}"),
-            help: "add --force to go on without".to_owned(),
+            what: format!("cannot validate the change on the nodes: {error}"),
+            help: "add --force to skip the validation".to_owned(),
         })?;
         let Some(request) = request else { return Ok(Vec::new()) };
         match self.cluster.client()?.inspect(&request) {
             Ok(report) => Ok(inspection::remarks(report, before, after)),
             Err(ClientError::Refused(reply)) => Ok(vec![Remark {
-                what: format!("nobody could look whether it will work: {}", reply.message),
-                hint: "look yourself".to_owned(),
+                what: format!("the change was not validated: {}", reply.message),
+                hint: "check the result with `ringbeat resources`".to_owned(),
                 nodes: vec!["all nodes".to_owned()],
                 ..Remark::default()
             }]),
@@ -429,20 +429,26 @@ fn text(applied: &Applied, screen: Screen) -> String {
             text.push_str(&format!("then {what}: {}\n", step.reason));
         }
         if outlook.steps.len() > shown {
-            text.push_str(&format!("then {} more steps; a pipe has them\n", outlook.steps.len() - shown));
+            text.push_str(&format!(
+                "and {} more actions; pipe the output to see all\n",
+                outlook.steps.len() - shown
+            ));
         }
         for stranded in &outlook.stranded {
-            text.push_str(&format!("beware: {} will run nowhere: {}\n", stranded.resource, stranded.reason));
+            text.push_str(&format!(
+                "warning: {} will not run on any node: {}\n",
+                stranded.resource, stranded.reason
+            ));
         }
     } else if !applied.changes.is_empty() {
-        text.push_str("what the cluster does then is not known: nobody can say yet what runs\n");
+        text.push_str("cannot predict the actions: the resource status is not known yet\n");
     }
     text + &match &applied.version {
-        Some(version) => format!("version {version} is on the disks of a majority\n"),
+        Some(version) => format!("version {version} is stored on a majority of the nodes\n"),
         None if applied.changes.is_empty() && applied.then.as_ref().is_none_or(|it| it.steps.is_empty()) => {
             "nothing changes\n".to_owned()
         }
-        None => "nothing was changed; this is what would be\n".to_owned(),
+        None => "dry run: nothing was changed\n".to_owned(),
     }
 }
 
@@ -450,9 +456,9 @@ pub(crate) fn outcome_text(outcome: &Outcome, screen: Screen) -> String {
     let table =
         if outcome.resources.is_empty() { String::new() } else { render::rows(&outcome.resources, screen) };
     let end = if outcome.idle {
-        "the cluster has nothing left to do\n".to_owned()
+        "the cluster has no pending actions\n".to_owned()
     } else {
-        "the cluster has still something to do; `ringbeat resources` says what\n".to_owned()
+        "the cluster still has pending actions; see `ringbeat resources`\n".to_owned()
     };
     table + &failed_actions::section(&outcome.failed_actions) + &end
 }

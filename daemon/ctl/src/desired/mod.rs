@@ -148,7 +148,7 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
         File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
     };
     if read.map_err(|error| unreadable(error.to_string()))? > STATE_VALUE_MAX {
-        return Err(unreadable(format!("it is longer than {STATE_VALUE_MAX} bytes, the most there can be")));
+        return Err(unreadable(format!("it exceeds the limit of {STATE_VALUE_MAX} bytes")));
     }
     String::from_utf8(bytes).map_err(|error| {
         let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
@@ -210,5 +210,9 @@ fn changes(report: &StateReport, screen: Screen) -> String {
             Cell::from(&change.reason),
         ]);
     }
-    if table.is_empty() { "nobody has changed it yet\n".to_owned() } else { table.render(screen) }
+    if table.is_empty() {
+        "the cluster configuration has never been changed\n".to_owned()
+    } else {
+        table.render(screen)
+    }
 }

@@ -22,9 +22,9 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
     line("quorum", Tone::Plain, &report.quorum.to_string());
     line("flags", Tone::Plain, &report.flags.join(" "));
     let (tone, takeover) = match report.takeover.as_str() {
-        "lease" => (Tone::Good, "once the lease of the node before has run out"),
-        "fenced" => (Tone::Warning, "only after the node before has been fenced"),
-        "never" => (Tone::Plain, "not without a quorum"),
+        "lease" => (Tone::Good, "after the previous node's lease has expired"),
+        "fenced" => (Tone::Warning, "only after the previous node has been fenced"),
+        "never" => (Tone::Plain, "not without quorum"),
         other => (Tone::Plain, other),
     };
     line("takeover", tone, takeover);
@@ -50,18 +50,17 @@ fn progress(change: &QuorumChange) -> String {
     let QuorumChange { from, to, stage, waits_for, can_begin } = change;
     let nodes = waits_for.join(", ");
     let how = match stage.as_str() {
-        _ if !can_begin => {
-            "cannot begin: the nodes that stay need a majority before and after, and a majority may not lose its votes; change \
-             fewer at a time"
-                .to_owned()
-        }
-        "ready" if waits_for.is_empty() => "begins at once".to_owned(),
-        "ready" => format!("begins once these run it, too: {nodes}"),
+        _ if !can_begin => "cannot start: the remaining nodes must be a majority before and after, and one \
+             change cannot remove the votes of a majority; change fewer nodes at a time"
+            .to_owned(),
+        "ready" if waits_for.is_empty() => "starts immediately".to_owned(),
+        "ready" => format!("starts when these nodes also run the new version: {nodes}"),
         _ if waits_for.is_empty() => {
-            "done in a moment; until then a quorum needs a majority before and after".to_owned()
+            "almost done; until then quorum needs a majority of both the old and the new voters".to_owned()
         }
         _ => format!(
-            "a quorum needs a majority before and after, until enough of these have noted it: {nodes}"
+            "quorum needs a majority of both the old and the new voters, until enough of these \
+             nodes have persisted the change: {nodes}"
         ),
     };
     format!("version {from} to {to}: {how}")

@@ -37,7 +37,7 @@ pub(crate) fn overview(overview: &Overview, screen: Screen) -> String {
             line(
                 "fence device",
                 Tone::Bad,
-                &format!("{device} fails its test from {node} since {since}: {error}"),
+                &format!("{device} has failed its monitor on {node} since {since}: {error}"),
             );
         }
     }
@@ -48,7 +48,7 @@ pub(crate) fn overview(overview: &Overview, screen: Screen) -> String {
     if overview.resources.is_empty() && overview.stale.is_some() {
         return text + "\nthis node knows of no resources\n";
     } else if overview.resources.is_empty() {
-        return text + "\nthere are no resources; `ringbeat resource add` makes one\n";
+        return text + "\nthere are no resources; add one with `ringbeat resource add`\n";
     }
     text + "\n" + &rows(&overview.resources, screen) + &failed_actions::section(&overview.failed_actions)
 }

@@ -38,17 +38,17 @@ pub(crate) fn status(status: &Status, screen: Screen) -> String {
         page.line("ring_link", tone, &link);
     }
     for address in &status.addresses {
-        let holder = address.holder.as_deref().unwrap_or("nobody");
+        let holder = address.holder.as_deref().unwrap_or("no node");
         let mut text = format!(
             "{} on {}, held by {holder}, gate here {}",
             address.address, address.interface, address.here
         );
         let mut tone = if address.holder.is_some() { Tone::Good } else { Tone::Bad };
         if let Some(mac) = &address.conflict {
-            (text, tone) = (format!("{text}, used by a stranger at {mac}"), Tone::Bad);
+            (text, tone) = (format!("{text}, address conflict with {mac}"), Tone::Bad);
         }
         if let Some(error) = &address.error {
-            text = format!("{text}, not to be served here: {error}");
+            text = format!("{text}, cannot run on this node: {error}");
             tone = if tone == Tone::Good { Tone::Warning } else { tone };
         }
         page.line("address", tone, &text);
@@ -79,14 +79,14 @@ fn lease(lease: &LeaseReport) -> (Tone, String) {
         |us: i64| format!("{}{}.{:03} ms", if us < 0 { "-" } else { "" }, us.abs() / 1000, us.abs() % 1000);
     let (tone, mut text) = match (lease.valid, lease.margin_us) {
         (true, Some(margin)) => (Tone::Good, format!("valid for {}", ms(margin))),
-        (true, None) => (Tone::Good, "valid by the own votes".to_owned()),
-        (false, Some(margin)) => (Tone::Bad, format!("out since {}", ms(margin.saturating_neg()))),
+        (true, None) => (Tone::Good, "valid (this node's votes are a majority)".to_owned()),
+        (false, Some(margin)) => (Tone::Bad, format!("expired {} ago", ms(margin.saturating_neg()))),
         (false, None) => (Tone::Warning, "none".to_owned()),
     };
     if lease.lapses > 0 {
         let longest = ms(i64::try_from(lease.lapse_max_us).unwrap_or(i64::MAX));
         let times = if lease.lapses == 1 { "once".to_owned() } else { format!("{} times", lease.lapses) };
-        text = format!("{text}, lapsed {times}, {longest} at the longest");
+        text = format!("{text}, lapsed {times}, longest {longest}");
         if let Some(age_us) = lease.lapse_age_us {
             text = format!("{text}, the last {} ago", uptime(age_us / 1000));
         }
@@ -99,7 +99,7 @@ fn ring(ring: &RingReport) -> (Tone, String) {
     let tone = if ring.state == "operational" { Tone::Good } else { Tone::Warning };
     let (epoch, cipher, waiting) = (ring.epoch, &ring.cipher, ring.backlog);
     let mode = &ring.link_mode;
-    let mut text = format!("{}, view {epoch}, {cipher}, links {mode}, {waiting} messages wait", ring.state);
+    let mut text = format!("{}, view {epoch}, {cipher}, links {mode}, {waiting} messages queued", ring.state);
     if ring.lost > 0 {
         text = format!("{text}, token lost {} times", ring.lost);
     }
@@ -109,9 +109,9 @@ fn ring(ring: &RingReport) -> (Tone, String) {
 /// How the ring finds a link.
 fn ring_link(link: &RingLink) -> (Tone, String) {
     let RingLink { link, priority, mtu, mcastaddr, without_multicast } = link;
-    let mut text = format!("{link}, priority {priority}, packets of {mtu} bytes pass");
+    let mut text = format!("{link}, priority {priority}, path MTU {mtu}");
     if let Some(group) = mcastaddr {
-        text = format!("{text}, multicast by {group}");
+        text = format!("{text}, multicast group {group}");
     }
     if without_multicast.is_empty() {
         return (Tone::Plain, text);

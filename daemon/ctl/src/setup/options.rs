@@ -27,10 +27,10 @@ pub(crate) enum ClusterVerb {
     ///
     /// Example: ringbeat cluster setup web n1 n2 n3
     Setup(SetupOptions),
-    /// Serve again on the remaining nodes after the majority was lost.
+    /// Resume service on the remaining nodes after the majority was lost.
     ///
-    /// Declares all absent nodes off. If one of them still runs, resources run twice and data can be lost. Run it on one
-    /// node only. Configuration changes that only the absent nodes stored are discarded.
+    /// Declares all absent nodes off. If one of them still runs, resources run twice and data can be lost. Run it on
+    /// one node only. Configuration changes that only the absent nodes stored are discarded.
     Recover(RecoverOptions),
 }
 

@@ -100,7 +100,7 @@ impl Electorate {
         let is_same = holders.len() == status.nodes.len()
             && status.nodes.iter().all(|node| holders.contains(&node.name.as_str()));
         let nodes = config.nodes().iter().map(|node| (node.name().to_owned(), node.slot())).collect();
-        let assumed = format!("the votes and the rule of {}", path.display());
+        let assumed = format!("the votes and quorum settings of {}", path.display());
         is_same.then(|| Self::of_file(status, nodes, config.voters(), config.quorum().clone(), assumed))
     }
 
@@ -196,10 +196,10 @@ impl Electorate {
         machine.set_survivors(self.survivor_after(lost, left), rest);
         let verdict = *machine.verdict();
         let (quorate, why) = if rest == 0 {
-            (false, "nobody is left".to_owned())
+            (false, "no node is left".to_owned())
         } else if !self.standing.quorate {
             // Fewer nodes bring none.
-            (false, "there is none now".to_owned())
+            (false, "there is no quorum now".to_owned())
         } else {
             (verdict.quorate, verdict.why.to_string())
         };
@@ -236,7 +236,8 @@ impl fmt::Display for Judgement {
         let word = if self.quorate { "yes" } else { "no" };
         writeln!(
             out,
-            "quorum of those who are left: {word}, {why} ({votes} of {expected} votes, {needed} needed)"
+            "quorum of the remaining nodes: {word}, {why} ({votes} of {expected} votes, {needed} \
+             needed)"
         )?;
         self.assumed.iter().try_for_each(|assumed| writeln!(out, "assumed: {assumed}"))
     }

@@ -29,7 +29,7 @@ use crate::overview::{Row, rows};
 /// Where the desired state comes from, and who is there.
 #[derive(Debug, Args)]
 pub(crate) struct Source {
-    /// A desired state, perhaps with its status [default: the cluster as it is].
+    /// A cluster configuration, optionally with a status [default: the live cluster].
     #[arg(long, value_name = "STATE")]
     file: Option<PathBuf>,
 }
@@ -38,16 +38,16 @@ pub(crate) struct Source {
 pub(crate) struct FailoverCase {
     #[command(flatten)]
     source: Source,
-    /// These nodes are lost.
+    /// Simulate the failure of these nodes.
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     kill: Vec<String>,
-    /// These nodes want to leave.
+    /// Simulate a clean shutdown of these nodes.
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     leave: Vec<String>,
-    /// These nodes are to run nothing.
+    /// Put these nodes in standby.
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     standby: Vec<String>,
-    /// The monitors of these resources say that they have failed.
+    /// Simulate a monitor failure of these resources.
     #[arg(long, value_name = "RESOURCE", value_delimiter = ',')]
     fail: Vec<String>,
 }
@@ -111,7 +111,7 @@ fn judge(status: &mut Status, quorum: Option<&Judgement>) {
 
 fn text(prospect: &Prospect) -> String {
     let plans: Vec<String> = prospect.plans.iter().map(ToString::to_string).collect();
-    let plans = if plans.is_empty() { "nothing is to be done\n".to_owned() } else { plans.join("then:\n") };
+    let plans = if plans.is_empty() { "no actions are needed\n".to_owned() } else { plans.join("then:\n") };
     plans + &prospect.quorum.as_ref().map(ToString::to_string).unwrap_or_default()
 }
 
@@ -145,7 +145,7 @@ impl Source {
         let Some(file) = &self.file else {
             let (text, _) = desired::current(cluster.socket)?;
             let desired =
-                desired::parse_edited(&text, &text, "the cluster's desired state", &cluster.nodes()?)?;
+                desired::parse_edited(&text, &text, "the cluster configuration", &cluster.nodes()?)?;
             return Ok((desired, cluster.known_present()?.1));
         };
         let (text, name) = (read(file)?, file.to_string_lossy());

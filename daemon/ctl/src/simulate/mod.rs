@@ -13,13 +13,13 @@ use crate::failure::Failure;
 /// What is asked for.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SimulateVerb {
-    /// Who is quorate after some nodes have died, or have lost one another.
+    /// Show which partitions have quorum after node or network failures.
     ///
-    /// All nodes start together. As in: ringbeat simulate quorum --votes 1,1,1,1 kill=n4 wait=10s cut=n1/n2,n3
+    /// All nodes start together. Example: ringbeat simulate quorum --votes 1,1,1,1 kill=n4 wait=10s cut=n1/n2,n3
     Quorum(quorum::QuorumCase),
-    /// What would be done, and in which order, if something happened.
+    /// Show the actions that a failure would cause, in order.
     ///
-    /// From what runs now, once all is in its place. As in: ringbeat simulate failover --kill n2
+    /// Starts from the current state, after all pending actions. Example: ringbeat simulate failover --kill n2
     Failover(failover::FailoverCase),
 }
 

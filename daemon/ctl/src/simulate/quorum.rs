@@ -20,13 +20,14 @@ use crate::verbs::hostname;
 
 #[derive(Debug, Args)]
 pub(crate) struct QuorumCase {
-    /// Nodes n1, n2, ... with so many votes, instead of those of the configuration.
+    /// Simulate nodes n1, n2, ... with these votes instead of the configured nodes.
     #[arg(long, value_name = "VOTES", value_delimiter = ',')]
     votes: Vec<u8>,
-    /// With --votes: an option of the table `quorum`, as in two_node=true; may be given again.
+    /// With --votes: set a `quorum` option, such as two_node=true; can be repeated.
     #[arg(long, value_name = "KEY=VALUE", requires = "votes")]
     set: Vec<String>,
-    /// kill=, leave=, start= nodes; cut= partitions, as in n1,n2/n3; heal; device= who gets its votes; wait= 10s.
+    /// Steps: kill=NODES, leave=NODES, start=NODES, cut=n1,n2/n3 (partitions), heal, device=NODES (get the quorum
+    /// device's votes), wait=10s.
     #[arg(value_name = "STEP")]
     steps: Vec<Step>,
 }
@@ -60,10 +61,12 @@ impl FromStr for Step {
                 let (number, unit) = match (time.strip_suffix("ms"), time.strip_suffix('s')) {
                     (Some(number), _) => (number, 1),
                     (None, Some(number)) => (number, 1000),
-                    (None, None) => return Err("a time has a unit, as in wait=10s or wait=500ms".to_owned()),
+                    (None, None) => {
+                        return Err("the duration needs a unit, as in wait=10s or wait=500ms".to_owned());
+                    }
                 };
                 let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit));
-                ms.map(Self::WaitMs).ok_or_else(|| "not a time, as in wait=10s".to_owned())
+                ms.map(Self::WaitMs).ok_or_else(|| "not a duration; write it as in wait=10s".to_owned())
             }
             _ => Err("a step is kill=, leave=, start=, cut=, device=, wait= or heal".to_owned()),
         }

@@ -26,28 +26,28 @@ const EVERY: Duration = Duration::from_millis(1);
 /// Starts the service, and shows what becomes of it.
 pub(super) fn show(lab: &Lab, story: &mut Vec<String>) -> Result<()> {
     let desired = shop()?;
-    println!("\nWhat the cluster is to run (ringbeat config apply):\n");
+    println!("\nThe cluster configuration (ringbeat config apply):\n");
     desired.lines().for_each(|line| println!("  {line}"));
     let asked_ns = boottime_ns();
     apply(&lab.node("n1")?, &desired)?;
     let held = answered(lab)?;
     let ms = (boottime_ns() - asked_ns) as f64 / 1e6;
-    println!("\n  {held} answers http://10.78.0.77:8080/, {ms:.0} ms after that was said.");
+    println!("\n  {held} answers http://10.78.0.77:8080/, {ms:.0} ms after the change was applied.");
 
     happens(lab, story, "the web server's process dies", |lab, _| {
         ask(lab, DIE)?;
         Ok(boottime_ns())
     })?;
-    let held = happens(lab, story, "the web server's node vanishes, the whole host", Lab::crash)?;
+    let held = happens(lab, story, "the web server's node loses power", Lab::crash)?;
     lab.boot(&held)?;
     lab.node(&held)?.start(&StartOptions::default())?;
     all_up(lab)?;
-    happens(lab, story, "its node is cut off from the others, not from the client", |lab, held| {
+    happens(lab, story, "its node is cut off from the other nodes, but not from the client", |lab, held| {
         lab.cut(&Cut::node(held))
     })?;
     lab.heal(None)?;
     all_up(lab)?;
-    println!("  Healed; the service stays where it is: {} answers.", answered(lab)?);
+    println!("  Links restored; the service does not move back: {} answers.", answered(lab)?);
     Ok(())
 }
 
@@ -86,7 +86,7 @@ fn happens(
     let (first_ns, next) = first;
     let mut moments = vec![
         (fault_ns, "the fault".to_owned()),
-        (last_ns, format!("{held}: the last answer")),
+        (last_ns, format!("{held}: last answer to the client")),
         (first_ns, format!("{next}: answers the client")),
     ];
     let kinds = [
