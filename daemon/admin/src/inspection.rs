@@ -109,11 +109,11 @@ pub fn remarks(report: InspectionReport, before: &Desired, after: &Desired) -> V
         }
     }
     for (nodes, what) in [
-        (report.silent, "the node did not answer in time, so the change was not validated there"),
-        (report.away, "the node is offline, so the change was not validated there"),
+        (report.silent, "no answer in time, so the change was not validated there"),
+        (report.away, "offline, so the change was not validated there"),
     ] {
         if !nodes.is_empty() {
-            let (what, hint) = (what.to_owned(), "run `ringbeat doctor` when the node is back".to_owned());
+            let (what, hint) = (what.to_owned(), "run `ringbeat doctor` there later".to_owned());
             all.insert(Remark { what, hint, ..Remark::default() }, nodes);
         }
     }
@@ -216,11 +216,11 @@ mod tests {
             (true, "on n1, n2: web: its program is missing; install it"),
             (
                 false,
-                "on n4: no answer in time, so nobody knows whether it will work there; check again when they are back",
+                "on n4: no answer in time, so the change was not validated there; run `ringbeat doctor` there later",
             ),
             (
                 false,
-                "on n5, n6: not in the cluster now, so nobody has looked there; check again when they are back",
+                "on n5, n6: offline, so the change was not validated there; run `ringbeat doctor` there later",
             ),
             (false, "on n1: db: its program is missing; install it"),
         ];

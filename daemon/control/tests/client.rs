@@ -111,7 +111,7 @@ fn many_requests_on_one_connection() {
         assert_eq!(client.stats().expect("stats").ticks, 7);
         let error = client.handover(5).expect_err("refused");
         assert_eq!((error.code(), error.is_unreachable()), (code::WRONG_STATE, false));
-        assert_eq!(error.to_string(), "the daemon refuses: not now (wrong_state)");
+        assert_eq!(error.to_string(), "the daemon refused the request: not now (wrong_state)");
     }
 }
 
@@ -140,7 +140,7 @@ fn an_oversized_request_is_told_so_and_the_connection_closed() {
     let mut answer = String::new();
     // What it did not read makes the end a reset; the answer stands before that.
     let _ = raw.read_to_string(&mut answer);
-    let message = format!("a request has {REQUEST_BYTES_MAX} bytes at most");
+    let message = format!("a request is limited to {REQUEST_BYTES_MAX} bytes");
     assert_eq!(answer, format!("{{\"error\":{{\"code\":\"too_large\",\"message\":\"{message}\"}}}}\n"));
 }
 

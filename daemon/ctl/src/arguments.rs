@@ -284,7 +284,7 @@ mod tests {
     #[test]
     fn the_help_has_every_exit_code() {
         let help = Arguments::command().render_long_help().to_string();
-        for line in ["   0  fine", "   3  no daemon answered", "  64  the command line"] {
+        for line in ["   0  success", "   3  cannot reach the daemon", "  64  invalid command line"] {
             assert!(help.contains(line), "{help}");
         }
     }

@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(render(Some(22)), render(None));
         assert_eq!(
             render(Some(21)),
-            "A     B     NOTE\naaaa  bbbb  n\n(columns left out: 1; a wider terminal or a pipe has them)\n"
+            "A     B     NOTE\naaaa  bbbb  n\n(columns omitted: 1; widen the terminal or pipe the output to see them)\n"
         );
         assert!(render(Some(3)).starts_with("A     NOTE\naaaa  n\n"));
     }

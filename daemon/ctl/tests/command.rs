@@ -184,7 +184,7 @@ fn a_key_that_others_can_read_is_4() {
     let error = &serde_json::from_str::<serde_json::Value>(&out).expect("JSON")["error"];
     assert_eq!((status, error["code"].as_str()), (4, Some("key.exposed")));
     let message = error["message"].as_str().expect("words");
-    assert!(message.contains("refused: the key file") && message.contains("0444"), "{message}");
+    assert!(message.contains("cluster key file: the key file") && message.contains("0444"), "{message}");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_key_is_made_once() {
     assert_eq!(fs::metadata(&key).expect("a key").permissions().mode() & 0o7777, 0o400);
     let (status, out, err) = keygen();
     assert_eq!((status, out.as_str()), (1, ""));
-    assert!(err.contains("exists already"), "{err}");
+    assert!(err.contains("already exists"), "{err}");
     assert_eq!(fs::read(&key).expect("a key"), made);
     let (status, out, _) = run(command(folder.path()).args(["-o", "json", "keygen", "--path"]).arg(&key));
     let document: serde_json::Value = serde_json::from_str(&out).expect("JSON");
@@ -463,5 +463,5 @@ fn an_output_that_is_full_is_1() {
     let output = command(folder.path()).args(["config", "example"]).stdout(full).output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     let err = String::from_utf8(output.stderr).expect("UTF-8");
-    assert!(err.starts_with("ringbeat: cannot write to the standard output: No space left"), "{err}");
+    assert!(err.starts_with("ringbeat: cannot write to standard output: No space left"), "{err}");
 }

@@ -371,7 +371,7 @@ fn a_witness_counts_for_those_who_are_left() {
     assert!(said.contains("left: yes, enough votes (2 of 3 votes, 2 needed)\nexit 0"), "{said}");
     let said = node.says("simulate failover --kill n1,n3");
     assert!(
-        said.contains("nothing is to be done\nquorum of those who are left: no, too few votes"),
+        said.contains("no actions are needed\nquorum of the remaining nodes: no, too few votes"),
         "{said}"
     );
     let said = node.says("simulate failover --kill n9");

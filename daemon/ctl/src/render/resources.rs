@@ -37,7 +37,7 @@ pub(crate) fn overview(overview: &Overview, screen: Screen) -> String {
             line(
                 "fence device",
                 Tone::Bad,
-                &format!("{device} has failed its monitor on {node} since {since}: {error}"),
+                &format!("{device} fails its test from {node} since {since}: {error}"),
             );
         }
     }

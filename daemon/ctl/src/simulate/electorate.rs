@@ -362,6 +362,6 @@ mod tests {
         let mut cluster = running(&config("", 3, false), 3, &[], 3);
         cluster.standing = Standing { quorate: false, complete: false, ..cluster.standing };
         let judged = cluster.without(1, 0);
-        assert_eq!((judged.quorate, judged.why.as_str()), (false, "there is none now"));
+        assert_eq!((judged.quorate, judged.why.as_str()), (false, "there is no quorum now"));
     }
 }

@@ -192,7 +192,7 @@ fn rolled_under_load(ctx: &Ctx, lab: &Lab) -> Result<()> {
             step(&n1, &["add", NEXT])?;
             refused(&n1, &["use"], &["n2 does not accept", "n3 does not accept", "--without n2"])?;
             everywhere(lab, &["add", NEXT])?;
-            refused(&n1, &["drop"], &["a change to another key is under way"])?;
+            refused(&n1, &["drop"], &["a rotation to another key is in progress"])?;
             wait("n1 may use it", || Ok(client(&n1)?.keys()?.use_waits_for.is_empty()))?;
             step(&n1, &["use"])?;
             ctx.step("one node uses the next key, two the former one");

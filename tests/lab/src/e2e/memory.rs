@@ -143,7 +143,7 @@ fn flapping(ctx: &mut Ctx) -> Result<()> {
     }
     let is_kept_away = || {
         let nodes = String::from_utf8_lossy(&n1.output("ringbeat", &["node"])?.stdout).into_owned();
-        Ok(nodes.contains("lost too often") && is_elsewhere()? && is_at_rest(&n1)?)
+        Ok(nodes.contains("flapping") && is_elsewhere()? && is_at_rest(&n1)?)
     };
     wait("n3 is back, and runs nothing", is_kept_away)?;
     all_die(&lab)?;
