@@ -202,7 +202,7 @@ fn addresses_come_and_go_while_the_daemon_runs() {
     assert_eq!(daemon.ask(&format!("stale {ADDRESS} svc0")), "Ok(Stale)");
     for (address, interface, why) in [
         ("10.77.0.2/24", "svc0", "heartbeat address"),
-        ("10.78.0.0/24", "svc0", "network's own address"),
+        ("10.78.0.0/24", "svc0", "network address of its subnet"),
         (ADDRESS, "svc7", "no such interface"),
         (ADDRESS, "lo", "host prefix"),
     ] {

@@ -333,7 +333,7 @@ fn what_cannot_be_asked_is_refused() {
         |line: &str| run(command(folder.path()).args(["simulate", "quorum"]).args(line.split(' ')));
     let (status, _, err) = simulate("--votes 1,1,1 --set two_node=true");
     assert_eq!(status, 4);
-    assert!(err.contains("it is for two nodes with one vote each"), "{err}");
+    assert!(err.contains("it requires exactly two nodes with one vote each"), "{err}");
     let (status, _, err) = simulate("--votes 1,1,1 kill=n9");
     assert_eq!(status, 1);
     assert!(err.contains("there is no node n9") && err.contains("n1, n2, n3"), "{err}");

@@ -221,7 +221,11 @@ fn tune_counts_outages(ctx: &mut Ctx) -> Result<()> {
     let output = command.wait_with_output()?;
     // The timer has run every 250 µs for `metal`. The real cells and their stall credit saw only their own runs, one in 5 ms.
     let real_runs = u128::from(client(&n1)?.stats()?.ticks - ticks);
-    ensure!(real_runs <= begin.elapsed().as_millis() / 4, "{real_runs} real timer runs in {:?}", begin.elapsed());
+    ensure!(
+        real_runs <= begin.elapsed().as_millis() / 4,
+        "{real_runs} real timer runs in {:?}",
+        begin.elapsed()
+    );
     let report: Value = serde_json::from_slice(&output.stdout)?;
     let alarms = |profile: usize, key: &str| report["profiles"][profile][key].as_u64().unwrap_or(u64::MAX);
     let (fast, wan) = (1, 3);

@@ -435,7 +435,7 @@ fn others_than_root(ctx: &mut Ctx) -> Result<()> {
     let mode = fs::metadata(n1.socket()?)?.permissions().mode() & 0o777;
     ensure!(mode == 0o600, "mode {mode:o}");
     let (code, said) = as_nobody()?;
-    ensure!(code == Some(1) && said.contains("closed to this user"), "{code:?}: {said}");
+    ensure!(code == Some(1) && said.contains("permission denied on the control socket"), "{code:?}: {said}");
     ctx.step("by credentials, where the mode was opened");
     fs::set_permissions(n1.socket()?, fs::Permissions::from_mode(0o666))?;
     let (code, said) = as_nobody()?;

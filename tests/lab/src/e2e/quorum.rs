@@ -159,9 +159,9 @@ fn exit_codes(ctx: &mut Ctx) -> Result<()> {
     stand(&lab, &["n1", "n2"], true)?;
     says("n1", 0, "total_votes: 2\nquorum: 2\n")?;
     kill(&lab, "n2")?;
-    says("n2", 3, "nobody listens")?;
+    says("n2", 3, "no process listens")?;
     stand(&lab, &["n1"], false)?;
-    says("n1", 2, "takeover: not without a quorum\n")?;
+    says("n1", 2, "takeover: not without quorum\n")?;
     lab.down()
 }
 
@@ -178,7 +178,7 @@ fn two_node(ctx: &mut Ctx) -> Result<()> {
         );
         let node = lab.node(name)?;
         let (code, text) = command(&node)?;
-        ensure!(code == 0 && text.contains("only after the node before has been fenced"), "{code}: {text}");
+        ensure!(code == 0 && text.contains("only after the previous node has been fenced"), "{code}: {text}");
         let warnings = status(&node)?.warnings;
         ensure!(warnings.iter().any(|text| text.contains("cannot be assigned")), "{warnings:?}");
         Ok(())

@@ -121,7 +121,7 @@ fn apply(node: &Node<'_>, text: &str, more: &[&str]) -> Result<(i32, String)> {
 
 fn applied(node: &Node<'_>, text: &str, reason: &str) -> Result<String> {
     let (code, told) = apply(node, text, &["--reason", reason])?;
-    ensure!(code == 0 && told.contains("is on the disks of a majority"), "{code}: {told}");
+    ensure!(code == 0 && told.contains("is stored on a majority"), "{code}: {told}");
     let version = told.lines().find_map(|line| line.strip_prefix("version ")?.split(' ').next());
     Ok(version.context("no version")?.to_owned())
 }

@@ -209,7 +209,7 @@ fn state_of_a_later_build(ctx: &mut Ctx) -> Result<()> {
         Ok(runs_on(&n2, "web")?.first().is_some_and(|node| node != "n1") && is_at_rest(&n2)?)
     })?;
     let nodes = String::from_utf8_lossy(&n2.output("ringbeat", &["node"])?.stdout).into_owned();
-    ensure!(nodes.contains("cannot read the desired state"), "{nodes}");
+    ensure!(nodes.contains("cannot read the cluster configuration"), "{nodes}");
     // Whoever plans can read it.
     apply(&n2, &state(&format!("{WORD} = 3\n"), "2000000"))?;
     wait("the next change is carried out", || Ok(runs_on(&n2, "web")?.len() == 1 && is_at_rest(&n2)?))?;

@@ -80,7 +80,7 @@ fn each_node_looks(ctx: &mut Ctx) -> Result<()> {
     })?;
     let (code, told) = command(&n1, &desired("fake"), &["--force"])?;
     ctx.step(&told);
-    ensure!(code == 0 && told.contains("on n3: not in the cluster now"), "{code}: {told}");
+    ensure!(code == 0 && told.contains("on n3: offline"), "{code}: {told}");
     lab.down()
 }
 
