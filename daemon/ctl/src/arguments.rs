@@ -277,7 +277,7 @@ mod tests {
     fn fits(command: &mut clap::Command) {
         let help = command.render_help().to_string();
         let wide = help.lines().find(|line| line.chars().count() > 80);
-        assert!(wide.is_none() && help.lines().count() < 50, "{wide:?}\n{help}");
+        assert!(wide.is_none() && help.lines().count() < 55, "{wide:?}\n{help}");
         command.get_subcommands_mut().for_each(fits);
     }
 

@@ -368,7 +368,7 @@ fn a_witness_counts_for_those_who_are_left() {
     node.says("config apply state.toml --wait");
     let said = node.says("simulate failover --kill n1");
     assert!(said.contains("start web on n2"), "{said}");
-    assert!(said.contains("left: yes, enough votes (2 of 3 votes, 2 needed)\nexit 0"), "{said}");
+    assert!(said.contains("nodes: yes, enough votes (2 of 3 votes, 2 needed)\nexit 0"), "{said}");
     let said = node.says("simulate failover --kill n1,n3");
     assert!(
         said.contains("no actions are needed\nquorum of the remaining nodes: no, too few votes"),
@@ -384,7 +384,7 @@ fn who_leaves_takes_the_vote_along() {
     let said = node.says("simulate failover --file state.toml --leave n1,n2");
     let (first, then) = said.split_once("then:\n").expect("another plan");
     assert!(first.contains("start web on n3"), "{said}");
-    assert!(then.contains("stop web on n3") && then.contains("left: no, too few votes"), "{said}");
+    assert!(then.contains("stop web on n3") && then.contains("nodes: no, too few votes"), "{said}");
 }
 
 #[test]
@@ -392,7 +392,7 @@ fn one_of_two_nodes_is_told_why_it_changes_nothing_alone() {
     let node = Node::new();
     node.daemon_of(Company::Nobody);
     let said = node.says("config apply state.toml");
-    assert!(said.contains("a majority yet (wrong_state)\n  help: n2 is silent"), "{said}");
+    assert!(said.contains("a majority yet (wrong_state)\n  help: n2 is unreachable"), "{said}");
     assert!(said.contains("`ringbeat fence n2 --reason WHY --confirm`\nexit 1"), "{said}");
 }
 
@@ -505,7 +505,7 @@ fn whoever_was_faster_is_not_overwritten() {
     node.daemon();
     node.says("config apply state.toml");
     let said = node.says("resource disable db --reason race");
-    assert!(said.contains("version 7.1.3 is on") && said.ends_with("exit 0\n\n"), "{said}");
+    assert!(said.contains("version 7.1.3 is stored") && said.ends_with("exit 0\n\n"), "{said}");
     let text = node.says("config show");
     assert!(text.contains("# bob was here") && text.contains("target_role = \"stopped\""), "{text}");
 }
