@@ -25,7 +25,7 @@ pub(super) const TESTS: &[Test] = &[
 /// A service that prefers n1.
 pub(super) const WEB: &str = "[cluster]\nstonith_enabled = false\n\
     [[resource]]\nname = \"web\"\nkind = \"service\"\nparameters = { command = [\"/bin/sleep\", \"infinity\"] }\n\
-    [[location]]\nresource = \"web\"\nnode = \"n1\"\nscore = 100\n";
+    [[location]]\nname = \"home\"\nresource = \"web\"\nnode = \"n1\"\nscore = 100\n";
 
 /// A cluster with this configuration, once `web` runs on n1.
 pub(super) fn web_on_n1(ctx: &Ctx, configuration: &str) -> Result<Lab> {
