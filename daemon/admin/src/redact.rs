@@ -54,6 +54,11 @@ fn is_secret_name(name: &str) -> bool {
     !is_own && SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
+/// The node configuration has no secrets in its values. It is not parsed, because a broken one belongs in a report too.
+pub fn without_comments(text: &str) -> String {
+    text.lines().flat_map(|line| [line.split('#').next().unwrap_or_default().trim_end(), "\n"]).collect()
+}
+
 impl Redactor {
     /// A configuration without comments and parameter values. One that is not TOML is left out whole.
     pub fn configuration(&mut self, text: &str) -> String {
@@ -66,7 +71,7 @@ impl Redactor {
 
     fn hide(&mut self, name: &str, value: &mut Value, is_free_form: bool, is_secret: bool) {
         let is_free_form = is_free_form || FREE_FORM.contains(&name.to_lowercase().as_str());
-        let is_secret = is_secret || is_free_form && is_secret_name(name);
+        let is_secret = is_secret || is_free_form && (is_secret_name(name) || name == "recipients");
         match value {
             Value::Table(table) => {
                 table.iter_mut().for_each(|(name, value)| self.hide(name, value, is_free_form, is_secret))
@@ -76,11 +81,15 @@ impl Redactor {
                 self.learn(&words.join(" "));
                 values.iter_mut().for_each(|value| self.hide(name, value, is_free_form, is_secret));
             }
-            _ if !is_free_form || !is_secret && (value.is_bool() || HARMLESS.contains(&name)) => {}
+            _ if !is_free_form || value.is_bool() || !is_secret && HARMLESS.contains(&name) => {}
             _ => {
                 let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
                 self.learn(&text);
-                self.secrets.extend(is_secret.then_some(text));
+                let is_switch = matches!(
+                    text.to_lowercase().as_str(),
+                    "true" | "false" | "yes" | "off" | "none" | "null"
+                );
+                self.secrets.extend((is_secret && !is_switch).then_some(text));
                 *value = Value::from(HIDDEN);
             }
         }
@@ -170,6 +179,8 @@ mod tests {
         assert!(hidden.contains("10.0.0.9") && hidden.contains("name = \"ipmi\""), "{hidden}");
         let log = redactor.text(r#"login s3cr1 "x failed; {"reason":"s3cr1 \"x"}; s3cr2, s3cr3, s3cr4"#);
         assert_eq!(log.replace(HIDDEN, "*"), r#"login * failed; {"reason":"*"}; *, *, *"#);
+        redactor.configuration("parameters = { auth = true, passive = \"false\" }");
+        assert_eq!(redactor.text("true false https://example.org/hook/s3cr5"), "true false (hidden)");
         assert!(!redactor.configuration("password = s3cr6").contains("s3cr"));
     }
 

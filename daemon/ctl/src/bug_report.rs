@@ -10,7 +10,7 @@ use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::ZonedDateTime;
-use ringbeat_admin::redact::Redactor;
+use ringbeat_admin::redact::{Redactor, without_comments};
 use ringbeat_control::Request;
 use serde::Serialize;
 
@@ -18,31 +18,26 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::table::{Paint, Screen, one_line};
 use crate::verbs::hostname;
-use crate::{doctor, history, render};
+use crate::{desired, doctor, history, render};
 
 /// Programs whose output describes the machine.
-const PROGRAMS: [(&str, &[&str]); 5] = [
+const PROGRAMS: [(&str, &[&str]); 4] = [
     ("uname.txt", &["uname", "-a"]),
     ("addresses.txt", &["ip", "-details", "-statistics", "address"]),
     ("routes.txt", &["ip", "route", "show", "table", "all"]),
-    (
-        "journal.txt",
-        &[
-            "journalctl",
-            "--no-pager",
-            "--output=short-iso-precise",
-            "--lines=20000",
-            "--identifier=ringbeatd",
-        ],
-    ),
     ("os-release.txt", &["cat", "/etc/os-release"]),
 ];
+const JOURNAL: &[&str] =
+    &["journalctl", "--no-pager", "--output=short-iso-precise", "--lines=20000", "--identifier=ringbeatd"];
 const FILE: Screen = Screen { paint: Paint::Plain, columns: None };
 
 #[derive(Debug, Args)]
 pub(crate) struct ReportOptions {
     /// The archive to create [default: ringbeat-NODE-TIME.tar.gz].
     file: Option<PathBuf>,
+    /// Include logs even if the daemon is down, when passwords in them cannot be recognised.
+    #[arg(long)]
+    with_logs: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -58,6 +53,8 @@ struct Contents {
     files: Vec<(&'static str, String)>,
     missing: Vec<String>,
     redactor: Redactor,
+    /// Whether the cluster configuration could be read, so that its secrets can be removed from logs.
+    knows_secrets: bool,
 }
 
 impl Contents {
@@ -79,7 +76,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &ReportOptions) -> Result<(), 
         help: "name a new file in a directory with free space".to_owned(),
     };
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
-    let contents = collect(cluster);
+    let contents = collect(cluster, options.with_logs);
     if let Err(error) = archive(file, &name, &contents, now.timestamp().as_second().unsigned_abs()) {
         let _ = fs::remove_file(&path);
         return Err(failed(error));
@@ -91,23 +88,26 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &ReportOptions) -> Result<(), 
     };
     cluster.output.value(&written, |written, _| {
         let missing: String = written.missing.iter().map(|missing| format!("Not included: {missing}\n")).collect();
+        let left_out = if options.with_logs && !contents.knows_secrets {
+            "Keys are left out, but the logs may contain passwords."
+        } else {
+            "Keys and configured passwords are left out; host names, addresses and the output of services are not."
+        };
         format!(
-            "Wrote {} ({} files).\n{missing}Keys and passwords are left out. Host names, addresses and the output of services are not: \
-             review it before you publish it.\n",
+            "Wrote {} ({} files).\n{missing}{left_out} Read the archive before you publish it.\n",
             one_line(&path.to_string_lossy()),
             written.files.len()
         )
     })
 }
 
-fn collect(cluster: &Cluster<'_>) -> Contents {
+fn collect(cluster: &Cluster<'_>, with_logs: bool) -> Contents {
     let mut contents = Contents::default();
-    let json = |value: &dyn Fn() -> serde_json::Result<String>| value().map_err(|error| error.to_string());
     contents.add("version.txt", Ok(format!("ringbeat {}\n", env!("CARGO_PKG_VERSION"))));
-    let node = fs::read(cluster.config)
-        .map(|bytes| contents.redactor.configuration(&String::from_utf8_lossy(&bytes)));
+    let node = fs::read(cluster.config).map(|bytes| without_comments(&String::from_utf8_lossy(&bytes)));
     contents.add("ringbeat.toml", node.map_err(|error| error.to_string()));
     let configuration = cluster_configuration(cluster, &mut contents);
+    contents.knows_secrets = configuration.is_ok();
     contents.add("cluster.toml", configuration.map_err(|failure| failure.message()));
     for (name, request) in
         [("status.json", Request::Status), ("snapshot.json", Request::Snapshot { follow: false })]
@@ -116,21 +116,32 @@ fn collect(cluster: &Cluster<'_>) -> Contents {
         contents.add(name, answer.map(|value| format!("{value:#}\n")).map_err(|failure| failure.message()));
     }
     contents.add("doctor.txt", Ok(render::findings(&doctor::examine(cluster.config, cluster.socket), FILE)));
+    for (name, words) in PROGRAMS {
+        contents.add(name, output_of(words));
+    }
+    if contents.knows_secrets || with_logs {
+        add_logs(cluster, &mut contents);
+    } else {
+        let why =
+            "without the daemon, passwords in them cannot be recognised; add --with-logs to include them";
+        contents.add("events and journal", Err(why.to_owned()));
+    }
+    contents
+}
+
+fn add_logs(cluster: &Cluster<'_>, contents: &mut Contents) {
     match history::load(cluster) {
         Ok(events) => {
             contents.add(
                 "events.txt",
                 Ok(events.iter().map(|event| history::events::readable(event, FILE)).collect()),
             );
-            let lines = || events.iter().map(|event| Ok(serde_json::to_string(event)? + "\n")).collect();
-            contents.add("events.jsonl", json(&lines));
+            let lines = events.iter().map(|event| serde_json::to_string(event).map(|line| line + "\n"));
+            contents.add("events.jsonl", lines.collect::<Result<_, _>>().map_err(|error| error.to_string()));
         }
         Err(failure) => contents.add("events.jsonl", Err(failure.message())),
     }
-    for (name, words) in PROGRAMS {
-        contents.add(name, output_of(words));
-    }
-    contents
+    contents.add("journal.txt", output_of(JOURNAL));
 }
 
 /// Older versions are read too, because logs may quote a password that has been replaced since.
@@ -151,7 +162,7 @@ fn cluster_configuration(cluster: &Cluster<'_>, contents: &mut Contents) -> Resu
         }
     }
     contents.add("history.txt", Ok(history));
-    Ok(contents.redactor.configuration(&state.value.unwrap_or_default()))
+    Ok(contents.redactor.configuration(&desired::current(cluster.socket)?.0))
 }
 
 fn output_of(words: &[&str]) -> Result<String, String> {

@@ -124,7 +124,7 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
 fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize, &'e str)> {
     let first = episode.events[0];
     let mut returned: Vec<&String> = Vec::new();
-    let mut is_latest = true;
+    let (mut is_latest, mut is_fenced) = (true, false);
     for at in (episode.after..first).rev() {
         match &events[at].details {
             Event::Install { joined, left, .. } => {
@@ -138,6 +138,13 @@ fn lost_node<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize,
                 returned.extend(joined);
             }
             Event::DaemonStarted { graceful: false, .. } => return None,
+            Event::Fenced => is_fenced = true,
+            // A clone's instance on a lost node is never stopped, so that node would be blamed for every later change.
+            Event::ConfigChanged { .. }
+                if !is_fenced && elapsed_ms(&events[at], &events[first]) < REACTION_MS && is_latest =>
+            {
+                return None;
+            }
             _ => {}
         }
         is_latest &=
@@ -161,8 +168,10 @@ fn trigger(events: &[EventRecord], episode: &Episode) -> Option<usize> {
     let is_shutdown =
         |reason: &str| reason.ends_with("is shutting down") || reason.ends_with("wants to leave");
     if matches!(&first.details, Event::Ordered { reason, .. } if is_shutdown(reason)) {
-        let is_own = |at: &usize| events[*at].details == Event::DaemonStopping;
-        return (episode.after..episode.events[0]).rev().find(is_own);
+        let is_of_daemon =
+            |at: &usize| matches!(events[*at].details, Event::DaemonStopping | Event::DaemonStarted { .. });
+        let last = (episode.after..episode.events[0]).rev().find(is_of_daemon);
+        return last.filter(|at| events[*at].details == Event::DaemonStopping);
     }
     let recent = (episode.after..episode.events[0])
         .rev()

@@ -171,3 +171,17 @@ fn a_node_without_links_blames_itself() {
         assert!(node_changes(&log.0, node, "n2", 1)[0].cause.starts_with("all links of this node are down"));
     }
 }
+
+#[test]
+fn an_old_loss_or_restart_is_not_blamed_for_a_later_change() {
+    let mut log = Log::new();
+    log.lose(9000, "n1").configure(90_000).order(90_001, "n2", "stop");
+    assert!(log.web()[0].cause.ends_with("move web"));
+
+    let mut log = Log::new();
+    log.at(5000, "n2", Event::DaemonStopping);
+    log.at(6000, "n2", Event::DaemonStarted { version: "1".to_owned(), graceful: false });
+    let reason = "n1 is shutting down".to_owned();
+    log.at(9000, "n1", Event::Ordered { action: "stop".to_owned(), target: None, reason: reason.clone() });
+    assert_eq!(log.web()[0].cause, reason);
+}

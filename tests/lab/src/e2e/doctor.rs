@@ -96,5 +96,14 @@ fn report(ctx: &mut Ctx) -> Result<()> {
         let text = fs::read_to_string(directory.join(file))?;
         ensure!(text.contains(part), "{file} lacks {part:?}: {text}");
     }
+
+    ctx.step("without the daemon, logs are left out");
+    n2.stop(LONG)?;
+    let (code, text) = command(&n2, &["report", "/run/down.tar.gz"])?;
+    ensure!(code == 0 && text.contains("--with-logs"), "{text}");
+    shell(
+        &n2,
+        &format!("tar -tzf /run/down.tar.gz | grep -q doctor.txt && ! zgrep -q {secret} /run/down.tar.gz"),
+    )?;
     lab.down()
 }
