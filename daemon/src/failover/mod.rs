@@ -37,6 +37,7 @@ mod retries;
 mod roster;
 mod starts;
 mod survivor;
+mod teller;
 mod witness;
 mod worker;
 

@@ -39,6 +39,7 @@ use super::retries::Retries;
 use super::roster::{Roster, names_of};
 use super::starts::Starts;
 use super::survivor::{GATEWAYS, Survival};
+use super::teller::Teller;
 use super::{FailoverDoor, Homes, Host, News, Said, Seat};
 use crate::agreed::{config_id, digest_of};
 use crate::ring::Submitter;
@@ -57,19 +58,6 @@ const OCF_ROOT: &str = "/usr/lib/ocf";
 const KNOWN_NS: u64 = 100_000_000;
 /// A daemon that has to end waits no longer for the reset of its machine, in ns: its gates close only then.
 const RESET_NS: u64 = 10_000_000;
-
-/// The way back to the main loop.
-pub(super) struct Teller {
-    say: Sender<Said>,
-    main: Arc<OwnedFd>,
-}
-
-impl Teller {
-    pub(super) fn tell(&self, said: Said) {
-        let _ = self.say.send(said);
-        let _ = rustix::io::write(&*self.main, &1u64.to_ne_bytes());
-    }
-}
 
 /// What the thread works on.
 pub(super) struct Worker {
