@@ -230,7 +230,7 @@ pub fn expire(row: &impl Words, session: u64, index: usize, now_ns: u64, report:
     if now_ns - planned_ns > row.load(word::STALL_MAX_NS) {
         row.store(word::STALL_MAX_NS, now_ns - planned_ns);
     }
-    // Probes leave at multiples of the interval; the checks lie half way between them.
+    // On an absolute grid, so that cells with the same interval share their runs of the timer.
     let grid_ns = interval_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
     let mut next_ns = now_ns + grid_ns - (now_ns + grid_ns / 2).checked_rem(grid_ns).unwrap_or(0);
     let watch = Watch {

@@ -148,6 +148,7 @@ fn run(links: &[Arc<SharedLink>], relay: &FrameRelay, book: &Book) {
         breath.taken(has_slept);
         for (link, pace) in links.iter().zip(&mut pace) {
             if let Some(late_ns) = pace.due(boot_ns()) {
+                link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
                 book.beat(link.plane.id, late_ns, pace.skipped());
                 beat(link, relay, book, &mut batch);
             }

@@ -14,7 +14,7 @@ mod watcher;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 
@@ -101,6 +101,8 @@ pub struct LinkBinding {
 pub struct SharedLink {
     /// Its id, port and times.
     pub plane: PlaneLink,
+    /// When its next probe is due. A test session sends its probes at the same point of the interval.
+    pub next_probe_ns: AtomicU64,
     binding: ArcSwap<LinkBinding>,
     /// Symptoms that the main loop has seen and the network thread has not treated yet.
     symptoms: [AtomicBool; 2],

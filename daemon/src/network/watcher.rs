@@ -191,7 +191,12 @@ impl WatchedLink {
             interval_ns: link.interval_ns(),
             deadline_ns: link.deadline_ns(),
         };
-        let shared = SharedLink { plane, binding: ArcSwap::default(), symptoms: Default::default() };
+        let shared = SharedLink {
+            plane,
+            next_probe_ns: 0.into(),
+            binding: ArcSwap::default(),
+            symptoms: Default::default(),
+        };
         Self { setup: LinkSetup::new(config, index), datapath: None, shared: Arc::new(shared) }
     }
 

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringbeat_common::drops::DROPS_MAX;
@@ -194,8 +195,9 @@ fn run(shared: &Shared, links: &[Arc<SharedLink>], book: &Book) {
         let test_ns = shared.table().expire_tests(now_ns);
         let sockets: Vec<_> =
             links.iter().map(|link| (link.plane.id, link.binding().sockets.clone())).collect();
-        for ((link, sockets), pace) in sockets.iter().zip(&mut pace) {
+        for (((link, sockets), pace), shared_link) in sockets.iter().zip(&mut pace).zip(links) {
             if let (Some(late_ns), Some(sockets)) = (pace.due(now_ns), sockets) {
+                shared_link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
                 book.beat(*link, late_ns, pace.skipped());
                 beat(shared, *link, sockets, book);
             }

@@ -339,6 +339,9 @@ impl Runtime {
             if let Some(known) = self.known.get_mut(event.cell as usize) {
                 *known = event.to;
             }
+            if event.by_timer != 0 {
+                self.test_session.iter_mut().for_each(|session| session.back_off(event.cell as usize));
+            }
             tracing::trace!(?event, "cell");
             self.detector.handle(detector::Input::Cell(event), now_ns);
             self.carry_out(now_ns);

@@ -61,6 +61,8 @@ pub struct TestReport {
 pub struct TestTargetReport {
     /// Why the target is not tested, or no longer.
     pub skipped: Option<String>,
+    /// It was stopped to protect the real heartbeats, and not because of the peer's state.
+    pub is_backed_off: bool,
     /// How often all its links were late at once without a fault.
     pub false_alarms: u64,
     /// In the order of the request.

@@ -95,7 +95,7 @@ pub(super) fn run(cluster: &Cluster<'_>, options: &BenchOptions) -> Result<Exit,
     let profile = Profile::ALL.into_iter().find(|it| Some(it.name()) == options.profile.as_deref());
     let (runs, mut peers) = (options.runs, Vec::new());
     let bar = progress_bar(u64::from(runs) * plan.peers.len() as u64, "runs");
-    for batch in plan.batches(&[profile]) {
+    for batch in plan.batches(&[profile], |_, _| true) {
         let (before, mut last) = (bar.position(), (0, Instant::now()));
         let results = session::run(cluster, &batch, runs, |results| {
             let done =

@@ -3,6 +3,7 @@
 //! One bans the resource from its home node; the other pins it there and takes effect whenever the ban is gone. Both expire, the
 //! ban first. So the resource returns home even if no process of the benchmark survives.
 
+use std::cell::RefCell;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,8 @@ use crate::table::one_line;
 const BAN: &str = "bench-failover-ban";
 const PIN: &str = "bench-failover-home";
 const POLL: Duration = Duration::from_millis(25);
+/// Polls in a row that must find the cluster idle and the resource down: a gate may open a moment after the start.
+const DOWN_POLLS: u32 = 4;
 /// Constraints expire in whole seconds, by clocks that differ a little.
 const EXPIRY_SLACK_S: u64 = 2;
 
@@ -50,6 +53,8 @@ pub(super) struct Subject<'a> {
     /// The promoted role of a clone moves, not its instances.
     is_promoted: bool,
     timeout: Duration,
+    /// The version of its last change. The newest version will not do: a recorded failure adds one that is never carried out.
+    committed: RefCell<Vec<u64>>,
 }
 
 impl<'a> Subject<'a> {
@@ -73,7 +78,7 @@ impl<'a> Subject<'a> {
             let help = "name a running resource, a group, or a clone with one promoted instance";
             return Err(refusal(format!("{name} is stopped, or is not bound to one node"), help));
         };
-        Ok(Self { cluster, name: name.to_owned(), home, is_promoted, timeout })
+        Ok(Self { cluster, name: name.to_owned(), home, is_promoted, timeout, committed: RefCell::default() })
     }
 
     /// What the first move would do. Refuses if that leaves a resource without a node, or moves nothing.
@@ -161,7 +166,10 @@ impl<'a> Subject<'a> {
         let words = format!("bench failover {}: {words} {}", self.name, self.home);
         let manner = Manner { yes: true, ..Manner::default() };
         let change = Change { cluster: self.cluster, manner: &manner, words, about: Vec::new() };
-        change.commit(|draft, ground| self.edit(draft, ground, step)).map(drop)
+        if let Some(version) = change.commit(|draft, ground| self.edit(draft, ground, step))?.version {
+            self.committed.replace(version_numbers(&version));
+        }
+        Ok(())
     }
 
     fn edit(&self, draft: &mut Draft, ground: &Ground, step: MoveStep) -> Result<(), EditError> {
@@ -192,8 +200,16 @@ impl<'a> Subject<'a> {
     /// Waits until the cluster is idle with the resource at home, or elsewhere. Returns its node; none if cancelled.
     fn wait(&self, at_home: bool, is_cancelled: &dyn Fn() -> bool) -> Result<Option<String>, Failure> {
         let end = Instant::now() + self.timeout;
+        let mut down_polls = 0;
         while !is_cancelled() {
-            match self.settled_node() {
+            let seen = self.own_rows().map(|(is_idle, own)| (is_idle, sole_node(&own, self.is_promoted)));
+            down_polls = if matches!(seen, Ok((true, None))) { down_polls + 1 } else { 0 };
+            // Only the ban keeps it from its home node now.
+            if !at_home && down_polls >= DOWN_POLLS {
+                let what = format!("{} could not be started on another node", self.name);
+                return Err(refusal(what, "`ringbeat resources` shows the failures"));
+            }
+            match seen.map(|(is_idle, node)| node.filter(|_| is_idle)) {
                 Ok(Some(node)) if (node == self.home) == at_home => return Ok(Some(node)),
                 _ if Instant::now() < end => sleep(POLL),
                 last => {
@@ -208,17 +224,18 @@ impl<'a> Subject<'a> {
         Ok(None)
     }
 
-    /// Its node, if the cluster has carried out the newest configuration.
+    /// Its node, if the cluster has carried out the last change.
     fn settled_node(&self) -> Result<Option<String>, Failure> {
         let (is_idle, own) = self.own_rows()?;
         Ok(sole_node(&own, self.is_promoted).filter(|_| is_idle))
     }
 
     fn own_rows(&self) -> Result<(bool, Vec<Row>), Failure> {
-        let (newest, desired) = (self.cluster.client()?.state(None)?.version, self.cluster.desired()?);
+        let desired = self.cluster.desired()?;
         let (report, status) = self.cluster.known_present()?;
         let own = rows(&desired, &status).into_iter().filter(|row| row.is_of(&self.name)).collect();
-        Ok((report.standing == "idle" && report.version == newest, own))
+        let carried_out = report.version.as_deref().map(version_numbers).unwrap_or_default();
+        Ok((report.standing == "idle" && carried_out >= *self.committed.borrow(), own))
     }
 }
 
@@ -258,6 +275,11 @@ fn refuse_second_benchmark(desired: &Desired, now: Moment) -> Result<(), EditErr
             ),
         })
     })
+}
+
+/// Later versions compare greater.
+fn version_numbers(version: &str) -> Vec<u64> {
+    version.split('.').map(|part| part.parse().unwrap_or_default()).collect()
 }
 
 /// The one node on which all of these run, or are promoted.

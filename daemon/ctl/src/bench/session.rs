@@ -94,30 +94,38 @@ impl TestPlan {
         Ok(Self { cluster: status.cluster, node: status.node_name, links, peers, skipped })
     }
 
-    /// The sessions that test each peer with each of `profiles`; none stands for the configured timing.
-    pub(super) fn batches(&self, profiles: &[Option<Profile>]) -> Vec<Vec<TestTarget>> {
+    /// The sessions that test each peer with each of `profiles`, on the links that `is_wanted` accepts for it. None stands for the
+    /// configured timing.
+    pub(super) fn batches(
+        &self,
+        profiles: &[Option<Profile>],
+        is_wanted: impl Fn(&LinkReport, Profile) -> bool,
+    ) -> Vec<Vec<TestTarget>> {
         let mut batches: Vec<Vec<TestTarget>> = Vec::new();
         let (mut cells, mut rate) = (0, 0);
         for (peer, ids) in &self.peers {
-            let links = || self.links.iter().filter(|link| ids.contains(&link.id));
-            let rate_of = |profile: &Option<Profile>| -> u64 {
-                links()
-                    .map(|link| {
-                        1_000_000 / profile.map_or(link.interval_us, |it| it.interval_us().into()).max(1)
-                    })
-                    .sum()
-            };
-            let more = (ids.len() * profiles.len(), profiles.iter().map(rate_of).sum::<u64>());
-            let targets = profiles.iter().map(|profile| TestTarget {
-                peer: peer.clone(),
-                links: ids.clone(),
-                profile: profile.map(|it| it.name().to_owned()),
-            });
+            let (mut targets, mut more) = (Vec::new(), (0, 0));
+            for profile in profiles {
+                let mut links = Vec::new();
+                for link in self.links.iter().filter(|link| ids.contains(&link.id)) {
+                    if profile.is_none_or(|profile| is_wanted(link, profile)) {
+                        let interval_us = profile.map_or(link.interval_us, |it| it.interval_us().into());
+                        more = (more.0 + 1, more.1 + 1_000_000 / interval_us.max(1));
+                        links.push(link.id);
+                    }
+                }
+                let profile = profile.map(|it| it.name().to_owned());
+                targets.extend((!links.is_empty()).then(|| TestTarget {
+                    peer: peer.clone(),
+                    links,
+                    profile,
+                }));
+            }
             (cells, rate) = (cells + more.0, rate + more.1);
             match batches.last_mut() {
                 Some(batch) if cells <= TEST_LINKS_MAX && rate <= PROBES_PER_SECOND => batch.extend(targets),
                 _ => {
-                    batches.push(targets.collect());
+                    batches.push(targets);
                     (cells, rate) = more;
                 }
             }

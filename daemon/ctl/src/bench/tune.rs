@@ -24,12 +24,17 @@ const SENT_SHARE_MIN: f64 = 0.9;
 /// The least time for each peer: ten probes of the slowest profile.
 const WATCH_MIN: Duration = Duration::from_secs(1);
 
+const NOT_TESTED: &str = "not tested";
+
 /// The arguments of `ringbeat tune`.
 #[derive(Debug, Args)]
 pub(crate) struct TuneOptions {
     /// How long to watch, as in 30s, 10m or 12h
     #[arg(long, value_name = "TIME", default_value = "60s")]
     duration: Span,
+    /// Test every profile, not only up to the next faster one (5,210 probes/s per peer and link)
+    #[arg(long)]
+    all_profiles: bool,
     #[command(flatten)]
     selection: Selection,
 }
@@ -80,7 +85,9 @@ struct ProfileResult {
 
 pub(crate) fn run(cluster: &Cluster<'_>, options: &TuneOptions) -> Result<Exit, Failure> {
     let mut plan = TestPlan::new(cluster, &options.selection)?;
-    let batches = plan.batches(&Profile::ALL.map(Some));
+    let batches = plan.batches(&Profile::ALL.map(Some), |link, profile| {
+        options.all_profiles || is_near(link.interval_us, profile)
+    });
     let turns = batches.len().max(1) as u32;
     let each = options.duration.0 / turns;
     if each < WATCH_MIN {
@@ -96,7 +103,7 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &TuneOptions) -> Result<Exit, 
             since.get_or_insert_with(Instant::now).elapsed() >= each
         })?;
         for (target, result) in batch.into_iter().zip(results) {
-            match result.skipped {
+            match result.skipped.clone().filter(|_| !result.is_backed_off) {
                 Some(reason) => plan.skipped.push(Skipped { peer: target.peer, link: None, reason }),
                 None => watched.push((target, result)),
             }
@@ -104,12 +111,20 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &TuneOptions) -> Result<Exit, 
     }
     drop(bar);
     plan.skipped.dedup();
+    watched.retain(|(target, _)| !plan.skipped.iter().any(|it| it.peer == target.peer && it.link.is_none()));
     if watched.is_empty() {
         return Err(plan.nothing_tested());
     }
     let report = TuneReport::new(plan, &watched, each);
     cluster.output.value(&report, text)?;
     Ok(if report.skipped.is_empty() && report.recommended.is_some() { Exit::Fine } else { Exit::NotAsWanted })
+}
+
+/// Whether a profile is at most one step faster than a link's interval. A slow link may have no room for more probes.
+fn is_near(interval_us: u64, profile: Profile) -> bool {
+    let is_between =
+        |it: &Profile| profile.interval_us() < it.interval_us() && u64::from(it.interval_us()) < interval_us;
+    !Profile::ALL.iter().any(is_between)
 }
 
 impl TuneReport {
@@ -123,14 +138,18 @@ impl TuneReport {
             LinkAdvice { link: link.id, interface, configured, recommended: recommend(&profiles), profiles }
         });
         let stalls = watched.iter().flat_map(|(_, result)| &result.links).map(|link| link.stall_max_ns);
-        let profiles = results(None);
+        let (links, mut profiles) = (links.collect::<Vec<_>>(), results(None));
+        for (index, all) in profiles.iter_mut().enumerate() {
+            let is_partial = links.iter().any(|link| link.profiles[index].probes_due == 0);
+            all.objection = all.objection.or(is_partial.then_some(NOT_TESTED));
+        }
         Self {
             node: plan.node,
             seconds_per_peer: each.as_secs_f64(),
             stall_max_ms: to_ms(stalls.max().unwrap_or(0)),
             recommended: recommend(&profiles),
             profiles,
-            links: links.collect(),
+            links,
             skipped: plan.skipped,
         }
     }
@@ -158,6 +177,7 @@ impl ProfileResult {
                 sum.probes_answered += link.answered;
                 // A link that never answered has raised no alarm either.
                 sum.objection = sum.objection.or((link.answered == 0).then_some("no answer"));
+                sum.objection = sum.objection.or(result.is_backed_off.then_some("stopped early"));
                 stalls = stalls.max(Some(link.stalls));
             }
             // Peers that are watched at the same time see the same stalls.
@@ -183,7 +203,9 @@ impl ProfileResult {
     }
 
     fn judge(&self) -> Option<&'static str> {
-        if self.link_alarms != 0 {
+        if self.probes_due == 0 {
+            Some(NOT_TESTED)
+        } else if self.link_alarms != 0 {
             Some("false alarms")
         } else if self.stalls != 0 {
             Some("machine stalls")
@@ -203,7 +225,7 @@ fn recommend(profiles: &[ProfileResult]) -> Option<Profile> {
 fn text(report: &TuneReport, screen: Screen) -> String {
     let counts = ["TIMEOUT", "LINK ALARMS", "NODE ALARMS", "STALLS", "MAX SILENCE"].map(Right);
     let mut table = Table::new([Left("PROFILE")].into_iter().chain(counts).chain([Left("RESULT")]));
-    for it in &report.profiles {
+    for it in report.profiles.iter().filter(|it| it.probes_due != 0) {
         let counts = [it.link_alarms, it.node_alarms, it.stalls].map(|count| Cell::from(count.to_string()));
         let result = it.objection.map_or(Cell::toned("fits", Tone::Good), |why| Cell::toned(why, Tone::Bad));
         let head = [it.profile.name().into(), format!("{} ms", it.timeout_ms).into()];
@@ -224,6 +246,9 @@ fn text(report: &TuneReport, screen: Screen) -> String {
         table.render(screen),
         links.render(screen)
     );
+    if report.profiles.iter().any(|it| it.objection == Some(NOT_TESTED)) {
+        text.push_str("Faster profiles were not tested on every link; --all-profiles tests them.\n");
+    }
     for skipped in &report.skipped {
         let _ = writeln!(text, "{}", skipped.line());
     }
@@ -239,6 +264,14 @@ fn text(report: &TuneReport, screen: Screen) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_next_faster_profile_is_near() {
+        let near = |interval_us| Profile::ALL.map(|profile| is_near(interval_us, profile));
+        assert_eq!(near(100_000), [false, false, true, true]);
+        assert_eq!(near(5000), [false, true, true, true]);
+        assert_eq!(near(1000), [true; 4]);
+    }
 
     #[test]
     fn a_profile_needs_no_alarm_no_stall_all_probes_and_a_margin() {

@@ -62,6 +62,20 @@ struct RunningTarget {
     runs: TargetRuns,
 }
 
+impl RunningTarget {
+    fn cell_bits(&self) -> u64 {
+        self.cells.clone().fold(0, |bits, index| bits | 1 << index)
+    }
+
+    /// Ends its probes. The first reason stands.
+    fn stop(&mut self, sender: &ProbeSender, reason: String, is_backed_off: bool) {
+        sender.stopped_cells.fetch_or(self.cell_bits(), Ordering::Relaxed);
+        if self.runs.report.skipped.is_none() {
+            (self.runs.report.skipped, self.runs.report.is_backed_off) = (Some(reason), is_backed_off);
+        }
+    }
+}
+
 impl TestSession {
     /// Fills the table. Nothing is sent before [`Self::start`].
     pub(super) fn new(
@@ -94,8 +108,8 @@ impl TestSession {
         }
         table.at(0).store(header::SESSION, session);
         table.at(0).store(header::CELLS, streams.len() as u64);
-        let dropped_peers = AtomicU64::new(0);
-        let sender = ProbeSender { session, table, keys: identity.keys, streams, dropped_peers };
+        let stopped_cells = AtomicU64::new(0);
+        let sender = ProbeSender { session, table, keys: identity.keys, streams, stopped_cells };
         Self { sender: Arc::new(sender), thread: None, targets }
     }
 
@@ -140,8 +154,20 @@ impl TestSession {
     pub(super) fn drop_peers(&mut self, obstacle: impl Fn(u8, u64) -> Option<String>) {
         for target in self.targets.iter_mut().filter(|target| target.runs.report.skipped.is_none()) {
             if let Some(reason) = obstacle(target.slot, target.incarnation) {
-                target.runs.report.skipped = Some(reason);
-                self.sender.dropped_peers.fetch_or(1 << target.slot, Ordering::Relaxed);
+                target.stop(&self.sender, reason, false);
+            }
+        }
+    }
+
+    /// A real cell has timed out. The test may be the cause, so targets that probe it at the real rate or faster stop.
+    pub(super) fn back_off(&mut self, real_cell: usize) {
+        let loads_it = |stream: &ProbeStream| {
+            let real = stream.link.plane;
+            cell(real.id, stream.template.target()) == real_cell && stream.interval_ns <= real.interval_ns
+        };
+        for target in &mut self.targets {
+            if self.sender.streams[target.cells.clone()].iter().any(loads_it) {
+                target.stop(&self.sender, "its real heartbeats timed out during the test".to_owned(), true);
             }
         }
     }
@@ -161,6 +187,9 @@ impl TestSession {
     pub(super) fn report(&mut self) -> TestReport {
         let sender = &self.sender;
         let one = |target: &mut RunningTarget| {
+            if sender.stopped_cells.load(Ordering::Relaxed) & target.cell_bits() != 0 {
+                target.stop(sender, "the link's send buffer was full".to_owned(), true);
+            }
             for (link, index) in target.runs.report.links.iter_mut().zip(target.cells.clone()) {
                 let row = sender.table.at(cell_row(index));
                 link.answered = row.load(word::ANSWERS);

@@ -2,6 +2,9 @@
 //!
 //! It is not the probe thread, whose CPU reservation is sized for the real heartbeats. It runs below every other real-time
 //! thread of the daemon, and gives up real-time scheduling above half a core.
+//!
+//! Test probes share the link and its socket with the real ones, so they yield: a cell that gets no timely answers sends no faster
+//! than the real heartbeat, and a full send buffer stops all cells of the link.
 
 use std::io;
 use std::sync::Arc;
@@ -41,8 +44,8 @@ pub(super) struct ProbeSender {
     pub(super) keys: FrameKeys,
     /// By test cell.
     pub(super) streams: Vec<ProbeStream>,
-    /// The slots that get no more probes.
-    pub(super) dropped_peers: AtomicU64,
+    /// The test cells that send no more probes, a bit each.
+    pub(super) stopped_cells: AtomicU64,
 }
 
 impl ProbeSender {
@@ -54,12 +57,17 @@ impl ProbeSender {
 
     fn run(&self, mut courtesy: Courtesy) {
         let (mut now_ns, mut stamp_ns) = (boot_ns(), 0);
-        let on_grid =
-            |stream: &ProbeStream| Pace::new(stream.interval_ns, now_ns - now_ns % stream.interval_ns);
+        // Latency depends on how the real probes fall between the peer's, so test probes leave together with them.
+        let on_grid = |stream: &ProbeStream| {
+            let phase_ns = stream.link.next_probe_ns.load(Ordering::Relaxed) % stream.interval_ns;
+            Pace::new(stream.interval_ns, now_ns - now_ns.saturating_sub(phase_ns) % stream.interval_ns)
+        };
         let mut paces: Vec<Pace> = self.streams.iter().map(on_grid).collect();
+        let mut sent_ns = vec![0; self.streams.len()];
         while running(&&*self.table, now_ns).is_some_and(|(session, _)| session == self.session) {
             for (index, pace) in paces.iter_mut().enumerate() {
-                if pace.due(now_ns).is_some() {
+                if pace.due(now_ns).is_some() && !self.is_throttled(index, now_ns - sent_ns[index]) {
+                    sent_ns[index] = now_ns;
                     // The peer takes a stamp that does not rise for a replay.
                     stamp_ns = boot_ns().max(stamp_ns + 1);
                     self.send(index, stamp_ns);
@@ -73,22 +81,34 @@ impl ProbeSender {
         }
     }
 
+    fn is_throttled(&self, index: usize, since_last_ns: u64) -> bool {
+        let stream = &self.streams[index];
+        let is_heard = self.table.at(cell_row(index)).load(word::STATE) != 0;
+        !is_heard && since_last_ns + stream.interval_ns < stream.link.plane.interval_ns
+    }
+
     fn send(&self, index: usize, stamp_ns: u64) {
         let (stream, row) = (&self.streams[index], self.table.at(cell_row(index)));
         let (mut probe, binding) = (stream.template, stream.link.binding());
-        let is_dropped = self.dropped_peers.load(Ordering::Relaxed) & 1 << probe.target() != 0;
-        let Some(sockets) = binding.sockets.as_ref().filter(|_| !is_dropped) else { return };
+        let is_stopped = self.stopped_cells.load(Ordering::Relaxed) & 1 << index != 0;
+        let Some(sockets) = binding.sockets.as_ref().filter(|_| !is_stopped) else { return };
         if (1..=stamp_ns).contains(&row.load(word::FAULT_NS)) {
             probe.set_flags(flags::TEST_FAULT);
         }
         probe.set_stamp(stamp_ns);
         self.keys.seal(&mut probe);
         row.swap_if(word::UNANSWERED_NS, 0, stamp_ns);
-        if sockets.send(probe.target(), &probe.to_bytes()).is_ok() {
+        let Err(error) = sockets.send(probe.target(), &probe.to_bytes()) else {
             stream.sent.fetch_add(1, Ordering::Relaxed);
-        } else {
-            // As with a real probe: one that could not leave raises no alarm.
-            row.swap_if(word::UNANSWERED_NS, stamp_ns, 0);
+            return;
+        };
+        // As with a real probe: one that could not leave raises no alarm.
+        row.swap_if(word::UNANSWERED_NS, stamp_ns, 0);
+        if matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::ENOBUFS)) {
+            let of_link =
+                self.streams.iter().enumerate().filter(|(_, it)| Arc::ptr_eq(&it.link, &stream.link));
+            self.stopped_cells
+                .fetch_or(of_link.fold(0, |cells, (index, _)| cells | 1 << index), Ordering::Relaxed);
         }
     }
 }

@@ -79,7 +79,9 @@ fn agrees_with_the_lab(ctx: &mut Ctx) -> Result<()> {
     let mut seen = String::new();
     for _ in 0..ATTEMPTS {
         all_up(&lab)?;
-        let report = json_of(&lab.node("n1")?, "bench --runs 60", 0)?;
+        // A stall that makes a real link time out ends the benchmark early, with another exit code.
+        let output = spawn(&lab.node("n1")?, "-o json bench --runs 60")?.wait_with_output()?;
+        let report: Value = serde_json::from_slice(&output.stdout)?;
         let (verdict_ms, event_ms) = detect::medians_of_cuts(&lab, 15)?;
         let bench = ["verdict_ms", "event_ms"].map(|key| report[key]["p50"].as_f64().unwrap_or(0.0));
         seen = format!("verdict and event: bench {bench:.2?} ms, lab [{verdict_ms:.2}, {event_ms:.2}] ms");
@@ -201,7 +203,7 @@ fn skips_peers(ctx: &mut Ctx) -> Result<()> {
     super::expect::quiet();
     lab.crash("n3")?;
     let text = finish(command, 5)?;
-    ensure!(text.contains("n3 was skipped: the node is not reachable"), "{text}");
+    ensure!(text.contains("n3 was skipped: its real heartbeats timed out"), "{text}");
     lab.down()
 }
 
@@ -210,7 +212,7 @@ fn tune_counts_outages(ctx: &mut Ctx) -> Result<()> {
     let lab = calm_cluster(ctx, ctx.spec())?;
     let n1 = lab.node("n1")?;
     let (begin, ticks) = (Instant::now(), client(&n1)?.stats()?.ticks);
-    let command = spawn(&n1, "-o json tune --peer n2 --duration 4s")?;
+    let command = spawn(&n1, "-o json tune --all-profiles --peer n2 --duration 4s")?;
     wait("the session runs", || has_test_thread(&n1))?;
     for cut in [Cut::node("n2"), Cut::node("n2"), Cut::node("n2").link(1)] {
         std::thread::sleep(Duration::from_millis(300));
@@ -231,5 +233,14 @@ fn tune_counts_outages(ctx: &mut Ctx) -> Result<()> {
     let (fast, wan) = (1, 3);
     ensure!(alarms(fast, "node_alarms") >= 2 && alarms(fast, "link_alarms") > 2 * 2, "{report}");
     ensure!(alarms(wan, "link_alarms") == 0 && report["recommended"] == "wan", "{report}");
+    ctx.step("without the flag `metal` is left out, and a real timeout stops all but the slower profile");
+    let command = spawn(&n1, "-o json tune --peer n2 --duration 2s")?;
+    std::thread::sleep(Duration::from_millis(100));
+    wait("the session runs", || has_test_thread(&n1))?;
+    std::thread::sleep(Duration::from_millis(200));
+    lab.cut(&Cut::node("n2").link(1))?;
+    let report: Value = serde_json::from_slice(&command.wait_with_output()?.stdout)?;
+    let objections = [0, 1, 2].map(|profile| report["profiles"][profile]["objection"].as_str());
+    ensure!(objections == ["not tested", "stopped early", "stopped early"].map(Some), "{report}");
     lab.down()
 }

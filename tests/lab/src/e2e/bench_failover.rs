@@ -137,6 +137,12 @@ fn interrupted(ctx: &mut Ctx) -> Result<()> {
         }
         ensure!(scene.is_as_it_was()?, "{:?}", client(&scene.n1()?)?.state(None)?.value);
     }
+    ctx.step("no other node can start it: it returns without waiting for the timeout");
+    for node in scene.lab.nodes().filter(|node| node.name() != scene.home) {
+        scene.sheet.fails(node.name(), "start", true)?;
+    }
+    let text = finish(spawn(&scene.n1()?, "bench failover --resource db --yes --timeout 1h")?, 1)?;
+    ensure!(text.contains("could not be started on another node") && scene.is_home()?, "{text}");
     scene.lab.down()
 }
 
