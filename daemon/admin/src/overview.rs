@@ -301,7 +301,7 @@ impl Scene<'_> {
         let next = match instance.in_flight {
             Some(action) if !matches!(action, Action::Monitor | Action::Notify) => {
                 let why = self.next(node, instance.copy).map(|(_, why)| why);
-                Some((format!("{} in progress", action.word()), why.unwrap_or_default()))
+                Some((format!("{} under way", action.word()), why.unwrap_or_default()))
             }
             _ => self.next(node, instance.copy),
         };
