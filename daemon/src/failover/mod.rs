@@ -153,6 +153,13 @@ pub enum News {
         /// What was found.
         findings: Vec<Finding>,
     },
+    /// This node has checked itself for `doctor`.
+    Checked {
+        /// The request.
+        question: Question,
+        /// The results.
+        findings: Vec<Finding>,
+    },
     /// The main loop has gone.
     End,
 }

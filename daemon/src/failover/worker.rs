@@ -351,6 +351,9 @@ impl Worker {
                 self.looks.seen(question, findings);
                 self.end_looks();
             }
+            News::Checked { question, findings } => {
+                self.inspect(inspection::Input::Looked { question, findings })
+            }
             News::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
             // Whoever has made the change waits for the disks anyway, and not for this after them.
             News::Ahead(entry) => self.reader.begin(entry),

@@ -20,7 +20,7 @@ pub(super) fn start(socket: PathBuf, door: FailoverDoor, question: Question) {
                 what: finding.found,
                 hint: finding.advice,
             });
-            door.tell(News::Seen { question, findings: findings.collect() });
+            door.tell(News::Checked { question, findings: findings.collect() });
         }
         Err(error) => tracing::info!(%error, "cannot run the checks that doctor asked for"),
     };

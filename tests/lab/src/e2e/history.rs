@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{
     ALL, Ctx, Test,
     expect::{all_up, client, wait},
-    services::{LONG, is_at_rest, runs_on},
+    services::{LONG, report, runs_on},
     state::{FOLDER, command, shell},
 };
 use crate::{Lab, LabSpec, Node, StartOptions, bench::failover::services::apply};
@@ -38,10 +38,10 @@ pub(super) fn web_on_n1(ctx: &Ctx, configuration: &str) -> Result<Lab> {
 
 fn web_runs(lab: &Lab, is_wanted: impl Fn(&str) -> bool) -> Result<String> {
     let n2 = lab.node("n2")?;
-    wait("web runs where it should", || {
-        Ok(is_at_rest(&n2)? && matches!(&runs_on(&n2, "web")?[..], [node] if is_wanted(node)))
-    })?;
-    runs_on(&n2, "web")?.pop().context("web runs nowhere")
+    // An instance on a lost node is still listed.
+    let found = || runs_on(&n2, "web").map(|nodes| nodes.into_iter().find(|node| is_wanted(node)));
+    wait("web runs where it should", || Ok(report(&n2)?.0.standing == "idle" && found()?.is_some()))?;
+    found()?.context("web runs nowhere")
 }
 
 /// The output of a command that must succeed.
@@ -178,7 +178,7 @@ fn alerts(ctx: &mut Ctx) -> Result<()> {
     has("n2", "node n1 1   lost")?;
     has("n3", "node n1 1   lost")?;
     has(&heir, &format!("resource {heir} web start 0 ok"))?;
-    output(&n2, &["fence", "n1", "--reason", "test", "--confirm"])?;
+    output(&n2, &["fence", "n1", "--reason", "test", "--confirm", "--yes"])?;
     has("n3", "fencing n1  st_notify_fence 0 n1 was fenced")?;
     wait("the timeout is logged", || {
         Ok(n2.log_tail(200)?.contains("the alert script failed: timed out after 100 ms"))
