@@ -49,7 +49,7 @@ pub fn request(
     };
     let arms_watchdog =
         after.cluster.stonith_watchdog_timeout_ms > before.cluster.stonith_watchdog_timeout_ms;
-    if !is_whole && !arms_watchdog && wanted.resources.is_empty() && wanted.fence_devices.is_empty() {
+    if !is_whole && !arms_watchdog && wanted == Desired::default() {
         return Ok(None);
     }
     text_of(&wanted, &after.cluster).map(Some)
@@ -88,8 +88,14 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
     Desired {
         resources: resources.collect(),
         fence_devices: devices.cloned().collect(),
+        alerts: if adds_first_alert(before, after) { after.alerts.clone() } else { Vec::new() },
         ..Desired::default()
     }
+}
+
+/// The first release cannot read a configuration with an alert, so every node must confirm that it can.
+pub fn adds_first_alert(before: &Desired, after: &Desired) -> bool {
+    before.alerts.is_empty() && !after.alerts.is_empty()
 }
 
 /// The same on several nodes is told once; what is wrong where a resource never runs, not at all.
@@ -113,8 +119,16 @@ pub fn remarks(report: InspectionReport, before: &Desired, after: &Desired) -> V
         (report.away, "offline, so the change was not validated there"),
     ] {
         if !nodes.is_empty() {
-            let (what, hint) = (what.to_owned(), "run `ringbeat doctor` there later".to_owned());
-            all.insert(Remark { what, hint, ..Remark::default() }, nodes);
+            let is_error = adds_first_alert(before, after);
+            let hint = if is_error {
+                "release 0.1.0 runs no resources once there is an [[alert]], so make sure that the node is upgraded"
+            } else {
+                "run `ringbeat doctor` there later"
+            };
+            all.insert(
+                Remark { is_error, what: what.to_owned(), hint: hint.to_owned(), ..Remark::default() },
+                nodes,
+            );
         }
     }
     let mut remarks: Vec<Remark> =
@@ -173,6 +187,18 @@ mod tests {
     fn finding(node: &str, of: &str) -> FindingReport {
         let [node, of, what, hint] = [node, of, "its program is missing", "install it"].map(str::to_owned);
         FindingReport { node, of, what, hint, is_error: true }
+    }
+
+    #[test]
+    fn the_first_alert_needs_an_answer_from_every_node() {
+        let (without, with) =
+            (desired(STATE), desired(&format!("{STATE}[[alert]]\nname = \"a\"\npath = \"/a\"")));
+        assert!(
+            request(&without, &with, false).expect("TOML").is_some_and(|text| text.contains("[[alert]]"))
+        );
+        let away = || InspectionReport { away: vec!["n3".to_owned()], ..InspectionReport::default() };
+        assert!(remarks(away(), &without, &with)[0].is_error);
+        assert!(!remarks(away(), &with, &with)[0].is_error);
     }
 
     #[test]

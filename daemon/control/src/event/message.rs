@@ -197,7 +197,7 @@ impl Display for Message<'_> {
             Event::ResourceFailed { reason, .. } => {
                 write!(f, "{resource} failed on {node}{}", Detail(reason))
             }
-            Event::ResourceNowhere { reason } => write!(f, "no node can run {resource}{}", Detail(reason)),
+            Event::ResourceNowhere { reason } => write!(f, "{resource} cannot be placed{}", Detail(reason)),
             Event::ServiceDied { exit, restart_in_ms } => {
                 write!(f, "the process of {resource} on {node} {exit}")?;
                 restart_in_ms.map_or(Ok(()), |ms| write!(f, "; restarting in {ms} ms"))

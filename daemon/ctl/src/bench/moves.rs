@@ -284,7 +284,13 @@ fn version_numbers(version: &str) -> Vec<u64> {
 
 /// The one node on which all of these run, or are promoted.
 fn sole_node(own: &[Row], is_promoted: bool) -> Option<String> {
-    let own: Vec<&Row> = own.iter().filter(|row| !is_promoted || row.state == "promoted").collect();
+    // A failure on another node leaves a stopped row there.
+    let is_trace = |row: &Row| {
+        row.state == "stopped"
+            && own.iter().any(|other| other.resource == row.resource && other.state != "stopped")
+    };
+    let own: Vec<&Row> =
+        own.iter().filter(|row| !is_trace(row) && (!is_promoted || row.state == "promoted")).collect();
     let node = own.first()?.node.clone()?;
     let runs = |row: &&Row| matches!(row.state, "started" | "promoted") && row.node.as_ref() == Some(&node);
     own.iter().all(runs).then_some(node)

@@ -268,6 +268,7 @@ impl Change<'_> {
                 what: format!("the change was not validated: {}", reply.message),
                 hint: "check the result with `ringbeat resources`".to_owned(),
                 nodes: vec!["all nodes".to_owned()],
+                is_error: inspection::adds_first_alert(before, after),
                 ..Remark::default()
             }]),
             Err(error) => Err(error.into()),
