@@ -72,7 +72,7 @@ impl Feature {
             Self::AddressGate => "this node cannot hold floating IPs",
             Self::ServiceGate => "this node cannot run lease-protected services",
             Self::Tcx => {
-                "classic tc filters are used: deleting the clsact qdisc opens the gate until it is restored"
+                "tc filters are used instead. Do not delete the clsact qdisc: floating IPs are unprotected until the daemon restores it"
             }
             Self::Pins => "this node cannot hold floating IPs or run lease-protected services",
             Self::GracefulRestart => "a restart of the daemon moves this node's resources",

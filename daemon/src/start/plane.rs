@@ -180,7 +180,7 @@ impl PlaneSetup<'_> {
         let links = self.watcher.network().links;
         let plane = SocketPlane::start(self.identity, gates, &links, Arc::clone(self.book), enter);
         let plane = plane.map_err(|error| {
-            Refusal::because(Exit::Failed, format!("cannot set up heartbeats on plain sockets: {error}"))
+            Refusal::because(Exit::Failed, format!("cannot open the UDP heartbeat sockets: {error}"))
         })?;
         Ok(Plane::Socket(Box::new(plane)))
     }

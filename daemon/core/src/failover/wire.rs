@@ -396,7 +396,7 @@ mod tests {
             version: Version { view, index: 4 },
             address: Some(IpAddr::from([7; 16])),
             is_unleased: true,
-            reason: "it is to be watched".to_string(),
+            reason: "a recurring monitor is configured".to_string(),
         };
         let tasks = [
             Task::Probe,

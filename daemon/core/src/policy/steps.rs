@@ -376,7 +376,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             let configured =
                 board.resources[resource].operations.iter().any(|found| found.interval_ms == *interval);
             if configured || board.desired.cluster.stop_orphan_actions {
-                let reason = "it is not wanted there any more".to_string();
+                let reason = "this monitor is no longer needed".to_string();
                 let end = self.step(Some(unit), host, Task::EndMonitor(*interval), reason);
                 for change in &changes {
                     self.graph.firm(end, *change);
@@ -384,7 +384,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
             }
         }
         for interval in wanted.iter().filter(|interval| !running.contains(interval)) {
-            let reason = "it is to be watched".to_string();
+            let reason = "a recurring monitor is configured".to_string();
             let begin = self.step(Some(unit), host, Task::Monitor(*interval), reason);
             self.wait_for_checks(unit, begin);
             if let Some(last) = last {

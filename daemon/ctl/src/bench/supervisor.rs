@@ -72,7 +72,7 @@ pub(super) fn supervise(
             }
             Notice::Interrupt => {
                 let what = format!("interrupted; a background process is moving {name} back to {home}");
-                return Err(refusal(what, "`ringbeat resources` shows when it is there"));
+                return Err(refusal(what, "run `ringbeat resources` to see when the resource is back"));
             }
         }
     };
