@@ -44,6 +44,11 @@ fn digest(config: &Config) -> u32 {
     if *config.quorum() != Rule::default() {
         config.quorum().words().iter().for_each(|word| hash.update(word.to_le_bytes()));
     }
+    // Corosync's clients must see each node under one id everywhere.
+    for node in config.nodes().iter().filter(|node| node.nodeid() != u32::from(node.id())) {
+        hash.update([node.slot()]);
+        hash.update(node.nodeid().to_le_bytes());
+    }
     let bytes = hash.finalize();
     let first = bytes.first_chunk::<4>().copied().unwrap_or_default();
     // 0 would look like a configuration without one.

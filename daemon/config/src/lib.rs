@@ -11,6 +11,7 @@
 //! looking up the host's name (the caller passes it in), key derivation, exit codes, and rendering of errors.
 #![forbid(unsafe_code)]
 
+mod corosync;
 mod error;
 mod host;
 mod key;
@@ -37,6 +38,7 @@ use miette::NamedSource;
 use ringbeat_core::quorum::{Rule, Voters};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
+pub use crate::corosync::{CorosyncConfig, is_cmap_key};
 pub use crate::error::{ConfigError, Place};
 pub use crate::host::NodeAddress;
 pub use crate::key::{AuthKey, KEY_BYTES_LEAST, KEY_BYTES_MADE, KEY_BYTES_MAX, KeyError};
@@ -66,6 +68,7 @@ pub struct Config {
     nodes: Vec<Node>,
     services: Vec<Service>,
     http_listen: Option<SocketAddr>,
+    corosync: Option<CorosyncConfig>,
     me: usize,
 }
 
@@ -106,6 +109,8 @@ pub struct Link {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Node {
     id: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodeid: Option<u32>,
     name: String,
     addresses: Vec<NodeAddress>,
     votes: u8,
@@ -163,6 +168,11 @@ impl Config {
     /// Where the HTTP endpoint listens; none if it is off.
     pub const fn http_listen(&self) -> Option<SocketAddr> {
         self.http_listen
+    }
+
+    /// The service for Corosync's client libraries; none if it is off.
+    pub const fn corosync(&self) -> Option<&CorosyncConfig> {
+        self.corosync.as_ref()
     }
 
     /// The rule of quorum, checked against the nodes.
@@ -383,6 +393,11 @@ impl Node {
         self.id
     }
 
+    /// The id that Corosync's clients see.
+    pub fn nodeid(&self) -> u32 {
+        self.nodeid.unwrap_or(self.id.into())
+    }
+
     /// The place in sets and tables: the id less one.
     pub const fn slot(&self) -> u8 {
         self.id - 1
@@ -431,6 +446,10 @@ impl Serialize for Config {
         match self.http_listen {
             Some(listen) => view.serialize_field("http", &BTreeMap::from([("listen", listen)]))?,
             None => view.skip_field("http")?,
+        }
+        match &self.corosync {
+            Some(corosync) => view.serialize_field("corosync", corosync)?,
+            None => view.skip_field("corosync")?,
         }
         view.end()
     }

@@ -7,6 +7,7 @@
 use serde::Deserialize;
 use toml::Spanned;
 
+use crate::corosync::RawCorosync;
 use crate::error::{ConfigError, Place, Source};
 use crate::lenient::{self, Problem, ReadError};
 
@@ -18,6 +19,7 @@ pub(crate) struct RawConfig {
     pub(crate) ring: Option<RawRing>,
     pub(crate) quorum: Option<Spanned<RawQuorum>>,
     pub(crate) http: Option<RawHttp>,
+    pub(crate) corosync: Option<RawCorosync>,
     #[serde(default)]
     pub(crate) link: Vec<RawLink>,
     #[serde(default)]
@@ -127,6 +129,7 @@ pub(crate) struct RawNode {
     pub(crate) addresses: Spanned<Vec<Spanned<String>>>,
     pub(crate) votes: Option<Spanned<i128>>,
     pub(crate) witness: Option<bool>,
+    pub(crate) nodeid: Option<Spanned<i128>>,
 }
 
 /// One `[[address]]`.

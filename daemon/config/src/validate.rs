@@ -17,7 +17,7 @@ use crate::profile::{Datapath, Profile};
 use crate::raw::{RawCluster, RawConfig, RawLink, RawNode, RawRing};
 use crate::ring::{Cipher, LinkMode, PORT_MAX, RING_PORT_BASE, RingConfig};
 use crate::totem::Totem;
-use crate::{Cluster, Config, Link, NODES_LEAST, Node, NodeAddress, PORT_BASE, host, service};
+use crate::{Cluster, Config, Link, NODES_LEAST, Node, NodeAddress, PORT_BASE, corosync, host, service};
 
 type Span = Range<usize>;
 
@@ -64,7 +64,9 @@ pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) ->
     }
     let listen = raw.http.and_then(|http| http.listen);
     let http_listen = listen.map(|listen| check.listen(&listen)).transpose()?;
-    Ok(Config { cluster, ring, quorum, links, nodes, services, http_listen, me })
+    corosync::check_nodeids(&check, &raw.node)?;
+    let corosync = corosync::read(&check, raw.corosync, &cluster.name)?;
+    Ok(Config { cluster, ring, quorum, links, nodes, services, http_listen, corosync, me })
 }
 
 pub(crate) struct Check<'a> {
@@ -319,8 +321,10 @@ impl Check<'_> {
             return Err(ConfigError::AddressCount { node: name.clone(), given, links, at });
         }
         let addresses = given.iter().zip(links).map(|(value, link)| self.address(value, link, links));
+        let nodeid = raw.nodeid.as_ref().map(|it| self.number_given("node.nodeid", it, 1, u32::MAX.into()));
         Ok(Node {
             id,
+            nodeid: nodeid.transpose()?,
             name: name.clone(),
             addresses: addresses.collect::<Result<_, _>>()?,
             votes: self.number("node.votes", raw.votes.as_ref(), 0, u64::from(u8::MAX), 1)?,

@@ -13,7 +13,8 @@ const LINES_SOFT_MAX: usize = 500;
 const LINES_MAX: usize = 700;
 
 /// The rooms where `unsafe` is allowed, and why each needs it.
-const UNSAFE_ROOMS: [(&str, &str); 4] = [
+const UNSAFE_ROOMS: [(&str, &str); 5] = [
+    ("daemon/corosync/src/sys/", "memory that is shared with Corosync's clients"),
     ("ebpf/", "kernel programs read packets and maps through raw pointers"),
     ("daemon/src/sys/", "the daemon's system calls and shared map pages"),
     ("daemon/agents/src/sys/", "a process that starts in its cgroup, without a copy of the daemon"),
