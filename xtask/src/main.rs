@@ -147,6 +147,9 @@ fn run(verb: Verb) -> Result<bool> {
 /// Hands over to the lab's binary; returns only if that cannot be started.
 fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
     setup::ensure(workspace)?;
+    if args.iter().any(|arg| ["--pacemaker", "pacemaker", "corosync", "cpg"].iter().any(|word| arg == word)) {
+        setup::ensure_testing(workspace)?;
+    }
     process::build(workspace)?;
     Err(process::hand_over(workspace.lab().arg(verb).args(args)))
 }

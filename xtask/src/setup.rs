@@ -102,8 +102,7 @@ const THINGS: [Thing; 7] = [
     },
 ];
 
-/// What tests of agents need beside these: the real agents, and what they look after. A machine that starts the services of new
-/// packages by itself does so with nginx, PostgreSQL and Redis, and with Pacemaker and Corosync, which `crm_simulate` comes with.
+/// What tests of agents need beside these: the real agents, and what they look after.
 const AGENTS: [Thing; 13] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
@@ -130,6 +129,45 @@ const fn agents(name: &'static str, why: &'static str, program: &'static str) ->
     let without = "tests of agents are skipped, and fail with CI=true";
     Thing { name, why, required: false, without, source: Source::Debian { program } }
 }
+
+/// Corosync and its clients, which the tests run inside lab nodes.
+const CLUSTER_STACK: [Thing; 13] = [
+    stack("corosync", "its tools are clients in the tests; benchmarks compare with it", "corosync"),
+    stack("pacemaker", "tests run it on Ringbeat", "pacemakerd"),
+    stack("pacemaker-resource-agents", "Pacemaker promotes its `Stateful` in the tests", "pacemakerd"),
+    stack("pcs", "tests run `pcs status`", "pcs"),
+    stack("corosync-notifyd", "a client in the tests", "corosync-notifyd"),
+    stack("corosync-qdevice", "a quorum device decides a split in the tests", "corosync-qdevice"),
+    stack("corosync-qnetd", "the server of that quorum device", "corosync-qnetd"),
+    library("libcpg-dev"),
+    library("libcmap-dev"),
+    library("libcfg-dev"),
+    library("libquorum-dev"),
+    library("libvotequorum-dev"),
+    library("libsam-dev"),
+];
+
+const fn stack(name: &'static str, why: &'static str, program: &'static str) -> Thing {
+    let without = "tests of Corosync's clients are skipped, and fail with CI=true";
+    Thing { name, why, required: false, without, source: Source::Debian { program } }
+}
+
+const fn library(name: &'static str) -> Thing {
+    stack(name, "tests compile C clients against it", "corosync")
+}
+
+/// Packages with the service that Debian may start when it installs them. No test needs the machine's own instance.
+const SERVICES: [(&str, &str); 9] = [
+    ("nginx-light", "nginx"),
+    ("postgresql", "postgresql"),
+    ("redis-server", "redis-server"),
+    ("pacemaker", "pacemaker"),
+    ("pcs", "pcsd"),
+    ("corosync", "corosync"),
+    ("corosync-notifyd", "corosync-notifyd"),
+    ("corosync-qdevice", "corosync-qdevice"),
+    ("corosync-qnetd", "corosync-qnetd"),
+];
 
 /// What the fuzzer needs beside these: whoever does not fuzz does without it.
 const FUZZING: [Thing; 1] = [Thing {
@@ -183,6 +221,7 @@ impl Outcome {
 pub(crate) fn run(workspace: &Workspace, as_json: bool) -> Result<bool> {
     let mut outcomes = bring(workspace, &THINGS)?;
     outcomes.extend(bring(workspace, &AGENTS)?);
+    outcomes.extend(bring(workspace, &CLUSTER_STACK)?);
     let complete = !outcomes.iter().any(|outcome| outcome.required && outcome.is_missing());
     if as_json {
         let value = serde_json::json!({ "complete": complete, "things": outcomes });
@@ -201,7 +240,8 @@ pub(crate) fn ensure(workspace: &Workspace) -> Result<()> {
 
 /// The same for what only tests need.
 pub(crate) fn ensure_testing(workspace: &Workspace) -> Result<()> {
-    ensure_all(workspace, &AGENTS)
+    ensure_all(workspace, &AGENTS)?;
+    ensure_all(workspace, &CLUSTER_STACK)
 }
 
 /// The same for what only the fuzzer needs.
@@ -294,7 +334,25 @@ fn install_packages<'a>(workspace: &Workspace, missing: &[&'a Thing]) -> Vec<(&'
         let command = format!("apt-get update && apt-get install -y --no-install-recommends {}", thing.name);
         State::ToDo { command, reason: reason.clone() }
     };
-    missing.iter().map(|thing| (*thing, state_of(thing))).collect()
+    let states: Vec<_> = missing.iter().map(|thing| (*thing, state_of(thing))).collect();
+    let installed = states.iter().filter(|(_, state)| *state == State::Installed);
+    if let Some(notice) = service_notice(&installed.map(|(thing, _)| thing.name).collect::<Vec<_>>()) {
+        eprintln!("{notice}");
+    }
+    states
+}
+
+/// Names the services that came with these packages, and how to stop them.
+fn service_notice(installed: &[&str]) -> Option<String> {
+    let services = SERVICES.iter().filter(|(package, _)| installed.contains(package));
+    let services: Vec<&str> = services.map(|(_, service)| *service).collect();
+    (!services.is_empty()).then(|| {
+        format!(
+            "note: the new packages may have started services, some of which listen on the network. The tests do not \
+             need them. To stop them: systemctl disable --now {}",
+            services.join(" ")
+        )
+    })
 }
 
 fn apt_get(workspace: &Workspace, missing: &[&Thing]) -> Result<()> {
@@ -467,6 +525,13 @@ mod tests {
     }
 
     #[test]
+    fn new_services_are_named() {
+        let notice = service_notice(&["pcs", "libcpg-dev", "corosync"]).expect("two services");
+        assert!(notice.ends_with("systemctl disable --now pcsd corosync"), "{notice}");
+        assert_eq!(service_notice(&["libcpg-dev"]), None);
+    }
+
+    #[test]
     fn a_reason_is_one_line() {
         let error = anyhow::anyhow!("exit status: 100\n    Reading\n    E: Unable to locate package\n");
         assert_eq!(reason(Err(error)), "exit status: 100: E: Unable to locate package");
@@ -483,7 +548,7 @@ mod tests {
 
     #[test]
     fn what_is_not_required_says_what_there_is_without_it() {
-        for thing in THINGS.iter().chain(&AGENTS) {
+        for thing in THINGS.iter().chain(&AGENTS).chain(&CLUSTER_STACK) {
             assert_eq!(thing.required, thing.without.is_empty(), "{}", thing.name);
         }
     }
