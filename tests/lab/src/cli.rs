@@ -13,7 +13,9 @@ use std::{
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
-use ringbeat_lab::{Cut, Direction, Lab, LabSpec, LabStatus, Links, ProcessState, StartOptions, remove};
+use ringbeat_lab::{
+    CorosyncSpec, Cut, Direction, Engine, Lab, LabSpec, LabStatus, Links, ProcessState, StartOptions, remove,
+};
 use serde_json::{Value, json};
 
 use crate::Output;
@@ -60,6 +62,15 @@ enum Command {
         /// A service address with its prefix, once for each; the first is in place of 10.78.0.100/24
         #[arg(long = "address")]
         addresses: Vec<String>,
+        /// Run Pacemaker on each node
+        #[arg(long)]
+        pacemaker: bool,
+        /// The daemon that serves Corosync's clients; with --pacemaker or --corosync-conf the default is ringbeat
+        #[arg(long, value_enum)]
+        engine: Option<Engine>,
+        /// The nodes' corosync.conf, in place of the one made from the flags
+        #[arg(long)]
+        corosync_conf: Option<PathBuf>,
         /// Leave the daemons to `lab start`
         #[arg(long)]
         no_start: bool,
@@ -95,7 +106,7 @@ enum Command {
     },
     /// Lift the cuts of a node, or all
     Heal { node: Option<String> },
-    /// Start the daemon; a crashed node is booted first
+    /// Start the daemon, and Pacemaker if the lab has it; a crashed node is booted first
     Start { node: String },
     /// SIGTERM to the daemon, and wait for its end
     Stop { node: String },
@@ -128,10 +139,29 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
         )
     };
     match command {
-        Command::Up { nodes, links, profile, config, ipv6, datapath, addresses, no_start } => {
+        Command::Up {
+            nodes,
+            links,
+            profile,
+            config,
+            ipv6,
+            datapath,
+            addresses,
+            pacemaker,
+            engine,
+            corosync_conf,
+            no_start,
+        } => {
             let begin = Instant::now();
-            let config = config.map(|path| {
+            let read = |path: PathBuf| {
                 fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+            };
+            let (config, conf) = (config.map(read), corosync_conf.map(read).transpose()?);
+            let corosync = (pacemaker || engine.is_some() || conf.is_some()).then(|| CorosyncSpec {
+                engine: engine.unwrap_or_default(),
+                pacemaker,
+                conf,
+                ..CorosyncSpec::default()
             });
             let extra = BTreeMap::new;
             let (cluster_extra, link_extra, config) = (extra(), extra(), config.transpose()?);
@@ -150,6 +180,7 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
                 addresses,
                 failback: false,
                 config,
+                corosync,
             };
             let lab = Lab::up(spec)?;
             if !no_start {
@@ -192,6 +223,9 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
             let lab = open()?;
             let at_ns = lab.node(&node)?.start(&StartOptions::default())?;
             lab.node(&node)?.wait_ready(PATIENCE)?;
+            if lab.spec().has_pacemaker() && lab.node(&node)?.pacemaker()?.is_none() {
+                lab.node(&node)?.start_pacemaker()?;
+            }
             fault("start", &node, at_ns)
         }
         Command::Stop { node } => fault("stop", &node, open()?.node(&node)?.stop(PATIENCE)?),

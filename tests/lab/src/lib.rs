@@ -36,8 +36,8 @@ mod sys;
 pub mod web;
 
 pub use lab::{
-    Cut, CutInForce, Direction, Lab, LabSpec, LabStatus, Links, Node, NodeStatus, SkewedClock, StartOptions,
-    init_main, labs, remove, start_main,
+    COROSYNC_CONF, CorosyncSpec, Cut, CutInForce, Direction, Engine, Lab, LabSpec, LabStatus, Links, Node,
+    NodeStatus, PACEMAKER_LOG, SkewedClock, StartOptions, cib, init_main, labs, remove, start_main,
 };
 pub use sys::{
     clock::boottime_ns,

@@ -1,6 +1,6 @@
 //! A node that has to end itself resets its machine.
 //!
-//! A plain file stands in for the kernel's trigger, and has to: a node of a lab has the host's /proc/sysrq-trigger.
+//! A plain file stands in for the kernel's trigger, which the lab masks.
 
 use std::fs;
 

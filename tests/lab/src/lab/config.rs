@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result};
 
 use super::{
-    LabSpec,
+    LabSpec, corosync,
     topology::{SERVICE, addresses, interface, networks, node_name},
 };
 
@@ -24,6 +24,9 @@ pub(super) fn write(dir: &Path, spec: &LabSpec) -> Result<()> {
     let text = spec.config.clone().unwrap_or_else(|| text(spec));
     let mut key = [0; KEY_BYTES];
     getrandom::fill(&mut key).context("the kernel gives no random bytes")?;
+    if let Some(corosync) = &spec.corosync {
+        corosync::write(dir, spec, corosync, &key)?;
+    }
     for id in 1..=spec.nodes {
         let etc = dir.join(node_name(id)).join("etc");
         let written = fs::write(etc.join("ringbeat.toml"), &text).and_then(|()| {
@@ -69,6 +72,12 @@ fn text(spec: &LabSpec) -> String {
         let own: Vec<String> = own.map(|address| format!("\"{address}\"")).collect();
         let (name, own) = (node_name(id), own.join(", "));
         _ = writeln!(toml, "\n[[node]]\nid = {id}\nname = \"{name}\"\naddresses = [{own}]\nvotes = 1");
+        if let Some(corosync) = &spec.corosync {
+            _ = writeln!(toml, "nodeid = {}", corosync.nodeid(id));
+        }
+    }
+    if spec.corosync.is_some() {
+        toml.push_str("\n[corosync]\n");
     }
     for address in &spec.addresses {
         let interface = interface(SERVICE);

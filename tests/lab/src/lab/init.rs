@@ -17,7 +17,7 @@ use rustix::mount::{
     MountFlags, MountPropagationFlags, mount, mount_bind, mount_bind_recursive, mount_change, mount_move,
 };
 
-use super::{cgroups, state, topology};
+use super::{cgroups, corosync, state, topology};
 use crate::sys::{
     process::{ProcessId, in_own_session, reap_forever},
     spaces,
@@ -99,6 +99,9 @@ fn settle(name: &str, home: &Path) -> Result<()> {
     mount("proc", "/proc", "proc", quiet, None).context("cannot mount /proc")?;
     mount("tmpfs", "/run", "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=755")
         .context("cannot mount /run")?;
+    mount("tmpfs", "/dev/shm", "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=1777")
+        .context("cannot mount /dev/shm")?;
+    mask_resets()?;
 
     // A fresh /sys shows the interfaces of this namespace. The control groups move over from the old one.
     let groups = Path::new("/run/cgroup");
@@ -114,7 +117,21 @@ fn settle(name: &str, home: &Path) -> Result<()> {
         fs::create_dir_all(place).with_context(|| format!("cannot create {place}"))?;
         mount_bind(home.join(folder), place).with_context(|| format!("cannot bind {place}"))?;
     }
+    corosync::mount(home)?;
     sysctls(name)
+}
+
+/// Hides the files through which a node could reset the whole machine, as Pacemaker does when it learns that it was
+/// fenced. Its last resort, reboot(2), ends only the PID namespace.
+fn mask_resets() -> Result<()> {
+    let devices = fs::read_dir("/dev")?.flatten();
+    let watchdogs = devices.filter(|device| device.file_name().to_string_lossy().starts_with("watchdog"));
+    for path in watchdogs.map(|device| device.path()).chain(["/proc/sysrq-trigger".into()]) {
+        if path.exists() {
+            mount_bind("/dev/null", &path).with_context(|| format!("cannot mask {}", path.display()))?;
+        }
+    }
+    Ok(())
 }
 
 /// Set before there are interfaces, so that each of them inherits it.

@@ -2,6 +2,7 @@
 
 mod cgroups;
 mod config;
+mod corosync;
 mod faults;
 mod init;
 mod launch;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::state::{program, root};
 pub(crate) use self::topology::{CLIENT_SLOT, SERVICE, mac};
 pub use self::{
+    corosync::{COROSYNC_CONF, CorosyncSpec, Engine, PACEMAKER_LOG, cib},
     faults::{Cut, CutInForce, Direction, Links},
     init::init_main,
     launch::start_main,
@@ -85,6 +87,9 @@ pub struct LabSpec {
     pub without: String,
     /// The text of the whole configuration, in place of the one that is made from all the above.
     pub config: Option<String>,
+    /// Gives each node a corosync.conf and its own files of Corosync and Pacemaker, and chooses the engine.
+    #[serde(default)]
+    pub corosync: Option<CorosyncSpec>,
 }
 
 impl Default for LabSpec {
@@ -103,7 +108,16 @@ impl Default for LabSpec {
             failback: false,
             without: String::new(),
             config: None,
+            corosync: None,
         }
+    }
+}
+
+impl LabSpec {
+    /// Whether Pacemaker is started with each node's daemon.
+    #[must_use]
+    pub fn has_pacemaker(&self) -> bool {
+        self.corosync.as_ref().is_some_and(|corosync| corosync.pacemaker)
     }
 }
 
@@ -230,12 +244,16 @@ impl Lab {
         Node { lab: self, name: CLIENT.to_owned() }
     }
 
-    /// Starts every node's daemon and waits until all answer.
+    /// Starts every node's daemon and waits until all answer; then starts Pacemaker, if the lab has it.
     pub fn start_all(&self) -> Result<()> {
         for node in self.nodes() {
             node.start(&StartOptions::default())?;
         }
-        self.nodes().try_for_each(|node| node.wait_ready(READY_PATIENCE))
+        self.nodes().try_for_each(|node| node.wait_ready(READY_PATIENCE))?;
+        if self.spec.has_pacemaker() {
+            self.nodes().try_for_each(|node| node.start_pacemaker().map(drop))?;
+        }
+        Ok(())
     }
 
     /// What is where, and how it does.
@@ -265,7 +283,7 @@ impl Lab {
         })
     }
 
-    /// Ends all that a node was, and boots it anew, without starting its daemon: namespaces, pins and `/run`
+    /// Ends all that a node was, and boots it anew, without starting its daemon: namespaces, pins, `/dev/shm` and `/run`
     /// are fresh and its cuts are lifted; `etc` and `var` stay. [`Node::start`] does it by itself after a
     /// crash.
     pub fn boot(&self, node: &str) -> Result<()> {

@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use ringbeat_common::clock::{RATE_SHIFT, rate_of_ppm};
 
-use super::{Lab, cgroups, launch::launch, state, topology};
+use super::{COROSYNC_CONF, Engine, Lab, cgroups, launch::launch, state, topology};
 use crate::{
     control::{self, Line},
     sys::{
@@ -205,8 +205,13 @@ impl Node<'_> {
         let plays = options.clock.is_some() || options.speaks.is_some() || is_watched || without.is_some();
         let name = if plays { PLAYING_DAEMON } else { DAEMON };
         let daemon = state::program(name)?.to_string_lossy().into_owned();
-        let config = ["--config", "/etc/ringbeat/ringbeat.toml"].map(str::to_owned);
-        let line = [options.prefix.as_slice(), &[daemon], &config, &options.args].concat();
+        let daemon = match self.engine()? {
+            Some(Engine::Corosync) => vec!["corosync", "-f"],
+            Some(Engine::Ringbeat) => vec![&daemon, "--corosync-conf", COROSYNC_CONF],
+            Some(Engine::RingbeatToml) | None => vec![&daemon, "--config", "/etc/ringbeat/ringbeat.toml"],
+        };
+        let daemon: Vec<String> = daemon.into_iter().map(str::to_owned).collect();
+        let line = [options.prefix.as_slice(), &daemon, &options.args].concat();
         let clock = options.clock.map(|clock| format!("{}:{}", clock.offset_ns, clock.rate_ppm));
         let clock = clock.map(|clock| ("RINGBEAT_LAB_CLOCK".to_owned(), clock));
         let speaks = options.speaks.map(|(oldest, newest)| format!("{oldest}:{newest}"));
@@ -221,7 +226,15 @@ impl Node<'_> {
     pub fn wait_ready(&self, patience: Duration) -> Result<()> {
         let socket = self.socket()?;
         let end = Instant::now() + patience;
-        while UnixStream::connect(&socket).is_err() {
+        let is_corosync = self.engine()? == Some(Engine::Corosync);
+        let is_ready = || {
+            if is_corosync {
+                self.serves_libraries().unwrap_or(false)
+            } else {
+                UnixStream::connect(&socket).is_ok()
+            }
+        };
+        while !is_ready() {
             if self.daemon_state()? == ProcessState::Dead {
                 bail!("the daemon of {} is dead; it said:\n{}", self.name, self.log_tail(10)?);
             }

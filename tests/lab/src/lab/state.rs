@@ -6,6 +6,7 @@
 //!                              n1/daemon.json   the node's daemon, as it was last started
 //!                              n1/crashed       there between a crash and the next start
 //!                              n1/etc, n1/var   /etc/ringbeat and /var/lib/ringbeat of the node
+//!                              n1/fs            its files of Corosync and Pacemaker, if any
 //!                              log/n1.log       what its daemons wrote
 //! ```
 //!
