@@ -93,6 +93,14 @@ pub fn notify_ready() {
     notify(NotifyState::Ready);
 }
 
+/// Keeps systemd from killing a stalled daemon for which the peers would still wait.
+pub fn extend_watchdog(stall_ms: u32) {
+    let (stall_us, mut timeout_us) = (u64::from(stall_ms) * 1000, 0);
+    if sd_notify::watchdog_enabled(false, &mut timeout_us) && stall_us > timeout_us / 2 {
+        notify(NotifyState::Custom(&format!("WATCHDOG_USEC={}", stall_us + timeout_us)));
+    }
+}
+
 async fn feed_watchdog(flags: Arc<SharedFlags>) {
     let mut timeout_us = 0;
     if !sd_notify::watchdog_enabled(false, &mut timeout_us) {

@@ -16,7 +16,7 @@ const NAME_BYTES_MAX: usize = 255;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RawCorosync {
-    enabled: Option<bool>,
+    pub(crate) enabled: Option<bool>,
     cluster_name: Option<Spanned<String>>,
     #[serde(default)]
     users: Vec<String>,

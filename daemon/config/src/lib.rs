@@ -23,6 +23,7 @@ mod quorum;
 mod raw;
 mod ring;
 mod service;
+mod timeout;
 mod totem;
 mod validate;
 

@@ -11,6 +11,7 @@ use toml::Spanned;
 
 use crate::error::ConfigError;
 use crate::raw::RawRing;
+use crate::timeout::LinkTimeout;
 use crate::validate::Check;
 
 /// The least time in which a token is lost, if links are fast, in ms.
@@ -19,6 +20,11 @@ const TOKEN_MS: u64 = 500;
 const TOKEN_DEADLINES: u64 = 10;
 /// The longest time between two messages of membership, in ms: they also show that a daemon speaks.
 const JOIN_MAX_MS: u64 = 200;
+/// Where blips are ridden out, retransmissions are paced as on a link with at most this timeout, so that messages flow
+/// again as soon as the blip is over.
+const PACE_MAX_US: u64 = 100_000;
+/// The largest value of any key.
+const VALUE_MAX: u64 = u32::MAX as u64;
 
 /// All of them, none at odds with another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -65,8 +71,10 @@ impl Totem {
     pub(crate) fn read(
         check: &Check<'_>,
         raw: Option<&RawRing>,
-        deadline_us: u64,
+        timeout: LinkTimeout,
     ) -> Result<Self, ConfigError> {
+        let deadline_us = timeout.us;
+        let pace_us = if timeout.rides_out_blips { deadline_us.min(PACE_MAX_US) } else { deadline_us };
         let unset = RawRing::default();
         let raw = raw.unwrap_or(&unset);
         let number = |key, given: Given<'_>, least, most, default| -> Result<u64, ConfigError> {
@@ -81,26 +89,25 @@ impl Totem {
             _ => Ok(()),
         };
 
-        let usual = TOKEN_MS.max((TOKEN_DEADLINES * deadline_us).div_ceil(1000));
-        let token_ms = number("ring.token_ms", raw.token_ms.as_ref(), 100, 60_000, usual)?;
+        let least_ms = (2 * deadline_us).div_ceil(1000).min(VALUE_MAX);
+        let paced_ms = TOKEN_MS.max((TOKEN_DEADLINES * pace_us).div_ceil(1000));
+        let usual = paced_ms.max(least_ms);
+        let token_ms = number("ring.token_ms", raw.token_ms.as_ref(), 100, VALUE_MAX, usual)?;
         let token_us = token_ms * 1000;
         fits(
-            token_us >= 2 * deadline_us,
+            token_ms >= least_ms,
             "ring.token_ms",
             raw.token_ms.as_ref(),
             format!(
                 "heartbeats take up to {deadline_us} us to detect a dead node, and must detect it \
              before the token times out"
             ),
-            format!(
-                "choose {} or more, twice the detection timeout of the slowest link",
-                (2 * deadline_us).div_ceil(1000)
-            ),
+            format!("choose {least_ms} or more, twice the detection timeout of the slowest link"),
         )?;
 
         let key = "ring.max_network_delay_us";
         let given = raw.max_network_delay_us.as_ref();
-        let delay_us = number(key, given, 50, 2_000_000, deadline_us / 2)?;
+        let delay_us = number(key, given, 50, 2_000_000, pace_us / 2)?;
         fits(
             2 * delay_us <= deadline_us,
             key,
@@ -120,7 +127,7 @@ impl Totem {
             None => token_us / delay_us,
         };
         let key = "ring.token_retransmits_before_loss_const";
-        let repetitions = number(key, count, 1, 1_000_000, usual.clamp(1, 1_000_000))?;
+        let repetitions = number(key, count, 1, VALUE_MAX, usual.clamp(1, VALUE_MAX))?;
         fits(
             repetitions * delay_us <= token_us,
             key,
@@ -130,7 +137,7 @@ impl Totem {
         )?;
         let usual = 10 * token_us / (10 * repetitions + 2);
         let key = "ring.token_retransmit_us";
-        let retransmit_us = number(key, retransmit, 40, 60_000_000, usual)?;
+        let retransmit_us = number(key, retransmit, 40, VALUE_MAX, usual.min(VALUE_MAX))?;
         // What follows from the repetitions lies up to a twentieth below.
         fits(
             21 * (retransmit_us + 1) >= 20 * delay_us,
@@ -140,7 +147,7 @@ impl Totem {
             "choose max_network_delay_us or more".to_owned(),
         )?;
         fits(
-            retransmit_us * (10 * repetitions + 2) <= 10 * token_us,
+            retransmit_us.saturating_mul(10 * repetitions + 2) <= 10 * token_us,
             key,
             retransmit,
             format!("{repetitions} retransmissions would not fit into token_ms = {token_ms}"),
@@ -148,8 +155,9 @@ impl Totem {
         )?;
 
         let most_ms = token_ms - retransmit_us.div_ceil(1000);
-        let hold_ms =
-            number("ring.hold_ms", raw.hold_ms.as_ref(), 5, 30_000, (token_ms / 5).min(most_ms / 2))?;
+        let usual =
+            (token_ms / 5).min(most_ms / 2).min(if timeout.rides_out_blips { paced_ms / 5 } else { 30_000 });
+        let hold_ms = number("ring.hold_ms", raw.hold_ms.as_ref(), 5, 30_000, usual)?;
         fits(
             hold_ms < most_ms,
             "ring.hold_ms",
@@ -158,9 +166,9 @@ impl Totem {
             format!("choose less than {most_ms}, token_ms minus token_retransmit_us"),
         )?;
 
-        let usual = (12 * token_ms).div_ceil(10);
+        let usual = (12 * token_ms).div_ceil(10).min(VALUE_MAX);
         let given = raw.consensus_ms.as_ref();
-        let consensus_ms = number("ring.consensus_ms", given, 120, 600_000, usual)?;
+        let consensus_ms = number("ring.consensus_ms", given, 120, VALUE_MAX, usual)?;
         fits(
             consensus_ms >= usual,
             "ring.consensus_ms",
@@ -217,7 +225,7 @@ impl Totem {
         )?;
 
         let unchanged = raw.seqno_unchanged_const.as_ref();
-        // All are far below what 32 bits hold.
+        // None is above `VALUE_MAX`.
         Ok(Self {
             token_ms: token_ms as u32,
             token_retransmits_before_loss_const: repetitions as u32,

@@ -16,6 +16,7 @@ use crate::error::{ConfigError, Place, Source};
 use crate::profile::{Datapath, Profile};
 use crate::raw::{RawCluster, RawConfig, RawLink, RawNode, RawRing};
 use crate::ring::{Cipher, LinkMode, PORT_MAX, RING_PORT_BASE, RingConfig};
+use crate::timeout::{KERNEL_TIMEOUT_MAX_US, LinkTimeout};
 use crate::totem::Totem;
 use crate::{Cluster, Config, Link, NODES_LEAST, Node, NodeAddress, PORT_BASE, corosync, host, service};
 
@@ -27,8 +28,8 @@ const NODE_NAME_MAX: usize = 63;
 const INTERFACE_NAME_MAX: usize = 15;
 /// PATH_MAX less the closing zero.
 const PATH_BYTES_MAX: usize = 4095;
-/// The longest deadline of a link: the kernel has 32 bits for it, in ns.
-const DEADLINE_MAX_US: u64 = 4_000_000;
+/// The longest timeout of a link: that of Corosync's `token`.
+const TIMEOUT_MAX_US: u64 = u32::MAX as u64 * 1000;
 /// `sun_path` less the closing zero.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
@@ -39,7 +40,8 @@ pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) ->
     let cluster = check.cluster(&raw_cluster)?;
     let links = check.links(&raw.link, &cluster_span)?;
     let deadline_us = links.iter().map(|(link, _)| link.deadline_ns() / 1000).max().unwrap_or(0);
-    let ring = check.ring(raw.ring.as_ref(), deadline_us)?;
+    let has_corosync = raw.corosync.as_ref().is_some_and(|raw| raw.enabled != Some(false));
+    let ring = check.ring(raw.ring.as_ref(), LinkTimeout::new(deadline_us, has_corosync))?;
     if let Some((link, _)) = links.iter().find(|(link, _)| link.port == ring.port_on(link.id)) {
         let given = raw.link.iter().find(|raw| *raw.id.get_ref() == i128::from(link.id));
         let span = given.and_then(|raw| raw.port.as_ref()).map_or(cluster_span, Spanned::span);
@@ -124,7 +126,7 @@ impl Check<'_> {
                 "cluster.daemon_stall_ms",
                 raw.daemon_stall_ms.as_ref(),
                 100,
-                60_000,
+                u64::from(u32::MAX),
                 1_000,
             )?,
             gate_slack_us: self.number("cluster.gate_slack_us", raw.gate_slack_us.as_ref(), 0, 10_000, 50)?,
@@ -134,7 +136,7 @@ impl Check<'_> {
         })
     }
 
-    fn ring(&self, raw: Option<&RawRing>, deadline_us: u64) -> Result<RingConfig, ConfigError> {
+    fn ring(&self, raw: Option<&RawRing>, timeout: LinkTimeout) -> Result<RingConfig, ConfigError> {
         let bad = |key, value: &Spanned<String>, known: Vec<&'static str>| ConfigError::BadWord {
             key,
             value: value.get_ref().clone(),
@@ -153,7 +155,7 @@ impl Check<'_> {
         };
         let port = raw.and_then(|raw| raw.port.as_ref());
         let port = self.number("ring.port", port, 1, PORT_MAX, u64::from(RING_PORT_BASE))?;
-        Ok(RingConfig { cipher, link_mode, port, totem: Totem::read(self, raw, deadline_us)? })
+        Ok(RingConfig { cipher, link_mode, port, totem: Totem::read(self, raw, timeout)? })
     }
 
     /// The links in ascending order of ids, each with the place of its network.
@@ -224,10 +226,10 @@ impl Check<'_> {
             "link.interval_us",
             raw.interval_us.as_ref(),
             100,
-            DEADLINE_MAX_US / 2,
+            KERNEL_TIMEOUT_MAX_US / 2,
             u64::from(profile.interval_us()),
         )?;
-        let count_max = (DEADLINE_MAX_US / u64::from(interval_us)).min(100);
+        let count_max = TIMEOUT_MAX_US.div_ceil(u64::from(interval_us)).min(u64::from(u32::MAX));
         Ok(Link {
             id,
             interface: raw.interface.as_ref().map(|name| name.get_ref().clone()),

@@ -240,6 +240,21 @@ fn usual_values_have_their_usual_consequences() {
     assert_eq!((totem.token_retransmits_before_loss_const, totem.max_messages), (4, 1));
 }
 
+#[test]
+fn every_timeout_that_corosync_takes_is_valid_and_the_ring_stays_quick() {
+    for token_ms in [4_100, 10_000, 30_000, 3_600_000, u32::MAX] {
+        let config = with_ring("", 100_000, token_ms.div_ceil(100)).expect("a good file");
+        assert!(config.blip_timeout_ns() >= u64::from(token_ms) * 1_000_000);
+        assert_eq!((config.links()[0].kernel_deadline_ns(), config.lease_us()), (4_000_000_000, 2_000_000));
+        let totem = config.ring().totem();
+        assert!(totem.token_ms >= token_ms.saturating_mul(2), "{totem:?}");
+        assert!(totem.token_retransmit_us <= 50_000 && totem.hold_ms == 200, "{totem:?}");
+    }
+    assert_eq!(with_ring("", 100_000, 30).expect("a good file").blip_timeout_ns(), 0);
+    let config = with_ring("[corosync]\n", 100_000, 30).expect("a good file");
+    assert_eq!((config.blip_timeout_ns(), config.ring().totem().token_ms), (3_000_000_000, 6000));
+}
+
 const RING_KEYS: &[&str] = &[
     "token_ms",
     "token_retransmits_before_loss_const",
@@ -361,16 +376,17 @@ proptest! {
 
     /// Whatever is set, what follows from it goes with it: a refusal is about what somebody has written.
     #[test]
-    fn what_is_not_set_is_never_at_odds(lines in ring_lines(), interval_us in 100u32..40_000, count in 2u32..100) {
+    fn what_is_not_set_is_never_at_odds(lines in ring_lines(), interval_us in 100u32..40_000, count in prop_oneof![2u32..100, 100u32..1_000_000]) {
         let text: String = lines.iter().map(|(key, value)| format!("{key} = {value}\n")).collect();
         match with_ring(&text, interval_us, count) {
             Ok(config) => {
                 let totem = config.ring().totem();
-                prop_assert!(totem.hold_ms * 1000 + totem.token_retransmit_us < totem.token_ms * 1000, "{totem:?}");
-                prop_assert!(totem.consensus_ms * 10 >= totem.token_ms * 12 && totem.join_ms < totem.consensus_ms);
+                let (token_ms, retransmit_us) = (u64::from(totem.token_ms), u64::from(totem.token_retransmit_us));
+                prop_assert!(u64::from(totem.hold_ms) * 1000 + retransmit_us < token_ms * 1000, "{totem:?}");
+                prop_assert!(u64::from(totem.consensus_ms) * 10 >= token_ms * 12 && totem.join_ms < totem.consensus_ms);
                 prop_assert!((1..=totem.window_size).contains(&totem.max_messages), "{totem:?}");
-                let repeated = totem.token_retransmit_us * totem.token_retransmits_before_loss_const;
-                prop_assert!(repeated <= totem.token_ms * 1000, "{totem:?}");
+                let repeated = retransmit_us * u64::from(totem.token_retransmits_before_loss_const);
+                prop_assert!(repeated <= token_ms * 1000, "{totem:?}");
                 // And whoever writes down what is in force changes nothing.
                 let view = serde_json::to_value(totem).expect("JSON");
                 let values = view.as_object().expect("an object").iter();

@@ -189,7 +189,7 @@ impl WatchedLink {
             id: link.id(),
             port: link.port(),
             interval_ns: link.interval_ns(),
-            deadline_ns: link.deadline_ns(),
+            deadline_ns: link.kernel_deadline_ns(),
         };
         let shared = SharedLink {
             plane,

@@ -119,6 +119,7 @@ pub fn run(started: Started) -> Result<(), Refusal> {
     let mut runtime = Runtime::new(started);
     runtime.open()?;
     stop::notify_ready();
+    stop::extend_watchdog(runtime.started.config.cluster().daemon_stall_ms());
     loop {
         runtime.wait(&wake);
         let now_ns = boot_ns();
@@ -158,7 +159,8 @@ impl Runtime {
             links: times.collect(),
             daemon_stall_ns: u64::from(started.config.cluster().daemon_stall_ms()) * 1_000_000,
             damping: detector::Damping::default(),
-        });
+        })
+        .with_blip_timeout(started.config.blip_timeout_ns());
         let handshake = Handshake::new(&handshake::Config {
             own,
             incarnation: started.incarnation,

@@ -33,7 +33,7 @@ use crate::ring::Standing;
 use crate::start::Started;
 use crate::sys::clock::boot_ns;
 
-/// A peer that is heard, and says nothing, is no company so long after its daemon would have failed, in ns.
+/// A peer that is heard, and says nothing, is no company so long after its daemon or its links would have failed, in ns.
 const MUTE_BEYOND_STALL_NS: u64 = 1_000_000_000;
 
 /// What this node knows of one of its gates.
@@ -131,6 +131,7 @@ impl Views {
         });
         let resources =
             services.iter().map(|service| membership::ResourceConfig { failback: service.failback() });
+        let stall_ns = u64::from(config.cluster().daemon_stall_ms()) * 1_000_000;
         let machine = Membership::new(membership::Config {
             own,
             incarnation: started.incarnation,
@@ -145,14 +146,15 @@ impl Views {
             ceiling: started.reserve.found().ceiling,
             announced_floor: lease.announced().epoch,
             front: lease.front(),
-            mute_ns: u64::from(config.cluster().daemon_stall_ms()) * 1_000_000 + MUTE_BEYOND_STALL_NS,
+            mute_ns: stall_ns.max(config.timeout_ns()) + MUTE_BEYOND_STALL_NS,
             promised_ns: CONFIRM_WAIT_NS,
             quiet_until_ns: started.quiet_until_ns,
             started_ns: now_ns,
             standing: started.electorate.standing(),
             outgoing,
             adopted: adopted.filter(|adopted| adopted.installed.view.is_some()),
-        });
+        })
+        .with_blip_timeout(config.blip_timeout_ns());
         let (seals, others) = started.keys.messages();
         let mut office =
             PostOffice::new(Post { own, incarnation: started.incarnation, speaks: versions() }, seals);

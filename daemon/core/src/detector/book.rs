@@ -16,6 +16,8 @@ pub(super) enum Timer {
     Stall { slot: u8 },
     /// Heard nowhere since an own link was lost, until it counts as down.
     Silence { slot: u8 },
+    /// Heard nowhere, and still in the row until the blip timeout has passed.
+    Blip { slot: u8 },
 }
 
 #[derive(Clone, Debug)]
@@ -24,6 +26,8 @@ pub(super) struct Book {
     pub(super) timers: Timers<Timer>,
     pub(super) counters: Counters,
     pub(super) daemon_stall_ns: u64,
+    /// See [`Detector::with_blip_timeout`](super::Detector::with_blip_timeout); 0 for none.
+    pub(super) blip_timeout_ns: u64,
     pub(super) damping: Damping,
     pub(super) mutation: Mutation,
     seq: u64,
@@ -36,6 +40,7 @@ impl Book {
             timers: Timers::new(),
             counters: Counters::default(),
             daemon_stall_ns,
+            blip_timeout_ns: 0,
             damping,
             mutation,
             seq: 0,

@@ -13,6 +13,8 @@
 //!   that was heard through the lost link only gets a deadline on the others: it may be this node that is going dark,
 //!   link by link.
 //!
+//! With a [blip timeout](Detector::with_blip_timeout), a peer that is heard nowhere stays in the row until that has passed.
+//!
 //! A race that stays: a cable pulled here silences all peers of the link, and the kernel's timer may say "late" before
 //! netlink says "no carrier". With one link only that is a `peer_down` told in good faith, and `alone` right behind it.
 //!
@@ -239,6 +241,14 @@ impl Detector {
         Self { own: config.own, links, peers, book }
     }
 
+    /// Keeps a silent peer in the row for this long, even if the kernel's deadline is shorter or all own links are down.
+    /// A daemon that has exited or is leaving is not waited for. 0 turns this off.
+    #[must_use]
+    pub fn with_blip_timeout(mut self, timeout_ns: u64) -> Self {
+        self.book.blip_timeout_ns = timeout_ns;
+        self
+    }
+
     /// Takes one input.
     pub fn handle(&mut self, input: Input, now_ns: u64) {
         match input {
@@ -351,12 +361,16 @@ impl Detector {
 
     fn timeout(&mut self, now_ns: u64) {
         while let Some(timer) = self.book.timers.pop(now_ns) {
-            let (Timer::Edge { slot, .. } | Timer::Stall { slot } | Timer::Silence { slot }) = timer;
+            let (Timer::Edge { slot, .. }
+            | Timer::Stall { slot }
+            | Timer::Silence { slot }
+            | Timer::Blip { slot }) = timer;
             let Some(Some(peer)) = self.peers.get_mut(usize::from(slot)) else { continue };
             match timer {
                 Timer::Edge { at, .. } => peer.edge_due(at, now_ns, &self.links, &mut self.book),
                 Timer::Stall { .. } => peer.stall_due(now_ns, &mut self.book),
                 Timer::Silence { .. } => peer.silence_due(now_ns, &self.links, &mut self.book),
+                Timer::Blip { .. } => peer.blip_due(now_ns, &self.links, &mut self.book),
             }
         }
     }

@@ -44,6 +44,8 @@ pub(super) struct Peer {
     is_told_down: bool,
     /// `Output::Heard` was given, and no `Silent` since.
     is_given_heard: bool,
+    /// Heard nowhere, for less than the blip timeout.
+    is_in_blip: bool,
 }
 
 impl Peer {
@@ -57,6 +59,7 @@ impl Peer {
             word: Word::default(),
             is_told_down: false,
             is_given_heard: false,
+            is_in_blip: false,
         }
     }
 
@@ -79,7 +82,7 @@ impl Peer {
     /// Whether the peer stands in the own row. A damped edge keeps a peer that is up there: it proves life. One whose
     /// daemon has failed proves only that its kernel lives, and is no company.
     pub(super) fn is_in_row(&self) -> bool {
-        self.life == Life::Up && !self.word.gone && !self.word.failed && self.is_heard()
+        self.life == Life::Up && !self.word.gone && !self.word.failed && (self.is_heard() || self.is_in_blip)
     }
 
     /// A new life.
@@ -107,7 +110,7 @@ impl Peer {
             edge.begin_life(!link.up);
         }
         book.timers.cancel(Timer::Stall { slot: self.slot });
-        book.timers.cancel(Timer::Silence { slot: self.slot });
+        self.end_silence(book);
         if let Some(previous) = previous.or(known).filter(|previous| *previous != incarnation) {
             self.tell(ToldKind::PeerRestarted { previous }, None, stamp_ns, Evidence::default(), book);
         }
@@ -156,6 +159,9 @@ impl Peer {
         book: &mut Book,
     ) {
         let timer = Timer::Edge { slot: self.slot, at };
+        if !links[at].up && self.is_last_heard(at) {
+            self.begin_blip(stamp_ns, now_ns, book);
+        }
         let edge = &mut self.edges[at];
         book.timers.cancel(timer);
         if !links[at].up {
@@ -196,10 +202,41 @@ impl Peer {
     pub(super) fn silence_due(&mut self, now_ns: u64, links: &[OwnLink], book: &mut Book) {
         if self.life == Life::Up
             && !self.is_heard()
+            && !self.is_in_blip
             && let Some(at) = links.iter().position(|link| link.up)
         {
             self.fall(at, now_ns, links, book);
         }
+    }
+
+    /// The silence has outlasted the blip timeout.
+    pub(super) fn blip_due(&mut self, now_ns: u64, links: &[OwnLink], book: &mut Book) {
+        self.is_in_blip = false;
+        self.silence_due(now_ns, links, book);
+        // A node that is alone accuses no peer, but its row has changed.
+        book.outputs.push_back(Output::Silent { slot: self.slot });
+    }
+
+    /// The peer has been heard nowhere since `since_ns`. Returns whether it stays in the row for now.
+    fn begin_blip(&mut self, since_ns: u64, now_ns: u64, book: &mut Book) -> bool {
+        let until_ns = since_ns.saturating_add(book.blip_timeout_ns);
+        let is_member = self.life == Life::Up && !self.word.gone && !self.word.leaving;
+        self.is_in_blip = book.blip_timeout_ns != 0 && is_member && until_ns > now_ns;
+        if self.is_in_blip {
+            book.timers.set(Timer::Blip { slot: self.slot }, until_ns);
+        }
+        self.is_in_blip
+    }
+
+    fn end_silence(&mut self, book: &mut Book) {
+        self.is_in_blip = false;
+        book.timers.cancel(Timer::Silence { slot: self.slot });
+        book.timers.cancel(Timer::Blip { slot: self.slot });
+    }
+
+    /// Whether the peer is heard on this edge and on no other.
+    fn is_last_heard(&self, at: usize) -> bool {
+        self.edges.iter().enumerate().all(|(other, edge)| edge.state.is_heard() == (other == at))
     }
 
     /// The daemon has been stalled for too long.
@@ -235,6 +272,16 @@ impl Peer {
     fn late(&mut self, at: usize, stamp_ns: u64, links: &[OwnLink], book: &mut Book) {
         let others = self.edges.iter().enumerate().any(|(other, edge)| other != at && edge.state.is_heard());
         let timer = Timer::Edge { slot: self.slot, at };
+        let since_ns = stamp_ns.saturating_sub(links[at].times.deadline_ns);
+        if self.is_last_heard(at) && self.begin_blip(since_ns, stamp_ns, book) {
+            if self.edges[at].state == EdgeState::Damped {
+                return self.lose(at, stamp_ns, links, book);
+            }
+            // No timer: the last link is not given up before its peer is.
+            self.edges[at].state = EdgeState::Late;
+            let evidence = self.edges[at].evidence;
+            return self.tell(ToldKind::LinkLate, Some(links[at].times.link), stamp_ns, evidence, book);
+        }
         match self.edges[at].state {
             EdgeState::Up if others && book.mutation != Mutation::OneLateIsDown => {
                 self.edges[at].state = EdgeState::Late;
@@ -261,7 +308,7 @@ impl Peer {
 
     /// Starts the damping of an edge.
     fn damp(&mut self, at: usize, stamp_ns: u64, links: &[OwnLink], book: &mut Book) {
-        book.timers.cancel(Timer::Silence { slot: self.slot });
+        self.end_silence(book);
         let edge = &mut self.edges[at];
         edge.state = EdgeState::Damped;
         // Flaps only rank a peer's links. Keeping out a peer that is heard would get it fenced, or cost the quorum.
@@ -278,7 +325,7 @@ impl Peer {
     /// An edge counts as up, and with the first one the peer does.
     fn rise(&mut self, at: usize, cause: UpCause, stamp_ns: u64, links: &[OwnLink], book: &mut Book) {
         book.timers.cancel(Timer::Edge { slot: self.slot, at });
-        book.timers.cancel(Timer::Silence { slot: self.slot });
+        self.end_silence(book);
         let edge = &mut self.edges[at];
         edge.state = EdgeState::Up;
         edge.is_tried = true;
@@ -323,7 +370,7 @@ impl Peer {
         // What its frames said is void with its life; that its daemon is gone stays true.
         self.word = Word { gone: self.word.gone, ..Word::default() };
         book.timers.cancel(Timer::Stall { slot: self.slot });
-        book.timers.cancel(Timer::Silence { slot: self.slot });
+        self.end_silence(book);
         for at in 0..self.edges.len() {
             if matches!(self.edges[at].state, EdgeState::Up | EdgeState::Late | EdgeState::Damped) {
                 self.lose(at, stamp_ns, links, book);

@@ -7,6 +7,8 @@ use ringbeat_common::watch::state::{GONE, HANDOVER, HEARD, LEAVING, STALLED, WAT
 use super::*;
 use crate::told::UpCause;
 
+mod blips;
+
 const MS: u64 = 1_000_000;
 const LIFE: u64 = 7 << 32;
 

@@ -22,17 +22,28 @@ pub(super) struct RingCheck {
     misses: [u8; NODES_MAX],
     /// When each peer's last miss was counted, or its check began.
     counted_ns: [u64; NODES_MAX],
+    /// When each peer's check began.
+    began_ns: [u64; NODES_MAX],
+    /// No peer is unreachable before its check has lasted this long.
+    blip_timeout_ns: u64,
     due_ns: u64,
     unreachable: u64,
 }
 
 impl RingCheck {
-    pub(super) const NEW: Self =
-        Self { pending: 0, misses: [0; NODES_MAX], counted_ns: [0; NODES_MAX], due_ns: 0, unreachable: 0 };
+    pub(super) const NEW: Self = Self {
+        pending: 0,
+        misses: [0; NODES_MAX],
+        counted_ns: [0; NODES_MAX],
+        began_ns: [0; NODES_MAX],
+        blip_timeout_ns: 0,
+        due_ns: 0,
+        unreachable: 0,
+    };
 
     pub(super) fn begin(&mut self, peers: u64, now_ns: u64) {
         for slot in bits(peers & !self.pending).map(usize::from) {
-            (self.misses[slot], self.counted_ns[slot]) = (0, now_ns);
+            (self.misses[slot], self.counted_ns[slot], self.began_ns[slot]) = (0, now_ns, now_ns);
         }
         self.pending |= peers;
     }
@@ -47,6 +58,13 @@ impl RingCheck {
 }
 
 impl Membership {
+    /// Waits this long for an answer on the ring's port. In a one-way blip a peer's messages arrive, but no answers do.
+    #[must_use]
+    pub const fn with_blip_timeout(mut self, timeout_ns: u64) -> Self {
+        self.ring_check.blip_timeout_ns = timeout_ns;
+        self
+    }
+
     /// The peers that are heard, and do not answer on the ring's port.
     pub const fn ring_unreachable(&self) -> u64 {
         self.ring_check.unreachable
@@ -66,7 +84,10 @@ impl Membership {
             }
             self.outputs.push_back(Output::ProbeRing { peers: check.pending });
         }
-        let missed = bits(check.pending).filter(|slot| check.misses[usize::from(*slot)] >= MISSES);
+        let missed = bits(check.pending).map(usize::from).filter(|slot| {
+            check.misses[*slot] >= MISSES
+                && now_ns.saturating_sub(check.began_ns[*slot]) >= check.blip_timeout_ns
+        });
         let unreachable = missed.fold(0, |set, slot| set | 1 << slot);
         let before = std::mem::replace(&mut check.unreachable, unreachable);
         for slot in bits((before ^ unreachable) & self.hears) {

@@ -41,6 +41,8 @@ struct Cluster {
     hung: u64,
     /// Pairs that hear one another's heartbeats, and no messages; one way.
     mute: Vec<(u8, u8)>,
+    /// Nodes that do not answer on the ring's port.
+    ring_blocked: u64,
     mutation: Mutation,
     /// Whether a view was installed somewhere before each of its members had announced it.
     early: bool,
@@ -66,6 +68,7 @@ impl Cluster {
             sent: 0,
             hung: 0,
             mute: Vec::new(),
+            ring_blocked: 0,
             mutation: Mutation::None,
             early: false,
             keeps: 0,
@@ -147,7 +150,8 @@ impl Cluster {
                 Output::Parted => self.parting.push(slot),
                 Output::ProbeRing { peers } => {
                     let machine = self.machines.get_mut(&slot).expect("there");
-                    bits(peers).for_each(|slot| machine.handle(Input::RingAnswered { slot }, self.now_ns));
+                    bits(peers & !self.ring_blocked)
+                        .for_each(|slot| machine.handle(Input::RingAnswered { slot }, self.now_ns));
                 }
                 Output::Differs { .. }
                 | Output::Judged(_)

@@ -6,6 +6,7 @@
 mod address;
 mod bench;
 mod bench_failover;
+mod blips;
 mod changes;
 mod codes;
 mod daemons;
@@ -172,6 +173,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         lab::TESTS,
         daemons::TESTS,
         links::TESTS,
+        blips::TESTS,
         network::TESTS,
         kernels::TESTS,
         hostile::TESTS,

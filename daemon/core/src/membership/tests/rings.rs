@@ -99,3 +99,17 @@ fn no_id_is_used_twice_where_no_epoch_is_left() {
     assert_eq!(mine.last().map(|view| view.epoch), Some(u64::MAX));
     assert!(mine.is_sorted_by(|one, next| one.epoch < next.epoch), "{mine:?}");
 }
+
+#[test]
+fn a_blocked_ring_port_is_waited_for_as_long_as_a_blip() {
+    let mut cluster = Cluster::new(3, 0);
+    let machines = std::mem::take(&mut cluster.machines).into_iter();
+    cluster.machines = machines.map(|(slot, it)| (slot, it.with_blip_timeout(10_000 * MS))).collect();
+    cluster.up();
+    cluster.ring_blocked = 0b100;
+    lose(&mut cluster);
+    cluster.run(9900);
+    assert_eq!(cluster.views(), [0b111; 3]);
+    cluster.run(500);
+    assert_eq!(cluster.views()[..2], [0b011; 2]);
+}

@@ -1,0 +1,41 @@
+//! Link timeouts longer than the kernel can count, and clusters that must ride out every shorter blip.
+
+use crate::{Config, Link};
+
+/// The longest timeout that the kernel counts: it has 32 bits for it, in ns. The detector waits out the rest.
+pub(crate) const KERNEL_TIMEOUT_MAX_US: u64 = 4_000_000;
+
+/// The timeout of the slowest link.
+#[derive(Clone, Copy)]
+pub(crate) struct LinkTimeout {
+    pub(crate) us: u64,
+    /// Whether no fault shorter than the timeout may change the members. Pacemaker fences every node that leaves.
+    pub(crate) rides_out_blips: bool,
+}
+
+impl LinkTimeout {
+    pub(crate) const fn new(us: u64, has_corosync: bool) -> Self {
+        Self { us, rides_out_blips: has_corosync || us > KERNEL_TIMEOUT_MAX_US }
+    }
+}
+
+impl Link {
+    /// The part of [`Link::deadline_ns`] that the datapath counts.
+    pub fn kernel_deadline_ns(&self) -> u64 {
+        self.deadline_ns().min(KERNEL_TIMEOUT_MAX_US * 1000)
+    }
+}
+
+impl Config {
+    /// The timeout of the slowest link, in ns.
+    pub fn timeout_ns(&self) -> u64 {
+        self.links().iter().map(Link::deadline_ns).max().unwrap_or(0)
+    }
+
+    /// The time for which a peer stays a member whatever happens to the network, in ns. It is 0, so that a lost
+    /// carrier counts at once, unless `[corosync]` is on or the timeout is longer than the kernel counts.
+    pub fn blip_timeout_ns(&self) -> u64 {
+        let timeout = LinkTimeout::new(self.timeout_ns() / 1000, self.corosync().is_some());
+        if timeout.rides_out_blips { self.timeout_ns() } else { 0 }
+    }
+}

@@ -1,0 +1,116 @@
+//! Timeouts longer than the kernel counts: no shorter fault changes the view, and a crashed daemon is still detected at once.
+
+use std::{
+    collections::BTreeMap,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, ensure};
+
+use super::{
+    ALL, Ctx, Test,
+    address::LONG,
+    expect::{status, wait},
+    rings::{GROUP, joined, members, message, of},
+};
+use crate::{Cut, Direction, Lab, LabSpec, Node};
+
+pub(super) const TESTS: &[Test] = &[
+    Test { name: "blips/long_timeout", needs: ALL, timeout: LONG, run: |ctx| blips(ctx, None) },
+    Test {
+        name: "blips/long_timeout_socket",
+        needs: super::SWEEP,
+        timeout: LONG,
+        run: |ctx| blips(ctx, Some("socket")),
+    },
+];
+
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// Longer than the kernel's 4 s, and than the default wait for a mute peer.
+const BLIP: Duration = Duration::from_millis(5500);
+const PROMPT: Duration = Duration::from_secs(2);
+
+fn set_links(node: &Node<'_>, state: &str) -> Result<()> {
+    for interface in ["hb0", "hb1"] {
+        let set = node.output("ip", &["link", "set", interface, state])?;
+        ensure!(set.status.success(), "{}", String::from_utf8_lossy(&set.stderr));
+    }
+    Ok(())
+}
+
+fn view_size(node: &Node<'_>) -> Result<usize> {
+    Ok(status(node)?.view.map_or(0, |view| view.members.len()))
+}
+
+/// Sends a message during a fault. Afterwards it must arrive promptly, in the same view.
+fn ride_out(lab: &Lab, begin: impl Fn() -> Result<()>, end: impl Fn() -> Result<()>) -> Result<()> {
+    let n1 = lab.node("n1")?;
+    let before = status(&n1)?.view;
+    let (mut one, mut two) = (joined(&n1)?, joined(&lab.node("n2")?)?);
+    members(&mut two, 2)?;
+    begin()?;
+    two.send(GROUP, b"during")?;
+    thread::sleep(BLIP);
+    end()?;
+    let ended = Instant::now();
+    ensure!(message(&mut one)?.1 == b"during");
+    one.send(GROUP, b"after")?;
+    ensure!(message(&mut two)?.1 == b"during" && message(&mut two)?.1 == b"after");
+    ensure!(ended.elapsed() < PROMPT, "messages flowed again after {:?}", ended.elapsed());
+    // Until a timer that the blip left running would have expired.
+    thread::sleep(TIMEOUT.saturating_sub(BLIP + ended.elapsed()) + Duration::from_millis(300));
+    for node in lab.nodes() {
+        let after = status(&node)?;
+        ensure!(after.quorate && after.view == before, "{}: {before:?}, then {:?}", node.name(), after.view);
+    }
+    Ok(())
+}
+
+fn blips(ctx: &mut Ctx, datapath: Option<&str>) -> Result<()> {
+    let ms = TIMEOUT.as_millis();
+    let lab = of(
+        ctx,
+        LabSpec {
+            datapath: datapath.map(str::to_owned),
+            addresses: Vec::new(),
+            cluster_extra: BTreeMap::from([("daemon_stall_ms".to_owned(), ms.to_string())]),
+            link_extra: BTreeMap::from([
+                ("interval_us".to_owned(), "50000".to_owned()),
+                ("count".to_owned(), (ms / 50).to_string()),
+            ]),
+            ..ctx.spec()
+        },
+    )?;
+    let (n1, n2, n3) = (lab.node("n1")?, lab.node("n2")?, lab.node("n3")?);
+
+    ctx.step("n3 is cut off, and n2 sets its interfaces down");
+    ride_out(
+        &lab,
+        || lab.cut(&Cut::node("n3")).and_then(|_| set_links(&n2, "down")),
+        || lab.heal(None).and_then(|_| set_links(&n2, "up")),
+    )?;
+    ctx.step("n2 receives nothing, and the daemon on n3 is stopped");
+    ride_out(
+        &lab,
+        || lab.cut(&Cut::node("n2").direction(Direction::In)).and_then(|_| n3.pause()).map(drop),
+        || lab.heal(None).and_then(|_| n3.resume()).map(drop),
+    )?;
+
+    ctx.step("a crashed node is removed after the timeout");
+    let began = Instant::now();
+    lab.crash("n3")?;
+    wait("a view without n3", || Ok(view_size(&n1)? == 2))?;
+    let took = began.elapsed();
+    ensure!(took > TIMEOUT - Duration::from_millis(200) && took < TIMEOUT + PROMPT, "{took:?}");
+
+    // Plain sockets stop with the daemon, so nothing reports its exit.
+    if datapath.is_none() {
+        ctx.step("a killed daemon is removed at once");
+        let began = Instant::now();
+        n2.kill()?;
+        wait("a view without n2", || Ok(view_size(&n1)? == 1))?;
+        ensure!(began.elapsed() < PROMPT, "{:?}", began.elapsed());
+    }
+    lab.down()
+}
