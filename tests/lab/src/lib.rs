@@ -28,6 +28,7 @@ pub mod control;
 pub mod demo;
 pub mod e2e;
 mod lab;
+mod pacemaker;
 #[expect(
     unsafe_code,
     reason = "system calls that rustix has no safe form of; each block says why it is sound"

@@ -35,6 +35,7 @@ mod monitoring;
 mod moves;
 mod network;
 mod outages;
+mod pacemaker;
 mod pins;
 mod postgres;
 mod programs;
@@ -208,6 +209,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         survivor::TESTS,
         promotion::TESTS,
         postgres::TESTS,
+        pacemaker::TESTS,
         upgrade::TESTS,
         transitions::TESTS,
         truth::TESTS,
