@@ -10,6 +10,7 @@ pub(crate) mod detect;
 pub(crate) mod failover;
 mod floor;
 pub(crate) mod machine;
+mod pacemaker;
 pub(crate) mod prober;
 mod relay;
 mod ring;
@@ -131,6 +132,18 @@ enum Bench {
         #[arg(long, default_value_t = 50)]
         cuts: usize,
     },
+    /// From a node's crash to Pacemaker's notification, on Ringbeat and on Corosync in turns
+    Pacemaker {
+        /// Crashes under each engine
+        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
+        runs: u16,
+        /// Ringbeat's totem.token in ms
+        #[arg(long, default_value_t = 20)]
+        token: u32,
+        /// Corosync's totem.token in ms
+        #[arg(long, default_value_t = 100)]
+        corosync_token: u32,
+    },
     /// The desired state: how long 64 KiB of it take until they are on the disks
     State {
         /// Changes
@@ -194,6 +207,9 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         }
         Bench::Calm { seconds } => print(args, &calm::run(args, *seconds)?),
         Bench::Ring { seconds, runs, cuts } => print(args, &ring::run(args, *seconds, *runs, *cuts)?),
+        Bench::Pacemaker { runs, token, corosync_token } => {
+            print(args, &pacemaker::run(args, usize::from(*runs), *token, *corosync_token)?)
+        }
         Bench::State { runs } => print(args, &state::run(args, *runs)?),
         Bench::Soak { seconds } => print(args, &soak::run(args, *seconds)?),
         Bench::Scale { nodes, links, seconds, runs } => {
