@@ -19,6 +19,7 @@ mod key_files;
 mod kind;
 pub mod lenient;
 mod profile;
+mod provisional;
 mod quorum;
 mod raw;
 mod ring;

@@ -63,6 +63,7 @@ pub(crate) fn rule(
         expected_votes_tracking: set(&raw.expected_votes_tracking),
         allow_downscale,
         device,
+        provisional: false,
     };
     if let Some(value) =
         raw.expected_votes_tracking.as_ref().filter(|value| allow_downscale && !*value.get_ref())

@@ -14,6 +14,7 @@
 //! | machine | in | out |
 //! |---|---|---|
 //! | [`detector::Detector`] | the kernel's cell events, own carrier, accepted incarnations | what is told of peers and links |
+//! | [`discovery::Discovery`] | announcements of nodes that no file lists | the node list to keep, announcements |
 //! | [`handshake::Handshake`] | frames of user space, nonces | frames, accepted incarnations, duplicates |
 //! | [`keyring::Keyring`] | the keys that this node holds, what others say of theirs | what to say, whom a key change would part |
 //! | [`fencing::Fencing`] | whom to fence, what devices say | orders for devices, who is fenced |
@@ -29,6 +30,7 @@
 
 pub mod cpg;
 pub mod detector;
+pub mod discovery;
 pub mod failover;
 pub mod fencing;
 pub mod handshake;

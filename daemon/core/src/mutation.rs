@@ -197,4 +197,10 @@ pub enum Mutation {
     FlappingForgiven,
     /// The coordinator does not allow for a watchdog that is fed without a lease.
     ExtensionUnawaited,
+    /// Discovery keeps a list that has fewer than the expected votes.
+    DiscoveryKeptEarly,
+    /// A node gives up its list for that of another cluster.
+    DiscoveryOriginIgnored,
+    /// An announcement counts without a fresh echo.
+    DiscoveryReplayed,
 }

@@ -241,7 +241,9 @@ impl Quorum {
 
     /// The sole survivor that a view of these would rest on; none if they have a majority, or while votes change.
     pub fn survivor_among(&self, members: u64) -> Option<u8> {
-        let is_needed = self.incoming.is_none() && !self.config.voters.is_majority(members);
+        let is_needed = !self.config.rule.provisional
+            && self.incoming.is_none()
+            && !self.config.voters.is_majority(members);
         bits(self.survivors & members).next().filter(|_| is_needed)
     }
 
@@ -451,6 +453,9 @@ impl Quorum {
         let mut verdict = Verdict { quorate: false, why: Why::TooFew, votes, needed, expected, majority };
         if members == 0 {
             return Verdict { why: Why::NoView, ..verdict };
+        }
+        if rule.provisional {
+            return Verdict { why: Why::Provisional, majority: false, ..verdict };
         }
         if let Some(by) = self.survivor_outside(members) {
             return Verdict { why: Why::SurvivorOutside { by }, majority: false, ..verdict };

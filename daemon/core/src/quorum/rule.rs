@@ -125,6 +125,8 @@ pub struct Rule {
     pub allow_downscale: bool,
     /// The quorum device.
     pub device: Option<Device>,
+    /// The nodes were found by discovery and may not be all of them, so no view is quorate.
+    pub provisional: bool,
 }
 
 impl Default for Rule {
@@ -139,6 +141,7 @@ impl Default for Rule {
             expected_votes_tracking: false,
             allow_downscale: false,
             device: None,
+            provisional: false,
         }
     }
 }

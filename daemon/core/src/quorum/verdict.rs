@@ -7,6 +7,8 @@ use std::fmt;
 pub enum Why {
     /// There is no view.
     NoView,
+    /// The node list has not been confirmed.
+    Provisional,
     /// Enough votes.
     Votes,
     /// `two_node`: one of two is enough.
@@ -54,6 +56,9 @@ impl fmt::Display for Why {
         let id = |slot: u8| u32::from(slot) + 1;
         match *self {
             Self::NoView => out.write_str("no membership has formed yet"),
+            Self::Provisional => {
+                out.write_str("the node list is not confirmed; see `ringbeat cluster nodes`")
+            }
             Self::Votes => out.write_str("enough votes"),
             Self::TwoNode => out.write_str("two_node: one of two votes is enough"),
             Self::TieWon { by } => write!(out, "half of the votes, and node {} breaks the tie", id(by)),

@@ -3,6 +3,7 @@
 mod client;
 mod config;
 mod control;
+mod discovery;
 mod failover;
 mod groups;
 mod heartbeat;
@@ -29,8 +30,9 @@ macro_rules! target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     target!(heartbeat),
+    target!(discovery),
     target!(membership),
     target!(sealed),
     target!(ring),
