@@ -19,6 +19,7 @@ pub mod journal;
 pub mod keys;
 mod logging;
 pub mod network;
+pub mod pacemaker;
 pub mod plane;
 pub mod probe;
 pub mod protocol;

@@ -128,6 +128,7 @@ fn status(runtime: &Runtime) -> Status {
     let mut warnings = started.warnings.clone();
     warnings.extend(runtime.link_warnings());
     warnings.extend(runtime.address_warnings());
+    warnings.extend(started.pacemaker.warnings());
     let mut support = started.support.clone();
     if support.has(Feature::GracefulRestart).is_ok() {
         support.note(Feature::GracefulRestart, runtime.socket_only_peer().map_or(Ok(()), Err));

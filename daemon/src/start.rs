@@ -34,6 +34,7 @@ use crate::incarnation;
 use crate::journal::Journal;
 use crate::keys::{KeySource, Keys};
 use crate::network::{InterfaceTable, Network, NetworkWatcher};
+use crate::pacemaker::Pacemaker;
 use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::chain;
 use crate::plane::pins::{BPFFS, Pins};
@@ -98,6 +99,8 @@ pub struct Started {
     pub ring: RingPlane,
     /// What runs where.
     pub failover: FailoverPlane,
+    /// Pacemaker, if it may run on this daemon.
+    pub pacemaker: Pacemaker,
     /// Wakes the main loop.
     pub wake: Arc<OwnedFd>,
     /// Whether this daemon was asked to stop.
@@ -249,7 +252,10 @@ pub fn start_with(
         files: KeyFiles::of(config.cluster().authkey()),
         cluster: config.cluster().name().to_owned(),
     };
-    let validator = crate::state::validation::ProposalValidator::new(&config, path);
+    let pacemaker = Pacemaker::watch(&config, ring.state()).map_err(|error| {
+        Refusal::because(Exit::Failed, format!("cannot start the threads for Pacemaker: {error}"))
+    })?;
+    let validator = crate::state::validation::ProposalValidator::new(&config, path, pacemaker.overlaps());
     let asks =
         control::start(socket, events, source, ring.state().clone(), validator, asked).map_err(|error| {
             Refusal::because(
@@ -313,6 +319,7 @@ pub fn start_with(
         desk,
         ring,
         failover,
+        pacemaker,
         wake,
         stop,
         warnings,

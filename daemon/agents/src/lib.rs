@@ -20,6 +20,7 @@ mod agent;
 mod cgroup;
 mod check;
 mod dispatch;
+mod foreign;
 mod home;
 pub mod metadata;
 mod order;
@@ -47,6 +48,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 pub use self::cgroup::{CgroupError, Former, Tree};
 pub use self::check::{Check, REACH_MAX};
+pub use self::foreign::{ForeignDaemon, describe_ocf_agent};
 pub use self::order::{
     Action, Agent, Attribute, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role, Scope, TIMEOUT,
 };

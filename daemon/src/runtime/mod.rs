@@ -119,6 +119,7 @@ pub fn run(started: Started) -> Result<(), Refusal> {
     let mut runtime = Runtime::new(started);
     runtime.open()?;
     stop::notify_ready();
+    runtime.started.pacemaker.service_is_up();
     stop::extend_watchdog(runtime.started.config.cluster().daemon_stall_ms());
     loop {
         runtime.wait(&wake);
@@ -130,6 +131,7 @@ pub fn run(started: Started) -> Result<(), Refusal> {
         runtime.look_at_watchdog(now_ns);
         runtime.answer_all();
         let is_asked = runtime.started.stop.take() | runtime.is_restart_due(now_ns);
+        let is_asked = runtime.started.pacemaker.stop_first(is_asked);
         if is_asked && runtime.release_by_ns.is_some() {
             // A second signal does not wait.
             runtime.release_by_ns = Some(now_ns);

@@ -15,7 +15,10 @@ const WINDOW_MS: u32 = 10_000;
 impl Runtime {
     /// Why the kernel could not stand in for this daemon during a restart.
     pub fn restart_obstacle(&self) -> Option<String> {
-        let text = if !self.started.plane.is_kernel() {
+        let text = if self.started.config.corosync().is_some() {
+            "the clients of the Corosync service would lose their connections, and Pacemaker would fence this \
+             node; use a normal restart"
+        } else if !self.started.plane.is_kernel() {
             "heartbeats use plain sockets, which stop with the daemon; use a normal restart"
         } else if self.started.pins.is_none() {
             "the BPF programs are not pinned, so they stop with the daemon; use a normal restart"

@@ -18,6 +18,7 @@ use ringbeat_core::limits::STATE_VALUE_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use crate::pacemaker::OverlapCheck;
 use crate::ring::state::StateDoor;
 
 /// A longer text is validated by a child process.
@@ -32,6 +33,7 @@ struct Shared {
     own_name: String,
     nodes: Vec<String>,
     is_witness: bool,
+    overlaps: Option<OverlapCheck>,
     turn: Mutex<()>,
 }
 
@@ -44,12 +46,13 @@ struct ValidationJob<'a> {
 
 impl ProposalValidator {
     /// For a daemon that has read `config` from `path`.
-    pub fn new(config: &Config, path: &Path) -> Self {
+    pub fn new(config: &Config, path: &Path, overlaps: Option<OverlapCheck>) -> Self {
         Self(Arc::new(Shared {
             config_path: path.to_owned(),
             own_name: config.own().name().to_owned(),
             nodes: node_names(config),
             is_witness: config.own().witness(),
+            overlaps,
             turn: Mutex::new(()),
         }))
     }
@@ -70,6 +73,7 @@ impl ProposalValidator {
         let validated = tokio::task::spawn_blocking(move || {
             let before = last.as_ref().map(|entry| entry.change.text()).unwrap_or_default();
             let faults = shared.faults(&text, &before)?;
+            let faults = faults.or_else(|| shared.overlaps.as_ref()?.added_by(&before, &text));
             Ok((text, faults))
         });
         match validated.await.unwrap_or_else(|error| Err(io::Error::other(error))) {

@@ -57,6 +57,8 @@ pub(crate) fn call(order: &Order, provider: &str, kind: &str, places: Places<'_>
         ("OCF_RESKEY_crm_feature_set".to_owned(), FEATURE_SET.to_owned()),
         ("HA_RSCTMP".to_owned(), places.state.display().to_string()),
         ("HA_SBIN_DIR".to_owned(), places.tools.display().to_string()),
+        // Pacemaker's own tools then fail, instead of changing the CIB of a Pacemaker that runs here.
+        ("CIB_file".to_owned(), "/nonexistent/cib.xml".to_owned()),
         slate.variable(),
         places.known.variable(),
     ];
