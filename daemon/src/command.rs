@@ -8,10 +8,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use ringbeat_config::LoggingConfig;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use crate::exit::Exit;
 use crate::plane::features;
+use crate::start::source;
 use crate::sys::{realtime, resident};
 use crate::{logging, runtime, start, state, witness};
 
@@ -38,6 +40,9 @@ struct Arguments {
     /// The node configuration file.
     #[arg(long, default_value = ringbeat_config::CONFIG_PATH)]
     config: PathBuf,
+    /// Run from a corosync.conf (1.x, 2.x or 3.x) and its authkey instead.
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    corosync_conf: Option<PathBuf>,
     /// Remove this cluster's pinned BPF programs and exit; the node stops answering heartbeats.
     #[arg(long)]
     clear_pins: bool,
@@ -69,7 +74,10 @@ pub fn run() -> ExitCode {
     abort_on_panic();
     realtime::prepare_heaps();
     ringbeat_agents::remember_limits();
-    let _flushed_at_the_end = logging::start();
+    let path = arguments.corosync_conf.as_ref().unwrap_or(&arguments.config);
+    // The one-off commands report to whoever runs them.
+    let is_daemon = !arguments.probe && !arguments.clear_pins;
+    let log = logging::start(&if is_daemon { source::logging(path) } else { LoggingConfig::default() });
     if arguments.probe {
         return probe();
     }
@@ -82,19 +90,17 @@ pub fn run() -> ExitCode {
         tracing::warn!(%error, "cannot disable core dumps, which would contain the cluster keys; set LimitCORE=0 or `ulimit -c \
              0`");
     }
-    let is_meant = if arguments.witness { witness::check(&arguments.config) } else { Ok(()) };
+    let is_meant = arguments.corosync_conf.as_deref().map_or(Ok(()), source::require_corosync);
+    let is_meant = is_meant.and_then(|()| if arguments.witness { witness::check(path) } else { Ok(()) });
     let ended = is_meant.and_then(|()| {
-        if arguments.clear_pins {
-            start::clear_pins(&arguments.config)
-        } else {
-            start::start(&arguments.config).and_then(runtime::run)
-        }
+        if arguments.clear_pins { start::clear_pins(path) } else { start::start(path).and_then(runtime::run) }
     });
     match ended {
         Ok(()) => ExitCode::from(Exit::Stopped as u8),
         Err(refusal) => {
             tracing::error!("{}", refusal.message);
-            if refusal.exit == Exit::State && is_disk_full(&arguments.config) {
+            log.also_on_stderr(&refusal.message);
+            if refusal.exit == Exit::State && is_disk_full(path) {
                 // Unlike all else that is wrong with the state this passes, and then the node has to come back by itself.
                 std::thread::sleep(FULL_PAUSE);
                 return ExitCode::from(Exit::Failed as u8);

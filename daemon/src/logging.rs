@@ -1,19 +1,28 @@
 //! The daemon's log: to the systemd journal with fields where that is its standard error, else to standard error as text.
+//! `[logging]` can add a file and syslog.
 //!
-//! Either way a thread does the writing, and lines are lost before a real-time thread would wait. That is why this is not
+//! In each case a thread does the writing, and lines are lost before a real-time thread would wait. That is why this is not
 //! `tracing-journald`, which sends from the thread that logs.
+
+mod file;
+mod filter;
+mod syslog;
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 
+use ringbeat_config::{LogLevel, LoggingConfig};
 use ringbeat_control::text::printable;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Registry};
+
+use self::file::LogFile;
+use self::syslog::{SyslogLayer, SyslogSocket};
 
 /// Lines that wait to be written; more are lost. Each has its place in memory from the start on, 32 bytes.
 const LINES_MAX: usize = 8192;
@@ -21,18 +30,88 @@ const LINES_MAX: usize = 8192;
 const VALUE_BYTES_MAX: usize = 32 << 10;
 const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 
-/// Starts the log. Dropping the result writes what is left.
-pub(crate) fn start() -> WorkerGuard {
-    let filter = EnvFilter::try_from_env("RINGBEAT_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let queue = NonBlockingBuilder::default().buffered_lines_limit(LINES_MAX);
-    if let Some(journal) = journal() {
-        let (writer, guard) = queue.finish(journal);
-        tracing_subscriber::registry().with(filter).with(JournalLayer(writer)).init();
-        return guard;
+/// The running log. Dropping it writes what is left.
+pub(crate) struct Log {
+    _queues: Vec<WorkerGuard>,
+    has_stderr: bool,
+}
+
+type Destination = Box<dyn Layer<Registry> + Send + Sync>;
+
+/// Starts the log. Each destination has its own queue and thread, so that a slow one does not hold up the others.
+pub(crate) fn start(config: &LoggingConfig) -> Log {
+    let (mut queues, mut destinations) = (Vec::new(), Vec::new());
+    let mut queue = |writer: Box<dyn Write + Send>| {
+        let (queue, guard) = NonBlockingBuilder::default().buffered_lines_limit(LINES_MAX).finish(writer);
+        queues.push(guard);
+        queue
+    };
+    let mut add = |destination: Destination, priorities: &[Option<LogLevel>]| {
+        destinations.push(match EnvFilter::try_from_env("RINGBEAT_LOG") {
+            Ok(filter) => destination.with_filter(filter).boxed(),
+            Err(_) => destination.with_filter(filter::targets(config, priorities)).boxed(),
+        });
+    };
+    let (journal, facility, fileline) = (journal(), config.syslog_facility, config.fileline);
+    // Standard error and /dev/log would both end up in the journal.
+    let syslog_is_journal = config.syslog && journal.is_some() && syslog::is_journal();
+    let has_stderr = config.stderr || syslog_is_journal;
+    match journal.filter(|_| has_stderr) {
+        Some(journal) => {
+            let wanted = [(config.stderr, None), (syslog_is_journal, config.syslog_priority)];
+            let priorities: Vec<_> =
+                wanted.into_iter().filter_map(|(is_on, it)| is_on.then_some(it)).collect();
+            let facility = syslog_is_journal.then_some(facility);
+            add(JournalLayer { queue: queue(Box::new(journal)), facility, fileline }.boxed(), &priorities);
+        }
+        None if has_stderr => add(text_lines(config, queue(Box::new(EscapedLines(io::stderr())))), &[None]),
+        None => {}
     }
-    let (writer, guard) = queue.finish(EscapedLines(io::stderr()));
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(false).init();
-    guard
+    if let Some(socket) =
+        (config.syslog && !syslog_is_journal).then(UnixDatagram::unbound).and_then(Result::ok)
+    {
+        let queue = queue(Box::new(SyslogSocket(socket)));
+        add(SyslogLayer { queue, facility, fileline }.boxed(), &[config.syslog_priority]);
+    }
+    let mut file_error = None;
+    if let Some(path) = &config.file {
+        let mut file = LogFile::new(path.clone());
+        file_error = file.current().err().map(|error| (path.display(), error));
+        add(text_lines(config, queue(Box::new(EscapedLines(file)))), &[config.file_priority]);
+    }
+    tracing_subscriber::registry().with(destinations).init();
+    let log = Log { _queues: queues, has_stderr };
+    if let Some((path, error)) = file_error {
+        let text = format!("cannot open the log file {path}: {error}; it is tried again for each line");
+        tracing::warn!("{text}");
+        log.also_on_stderr(&text);
+    }
+    log
+}
+
+impl Log {
+    /// For a message that whoever starts the daemon must see, even if the log goes elsewhere.
+    pub(crate) fn also_on_stderr(&self, message: &str) {
+        if !self.has_stderr {
+            let _ = writeln!(io::stderr(), "ringbeatd: {}", printable(message));
+        }
+    }
+}
+
+fn text_lines(config: &LoggingConfig, queue: NonBlocking) -> Destination {
+    let lines = tracing_subscriber::fmt::layer().with_writer(queue).with_ansi(false);
+    let lines = lines.with_file(config.fileline).with_line_number(config.fileline);
+    if config.timestamps { lines.boxed() } else { lines.without_time().boxed() }
+}
+
+/// The level as syslog(3) numbers it.
+const fn severity(level: Level) -> u8 {
+    match level {
+        Level::ERROR => 3,
+        Level::WARN => 4,
+        Level::INFO => 6,
+        _ => 7,
+    }
 }
 
 /// The journal, if standard error is connected to it (`JOURNAL_STREAM` in systemd.exec(5)).
@@ -73,13 +152,20 @@ impl Write for JournalSocket {
     }
 }
 
-struct JournalLayer(NonBlocking);
+struct JournalLayer {
+    queue: NonBlocking,
+    /// Set where the journal stands for syslog.
+    facility: Option<u8>,
+    fileline: bool,
+}
 
 impl<S: Subscriber> Layer<S> for JournalLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut entry = JournalEntry::default();
-        event.record(&mut entry);
-        let _ = self.0.clone().write_all(&entry.finish(*event.metadata().level()));
+        let mut entry = JournalEntry::of(event, self.fileline);
+        if let Some(facility) = self.facility {
+            entry.put("SYSLOG_FACILITY", &facility.to_string());
+        }
+        let _ = self.queue.clone().write_all(&entry.finish(*event.metadata().level()));
     }
 }
 
@@ -93,6 +179,16 @@ struct JournalEntry {
 }
 
 impl JournalEntry {
+    fn of(event: &Event<'_>, fileline: bool) -> Self {
+        let mut entry = Self::default();
+        event.record(&mut entry);
+        if let Some((file, line)) = event.metadata().file().zip(event.metadata().line()).filter(|_| fileline)
+        {
+            entry.message.insert_str(0, &format!("{file}:{line}: "));
+        }
+        entry
+    }
+
     /// Appends a field in the form with a length. Control characters are escaped.
     fn put(&mut self, name: &str, value: &str) {
         let value = printable(value);
@@ -102,13 +198,7 @@ impl JournalEntry {
     }
 
     fn finish(mut self, level: Level) -> Vec<u8> {
-        let priority = match level {
-            Level::ERROR => "3",
-            Level::WARN => "4",
-            Level::INFO => "6",
-            _ => "7",
-        };
-        self.put("PRIORITY", priority);
+        self.put("PRIORITY", &severity(level).to_string());
         self.put("SYSLOG_IDENTIFIER", "ringbeatd");
         self.put("MESSAGE", &format!("{}{}", self.message, self.suffix));
         self.bytes
@@ -139,6 +229,10 @@ impl Visit for JournalEntry {
 mod tests {
     use super::*;
 
+    fn journal_layer(queue: NonBlocking) -> JournalLayer {
+        JournalLayer { queue, facility: None, fileline: false }
+    }
+
     #[test]
     fn control_characters_reach_neither_log() {
         for is_journal in [false, true] {
@@ -149,7 +243,7 @@ mod tests {
                 if is_journal { queue.finish(theirs) } else { queue.finish(EscapedLines(theirs)) };
             if is_journal {
                 tracing::subscriber::with_default(
-                    tracing_subscriber::registry().with(JournalLayer(writer)),
+                    tracing_subscriber::registry().with(journal_layer(writer)),
                     log,
                 );
             } else {
@@ -172,7 +266,7 @@ mod tests {
     fn an_event_becomes_one_entry_with_its_fields() {
         let (mut ours, theirs) = std::os::unix::net::UnixStream::pair().expect("sockets");
         let (writer, guard) = NonBlockingBuilder::default().finish(theirs);
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(JournalLayer(writer)), || {
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(journal_layer(writer)), || {
             tracing::warn!(node = "n\n2", link = 1, "peer_down");
         });
         drop(guard);

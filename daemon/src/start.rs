@@ -2,6 +2,7 @@
 //! interfaces, sockets, pins, programs, disk. The plane is still closed at the end of it.
 
 mod plane;
+pub(crate) mod source;
 mod successor;
 
 use std::collections::BTreeSet;
@@ -16,12 +17,13 @@ use std::sync::{Arc, Mutex};
 use ringbeat_agents::Tree;
 use ringbeat_common::lease::PROMISE_QUARTERS;
 use ringbeat_common::limits::LEASE_MAX_NS;
-use ringbeat_config::{Config, ConfigError, KeyFiles, KeySet};
+use ringbeat_config::{Config, ConfigError, KeyFiles};
 use ringbeat_control::Realtime;
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{FlockOperation, flock};
 
 use self::plane::{ChosenPlane, PlaneSetup};
+pub(crate) use self::source::load;
 pub use self::successor::SuccessorCheck;
 use crate::address::Actions;
 use crate::address::netlink::Netlink;
@@ -190,6 +192,7 @@ pub fn start_with(
         return Err(Refusal::because(Exit::Failed, text));
     }
     electorate.write().map_err(|error| Refusal::new(Exit::State, &error))?;
+    source::publish(path, &config, &text)?;
     let others = others(&config, &plane, pins.as_ref(), &wake, &mut support);
     let homes = homes(&config, &mut plane, &mut support);
     let cgroups = homes.cgroups.clone();
@@ -471,10 +474,6 @@ pub fn clear_pins(path: &Path) -> Result<(), Refusal> {
     Pins::remove_home(Path::new(BPFFS), config.cluster().name()).map_err(|error| {
         Refusal::because(Exit::Pins, format!("cannot clear the BPF pins in {BPFFS}: {error}"))
     })
-}
-
-pub(crate) fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
-    Config::load_with_keys(path, hostname().as_deref()).map_err(|error| refuse(&error))
 }
 
 fn hostname() -> Option<String> {

@@ -18,6 +18,7 @@ mod key;
 mod key_files;
 mod kind;
 pub mod lenient;
+mod logging;
 mod profile;
 mod provisional;
 mod quorum;
@@ -46,6 +47,7 @@ pub use crate::host::NodeAddress;
 pub use crate::key::{AuthKey, KEY_BYTES_LEAST, KEY_BYTES_MADE, KEY_BYTES_MAX, KeyError};
 pub use crate::key_files::{KeyFiles, KeySet};
 pub use crate::kind::FileKind;
+pub use crate::logging::{LogLevel, LogSubsystem, LoggingConfig};
 pub use crate::profile::{Datapath, Profile};
 pub use crate::ring::{Cipher, LinkMode, RING_PORT_BASE, RingConfig};
 pub use crate::service::{Service, unusable};
@@ -71,6 +73,7 @@ pub struct Config {
     services: Vec<Service>,
     http_listen: Option<SocketAddr>,
     corosync: Option<CorosyncConfig>,
+    logging: LoggingConfig,
     me: usize,
 }
 
@@ -105,6 +108,7 @@ pub struct Link {
     priority: u8,
     mcastaddr: Option<IpAddr>,
     ttl: u8,
+    ring_port: Option<u16>,
 }
 
 /// A member of the cluster.
@@ -114,6 +118,8 @@ pub struct Node {
     #[serde(skip_serializing_if = "Option::is_none")]
     nodeid: Option<u32>,
     name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corosync_name: Option<String>,
     addresses: Vec<NodeAddress>,
     votes: u8,
     witness: bool,
@@ -175,6 +181,11 @@ impl Config {
     /// The service for Corosync's client libraries; none if it is off.
     pub const fn corosync(&self) -> Option<&CorosyncConfig> {
         self.corosync.as_ref()
+    }
+
+    /// Where the daemon's log goes.
+    pub const fn logging(&self) -> &LoggingConfig {
+        &self.logging
     }
 
     /// The rule of quorum, checked against the nodes.
@@ -400,6 +411,11 @@ impl Node {
         self.nodeid.unwrap_or(self.id.into())
     }
 
+    /// The name that Corosync's clients see in the nodelist; none if they see no name.
+    pub fn corosync_name(&self) -> Option<&str> {
+        Some(self.corosync_name.as_deref().unwrap_or(&self.name)).filter(|name| !name.is_empty())
+    }
+
     /// The place in sets and tables: the id less one.
     pub const fn slot(&self) -> u8 {
         self.id - 1
@@ -453,6 +469,11 @@ impl Serialize for Config {
             Some(corosync) => view.serialize_field("corosync", corosync)?,
             None => view.skip_field("corosync")?,
         }
+        if self.logging == LoggingConfig::default() {
+            view.skip_field("logging")?;
+        } else {
+            view.serialize_field("logging", &self.logging)?;
+        }
         view.end()
     }
 }
@@ -471,6 +492,10 @@ impl Serialize for Link {
         view.serialize_field("priority", &self.priority)?;
         view.serialize_field("mcastaddr", &self.mcastaddr)?;
         view.serialize_field("ttl", &self.ttl)?;
+        match self.ring_port {
+            Some(port) => view.serialize_field("ring_port", &port)?,
+            None => view.skip_field("ring_port")?,
+        }
         view.end()
     }
 }

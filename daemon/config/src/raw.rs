@@ -10,6 +10,7 @@ use toml::Spanned;
 use crate::corosync::RawCorosync;
 use crate::error::{ConfigError, Place, Source};
 use crate::lenient::{self, Problem, ReadError};
+use crate::logging::RawLogging;
 
 /// The whole file.
 #[derive(Deserialize)]
@@ -20,6 +21,7 @@ pub(crate) struct RawConfig {
     pub(crate) quorum: Option<Spanned<RawQuorum>>,
     pub(crate) http: Option<RawHttp>,
     pub(crate) corosync: Option<RawCorosync>,
+    pub(crate) logging: Option<RawLogging>,
     #[serde(default)]
     pub(crate) link: Vec<RawLink>,
     #[serde(default)]
@@ -118,6 +120,7 @@ pub(crate) struct RawLink {
     pub(crate) priority: Option<Spanned<i128>>,
     pub(crate) mcastaddr: Option<Spanned<String>>,
     pub(crate) ttl: Option<Spanned<i128>>,
+    pub(crate) ring_port: Option<Spanned<i128>>,
 }
 
 /// One `[[node]]`.
@@ -130,6 +133,7 @@ pub(crate) struct RawNode {
     pub(crate) votes: Option<Spanned<i128>>,
     pub(crate) witness: Option<bool>,
     pub(crate) nodeid: Option<Spanned<i128>>,
+    pub(crate) corosync_name: Option<Spanned<String>>,
 }
 
 /// One `[[address]]`.

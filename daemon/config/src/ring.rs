@@ -93,6 +93,9 @@ pub struct RingConfig {
     pub(crate) cipher: Cipher,
     pub(crate) link_mode: LinkMode,
     pub(crate) port: u16,
+    /// `link.ring_port`, by link id.
+    #[serde(skip)]
+    pub(crate) link_ports: [Option<u16>; LINKS_MAX],
     #[serde(flatten)]
     pub(crate) totem: Totem,
 }
@@ -114,7 +117,7 @@ impl RingConfig {
     }
 
     /// The UDP port on a link.
-    pub const fn port_on(&self, link: u8) -> u16 {
-        self.port + link as u16
+    pub fn port_on(&self, link: u8) -> u16 {
+        self.link_ports.get(usize::from(link)).copied().flatten().unwrap_or(self.port + u16::from(link))
     }
 }

@@ -24,6 +24,7 @@ type Span = Range<usize>;
 
 const CLUSTER_NAME_MAX: usize = 63;
 const NODE_NAME_MAX: usize = 63;
+const COROSYNC_NAME_MAX: usize = 255;
 /// IFNAMSIZ less the closing zero.
 const INTERFACE_NAME_MAX: usize = 15;
 /// PATH_MAX less the closing zero.
@@ -41,10 +42,13 @@ pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) ->
     let links = check.links(&raw.link, &cluster_span)?;
     let deadline_us = links.iter().map(|(link, _)| link.deadline_ns() / 1000).max().unwrap_or(0);
     let has_corosync = raw.corosync.as_ref().is_some_and(|raw| raw.enabled != Some(false));
-    let ring = check.ring(raw.ring.as_ref(), LinkTimeout::new(deadline_us, has_corosync))?;
+    let mut ring = check.ring(raw.ring.as_ref(), LinkTimeout::new(deadline_us, has_corosync))?;
+    links.iter().for_each(|(link, _)| ring.link_ports[usize::from(link.id)] = link.ring_port);
     if let Some((link, _)) = links.iter().find(|(link, _)| link.port == ring.port_on(link.id)) {
         let given = raw.link.iter().find(|raw| *raw.id.get_ref() == i128::from(link.id));
-        let span = given.and_then(|raw| raw.port.as_ref()).map_or(cluster_span, Spanned::span);
+        let span = given
+            .and_then(|raw| raw.ring_port.as_ref().or(raw.port.as_ref()))
+            .map_or(cluster_span, Spanned::span);
         let at = check.place(span, "port already in use");
         return Err(ConfigError::PortTaken { link: link.id, port: link.port, at });
     }
@@ -68,7 +72,8 @@ pub(crate) fn config(raw: RawConfig, source: &Source, hostname: Option<&str>) ->
     let http_listen = listen.map(|listen| check.listen(&listen)).transpose()?;
     corosync::check_nodeids(&check, &raw.node)?;
     let corosync = corosync::read(&check, raw.corosync, &cluster.name)?;
-    Ok(Config { cluster, ring, quorum, links, nodes, services, http_listen, corosync, me })
+    let logging = crate::logging::read(&check, raw.logging)?;
+    Ok(Config { cluster, ring, quorum, links, nodes, services, http_listen, corosync, logging, me })
 }
 
 pub(crate) struct Check<'a> {
@@ -155,7 +160,13 @@ impl Check<'_> {
         };
         let port = raw.and_then(|raw| raw.port.as_ref());
         let port = self.number("ring.port", port, 1, PORT_MAX, u64::from(RING_PORT_BASE))?;
-        Ok(RingConfig { cipher, link_mode, port, totem: Totem::read(self, raw, timeout)? })
+        Ok(RingConfig {
+            cipher,
+            link_mode,
+            port,
+            link_ports: [None; LINKS_MAX],
+            totem: Totem::read(self, raw, timeout)?,
+        })
     }
 
     /// The links in ascending order of ids, each with the place of its network.
@@ -230,6 +241,8 @@ impl Check<'_> {
             u64::from(profile.interval_us()),
         )?;
         let count_max = TIMEOUT_MAX_US.div_ceil(u64::from(interval_us)).min(u64::from(u32::MAX));
+        let ring_port =
+            raw.ring_port.as_ref().map(|it| self.number_given("link.ring_port", it, 1, u16::MAX.into()));
         Ok(Link {
             id,
             interface: raw.interface.as_ref().map(|name| name.get_ref().clone()),
@@ -241,6 +254,7 @@ impl Check<'_> {
             priority: self.number("link.priority", raw.priority.as_ref(), 0, u64::from(u8::MAX), 0)?,
             mcastaddr: raw.mcastaddr.as_ref().map(|value| self.group(value, network)).transpose()?,
             ttl: self.number("link.ttl", raw.ttl.as_ref(), 0, u64::from(u8::MAX), 1)?,
+            ring_port: ring_port.transpose()?,
         })
     }
 
@@ -328,9 +342,23 @@ impl Check<'_> {
             id,
             nodeid: nodeid.transpose()?,
             name: name.clone(),
+            corosync_name: raw.corosync_name.as_ref().map(|it| self.corosync_name(it)).transpose()?,
             addresses: addresses.collect::<Result<_, _>>()?,
             votes: self.number("node.votes", raw.votes.as_ref(), 0, u64::from(u8::MAX), 1)?,
             witness: raw.witness.unwrap_or(false),
+        })
+    }
+
+    fn corosync_name(&self, value: &Spanned<String>) -> Result<String, ConfigError> {
+        let name = value.get_ref();
+        if name.len() <= COROSYNC_NAME_MAX && !name.contains(char::is_control) {
+            return Ok(name.clone());
+        }
+        Err(ConfigError::BadName {
+            key: "node.corosync_name",
+            value: name.clone(),
+            rule: "use up to 255 bytes without control characters",
+            at: self.place(value.span(), "not a node name"),
         })
     }
 
@@ -417,6 +445,14 @@ impl Check<'_> {
 
     fn again(&self, second: Span, first: Span) -> Place {
         self.place(second, "given again here").and(first, "first given here")
+    }
+
+    pub(crate) fn file_path(
+        &self,
+        key: &'static str,
+        value: &Spanned<String>,
+    ) -> Result<PathBuf, ConfigError> {
+        self.path(key, value, PATH_BYTES_MAX)
     }
 
     fn path(&self, key: &'static str, value: &Spanned<String>, most: usize) -> Result<PathBuf, ConfigError> {

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
 use crate::attribute::AttributeVerb;
@@ -49,6 +50,18 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
+    /// Parses the command line. Without `--config`, finds the file that this node runs from.
+    pub(crate) fn from_command_line() -> Result<Self, clap::Error> {
+        let matches = Self::command().try_get_matches()?;
+        let mut arguments =
+            Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
+        let writes_it = matches!(&arguments.verb, Verb::Config { verb: ConfigVerb::Restore(it) } if it.local);
+        if matches.value_source("config") == Some(ValueSource::DefaultValue) && !writes_it {
+            arguments.config = crate::node_config::default_path(arguments.socket.as_deref());
+        }
+        Ok(arguments)
+    }
+
     /// Applies `--output json` after `cluster setup`, where that option otherwise names a directory.
     pub(crate) fn with_setup_format(mut self) -> Self {
         if let Verb::Cluster { verb: ClusterVerb::Setup(options) } = &mut self.verb {
@@ -168,6 +181,13 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: ConfigVerb,
     },
+    /// Print a corosync.conf as ringbeat.toml.
+    ///
+    /// Comments name the keys that have no effect. Those that start with FILL IN mark values that the file leaves open.
+    Import {
+        /// A corosync.conf of Corosync 1.x, 2.x or 3.x, or - for standard input.
+        file: PathBuf,
+    },
     /// Rotate the cluster key without downtime: add, use, drop.
     Key {
         #[command(subcommand)]
@@ -260,7 +280,6 @@ pub(crate) enum ConfigVerb {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_definitions_agree_with_each_other() {

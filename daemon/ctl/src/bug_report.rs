@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::table::{Paint, Screen, one_line};
 use crate::verbs::hostname;
-use crate::{desired, doctor, history, render};
+use crate::{desired, doctor, history, node_config, render};
 
 /// Programs whose output describes the machine.
 const PROGRAMS: [(&str, &[&str]); 4] = [
@@ -101,11 +101,25 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &ReportOptions) -> Result<(), 
     })
 }
 
+/// A corosync.conf may hold the cluster key, so only its conversion is included. The commands of a quorum device's
+/// heuristics may hold passwords.
+fn node_configuration(path: &Path) -> Result<String, String> {
+    let text = match node_config::corosync_conf(path).map_err(|failure| failure.message())? {
+        Some(conf) => node_config::convert(&conf).map_err(|failure| failure.message())?.text,
+        None => String::from_utf8_lossy(&fs::read(path).map_err(|error| error.to_string())?).into_owned(),
+    };
+    let text = without_comments(&text);
+    Ok(text
+        .lines()
+        .filter(|line| !line.contains(".heuristics.exec_"))
+        .flat_map(|line| [line, "\n"])
+        .collect())
+}
+
 fn collect(cluster: &Cluster<'_>, with_logs: bool) -> Contents {
     let mut contents = Contents::default();
     contents.add("version.txt", Ok(format!("ringbeat {}\n", env!("CARGO_PKG_VERSION"))));
-    let node = fs::read(cluster.config).map(|bytes| without_comments(&String::from_utf8_lossy(&bytes)));
-    contents.add("ringbeat.toml", node.map_err(|error| error.to_string()));
+    contents.add("ringbeat.toml", node_configuration(cluster.config));
     let configuration = cluster_configuration(cluster, &mut contents);
     contents.knows_secrets = configuration.is_ok();
     contents.add("cluster.toml", configuration.map_err(|failure| failure.message()));

@@ -2,18 +2,16 @@
 
 use std::path::Path;
 
-use ringbeat_config::Config;
 use ringbeat_control::{Client, ClientError, FailoverReport};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::NodeState;
 use serde::de::Error;
 
-use crate::desired;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::stale::Stale;
-use crate::verbs::hostname;
+use crate::{desired, node_config};
 
 /// Where the cluster is asked, and where the answer goes.
 #[derive(Clone, Copy, Debug)]
@@ -32,12 +30,12 @@ impl Cluster<'_> {
 
     /// The names of the cluster's nodes.
     pub(crate) fn nodes(&self) -> Result<Vec<String>, Failure> {
-        desired::nodes(self.config, hostname().as_deref())
+        desired::nodes(self.config)
     }
 
     /// The name of this node.
     pub(crate) fn own(&self) -> Result<String, Failure> {
-        Ok(Config::load(self.config, hostname().as_deref())?.own().name().to_owned())
+        Ok(node_config::load(self.config)?.own().name().to_owned())
     }
 
     /// The desired state as it is, faults and all: nodes may have gone since somebody checked it.

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use ringbeat_admin::doctor::{self, Finding, Health, NODE_CHECK_REQUEST, NodeCheck};
-use ringbeat_config::Config;
 use ringbeat_control::{Client, ClientError, KernelFeature};
 use ringbeat_core::policy::desired::Desired;
 
@@ -12,7 +11,6 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::render;
-use crate::verbs::hostname;
 
 /// Makes all checks and prints them; an error if one is bad.
 pub(crate) fn run(config: &Path, socket: &Path, output: Output) -> Result<Exit, Failure> {
@@ -28,12 +26,12 @@ pub(crate) fn examine(config: &Path, socket: &Path) -> Vec<Finding> {
         Finding::new(check, Health::Bad, failure.message(), failure.help().unwrap_or_default())
     };
     let desired = desired(socket);
-    let mut findings = match Config::load(config, hostname().as_deref()) {
+    let mut findings = match crate::node_config::load(config) {
         Ok(config) => {
             [vec![Finding::good("config", "valid")], doctor::safety_findings(&config, desired.as_ref())]
                 .concat()
         }
-        Err(error) => vec![failed("config", error.into())],
+        Err(error) => vec![failed("config", error)],
     };
     match ask_cluster(socket, desired.as_ref()) {
         Ok(found) => findings.extend(found),

@@ -8,6 +8,7 @@ use ringbeat_admin::error::EditError;
 use ringbeat_client::Error as Cpg;
 use ringbeat_config::{ConfigError, KeyError};
 use ringbeat_control::{ClientError, ErrorReply, FailoverReport, code};
+use ringbeat_import::ImportError;
 use serde::Serialize;
 use thiserror::Error;
 
@@ -40,6 +41,9 @@ pub(crate) enum Failure {
     /// The configuration is refused.
     #[error(transparent)]
     Config(Box<ConfigError>),
+    /// A file of another cluster engine is refused.
+    #[error(transparent)]
+    Import(#[from] ImportError),
     /// No key was made.
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -131,7 +135,7 @@ impl Failure {
             }
             Self::StreamEnded | Self::Cpg(Cpg::Connect { .. } | Cpg::HungUp(_)) => Exit::Unreachable,
             Self::Cpg(_) | Self::NotBack(_) => Exit::Error,
-            Self::Config(_) | Self::Desired { .. } | Self::Unfit { .. } => Exit::BadConfig,
+            Self::Config(_) | Self::Import(_) | Self::Desired { .. } | Self::Unfit { .. } => Exit::BadConfig,
             Self::ReaderGone => Exit::Fine,
             Self::Setup(error) => error.exit(),
             Self::Client(_)
@@ -152,11 +156,12 @@ impl Failure {
             _ => None,
         };
         let (line, column) = place.map(|place| place.line_and_column()).unzip();
+        let imported = if let Self::Import(error) = self { Some(&error.at) } else { None };
         FailureReport {
             code: self.code().to_owned(),
             message: self.message(),
-            file: place.map(|place| place.file().to_owned()),
-            line,
+            file: place.map(|place| place.file()).or(imported.map(|at| &*at.file)).map(str::to_owned),
+            line: line.or(imported.and_then(|at| at.line)),
             column,
             help: self.help(),
         }
@@ -189,6 +194,7 @@ impl Failure {
             Self::NotBack(_) => Some("check that the ring is operational with `ringbeat status`".to_owned()),
             Self::Cpg(_) => None,
             Self::Config(error) => Some(error.help()),
+            Self::Import(error) => Some(error.help.clone()),
             Self::Key(error) => Some(error.help()),
             Self::Setup(error) => Some(error.help.clone()),
             Self::NoSuchLink { known, .. } => {
@@ -222,6 +228,7 @@ impl Failure {
             Self::Cpg(_) => "cpg.failed",
             Self::NotBack(_) => "cpg.not_back",
             Self::Config(error) => error.code(),
+            Self::Import(error) => error.code,
             Self::Key(error) => error.code(),
             Self::Setup(error) => error.code(),
             Self::NoSuchLink { .. } => "link.unknown",

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use ringbeat_config::{AuthKey, Config, KeyFiles};
+use ringbeat_config::{AuthKey, KeyFiles};
 use ringbeat_control::{Client, KeyStep, KeysReport};
 use serde_json::json;
 
@@ -112,7 +112,7 @@ fn slots(report: &KeysReport, names: &[String]) -> Result<u64, Failure> {
 }
 
 fn files(config: &Path) -> Result<KeyFiles, Failure> {
-    let config = Config::load(config, crate::verbs::hostname().as_deref())?;
+    let config = crate::node_config::load(config)?;
     Ok(KeyFiles::of(config.cluster().authkey()))
 }
 

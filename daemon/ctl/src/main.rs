@@ -24,10 +24,12 @@ mod failed_actions;
 mod failure;
 mod fence;
 mod history;
+mod import;
 mod key;
 mod man;
 mod mon;
 mod node;
+mod node_config;
 mod output;
 mod overview;
 mod recover;
@@ -44,13 +46,11 @@ mod verbs;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 use crate::arguments::Arguments;
 use crate::exit::Exit;
 
 fn main() -> ExitCode {
-    let arguments = match Arguments::try_parse() {
+    let arguments = match Arguments::from_command_line() {
         Ok(arguments) => arguments.with_setup_format(),
         Err(error) => {
             output::report_usage(&error);

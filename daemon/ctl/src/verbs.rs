@@ -54,6 +54,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Cluster { verb: ClusterVerb::Recover(options) } => crate::recover::run(&cluster, options),
         Verb::Bench(options) => crate::bench::run(cluster, options),
         Verb::Tune(options) => crate::bench::tune::run(&cluster, options),
+        Verb::Import { file } => crate::import::run(output, file),
         Verb::Doctor => doctor::run(&arguments.config, &socket, output),
         Verb::Cpg { verb } => {
             let socket = ringbeat_client::socket_beside(&socket);
@@ -95,6 +96,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
             Ok(())
         }
         Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
+        Verb::Import { .. } => Ok(()),
         Verb::Metrics => output.raw(metrics::encode(cluster.client()?.snapshot()?.into()).as_bytes()),
         Verb::Link { id } => links(arguments, output, *id),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),
@@ -126,6 +128,9 @@ fn control_socket(arguments: &Arguments) -> PathBuf {
 /// The socket that the configuration names. A configuration that cannot be read or is refused says nothing: the daemon
 /// may run on an older one, and is asked where it usually is.
 fn configured_socket(path: &Path) -> Option<PathBuf> {
+    if let Some(conf) = crate::node_config::corosync_conf(path).ok()? {
+        return Some(conf.control().to_owned());
+    }
     let mut text = String::new();
     File::open(path).ok()?.take(CONFIG_BYTES_MAX as u64 + 1).read_to_string(&mut text).ok()?;
     let config = Config::parse(&text, &path.to_string_lossy(), hostname().as_deref()).ok()?;

@@ -1,1 +1,15 @@
 //! Converts the configuration files of other cluster engines.
+//!
+//! [`Format::of`] recognises a file, and the module of that format converts it to commented TOML. The TOML then goes
+//! through `ringbeat_config` like any other, so no rule of validation is repeated here.
+#![forbid(unsafe_code)]
+
+pub mod corosync;
+mod error;
+mod format;
+mod text;
+mod toml_writer;
+
+pub use crate::error::{ImportError, Location};
+pub use crate::format::Format;
+pub use crate::text::{FILE_BYTES_MAX, decode, read_bytes};

@@ -4,7 +4,6 @@
 //! witness, is therefore validated by a child process: `ringbeatd --validate-proposal`.
 
 use std::borrow::Cow;
-use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
@@ -96,7 +95,7 @@ impl Shared {
         };
         let Some(faults) = job(&self.nodes)? else { return Ok(None) };
         // A node that is being added is in ringbeat.toml before this daemon restarts, and the command accepts its name.
-        let file = fs::read_to_string(&self.config_path).unwrap_or_default();
+        let file = crate::start::source::text(&self.config_path).unwrap_or_default();
         let added = Config::parse(&file, "", Some(&self.own_name)).map(|config| node_names(&config));
         let mut added = added.unwrap_or_default();
         added.retain(|name| !self.nodes.contains(name));

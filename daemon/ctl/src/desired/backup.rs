@@ -36,14 +36,14 @@ pub(crate) struct RestoreOptions {
     file: PathBuf,
     /// Restore this node's ringbeat.toml and key instead; needs no daemon.
     #[arg(long, conflicts_with_all = ["wait", "reason"])]
-    local: bool,
+    pub(crate) local: bool,
     #[command(flatten)]
     manner: Manner,
 }
 
 /// Writes both configurations into one archive.
 pub(crate) fn backup(cluster: &Cluster<'_>, options: &BackupOptions) -> Result<Exit, Failure> {
-    let (config, _, node_config) = Config::load_with_keys(cluster.config, hostname().as_deref())?;
+    let (config, node_config) = crate::node_config::load_with_text(cluster.config)?;
     let ((cluster_config, version), stale) = (current(cluster.socket)?, cluster.stale()?);
     let key = options.with_key.then(|| AuthKey::load(config.cluster().authkey())).transpose()?;
     let manifest = Manifest {
@@ -103,7 +103,7 @@ pub(crate) fn restore(cluster: Cluster<'_>, options: &RestoreOptions) -> Result<
     if *local {
         return restore_files(&cluster, &backup, &name, manner).map(|()| Exit::Fine);
     }
-    let config = Config::load(cluster.config, hostname().as_deref())?;
+    let config = crate::node_config::load(cluster.config)?;
     let (theirs, ours) = (&backup.manifest.cluster, config.cluster().name());
     if theirs != ours && !manner.force {
         let what = format!("{name} is a backup of cluster {theirs}, and this is cluster {ours}");
@@ -116,6 +116,11 @@ pub(crate) fn restore(cluster: Cluster<'_>, options: &RestoreOptions) -> Result<
 fn restore_files(cluster: &Cluster<'_>, backup: &Backup, name: &str, manner: &Manner) -> Result<(), Failure> {
     let config =
         Config::parse(&backup.node_config, &format!("ringbeat.toml in {name}"), hostname().as_deref())?;
+    if ringbeat_import::Format::of_file(cluster.config).is_some() {
+        let what =
+            format!("{} is not a ringbeat.toml, which is what the backup holds", cluster.config.display());
+        return Err(refused(what, "name another file with --config"));
+    }
     let key_path = config.cluster().authkey();
     // Everything is checked before anything is written. Some(true): the file exists with other contents.
     let differs = |path: &Path, bytes: &[u8]| match fs::read(path) {

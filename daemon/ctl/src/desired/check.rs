@@ -5,14 +5,15 @@ use std::path::Path;
 use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::validate;
 use ringbeat_config::{Config, FileKind};
+use ringbeat_import::corosync::CorosyncConf;
 use serde::Serialize;
 
 use super::{invalid, is_stdin, read, source_name};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::render;
 use crate::simulate::quorum::configured;
 use crate::verbs::hostname;
+use crate::{node_config, render};
 
 /// A valid cluster configuration.
 #[derive(Serialize)]
@@ -30,6 +31,9 @@ struct CheckedConfig {
 pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>) -> Result<(), Failure> {
     let path = file.unwrap_or(cluster.config);
     let host = hostname();
+    if let Some(conf) = node_config::corosync_conf(path)? {
+        return check_corosync(cluster, &conf, path);
+    }
     let config = match file.map(read) {
         Some(Ok(text)) if FileKind::of(&text) == Some(FileKind::Cluster) => {
             return check_cluster(cluster, &text, source_name(path));
@@ -41,6 +45,20 @@ pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>) -> Result<(), Fa
         _ => Config::load(path, host.as_deref())?,
     };
     cluster.output.value(&config, |config, _| render::config(config, path))
+}
+
+fn check_corosync(cluster: &Cluster<'_>, conf: &CorosyncConf, path: &Path) -> Result<(), Failure> {
+    conf.notes()
+        .iter()
+        .for_each(|note| cluster.output.warn(&format!("{}: {}: {}", note.at, note.key, note.text)));
+    if conf.discovery().is_some() && !conf.saved_path().exists() {
+        node_config::check_key(conf)?;
+        let checked = serde_json::json!({ "kind": "corosync", "file": path.to_string_lossy(), "needs_discovery": true });
+        let text =
+            format!("{}: ok: the file lists no nodes, so ringbeatd will discover them\n", path.display());
+        return cluster.output.value(&checked, |_, _| text.clone());
+    }
+    cluster.output.value(&node_config::load(path)?, |config, _| render::config(config, path))
 }
 
 fn check_cluster(cluster: &Cluster<'_>, text: &str, file: String) -> Result<(), Failure> {

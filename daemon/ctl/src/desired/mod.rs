@@ -17,7 +17,7 @@ use std::path::Path;
 use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
 use ringbeat_admin::error::InvalidConfig;
 use ringbeat_admin::validate;
-use ringbeat_config::{Config, FileKind};
+use ringbeat_config::FileKind;
 use ringbeat_control::text::printable;
 use ringbeat_control::{Client, StateReport};
 use ringbeat_core::limits::STATE_VALUE_MAX;
@@ -124,8 +124,8 @@ pub(crate) fn current(socket: &Path) -> Result<(String, Option<String>), Failure
 }
 
 /// The names of the cluster's nodes.
-pub(crate) fn nodes(config: &Path, hostname: Option<&str>) -> Result<Vec<String>, Failure> {
-    let config = Config::load(config, hostname)?;
+pub(crate) fn nodes(config: &Path) -> Result<Vec<String>, Failure> {
+    let config = crate::node_config::load(config)?;
     Ok(config.nodes().iter().map(|node| node.name().to_owned()).collect())
 }
 

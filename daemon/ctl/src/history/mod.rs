@@ -8,19 +8,17 @@ use std::path::PathBuf;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use ringbeat_admin::{event_filter, event_log};
-use ringbeat_config::Config;
 use ringbeat_control::{ClientError, EventLogReport, EventRecord, Request};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::verbs::hostname;
 
 /// The log on disk, completed by the daemon's memory. If the daemon is down, the log alone.
 pub(crate) fn load(cluster: &Cluster<'_>) -> Result<Vec<EventRecord>, Failure> {
     let mut client = match cluster.client() {
         Ok(client) => client,
         Err(failure) => {
-            let Ok(config) = Config::load(cluster.config, hostname().as_deref()) else { return Err(failure) };
+            let Ok(config) = crate::node_config::load(cluster.config) else { return Err(failure) };
             let logged = event_log::read(&event_log::directory(config.cluster().state())).unwrap_or_default();
             if logged.is_empty() {
                 return Err(failure);

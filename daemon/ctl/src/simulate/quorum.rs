@@ -111,10 +111,16 @@ pub(crate) fn run(config: &Path, output: Output, case: &QuorumCase) -> Result<Ex
 
 /// The configuration of any machine: which node this is does not matter here.
 pub(crate) fn configured(path: &Path) -> Result<Config, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|source| match source.kind() {
-        std::io::ErrorKind::NotFound => ConfigError::FileMissing { path: path.to_owned() },
-        _ => ConfigError::FileUnreadable { path: path.to_owned(), source },
-    })?;
+    let text = match crate::node_config::corosync_conf(path)? {
+        Some(conf) => {
+            let conversion = crate::node_config::convert(&conf)?;
+            conversion.open.into_iter().next().map_or(Ok(conversion.text), Err)?
+        }
+        None => std::fs::read_to_string(path).map_err(|source| match source.kind() {
+            std::io::ErrorKind::NotFound => ConfigError::FileMissing { path: path.to_owned() },
+            _ => ConfigError::FileUnreadable { path: path.to_owned(), source },
+        })?,
+    };
     let parse = |hostname: Option<&str>| Config::parse(&text, &path.to_string_lossy(), hostname);
     match parse(hostname().as_deref()) {
         Err(ConfigError::OwnNodeNotFound { names, .. }) => Ok(parse(names.first().map(String::as_str))?),

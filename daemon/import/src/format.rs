@@ -1,0 +1,53 @@
+//! Recognises a file's format by its contents.
+
+use std::path::Path;
+
+use crate::error::{ImportError, Location};
+use crate::text::{decode, read_bytes};
+
+/// The formats that can be imported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// corosync.conf of Corosync 1.x, 2.x or 3.x.
+    Corosync,
+}
+
+impl Format {
+    /// The format of a decoded text. A syntax error does not hide it, so that the error can be reported with its line.
+    pub fn of(text: &str) -> Option<Self> {
+        let is_section = |line: &str| {
+            let rest = ["totem", "nodelist", "quorum"].iter().find_map(|name| line.strip_prefix(name));
+            rest.is_some_and(|rest| {
+                rest.is_empty() || rest.trim_start_matches([' ', '\t', ':']).starts_with('{')
+            })
+        };
+        (!is_toml(text) && text.lines().map(str::trim).any(is_section)).then_some(Self::Corosync)
+    }
+
+    /// The format of a regular file. Nothing else is opened, because a pipe can be read only once.
+    pub fn of_file(path: &Path) -> Option<Self> {
+        let bytes = path.is_file().then(|| read_bytes(path))?.ok()?;
+        Self::of(&decode(&bytes, "").ok()?)
+    }
+
+    /// As [`Format::of`], with an error for a text in no known format.
+    pub fn require(text: &str, file: &str) -> Result<Self, ImportError> {
+        Self::of(text).ok_or_else(|| {
+            let help = if is_toml(text) {
+                "this looks like TOML, which needs no import: validate it with `ringbeat config check`"
+            } else {
+                "the supported format is corosync.conf (1.x, 2.x or 3.x), which has a `totem {` section"
+            };
+            Location::of_file(file).error(
+                "import.unknown_format",
+                "the file's format is not recognised",
+                help,
+            )
+        })
+    }
+}
+
+fn is_toml(text: &str) -> bool {
+    let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
+    first.is_some_and(|line| line.starts_with('['))
+}
