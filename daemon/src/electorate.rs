@@ -86,7 +86,7 @@ pub enum ElectorateError {
     /// It was in force once.
     #[error(
         "this node configuration has been superseded; to go back to it, raise `version` in [cluster] above \
-         the current one on every node"
+         the current one on every node (`config_version` in a corosync.conf)"
     )]
     Left,
     /// Two changes of different kinds.

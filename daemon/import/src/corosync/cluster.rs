@@ -89,7 +89,7 @@ impl ClusterSettings {
         if self.inline_key.is_some() {
             out.comment("`ringbeatd --corosync-conf` writes totem.key to this file. Otherwise do so yourself: no newline, mode 0400.");
         } else if host.is_this_machine && self.authkey.try_exists().is_ok_and(|exists| !exists) {
-            out.comment("FILL IN: this file is missing. Heartbeats need a key even without encryption: run `corosync-keygen`, and copy the key to every node.");
+            out.comment("FILL IN: the key file is missing. Heartbeats need a key even without encryption: run `corosync-keygen`, and copy the key to every node.");
         }
         out.string("authkey", &self.authkey.to_string_lossy(), Some(&self.authkey_at));
         match reader.get("ringbeat.daemon_stall_ms") {

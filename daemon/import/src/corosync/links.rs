@@ -100,6 +100,16 @@ pub(super) fn read<'a>(
                 "use IPv4 or IPv6 for both",
             ));
         }
+        for entry in section.into_iter().flat_map(|section| reader.entries_in(section)) {
+            match entry.key() {
+                "bindnetaddr" if !discovers => {
+                    reader.note(entry, "the local node's address chooses the interface")
+                }
+                "broadcast" if !discovers => reader.note(entry, "the ring uses mcastaddr, or else unicast"),
+                "mcastaddr" | "ttl" if multicast.is_none() => reader.note(entry, "the ring uses unicast"),
+                _ => {}
+            }
+        }
         let default_port = PORT_BASE + u16::from(id) * if broadcasts { 2 } else { 1 };
         let ttl = multicast.as_ref().and_then(|_| get("ttl"));
         links.push(Link {

@@ -17,6 +17,7 @@ mod reader;
 mod syntax;
 mod timers;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -177,18 +178,7 @@ impl CorosyncConf {
         }
         let config = match draft.validate(host.hostname.as_deref()) {
             Err(ConfigError::OwnNodeNotFound { names, .. }) => {
-                // As in Corosync, an address identifies the node where its name does not. At boot it may not be up yet.
-                let by_address =
-                    draft.nodes.iter().find(|it| it.addresses.values().any(|it| host.has_address(&it.0)));
-                let before = host
-                    .previous
-                    .as_ref()
-                    .map(|it| it.own().name().to_owned())
-                    .filter(|it| names.contains(it));
-                let node = by_address
-                    .map(nodes::Node::name)
-                    .or(before)
-                    .ok_or_else(|| self.no_local_node(host, &names))?;
+                let node = local_node(&draft.nodes, host).ok_or_else(|| self.no_local_node(host, &names))?;
                 return self.load(&LocalHost { node: Some(node), ..host.clone() });
             }
             result => result.map_err(|error| self.at_source(&error, &draft.toml))?,
@@ -230,6 +220,19 @@ impl CorosyncConf {
 /// A symbolic link beside the control socket. It points to the corosync.conf that the daemon was started from.
 pub fn source_link(control: &Path) -> PathBuf {
     control.with_extension("conf")
+}
+
+/// As in Corosync, an address identifies the local node where the host name does not. The last start's answer serves while
+/// the address is not up yet, and comes before DNS, which may be slow or down.
+fn local_node(nodes: &[nodes::Node], host: &LocalHost) -> Option<String> {
+    let by_address = |is_name: bool| {
+        let is_own =
+            |address: &String| address.parse::<IpAddr>().is_err() == is_name && host.has_address(address);
+        nodes.iter().find(|node| node.addresses.values().any(|(address, _)| is_own(address)))
+    };
+    let as_before =
+        || nodes.iter().find(|node| host.previous.as_ref().is_some_and(|it| it.own().name() == node.name()));
+    by_address(false).or_else(as_before).or_else(|| by_address(true)).map(nodes::Node::name)
 }
 
 fn parse_fragment(text: &str) -> Result<Config, ConfigError> {

@@ -215,7 +215,7 @@ pub(super) fn check_not_renumbered(nodes: &[Node], host: &LocalHost) -> Result<(
                 format!(
                     "node {name} has Ringbeat id {old}, and the changed list of nodes would give it id {new}"
                 ),
-                format!("add `ringbeat_id: {old}` to its nodelist entry on every node"),
+                format!("add `ringbeat_id: {old}` to its entry in a nodelist, on every node"),
             ));
         }
     }

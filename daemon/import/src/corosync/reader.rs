@@ -86,7 +86,7 @@ impl<'a> Reader<'a> {
                 (Some(text), _) => text,
                 (None, _) if used.contains(&entry.index) => continue,
                 (None, Some(group)) if group.support == Support::Replaced => group.text.to_owned(),
-                (None, Some(group)) => format!("not needed in this file; it stands for {}", group.text),
+                (None, Some(_)) => "no effect with the other settings of this file".to_owned(),
                 (None, None) => {
                     match (notes.len() < SUGGESTIONS_MAX).then(|| keys::nearest(&entry.path)).flatten() {
                         Some(near) => format!("unknown key, ignored; did you mean `{near}`?"),
