@@ -6,6 +6,7 @@
 mod address;
 mod bench;
 mod bench_failover;
+mod beside_pacemaker;
 mod blips;
 mod changes;
 mod codes;
@@ -220,6 +221,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         moves::TESTS,
         memory::TESTS,
         validation::TESTS,
+        beside_pacemaker::TESTS,
         monitoring::TESTS,
         bench::TESTS,
         bench_failover::TESTS,
