@@ -17,18 +17,25 @@ files() {
     (cd usr && find . -type f)
 }
 
+serves_corosync_clients() {
+    "$prefix/bin/ringbeat-corosync" status >/dev/null ||
+        ss -Hxlp | grep -q "@cpg@.*pid=$(systemd show --value --property MainPID ringbeatd.service),"
+}
+
 install_files() {
     files | while read -r file; do
         case $file in ./bin/*) mode=0755 ;; *) mode=0644 ;; esac
         install -D -m "$mode" "usr/$file" "$prefix/$file"
-        case $file in *.service) sed -i "s|/usr/bin/ringbeatd|$prefix/bin/ringbeatd|" "$prefix/$file" ;; esac
+        case $file in *.service | *.service.conf) sed -i "s|/usr/bin/ringbeatd|$prefix/bin/ringbeatd|" "$prefix/$file" ;; esac
     done
     mkdir -p /etc/ringbeat
     [ -e /etc/default/ringbeat ] || install -D -m 0644 etc/default/ringbeat /etc/default/ringbeat
     systemd daemon-reload
     systemd try-restart 'ringbeatd-witness@*.service'
+    if serves_corosync_clients; then
+        echo "ringbeatd is not restarted, because that would stop Pacemaker. Restart it on one node at a time."
     # With START=no nothing would follow the restart, and the peers would take this node for failed.
-    if (START=yes; . /etc/default/ringbeat; [ "$START" = yes ]); then
+    elif (START=yes; . /etc/default/ringbeat; [ "$START" = yes ]); then
         systemd try-restart ringbeatd.service
     else
         echo "No daemon starts or restarts until /etc/default/ringbeat has START=yes."
@@ -37,6 +44,11 @@ install_files() {
 }
 
 remove_files() {
+    # An older version has no such command.
+    if "$prefix/bin/ringbeat-corosync" status >/dev/null 2>&1; then
+        systemd stop corosync.service
+        "$prefix/bin/ringbeat-corosync" disable
+    fi
     systemd stop ringbeatd.service 'ringbeatd-witness@*.service'
     systemd disable ringbeatd.service ringbeatd-witness@.service
     # A clean shutdown leaves an idle XDP program attached. A witness instance has a state directory.

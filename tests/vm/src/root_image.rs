@@ -11,8 +11,8 @@ use crate::cache::CacheDirectory;
 use crate::{apt, host};
 
 const SUITE: &str = "bookworm";
-const PACKAGES: &str =
-    "systemd,systemd-sysv,dbus,kmod,iproute2,procps,openssh-server,openssh-client,nginx,bpftool";
+const PACKAGES: &str = "systemd,systemd-sysv,dbus,kmod,iproute2,procps,openssh-server,openssh-client,nginx,bpftool,\
+     pacemaker,pacemaker-cli-utils,resource-agents,corosync-notifyd";
 const CUSTOMIZE: &str = include_str!("../guest/customize");
 
 /// Returns the ext4 image. Each guest writes to a copy of it.
@@ -42,7 +42,7 @@ fn make(dir: &Path) -> Result<()> {
     )?;
     host::run(Command::new("chroot").arg(&tree).args(["sh", "-c", CUSTOMIZE]))?;
     let image = dir.join("root.ext4");
-    host::run(Command::new("mke2fs").args(["-q", "-t", "ext4", "-d"]).arg(&tree).arg(image).arg("1G"))?;
+    host::run(Command::new("mke2fs").args(["-q", "-t", "ext4", "-d"]).arg(&tree).arg(image).arg("2G"))?;
     Ok(fs::remove_dir_all(tree)?)
 }
 

@@ -1,6 +1,7 @@
 //! The scenarios, and the order in which one set of guests goes through them.
 
 mod bench;
+mod corosync;
 mod links;
 mod package;
 mod service;
@@ -31,7 +32,7 @@ struct ScenarioGroup {
     scenarios: &'static [(&'static str, TestStep)],
 }
 
-const GROUPS: [ScenarioGroup; 3] = [
+const GROUPS: [ScenarioGroup; 5] = [
     ScenarioGroup {
         name: "tutorial",
         set_up: tutorial::follow,
@@ -71,6 +72,26 @@ const GROUPS: [ScenarioGroup; 3] = [
             ("realtime-kernel", links::realtime_kernel),
         ],
     },
+    // Last, because they leave Corosync and Pacemaker enabled.
+    ScenarioGroup {
+        name: "corosync3",
+        set_up: corosync::recipe_3,
+        scenarios: &[
+            ("corosync3-units", corosync::units),
+            ("corosync3-upgrade", corosync::upgrade),
+            ("corosync3-reboot", corosync::reboot),
+            ("corosync3-back", corosync::way_back),
+        ],
+    },
+    ScenarioGroup {
+        name: "corosync1",
+        set_up: corosync::recipe_1,
+        scenarios: &[
+            ("corosync1-crash", corosync::pacemaker_crash),
+            ("corosync1-reboot", corosync::reboot),
+            ("corosync1-remove", corosync::remove),
+        ],
+    },
 ];
 
 /// The options of a run with Debian guests.
@@ -85,7 +106,7 @@ pub(crate) struct ScenarioOptions {
     /// 6.1, 6.12 or the name of a Debian kernel package; may be repeated
     #[arg(long, default_values = ["6.1", "6.12"])]
     kernel: Vec<String>,
-    /// Run only these groups (tutorial, tarball, links) or scenarios, separated by commas
+    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1) or scenarios, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
     /// Keep the guests running at the end, and run lines such as `n1 ringbeat status` from standard input
