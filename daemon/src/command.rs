@@ -28,11 +28,12 @@ const FULL_PAUSE: Duration = Duration::from_secs(3);
 ///   0  stopped cleanly
 ///   1  failed while running, or the disk is full
 ///   4  the node configuration or the cluster key is invalid
-///   5  ringbeatd is already running
+///   5  ringbeatd or corosync is already running
 ///   6  a link's port is in use
 ///   7  the state directory cannot be used
 ///   8  BPF pins of an incompatible version exist (see --clear-pins)
 ///   9  the configured datapath is not available
+///  10  killed by `corosync-cfgtool -k`
 ///  64  invalid command line
 #[derive(Parser)]
 #[command(name = "ringbeatd", version, verbatim_doc_comment)]

@@ -79,11 +79,33 @@ pub struct Ask {
 /// The main loop's end of the queue.
 pub struct Asks {
     queue: Receiver<Ask>,
+    sender: SyncSender<Ask>,
     wake: Arc<OwnedFd>,
     snapshots: SnapshotReader,
 }
 
+/// Lets a thread without an async runtime ask the main loop.
+pub struct AskSender {
+    queue: SyncSender<Ask>,
+    wake: Arc<OwnedFd>,
+}
+
+impl AskSender {
+    /// Waits for the answer; none once the main loop has ended.
+    pub fn ask(&self, request: Request) -> Option<Reply> {
+        let (reply, answer) = oneshot::channel();
+        self.queue.send(Ask { request, keys: None, reply }).ok()?;
+        let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
+        answer.blocking_recv().ok()
+    }
+}
+
 impl Asks {
+    /// Another way into the queue.
+    pub fn sender(&self) -> AskSender {
+        AskSender { queue: self.sender.clone(), wake: Arc::clone(&self.wake) }
+    }
+
     /// The snapshots that the control socket publishes, for other monitoring interfaces.
     pub fn snapshots(&self) -> SnapshotReader {
         self.snapshots.clone()
@@ -131,6 +153,7 @@ pub fn start(
     let listener = listen(path)?;
     let (snapshots, readers) = snapshot::channel();
     let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
+    let sender = queue.clone();
     let door = Door {
         queue,
         wake: Arc::clone(&wake),
@@ -147,7 +170,7 @@ pub fn start(
     std::thread::Builder::new()
         .name("ringbeat-ctl".to_owned())
         .spawn(move || runtime.block_on(serve(listener, door)))?;
-    Ok(Asks { queue: asked, wake, snapshots })
+    Ok(Asks { queue: asked, sender, wake, snapshots })
 }
 
 /// A socket for root alone, at a path whose lock this daemon holds.

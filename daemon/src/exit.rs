@@ -20,6 +20,8 @@ pub enum Exit {
     Pins = 8,
     /// The forced datapath cannot be had.
     Datapath = 9,
+    /// A client of libcfg has killed the daemon; it must stay down.
+    Killed = 10,
     /// Wrong usage, as sysexits(3) has it.
     Usage = 64,
 }

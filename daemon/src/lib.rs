@@ -10,6 +10,7 @@ pub mod agreed;
 pub mod carrier;
 pub mod command;
 pub mod control;
+pub mod corosync;
 pub mod electorate;
 pub mod exit;
 pub mod failover;

@@ -29,6 +29,7 @@ use crate::address::Actions;
 use crate::address::netlink::Netlink;
 use crate::agreed;
 use crate::control::{self, Asks};
+use crate::corosync::{self, CorosyncService};
 use crate::electorate::Kept;
 use crate::exit::{Exit, Refusal};
 use crate::failover::{self, FailoverPlane, Homes, Host, Seat};
@@ -99,6 +100,8 @@ pub struct Started {
     pub desk: ServiceDesk,
     /// The ordered ring.
     pub ring: RingPlane,
+    /// The service for Corosync's client libraries, if it is on.
+    pub corosync: Option<CorosyncService>,
     /// What runs where.
     pub failover: FailoverPlane,
     /// Pacemaker, if it may run on this daemon.
@@ -145,6 +148,7 @@ pub fn start_with(
     stop.check_restarts_by(SuccessorCheck { path: path.to_owned(), running: config.clone() });
     let sysrq = sysrq(&config)?;
     let locks = lock(&config)?;
+    let listeners = corosync::listen(&config)?;
     let own = config.own().slot();
     let keys = Keys::derive(&files, config.cluster().name());
     drop(files);
@@ -234,7 +238,7 @@ pub fn start_with(
         failover: door.0.clone(),
     };
     relocked = relocked.and(witness::shed(&config));
-    let ring = start_ring(&spec)?;
+    let mut ring = start_ring(&spec)?;
     let asked = door.0.clone();
     let main = Arc::clone(&wake);
     let host = Host {
@@ -265,6 +269,13 @@ pub fn start_with(
                 Exit::Failed,
                 format!("cannot open the control socket {}: {error}", socket.display()),
             )
+        })?;
+    let corosync = listeners.zip(ring.take_corosync());
+    let corosync = corosync
+        .map(|(listeners, ends)| CorosyncService::start((&config, in_force), listeners, ends, asks.sender()))
+        .transpose()
+        .map_err(|error| {
+            Refusal::because(Exit::Failed, format!("cannot start the Corosync service: {error}"))
         })?;
     // Not fatal: a monitoring port must not keep a node out of its cluster.
     if let Some(address) = config.http_listen()
@@ -321,6 +332,7 @@ pub fn start_with(
         others,
         desk,
         ring,
+        corosync,
         failover,
         pacemaker,
         wake,

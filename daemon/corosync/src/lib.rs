@@ -1,1 +1,41 @@
-//! The server side of Corosync's client libraries.
+//! The server side of Corosync's client libraries: libcpg, libcmap, libcfg, libquorum and libvotequorum.
+//!
+//! One thread runs [`Server`]. It alone touches memory that is shared with clients, so a client can delay neither the
+//! ring nor the heartbeats. It reaches the ring through [`channel`], and the rest of the daemon through [`Engine`].
+//! docs/design/corosync.md has the reasons.
+#![deny(unsafe_code)]
+
+mod cfg;
+pub mod channel;
+mod cluster;
+mod cmap;
+mod cpg;
+mod ipc;
+mod peers;
+mod quorum;
+mod server;
+mod sync;
+mod sys;
+mod votequorum;
+mod wire;
+
+use ringbeat_control::{LinkReport, RingReport};
+
+pub use crate::ipc::{ListenError, Listeners};
+pub use crate::server::{Server, ServerSetup};
+
+/// What the server needs from the daemon, apart from the ring.
+pub trait Engine {
+    /// Heartbeat statistics of each link.
+    fn links(&self) -> Vec<LinkReport>;
+    /// Statistics of the ring.
+    fn ring(&self) -> RingReport;
+    /// Passes on the quorum device's answer for the view with this epoch.
+    fn device_vote(&self, epoch: u64, votes: bool);
+    /// Begins a clean shutdown.
+    fn shut_down(&self);
+    /// Ends the daemon at once, as a crash would.
+    fn kill(&self);
+    /// Called once in each round of the server's loop.
+    fn on_round(&mut self);
+}

@@ -9,6 +9,7 @@
 mod clients;
 #[cfg(test)]
 mod cost;
+mod gateway;
 mod link;
 mod links;
 mod seal;
@@ -33,12 +34,14 @@ use ringbeat_core::cpg::Groups;
 use ringbeat_core::limits::PATH_FLOOR;
 use ringbeat_core::srp::{Params, Ring};
 use ringbeat_core::state::{Change, StoreRole};
+use ringbeat_corosync::channel::{ServerEnd, UpdateSender};
 use ringbeat_store::StoreError;
 use rustix::event::{EventfdFlags, eventfd};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
 use self::clients::Clients;
+use self::gateway::CorosyncGateway;
 use self::link::SOCKET_BYTES;
 use self::links::Links;
 use self::seal::{Opener, Sealer, Secret};
@@ -200,6 +203,7 @@ pub struct RingPlane {
     cipher: Cipher,
     path: PathBuf,
     state: StateDoor,
+    corosync: Option<(ServerEnd, UpdateSender)>,
 }
 
 impl RingPlane {
@@ -231,6 +235,9 @@ impl RingPlane {
         let (orders, taken) = channel();
         let state = StateDoor { orders: orders.clone(), wake: Arc::clone(&wake), now: seat.shown() };
         let (say, said) = channel();
+        let ends = config.corosync().map(|_| ringbeat_corosync::channel::open(Arc::clone(&wake)));
+        let (ring_end, server_end) = ends.transpose().map_err(RingError::Thread)?.unzip();
+        let corosync = server_end.zip(ring_end.as_ref().map(|end| end.updates().clone()));
         let report = Arc::new(Mutex::new(RingReport {
             state: "gather".to_owned(),
             cipher: cipher.name().to_owned(),
@@ -254,6 +261,7 @@ impl RingPlane {
             sealer: Sealer::new(secrets[0].clone(), own, spec.incarnation, boot_ns()),
             opener: Opener::new(secrets),
             clients,
+            corosync: CorosyncGateway::new(ring_end, own, &spec.paths),
             orders: taken,
             wake: Arc::clone(&wake),
             said: say,
@@ -274,7 +282,12 @@ impl RingPlane {
         let run = move || worker.run(Courtesy::new(enter()));
         thread::Builder::new().name("ringbeat-ring".to_owned()).spawn(run).map_err(RingError::Thread)?;
         let last = RefCell::new(RingReport::default());
-        Ok(Self { orders, said, wake, report, last, edges: [0; NODES_MAX], cipher, path, state })
+        Ok(Self { orders, said, wake, report, last, edges: [0; NODES_MAX], cipher, path, state, corosync })
+    }
+
+    /// The way to this ring for the service of Corosync's clients, if that is on.
+    pub const fn take_corosync(&mut self) -> Option<(ServerEnd, UpdateSender)> {
+        self.corosync.take()
     }
 
     /// The handshake has accepted a life.

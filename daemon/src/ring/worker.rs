@@ -19,9 +19,11 @@ use ringbeat_core::limits::RING_MESSAGE_MAX;
 use ringbeat_core::path;
 use ringbeat_core::srp::{self, Params, Ring};
 use ringbeat_core::state::{self, is_of_state};
+use ringbeat_corosync::channel::Update;
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::clients::{Client, Clients, Next, welcome};
+use super::gateway::CorosyncGateway;
 use super::links::Links;
 use super::seal::{Opener, Refused, Sealer};
 use super::state::StateSeat;
@@ -58,6 +60,7 @@ pub(super) struct Worker {
     pub(super) sealer: Sealer,
     pub(super) opener: Opener,
     pub(super) clients: Clients,
+    pub(super) corosync: CorosyncGateway,
     pub(super) orders: Receiver<Order>,
     pub(super) wake: Arc<OwnedFd>,
     pub(super) said: Sender<Said>,
@@ -129,16 +132,19 @@ impl Worker {
                 self.give(srp::Input::Timeout, now_ns);
             }
             self.take_requests(now_ns);
+            self.take_corosync(now_ns);
             if let Some(role) = self.state.changed_role() {
                 self.tell_main(Said::Store(role));
             }
             let has_ease = self.waiting.is_empty() && self.ring.has_ease();
             self.clients.iter_mut().for_each(|client| client.tell_flow(has_ease));
             self.links.flush();
+            self.corosync.flush();
             self.clients.iter_mut().for_each(Client::write);
             self.clients.bound();
             self.let_go(now_ns);
             self.links.flush();
+            self.corosync.flush();
             if now_ns >= reported_ns + REPORT_NS || has_slept {
                 reported_ns = now_ns;
                 self.tell_report();
@@ -152,6 +158,9 @@ impl Worker {
         let mut until_ns = self.ring.next_timeout().unwrap_or(u64::MAX).min(now_ns + SLEEP_NS);
         until_ns = until_ns.min(self.links.next_timeout());
         let (has_room, is_open) = (self.has_room(), self.clients.is_open(now_ns));
+        if has_room && self.corosync.has_outbound() {
+            until_ns = now_ns;
+        }
         let Asleep { fds, mut places, mut ready } = std::mem::take(&mut self.asleep);
         let mut fds = emptied(fds);
         fds.push(PollFd::from_borrowed_fd(self.wake.as_fd(), PollFlags::IN));
@@ -211,8 +220,14 @@ impl Worker {
                     self.opener.accept(slot, incarnation);
                     self.links.forget(slot);
                 }
-                Ok(Order::Edges(edges)) => self.links.set_edges(*edges, now_ns),
-                Ok(Order::Paths(paths)) => self.links.set_paths(&paths, now_ns),
+                Ok(Order::Edges(edges)) => {
+                    self.corosync.update(|| Update::Connected(edges.to_vec()));
+                    self.links.set_edges(*edges, now_ns);
+                }
+                Ok(Order::Paths(paths)) => {
+                    self.corosync.set_paths(&paths);
+                    self.links.set_paths(&paths, now_ns);
+                }
                 Ok(Order::Freeze) => self.give(srp::Input::Freeze, now_ns),
                 Ok(Order::Form { view, standing }) => {
                     self.standing = standing;
@@ -225,6 +240,7 @@ impl Worker {
                 Ok(Order::Apart) => {
                     self.give(srp::Input::Freeze, now_ns);
                     self.clients.stand_apart();
+                    self.corosync.update(|| Update::Excluded);
                 }
                 Ok(Order::Keys(secrets)) => {
                     if let Some(seals) = secrets.first() {
@@ -314,6 +330,7 @@ impl Worker {
                 srp::Output::Transitional { members } => {
                     self.failover.tell(News::Transitional);
                     self.tell_state(state::Input::Transitional);
+                    self.corosync.transitional(members);
                     self.groups.transitional(members);
                 }
                 srp::Output::Regular { view } => {
@@ -321,6 +338,7 @@ impl Worker {
                     let protocol = self.ring.params().protocol;
                     self.failover.tell(News::Regular { view, quorate, is_silent, has_survivor, protocol });
                     self.tell_main(Said::Regular { view, stamp_ns: boot_ns() });
+                    self.corosync.view = view;
                     self.groups.regular(view.members);
                     self.tell_state(state::Input::Regular { view, protocol });
                 }
@@ -340,10 +358,13 @@ impl Worker {
 
     fn carry_out_groups(&mut self) {
         while let Some(output) = self.groups.poll_output() {
+            self.corosync.forward(&output);
             match output {
                 cpg::Output::First { bytes } => self.ring.submit_first(bytes),
+                cpg::Output::Synced => {}
                 cpg::Output::Configuration { group, members, left, joined } => {
                     self.configuration(&group, &members, &left, &joined);
+                    self.corosync.forget(&group, &left);
                 }
                 cpg::Output::Message { group, from, piece, bytes } => {
                     self.message(&group, from, piece, &bytes)
@@ -359,7 +380,9 @@ impl Worker {
         wire::put_message(&mut head, group.as_bytes(), outside(from), piece, bytes.len());
         let own = self.node - 1;
         for member in self.groups.members(group).filter(|member| member.slot == own) {
-            if let Some(client) = self.clients.of(member.pid) {
+            if let Some(client) =
+                self.clients.of(member.pid).filter(|_| !self.corosync.serves(group, member.pid))
+            {
                 client.give(&head, bytes);
             }
         }
@@ -383,7 +406,9 @@ impl Worker {
         let own = self.node - 1;
         let concerned = members.iter().chain(left.iter().map(|(member, _)| member));
         for member in concerned.filter(|member| member.slot == own) {
-            if let Some(client) = self.clients.of(member.pid) {
+            if let Some(client) =
+                self.clients.of(member.pid).filter(|_| !self.corosync.serves(group, member.pid))
+            {
                 client.tell(&answer);
             }
         }
@@ -452,6 +477,18 @@ impl Worker {
             {
                 client.ends = client.ends.or(Some("the client disconnected"));
             }
+        }
+    }
+
+    /// The same for the clients of Corosync's libraries.
+    fn take_corosync(&mut self, now_ns: u64) {
+        while let Some(bytes) = self.corosync.next_join(&mut self.groups) {
+            self.submit(bytes, now_ns);
+        }
+        for _ in 0..REQUESTS_MAX {
+            let message = self.has_room().then(|| self.corosync.next_message(&mut self.groups));
+            let Some(bytes) = message.flatten() else { break };
+            self.submit(bytes, now_ns);
         }
     }
 
@@ -572,7 +609,8 @@ impl Worker {
             self.counts.let_go += 1;
             client.write();
             drop(client);
-            let groups: Vec<Name> = self.groups.places_of(pid).cloned().collect();
+            let groups = self.groups.places_of(pid).filter(|group| !self.corosync.serves(group, pid));
+            let groups: Vec<Name> = groups.cloned().collect();
             for group in groups {
                 if let Ok(bytes) = self.groups.leave(&group, pid, true) {
                     self.submit(bytes, now_ns);

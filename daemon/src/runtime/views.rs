@@ -253,6 +253,10 @@ impl Runtime {
             }
         }
         self.keep_standing();
+        if let Some(corosync) = &mut self.started.corosync {
+            let quorum = self.views.membership.quorum();
+            corosync.set_verdict(quorum.own().epoch, quorum.verdict());
+        }
     }
 
     /// The own row, if it has changed.

@@ -348,7 +348,7 @@ fn lock() -> io::Result<()> {
 /// Unlocks all again if more than the bound is locked, that is, resident: what is only reserved costs nobody anything.
 /// True when it did. To be called now and then.
 pub fn unlock_if_over() -> bool {
-    if !LOCKED.load(Ordering::Acquire) || super::resident::resident_kib() << 10 <= LOCKED_MAX {
+    if !LOCKED.load(Ordering::Acquire) || super::resident::lockable_kib() << 10 <= LOCKED_MAX {
         return false;
     }
     // SAFETY: a plain system call.

@@ -109,8 +109,17 @@ pub fn resident_kib() -> u64 {
     field("VmRSS:")
 }
 
-fn field(name: &str) -> u64 {
+/// The same without the memory that is shared with Corosync's clients, which is never locked.
+pub fn lockable_kib() -> u64 {
     let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    field_in(&text, "VmRSS:").saturating_sub(field_in(&text, "RssShmem:"))
+}
+
+fn field(name: &str) -> u64 {
+    field_in(&fs::read_to_string("/proc/self/status").unwrap_or_default(), name)
+}
+
+fn field_in(text: &str, name: &str) -> u64 {
     let line = text.lines().find(|line| line.starts_with(name));
     line.and_then(|line| line.split_whitespace().nth(1)).and_then(|kib| kib.parse().ok()).unwrap_or(0)
 }

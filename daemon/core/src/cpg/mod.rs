@@ -121,6 +121,9 @@ pub enum Output {
         /// What.
         bytes: Bytes,
     },
+    /// The changes that the view has brought are complete, and its messages follow. A view that ends before all of its
+    /// nodes have listed their processes has no such point.
+    Synced,
 }
 
 /// The state machine.
@@ -262,7 +265,7 @@ impl Groups {
                 self.expected &= !(1 << slot);
                 self.rolls.push((slot, roll));
                 if self.expected == 0 {
-                    self.begin();
+                    self.begin(true);
                 }
             }
             _ => {
@@ -271,7 +274,7 @@ impl Groups {
                 // Somebody does not tell: all who are here find so at the same message.
                 if self.held_bytes > GROUP_HELD_MAX || self.held.len() > GROUP_HELD_COUNT_MAX {
                     self.is_partial = true;
-                    self.begin();
+                    self.begin(true);
                 }
             }
         }
@@ -281,7 +284,7 @@ impl Groups {
     pub fn transitional(&mut self, slots: u64) {
         // Whose rolls have not come by now has said nothing else, either.
         self.is_partial = self.expected != 0;
-        self.begin();
+        self.begin(false);
         self.company = slots;
         if self.mutation != Mutation::GhostsKept {
             self.retire(|member| slots >> member.slot & 1 == 0, Reason::NodeDown);
@@ -356,9 +359,10 @@ impl Groups {
     }
 
     /// The rolls have come, or no more of them will: who is in, and then what was held back.
-    fn begin(&mut self) {
+    fn begin(&mut self, is_synced: bool) {
         (self.expected, self.held_bytes) = (0, 0);
         self.call();
+        self.outputs.extend(is_synced.then_some(Output::Synced));
         for (slot, bytes) in std::mem::take(&mut self.held) {
             self.take(slot, bytes);
         }

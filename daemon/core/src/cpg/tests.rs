@@ -23,6 +23,7 @@ impl Node {
         while let Some(output) = self.groups.poll_output() {
             match &output {
                 Output::First { bytes } => self.waiting.push_front(bytes.clone()),
+                Output::Synced => {}
                 Output::Configuration { group, members, left, joined } => {
                     let seen = self.seen.entry(group.clone()).or_default();
                     for (member, _) in left {
@@ -214,7 +215,7 @@ fn changes(node: &Node) -> Vec<String> {
         Output::Message { from, bytes, .. } => {
             Some(format!("{}.{}: {}", from.slot, from.pid, bytes.escape_ascii()))
         }
-        Output::First { .. } => None,
+        Output::First { .. } | Output::Synced => None,
     });
     told.collect()
 }

@@ -38,7 +38,7 @@ impl Name {
     }
 
     /// The same in room of its own, to be kept: what came over the wire is a part of much more.
-    pub(super) fn kept(&self) -> Self {
+    pub fn kept(&self) -> Self {
         Self(Bytes::copy_from_slice(&self.0))
     }
 

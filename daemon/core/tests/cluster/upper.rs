@@ -181,6 +181,7 @@ impl World {
     fn drain_groups(&mut self, slot: u8) {
         while let Some(output) = self.nodes[usize::from(slot)].part.groups.poll_output() {
             match output {
+                cpg::Output::Synced => {}
                 cpg::Output::First { bytes } => {
                     let node = &mut self.nodes[usize::from(slot)];
                     let log = &mut self.logs[node.log];

@@ -336,6 +336,7 @@ impl World {
         let member = |names: &[String], member: &Member| names[usize::from(member.slot)].clone();
         for output in outputs {
             let text = match output {
+                cpg::Output::Synced => continue,
                 cpg::Output::First { bytes } => {
                     self.nodes[usize::from(slot)].ring.submit_first(bytes);
                     continue;

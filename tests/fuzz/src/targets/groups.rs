@@ -28,6 +28,7 @@ impl Node {
         while let Some(output) = self.groups.poll_output() {
             match output {
                 Output::First { bytes } => self.sent.insert(0, bytes),
+                Output::Synced => {}
                 Output::Configuration { members, left, joined, .. } => {
                     let all: BTreeSet<&Member> = members.iter().collect();
                     assert_eq!(all.len(), members.len(), "somebody is in twice");

@@ -1,0 +1,282 @@
+//! The queues between the server's thread and the real-time threads. The real-time side never waits.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+
+use bytes::Bytes;
+use ringbeat_core::cpg::{Member, Name, Piece, Reason, Refused};
+use rustix::event::{EventfdFlags, eventfd};
+
+/// The server takes no more messages from clients while this much waits for the ring.
+const OUTBOUND_BYTES_MAX: usize = 512 << 10;
+/// Messages are dropped while this much waits for the server, which then disconnects their receivers.
+const INBOUND_BYTES_MAX: usize = 128 << 20;
+/// What a queued item counts for, beside its message.
+const ITEM_BYTES: usize = 128;
+
+/// All groups with their members.
+pub type Listing = Vec<(Name, Vec<Member>)>;
+
+/// A question that the ring's thread answers at once, also while the ring is full or stopped.
+#[derive(Debug)]
+pub enum Call {
+    /// Adds a process to a group.
+    Join(Name, u32, SyncSender<Result<(), Refused>>),
+    /// Lists the groups.
+    List(SyncSender<Listing>),
+}
+
+/// What goes onto the ring in order, as it has room.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the fields are the arguments of `Groups::send` and `Groups::leave`")]
+pub enum Outbound {
+    Message { group: Name, pid: u32, piece: Piece, bytes: Bytes },
+    Leave { group: Name, pid: u32, has_ended: bool },
+}
+
+impl Outbound {
+    const fn weight(&self) -> usize {
+        ITEM_BYTES + if let Self::Message { bytes, .. } = self { bytes.len() } else { 0 }
+    }
+}
+
+/// A change of a group's members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupChange {
+    /// The group.
+    pub group: Name,
+    /// Its members from here on.
+    pub members: Vec<Member>,
+    /// Those that left.
+    pub left: Vec<(Member, Reason)>,
+    /// Those that joined.
+    pub joined: Vec<(Member, Reason)>,
+}
+
+/// A message to a group, or a piece of one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupMessage {
+    /// The group.
+    pub group: Name,
+    /// The sender.
+    pub from: Member,
+    /// Which part of the message this is.
+    pub piece: Piece,
+    /// The contents.
+    pub bytes: Bytes,
+}
+
+/// What the ring delivers, in its agreed order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// A message.
+    Message(GroupMessage),
+    /// Messages to this group were dropped here.
+    Overrun(Name),
+    /// A group's members have changed.
+    Change(GroupChange),
+    /// A membership change begins, and these slots go through it together.
+    Transitional(u64),
+    /// All members of the new view know each other's processes.
+    Synced {
+        /// The view's epoch.
+        epoch: u64,
+        /// Its slots.
+        members: u64,
+    },
+}
+
+impl Delivery {
+    pub(crate) const fn weight(&self) -> usize {
+        ITEM_BYTES + if let Self::Message(message) = self { message.bytes.len() } else { 0 }
+    }
+}
+
+/// The quorum of the installed view.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QuorumVerdict {
+    /// The view's epoch; 0 before the first.
+    pub epoch: u64,
+    /// None while the quorum device has not answered.
+    pub quorate: Option<bool>,
+    /// The votes of the view.
+    pub votes: u32,
+    /// The expected votes.
+    pub expected: u32,
+    /// The votes that quorum needs.
+    pub needed: u32,
+}
+
+/// Input of the server.
+#[derive(Debug)]
+pub enum Update {
+    /// From the ring.
+    Deliveries(Vec<Delivery>),
+    /// From the main loop, at each change.
+    Verdict(QuorumVerdict),
+    /// For each slot, one bit per link on which it is heard.
+    Connected(Vec<u8>),
+    /// The resolved address of each slot and link id.
+    Addresses(BTreeMap<(u8, u8), IpAddr>),
+    /// This daemon takes no part in the cluster any more.
+    Excluded,
+}
+
+#[derive(Debug)]
+struct Shared {
+    server_wake: OwnedFd,
+    outbound_bytes: AtomicUsize,
+    inbound_bytes: AtomicUsize,
+}
+
+/// Creates both ends. The server signals `ring_wake` when it has queued something.
+pub fn open(ring_wake: Arc<OwnedFd>) -> io::Result<(RingEnd, ServerEnd)> {
+    let server_wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+    let shared = Arc::new(Shared {
+        server_wake,
+        outbound_bytes: AtomicUsize::new(0),
+        inbound_bytes: AtomicUsize::new(0),
+    });
+    let ((call, calls), (submit, outbound), (update, updates)) = (channel(), channel(), channel());
+    let updates_sender = UpdateSender { update, shared: Arc::clone(&shared) };
+    let ring = RingEnd { calls, outbound, updates: updates_sender, batch: Vec::new(), has_freed_room: false };
+    Ok((ring, ServerEnd { call, submit, updates, ring_wake, shared, has_submitted: false }))
+}
+
+fn signal(wake: &OwnedFd) {
+    let _ = rustix::io::write(wake, &1u64.to_ne_bytes());
+}
+
+/// Sends updates to the server.
+#[derive(Clone, Debug)]
+pub struct UpdateSender {
+    update: Sender<Update>,
+    shared: Arc<Shared>,
+}
+
+impl UpdateSender {
+    /// Queues an update and wakes the server.
+    pub fn send(&self, update: Update) {
+        let _ = self.update.send(update);
+        signal(&self.shared.server_wake);
+    }
+}
+
+/// The end that the ring's thread holds.
+#[derive(Debug)]
+pub struct RingEnd {
+    calls: Receiver<Call>,
+    outbound: Receiver<Outbound>,
+    updates: UpdateSender,
+    batch: Vec<Delivery>,
+    has_freed_room: bool,
+}
+
+impl RingEnd {
+    /// For updates other than deliveries.
+    pub const fn updates(&self) -> &UpdateSender {
+        &self.updates
+    }
+
+    /// The next question.
+    pub fn next_call(&self) -> Option<Call> {
+        self.calls.try_recv().ok()
+    }
+
+    /// Whether something waits to go onto the ring.
+    pub fn has_outbound(&self) -> bool {
+        self.updates.shared.outbound_bytes.load(Ordering::Acquire) > 0
+    }
+
+    /// The next item for the ring.
+    pub fn next_outbound(&mut self) -> Option<Outbound> {
+        let item = self.outbound.try_recv().ok()?;
+        let before = self.updates.shared.outbound_bytes.fetch_sub(item.weight(), Ordering::AcqRel);
+        self.has_freed_room |= before >= OUTBOUND_BYTES_MAX;
+        Some(item)
+    }
+
+    /// Adds to what [`Self::flush`] sends.
+    pub fn deliver(&mut self, delivery: Delivery) {
+        let waiting = &self.updates.shared.inbound_bytes;
+        let delivery = match delivery {
+            Delivery::Message(message) if waiting.load(Ordering::Acquire) > INBOUND_BYTES_MAX => {
+                Delivery::Overrun(message.group.kept())
+            }
+            other => other,
+        };
+        waiting.fetch_add(delivery.weight(), Ordering::AcqRel);
+        self.batch.push(delivery);
+    }
+
+    /// Wakes the server if there is news for it.
+    pub fn flush(&mut self) {
+        let has_freed_room = std::mem::take(&mut self.has_freed_room);
+        if !self.batch.is_empty() {
+            self.updates.send(Update::Deliveries(std::mem::take(&mut self.batch)));
+        } else if has_freed_room {
+            signal(&self.updates.shared.server_wake);
+        }
+    }
+}
+
+/// The end that the server holds.
+#[derive(Debug)]
+pub struct ServerEnd {
+    call: Sender<Call>,
+    submit: Sender<Outbound>,
+    updates: Receiver<Update>,
+    ring_wake: Arc<OwnedFd>,
+    shared: Arc<Shared>,
+    has_submitted: bool,
+}
+
+impl ServerEnd {
+    pub(crate) fn wake(&self) -> BorrowedFd<'_> {
+        self.shared.server_wake.as_fd()
+    }
+
+    /// The updates that have arrived.
+    pub(crate) fn take_updates(&self) -> Vec<Update> {
+        let _ = rustix::io::read(&self.shared.server_wake, &mut [0; 8]);
+        let updates: Vec<Update> = self.updates.try_iter().collect();
+        for update in &updates {
+            if let Update::Deliveries(deliveries) = update {
+                self.shared
+                    .inbound_bytes
+                    .fetch_sub(deliveries.iter().map(Delivery::weight).sum(), Ordering::AcqRel);
+            }
+        }
+        updates
+    }
+
+    /// Waits for the answer of the ring's thread; none once that has ended.
+    pub(crate) fn call<T>(&self, call: impl FnOnce(SyncSender<T>) -> Call) -> Option<T> {
+        let (reply, answer) = sync_channel(1);
+        self.call.send(call(reply)).ok()?;
+        signal(&self.ring_wake);
+        answer.recv().ok()
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.shared.outbound_bytes.load(Ordering::Acquire) < OUTBOUND_BYTES_MAX
+    }
+
+    pub(crate) fn submit(&mut self, item: Outbound) {
+        self.shared.outbound_bytes.fetch_add(item.weight(), Ordering::AcqRel);
+        let _ = self.submit.send(item);
+        self.has_submitted = true;
+    }
+
+    /// Wakes the ring's thread if something was submitted.
+    pub(crate) fn flush(&mut self) {
+        if std::mem::take(&mut self.has_submitted) {
+            signal(&self.ring_wake);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Starts the service for Corosync's client libraries, and connects it to the rest of the daemon.
+
+use std::time::Duration;
+use std::{io, thread};
+
+use ringbeat_config::Config;
+use ringbeat_control::{LinkReport, Request, RingReport};
+use ringbeat_core::quorum::Verdict;
+use ringbeat_corosync::channel::{QuorumVerdict, ServerEnd, Update, UpdateSender};
+use ringbeat_corosync::{Engine, ListenError, Listeners, Server, ServerSetup};
+use rustix::process::{Signal, getpid, kill_process};
+
+use crate::control::{AskSender, Reply};
+use crate::exit::{Exit, Refusal};
+use crate::sys::clock::boot_ns;
+use crate::sys::realtime::Courtesy;
+
+/// Between the ring's thread and failover's.
+const PRIORITY: i32 = 55;
+/// Time for the log's thread to write why the daemon was killed.
+const LAST_WORDS: Duration = Duration::from_millis(50);
+
+/// Binds the sockets if the service is on. This comes before the links' ports, which a running corosync may hold too.
+pub fn listen(config: &Config) -> Result<Option<Listeners>, Refusal> {
+    config.corosync().map(|_| Listeners::bind()).transpose().map_err(|error| {
+        let exit = if matches!(error, ListenError::InUse { .. }) { Exit::Running } else { Exit::Failed };
+        Refusal::new(exit, &error)
+    })
+}
+
+/// The main loop's end of the service.
+pub struct CorosyncService {
+    updates: UpdateSender,
+    verdict: Option<QuorumVerdict>,
+}
+
+impl CorosyncService {
+    /// Starts the thread. `outgoing` is the configuration in force until a change of the node list is done.
+    pub fn start(
+        (config, outgoing): (&Config, Option<&Config>),
+        listeners: Listeners,
+        (ring, updates): (ServerEnd, UpdateSender),
+        asks: AskSender,
+    ) -> io::Result<Self> {
+        let setup = ServerSetup { config: config.clone(), outgoing: outgoing.cloned(), listeners, ring };
+        let priority = config.cluster().realtime().then_some(PRIORITY);
+        thread::Builder::new().name("ringbeat-corosync".to_owned()).spawn(move || {
+            match Server::new(setup, DaemonEngine { asks, courtesy: Courtesy::enter(priority) }) {
+                Ok(server) => server.run(),
+                Err(error) => tracing::error!(%error, "cannot serve Corosync's clients"),
+            }
+        })?;
+        Ok(Self { updates, verdict: None })
+    }
+
+    /// Passes on the quorum of the view with this epoch, if it has changed.
+    pub fn set_verdict(&mut self, epoch: u64, verdict: &Verdict) {
+        let Verdict { votes, expected, needed, .. } = *verdict;
+        let verdict = QuorumVerdict { epoch, quorate: verdict.decided(), votes, expected, needed };
+        if self.verdict.replace(verdict) != Some(verdict) {
+            self.updates.send(Update::Verdict(verdict));
+        }
+    }
+}
+
+struct DaemonEngine {
+    asks: AskSender,
+    courtesy: Courtesy,
+}
+
+impl Engine for DaemonEngine {
+    fn links(&self) -> Vec<LinkReport> {
+        if let Some(Reply::Links(links)) = self.asks.ask(Request::Link) { links } else { Vec::new() }
+    }
+
+    fn ring(&self) -> RingReport {
+        if let Some(Reply::Status(status)) = self.asks.ask(Request::Status) {
+            status.ring
+        } else {
+            RingReport::default()
+        }
+    }
+
+    fn device_vote(&self, epoch: u64, votes: bool) {
+        self.asks.ask(Request::QuorumDevice { epoch, votes });
+    }
+
+    fn shut_down(&self) {
+        let _ = kill_process(getpid(), Signal::TERM);
+    }
+
+    fn kill(&self) {
+        thread::sleep(LAST_WORDS);
+        std::process::exit(Exit::Killed as i32);
+    }
+
+    fn on_round(&mut self) {
+        self.courtesy.look(boot_ns());
+    }
+}
