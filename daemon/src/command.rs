@@ -11,11 +11,12 @@ use clap::Parser;
 use ringbeat_config::LoggingConfig;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
+use crate::discovery::{self, Ending};
 use crate::exit::Exit;
 use crate::plane::features;
 use crate::start::source;
 use crate::sys::{realtime, resident};
-use crate::{logging, runtime, start, state, witness};
+use crate::{logging, start, state, witness};
 
 /// A disk with less room is full, in bytes: a new store needs about as much.
 const ROOM_BYTES_MIN: u64 = 2 << 20;
@@ -94,10 +95,20 @@ pub fn run() -> ExitCode {
     let is_meant = arguments.corosync_conf.as_deref().map_or(Ok(()), source::require_corosync);
     let is_meant = is_meant.and_then(|()| if arguments.witness { witness::check(path) } else { Ok(()) });
     let ended = is_meant.and_then(|()| {
-        if arguments.clear_pins { start::clear_pins(path) } else { start::start(path).and_then(runtime::run) }
+        if arguments.clear_pins {
+            start::clear_pins(path).map(|()| Ending::Exit)
+        } else {
+            discovery::run(path)
+        }
     });
     match ended {
-        Ok(()) => ExitCode::from(Exit::Stopped as u8),
+        Ok(Ending::Exit) => ExitCode::from(Exit::Stopped as u8),
+        Ok(Ending::Restart) => {
+            drop(log);
+            let error = discovery::restart();
+            let _ = writeln!(std::io::stderr(), "ringbeatd: cannot restart with the new node list: {error}");
+            ExitCode::from(Exit::Failed as u8)
+        }
         Err(refusal) => {
             tracing::error!("{}", refusal.message);
             log.also_on_stderr(&refusal.message);

@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::{
-    ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport, QuorumReport, Request, RequestLines,
-    Response, SNAPSHOT_KEEPALIVE, Stats, Status, TestReport, code, encode, parse_request,
+    DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport,
+    QuorumReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status, TestReport, code,
+    encode, parse_request,
 };
 use rustix::event::{EventfdFlags, eventfd};
 use serde::Serialize;
@@ -264,10 +265,18 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
                     let kept = door.events.kept(since, limit);
                     write(stream, &Response::Ok(events::fitting(&kept))).await?;
                 }
+                Ok(Request::Discovery { step }) => {
+                    write(stream, &Response::from(discover(door, step).await)).await?
+                }
                 Ok(Request::EventLog) => write(stream, &Response::Ok(door.events.log_report())).await?,
                 Ok(Request::State { at }) => {
                     let report = state::report(&door.state.now(), at.as_deref());
                     write(stream, &Response::from(report)).await?;
+                }
+                // The store needs only a majority of the listed nodes, and a provisional store is discarded.
+                Ok(Request::Propose { .. }) if crate::discovery::is_provisional() => {
+                    let text = "the node list is not confirmed; see `ringbeat cluster nodes`";
+                    write(stream, &Response::<()>::Error(ErrorReply::new(code::WRONG_STATE, text))).await?;
                 }
                 Ok(Request::Propose { from, author, reason, value, whole }) => {
                     let answer = match door.validator.accept(value, &door.state).await {
@@ -325,6 +334,14 @@ async fn ask(door: &Door, request: Request) -> Reply {
         Ok(Ok(reply)) => reply,
         _ => Reply::Error(ErrorReply::new(code::INTERNAL, "the daemon's main loop does not respond")),
     }
+}
+
+async fn discover(door: &Door, step: DiscoveryStep) -> Result<DiscoveryReport, ErrorReply> {
+    let quorum =
+        if let Reply::Quorum(quorum) = ask(door, Request::Quorum).await { Some(quorum) } else { None };
+    let answer =
+        tokio::task::spawn_blocking(move || crate::discovery::answer(&step, quorum.as_deref())).await;
+    answer.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?
 }
 
 /// On a thread of its own: other clients do not wait for the disk.

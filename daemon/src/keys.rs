@@ -98,6 +98,11 @@ pub fn derive(authkey: &[u8], cluster: &str) -> Derived {
     Derived { cluster_id, frame_key, message_key, ring_key }
 }
 
+/// The key of discovery's announcements.
+pub fn discovery_key(authkey: &[u8], cluster: &str) -> [u64; 2] {
+    expand(&Hkdf::<Sha256>::new(Some(cluster.as_bytes()), authkey), b"ringbeat 1 discovery")
+}
+
 fn expand<const N: usize>(hkdf: &Hkdf<Sha256>, purpose: &[u8]) -> [u64; N] {
     let mut bytes = vec![0; N * 8];
     fill(hkdf, purpose, &mut bytes);

@@ -11,6 +11,7 @@ pub mod carrier;
 pub mod command;
 pub mod control;
 pub mod corosync;
+mod discovery;
 pub mod electorate;
 pub mod exit;
 pub mod failover;

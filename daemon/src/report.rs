@@ -43,6 +43,9 @@ pub fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Re
         Request::Events { .. } | Request::EventLog => {
             Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not keep events"))
         }
+        Request::Discovery { .. } => {
+            Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not serve discovery"))
+        }
         Request::Snapshot { .. } => Reply::Sample(Box::new(sample(runtime))),
         Request::TestSession { step } => runtime.test_step(step).map_or_else(Reply::Error, Reply::Test),
         Request::Handover { ms } => handover(runtime, ms),
@@ -126,6 +129,7 @@ fn status(runtime: &Runtime) -> Status {
     let mut realtime = started.realtime.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
     realtime.granted &= !started.loop_is_normal;
     let mut warnings = started.warnings.clone();
+    warnings.extend(crate::discovery::warnings());
     warnings.extend(runtime.link_warnings());
     warnings.extend(runtime.address_warnings());
     warnings.extend(started.pacemaker.warnings());

@@ -30,6 +30,7 @@ use crate::address::netlink::Netlink;
 use crate::agreed;
 use crate::control::{self, Asks};
 use crate::corosync::{self, CorosyncService};
+use crate::discovery;
 use crate::electorate::Kept;
 use crate::exit::{Exit, Refusal};
 use crate::failover::{self, FailoverPlane, Homes, Host, Seat};
@@ -145,12 +146,13 @@ pub fn start_with(
         Refusal::because(Exit::Failed, format!("cannot install signal handlers: {error}"))
     })?;
     let (config, files, text) = load(path)?;
+    let config = discovery::restrict(config);
     stop.check_restarts_by(SuccessorCheck { path: path.to_owned(), running: config.clone() });
     let sysrq = sysrq(&config)?;
     let locks = lock(&config)?;
     let listeners = corosync::listen(&config)?;
     let own = config.own().slot();
-    let keys = Keys::derive(&files, config.cluster().name());
+    let keys = Keys::derive(&files, &discovery::key_salt(&config));
     drop(files);
     let identity = Identity { slot: own, config_version: agreed::config_id(&config), keys: keys.frames() };
     let mut watcher = NetworkWatcher::open(&config, Arc::clone(&wake))?;
@@ -255,10 +257,8 @@ pub fn start_with(
         Refusal::because(Exit::Failed, format!("cannot start the event log's thread: {error}"))
     })?;
     let socket = config.cluster().control();
-    let source = KeySource {
-        files: KeyFiles::of(config.cluster().authkey()),
-        cluster: config.cluster().name().to_owned(),
-    };
+    let source =
+        KeySource { files: KeyFiles::of(config.cluster().authkey()), cluster: discovery::key_salt(&config) };
     let pacemaker = Pacemaker::watch(&config, ring.state()).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the threads for Pacemaker: {error}"))
     })?;
@@ -521,7 +521,7 @@ fn lock(config: &Config) -> Result<Vec<File>, Refusal> {
     Ok(locks)
 }
 
-fn lock_file(path: &Path) -> Result<File, Refusal> {
+pub(crate) fn lock_file(path: &Path) -> Result<File, Refusal> {
     let failed = |error: &io::Error| Refusal::because(Exit::State, format!("{}: {error}", path.display()));
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).map_err(|error| failed(&error))?;

@@ -20,6 +20,7 @@ use crate::start::SuccessorCheck;
 /// Whether this daemon was asked to stop.
 pub struct Stop {
     flags: Arc<SharedFlags>,
+    wake: Arc<OwnedFd>,
 }
 
 #[derive(Default)]
@@ -46,6 +47,7 @@ impl Stop {
         };
         let flags = Arc::new(SharedFlags::default());
         let told = Arc::clone(&flags);
+        let stop = Self { flags, wake: Arc::clone(&wake) };
         let is_notify_unit = std::env::var_os("NOTIFY_SOCKET").is_some();
         std::thread::Builder::new().name("ringbeat-signal".to_owned()).spawn(move || {
             runtime.spawn(feed_watchdog(Arc::clone(&told)));
@@ -68,7 +70,16 @@ impl Stop {
                 }
             });
         })?;
-        Ok(Self { flags })
+        Ok(stop)
+    }
+
+    /// Returns a function that asks for a clean shutdown, as SIGTERM does.
+    pub fn requester(&self) -> impl Fn() + Send + use<> {
+        let (flags, wake) = (Arc::clone(&self.flags), Arc::clone(&self.wake));
+        move || {
+            flags.stop.store(true, Ordering::Release);
+            let _ = rustix::io::write(&*wake, &1u64.to_ne_bytes());
+        }
     }
 
     /// Whether it was asked since the last call. Each call shows that the main loop runs.

@@ -119,6 +119,11 @@ impl Client {
         self.ask(Request::TestSession { step }).map_err(|error| error.or_too_old("test_session"))
     }
 
+    /// Shows or changes the node list that discovery keeps.
+    pub fn discovery(&mut self, step: crate::DiscoveryStep) -> Result<crate::DiscoveryReport, ClientError> {
+        self.ask(Request::Discovery { step }).map_err(|error| error.or_too_old("discovery"))
+    }
+
     /// The keys that nodes hold.
     pub fn keys(&mut self) -> Result<KeysReport, ClientError> {
         self.ask(Request::Keys)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{KeyStep, TestStep};
+use crate::{DiscoveryStep, KeyStep, TestStep};
 
 /// One request: a JSON object whose `request` is the name in `snake_case`, with the fields beside it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,11 @@ pub enum Request {
         epoch: u64,
         /// Whether it gives its votes.
         votes: bool,
+    },
+    /// Shows or changes the node list that discovery keeps; answered by a [`DiscoveryReport`](crate::DiscoveryReport).
+    Discovery {
+        /// Which of them.
+        step: DiscoveryStep,
     },
     /// Answered by a [`KeysReport`](crate::KeysReport), as the two below.
     Keys,
@@ -160,6 +165,9 @@ enum Wire {
         epoch: u64,
         votes: bool,
     },
+    Discovery {
+        step: DiscoveryStep,
+    },
     Keys {},
     MayChangeKeys {
         step: KeyStep,
@@ -229,6 +237,7 @@ impl From<Wire> for Request {
             Wire::Handover { ms } => Self::Handover { ms },
             Wire::Quorum {} => Self::Quorum,
             Wire::QuorumDevice { epoch, votes } => Self::QuorumDevice { epoch, votes },
+            Wire::Discovery { step } => Self::Discovery { step },
             Wire::Keys {} => Self::Keys,
             Wire::MayChangeKeys { step, without } => Self::MayChangeKeys { step, without },
             Wire::TakeKeys { without } => Self::TakeKeys { without },

@@ -171,7 +171,7 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: CpgVerb,
     },
-    /// Set up a new cluster, or recover one that has lost its majority.
+    /// Set up or recover a cluster; confirm discovered nodes.
     Cluster {
         #[command(subcommand)]
         verb: ClusterVerb,

@@ -17,6 +17,7 @@ mod cluster;
 mod constraint;
 mod cpg;
 mod desired;
+mod discovery;
 mod doctor;
 mod escape;
 mod exit;

@@ -8,6 +8,7 @@ use clap::CommandFactory;
 use clap_complete::Shell;
 use ringbeat_admin::snapshot::metrics;
 use ringbeat_config::{AuthKey, CONFIG_BYTES_MAX, Config, KEY_BYTES_MADE};
+use ringbeat_control::DiscoveryStep;
 use ringbeat_control::{Client, SOCKET_PATH};
 use serde_json::json;
 
@@ -19,7 +20,8 @@ use crate::output::Output;
 use crate::setup::ClusterVerb;
 use crate::simulate::failover;
 use crate::{
-    attribute, constraint, cpg, desired, doctor, fence, key, man, node, render, resource, setup, simulate,
+    attribute, constraint, cpg, desired, discovery, doctor, fence, key, man, node, render, resource, setup,
+    simulate,
 };
 
 /// Does what is asked for.
@@ -52,6 +54,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Simulate { verb } => simulate::run(&cluster, verb),
         Verb::Cluster { verb: ClusterVerb::Setup(options) } => setup::run(output, options),
         Verb::Cluster { verb: ClusterVerb::Recover(options) } => crate::recover::run(&cluster, options),
+        Verb::Cluster { verb: ClusterVerb::Nodes } => discovery::run(&cluster, DiscoveryStep::Show),
+        Verb::Cluster { verb: ClusterVerb::Confirm { nodes } } => discovery::confirm(&cluster, *nodes),
+        Verb::Cluster { verb: ClusterVerb::Add { node } } => {
+            discovery::run(&cluster, DiscoveryStep::Add { node: node.clone() })
+        }
+        Verb::Cluster { verb: ClusterVerb::Remove { node } } => {
+            discovery::run(&cluster, DiscoveryStep::Remove { node: node.clone() })
+        }
         Verb::Bench(options) => crate::bench::run(cluster, options),
         Verb::Tune(options) => crate::bench::tune::run(&cluster, options),
         Verb::Import { file } => crate::import::run(output, file),

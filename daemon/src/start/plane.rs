@@ -172,7 +172,12 @@ impl PlaneSetup<'_> {
             .extend(why.iter().map(|why| format!("heartbeats use plain sockets instead of BPF: {why}")));
         self.warnings
             .push("with plain sockets a daemon crash is detected by timeout, not at once".to_owned());
-        let why = why.unwrap_or_else(|| "datapath = \"socket\" is configured".to_owned());
+        let chosen = if self.config.quorum().provisional {
+            "the node list is not confirmed"
+        } else {
+            "datapath = \"socket\" is configured"
+        };
+        let why = why.unwrap_or_else(|| chosen.to_owned());
         tracing::warn!(%why, "BPF heartbeats are off: all links use plain sockets");
         self.watcher.use_sockets(why);
         // It shares a lock with the main loop, and its work is what peers send: no SCHED_DEADLINE share would be right.

@@ -18,14 +18,14 @@ pub(crate) fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
     let Some(conf) = corosync_conf(path)? else {
         return Config::load_with_keys(path, hostname().as_deref()).map_err(|error| refuse(&error));
     };
-    let loaded = conf.load(&local_host(&conf)).map_err(refuse_import)?;
+    let loaded = conf.load(&local_host(&conf)?).map_err(refuse_import)?;
     Ok((loaded.config, keys(&conf)?, loaded.text))
 }
 
 /// The file as TOML text, if it can be read.
 pub(crate) fn text(path: &Path) -> Option<String> {
     match corosync_conf(path).ok()? {
-        Some(conf) => Some(conf.load(&local_host(&conf)).ok()?.text),
+        Some(conf) => Some(conf.load(&local_host(&conf).ok()?).ok()?.text),
         None => fs::read_to_string(path).ok(),
     }
 }
@@ -48,8 +48,12 @@ pub(crate) fn require_corosync(path: &Path) -> Result<(), Refusal> {
 }
 
 /// Every reading of a corosync.conf goes through this, so it must not wait for other nodes.
-fn local_host(conf: &CorosyncConf) -> LocalHost {
-    conf.local_host(hostname().as_deref())
+fn local_host(conf: &CorosyncConf) -> Result<LocalHost, Refusal> {
+    let mut host = conf.local_host(hostname().as_deref());
+    if let Some(request) = conf.discovery() {
+        crate::discovery::add_nodes(&request, &mut host)?;
+    }
+    Ok(host)
 }
 
 /// The keys of a corosync.conf. A key in the file itself is first written to the key file.
@@ -88,20 +92,11 @@ pub(crate) fn logging(path: &Path) -> LoggingConfig {
 /// Once the daemon has accepted the configuration: logs the keys without effect, saves the converted text for the next
 /// start, and tells the `ringbeat` command which file is in use.
 pub(super) fn publish(path: &Path, config: &Config, text: &str) -> Result<(), Refusal> {
-    let link = source_link(config.cluster().control());
-    if link.is_symlink() {
-        let _ = fs::remove_file(&link);
-    }
-    let Some(conf) = corosync_conf(path)? else { return Ok(()) };
+    let conf = corosync_conf(path)?;
+    link(conf.as_ref().map(|_| path), config.cluster().control());
+    let Some(conf) = conf else { return Ok(()) };
     for note in conf.notes() {
         tracing::info!("{}: {}: {}", note.at, note.key, note.text);
-    }
-    if let Err(error) = std::path::absolute(path).and_then(|path| symlink(path, &link)) {
-        tracing::warn!(
-            "cannot create {}: {error}; run `ringbeat` with --config {}",
-            link.display(),
-            path.display()
-        );
     }
     let saved = conf.saved_path();
     if fs::read_to_string(&saved).is_ok_and(|before| before == text) {
@@ -109,6 +104,22 @@ pub(super) fn publish(path: &Path, config: &Config, text: &str) -> Result<(), Re
     }
     write_durably(&saved, text)
         .map_err(|error| Refusal::because(Exit::State, format!("{}: {error}", saved.display())))
+}
+
+/// Tells the `ringbeat` command which corosync.conf is in use, if any.
+pub(crate) fn link(conf: Option<&Path>, control: &Path) {
+    let link = source_link(control);
+    if link.is_symlink() {
+        let _ = fs::remove_file(&link);
+    }
+    let Some(path) = conf else { return };
+    if let Err(error) = std::path::absolute(path).and_then(|path| symlink(path, &link)) {
+        tracing::warn!(
+            "cannot create {}: {error}; run `ringbeat` with --config {}",
+            link.display(),
+            path.display()
+        );
+    }
 }
 
 pub(crate) fn refuse_import(error: ImportError) -> Refusal {

@@ -143,6 +143,11 @@ pub fn enter(priority: i32) -> io::Result<()> {
     Ok(())
 }
 
+/// Puts the calling thread back into normal scheduling, which is always permitted.
+pub fn leave() {
+    let _ = schedule(0, libc::SCHED_OTHER, 0);
+}
+
 /// Waits for a normal thread of this process, which meanwhile comes right behind the calling one, if that is in SCHED_FIFO. The
 /// other one has to [`settle_loan`] before it ends the wait.
 pub fn lend<T>(to: Pid, wait: impl FnOnce() -> T) -> T {

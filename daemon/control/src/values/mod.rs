@@ -1,5 +1,6 @@
 //! What is told. All times are in the unit that their names end with; numbers that are not known are absent, not 0.
 
+mod discovery;
 mod events;
 mod failover;
 mod keys;
@@ -12,6 +13,7 @@ mod stats;
 mod status;
 mod test_session;
 
+pub use discovery::{DiscoveredNodeReport, DiscoveryReport, DiscoveryStep};
 pub use events::{EventLogReport, EventRecord, Evidence, HandoverReport};
 pub use failover::{
     ActReport, FailedAction, FailoverReport, FenceDeviceReport, FencingReport, FindingReport,

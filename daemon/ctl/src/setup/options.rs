@@ -32,6 +32,31 @@ pub(crate) enum ClusterVerb {
     /// Declares all absent nodes off. If one of them still runs, resources run twice and data can be lost. Run it on
     /// one node only. Configuration changes that only the absent nodes stored are discarded.
     Recover(RecoverOptions),
+    /// Show the nodes found for a corosync.conf that lists none.
+    Nodes,
+    /// Confirm that the nodes found are the whole cluster, to give it quorum.
+    ///
+    /// For a corosync.conf that lists no nodes. Run it once, on one node, when all nodes are running. All daemons then
+    /// restart with the confirmed list. Confirming both sides of a network partition makes two clusters.
+    Confirm {
+        /// Do not ask, and fail unless this many nodes were found.
+        #[arg(long, value_name = "COUNT")]
+        nodes: Option<usize>,
+    },
+    /// Add a waiting node to a confirmed node list.
+    ///
+    /// Afterwards restart ringbeatd on the old nodes, one at a time.
+    Add {
+        /// The node's name, as `ringbeat cluster nodes` shows it.
+        node: String,
+    },
+    /// Remove a stopped node from a confirmed node list.
+    ///
+    /// Afterwards restart ringbeatd on the other nodes, one at a time.
+    Remove {
+        /// The node's name.
+        node: String,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -80,7 +80,11 @@ pub(super) fn draft(
             help,
         ));
     }
-    quorum::write(&reader, &nodes, &mut body)?;
+    if discovers && host.is_provisional {
+        quorum::write(&reader, &[], &mut TomlWriter::default())?;
+    } else {
+        quorum::write(&reader, &nodes, &mut body)?;
+    }
     timers::write_ring(&reader, heartbeat, &mut body)?;
     logging::write(&reader, &mut body)?;
     cluster::write_http(&reader, &mut body);

@@ -16,6 +16,8 @@ pub struct LocalHost {
     pub is_this_machine: bool,
     /// The nodes, for a file that lists none.
     pub discovered: Vec<DiscoveredNode>,
+    /// They may not be all the nodes, so the `quorum` section need not fit them, and is left out.
+    pub is_provisional: bool,
     /// `cluster.version`, for a file that lists no nodes.
     pub version: Option<u32>,
     /// The configuration with which the daemon last started here.
@@ -91,6 +93,8 @@ impl LocalHost {
             votes: node.votes(),
         });
         self.discovered = nodes.collect();
+        let rule = self.previous.as_ref().map(Config::quorum);
+        self.is_provisional = rule.is_some_and(|rule| rule.digest() == 0 && !rule.waits_for_all());
         self.version = self.previous.as_ref().and_then(|config| config.cluster().version().try_into().ok());
         self
     }

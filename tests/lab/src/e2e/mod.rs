@@ -11,6 +11,7 @@ mod blips;
 mod changes;
 mod codes;
 mod daemons;
+mod discovery;
 mod docs;
 mod doctor;
 mod endings;
@@ -191,6 +192,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         views::TESTS,
         quorum::TESTS,
         changes::TESTS,
+        discovery::TESTS,
         witness::TESTS,
         state::TESTS,
         interface::TESTS,
