@@ -31,6 +31,11 @@ impl CorosyncGateway {
         self.members.get(group).is_some_and(|pids| pids.contains(&pid))
     }
 
+    /// Whether this daemon has had no ring yet. In a new cluster that lasts until all nodes have met.
+    pub(super) const fn is_before_first_ring(&self) -> bool {
+        self.view.members == 0
+    }
+
     pub(super) fn has_outbound(&self) -> bool {
         self.end.as_ref().is_some_and(RingEnd::has_outbound)
     }

@@ -158,7 +158,7 @@ impl Worker {
         let mut until_ns = self.ring.next_timeout().unwrap_or(u64::MAX).min(now_ns + SLEEP_NS);
         until_ns = until_ns.min(self.links.next_timeout());
         let (has_room, is_open) = (self.has_room(), self.clients.is_open(now_ns));
-        if has_room && self.corosync.has_outbound() {
+        if self.has_corosync_room() && self.corosync.has_outbound() {
             until_ns = now_ns;
         }
         let Asleep { fds, mut places, mut ready } = std::mem::take(&mut self.asleep);
@@ -483,11 +483,27 @@ impl Worker {
     /// The same for the clients of Corosync's libraries.
     fn take_corosync(&mut self, now_ns: u64) {
         while let Some(bytes) = self.corosync.next_join(&mut self.groups) {
-            self.submit(bytes, now_ns);
+            self.submit_corosync(bytes, now_ns);
         }
         for _ in 0..REQUESTS_MAX {
-            let message = self.has_room().then(|| self.corosync.next_message(&mut self.groups));
+            let message = self.has_corosync_room().then(|| self.corosync.next_message(&mut self.groups));
             let Some(bytes) = message.flatten() else { break };
+            self.submit_corosync(bytes, now_ns);
+        }
+    }
+
+    fn has_corosync_room(&self) -> bool {
+        self.corosync.is_before_first_ring() || self.has_room()
+    }
+
+    /// Before the first ring, these clients are a partition of one node without quorum, as under a Corosync that has just
+    /// started. Pacemaker cannot wait: its controller exits when its own messages do not come back within 30 s. The first
+    /// ring then merges the groups like those of any partition.
+    fn submit_corosync(&mut self, bytes: Bytes, now_ns: u64) {
+        if self.corosync.is_before_first_ring() {
+            self.groups.delivered(self.node - 1, bytes);
+            self.carry_out_groups();
+        } else {
             self.submit(bytes, now_ns);
         }
     }

@@ -80,15 +80,20 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts all nodes with the group and the clone.
     pub(super) fn with_resources(ctx: &Ctx, engine: Engine) -> Result<Self> {
-        Self::start(ctx, engine, &resources(), CONSTRAINTS)
+        Self::stopped(ctx, engine)?.started()
+    }
+
+    /// The same before any node has started.
+    pub(super) fn stopped(ctx: &Ctx, engine: Engine) -> Result<Self> {
+        Self::build(ctx, engine, &resources(), CONSTRAINTS)
     }
 
     /// Starts all nodes with the fence device alone.
     pub(super) fn bare(ctx: &Ctx, engine: Engine) -> Result<Self> {
-        Self::start(ctx, engine, FENCE_DEVICE, "")
+        Self::build(ctx, engine, FENCE_DEVICE, "")?.started()
     }
 
-    fn start(ctx: &Ctx, engine: Engine, resources: &str, constraints: &str) -> Result<Self> {
+    fn build(ctx: &Ctx, engine: Engine, resources: &str, constraints: &str) -> Result<Self> {
         if !pacemaker::is_installed() || !Path::new(FENCE_AGENT).exists() {
             return Err(
                 Skip("Pacemaker, Corosync or fence-agents is missing: `cargo xtask setup`".into()).into()
@@ -105,13 +110,16 @@ impl Cluster {
             ..CorosyncSpec::default()
         };
         let lab = Lab::up(LabSpec { addresses: Vec::new(), corosync: Some(corosync), ..ctx.spec() })?;
-        let cluster = Self { fence: Fence::new(&lab)?, lab };
-        cluster.lab.start_all()?;
-        for node in cluster.lab.nodes() {
-            cluster.mount_fence_agent(&node)?;
+        Ok(Self { fence: Fence::new(&lab)?, lab })
+    }
+
+    fn started(self) -> Result<Self> {
+        self.lab.start_all()?;
+        for node in self.lab.nodes() {
+            self.mount_fence_agent(&node)?;
             node.start_pacemaker()?;
         }
-        Ok(cluster)
+        Ok(self)
     }
 
     fn mount_fence_agent(&self, node: &Node<'_>) -> Result<()> {
@@ -121,7 +129,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Boots a node that was fenced, and starts its engine and Pacemaker.
+    /// Starts a node's engine and Pacemaker; a node that was fenced is booted first.
     pub(super) fn power_on(&self, name: &str) -> Result<()> {
         self.fence.begin_anew(name)?;
         let node = self.lab.node(name)?;

@@ -7,11 +7,12 @@ mod migration;
 use std::{thread, time::Duration};
 
 use anyhow::{Result, ensure};
+use rustix::process::Signal;
 
 use self::cluster::{Cluster, NODES, TOKEN_MS, engine_under_test, without};
 use super::{ALL, Broken, Ctx, SWEEP, Test, expect::wait_for};
 use crate::{
-    Cut,
+    Cut, Engine, ProcessState,
     pacemaker::{self, TIMEOUT, wait_status},
 };
 
@@ -20,6 +21,7 @@ const LONG: Duration = Duration::from_secs(300);
 pub(super) const TESTS: &[Test] = &[
     Test { name: "pacemaker/faults_and_fencing", needs: ALL, timeout: LONG, run: faults_and_fencing },
     Test { name: "pacemaker/standby_blip_and_partition", needs: ALL, timeout: LONG, run: without_fencing },
+    Test { name: "pacemaker/nodes_start_one_by_one", needs: ALL, timeout: LONG, run: one_by_one },
     Test { name: "pacemaker/migration_and_back", needs: ALL, timeout: LONG, run: migration::there_and_back },
     Test {
         name: "pacemaker/cib_never_diverges",
@@ -62,10 +64,9 @@ fn tools_show_the_cluster(ctx: &Ctx, cluster: &Cluster) -> Result<()> {
         NODES.iter().zip(nodeids).map(|(name, id)| ((*name).to_owned(), id.to_string())).collect();
     let known = cluster.status("n1")?.ids;
     ensure!(known == ids, "Pacemaker knows the nodes as {known:?}");
-    for (name, id) in ids {
-        let own = cluster.run(&name, "crm_node --cluster-id")?;
-        ensure!(own.trim() == id, "{name} has the id {own}");
-    }
+    // Not `crm_node --cluster-id`: Pacemaker 2.1.5 passes that through a signed integer.
+    let list = cluster.run("n2", "crm_node --list")?;
+    ensure!(ids.iter().all(|(name, id)| list.contains(&format!("{id} {name} member"))), "{list}");
     let name = cluster.run("n3", "crm_attribute --name cluster-name --query --quiet")?;
     ensure!(name.trim() == "lab", "the cluster's name is {name:?}");
     Ok(())
@@ -94,6 +95,27 @@ fn fenced_before_takeover(
     Ok(next)
 }
 
+/// A new cluster has no ring until all nodes have met. Pacemaker must work on the first node all the same.
+fn one_by_one(ctx: &mut Ctx) -> Result<()> {
+    let cluster = Cluster::stopped(ctx, engine_under_test()?)?;
+    cluster.power_on("n1")?;
+    let status = wait_status(&cluster.lab.node("n1")?, "n1 is its own DC", |status| status.online == ["n1"])?;
+    ensure!(!status.is_quorate && status.active.is_empty(), "one node of three: {status:?}");
+    cluster.run("n1", "crm_attribute --name written-by --update first")?;
+
+    ctx.step("n2 starts, and later n3");
+    cluster.power_on("n2")?;
+    wait_status(&cluster.lab.node("n2")?, "n2 has a DC", |status| status.dc.is_some())?;
+    cluster.power_on("n3")?;
+    cluster.settled(&NODES)?;
+    let value = cluster.run("n3", "crm_attribute --name written-by --query --quiet")?;
+    ensure!(value.trim() == "first", "the first node's change became {value:?}");
+    let exits = cluster.log_lines("(pcmk_child_exit)")?;
+    ensure!(exits.is_empty(), "daemons of Pacemaker have exited: {exits:?}");
+    cluster.ensure_not_fenced(&NODES)?;
+    cluster.down()
+}
+
 /// Everything that must not lead to fencing.
 fn without_fencing(ctx: &mut Ctx) -> Result<()> {
     let cluster = Cluster::with_resources(ctx, engine_under_test()?)?;
@@ -109,8 +131,14 @@ fn without_fencing(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step(&format!("{second} shuts down cleanly and returns"));
     let node = cluster.lab.node(&second)?;
-    node.stop_pacemaker(TIMEOUT)?;
-    node.stop(TIMEOUT)?;
+    if node.engine()? == Some(Engine::Corosync) {
+        // ringbeatd does this by itself.
+        node.stop_pacemaker(TIMEOUT)?;
+    }
+    // The signal of `systemctl restart ringbeatd`, which without Pacemaker begins a graceful restart.
+    node.signal(Signal::INT)?;
+    wait_for(TIMEOUT, "the daemon has ended", || Ok(node.daemon_state()? == ProcessState::Dead))?;
+    ensure!(node.pacemaker()?.is_none(), "Pacemaker has outlived the daemon");
     let third = cluster.settled(&without(&second))?;
     pacemaker::start(&node)?;
     ensure!(cluster.settled(&NODES)? == third, "the group has left {third}");
