@@ -33,16 +33,17 @@ impl Format {
     /// As [`Format::of`], with an error for a text in no known format.
     pub fn require(text: &str, file: &str) -> Result<Self, ImportError> {
         Self::of(text).ok_or_else(|| {
+            let message = if text.trim().is_empty() {
+                "the file is empty"
+            } else {
+                "the file's format is not recognised"
+            };
             let help = if is_toml(text) {
                 "this looks like TOML, which needs no import: validate it with `ringbeat config check`"
             } else {
                 "the supported format is corosync.conf (1.x, 2.x or 3.x), which has a `totem {` section"
             };
-            Location::of_file(file).error(
-                "import.unknown_format",
-                "the file's format is not recognised",
-                help,
-            )
+            Location::of_file(file).error("import.unknown_format", message, help)
         })
     }
 }

@@ -3,6 +3,7 @@
 mod client;
 mod config;
 mod control;
+mod corosync_conf;
 mod discovery;
 mod failover;
 mod groups;
@@ -30,7 +31,7 @@ macro_rules! target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 12] = [
     target!(heartbeat),
     target!(discovery),
     target!(membership),
@@ -42,4 +43,5 @@ pub const TARGETS: [Target; 11] = [
     target!(client),
     target!(control),
     target!(config),
+    target!(corosync_conf),
 ];

@@ -10,6 +10,7 @@ mod beside_pacemaker;
 mod blips;
 mod changes;
 mod codes;
+mod corosync_conf;
 mod daemons;
 mod discovery;
 mod docs;
@@ -177,6 +178,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         daemons::TESTS,
         links::TESTS,
         blips::TESTS,
+        corosync_conf::TESTS,
         network::TESTS,
         kernels::TESTS,
         hostile::TESTS,
