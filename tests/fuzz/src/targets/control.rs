@@ -59,7 +59,7 @@ fn serve() -> Served {
     let keys = KeySource { files: KeyFiles::of(&folder.path().join("authkey")), cluster: "fuzz".to_owned() };
     let (failover, _) = ringbeatd::failover::door().expect("an eventfd");
     let state = StateDoor::without_ring().expect("an eventfd");
-    let validator = ProposalValidator::new(&config, &path.with_extension("toml"));
+    let validator = ProposalValidator::new(&config, &path.with_extension("toml"), None);
     let asks = start(&path, events, keys, state, validator, failover).expect("a socket");
     std::thread::spawn(move || answer(&asks));
     Served { path, _folder: folder }
