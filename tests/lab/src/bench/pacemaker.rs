@@ -76,7 +76,9 @@ pub(super) fn run(
     let mut corosync = EngineResult { token_ms: corosync_token_ms, ..EngineResult::default() };
     for first in (0..runs).step_by(TURN) {
         for (engine, result) in [(Engine::Ringbeat, &mut ringbeat), (Engine::Corosync, &mut corosync)] {
-            let totem = [("token", result.token_ms), ("token_coefficient", 0)];
+            // With its default of 4 retransmits, Corosync refuses a token timeout below 126 ms.
+            let retransmits = ("token_retransmits_before_loss_const", 3);
+            let totem = [("token", result.token_ms), ("token_coefficient", 0), retransmits];
             let totem = totem.map(|(key, value)| (key.to_owned(), value.to_string())).into();
             let spec = CorosyncSpec { engine, pacemaker: true, totem, ..CorosyncSpec::default() };
             let lab =

@@ -404,7 +404,7 @@ fn benches(ctx: &mut Ctx) -> Result<()> {
         "ring --seconds 0.3 --runs 1 --cuts 1",
         "soak --seconds 2",
         "state --runs 1",
-        "pacemaker --runs 1 --token 200 --corosync-token 300",
+        "pacemaker --runs 1 --token 500 --corosync-token 1000",
         "scale --nodes 4 --seconds 1 --runs 1",
     ] {
         ctx.step(line);
