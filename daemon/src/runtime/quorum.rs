@@ -63,7 +63,7 @@ impl Runtime {
     pub(super) fn confirmed(&mut self, now_ns: u64) {
         if self.started.electorate.outgoing().is_some() {
             self.tell_change(|from, to| Event::QuorumChanged { from, to }, now_ns);
-        } else if !self.started.config.quorum().provisional {
+        } else {
             tracing::info!("all nodes have been seen with these nodes and votes; quorum is now possible");
         }
         self.started.electorate.confirm(&self.started.reserve);

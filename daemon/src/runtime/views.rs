@@ -132,6 +132,9 @@ impl Views {
         let resources =
             services.iter().map(|service| membership::ResourceConfig { failback: service.failback() });
         let stall_ns = u64::from(config.cluster().daemon_stall_ms()) * 1_000_000;
+        let mut standing = started.electorate.standing();
+        // A list that is never quorate need not wait for all its nodes. Without a view, Pacemaker is slow to shut down.
+        standing.confirmed |= config.quorum().provisional;
         let machine = Membership::new(membership::Config {
             own,
             incarnation: started.incarnation,
@@ -150,7 +153,7 @@ impl Views {
             promised_ns: CONFIRM_WAIT_NS,
             quiet_until_ns: started.quiet_until_ns,
             started_ns: now_ns,
-            standing: started.electorate.standing(),
+            standing,
             outgoing,
             adopted: adopted.filter(|adopted| adopted.installed.view.is_some()),
         })

@@ -20,7 +20,7 @@ use self::world::{World, record};
 fn history(seed: u64, mutation: Mutation) -> Result<bool, u64> {
     let (count, mut wipes) = [(2, 1), (3, 0), (3, 2), (4, 1), (5, 0), (7, 0)][seed as usize % 6];
     let least = (count + wipes) / 2 + 1;
-    let is_automatic = seed / 6 % 2 == 0;
+    let is_automatic = (seed / 6).is_multiple_of(2);
     let mut world = World::new(seed, count, is_automatic.then_some(least as u32), mutation);
     let mut ever = BTreeSet::new();
     for step in 0..600 {
