@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
 use super::{
-    ALL, Ctx, Skip, Test,
+    ALL, Ctx, SWEEP, Skip, Test,
     expect::{client, wait_for},
     validation::command,
 };
@@ -18,6 +18,12 @@ const LONG: Duration = Duration::from_secs(300);
 pub(super) const TESTS: &[Test] = &[
     Test { name: "beside_pacemaker/start_restart_and_stop", needs: ALL, timeout: LONG, run: supervision },
     Test { name: "beside_pacemaker/double_management", needs: ALL, timeout: LONG, run: double_management },
+    Test {
+        name: "beside_pacemaker/shutdown_after_crash",
+        needs: SWEEP,
+        timeout: LONG,
+        run: shutdown_after_crash,
+    },
 ];
 
 /// Its stop takes a while, and its state file shows whether it runs.
@@ -101,32 +107,44 @@ fn supervision(ctx: &mut Ctx) -> Result<()> {
     let refusal = shell(&node, "! ringbeat handover 2>&1")?;
     ensure!(refusal.contains("Corosync"), "{refusal}");
 
-    ctx.step("a crashed pacemakerd is restarted, later each time");
-    shell(&node, &format!("kill -KILL {first}"))?;
-    let second = wait_for_pacemakerd(&node, &first)?;
-    ensure!(slow_runs(&node)?, "the resource was stopped");
-    shell(&node, &format!("kill -KILL {second}"))?;
-    wait_for_warning(&node, "terminated by signal 9; the next start is after", true)?;
-
-    ctx.step("a clean shutdown stops the subdaemons of a crashed pacemakerd");
+    ctx.step("a clean shutdown stops Pacemaker first");
     stop_cleanly(&node)?;
-    ensure!(fs::read_to_string(node.log_path())?.contains("after 2 s"), "the delay has not grown");
 
-    ctx.step("a deliberate exit is final, and a pacemakerd that is started by hand is adopted");
+    ctx.step("a deliberate exit is final");
     node.start(&StartOptions::default())?;
     node.wait_ready(TIMEOUT)?;
-    let third = wait_for_pacemakerd(&node, "")?;
+    let second = wait_for_pacemakerd(&node, "")?;
     wait_for(TIMEOUT, "Pacemaker starts its resource", || slow_runs(&node))?;
-    shell(&node, &format!("kill -TERM {third}"))?;
+    shell(&node, &format!("kill -TERM {second}"))?;
     wait_for_warning(&node, "exited with 0 and is not restarted", true)?;
     thread::sleep(Duration::from_secs(2));
     ensure!(pids(&node, "pacemakerd")?.is_empty(), "pacemakerd was restarted");
+
+    ctx.step("a pacemakerd that is started by hand is adopted");
     let by_hand = node.start_program("by-hand", &["/usr/sbin/pacemakerd"])?;
     wait_for_warning(&node, "is not restarted", false)?;
-    let fourth = wait_for_pacemakerd(&node, "")?;
+    let third = wait_for_pacemakerd(&node, "")?;
     wait_for(TIMEOUT, "Pacemaker starts its resource", || slow_runs(&node))?;
+
+    ctx.step("a crashed pacemakerd is restarted, later each time");
     by_hand.signal(Signal::KILL)?;
+    let fourth = wait_for_pacemakerd(&node, &third)?;
+    shell(&node, &format!("kill -KILL {fourth}"))?;
     wait_for_pacemakerd(&node, &fourth)?;
+    let line = "terminated by signal 9; the next start is after 2 s";
+    ensure!(fs::read_to_string(node.log_path())?.contains(line), "the log lacks {line:?}");
+    ensure!(slow_runs(&node)?, "the resource was stopped");
+    lab.down()
+}
+
+/// A new pacemakerd takes half a minute to stop subdaemons that are not its children.
+fn shutdown_after_crash(ctx: &mut Ctx) -> Result<()> {
+    let lab = single_node(ctx, false, &[])?;
+    let node = lab.node("n1")?;
+    let pacemakerd = node.start_pacemaker()?;
+    wait_for(TIMEOUT, "Pacemaker starts its resource", || slow_runs(&node))?;
+    pacemakerd.signal(Signal::KILL)?;
+    ensure!(pacemakerd.wait_dead(TIMEOUT), "pacemakerd has survived SIGKILL");
     stop_cleanly(&node)?;
     lab.down()
 }
@@ -154,19 +172,6 @@ fn double_management(ctx: &mut Ctx) -> Result<()> {
         )
     };
 
-    ctx.step("a change that would overlap is refused, unless the resource is unmanaged");
-    let refused = || {
-        let (code, told) = command(&node, &dummy("pacemaker:Dummy", "/run/slow.state", ""), &[])?;
-        let part = "mine and Pacemaker's slow both manage pacemaker:Dummy with the same state";
-        ensure!(code != 0 && told.contains(part), "{code}: {told}");
-        Ok(())
-    };
-    refused()?;
-    let (code, told) =
-        command(&node, &dummy("pacemaker:Dummy", "/run/slow.state", "is_managed = false"), &[])?;
-    ensure!(code == 0, "{told}");
-    refused()?;
-
     ctx.step("an overlap from Pacemaker's side is reported, and blocks no other change");
     let (code, told) = command(&node, &dummy("heartbeat:Dummy", "/run/mine.state", ""), &[])?;
     ensure!(code == 0, "{told}");
@@ -178,7 +183,8 @@ fn double_management(ctx: &mut Ctx) -> Result<()> {
         wait_for_warning(&node, part, true)?;
         ensure!(fs::read_to_string(node.log_path())?.contains(part), "the log lacks {part:?}");
     }
-    let doctor = shell(&node, "ringbeat doctor --json || true")?;
+    let doctor = shell(&node, "ringbeat doctor 2>&1 || true")?;
+    let doctor = doctor.split_whitespace().collect::<Vec<_>>().join(" ");
     ensure!(doctor.contains("mine and Pacemaker's twin"), "{doctor}");
     let (code, told) = command(&node, &dummy("heartbeat:Dummy", "/run/mine.state", "priority = 1"), &[])?;
     ensure!(code == 0, "{told}");
@@ -196,6 +202,20 @@ fn double_management(ctx: &mut Ctx) -> Result<()> {
     wait_for(TIMEOUT, "the agent has run", || Ok(fs::exists(node.root()?.join("run/tried"))?))?;
     let cib = shell(&node, "cibadmin --query")?;
     ensure!(!cib.contains("by-name") && !cib.contains("by-path"), "{cib}");
+
+    ctx.step("a change that would overlap is refused, unless the resource is unmanaged");
+    let refused = || {
+        let (code, told) = command(&node, &dummy("pacemaker:Dummy", "/run/slow.state", ""), &[])?;
+        let part = "mine and Pacemaker's slow both manage pacemaker:Dummy with the same state";
+        ensure!(code != 0 && told.contains(part), "{code}: {told}");
+        Ok(())
+    };
+    refused()?;
+    let (code, told) =
+        command(&node, &dummy("pacemaker:Dummy", "/run/slow.state", "is_managed = false"), &[])?;
+    ensure!(code == 0, "{told}");
+    refused()?;
+    ensure!(slow_runs(&node)?, "Pacemaker's resource was stopped");
 
     ctx.step("a clean shutdown also stops a Pacemaker that the daemon has not started");
     stop_cleanly(&node)?;

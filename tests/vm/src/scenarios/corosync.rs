@@ -9,8 +9,8 @@ use crate::network::FLOATING_IP;
 const FRESH: &str = "systemctl stop corosync
     rm -rf /var/lib/pacemaker/cib/* /etc/corosync/authkey
     sed -i /^START=/d /etc/default/corosync
-    systemctl enable corosync pacemaker
-    apt-get install -y ./ringbeat_*.deb";
+    SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload corosync pacemaker
+    dpkg --install ringbeat_*.deb";
 /// Prints every running engine. The main process of corosync.service comes first.
 const ENGINES: &str = "cat /proc/$(systemctl show --value --property MainPID corosync)/comm
     ps -C corosync,ringbeatd -o comm=";
@@ -118,7 +118,7 @@ pub(super) fn units(cluster: &mut TestCluster) -> Result<()> {
         systemctl start corosync-notifyd
         systemctl stop corosync
         [ "$(systemctl is-active corosync pacemaker corosync-notifyd | sort -u)" = inactive ]
-        systemctl disable corosync; systemctl enable corosync
+        SYSTEMCTL_SKIP_SYSV=1 systemctl reenable corosync
         systemctl start pacemaker"#;
     holder_returns(cluster, |cluster, node| cluster.run(node, STEPS).map(drop))
 }
