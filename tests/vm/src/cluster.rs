@@ -101,15 +101,29 @@ impl<'a> TestCluster<'a> {
     }
 
     /// Repeats `check` until it succeeds. After the timeout, its last error is returned.
-    pub(crate) fn wait_until<T>(&mut self, mut check: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
+    pub(crate) fn wait_until<T>(&mut self, check: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
+        self.poll(WAIT_TIMEOUT, POLL_INTERVAL, check)
+    }
+
+    /// The same for Pacemaker. Under emulation it takes minutes to start, and each of its commands takes seconds.
+    pub(crate) fn wait_for_pacemaker<T>(&mut self, check: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
+        self.poll(3 * WAIT_TIMEOUT, 5 * POLL_INTERVAL, check)
+    }
+
+    fn poll<T>(
+        &mut self,
+        timeout: Duration,
+        interval: Duration,
+        mut check: impl FnMut(&mut Self) -> Result<T>,
+    ) -> Result<T> {
         let started = Instant::now();
         loop {
             match check(self) {
                 Ok(value) => return Ok(value),
-                Err(error) if started.elapsed() > WAIT_TIMEOUT => {
-                    return Err(error.context(format!("still after {WAIT_TIMEOUT:?}")));
+                Err(error) if started.elapsed() > timeout => {
+                    return Err(error.context(format!("still after {timeout:?}")));
                 }
-                Err(_) => std::thread::sleep(POLL_INTERVAL),
+                Err(_) => std::thread::sleep(interval),
             }
         }
     }

@@ -48,8 +48,10 @@ pub(super) fn recipe_3(cluster: &mut TestCluster) -> Result<()> {
 pub(super) fn recipe_1(cluster: &mut TestCluster) -> Result<()> {
     prepare(cluster, include_str!("../../guest/corosync-1.conf"))?;
     cluster.run_all("ringbeat-corosync enable; systemctl start corosync")?;
-    cluster.wait_until(|cluster| cluster.run(1, "crm_mon --one-shot | grep -F 'Online: [ n1 n2 n3 ]'"))?;
-    cluster.wait_until(|cluster| cluster.run(1, "ringbeat cluster confirm --nodes 3"))?;
+    cluster.wait_for_pacemaker(|cluster| {
+        cluster.run(1, "crm_mon --one-shot | grep -F 'Online: [ n1 n2 n3 ]'")
+    })?;
+    cluster.wait_for_pacemaker(|cluster| cluster.run(1, "ringbeat cluster confirm --nodes 3"))?;
     wait_online(cluster, "ringbeatd")?;
     add_address(cluster)
 }
@@ -57,7 +59,7 @@ pub(super) fn recipe_1(cluster: &mut TestCluster) -> Result<()> {
 /// Waits until each node's Pacemaker shows all three online with quorum, and checks the engine below.
 fn wait_online(cluster: &mut TestCluster, engine: &str) -> Result<()> {
     for node in NODES {
-        cluster.wait_until(|cluster| {
+        cluster.wait_for_pacemaker(|cluster| {
             let status = cluster.run(node, "systemctl is-active pacemaker; crm_mon --one-shot")?;
             let is_up = status.contains("Online: [ n1 n2 n3 ]") && status.contains("partition with quorum");
             ensure!(is_up, "n{node} does not show three nodes with quorum:\n{status}");
@@ -87,7 +89,7 @@ fn add_address(cluster: &mut TestCluster) -> Result<()> {
 
 /// Waits until exactly one node has Pacemaker's address.
 fn holder(cluster: &mut TestCluster) -> Result<usize> {
-    cluster.wait_until(|cluster| {
+    cluster.wait_for_pacemaker(|cluster| {
         let found = cluster.run_all(&format!("ip -oneline address show to {FLOATING_IP}"))?;
         let holders = NODES.into_iter().zip(found).filter(|(_, line)| !line.is_empty());
         let holders: Vec<usize> = holders.map(|(node, _)| node).collect();
