@@ -24,7 +24,7 @@ use super::{
     machine::{Machine, MachineReport, drift},
 };
 use crate::{
-    CorosyncSpec, Cut, Engine, Lab, LabSpec, Links, PACEMAKER_LOG, boottime_ns,
+    COROSYNC_CONF, CorosyncSpec, Cut, Engine, Lab, LabSpec, Links, PACEMAKER_LOG, boottime_ns,
     pacemaker::{self, wait_idle},
     sys::sched::enter_fifo,
 };
@@ -94,6 +94,7 @@ pub(super) fn run(
 }
 
 fn turn(lab: &Lab, runs: std::ops::Range<usize>, result: &mut EngineResult) -> Result<()> {
+    set_knet_pings(lab)?;
     lab.start_all()?;
     let mut true_losses = 0;
     for run in runs {
@@ -117,6 +118,20 @@ fn turn(lab: &Lab, runs: std::ops::Range<usize>, result: &mut EngineResult) -> R
         losses += String::from_utf8_lossy(&log).lines().filter_map(lost_node).count();
     }
     result.false_losses += losses - true_losses;
+    Ok(())
+}
+
+/// Corosync derives knet's ping timeout from the token timeout. At 100 ms its healthy links then go down again and again.
+fn set_knet_pings(lab: &Lab) -> Result<()> {
+    let interface = |link| {
+        format!("interface {{\nlinknumber: {link}\nknet_ping_interval: 200\nknet_ping_timeout: 1000\n}}\n")
+    };
+    let interfaces: String = (0..lab.spec().links).map(interface).collect();
+    for node in lab.nodes() {
+        let path = node.file(COROSYNC_CONF);
+        let text = fs::read_to_string(&path)?.replacen("totem {\n", &format!("totem {{\n{interfaces}"), 1);
+        fs::write(path, text)?;
+    }
     Ok(())
 }
 
