@@ -123,7 +123,7 @@ impl Totem {
             (raw.token_retransmits_before_loss_const.as_ref(), raw.token_retransmit_us.as_ref());
         let retransmit_given = retransmit.and_then(|value| u64::try_from(*value.get_ref()).ok());
         let usual = match retransmit_given {
-            Some(us) => (10 * token_us / us.max(1)).saturating_sub(2) / 10,
+            Some(us) => ((10 * token_us / us.max(1)).saturating_sub(2) / 10).min(token_us / delay_us),
             None => token_us / delay_us,
         };
         let key = "ring.token_retransmits_before_loss_const";
