@@ -28,6 +28,7 @@ pub mod control;
 pub mod demo;
 pub mod e2e;
 mod lab;
+mod library_clients;
 mod pacemaker;
 #[expect(
     unsafe_code,

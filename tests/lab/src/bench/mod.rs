@@ -9,7 +9,8 @@ mod datapath;
 pub(crate) mod detect;
 pub(crate) mod failover;
 mod floor;
-pub(crate) mod machine;
+pub(crate) mod libcpg;
+mod machine;
 mod pacemaker;
 pub(crate) mod prober;
 mod relay;
@@ -132,6 +133,12 @@ enum Bench {
         #[arg(long, default_value_t = 50)]
         cuts: usize,
     },
+    /// Messages per second and round trips through libcpg, on Ringbeat and on Corosync in turns
+    Libcpg {
+        /// Turns of each engine
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+        turns: u16,
+    },
     /// From a node's crash to Pacemaker's notification, on Ringbeat and on Corosync in turns
     Pacemaker {
         /// Crashes under each engine
@@ -207,6 +214,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         }
         Bench::Calm { seconds } => print(args, &calm::run(args, *seconds)?),
         Bench::Ring { seconds, runs, cuts } => print(args, &ring::run(args, *seconds, *runs, *cuts)?),
+        Bench::Libcpg { turns } => print(args, &libcpg::run(args, usize::from(*turns))?),
         Bench::Pacemaker { runs, token, corosync_token } => {
             print(args, &pacemaker::run(args, usize::from(*runs), *token, *corosync_token)?)
         }

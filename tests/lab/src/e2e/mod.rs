@@ -31,6 +31,7 @@ mod kernels;
 mod keys;
 mod kinds;
 mod lab;
+mod libraries;
 mod links;
 mod locks;
 mod memory;
@@ -214,6 +215,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         survivor::TESTS,
         promotion::TESTS,
         postgres::TESTS,
+        libraries::TESTS,
         pacemaker::TESTS,
         upgrade::TESTS,
         transitions::TESTS,
