@@ -86,7 +86,7 @@ impl CfgService {
                 let vote = self.vote.as_mut().ok_or(CsError::Access);
                 Handled::status(13, vote.map(|vote| vote.is_vetoed |= vote.awaited.remove(&id) && !agrees))
             }
-            NODE_ADDRESSES => Handled::Reply(11, node_addresses(request.u32(16)?, cluster)),
+            NODE_ADDRESSES => Handled::padded(11, 32, node_addresses(request.u32(16)?, cluster)),
             LOCAL_GET => Handled::Reply(12, Ok(Fields::new().u32(24, cluster.own().nodeid()))),
             RELOAD_CONFIG => {
                 tracing::warn!("refused to reload the configuration: ringbeatd reads it only when it starts");

@@ -1,12 +1,12 @@
 //! The queues between the server's thread and the real-time threads. The real-time side never waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use ringbeat_core::cpg::{Member, Name, Piece, Reason, Refused};
@@ -127,8 +127,24 @@ pub enum Update {
     Excluded,
 }
 
+/// What the server has for the ring's thread.
+#[derive(Debug, Default)]
+struct Mailbox {
+    calls: VecDeque<Call>,
+    outbound: VecDeque<Outbound>,
+}
+
+impl Mailbox {
+    fn take_from(&mut self, other: &mut Self) {
+        self.calls.append(&mut other.calls);
+        self.outbound.append(&mut other.outbound);
+    }
+}
+
 #[derive(Debug)]
 struct Shared {
+    /// Not a channel, whose receiver would spin while the server is preempted in the middle of a send.
+    mailbox: Mutex<Mailbox>,
     server_wake: OwnedFd,
     outbound_bytes: AtomicUsize,
     inbound_bytes: AtomicUsize,
@@ -137,15 +153,13 @@ struct Shared {
 /// Creates both ends. The server signals `ring_wake` when it has queued something.
 pub fn open(ring_wake: Arc<OwnedFd>) -> io::Result<(RingEnd, ServerEnd)> {
     let server_wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-    let shared = Arc::new(Shared {
-        server_wake,
-        outbound_bytes: AtomicUsize::new(0),
-        inbound_bytes: AtomicUsize::new(0),
-    });
-    let ((call, calls), (submit, outbound), (update, updates)) = (channel(), channel(), channel());
-    let updates_sender = UpdateSender { update, shared: Arc::clone(&shared) };
-    let ring = RingEnd { calls, outbound, updates: updates_sender, batch: Vec::new(), has_freed_room: false };
-    Ok((ring, ServerEnd { call, submit, updates, ring_wake, shared, has_submitted: false }))
+    let (outbound_bytes, inbound_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let shared = Arc::new(Shared { mailbox: Mutex::default(), server_wake, outbound_bytes, inbound_bytes });
+    let (update, updates) = channel();
+    let sender = UpdateSender { update, shared: Arc::clone(&shared) };
+    let ring =
+        RingEnd { taken: Mailbox::default(), updates: sender, batch: Vec::new(), has_freed_room: false };
+    Ok((ring, ServerEnd { submitted: Mailbox::default(), updates, ring_wake, shared }))
 }
 
 fn signal(wake: &OwnedFd) {
@@ -170,8 +184,7 @@ impl UpdateSender {
 /// The end that the ring's thread holds.
 #[derive(Debug)]
 pub struct RingEnd {
-    calls: Receiver<Call>,
-    outbound: Receiver<Outbound>,
+    taken: Mailbox,
     updates: UpdateSender,
     batch: Vec<Delivery>,
     has_freed_room: bool,
@@ -183,19 +196,23 @@ impl RingEnd {
         &self.updates
     }
 
-    /// The next question.
-    pub fn next_call(&self) -> Option<Call> {
-        self.calls.try_recv().ok()
+    /// The next question. This also collects new items for the ring, so it is to be called in each round.
+    pub fn next_call(&mut self) -> Option<Call> {
+        // If the server holds the lock, it signals again afterwards.
+        if let Ok(mut mailbox) = self.updates.shared.mailbox.try_lock() {
+            self.taken.take_from(&mut mailbox);
+        }
+        self.taken.calls.pop_front()
     }
 
     /// Whether something waits to go onto the ring.
     pub fn has_outbound(&self) -> bool {
-        self.updates.shared.outbound_bytes.load(Ordering::Acquire) > 0
+        !self.taken.outbound.is_empty()
     }
 
     /// The next item for the ring.
     pub fn next_outbound(&mut self) -> Option<Outbound> {
-        let item = self.outbound.try_recv().ok()?;
+        let item = self.taken.outbound.pop_front()?;
         let before = self.updates.shared.outbound_bytes.fetch_sub(item.weight(), Ordering::AcqRel);
         self.has_freed_room |= before >= OUTBOUND_BYTES_MAX;
         Some(item)
@@ -228,12 +245,10 @@ impl RingEnd {
 /// The end that the server holds.
 #[derive(Debug)]
 pub struct ServerEnd {
-    call: Sender<Call>,
-    submit: Sender<Outbound>,
+    submitted: Mailbox,
     updates: Receiver<Update>,
     ring_wake: Arc<OwnedFd>,
     shared: Arc<Shared>,
-    has_submitted: bool,
 }
 
 impl ServerEnd {
@@ -255,12 +270,16 @@ impl ServerEnd {
         updates
     }
 
-    /// Waits for the answer of the ring's thread; none once that has ended.
+    /// Waits for the answer of the ring's thread, which ends only with the daemon.
     pub(crate) fn call<T>(&self, call: impl FnOnce(SyncSender<T>) -> Call) -> Option<T> {
         let (reply, answer) = sync_channel(1);
-        self.call.send(call(reply)).ok()?;
-        signal(&self.ring_wake);
+        self.post(&mut Mailbox { calls: [call(reply)].into(), outbound: VecDeque::new() });
         answer.recv().ok()
+    }
+
+    fn post(&self, items: &mut Mailbox) {
+        self.shared.mailbox.lock().unwrap_or_else(PoisonError::into_inner).take_from(items);
+        signal(&self.ring_wake);
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -269,14 +288,15 @@ impl ServerEnd {
 
     pub(crate) fn submit(&mut self, item: Outbound) {
         self.shared.outbound_bytes.fetch_add(item.weight(), Ordering::AcqRel);
-        let _ = self.submit.send(item);
-        self.has_submitted = true;
+        self.submitted.outbound.push_back(item);
     }
 
     /// Wakes the ring's thread if something was submitted.
     pub(crate) fn flush(&mut self) {
-        if std::mem::take(&mut self.has_submitted) {
-            signal(&self.ring_wake);
+        if !self.submitted.outbound.is_empty() {
+            let mut submitted = std::mem::take(&mut self.submitted);
+            self.post(&mut submitted);
+            self.submitted = submitted;
         }
     }
 }

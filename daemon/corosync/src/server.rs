@@ -49,6 +49,8 @@ pub struct Server<E> {
     cpg: CpgService,
     quorum: QuorumService,
     votequorum: VotequorumService,
+    /// The last client that got room in the ring. Each round starts behind it, so that no sender starves another.
+    last_sender: ClientId,
 }
 
 impl<E: Engine> Server<E> {
@@ -58,14 +60,18 @@ impl<E: Engine> Server<E> {
         let alone = Membership { members: 1 << cluster.own().slot(), ..Membership::default() };
         let mut cmap = CmapService::new(&cluster);
         cmap.set_membership(alone, &cluster);
+        let (mut cpg, mut clients) =
+            (CpgService::default(), Clients::new(setup.listeners, setup.ring.wake())?);
+        cpg.set_membership(alone, &mut clients, &cluster);
         Ok(Self {
             engine,
-            clients: Clients::new(setup.listeners, setup.ring.wake())?,
+            clients,
+            last_sender: 0,
             ring: setup.ring,
             barrier: SyncBarrier::new(alone),
             cfg: CfgService::default(),
             cmap,
-            cpg: CpgService::default(),
+            cpg,
             quorum: QuorumService::new(alone),
             votequorum: VotequorumService::new(alone, &cluster),
             cluster,
@@ -87,7 +93,7 @@ impl<E: Engine> Server<E> {
             }
             self.barrier.tick(self.clients.now);
             self.pass_on_notices();
-            self.clients.readable().into_iter().for_each(|id| self.serve(id));
+            self.clients.readable(self.last_sender).into_iter().for_each(|id| self.serve(id));
             timeout = if self.end_round() { Duration::ZERO } else { TICK };
         }
     }
@@ -177,7 +183,11 @@ impl<E: Engine> Server<E> {
     fn serve(&mut self, id: ClientId) {
         for _ in 0..REQUESTS_MAX {
             let Some((service, request)) = self.clients.next_request(id) else { return };
-            match self.dispatch(id, service, &request) {
+            let handled = self.dispatch(id, service, &request);
+            if service == Service::Cpg && !matches!(handled, Ok(Handled::Blocked)) {
+                self.last_sender = id;
+            }
+            match handled {
                 Ok(Handled::Reply(response_id, outcome)) => {
                     self.cmap.notify(&mut self.clients);
                     self.clients.respond(id, response_id, outcome);

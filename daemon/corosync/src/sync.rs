@@ -4,7 +4,7 @@
 //! get the group changes, the new membership and the quorum in one burst. Without that, Pacemaker could see a peer
 //! leave while it still believes in its former quorum, and fence the peer from the losing side of a split.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::channel::{Delivery, GroupChange, GroupMessage, QuorumVerdict};
@@ -12,6 +12,8 @@ use ringbeat_core::cpg::Name;
 
 /// With more than this held, the change is released as having no quorum.
 const HELD_BYTES_MAX: usize = 32 << 20;
+/// Views that may pass while deliveries are held.
+const DECISIONS_MAX: usize = 64;
 /// If a view without quorum has no ring after this time, clients are told of the loss anyway.
 const RING_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,6 +53,8 @@ pub(crate) struct SyncBarrier {
     /// Members of `formed` that have stayed with this node since.
     stayed: u64,
     verdict: QuorumVerdict,
+    /// The quorum of the last views that had one decided, by epoch.
+    decisions: BTreeMap<u64, bool>,
     /// Since when the installed view has had no quorum.
     inquorate_since: Option<Instant>,
     /// As clients were last told.
@@ -71,6 +75,7 @@ impl SyncBarrier {
             is_changing: false,
             stayed: alone.members,
             verdict: QuorumVerdict::default(),
+            decisions: BTreeMap::new(),
             inquorate_since: None,
             quorate: false,
             notices: VecDeque::new(),
@@ -115,6 +120,10 @@ impl SyncBarrier {
 
     pub(crate) fn set_verdict(&mut self, verdict: QuorumVerdict, now: Instant) {
         self.verdict = verdict;
+        self.decisions.extend(verdict.quorate.map(|quorate| (verdict.epoch, quorate)));
+        if self.decisions.len() > DECISIONS_MAX {
+            self.decisions.pop_first();
+        }
         match verdict.quorate {
             Some(false) => _ = self.inquorate_since.get_or_insert(now),
             Some(true) => self.inquorate_since = None,
@@ -154,12 +163,17 @@ impl SyncBarrier {
         if !quorate && self.decided().is_none() {
             self.change_quorum(false);
         }
-        let last = self.held.iter().rposition(|notice| matches!(notice, Notice::Membership(_)));
-        for (index, notice) in self.held.drain(..).enumerate() {
+        for notice in self.held.drain(..) {
+            let quorum = match notice {
+                Notice::Membership(it) if it.epoch == self.formed.epoch && !self.is_changing => Some(quorate),
+                // A view that ended before the quorum device answered has no notification.
+                Notice::Membership(it) => {
+                    self.decisions.get(&it.epoch).map(|was| *was && self.held_bytes <= HELD_BYTES_MAX)
+                }
+                _ => None,
+            };
             self.notices.push_back(notice);
-            if Some(index) == last {
-                self.notices.push_back(Notice::Quorum(quorate));
-            }
+            self.notices.extend(quorum.map(Notice::Quorum));
         }
         (self.quorate, self.is_holding, self.held_bytes) = (quorate, false, 0);
     }
@@ -219,7 +233,7 @@ mod tests {
             main.extend([verdict(epoch, None), verdict(epoch, Some(*quorate))]);
         }
         let mut barrier = SyncBarrier { ignores_verdict, ..SyncBarrier::new(ALONE) };
-        let (mut epoch, mut quorate, mut messages) = (0, false, 0);
+        let (mut epoch, mut quorate, mut messages, mut notified) = (0, false, 0, 0);
         let mut schedule = schedule.iter();
         while !ring.is_empty() || !main.is_empty() {
             if schedule.next().map_or(!ring.is_empty(), |from_ring| *from_ring) {
@@ -230,7 +244,7 @@ mod tests {
             for notice in drain(&mut barrier) {
                 match notice {
                     Notice::Membership(membership) => epoch = membership.epoch as usize,
-                    Notice::Quorum(told) => quorate = told,
+                    Notice::Quorum(told) => (quorate, notified) = (told, notified + 1),
                     Notice::Message(it)
                         if it.bytes[0] == messages + 1 && epoch == usize::from(it.bytes[0]) =>
                     {
@@ -240,7 +254,7 @@ mod tests {
                     other => return Err(format!("out of order: {other:?}")),
                 }
             }
-            if epoch > 0 && quorate != quorums[epoch - 1] {
+            if notified != epoch || epoch > 0 && quorate != quorums[epoch - 1] {
                 return Err(format!("ring {epoch} has the wrong quorum"));
             }
         }

@@ -106,7 +106,7 @@ impl Fields {
 
     /// With at least `size` bytes.
     pub(crate) fn sized(size: usize) -> Self {
-        Self(vec![0; size])
+        Self(vec![0; size]).u32(16, CS_OK)
     }
 
     pub(crate) fn bytes(mut self, offset: usize, bytes: &[u8]) -> Self {
@@ -141,7 +141,7 @@ impl Fields {
         self.bytes(offset + capacity - 1, &[0]).bytes(offset, &text[..text.len().min(capacity - 1)])
     }
 
-    /// Fills in the header of a success.
+    /// Fills in the header.
     pub(crate) fn finish(self, id: u32) -> Vec<u8> {
         self.finish_before(id, 0)
     }
@@ -149,7 +149,11 @@ impl Fields {
     /// The same, for fields that `following` more bytes are sent behind.
     pub(crate) fn finish_before(self, id: u32, following: usize) -> Vec<u8> {
         let size = self.0.len() + following;
-        self.u32(0, id).count(8, size).u32(16, CS_OK).0
+        self.u32(0, id).count(8, size).0
+    }
+
+    fn failed(size: usize, error: CsError) -> Self {
+        Self::sized(size).u32(16, error as u32)
     }
 }
 
@@ -158,10 +162,7 @@ pub(crate) type Outcome = Result<Fields, CsError>;
 
 /// The response to a call.
 pub(crate) fn response(id: u32, outcome: Outcome) -> Vec<u8> {
-    match outcome {
-        Ok(fields) => fields.finish(id),
-        Err(error) => Fields::new().u32(0, id).count(8, REPLY_HEADER).u32(16, error as u32).0,
-    }
+    outcome.unwrap_or_else(|error| Fields::failed(REPLY_HEADER, error)).finish(id)
 }
 
 /// What became of a request.
@@ -176,6 +177,11 @@ pub(crate) enum Handled {
 }
 
 impl Handled {
+    /// A response whose first `size` bytes the library uses even after a failure.
+    pub(crate) fn padded(id: u32, size: usize, outcome: Outcome) -> Self {
+        Self::Reply(id, Ok(outcome.unwrap_or_else(|error| Fields::failed(size, error))))
+    }
+
     /// A response without fields.
     pub(crate) fn status(id: u32, result: Result<(), CsError>) -> Self {
         Self::Reply(id, result.map(|()| Fields::new()))

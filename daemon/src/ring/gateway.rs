@@ -43,7 +43,7 @@ impl CorosyncGateway {
     /// Answers the service's questions, until one yields a message for the ring.
     pub(super) fn next_join(&mut self, groups: &mut Groups) -> Option<Bytes> {
         loop {
-            match self.end.as_ref()?.next_call()? {
+            match self.end.as_mut()?.next_call()? {
                 Call::List(reply) => {
                     let all = groups
                         .all()

@@ -11,11 +11,7 @@ use crate::channel::GroupMessage;
 /// The longest message, as in `ringbeat-client`.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// All unfinished messages together.
-const PARTIAL_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-
-/// There was no room for a piece, so its message is lost.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Overflow;
+const PARTIAL_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 
 /// The unfinished message of each sender.
 #[derive(Debug, Default)]
@@ -25,24 +21,28 @@ pub(super) struct Assembler {
 
 impl Assembler {
     /// Returns the message that this piece completes. One whose start was not seen is skipped.
-    pub(super) fn add(&mut self, message: &GroupMessage) -> Result<Option<Bytes>, Overflow> {
+    pub(super) fn add(&mut self, message: &GroupMessage) -> Option<Bytes> {
         let GroupMessage { group, from, piece, bytes } = message;
-        if !piece.goes_on && !piece.more && self.partial.is_empty() {
-            return Ok(Some(bytes.clone()));
+        let begun = self.partial.remove(&(group.clone(), *from));
+        if !piece.goes_on && !piece.more {
+            return Some(bytes.clone());
         }
-        let key = (group.kept(), *from);
-        let begun = self.partial.remove(&key);
-        let Some(mut whole) = (if piece.goes_on { begun } else { Some(Vec::new()) }) else { return Ok(None) };
-        let others: usize = self.partial.values().map(Vec::len).sum();
-        if whole.len() + bytes.len() > MESSAGE_BYTES_MAX.min(PARTIAL_BYTES_MAX.saturating_sub(others)) {
-            return Err(Overflow);
-        }
+        let mut whole = if piece.goes_on { begun? } else { Vec::new() };
         whole.extend_from_slice(bytes);
         if !piece.more {
-            return Ok(Some(whole.into()));
+            return Some(whole.into());
         }
-        self.partial.insert(key, whole);
-        Ok(None)
+        self.partial.insert((group.kept(), *from), whole);
+        None
+    }
+
+    /// Drops the longest unfinished message if a limit is exceeded, and returns its group.
+    pub(super) fn evict(&mut self) -> Option<Name> {
+        let (key, longest) = self.partial.iter().max_by_key(|(_, bytes)| bytes.len())?;
+        let total: usize = self.partial.values().map(Vec::len).sum();
+        let key = (longest.len() > MESSAGE_BYTES_MAX || total > PARTIAL_BYTES_MAX).then(|| key.clone())?;
+        self.partial.remove(&key);
+        Some(key.0)
     }
 
     /// Drops the unfinished messages of a group, except those of senders that `stays` accepts.
@@ -70,20 +70,23 @@ mod tests {
     #[test]
     fn pieces_of_two_senders_may_interleave() {
         let mut assembler = Assembler::default();
-        assert_eq!(assembler.add(&piece(1, true, false, "no start")), Ok(None));
-        assert_eq!(assembler.add(&piece(1, false, true, "abandoned")), Ok(None));
-        assert_eq!(assembler.add(&piece(1, false, true, "a")), Ok(None));
-        assert_eq!(assembler.add(&piece(2, false, true, "x")), Ok(None));
-        assert_eq!(assembler.add(&piece(1, true, false, "b")), Ok(Some("ab".into())));
-        assert_eq!(assembler.add(&piece(2, true, false, "y")), Ok(Some("xy".into())));
+        assert_eq!(assembler.add(&piece(1, true, false, "no start")), None);
+        assert_eq!(assembler.add(&piece(1, false, true, "abandoned")), None);
+        assert_eq!(assembler.add(&piece(1, false, true, "a")), None);
+        assert_eq!(assembler.add(&piece(2, false, true, "x")), None);
+        assert_eq!(assembler.add(&piece(1, true, false, "b")), Some("ab".into()));
+        assert_eq!(assembler.add(&piece(2, true, false, "y")), Some("xy".into()));
         assert!(assembler.partial.is_empty());
     }
 
     #[test]
     fn an_endless_message_is_dropped() {
         let mut assembler = Assembler::default();
-        assert_eq!(assembler.add(&piece(1, false, true, vec![0; MESSAGE_BYTES_MAX])), Ok(None));
-        assert_eq!(assembler.add(&piece(1, true, true, "x")), Err(Overflow));
+        assert_eq!(assembler.add(&piece(1, false, true, vec![0; MESSAGE_BYTES_MAX])), None);
+        assert_eq!(assembler.add(&piece(2, false, false, "whole")), Some("whole".into()));
+        assert_eq!(assembler.evict(), None);
+        assert_eq!(assembler.add(&piece(1, true, true, "x")), None);
+        assert!(assembler.evict().is_some());
         assert!(assembler.partial.is_empty());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_core::cpg::{Member, Name, Refused};
 
-use super::assembly::{Assembler, Overflow};
+use super::assembly::Assembler;
 use super::events::{self, HEAD_ROOM};
 use crate::channel::{Call, GroupChange, GroupMessage, Outbound, ServerEnd};
 use crate::cluster::Cluster;
@@ -139,10 +139,11 @@ impl LocalGroups {
         if self.receivers(group).next().is_none() {
             return;
         }
-        let bytes = match self.assembler.add(message) {
-            Ok(Some(bytes)) => bytes,
-            Ok(None) => return,
-            Err(Overflow) => return self.overrun(group, clients),
+        let Some(bytes) = self.assembler.add(message) else {
+            while let Some(group) = self.assembler.evict() {
+                self.overrun(&group, clients);
+            }
+            return;
         };
         let head = events::message_head(group, sender, bytes.len());
         for id in self.receivers(group) {

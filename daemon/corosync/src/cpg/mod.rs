@@ -72,7 +72,9 @@ impl CpgService {
         with: CpgContext<'_>,
     ) -> Result<Handled, Violation> {
         let CpgContext { clients, cluster, ring, is_holding } = with;
-        let is_paused = self.groups.group_of(id).is_some_and(|group| self.flow.is_paused(group));
+        // The last messages of a process that has ended must not delay its leave.
+        let is_paused = self.groups.group_of(id).is_some_and(|group| self.flow.is_paused(group))
+            && clients.get(id).is_some_and(|connection| !connection.has_hung_up);
         Ok(match request.id {
             // The request stays in the client's ring. Once that is full, the library returns CS_ERR_TRY_AGAIN.
             SEND | SEND_FRAGMENT | BUFFER_SEND if is_holding || is_paused || !ring.has_room() => {
@@ -101,8 +103,9 @@ impl CpgService {
                     if is_in_group { self.groups.leave(id, false, ring) } else { Err(CsError::NotExist) },
                 )
             }
-            MEMBERSHIP => Handled::Reply(
+            MEMBERSHIP => Handled::padded(
                 3,
+                32,
                 read_name(request, 16)?.and_then(|group| listing::members(&group, ring, cluster)),
             ),
             LOCAL_GET => Handled::Reply(7, Ok(Fields::new().u32(24, cluster.own().nodeid()))),

@@ -49,13 +49,17 @@ pub(crate) struct Connection {
     events: ChunkRing,
     backlog: VecDeque<[Bytes; 2]>,
     backlog_bytes: usize,
+    /// The longest message that was queued since the backlog was last empty.
+    longest_bytes: usize,
+    /// The client's position in the event ring at the last flush.
+    read_position: usize,
     /// When the client last took an event, or had room for all of them.
     progress_at: Instant,
     /// Events in the ring whose byte has not been sent.
     unsignalled: usize,
     /// A request that has to wait.
     pub(super) blocked: Option<Request>,
-    pub(super) has_hung_up: bool,
+    pub(crate) has_hung_up: bool,
 }
 
 impl Connection {
@@ -85,6 +89,8 @@ impl Connection {
             events,
             backlog: VecDeque::new(),
             backlog_bytes: 0,
+            longest_bytes: 0,
+            read_position: 0,
             progress_at: now,
             unsignalled: 0,
             blocked: None,
@@ -121,7 +127,20 @@ impl Connection {
         self.responses.publish().map(drop)
     }
 
-    pub(super) fn send_event(&mut self, head: &[u8], body: &Bytes, now: Instant) -> Result<(), Violation> {
+    /// Sends the events of one message.
+    pub(super) fn send_events<'e>(
+        &mut self,
+        events: impl IntoIterator<Item = (&'e [u8], &'e Bytes)>,
+        now: Instant,
+    ) -> Result<(), Violation> {
+        let before = self.backlog_bytes;
+        events.into_iter().try_for_each(|(head, body)| self.send_event(head, body, now))?;
+        self.longest_bytes =
+            if before == 0 { 0 } else { self.longest_bytes }.max(self.backlog_bytes - before);
+        Ok(())
+    }
+
+    fn send_event(&mut self, head: &[u8], body: &Bytes, now: Instant) -> Result<(), Violation> {
         if self.has_hung_up {
             return Ok(());
         }
@@ -153,6 +172,10 @@ impl Connection {
                 return Err(Violation("it did not map its shared memory"));
             }
         }
+        let position = self.events.read_position()?;
+        if std::mem::replace(&mut self.read_position, position) != position {
+            self.progress_at = now;
+        }
         while let Some([head, body]) = self.backlog.front()
             && self.events.push([head, body])?
         {
@@ -182,6 +205,11 @@ impl Connection {
     /// Bytes of events that wait for room in the ring.
     pub(crate) const fn backlog_bytes(&self) -> usize {
         self.backlog_bytes
+    }
+
+    /// The same without the longest message, which a client cannot be blamed for.
+    pub(super) const fn excess_bytes(&self) -> usize {
+        self.backlog_bytes.saturating_sub(self.longest_bytes)
     }
 
     pub(crate) fn backlog_count(&self) -> usize {

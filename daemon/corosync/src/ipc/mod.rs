@@ -22,7 +22,7 @@ pub(crate) use self::listener::{Credentials, Service};
 pub use self::listener::{ListenError, Listeners};
 use crate::wire::{self, Outcome, Request, Violation};
 
-/// Queued events of one client, in bytes. One more message may be added below this.
+/// Queued events of one client, in bytes, not counting its longest message.
 const BACKLOG_MAX: usize = 32 << 20;
 /// The same for all clients together.
 const BACKLOGS_MAX: usize = 128 << 20;
@@ -120,9 +120,9 @@ impl Clients {
         self.connections.iter().map(|(id, connection)| (*id, connection))
     }
 
-    /// The clients that may have requests.
-    pub(crate) fn readable(&self) -> Vec<ClientId> {
-        self.readable.iter().copied().collect()
+    /// The clients that may have requests, starting behind `last`.
+    pub(crate) fn readable(&self, last: ClientId) -> Vec<ClientId> {
+        self.readable.range(last + 1..).chain(self.readable.range(..=last)).copied().collect()
     }
 
     pub(crate) fn next_request(&mut self, id: ClientId) -> Option<(Service, Request)> {
@@ -163,11 +163,8 @@ impl Clients {
         let Some(connection) = self.connections.get_mut(&id).filter(|_| !self.closing.contains(&id)) else {
             return;
         };
-        let sent = if connection.backlog_bytes() > BACKLOG_MAX {
-            Err(TOO_SLOW)
-        } else {
-            events.into_iter().try_for_each(|(head, body)| connection.send_event(head, body, self.now))
-        };
+        let sent = connection.send_events(events, self.now);
+        let sent = sent.and(if connection.excess_bytes() > BACKLOG_MAX { Err(TOO_SLOW) } else { Ok(()) });
         self.unflushed.insert(id);
         if let Err(violation) = sent {
             self.disconnect(id, violation);
@@ -183,7 +180,7 @@ impl Clients {
                 Some(Ok(false)) | None => {}
             }
         }
-        let backlogs = self.backlogged().map(|(id, connection)| (connection.backlog_bytes(), id));
+        let backlogs = self.backlogged().map(|(id, connection)| (connection.excess_bytes(), id));
         if backlogs.clone().map(|(bytes, _)| bytes).sum::<usize>() > BACKLOGS_MAX
             && let Some((_, id)) = backlogs.max()
         {

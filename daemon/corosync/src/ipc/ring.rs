@@ -85,6 +85,11 @@ impl ChunkRing {
         Ok(self.header.load(REFERENCES)? >= 2)
     }
 
+    /// How far the client says that it has read, in bytes.
+    pub(super) fn read_position(&self) -> Result<usize, Violation> {
+        Ok(self.header.load(READ_POSITION)? as usize * 4)
+    }
+
     /// Copies the next chunk out.
     pub(super) fn pop(&mut self, slab: &mut Slab) -> Result<Option<Bytes>, Violation> {
         if !self.header.semaphore_take(SEMAPHORE)? {
@@ -109,7 +114,7 @@ impl ChunkRing {
     /// Appends one chunk made of `parts`. False if there is no room.
     pub(super) fn push(&mut self, parts: [&[u8]; 2]) -> Result<bool, Violation> {
         let length = parts[0].len() + parts[1].len();
-        let read = self.header.load(READ_POSITION)? as usize * 4;
+        let read = self.read_position()?;
         if read >= self.size {
             return Err(CORRUPT);
         }

@@ -78,7 +78,11 @@ impl VotequorumService {
         let status = match request.id {
             GET_INFO => {
                 let node = cluster.find(request.u32(16)?).ok_or(CsError::NotExist);
-                return Ok(Handled::Reply(RESPONSE_INFO, node.map(|node| self.describe(node, cluster))));
+                return Ok(Handled::padded(
+                    RESPONSE_INFO,
+                    320,
+                    node.map(|node| self.describe(node, cluster)),
+                ));
             }
             SET_EXPECTED | SET_VOTES => {
                 tracing::warn!(

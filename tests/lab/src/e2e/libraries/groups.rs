@@ -44,6 +44,10 @@ pub(super) fn calls(ctx: &mut Ctx) -> Result<()> {
         members[2].client.send(&format!("zero-copy {size}"))?;
         all_print(&mut members, &format!("message {n3} size={size} "))?;
     }
+    // Longer than a client may be behind, with another message right after it.
+    members[0].client.send("send 1 40000000")?;
+    members[0].client.send("send 1 3")?;
+    all_print(&mut members, &format!("message {n1} size=3 "))?;
     members[0].client.send(&format!("send 1 {}", (64 << 20) + 1))?;
     members[0].client.expect("refused 26")?;
 
@@ -51,7 +55,7 @@ pub(super) fn calls(ctx: &mut Ctx) -> Result<()> {
     for (member, size) in members.iter_mut().zip([10, 3000, 1_500_000]) {
         member.client.send(&format!("send {} {size}", if size > 1 << 20 { 4 } else { 500 }))?;
     }
-    all_print(&mut members, "count=1012 ")?;
+    all_print(&mut members, "count=1014 ")?;
 
     ctx.step("a leave, a second join, and a process that is killed");
     members[1].client.send("leave")?;
