@@ -26,11 +26,24 @@ pub struct Stop {
 #[derive(Default)]
 struct SharedFlags {
     stop: AtomicBool,
+    /// A shutdown has begun, for whatever reason.
+    is_stopping: AtomicBool,
+    /// A signal has asked for it. Only a second signal cuts a shutdown short.
+    was_signalled: AtomicBool,
     /// A graceful restart was asked for, and this is the result of the check.
     restart: Mutex<Option<Result<u64, String>>>,
     check: OnceLock<SuccessorCheck>,
     /// The main loop has run since systemd's watchdog was last fed.
     has_run: AtomicBool,
+}
+
+impl SharedFlags {
+    fn request_stop(&self, is_signal: bool) {
+        let is_second_signal = is_signal && self.was_signalled.swap(true, Ordering::AcqRel);
+        if !self.is_stopping.swap(true, Ordering::AcqRel) || is_second_signal {
+            self.stop.store(true, Ordering::Release);
+        }
+    }
 }
 
 impl Stop {
@@ -64,7 +77,7 @@ impl Stop {
                     // The check reads files, so it runs here and not in the main loop.
                     match (told.check.get().filter(|_| is_restart).map(SuccessorCheck::run), told.restart.lock()) {
                         (Some(checked), Ok(mut restart)) => *restart = Some(checked),
-                        _ => told.stop.store(true, Ordering::Release),
+                        _ => told.request_stop(true),
                     }
                     let _ = rustix::io::write(&*wake, &1u64.to_ne_bytes());
                 }
@@ -73,11 +86,11 @@ impl Stop {
         Ok(stop)
     }
 
-    /// Returns a function that asks for a clean shutdown, as SIGTERM does.
+    /// Returns a function that asks for a clean shutdown, unless one has begun.
     pub fn requester(&self) -> impl Fn() + Send + use<> {
         let (flags, wake) = (Arc::clone(&self.flags), Arc::clone(&self.wake));
         move || {
-            flags.stop.store(true, Ordering::Release);
+            flags.request_stop(false);
             let _ = rustix::io::write(&*wake, &1u64.to_ne_bytes());
         }
     }

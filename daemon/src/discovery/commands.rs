@@ -21,8 +21,9 @@ pub(super) fn execute(
                 let found = list.nodes.len();
                 return Err(format!(
                     "expected {nodes} nodes, but found {found}: {}; check that ringbeatd runs on all nodes, with the same \
-                     corosync.conf and authkey",
-                    list.names()
+                     corosync.conf and authkey, and that UDP port {} is open to multicast or broadcast",
+                    list.names(),
+                    super::sockets::port(&worker.request.rings)
                 ));
             }
             list
@@ -58,6 +59,6 @@ fn changed(machine: &Discovery, next: NodeList, quorum: Option<&QuorumReport>) -
     }
     Err("the nodes that stay must have a majority of the votes before and after a change; finish the previous change \
          first, or stop ringbeatd on all nodes, remove nodes.toml and electorate from each state directory, and confirm \
-         the nodes again"
+         the nodes again. If corosync.conf has expected_votes or two_node, first make it fit the new nodes"
         .to_owned())
 }

@@ -130,7 +130,7 @@ fn fill(host: &mut LocalHost, list: &NodeList, own: &NodeRecord) {
         votes: node.record.votes,
     });
     host.discovered = nodes.collect();
-    host.version = Some(list.version);
+    (host.version, host.list_version) = (None, Some(list.version));
     host.hostname = Some(own.name.clone());
 }
 

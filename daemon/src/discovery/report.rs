@@ -35,8 +35,9 @@ pub(super) fn warnings(worker: &Worker) -> Vec<String> {
 
 fn own_warning(worker: &Worker, machine: &Discovery) -> Option<String> {
     let Some(kept) = machine.kept() else {
+        let (names, port) = (machine.heard().names(), super::sockets::port(&worker.request.rings));
         let found =
-            format!("no quorum, because the node list is not confirmed; found: {}", machine.heard().names());
+            format!("no quorum, because the node list is not confirmed; found on UDP port {port}: {names}");
         return Some(match worker.request.expected_votes {
             Some(votes) => {
                 format!("{found}. It is confirmed when nodes with {votes} votes (expected_votes) are running")
@@ -55,6 +56,14 @@ fn own_warning(worker: &Worker, machine: &Discovery) -> Option<String> {
             store::path(&worker.request.state).display()
         ));
     }
+    let votes: u32 = kept.nodes.iter().map(|node| u32::from(node.record.votes)).sum();
+    let stale = worker.request.expected_votes.filter(|expected| expected.saturating_mul(2) <= votes);
+    let stale = stale.map(|expected| {
+        format!(
+            "with expected_votes {expected} or two_node, new machines could form a second cluster; set expected_votes to \
+             {votes} in corosync.conf"
+        )
+    });
     let is_pending = PROVISIONAL.get().is_none() && machine.running().is_some_and(|running| running != kept);
     is_pending.then(|| {
         format!(
@@ -62,7 +71,7 @@ fn own_warning(worker: &Worker, machine: &Discovery) -> Option<String> {
             kept.names(),
             kept.version
         )
-    })
+    }).or(stale)
 }
 
 pub(super) fn report(worker: &Worker) -> DiscoveryReport {

@@ -21,16 +21,16 @@ pub(super) fn port(rings: &[DiscoveryRing]) -> u16 {
         .unwrap_or_else(|| used().min().unwrap_or(0).saturating_sub(1))
 }
 
-/// The address that `bindnetaddr` selects: itself, else the lowest primary one in its network. Floating IPs are
-/// secondary addresses.
-pub(super) fn select(found: &[Found], bindnetaddr: IpAddr) -> Option<IpAddr> {
+/// The addresses that `bindnetaddr` may mean: itself, else the primary ones in its network. A floating IP is secondary
+/// only in IPv4 and with the same prefix length, so several candidates leave the choice to the administrator.
+pub(super) fn candidates(found: &[Found], bindnetaddr: IpAddr) -> Vec<IpAddr> {
+    if found.iter().any(|it| it.address == bindnetaddr) {
+        return vec![bindnetaddr];
+    }
     let is_in_network = |it: &&Found| {
         !it.is_secondary && IpNet::new(it.address, it.prefix_len).is_ok_and(|net| net.contains(&bindnetaddr))
     };
-    let exact = found.iter().find(|it| it.address == bindnetaddr);
-    let nearest =
-        || found.iter().filter(is_in_network).min_by_key(|it| (u8::MAX - it.prefix_len, it.address));
-    exact.or_else(nearest).map(|it| it.address)
+    found.iter().filter(is_in_network).map(|it| it.address).collect()
 }
 
 /// The socket of one ring.

@@ -155,6 +155,14 @@ impl Worker {
         for ((ring, address), socket) in self.request.rings.iter().zip(&machine.own().addresses).zip(sockets)
         {
             let ifindex = found.iter().find(|it| it.address == *address).map(|it| it.ifindex);
+            if ifindex.is_none() {
+                self.network_faults.push(format!(
+                    "no interface has {address}, this node's address on ring {}. If it has changed, remove the node \
+                     from the cluster, empty {}, and add the node again",
+                    ring.id,
+                    self.request.state.display()
+                ));
+            }
             if socket.as_ref().map(|it| it.ifindex) == ifindex {
                 continue;
             }
@@ -171,9 +179,14 @@ impl Worker {
     fn find_addresses(&mut self, found: &[Found]) {
         let mut addresses = Vec::new();
         for ring in &self.request.rings {
-            match sockets::select(found, ring.bindnetaddr) {
-                Some(address) => addresses.push(address),
-                None => self.network_faults.push(format!(
+            match sockets::candidates(found, ring.bindnetaddr)[..] {
+                [address] => addresses.push(address),
+                [one, other, ..] => self.network_faults.push(format!(
+                    "both {one} and {other} are in the network of ring {}; set bindnetaddr to this node's fixed \
+                     address, and restart ringbeatd",
+                    ring.id
+                )),
+                [] => self.network_faults.push(format!(
                     "waiting for an interface with an address in the network of ring {}, bindnetaddr {}",
                     ring.id, ring.bindnetaddr
                 )),

@@ -276,12 +276,16 @@ impl Discovery {
     /// A node that only fell silent causes no restart: it is offline, as in any cluster.
     pub fn provisional(&self, now_ns: u64) -> Option<&NodeList> {
         let is_ready = self.kept.is_none() && now_ns >= self.heard_since_ns + SETTLE_NS;
-        let is_outdated = self.running.as_ref().is_none_or(|running| {
-            let digest = running.digest();
-            let differs =
-                |it: &Announcement| running.find(&it.sender).is_none() || ![0, digest].contains(&it.running);
-            *running != self.heard && self.packets().any(differs)
-        });
+        let is_outdated = match &self.running {
+            // Beside a peer that still runs another list, this node would be cut off on a healthy network.
+            None => self.packets().all(|it| [0, self.heard.digest()].contains(&it.running)),
+            Some(running) => {
+                let wanted = |it: &Announcement| if it.running == 0 { it.heard } else { it.running };
+                let differs =
+                    |it: &Announcement| running.find(&it.sender).is_none() || wanted(it) != running.digest();
+                *running != self.heard && self.packets().any(differs)
+            }
+        };
         (is_ready && is_outdated && self.heard.check().is_ok()).then_some(&self.heard)
     }
 

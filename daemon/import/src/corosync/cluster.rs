@@ -85,7 +85,8 @@ impl ClusterSettings {
                 Err(_) => reader.note(entry, "version 1 applies, because Ringbeat's versions have 32 bits"),
             }
         }
-        out.value("version", host.version.filter(|_| discovers).unwrap_or(version), None);
+        let discovered = host.list_version.map(|list| list.saturating_add(version - 1)).or(host.version);
+        out.value("version", discovered.filter(|_| discovers).unwrap_or(version), None);
         if self.inline_key.is_some() {
             out.comment("`ringbeatd --corosync-conf` writes totem.key to this file. Otherwise do so yourself: no newline, mode 0400.");
         } else if host.is_this_machine && self.authkey.try_exists().is_ok_and(|exists| !exists) {

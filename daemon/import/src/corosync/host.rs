@@ -20,6 +20,8 @@ pub struct LocalHost {
     pub is_provisional: bool,
     /// `cluster.version`, for a file that lists no nodes.
     pub version: Option<u32>,
+    /// The version of the discovered list. `config_version` counts on from it.
+    pub list_version: Option<u32>,
     /// The configuration with which the daemon last started here.
     pub previous: Option<Config>,
 }
