@@ -189,6 +189,7 @@ fn quorum_options_that_corosync_turns_off_are_off() {
     ] {
         assert_eq!(rule(&[1, 2, 3], quorum), (rule(&[1, 2, 3], "").0, vec![format!("quorum.{key}")]));
     }
+    assert!(rule(&[1, 2, 3], "two_node: 1").0.waits_for_all());
     let (both, _) = rule(&[1, 2], "two_node: 1\nauto_tie_breaker: 1");
     assert!(!both.two_node && both.auto_tie_breaker.is_some() && both.waits_for_all());
 }

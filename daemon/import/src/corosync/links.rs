@@ -23,7 +23,7 @@ pub(super) struct Link {
     pub(super) id: u8,
     port: u16,
     ring_port: u16,
-    priority: Option<u8>,
+    priority: u8,
     /// The group, and the line that gives it.
     multicast: Option<(IpAddr, Location)>,
     ttl: u8,
@@ -116,7 +116,7 @@ pub(super) fn read<'a>(
             id,
             port: get("mcastport").map_or(Ok(default_port), |entry| entry.number(1..=u16::MAX))?,
             ring_port: 0,
-            priority: get("knet_link_priority").map(|entry| entry.number(0..=u8::MAX)).transpose()?,
+            priority: get("knet_link_priority").map_or(Ok(1), |entry| entry.number(0..=u8::MAX))?,
             ttl: ttl.map_or(Ok(1), |entry| entry.number(0..=u8::MAX))?,
             multicast,
             bindnetaddr,
@@ -168,9 +168,7 @@ impl Link {
         out.value("ring_port", self.ring_port, at);
         out.value("interval_us", heartbeat.interval_us, at);
         out.value("count", heartbeat.count, at);
-        if let Some(priority) = self.priority {
-            out.value("priority", priority, at);
-        }
+        out.value("priority", self.priority, at);
         if let Some((group, from)) = &self.multicast {
             out.string("mcastaddr", &group.to_string(), Some(from));
             out.value("ttl", self.ttl, at);

@@ -41,8 +41,10 @@ pub(super) fn write(reader: &Reader<'_>, nodes: &[Node], out: &mut TomlWriter) -
         }
     }
     let waits = get("wait_for_all").map(|entry| Ok((entry, entry.flag()?))).transpose()?;
-    // In votequorum two_node implies wait_for_all even where auto_tie_breaker then turns two_node off.
-    let waits = waits.or(if_set("two_node")?.filter(|_| tie_breaker.is_some()).map(|entry| (entry, true)));
+    // In votequorum two_node implies wait_for_all even where two_node is then turned off.
+    let waits = waits.or(if_set("two_node")?
+        .filter(|_| tie_breaker.is_some() || nodes.len() > 2)
+        .map(|entry| (entry, true)));
     if let Some((entry, value)) = waits {
         out.value("wait_for_all", value, Some(&entry.at));
     }
