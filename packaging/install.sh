@@ -48,6 +48,9 @@ remove_files() {
     if "$prefix/bin/ringbeat-corosync" status >/dev/null 2>&1; then
         systemd stop corosync.service
         "$prefix/bin/ringbeat-corosync" disable
+        # At the next boot Corosync would run alone, and Pacemaker might fence the nodes that still run Ringbeat.
+        systemd disable corosync.service pacemaker.service || true
+        echo "Once no node runs Ringbeat, run 'systemctl enable --now corosync pacemaker'." >&2
     fi
     systemd stop ringbeatd.service 'ringbeatd-witness@*.service'
     systemd disable ringbeatd.service ringbeatd-witness@.service
