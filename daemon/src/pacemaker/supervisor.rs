@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,6 +37,8 @@ const DELAY_FIRST: Duration = Duration::from_secs(1);
 const DELAY_LAST: Duration = Duration::from_secs(60);
 /// How long a starting `pacemakerd` may take to install its signal handlers.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long systemd may take to execute `pacemakerd`.
+const EXEC_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a shutdown tries to stop Pacemaker if `pacemakerd` keeps crashing.
 const STOP_ATTEMPTS: usize = 3;
 
@@ -185,10 +188,17 @@ async fn start() -> io::Result<ForeignDaemon> {
 /// systemd then restarts Pacemaker after a crash, and stops it before this daemon.
 async fn start_unit(unit: &str, warnings: &WarningList) {
     // The job mode keeps this start from cancelling a stop that is already queued.
-    let command = ["/usr/bin/env", "systemctl", "--no-block", "--job-mode=fail", "start", "--", unit];
+    let command = ["/usr/bin/env", "systemctl", "--job-mode=fail", "start", "--", unit];
     let outcome = match ForeignDaemon::start(&command).await {
         Ok(systemctl) => match systemctl.exited().await {
-            Exit::Exited(0) => return tracing::info!(unit, "asked systemd to start Pacemaker"),
+            Exit::Exited(0) => {
+                // systemd answers before the exec, and a shutdown right now must find the process.
+                let since = Instant::now();
+                while find_starting().is_none() && since.elapsed() < EXEC_TIMEOUT {
+                    sleep(Duration::from_millis(50)).await;
+                }
+                return tracing::info!(unit, "Pacemaker started");
+            }
             exit => format!("systemctl {exit}"),
         },
         Err(error) => error.to_string(),
@@ -209,7 +219,7 @@ async fn stop(mut known: Option<ForeignDaemon>, warnings: &WarningList) -> bool 
     for _ in 0..STOP_ATTEMPTS {
         let running = match known.take() {
             Some(running) => running,
-            None => match find(MAIN_ENDPOINT).await {
+            None => match find(MAIN_ENDPOINT).await.or_else(find_starting) {
                 Some(running) => running,
                 None if find(EXECUTOR_ENDPOINT).await.is_none() => break,
                 // After a crash, only a new `pacemakerd` can stop the subdaemons in the right order.
@@ -255,6 +265,20 @@ async fn find(endpoint: &str) -> Option<ForeignDaemon> {
         Err(_) => UnixStream::connect(format!("/run/{endpoint}")).await.ok()?,
     };
     ForeignDaemon::find(stream.peer_cred().ok().filter(|peer| peer.uid() == 0)?.pid()?)
+}
+
+/// A `pacemakerd` of root in this network namespace, which may not serve its endpoint yet. If a shutdown missed it, its
+/// subdaemons would lose the service while they start. That is fatal to Pacemaker, which then shuts the next daemon down.
+fn find_starting() -> Option<ForeignDaemon> {
+    let network = |process: &Path| fs::read_link(process.join("ns/net")).ok();
+    let own = network(Path::new("/proc/self"))?;
+    fs::read_dir("/proc").ok()?.flatten().find_map(|entry| {
+        let (pid, path) = (entry.file_name().to_str()?.parse().ok()?, entry.path());
+        let is_it = fs::read_to_string(path.join("comm")).ok()? == "pacemakerd\n"
+            && entry.metadata().ok()?.uid() == 0
+            && network(&path)? == own;
+        ForeignDaemon::find(is_it.then_some(pid)?)
+    })
 }
 
 #[cfg(test)]

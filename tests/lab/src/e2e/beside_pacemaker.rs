@@ -19,6 +19,12 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "beside_pacemaker/start_restart_and_stop", needs: ALL, timeout: LONG, run: supervision },
     Test { name: "beside_pacemaker/double_management", needs: ALL, timeout: LONG, run: double_management },
     Test {
+        name: "beside_pacemaker/shutdown_during_start",
+        needs: ALL,
+        timeout: LONG,
+        run: shutdown_during_start,
+    },
+    Test {
         name: "beside_pacemaker/shutdown_after_crash",
         needs: SWEEP,
         timeout: LONG,
@@ -146,6 +152,20 @@ fn shutdown_after_crash(ctx: &mut Ctx) -> Result<()> {
     pacemakerd.signal(Signal::KILL)?;
     ensure!(pacemakerd.wait_dead(TIMEOUT), "pacemakerd has survived SIGKILL");
     stop_cleanly(&node)?;
+    lab.down()
+}
+
+/// A script of that name stands for a pacemakerd that does not serve its endpoint yet.
+fn shutdown_during_start(ctx: &mut Ctx) -> Result<()> {
+    let lab = single_node(ctx, false, &[])?;
+    let node = lab.node("n1")?;
+    let script = "#!/bin/sh\ntrap 'sleep 1; exit' TERM; touch /run/started; while sleep 0.1; do :; done\n";
+    fs::write(node.root()?.join("run/script"), script)?;
+    shell(&node, "install /run/script /run/pacemakerd")?;
+    let starting = node.start_program("starting", &["/run/pacemakerd"])?;
+    wait_for(TIMEOUT, "the script runs", || Ok(fs::exists(node.root()?.join("run/started"))?))?;
+    node.stop(TIMEOUT)?;
+    ensure!(!starting.is_alive(), "the daemon has left under a starting pacemakerd");
     lab.down()
 }
 

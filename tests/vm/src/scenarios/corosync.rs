@@ -11,6 +11,10 @@ const FRESH: &str = "systemctl stop corosync
     sed -i /^START=/d /etc/default/corosync
     SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload corosync pacemaker
     dpkg --install ringbeat_*.deb";
+/// pacemakerd kills a subdaemon that takes 30 s to start, as happens when three emulated guests start theirs at once.
+const STAGGER: &str = r"mkdir -p /etc/systemd/system/pacemaker.service.d
+    printf '[Service]\nTimeoutStartSec=5min\nExecStartPre=/bin/sleep %s\n' $(( (${HOSTNAME#n} - 1) * 30 )) \
+        > /etc/systemd/system/pacemaker.service.d/stagger.conf";
 /// Prints every running engine. The main process of corosync.service comes first.
 const ENGINES: &str = "cat /proc/$(systemctl show --value --property MainPID corosync)/comm
     ps -C corosync,ringbeatd -o comm=";
@@ -23,6 +27,7 @@ const LEFT_AFTER_PACEMAKER: &str = r#"journalctl --sync
 
 /// The classic recipe, up to the start of the service.
 fn prepare(cluster: &mut TestCluster, conf: &str) -> Result<()> {
+    cluster.run_all(STAGGER)?;
     cluster.run_all(FRESH)?;
     cluster
         .run(1, "corosync-keygen; for n in n2 n3; do scp -p /etc/corosync/authkey $n:/etc/corosync; done")?;
