@@ -182,14 +182,12 @@ fn quorum_options_that_corosync_turns_off_are_off() {
         (load(&text, "n0").quorum().clone(), noted(&text))
     };
     assert!(rule(&[1, 2], "two_node: 1\nexpected_votes: 2").0.two_node);
-    for (quorum, key) in [
-        ("two_node: 1", "two_node"),
-        ("auto_tie_breaker: 1", "auto_tie_breaker"),
-        ("expected_votes: 2", "expected_votes"),
-    ] {
+    for (quorum, key) in [("auto_tie_breaker: 1", "auto_tie_breaker"), ("expected_votes: 2", "expected_votes")] {
         assert_eq!(rule(&[1, 2, 3], quorum), (rule(&[1, 2, 3], "").0, vec![format!("quorum.{key}")]));
     }
-    assert!(rule(&[1, 2, 3], "two_node: 1").0.waits_for_all());
+    // Corosync keeps the wait_for_all that two_node implies.
+    let implied = rule(&[1, 2, 3], "wait_for_all: 1").0;
+    assert_eq!(rule(&[1, 2, 3], "two_node: 1"), (implied, vec!["quorum.two_node".to_owned()]));
     let (both, _) = rule(&[1, 2], "two_node: 1\nauto_tie_breaker: 1");
     assert!(!both.two_node && both.auto_tie_breaker.is_some() && both.waits_for_all());
 }

@@ -164,7 +164,8 @@ fn restart_signal(ctx: &Ctx, features: &str) -> Result<()> {
     let node = lab.node(held.as_deref().context("a node answers")?)?;
     let manager = &managers[usize::from(node.id()?) - 1];
     manager.set_read_timeout(Some(PATIENCE))?;
-    for wanted in ["READY=1\n", "WATCHDOG=1\n"] {
+    // The watchdog's 400 ms are extended by `daemon_stall_ms`, for which the peers wait.
+    for wanted in ["READY=1\n", "WATCHDOG_USEC=1400000\n", "WATCHDOG=1\n"] {
         let mut said = [0; 64];
         let length = manager.recv(&mut said)?;
         ensure!(&said[..length] == wanted.as_bytes(), "{:?}, not {wanted:?}", String::from_utf8_lossy(&said));
