@@ -21,9 +21,8 @@ pub(crate) fn run(output: Output, file: &Path) -> Result<Exit, Failure> {
         (file.to_string_lossy(), read_bytes(file)?, file.parent())
     };
     let text = decode(&bytes, &name)?;
-    let conversion = match Format::require(&text, &name)? {
-        Format::Corosync => node_config::convert(&CorosyncConf::parse(&text, &name, directory)?)?,
-    };
+    Format::require(&text, &name)?;
+    let conversion = node_config::convert(&CorosyncConf::parse(&text, &name, directory)?)?;
     output.toml(&conversion, || conversion.text.clone())?;
     if output.is_text() && conversion.text.contains("\n# FILL IN") {
         output.warn("the result is not complete: see the comments that start with FILL IN");

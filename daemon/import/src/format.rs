@@ -3,18 +3,31 @@
 use std::path::Path;
 
 use crate::error::{ImportError, Location};
-use crate::text::{decode, read_bytes};
+use crate::text::{FILE_BYTES_MAX, decode, read_bytes};
 
 /// The formats that can be imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// corosync.conf of Corosync 1.x, 2.x or 3.x.
     Corosync,
+    /// Pacemaker's CIB, as `cibadmin --query` prints it.
+    Cib,
 }
 
 impl Format {
+    /// The largest file of any format, in bytes.
+    pub const BYTES_MAX: usize = 16 << 20;
+
+    /// Only a CIB can be that large, because of its operation history.
+    pub(crate) fn bytes_max(format: Option<Self>) -> usize {
+        if format == Some(Self::Cib) { Self::BYTES_MAX } else { FILE_BYTES_MAX }
+    }
+
     /// The format of a decoded text. A syntax error does not hide it, so that the error can be reported with its line.
     pub fn of(text: &str) -> Option<Self> {
+        if text.trim_start().starts_with('<') {
+            return (text.contains("<cib") || text.contains("<configuration")).then_some(Self::Cib);
+        }
         let is_section = |line: &str| {
             let rest = ["totem", "nodelist", "quorum"].iter().find_map(|name| line.strip_prefix(name));
             rest.is_some_and(|rest| {
@@ -41,7 +54,7 @@ impl Format {
             let help = if is_toml(text) {
                 "this looks like TOML, which needs no import: validate it with `ringbeat config check`"
             } else {
-                "the supported format is corosync.conf (1.x, 2.x or 3.x), which has a `totem {` section"
+                "the supported formats are corosync.conf, which has a `totem {` section, and the output of `cibadmin --query`"
             };
             Location::of_file(file).error("import.unknown_format", message, help)
         })

@@ -4,12 +4,16 @@
 //! through `ringbeat_config` like any other, so no rule of validation is repeated here.
 #![forbid(unsafe_code)]
 
+mod cluster_text;
 pub mod corosync;
 mod error;
 mod format;
+mod imported;
 mod text;
 mod toml_writer;
 
+pub use crate::cluster_text::cluster_text;
 pub use crate::error::{ImportError, Location};
 pub use crate::format::Format;
+pub use crate::imported::{Imported, InputFile, Note};
 pub use crate::text::{FILE_BYTES_MAX, decode, read_bytes};

@@ -44,7 +44,11 @@ pub(crate) fn require_corosync(path: &Path) -> Result<(), Refusal> {
     }
     let name = path.to_string_lossy();
     let text = ringbeat_import::read_bytes(path).and_then(|bytes| ringbeat_import::decode(&bytes, &name));
-    text.and_then(|text| Format::require(&text, &name)).map(|Format::Corosync| ()).map_err(refuse_import)
+    if text.and_then(|text| Format::require(&text, &name)).map_err(refuse_import)? == Format::Corosync {
+        return Ok(());
+    }
+    let text = format!("--corosync-conf: {name} is not a corosync.conf; convert it with `ringbeat import`");
+    Err(Refusal::because(Exit::Configuration, text))
 }
 
 /// Every reading of a corosync.conf goes through this, so it must not wait for other nodes.

@@ -3,25 +3,13 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-
 use super::keys::{self, Support};
 use super::syntax::{Document, Entry, Section};
 use crate::error::Location;
+pub use crate::imported::Note;
 
 /// More unknown keys than this get no spelling suggestion, which is slow.
 const SUGGESTIONS_MAX: usize = 50;
-
-/// A key that has no effect, or another effect than in Corosync.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Note {
-    /// The key's first line.
-    pub at: Location,
-    /// With its sections.
-    pub key: String,
-    /// What stands in its place.
-    pub text: String,
-}
 
 pub(super) struct Reader<'a> {
     pub(super) document: &'a Document,
