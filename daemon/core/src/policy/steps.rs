@@ -23,6 +23,8 @@ pub(super) struct Deeds {
     pub(super) promotes: Vec<StepId>,
     /// Where it stops, for those that want its place.
     pub(super) leaves: Vec<(HostId, StepId)>,
+    /// The recurring monitors that begin.
+    pub(super) monitors: Vec<StepId>,
 }
 
 impl Deeds {
@@ -386,6 +388,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         for interval in wanted.iter().filter(|interval| !running.contains(interval)) {
             let reason = "a recurring monitor is configured".to_string();
             let begin = self.step(Some(unit), host, Task::Monitor(*interval), reason);
+            self.deeds[unit].monitors.push(begin);
             self.wait_for_checks(unit, begin);
             if let Some(last) = last {
                 self.graph.firm(last, begin);
