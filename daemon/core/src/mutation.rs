@@ -203,4 +203,10 @@ pub enum Mutation {
     DiscoveryOriginIgnored,
     /// An announcement counts without a fresh echo.
     DiscoveryReplayed,
+    /// A node unfences itself while it still runs resources.
+    UnfencedWhileActive,
+    /// A node unfences itself in a view without a majority.
+    UnfencedWithoutMajority,
+    /// A node that has fenced its peer may still unfence itself without a majority.
+    UnfencedAfterFencing,
 }

@@ -7,6 +7,7 @@ use ringbeat_agents::{Care, Code, Order, Outcome};
 use ringbeat_core::failover::{Act, Ended, Input, Key};
 use ringbeat_core::policy::desired::{Fence, Kind};
 use ringbeat_core::policy::plan::Task;
+use ringbeat_core::policy::status::HardError;
 
 use super::Said;
 use super::orders::{care_of, name_of, order_of, timeout_ms_of};
@@ -45,6 +46,13 @@ impl Worker {
         // Of a leased address the main loop looks at view and lease itself.
         let is_looked_at = act.resource.kind == Some(Kind::Address) && is_leased;
         let brings = brings_up(act.task) && !is_looked_at;
+        if act.task == Task::Start && act.fence == Fence::Required {
+            self.update_unfencing();
+            if self.fences.unfencing.holds(id) {
+                self.acts.insert(id, Running { act, since_ns: boot_ns(), waits: true });
+                return;
+            }
+        }
         if brings && act.fence == Fence::Required && self.dangerous.insert(act.key.clone()) {
             // Said before it is asked for: the main loop hears both in this order.
             self.tell_watchdog();
@@ -139,6 +147,10 @@ impl Worker {
 
     /// An act has come to its end; a monitor with an interval has something to tell.
     pub(super) fn ended(&mut self, id: u64, ended: Ended, reason: String) {
+        self.ended_with(id, ended, reason, None);
+    }
+
+    fn ended_with(&mut self, id: u64, ended: Ended, reason: String, error: Option<HardError>) {
         let goes_on =
             |running: &Running| matches!(running.act.task, Task::Monitor(_)) && ended != Ended::Cancelled;
         let key = self.acts.get(&id).map(|it| it.act.key.clone());
@@ -148,8 +160,14 @@ impl Worker {
             self.starts.note(&act, Some(ended));
             self.note_danger(&act, ended);
             self.describe(&act, ended);
+            if act.task == Task::Stop {
+                self.fences.unfencing.machine.reconsider();
+            }
         }
-        self.give(Input::Outcome { id, ended, reason });
+        self.give(match error {
+            Some(error) => Input::HardFailure { id, ended, reason, error },
+            None => Input::Outcome { id, ended, reason },
+        });
         // What was refused may have come to nothing: the machine knows.
         if let Some(key) = key.filter(|key| !self.machine.may_run(key)) {
             self.starts.forget(&key);
@@ -180,7 +198,7 @@ impl Worker {
     }
 
     pub(super) fn finish(&mut self, outcome: Outcome) {
-        let Outcome { id, code, reason, started_ns, .. } = outcome;
+        let Outcome { id, code, reason, started_ns, exit_status, .. } = outcome;
         let Some(Running { act, .. }) = self.acts.get(&id) else { return };
         if code == Code::Cancelled && brings_up(act.task) {
             // Nobody calls these off: its leave has run out.
@@ -196,7 +214,8 @@ impl Worker {
             Code::Installed if act.task == Task::Start && is_script => Ended::Refused,
             _ => ended_by(code),
         };
-        self.ended(id, ended, reason);
+        let error = exit_status.and_then(|status| hard_error(act, status));
+        self.ended_with(id, ended, reason, error);
     }
 
     /// What is under way, for people.
@@ -208,6 +227,22 @@ impl Worker {
 /// After it something serves that did not, here or on another node.
 const fn brings_up(task: Task) -> bool {
     matches!(task, Task::Start | Task::MigrateTo | Task::MigrateFrom | Task::Promote)
+}
+
+/// The ban that follows from an OCF agent's exit status. A probe bans nothing: passive nodes often lack what an agent validates.
+fn hard_error(act: &Act, status: i32) -> Option<HardError> {
+    let is_monitor = matches!(act.task, Task::Monitor(_));
+    if act.resource.kind != Some(Kind::Ocf)
+        || !(brings_up(act.task) || is_monitor || act.task == Task::Demote)
+    {
+        return None;
+    }
+    match status {
+        3 if is_monitor => None,
+        2..=5 => Some(HardError::Node),
+        6 => Some(HardError::Cluster),
+        _ => None,
+    }
 }
 
 /// What an agent's exit code means to the cluster.

@@ -13,6 +13,7 @@ use ringbeat_core::fencing::{Act, Answer, Fate, Fencer, Step};
 use ringbeat_core::policy::desired::{Desired, FenceDevice};
 
 use super::descriptions::Descriptions;
+use super::unfencing::Unfencing;
 use crate::sys::clock::{boot_ns, wall_ns};
 
 /// Orders for devices have numbers from here on: below are those of resources.
@@ -55,6 +56,7 @@ pub(super) struct Fences {
     only_reboot: BTreeSet<String>,
     /// Devices, with their targets, that were last asked for `reboot` in place of `off`.
     rebooted: BTreeSet<(String, u8)>,
+    pub(super) unfencing: Unfencing,
 }
 
 impl Fences {
@@ -70,6 +72,7 @@ impl Fences {
             turning_on: BTreeMap::new(),
             only_reboot: BTreeSet::new(),
             rebooted: BTreeSet::new(),
+            unfencing: Unfencing::default(),
         }
     }
 
@@ -153,16 +156,26 @@ impl Fences {
     pub(super) fn turn_on(&mut self, slot: u8, reason: &str) -> Vec<Order> {
         let mut report = self.begun(slot, reason);
         let devices = self.machine.desired().fence_levels(&report.node).into_iter().flatten();
+        let devices = devices.filter(|device| !self.unfences(&device.name));
         let first = self.turning_on.last_key_value().map_or(FIRST_ON, |(id, _)| id + 1);
         let orders = (first..).zip(devices).filter_map(|(id, it)| self.order(id, &it.name, Action::On, slot));
         let orders: Vec<Order> = orders.collect();
         self.turning_on.extend(orders.iter().map(|order| (order.id, slot)));
         if orders.is_empty() {
             "failed".clone_into(&mut report.outcome);
-            report.text = format!("no fence device is configured for {}", report.node);
+            report.text = if self.machine.desired().fence_levels(&report.node).is_empty() {
+                format!("no fence device is configured for {}", report.node)
+            } else {
+                format!("its devices have unfence = true: reboot {}, and it unfences itself", report.node)
+            };
         }
         self.turned_on.insert(slot, report);
         orders
+    }
+
+    /// Only the fenced node itself may run the `on` action of such a device.
+    fn unfences(&self, device: &str) -> bool {
+        self.machine.desired().fence_devices.iter().any(|it| it.name == device && it.unfence)
     }
 
     /// What is told of something that begins now.
@@ -193,6 +206,9 @@ impl Fences {
 
     /// What a device has come to.
     pub(super) fn answered(&mut self, outcome: &Outcome) {
+        if self.unfencing.answered(outcome) {
+            return;
+        }
         if let Some(slot) = self.turning_on.remove(&outcome.id) {
             return self.answered_on(slot, outcome);
         }
@@ -224,7 +240,9 @@ impl Fences {
     /// What is to be done now: orders for agents, orders to call off, nodes whose fencing has ended.
     pub(super) fn poll(&mut self) -> (Vec<Order>, Vec<u64>, Vec<Fenced>) {
         let (mut orders, mut called_off, mut fenced) = (Vec::new(), Vec::new(), Vec::new());
-        while let Some(step) = self.machine.poll(boot_ns()) {
+        while !self.unfencing.machine.is_registering()
+            && let Some(step) = self.machine.poll(boot_ns())
+        {
             match step {
                 Step::Order { order: id, device, act, target } => {
                     let used = (device.clone(), target);
@@ -243,6 +261,10 @@ impl Fences {
                             self.machine.answered(id, answer, boot_ns());
                             continue;
                         }
+                        Act::On if self.unfences(&device) => {
+                            self.machine.answered(id, Answer::Done, boot_ns());
+                            continue;
+                        }
                         Act::On => Action::OnAgain,
                         Act::Status => Action::Status,
                     };
@@ -257,6 +279,9 @@ impl Fences {
                 }
                 Step::CallOff { order } => called_off.push(order),
                 Step::Ended { slot, began, is_dead } => {
+                    if is_dead {
+                        self.unfencing.machine.fenced_peer();
+                    }
                     let reason = self.ended(slot, is_dead);
                     fenced.push(Fenced { slot, began, is_dead, reason });
                 }
@@ -266,7 +291,12 @@ impl Fences {
     }
 
     pub(super) fn next_timeout(&self) -> Option<u64> {
-        self.machine.next_timeout()
+        self.machine.next_timeout().filter(|_| !self.unfencing.machine.is_registering())
+    }
+
+    /// Whether an agent is running for a fencing.
+    pub(super) fn is_asking(&self) -> bool {
+        !self.asked.is_empty()
     }
 
     /// Those that have not ended.

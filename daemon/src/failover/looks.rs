@@ -163,9 +163,13 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
 /// What is to be said of a device that takes something else than the power.
 fn unfit(device: &FenceDevice, described: &Metadata) -> Option<Finding> {
     let FenceDevice { name, agent, .. } = device;
+    if device.unfence {
+        let what = format!("its agent {agent} lacks the `on` or `status` action, which unfencing needs");
+        let is_able = described.can(Action::On) && described.can(Action::Status);
+        return (!is_able).then(|| error(name, what, "remove unfence = true"));
+    }
     if described.actions.iter().any(|action| action.is_on_target) {
-        let what = format!("its agent {agent} needs unfencing, which Ringbeat does not support");
-        return Some(error(name, what, "use a power or switch-port fence device, or the watchdog"));
+        return Some(error(name, format!("its agent {agent} needs unfencing"), "add unfence = true"));
     }
     if described.can(Action::Off) && !described.can(Action::Status) && !device.is_blind {
         let what = format!("its agent {agent} has no `status` action, so a fencing cannot be confirmed");

@@ -38,6 +38,7 @@ mod roster;
 mod starts;
 mod survivor;
 mod teller;
+mod unfencing;
 mod witness;
 mod worker;
 

@@ -98,7 +98,7 @@ pub(super) struct Worker {
     /// What runs here, or may, and is kept single by fencing alone.
     pub(super) dangerous: BTreeSet<Key>,
     /// All was looked for that may have run here before this daemon. Until then something may that needs fencing.
-    is_searched: bool,
+    pub(super) is_searched: bool,
     /// While this node leaves: until when it has said that what it was ordered to do may take, in ns.
     pub(super) leaving: Option<u64>,
     /// What the desired state says of the watchdog, in ms.
@@ -254,6 +254,7 @@ impl Worker {
                 self.inspect(inspection::Input::Timeout);
             }
             self.look_at_fences();
+            self.run_unfencing();
             self.look_at_reaches();
             self.look_at_outages(boot_ns());
             self.retry_crash_loops(boot_ns());

@@ -12,7 +12,7 @@ use ringbeat_common::view::View;
 use crate::policy::desired::{Action, Moment, Role};
 use crate::policy::plan::Task;
 use crate::policy::score::Score;
-use crate::policy::status::{Failed, Lock, Migration};
+use crate::policy::status::{Failed, HardError, Lock, Migration};
 
 /// What can stand in a message.
 pub(super) trait Wire: Sized {
@@ -66,6 +66,7 @@ macro_rules! wire_choice {
 }
 wire_choice!(bool: false, true);
 wire_choice!(Migration: Migration::Ordered, Migration::Sent, Migration::Awaited, Migration::Arrived);
+wire_choice!(HardError: HardError::Node, HardError::Cluster);
 wire_choice!(Role: Role::Stopped, Role::Started, Role::Unpromoted, Role::Promoted);
 wire_choice!(
     Action: Action::Start, Action::Stop, Action::Monitor, Action::Promote, Action::Demote, Action::Notify,

@@ -11,6 +11,7 @@ use super::record::{Ended, Key};
 use super::told::Told;
 use crate::policy::desired::{Desired, Failures, Fence, Memory, Moment, Resource, Role};
 use crate::policy::plan::Task;
+use crate::policy::status::HardError;
 
 /// A configured node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +117,17 @@ pub enum Input {
         ended: Ended,
         /// Why, for people.
         reason: String,
+    },
+    /// An [`Input::Outcome`] whose exit code bans the resource.
+    HardFailure {
+        /// The action's.
+        id: u64,
+        /// How it ended.
+        ended: Ended,
+        /// Why, for people.
+        reason: String,
+        /// Where the resource is banned.
+        error: HardError,
     },
     /// An OCF agent can take over other values of these parameters while its resource runs: a change of nothing else is a
     /// [`Task::Reload`].

@@ -81,6 +81,7 @@ pub(super) fn remembered(node: &str, key: &Key, failures: Failures) -> Instance 
         failed: failures.lasting,
         fail_count: failures.count,
         start_failed: failures.start_failed,
+        hard_error: failures.hard_error,
         last_failure: failures.last,
         unsought: true,
         ..Instance::default()

@@ -236,6 +236,11 @@ impl Failover {
                 let news = looked.or_else(|| self.own.outcome(id, ended, reason, known.as_deref(), now));
                 self.go_on(news);
             }
+            Input::HardFailure { id, ended, reason, error } => {
+                let mut news = self.own.outcome(id, ended, short(reason), self.known().as_deref(), now);
+                news.iter_mut().for_each(|update| self.own.add_hard_error(update, error, now));
+                self.go_on(news);
+            }
             Input::Changed { key, ended, reason } => {
                 // A death, or a service that hangs, counts as if the monitor had found it that says what follows.
                 let catalogue = self.known();

@@ -22,6 +22,7 @@ use crate::policy::status::{Failed, Migration};
 
 mod cleanup;
 mod crash_loop;
+mod hard_error;
 mod left;
 mod reload;
 
@@ -319,7 +320,9 @@ impl Own {
             let is_left = record.definition == UNKNOWN || self.unverified.contains_key(&key);
             let is_kept = task == Task::Probe && record.is_active() && is_left;
             if !is_lookout && !is_kept {
-                record.definition = catalogue.digest(&key.resource);
+                let digest = catalogue.digest(&key.resource);
+                record.hard_error = record.hard_error.filter(|_| [0, digest].contains(&record.definition));
+                record.definition = digest;
             }
             let lasting = order.meta.iter().filter(|(name, _)| !name.starts_with("notify_"));
             self.metas
@@ -609,7 +612,7 @@ fn can_be_leased(resource: &Resource) -> bool {
 /// Failures that have timed out are not counted with the next one.
 fn forget(record: &mut Record, key: &Key, catalogue: Option<&Catalogue>, now: Moment) {
     if catalogue.is_some_and(|known| known.is_over(&key.resource, record.last_failure, now)) {
-        (record.fail_count, record.start_failed) = (0, false);
+        (record.fail_count, record.start_failed, record.hard_error) = (0, false, None);
     }
 }
 

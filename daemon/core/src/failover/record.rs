@@ -10,7 +10,7 @@ use super::wire::Order;
 use crate::policy::desired::{Action, Failures, Moment, Role};
 use crate::policy::plan::Task;
 use crate::policy::score::Score;
-use crate::policy::status::{Failed, Migration};
+use crate::policy::status::{Failed, HardError, Migration};
 
 /// A resource, or one copy of a globally unique clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +68,8 @@ pub(super) struct Record {
     pub(super) migration: Option<Migration>,
     /// The slot of the node that it was last ordered to migrate to; in messages it stands with that.
     pub(super) target: u8,
+    /// Follows the migration in messages, from version 5 on.
+    pub(super) hard_error: Option<HardError>,
 }
 wire_struct!(Record {
     role,
@@ -84,7 +86,7 @@ wire_struct!(Record {
     is_refused,
     is_unleased,
     untold,
-} without { migration, target });
+} without { migration, target, hard_error });
 
 /// What others of a clone hear of.
 pub(super) fn is_told(task: Task) -> bool {
@@ -324,6 +326,7 @@ impl Record {
             start_failed: self.start_failed,
             last: self.last_failure,
             lasting: self.failure().filter(|_| !self.is_active()),
+            hard_error: self.hard_error,
         })
     }
 
@@ -333,6 +336,7 @@ impl Record {
         let has_failed_since = self.failures() != said;
         self.fail_count = self.fail_count.saturating_sub(before.count).saturating_add(now.count);
         self.start_failed = now.start_failed || has_failed_since && self.start_failed;
+        self.hard_error = self.hard_error.filter(|_| has_failed_since).or(now.hard_error);
         self.last_failure = if has_failed_since { self.last_failure.max(now.last) } else { now.last };
         if !has_failed_since && !self.is_active() {
             self.failed = now.lasting;
@@ -343,5 +347,6 @@ impl Record {
     pub(super) fn clean(&mut self) {
         self.failed = self.failed.filter(|_| self.migration == Some(Migration::Awaited));
         (self.fail_count, self.start_failed, self.last_failure) = (0, false, None);
+        self.hard_error = None;
     }
 }

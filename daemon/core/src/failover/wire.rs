@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! byte 0   32        byte 1   the version that the ring speaks        bytes 2..26   the view that it is meant for
-//! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come, and where to
+//! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come, and where to;
+//!          from version 5 on also its hard error
 //! ```
 //! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](crate::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
@@ -31,6 +32,9 @@ pub(super) const COPIES_SOUGHT: u8 = 3;
 pub(super) const STARVING: u8 = 3;
 /// From this one on members know the grace period, and report how long nodes have been unreachable.
 pub(super) const GRACE: u8 = 5;
+
+/// From this one on records have hard errors.
+const HARD_ERRORS: u8 = 5;
 
 /// Whether a message of the ring is one of these.
 pub fn is_of_failover(bytes: &[u8]) -> bool {
@@ -211,6 +215,26 @@ impl Wire for Fact {
     }
 }
 
+/// Writes the fields that records have gained since version 1.
+fn put_additions(record: &Record, protocol: u8, bytes: &mut BytesMut) {
+    if protocol >= MIGRATIONS {
+        (record.migration, record.target).put(bytes);
+    }
+    if protocol >= HARD_ERRORS {
+        record.hard_error.put(bytes);
+    }
+}
+
+fn take_additions(record: &mut Record, protocol: u8, bytes: &mut Bytes) -> Option<()> {
+    if protocol >= MIGRATIONS {
+        (record.migration, record.target) = Wire::take(bytes)?;
+    }
+    if protocol >= HARD_ERRORS {
+        record.hard_error = Wire::take(bytes)?;
+    }
+    Some(())
+}
+
 impl Message {
     /// As bytes.
     pub(super) fn to_bytes(&self, protocol: u8, view: View) -> Bytes {
@@ -222,9 +246,9 @@ impl Message {
                 bytes.put_u8(0);
                 is_last.put(&mut bytes);
                 facts.put(&mut bytes);
-                for fact in facts.iter().filter(|_| protocol >= MIGRATIONS) {
+                for fact in facts {
                     if let Fact::Record(_, _, record) = fact {
-                        (record.migration, record.target).put(&mut bytes);
+                        put_additions(record, protocol, &mut bytes);
                     }
                 }
             }
@@ -236,9 +260,7 @@ impl Message {
                 bytes.put_u8(2);
                 heard.put(&mut bytes);
                 update.put(&mut bytes);
-                if protocol >= MIGRATIONS {
-                    (update.record.migration, update.record.target).put(&mut bytes);
-                }
+                put_additions(&update.record, protocol, &mut bytes);
             }
             Self::Traits(traits) => {
                 bytes.put_u8(3);
@@ -293,9 +315,9 @@ impl Message {
         let message = match u8::take(bytes)? {
             0 => {
                 let (is_last, mut facts) = (bool::take(bytes)?, Vec::take(bytes)?);
-                for fact in facts.iter_mut().filter(|_| protocol >= MIGRATIONS) {
+                for fact in &mut facts {
                     if let Fact::Record(_, _, record) = fact {
-                        (record.migration, record.target) = Wire::take(bytes)?;
+                        take_additions(record, protocol, bytes)?;
                     }
                 }
                 Self::Report { is_last, facts }
@@ -303,9 +325,7 @@ impl Message {
             1 => Self::Orders(Vec::take(bytes)?),
             2 => {
                 let (heard, mut update) = (u64::take(bytes)?, Update::take(bytes)?);
-                if protocol >= MIGRATIONS {
-                    (update.record.migration, update.record.target) = Wire::take(bytes)?;
-                }
+                take_additions(&mut update.record, protocol, bytes)?;
                 Self::Update(heard, Box::new(update))
             }
             3 => Self::Traits(Traits::take(bytes)?),
@@ -339,7 +359,7 @@ mod tests {
     use super::*;
     use crate::policy::desired::{Moment, Role};
     use crate::policy::score::Score;
-    use crate::policy::status::{Failed, Migration};
+    use crate::policy::status::{Failed, HardError, Migration};
 
     fn samples(migration: Option<Migration>) -> Vec<Message> {
         let view = View::new(7, 1, 0b111, 5000, 1);
@@ -361,6 +381,7 @@ mod tests {
             untold: Some(Action::Promote),
             migration,
             target: migration.map_or(0, |_| 3),
+            hard_error: (migration == Some(Migration::Arrived)).then_some(HardError::Cluster),
         };
         let traits = Traits {
             is_leaving: true,
@@ -439,8 +460,9 @@ mod tests {
     #[test]
     fn what_is_said_is_read_and_no_part_of_it_is() {
         let view = View::new(8, 0, 0b11, 5000, 1);
-        for (protocol, read) in [(1, None), (2, Some(Migration::Sent))] {
-            for (said, read) in samples(Some(Migration::Sent)).into_iter().zip(samples(read)) {
+        let (sent, arrived) = (Some(Migration::Sent), Some(Migration::Arrived));
+        for (protocol, said, read) in [(1, sent, None), (2, sent, sent), (5, arrived, arrived)] {
+            for (said, read) in samples(said).into_iter().zip(samples(read)) {
                 let bytes = said.to_bytes(protocol, view);
                 assert!(is_of_failover(&bytes));
                 assert_eq!(Message::from_bytes(protocol, bytes.clone()), Some((view, read)));

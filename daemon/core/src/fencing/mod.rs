@@ -18,10 +18,12 @@
 mod fencer;
 #[cfg(test)]
 mod tests;
+mod unfence;
 
 use std::collections::{BTreeMap, VecDeque};
 
 pub use self::fencer::{Fencer, Step};
+pub use self::unfence::{Access, NodeCondition, Unfencer};
 
 /// Ended fencings that are remembered.
 pub const HISTORY_MAX: usize = 128;

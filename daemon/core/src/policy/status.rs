@@ -180,6 +180,9 @@ pub struct Instance {
     /// It did not start there since the last cleanup.
     #[serde(default, skip_serializing_if = "is_false")]
     pub start_failed: bool,
+    /// Its agent reported there that another attempt is of no use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hard_error: Option<HardError>,
     /// When it last failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<Moment>,
@@ -218,6 +221,16 @@ pub struct Instance {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
 fn is_zero(value: &u32) -> bool {
     *value == 0
+}
+
+/// Where a failure is permanent, by the agent's exit code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HardError {
+    /// On the node: `OCF_ERR_ARGS`, `OCF_ERR_UNIMPLEMENTED`, `OCF_ERR_PERM` or `OCF_ERR_INSTALLED`.
+    Node,
+    /// On all nodes: `OCF_ERR_CONFIGURED`.
+    Cluster,
 }
 
 /// An operation that failed.

@@ -18,6 +18,7 @@ mod settings;
 mod splitmix;
 #[path = "../sim/stopwatch.rs"]
 mod stopwatch;
+mod unfence;
 mod wanted;
 mod world;
 

@@ -86,7 +86,12 @@ fn each_exit_code(ctx: &mut Ctx) -> Result<()> {
     for code in CODES.into_iter().chain([FLOOD]) {
         ctx.step(code);
         apply(&n1, &format!("{desired}{}", odd(&agent, code)))?;
-        let wanted = if WELL.contains(&code) { (0, 1) } else { (lab.nodes().count(), 0) };
+        let wanted = match code {
+            _ if WELL.contains(&code) => (0, 1),
+            // OCF_ERR_CONFIGURED bans it from all nodes at once.
+            "6" => (1, 0),
+            _ => (lab.nodes().count(), 0),
+        };
         let says = if code == FLOOD { "timed out after".to_owned() } else { format!("it says {code}") };
         let names = ["start", "monitor"].map(|at| format!("{at}-{code}"));
         let outcomes = || names.iter().map(|name| outcome(&n1, name)).collect::<Result<Vec<_>>>();

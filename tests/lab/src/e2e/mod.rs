@@ -58,6 +58,7 @@ mod transitions;
 mod truth;
 mod twins;
 mod two_nodes;
+mod unfencing;
 mod ungated;
 mod unmoved;
 mod upgrade;
@@ -210,6 +211,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         heirs::TESTS,
         sysrq::TESTS,
         fencing::TESTS,
+        unfencing::TESTS,
         grace::TESTS,
         two_nodes::TESTS,
         survivor::TESTS,

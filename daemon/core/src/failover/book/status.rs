@@ -198,6 +198,8 @@ fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> In
         migration: record.migration,
         fail_count: record.fail_count,
         start_failed: record.start_failed,
+        // Other parameters deserve another attempt.
+        hard_error: record.hard_error.filter(|_| [0, digest].contains(&record.definition)),
         last_failure: record.last_failure,
         in_flight: record.in_flight,
         promotion_score: record.promotion,

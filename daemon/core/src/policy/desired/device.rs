@@ -37,6 +37,9 @@ pub struct FenceDevice {
     /// Its agent cannot tell whether a node has power. Default: it can, and is asked.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_blind: bool,
+    /// It fences by taking away access to storage, so each node runs its `on` action before it starts resources.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unfence: bool,
     /// How often the device is tested, in ms; 0: never. Default: 60000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub monitor_interval_ms: Option<u64>,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::resource::is_default;
 use super::value::Moment;
-use crate::policy::status::Failed;
+use crate::policy::status::{Failed, HardError};
 
 /// Fencings that are remembered, the last ones.
 pub const FENCINGS_MAX: usize = 128;
@@ -49,6 +49,9 @@ pub struct Failures {
     /// The operation whose `on_fail` still holds, though the resource has been stopped: `stop`, or `standby`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lasting: Option<Failed>,
+    /// The ban by its agent's exit code. Release 0.1.0 ignores this key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hard_error: Option<HardError>,
 }
 
 /// How often a node was lost since somebody cleaned up.

@@ -107,8 +107,12 @@ mod tests {
         let old: Notes =
             toml::from_str("[cluster]\nmaster = \"n1\"\n[nodes.n1]\ndata = \"LATEST\"\n").expect("notes");
         assert_eq!((old.find(None, "master"), old.memory.is_empty()), (Some("n1"), true));
-        let failures =
-            Failures { count: 3, start_failed: true, last: Some(Moment(1_797_499_800)), lasting: None };
+        let failures = Failures {
+            count: 3,
+            start_failed: true,
+            last: Some(Moment(1_797_499_800)),
+            ..Failures::default()
+        };
         let fencing = Fencing { id: "7.1".to_string(), why: "\"lost\"\n".to_string(), ..Fencing::default() };
         let memory = Memory {
             failures: [("n1".to_string(), [("web:1".to_string(), failures)].into())].into(),
