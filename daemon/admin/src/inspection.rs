@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ringbeat_control::{FindingReport, InspectionReport, NEEDS_OPTIONAL_INTERFACE};
-use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, Resource};
+use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, Resource, ResourcePattern};
 use ringbeat_core::policy::score::Score;
 use serde::Serialize;
 
@@ -151,15 +151,16 @@ fn is_kept_away(desired: &Desired, resource: &str, node: &str) -> bool {
     for tag in &desired.tags {
         names.extend(within(&names, &tag.members).then_some(tag.name.as_str()));
     }
+    let applies = |location: &Location| match &location.resource_pattern {
+        Some(text) => ResourcePattern::new(text).is_ok_and(|it| it.matches(desired.outermost_name(resource))),
+        None => names.contains(&location.resource.as_str()),
+    };
     let is_about = |location: &&Location| {
-        names.contains(&location.resource.as_str())
-            && location.node.as_deref() == Some(node)
-            && location.role.is_none()
+        applies(location) && location.node.as_deref() == Some(node) && location.role.is_none()
     };
     let mut scores = desired.locations.iter().filter(is_about).filter_map(|location| location.score);
     let is_known = desired.resources.iter().any(|known| known.name == resource);
-    let has_rules =
-        desired.locations.iter().any(|it| it.rule.is_some() && names.contains(&it.resource.as_str()));
+    let has_rules = desired.locations.iter().any(|it| it.rule.is_some() && applies(it));
     if desired.cluster.symmetric_cluster || has_rules || !is_known {
         scores.any(|score| score <= Score::MINUS_INFINITY)
     } else {

@@ -211,13 +211,14 @@ fn constraints(desired: &Desired) -> Vec<ConstraintRow> {
         let rule_score = it.rule.as_ref().and_then(|rule| rule.score);
         let place =
             it.node.as_ref().map_or("on nodes that match its rule".to_owned(), |node| format!("on {node}"));
+        let pattern = it.resource_pattern.as_ref().map(|pattern| format!("resources that match {pattern}"));
         rows.push(ConstraintRow {
             name: it.name.clone(),
             kind: "location",
             weight: it.score.or(rule_score).map(|score| score.to_string()).unwrap_or_default(),
             expires: it.expires.map(|end| end.to_string()),
-            text: format!("{}{} {place}", it.resource, of_role(it.role)),
-            resources: vec![it.resource.clone()],
+            text: format!("{}{} {place}", pattern.as_ref().unwrap_or(&it.resource), of_role(it.role)),
+            resources: if pattern.is_some() { Vec::new() } else { vec![it.resource.clone()] },
         });
     }
     for it in &desired.colocations {

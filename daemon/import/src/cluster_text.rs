@@ -79,6 +79,7 @@ fn inline(value: &Value) -> String {
 }
 
 fn key_text(key: &str) -> String {
-    let is_bare = !key.is_empty() && key.chars().all(|char| char.is_ascii_alphanumeric() || "-_".contains(char));
+    let is_bare =
+        !key.is_empty() && key.chars().all(|char| char.is_ascii_alphanumeric() || "-_".contains(char));
     if is_bare { key.to_owned() } else { crate::toml_writer::quoted(key) }
 }

@@ -182,7 +182,9 @@ fn quorum_options_that_corosync_turns_off_are_off() {
         (load(&text, "n0").quorum().clone(), noted(&text))
     };
     assert!(rule(&[1, 2], "two_node: 1\nexpected_votes: 2").0.two_node);
-    for (quorum, key) in [("auto_tie_breaker: 1", "auto_tie_breaker"), ("expected_votes: 2", "expected_votes")] {
+    for (quorum, key) in
+        [("auto_tie_breaker: 1", "auto_tie_breaker"), ("expected_votes: 2", "expected_votes")]
+    {
         assert_eq!(rule(&[1, 2, 3], quorum), (rule(&[1, 2, 3], "").0, vec![format!("quorum.{key}")]));
     }
     // Corosync keeps the wait_for_all that two_node implies.

@@ -39,6 +39,8 @@ pub(super) struct Board<'a> {
     pub(super) waiting: BTreeSet<(usize, HostId)>,
     pub(super) waits: Vec<Wait>,
     pub(super) remarks: Vec<String>,
+    /// How many placements wait for the one in progress.
+    pub(super) depth: u32,
 }
 
 /// A node.
@@ -92,6 +94,8 @@ pub(super) enum Shape {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Copies {
     pub(super) most: usize,
+    /// `clone_min`, or 0.
+    pub(super) least: usize,
     pub(super) on_host: u32,
     pub(super) unique: bool,
     pub(super) interleave: bool,
@@ -107,6 +111,7 @@ impl Copies {
         let most = clone.clone_max.map_or(hosts.max(1), |most| usize::try_from(most).unwrap_or(usize::MAX));
         Self {
             most,
+            least: clone.clone_min.unwrap_or(0) as usize,
             on_host: if clone.globally_unique { clone.clone_node_max.unwrap_or(1) } else { 1 },
             unique: clone.globally_unique,
             interleave: clone.interleave,
@@ -131,6 +136,10 @@ pub(super) struct Unit {
     pub(super) shape: Shape,
     pub(super) parent: Option<UnitId>,
     pub(super) members: Vec<UnitId>,
+    /// Of a group: its `ordered`.
+    pub(super) is_ordered: bool,
+    /// Of a group: its `colocated`.
+    pub(super) is_colocated: bool,
 
     pub(super) priority: Score,
     pub(super) stickiness: Score,
@@ -177,6 +186,8 @@ pub(super) struct Unit {
     pub(super) exclusive: bool,
     /// Where the scores come from.
     pub(super) ledger: Vec<Entry>,
+    /// Of a promotable clone: the scores of its location constraints for the promoted role.
+    pub(super) promoted_locations: Vec<(HostId, Score)>,
     /// Bonds in which it follows.
     pub(super) follows: Vec<usize>,
     /// Bonds in which it is followed.
@@ -215,6 +226,8 @@ pub(super) enum Cause {
     Unmanaged,
     Failures(u32),
     StartFailed,
+    HardError,
+    NotConfigured,
     GivenUp,
     Undiscovered,
     Lock,

@@ -2,7 +2,7 @@
 //!
 //! A constraint gives one bond or many; a group binds each member to the one before it. In a bond one unit follows and
 //! the other leads: the leader is placed first, and then changes the follower's scores (this file); before that the
-//! leader listens to what its followers want ([`lean`](super::lean)).
+//! leader listens to what its followers want ([`merge`](super::merge)).
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ impl Board<'_> {
             }
         }
         for group in 0..self.units.len() {
-            if self.units[group].shape != Shape::Group {
+            if self.units[group].shape != Shape::Group || !self.units[group].is_colocated {
                 continue;
             }
             for pair in self.units[group].members.clone().windows(2) {
@@ -175,6 +175,11 @@ impl Board<'_> {
         }
         match self.units[leader].shape.clone() {
             Shape::Single => self.follow_single(follower, leader, number),
+            Shape::Group if !self.units[leader].is_colocated => {
+                for member in self.units[leader].members.clone() {
+                    self.follow(follower, member, number);
+                }
+            }
             Shape::Group => {
                 // All of a group must be there to be followed for certain; else its beginning is enough.
                 let members = &self.units[leader].members;
@@ -346,8 +351,9 @@ impl Board<'_> {
 
     /// After a copy is placed a bond by role changes its rank for promotion.
     fn rank_by(&mut self, follower: UnitId, leader: UnitId, bond: &Bond) {
-        let (Some(own), Some(other)) = (self.units[follower].host, self.units[leader].host) else { return };
-        let together = self.alike(other, bond.attribute.as_deref()).contains(&own);
+        let Some(own) = self.units[follower].host else { return };
+        let other = self.units[leader].host;
+        let together = other.is_some_and(|other| self.alike(other, bond.attribute.as_deref()).contains(&own));
         let fits = bond.leader_role.is_none() || bond.leader_role == self.units[leader].next;
         let unit = &mut self.units[follower];
         if !together {

@@ -43,6 +43,7 @@ impl<'a> Board<'a> {
             waiting: BTreeSet::new(),
             waits: Vec::new(),
             remarks: Vec::new(),
+            depth: 0,
         };
         board.add_records();
         board.add_units();
@@ -177,6 +178,7 @@ impl<'a> Board<'a> {
         let Some((group, members)) = group else { return self.add_single(resource, outer, parent, copy) };
         let meta = group.meta.or(outer);
         let unit = self.add_unit(&group.name, Shape::Group, &meta, parent, copy);
+        (self.units[unit].is_ordered, self.units[unit].is_colocated) = (group.ordered, group.colocated);
         for member in members {
             let member = self.add_single(*member, &meta, Some(unit), copy);
             self.units[unit].members.push(member);
@@ -230,6 +232,8 @@ impl<'a> Board<'a> {
             shape,
             parent,
             members: Vec::new(),
+            is_ordered: true,
+            is_colocated: true,
             priority: meta.priority.unwrap_or_default(),
             stickiness: meta.resource_stickiness.unwrap_or_default(),
             threshold: meta.migration_threshold.unwrap_or(0),
@@ -258,6 +262,7 @@ impl<'a> Board<'a> {
             discovery: vec![Discovery::Always; hosts],
             exclusive: false,
             ledger: Vec::new(),
+            promoted_locations: Vec::new(),
             follows: Vec::new(),
             leads: Vec::new(),
             open: true,
@@ -495,6 +500,9 @@ impl<'a> Board<'a> {
         let promotable = self.copies(single).is_some_and(|(_, copies)| copies.promotable);
         let is_superseded = self.is_superseded(single, host);
         let (is_waiting, is_lost) = (self.is_waiting(single, host), !self.is_here(host));
+        let is_surplus = self.units[single].multiple == MultipleActive::StopUnexpected
+            && self.units[single].copy.is_none()
+            && self.records_of(single).iter().any(|other| other.host != host && self.counts(single, *other));
         let unit = &mut self.units[single];
         let had_failed = unit.failed;
         unit.active.push(host);
@@ -526,7 +534,7 @@ impl<'a> Board<'a> {
                 unit.managed = false;
             }
             // If it is to stay, it has to be brought back.
-            Some(Action::Stop) => unit.failed = true,
+            Some(Action::Stop) if !is_surplus => unit.failed = true,
             Some(Action::Demote) => unit.demote = true,
             _ => {}
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::board::{Board, Cause, HostId, Shape, UnitId};
 use super::desired::PlacementStrategy;
-use super::lean::{Leaning, Manner};
+use super::merge::{Direction, ScoreMerge};
 use super::score::Score;
 
 impl Board<'_> {
@@ -18,12 +18,7 @@ impl Board<'_> {
         if self.desired.cluster.placement_strategy == PlacementStrategy::Default {
             return None;
         }
-        let mut together = Vec::new();
-        self.gather_bound(unit, unit, &mut together);
-        let open = together.iter().copied().filter(|other| *other == unit || self.units[*other].open);
-        let singles: std::collections::BTreeSet<UnitId> =
-            open.flat_map(|other| self.singles(other)).collect();
-        let all = self.need(singles.into_iter().filter(|single| self.units[*single].open));
+        let all = self.need(self.colocated(unit).into_iter().filter(|other| self.units[*other].open));
         let alone = self.need([unit]);
         let hosts: Vec<HostId> = (0..self.hosts.len())
             .filter(|host| self.welcomes(*host, self.units[unit].scores[*host]))
@@ -34,59 +29,46 @@ impl Board<'_> {
             Ordering::Less => host,
             _ => best,
         });
-        for host in hosts {
-            if !self.has_room(host, need) {
-                self.units[unit].add(host, Score::MINUS_INFINITY, Cause::Capacity);
-            }
+        let full: Vec<HostId> = hosts.into_iter().filter(|host| !self.has_room(*host, need)).collect();
+        for host in full {
+            self.units[unit].add(host, Score::MINUS_INFINITY, Cause::Capacity);
         }
         emptiest.filter(|_| !fits_all)
     }
 
-    /// All that must be on the same host as a unit.
-    fn gather_bound(&self, unit: UnitId, origin: UnitId, found: &mut Vec<UnitId>) {
-        if found.contains(&unit) {
-            return;
+    /// A unit, and all that must be on the same host.
+    fn colocated(&self, unit: UnitId) -> Vec<UnitId> {
+        let (mut found, mut seen) = (vec![unit], vec![false; self.units.len()]);
+        seen[unit] = true;
+        let mut next = 0;
+        while let Some(unit) = found.get(next).map(|unit| &self.units[*unit]) {
+            next += 1;
+            let bonds = unit.follows.iter().chain(&unit.leads).map(|number| &self.bonds[*number]);
+            let bonds =
+                bonds.filter(|it| it.score.is_always() && it.role.is_none() && it.leader_role.is_none());
+            let others =
+                bonds.flat_map(|bond| [bond.leader, bond.follower]).chain(unit.members.iter().copied());
+            let others = others.filter(|other| !matches!(self.units[*other].shape, Shape::Clone(_)));
+            found.extend(others.filter(|other| !std::mem::replace(&mut seen[*other], true)));
         }
-        found.push(unit);
-        for member in &self.units[unit].members {
-            if self.units[unit].shape == Shape::Group {
-                self.gather_bound(*member, origin, found);
-            }
-        }
-        let cloned = |unit: UnitId| matches!(self.units[unit].shape, Shape::Clone(_));
-        let strict = |number: &&usize| {
-            let bond = &self.bonds[**number];
-            bond.score.is_always() && bond.role.is_none() && bond.leader_role.is_none()
-        };
-        for number in self.units[unit].follows.iter().filter(strict) {
-            let leader = self.bonds[*number].leader;
-            if leader != origin && !cloned(leader) {
-                self.gather_bound(leader, origin, found);
-            }
-        }
-        for number in self.units[unit].leads.iter().filter(strict) {
-            let follower = self.bonds[*number].follower;
-            if follower != origin && !cloned(follower) && !cloned(unit) {
-                self.gather_bound(follower, origin, found);
-            }
-        }
+        found
     }
 
-    fn need(&self, units: impl IntoIterator<Item = UnitId>) -> BTreeMap<String, i64> {
+    fn need(&self, units: impl IntoIterator<Item = UnitId>) -> BTreeMap<&str, i64> {
         let mut need = BTreeMap::new();
         for unit in units {
             let Some(resource) = self.units[unit].resource else { continue };
             for (name, amount) in &self.resources[resource].utilization {
-                let sum: &mut i64 = need.entry(name.clone()).or_default();
+                let sum: &mut i64 = need.entry(name.as_str()).or_default();
                 *sum = sum.saturating_add(*amount);
             }
         }
         need
     }
 
-    fn has_room(&self, host: HostId, need: &BTreeMap<String, i64>) -> bool {
+    fn has_room(&self, host: HostId, need: &BTreeMap<&str, i64>) -> bool {
         let room = &self.hosts[host].room;
-        need.iter().all(|(name, amount)| *amount <= room.get(name.as_str()).copied().unwrap_or(0))
+        need.iter().all(|(name, amount)| *amount <= room.get(name).copied().unwrap_or(0))
     }
 
     /// `Less` if the first host has more of more kinds of room than the second.
@@ -114,23 +96,13 @@ impl Board<'_> {
         let mut keyed: Vec<_> = Vec::new();
         for unit in &self.top {
             let found = &self.units[*unit];
-            let mut leaning = Leaning::new(found.scores.clone());
-            let manner = Manner { leaders: true, ..Manner::default() };
-            let mut path = vec![*unit];
-            for number in &found.follows {
-                let bond = &self.bonds[*number];
-                let manner = Manner { optional: true, ..manner };
-                self.lean(
-                    bond.leader,
-                    &mut leaning,
-                    bond.attribute.as_deref(),
-                    bond.score,
-                    manner,
-                    &mut path,
-                );
-            }
-            let present = found.active.first().and_then(|host| leaning.scores[*host]);
-            let scores: Vec<Option<Score>> = order.iter().map(|host| leaning.scores[*host]).collect();
+            // The last member of a group leads to all others, and to the group's primaries.
+            let last = found.members.last().copied().filter(|_| found.shape == Shape::Group).unwrap_or(*unit);
+            let (scores, bonds) = (self.units[last].scores.clone(), &self.units[last].follows);
+            let mut merge = ScoreMerge::new(self, last, scores, Direction::Primaries, bonds);
+            bonds.iter().for_each(|number| merge.add(self, *number));
+            let present = found.active.first().and_then(|host| merge.scores[*host]);
+            let scores: Vec<Option<Score>> = order.iter().map(|host| merge.scores[*host]).collect();
             keyed.push(((found.priority, present.unwrap_or(Score::MINUS_INFINITY), scores), *unit));
         }
         keyed.sort_by(|(one, _), (two, _)| two.cmp(one));

@@ -6,16 +6,8 @@
 use std::cmp::Reverse;
 
 use super::board::{Board, Cause, Copies, HostId, Reason, Shape, Unit, UnitId};
-use super::lean::{Leaning, Manner};
+use super::merge::{Direction, ScoreMerge};
 use super::score::Score;
-
-/// How copies are placed: what is the same for all of them.
-struct Spread {
-    clone: UnitId,
-    /// Not every host gets a copy, so what others want decides which do.
-    selective: bool,
-    on_host: u32,
-}
 
 impl Board<'_> {
     pub(super) fn place_copies(&mut self, clone: UnitId, copies: &Copies) {
@@ -24,14 +16,10 @@ impl Board<'_> {
         }
         self.units[clone].busy = true;
         for number in self.units[clone].follows.clone() {
-            self.place(self.bonds[number].leader, None);
+            self.place_primary(self.bonds[number].leader);
         }
-        for number in self.units[clone].leads.clone() {
-            let bond = &self.bonds[number];
-            if self.has_influence(bond, bond.leader) {
-                self.listen(clone, number, Manner { optional: true, kind: true, leaders: false });
-            }
-        }
+        self.merge_dependents(clone, |board, bond| board.has_influence(bond, bond.leader));
+        self.rescue_by_dependents(clone);
         self.spread(clone, copies);
         self.keep_in_place(clone);
         if copies.promotable {
@@ -43,8 +31,8 @@ impl Board<'_> {
     }
 
     fn spread(&mut self, clone: UnitId, copies: &Copies) {
-        let available = (0..self.hosts.len()).filter(|host| self.available(*host)).count();
-        let spread = Spread { clone, selective: copies.most < available, on_host: copies.on_host };
+        let is_usable = |host: &HostId| self.available(*host) && self.units[clone].scores[*host].is_some();
+        let available = (0..self.hosts.len()).filter(is_usable).count();
         let even = u32::try_from(copies.most.checked_div(available).unwrap_or(0).max(1)).unwrap_or(u32::MAX);
         let mut order: Vec<UnitId> = self.units[clone].members.clone();
         order.sort_by_cached_key(|copy| self.turn(clone, *copy));
@@ -58,7 +46,7 @@ impl Board<'_> {
             if enough || !self.available(host) || found.orphan {
                 continue;
             }
-            placed += usize::from(self.place_copy(&spread, *copy, Some(host)));
+            placed += usize::from(self.keep_instance(clone, copies, *copy, host, copies.most - placed));
         }
         for copy in &order {
             if !self.units[*copy].open {
@@ -67,8 +55,9 @@ impl Board<'_> {
             if placed >= copies.most {
                 self.ban(*copy, Cause::CopiesFull);
                 self.close(*copy, Reason::Enough);
-            } else {
-                placed += usize::from(self.place_copy(&spread, *copy, None));
+            } else if let Some(host) = self.place_instance(clone, copies, *copy, None) {
+                self.units[clone].taken[host] += 1;
+                placed += 1;
             }
         }
     }
@@ -102,7 +91,7 @@ impl Board<'_> {
     fn has_failed_on(&self, copy: UnitId, host: HostId) -> bool {
         let entries = self.singles(copy).into_iter().flat_map(|single| &self.units[single].ledger);
         let mut entries = entries.filter(|entry| entry.host == Some(host));
-        entries.any(|entry| matches!(entry.cause, Cause::Failures(_) | Cause::StartFailed))
+        entries.any(|entry| matches!(entry.cause, Cause::Failures(_) | Cause::StartFailed | Cause::HardError))
     }
 
     fn change_places(&mut self, one: UnitId, two: UnitId) {
@@ -135,7 +124,7 @@ impl Board<'_> {
     }
 
     /// Whose turn it is: those that are well where they run go first.
-    fn turn(&self, clone: UnitId, copy: UnitId) -> impl Ord + use<> {
+    pub(super) fn turn(&self, clone: UnitId, copy: UnitId) -> impl Ord + use<> {
         let found = &self.units[copy];
         let host = found.active.first().copied();
         let disliked = host.is_some_and(|host| found.scores[host].is_none_or(|score| score < Score::ZERO));
@@ -152,77 +141,66 @@ impl Board<'_> {
     fn wish_for(&self, clone: UnitId, host: HostId) -> Score {
         let mut scores = vec![None; self.hosts.len()];
         scores[host] = Some(Score::ZERO);
-        let mut leaning = Leaning::new(scores);
         let found = &self.units[clone];
-        for number in &found.follows {
-            let bond = &self.bonds[*number];
-            let mut path = vec![clone];
-            let attribute = bond.attribute.as_deref();
-            self.lean(bond.leader, &mut leaning, attribute, bond.score, Manner::default(), &mut path);
+        let mut leads = found.leads.clone();
+        leads.retain(|number| self.has_influence(&self.bonds[*number], clone));
+        for (direction, bonds) in [(Direction::Primaries, &found.follows), (Direction::Dependents, &leads)] {
+            let mut merge = ScoreMerge::new(self, clone, scores, direction, bonds);
+            bonds.iter().for_each(|number| merge.add(self, *number));
+            scores = merge.scores;
         }
-        for number in &found.leads {
-            let bond = &self.bonds[*number];
-            if self.has_influence(bond, clone) {
-                let manner = Manner { kind: true, ..Manner::default() };
-                let attribute = bond.attribute.as_deref();
-                self.lean(bond.follower, &mut leaning, attribute, bond.score, manner, &mut vec![clone]);
-            }
-        }
-        leaning.scores[host].unwrap_or_default()
+        scores[host].unwrap_or_default()
     }
 
-    /// Places one copy; with `prefer` there or not at all yet.
-    fn place_copy(&mut self, spread: &Spread, copy: UnitId, prefer: Option<HostId>) -> bool {
-        let before = self.snapshot(copy);
-        self.inherit_bonds(spread, copy);
-        if prefer.is_some_and(|host| self.units[copy].scores[host].is_none_or(|score| score < Score::ZERO)) {
-            self.restore(before);
+    /// Keeps an instance on its node, unless better nodes would take all `unplaced` instances. Returns whether it stays.
+    fn keep_instance(
+        &mut self,
+        clone: UnitId,
+        copies: &Copies,
+        instance: UnitId,
+        current: HostId,
+        unplaced: usize,
+    ) -> bool {
+        if !self.welcomes(current, self.units[instance].scores[current]) {
             return false;
         }
+        let taken = self.units[clone].taken.clone();
+        let (mut reserved, mut stays) = (0, false);
+        while reserved < unplaced && !stays {
+            let before = self.snapshot(instance);
+            let host = self.place_instance(clone, copies, instance, Some(current));
+            stays = host == Some(current);
+            if !stays {
+                self.restore(before);
+                // The better node is reserved for other instances. An unmanaged one goes nowhere else, however full its node is.
+                let free =
+                    host.map_or(0, |host| copies.on_host.saturating_sub(self.units[clone].taken[host]));
+                let Some(host) = host.filter(|_| free > 0) else { break };
+                self.units[clone].taken[host] += free;
+                reserved += free as usize;
+            }
+        }
+        self.units[clone].taken = taken;
+        self.units[clone].taken[current] += u32::from(stays);
+        stays
+    }
+
+    /// Places one instance on a node that its clone allows and has not filled.
+    fn place_instance(
+        &mut self,
+        clone: UnitId,
+        copies: &Copies,
+        instance: UnitId,
+        prefer: Option<HostId>,
+    ) -> Option<HostId> {
         for host in 0..self.hosts.len() {
-            if self.units[copy].scores[host].is_none() {
-                continue;
-            }
-            let clone = &self.units[spread.clone];
-            let limit = match clone.scores[host] {
-                _ if !self.available(host) || self.units[copy].orphan => Some(Score::MINUS_INFINITY),
-                None => Some(Score::MINUS_INFINITY),
-                Some(_) if clone.taken[host] >= spread.on_host => Some(Score::MINUS_INFINITY),
-                Some(score) => (score < Score::ZERO).then_some(score),
-            };
-            if let Some(score) = limit {
-                self.add(copy, host, score, Cause::CopiesFull);
+            let (whole, found) = (&self.units[clone], &self.units[instance]);
+            let has_room = self.welcomes(host, whole.scores[host]) && whole.taken[host] < copies.on_host;
+            if found.scores[host].is_some() && (found.orphan || !has_room) {
+                self.add(instance, host, Score::MINUS_INFINITY, Cause::CopiesFull);
             }
         }
-        let host = self.place(copy, prefer);
-        if prefer.is_some() && host != prefer {
-            self.restore(before);
-            return false;
-        }
-        if let Some(host) = host {
-            self.units[spread.clone].taken[host] += 1;
-        }
-        host.is_some()
-    }
-
-    /// What the clone is bound to, each copy is. Where every host gets a copy, only what must be counts.
-    fn inherit_bonds(&mut self, spread: &Spread, copy: UnitId) {
-        let clone = &self.units[spread.clone];
-        let counts = |number: &usize| spread.selective || self.bonds[*number].score < Score::ZERO;
-        let strict = |number: &usize| self.bonds[*number].score.is_always();
-        let follows: Vec<usize> =
-            clone.follows.iter().copied().filter(|bond| counts(bond) || strict(bond)).collect();
-        let influence = |number: &usize| self.has_influence(&self.bonds[*number], copy);
-        let leads: Vec<usize> =
-            clone.leads.iter().copied().filter(|bond| counts(bond) && influence(bond)).collect();
-        let unit = &mut self.units[copy];
-        unit.follows.extend(follows);
-        unit.leads.extend(leads);
-        let (mut follows, mut leads) = (std::mem::take(&mut unit.follows), std::mem::take(&mut unit.leads));
-        self.sort_by_other(&mut follows, |bond| bond.leader);
-        self.sort_by_other(&mut leads, |bond| bond.follower);
-        self.units[copy].follows = follows;
-        self.units[copy].leads = leads;
+        self.place(instance, prefer)
     }
 
     /// A copy as it is, with all that is in it.

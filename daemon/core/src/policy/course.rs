@@ -5,7 +5,7 @@
 //! restarts with it. That is repeated until nothing changes.
 
 use super::board::{Board, HostId, Reason, Shape, UnitId};
-use super::desired::{Action, MultipleActive, OrderKind, Role};
+use super::desired::{Action, Fence, MultipleActive, OrderKind, Role};
 use super::status::Changed;
 use super::turn::Turn;
 
@@ -50,16 +50,25 @@ impl Board<'_> {
         for unit in 0..self.units.len() {
             courses[unit].migrates = self.can_migrate(unit, &courses);
         }
-        for turn in turns.iter().filter(|turn| turn.kind == OrderKind::Mandatory) {
-            // What waits for something that changes cannot go alive: what it needs would not be there.
-            let rests = |single: &UnitId| self.rests(*single, &courses[*single]);
-            if !turn.firsts.iter().any(|set| set.iter().all(rests)) {
-                for then in &turn.thens {
-                    courses[*then].migrates = false;
-                }
-            }
-        }
+        while turns.iter().fold(false, |changed, turn| self.limit_migration(turn, &mut courses) | changed) {}
         courses
+    }
+
+    /// A resource migrates live only if what it is ordered after stays available meanwhile. Returns whether one may not.
+    fn limit_migration(&self, turn: &Turn, courses: &mut [Course]) -> bool {
+        if turn.kind != OrderKind::Mandatory || !turn.thens.iter().any(|then| courses[*then].migrates) {
+            return false;
+        }
+        let is_available = |first: &UnitId| {
+            let course = &courses[*first];
+            let only_starts = self.units[*first].active.is_empty() && course.host.is_some();
+            self.rests(*first, course) || course.migrates || only_starts
+        };
+        if turn.firsts.iter().filter(|set| set.iter().all(is_available)).count() >= turn.needed {
+            return false;
+        }
+        turn.thens.iter().for_each(|then| courses[*then].migrates = false);
+        true
     }
 
     fn settled(&self, turns: &[Turn], held: &[Option<Held>]) -> Vec<Course> {
@@ -155,7 +164,10 @@ impl Board<'_> {
             role != Role::Promoted || self.units[unit].role == Role::Promoted && course.repromote.is_none();
         // An unmanaged resource that is active twice stays so, or whatever needs it would be restarted by every plan.
         let found = &self.units[unit];
-        let is_left = !found.managed && course.host.is_some_and(|host| found.active.contains(&host));
+        let is_there = course.host.is_some_and(|host| found.active.contains(&host));
+        // The stop of a surplus instance behind a closed gate does not disturb the one that stays.
+        let is_undisturbed = found.fence == Fence::Lease && course.restart.is_none();
+        let is_left = is_there && (!found.managed || is_undisturbed);
         (self.rests(unit, course) || is_left) && promoted && course.role >= role
     }
 
@@ -167,10 +179,11 @@ impl Board<'_> {
         }
         let role = Self::leads_to(turn.first_action);
         let whole = |set: &&Vec<UnitId>| set.iter().all(|first| self.reaches(*first, &courses[*first], role));
-        let possible = turn.firsts.iter().any(|set| whole(&set));
-        let steady =
-            turn.firsts.iter().any(|set| set.iter().all(|first| self.keeps(*first, &courses[*first], role)));
-        let first = turn.firsts.iter().flatten().next().copied();
+        let possible = turn.firsts.iter().filter(whole).count() >= turn.needed;
+        let kept = |set: &&Vec<UnitId>| set.iter().all(|first| self.keeps(*first, &courses[*first], role));
+        let steady = turn.firsts.iter().filter(kept).count() >= turn.needed;
+        let is_missing = |first: &UnitId| possible || !self.reaches(*first, &courses[*first], role);
+        let first = turn.firsts.iter().flatten().copied().find(is_missing).or(Some(turn.subject));
         let promotes = turn.then_action == Action::Promote;
         let mut changed = false;
         for then in &turn.thens {
@@ -178,13 +191,17 @@ impl Board<'_> {
                 continue;
             }
             if !self.units[*then].managed || courses[*then].held.is_some() {
-                if !possible && courses[*then].waits.is_none() {
+                if !possible && turn.symmetrical && courses[*then].waits.is_none() {
                     courses[*then].waits = first;
                     changed = true;
                 }
                 continue;
             }
             if !possible {
+                // An asymmetrical order only prevents the action. It undoes none.
+                if !turn.symmetrical && self.stays(*then, &courses[*then], Self::leads_to(turn.then_action)) {
+                    continue;
+                }
                 changed |= bar(&mut courses[*then], first, promotes);
                 continue;
             }

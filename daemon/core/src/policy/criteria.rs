@@ -2,9 +2,9 @@
 //! failures, discovery, and locks of hosts that were shut down.
 
 use super::board::{Board, Cause, HostId, Shape, UnitId};
-use super::desired::{Discovery, Facts, Health, HealthStrategy, Location, OnFail, Role};
+use super::desired::{Discovery, Facts, Health, HealthStrategy, Location, OnFail, ResourcePattern, Role};
 use super::score::Score;
-use super::status::{Lock, NodeState};
+use super::status::{HardError, Lock, NodeState};
 
 impl Board<'_> {
     pub(super) fn apply_criteria(&mut self) {
@@ -26,8 +26,8 @@ impl Board<'_> {
         self.apply_discovery();
     }
 
-    /// The hosts that a location is about, with their scores.
-    pub(super) fn preferences(&self, location: &Location) -> Vec<(HostId, Score)> {
+    /// The hosts that a location is about, with their scores. `expand` gives the real name of an attribute.
+    fn preferences(&self, location: &Location, expand: impl Fn(&str) -> String) -> Vec<(HostId, Score)> {
         let hosts = self.hosts.iter().enumerate();
         if location.expires.is_some_and(|end| self.status.now >= end) {
             return Vec::new();
@@ -37,7 +37,7 @@ impl Board<'_> {
             return named.map(|(number, _)| (number, location.score.unwrap_or_default())).collect();
         };
         let scored = hosts.filter_map(|(number, host)| {
-            let attribute = |name: &str| host.attributes.get(name).cloned();
+            let attribute = |name: &str| host.attributes.get(expand(name).as_str()).cloned();
             let holds = rule.holds(&Facts { attribute: &attribute, now: self.status.now });
             let own = || rule.score_attribute.as_ref().and_then(|name| attribute(name)?.parse().ok());
             let score = rule.score.or(location.score).or_else(own);
@@ -49,13 +49,26 @@ impl Board<'_> {
     fn apply_location(&mut self, number: usize) {
         let desired = self.desired;
         let location = &desired.locations[number];
-        // Where to promote is asked when copies are there.
-        if location.role == Some(Role::Promoted) {
-            return;
+        let mut targets = Vec::new();
+        if let Some(Ok(pattern)) = location.resource_pattern.as_deref().map(ResourcePattern::new) {
+            for top in &self.top {
+                let found = &self.units[*top];
+                if !found.orphan && pattern.matches(&found.name) {
+                    targets.push((*top, self.preferences(location, |it| pattern.expand(&found.name, it))));
+                }
+            }
+        } else {
+            let preferences = self.preferences(location, str::to_string);
+            targets
+                .extend(self.named(&location.resource).into_iter().map(|unit| (unit, preferences.clone())));
         }
-        let preferences = self.preferences(location);
-        for unit in self.named(&location.resource) {
-            self.prefer(unit, &preferences, Cause::Location(number), location.resource_discovery);
+        for (unit, preferences) in targets {
+            if location.role == Some(Role::Promoted) {
+                // Where to promote is asked when copies are there.
+                self.units[unit].promoted_locations.extend(preferences);
+            } else {
+                self.prefer(unit, &preferences, Cause::Location(number), location.resource_discovery);
+            }
         }
     }
 
@@ -67,7 +80,7 @@ impl Board<'_> {
             found.add(*host, *score, cause);
             found.discovery[*host] = found.discovery[*host].max(discovery);
         }
-        let is_group = found.shape == Shape::Group;
+        let is_group = found.shape == Shape::Group && found.is_colocated;
         for (place, member) in found.members.clone().into_iter().enumerate() {
             // The first member speaks for its group; the others are bound to it.
             let silent: Vec<(HostId, Score)> =
@@ -144,6 +157,14 @@ impl Board<'_> {
             if other || self.is_forgotten(timeout_ms, instance) {
                 continue;
             }
+            let whole = if unique { unit } else { self.outermost(unit) };
+            match instance.hard_error {
+                Some(HardError::Node) => {
+                    self.add(whole, record.host, Score::MINUS_INFINITY, Cause::HardError)
+                }
+                Some(HardError::Cluster) => self.ban(whole, Cause::NotConfigured),
+                None => {}
+            }
             if self.on_fail(resource, instance) == Some(OnFail::Stop) {
                 match self.copies(unit).filter(|_| !unique) {
                     Some((clone, _)) => self.add(clone, record.host, Score::MINUS_INFINITY, Cause::GivenUp),
@@ -159,7 +180,6 @@ impl Board<'_> {
             } else {
                 continue;
             };
-            let whole = if unique { unit } else { self.outermost(unit) };
             self.add(whole, record.host, Score::MINUS_INFINITY, cause);
         }
     }

@@ -57,6 +57,9 @@ impl Board<'_> {
             Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::AddressLimit) => {
                 return format!("all nodes are at the limit of {NODE_ADDRESSES_MAX} floating IPs");
             }
+            Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::NotConfigured) => {
+                "its agent rejected its configuration; correct its parameters, or run `ringbeat resource cleanup`"
+            }
             Reason::Nowhere => "no node can run it",
             Reason::Enough => "no more clone instances are needed",
             Reason::Waits(first) => {
@@ -163,6 +166,8 @@ impl Board<'_> {
             Cause::Unmanaged => "not managed".to_string(),
             Cause::Failures(count) => format!("failed {count} times there"),
             Cause::StartFailed => "failed to start there".to_string(),
+            Cause::HardError => "its agent reported a permanent error there".to_string(),
+            Cause::NotConfigured => "its agent rejected its configuration".to_string(),
             Cause::GivenUp => "failed, and on_fail is stop".to_string(),
             Cause::Undiscovered => "resource discovery is exclusive to other nodes".to_string(),
             Cause::Lock => "locked to a node that was shut down".to_string(),

@@ -18,6 +18,7 @@ use super::desired::{Action, Role};
 use super::plan::Task;
 use super::status::{Changed, Migration, NodeState};
 use super::steps::{Deeds, Drawing};
+use super::turn::Turn;
 
 impl Board<'_> {
     /// Tells a single where it is, if all that is active of it are the two ends of a migration; says whether that is so.
@@ -102,8 +103,35 @@ impl Drawing<'_, '_> {
         self.wait_for_probes(unit, next);
         self.wait_for_lost(unit, next, false);
         deeds.stops.extend(send);
+        deeds.sends = (next != take).then_some(next);
         deeds.starts.push(take);
         deeds.leaves.push((source, stop));
+    }
+
+    /// Orders a live migration against a resource that it depends on, and that does not restart. Returns whether this is such a pair.
+    ///
+    /// The resource runs on the target from `migrate_to` on, and on the source until the final stop.
+    pub(super) fn order_migration(&mut self, turn: &Turn, first: UnitId, then: UnitId) -> bool {
+        let (of_first, of_then) = (&self.deeds[first], &self.deeds[then]);
+        let is_live = self.courses[first].migrates;
+        let restarts = !is_live && !of_first.stops.is_empty() && !of_first.starts.is_empty();
+        if !self.courses[then].migrates
+            || restarts
+            || [turn.first_action, turn.then_action] != [Action::Start; 2]
+        {
+            return false;
+        }
+        let number = turn.constraint.unwrap_or(usize::MAX);
+        for (start, send) in of_first.starts.iter().flat_map(|start| Some(*start).zip(of_then.sends)) {
+            self.graph.wish(start, send, number);
+        }
+        for stop in of_first.stops.iter().filter(|_| turn.symmetrical && !is_live) {
+            if self.graph.task(*stop) != Task::Fence {
+                of_then.stops.iter().for_each(|send| self.graph.wish(*send, *stop, number));
+                of_then.leaves.iter().for_each(|(_, leave)| self.graph.wish(*leave, *stop, number));
+            }
+        }
+        true
     }
 
     fn has_sent(&self, unit: UnitId, host: HostId) -> bool {

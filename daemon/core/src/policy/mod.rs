@@ -10,7 +10,7 @@
 //! | `board`, `build` | which nodes and resources are there, and what became of them? |
 //! | `grace` | which resources wait for an unreachable node? |
 //! | `criteria` | what speaks for each node? |
-//! | `bond`, `lean` | what do resources want of one another? |
+//! | `bond`, `inherit`, `merge` | what do resources want of one another? |
 //! | `place`, `copies`, `capacity`, `promotion` | where does each go, and in which role? |
 //! | `turn`, `course` | who waits for whom, and can it be done? |
 //! | `address` | who has an address that another one is to have? |
@@ -35,8 +35,9 @@ pub mod desired;
 mod explain;
 mod grace;
 mod graph;
-mod lean;
+mod inherit;
 mod lookout;
+mod merge;
 mod migration;
 mod notice;
 mod place;

@@ -7,12 +7,17 @@
 use std::cmp::Ordering;
 
 use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
+use super::bond::Bond;
 use super::desired::{Fence, MultipleActive, NoQuorumPolicy, PlacementStrategy, Role};
-use super::lean::{Leaning, Manner};
+use super::merge::{Direction, ScoreMerge};
 use super::score::Score;
+
+/// Placements that may wait for one another on the stack.
+const DEPTH_MAX: u32 = 64;
 
 impl Board<'_> {
     pub(super) fn place_all(&mut self) {
+        self.inherit_colocations();
         if self.desired.cluster.placement_strategy != PlacementStrategy::Default {
             self.sort_by_need();
         }
@@ -41,7 +46,6 @@ impl Board<'_> {
 
     fn place_group(&mut self, unit: UnitId, prefer: Option<HostId>) -> Option<HostId> {
         self.units[unit].busy = true;
-        self.hand_on_bonds(unit);
         for member in self.units[unit].members.clone() {
             self.place(member, prefer);
         }
@@ -51,25 +55,39 @@ impl Board<'_> {
         self.place_of(unit)
     }
 
-    /// What a group follows, its first member follows; whoever follows the group follows its last member.
-    fn hand_on_bonds(&mut self, group: UnitId) {
-        let members = self.units[group].members.clone();
-        let (Some(first), Some(last)) = (members.first().copied(), members.last().copied()) else { return };
-        let mut follows = std::mem::take(&mut self.units[group].follows);
-        let mut leads = std::mem::take(&mut self.units[group].leads);
-        // A member that is left as it is does not hand on what the group must be with: those after it need it too.
-        let unmanaged = members.iter().position(|member| !self.units[*member].managed);
-        for member in members.iter().skip(unmanaged.map_or(members.len(), |at| at + 1).max(1)) {
-            let strict = follows.iter().copied().filter(|number| self.bonds[*number].score.is_always());
-            let strict: Vec<usize> = strict.collect();
-            self.units[*member].follows.extend(strict);
+    /// Places the primary of a colocation. The far end of a long chain is placed in a loop, to bound the recursion.
+    pub(super) fn place_primary(&mut self, primary: UnitId) {
+        let units = match self.depth.cmp(&DEPTH_MAX) {
+            _ if !self.units[primary].open => return,
+            Ordering::Less => vec![primary],
+            Ordering::Equal => self.primaries_first(primary),
+            // The loop has placed it already, unless the colocations form a cycle.
+            Ordering::Greater => return,
+        };
+        self.depth += 1;
+        for unit in units {
+            self.place(unit, None);
         }
-        follows.extend(&self.units[first].follows);
-        leads.extend(&self.units[last].leads);
-        self.sort_by_other(&mut follows, |bond| bond.leader);
-        self.sort_by_other(&mut leads, |bond| bond.follower);
-        self.units[first].follows = follows;
-        self.units[last].leads = leads;
+        self.depth -= 1;
+    }
+
+    /// The unplaced units that `unit` depends on, and itself, each after its primaries.
+    fn primaries_first(&self, unit: UnitId) -> Vec<UnitId> {
+        let (mut order, mut seen) = (Vec::new(), vec![false; self.units.len()]);
+        let mut stack = vec![(self.outermost(unit), false)];
+        while let Some((top, is_expanded)) = stack.pop() {
+            if is_expanded {
+                order.push(top);
+            } else if self.units[top].open
+                && !self.units[top].busy
+                && !std::mem::replace(&mut seen[top], true)
+            {
+                stack.push((top, true));
+                let bonds = self.singles(top).into_iter().flat_map(|single| &self.units[single].follows);
+                stack.extend(bonds.rev().map(|number| (self.outermost(self.bonds[*number].leader), false)));
+            }
+        }
+        order
     }
 
     fn place_single(&mut self, unit: UnitId, prefer: Option<HostId>) -> Option<HostId> {
@@ -83,56 +101,68 @@ impl Board<'_> {
             }
         }
         self.units[unit].busy = true;
-        for number in self.units[unit].follows.clone() {
-            self.place(self.bonds[number].leader, None);
-            let bond = &self.bonds[number];
-            let (leader, mild) = (bond.leader, !bond.score.is_always() && !bond.score.is_never());
-            // A wish must not keep it from running at all.
-            let revocable = bond.role == Some(Role::Promoted) || mild;
-            let before = revocable.then(|| (self.units[unit].scores.clone(), self.units[unit].ledger.len()));
-            self.follow(unit, leader, number);
-            if let Some((scores, length)) = before
-                && !self.any_welcomes(&self.units[unit].scores)
-            {
-                self.units[unit].scores = scores;
-                self.units[unit].ledger.truncate(length);
-            }
-        }
-        let manner = Manner { optional: true, ..Manner::default() };
-        for number in self.units[unit].leads.clone() {
-            let bond = &self.bonds[number];
-            if self.has_influence(bond, bond.leader) {
-                self.listen(unit, number, manner);
-            }
-        }
-        // Followers without influence do not move what runs. But if it could start for them alone, it must not be
-        // stopped for want of them: it would start again at once.
-        if !self.units[unit].active.is_empty() && !self.any_welcomes(&self.units[unit].scores) {
-            for number in self.units[unit].leads.clone() {
-                let bond = &self.bonds[number];
-                if !bond.influence && self.has_say(bond) {
-                    self.listen(unit, number, manner);
+        // Mandatory colocations come first, so that an optional one cannot take the last node that they allow.
+        for mandatory in [true, false] {
+            let is_due = |bond: &Bond| (bond.score.is_always() || bond.score.is_never()) == mandatory;
+            for number in self.units[unit].follows.clone() {
+                if is_due(&self.bonds[number]) {
+                    self.apply_primary(unit, number, mandatory);
                 }
             }
+            self.merge_dependents(unit, |board, bond| is_due(bond) && board.has_influence(bond, bond.leader));
         }
+        self.rescue_by_dependents(unit);
         self.settle(unit, prefer);
         self.units[unit].busy = false;
         self.units[unit].host
     }
 
-    /// What the follower in a bond wants is added to the leader's scores.
-    pub(super) fn listen(&mut self, unit: UnitId, number: usize, manner: Manner) {
-        let bond = self.bonds[number].clone();
-        let mut leaning = Leaning::new(self.units[unit].scores.clone());
-        self.lean(
-            bond.follower,
-            &mut leaning,
-            bond.attribute.as_deref(),
-            bond.score,
-            manner,
-            &mut vec![unit],
-        );
-        self.take_over(unit, leaning.scores, Cause::Leads(number));
+    /// Places the primary of a colocation, and applies the result to the scores of the dependent.
+    fn apply_primary(&mut self, unit: UnitId, number: usize, is_mandatory: bool) {
+        let leader = self.bonds[number].leader;
+        self.place_primary(leader);
+        // A wish must not keep it from running at all.
+        let revocable = self.bonds[number].role == Some(Role::Promoted) || !is_mandatory;
+        let before = revocable.then(|| (self.units[unit].scores.clone(), self.units[unit].ledger.len()));
+        self.follow(unit, leader, number);
+        if let Some((scores, length)) = before
+            && !self.any_welcomes(&self.units[unit].scores)
+        {
+            self.units[unit].scores = scores;
+            self.units[unit].ledger.truncate(length);
+        }
+    }
+
+    /// Dependents without influence do not move what runs. But if it could start for them alone, it must not be stopped for want of
+    /// them: it would start again at once.
+    pub(super) fn rescue_by_dependents(&mut self, unit: UnitId) {
+        if !self.units[unit].active.is_empty() && !self.any_welcomes(&self.units[unit].scores) {
+            self.merge_dependents(unit, |board, bond| !bond.influence && board.has_say(bond));
+        }
+    }
+
+    /// Adds the scores of the dependents in the chosen colocations to those of a unit.
+    pub(super) fn merge_dependents(&mut self, unit: UnitId, is_chosen: impl Fn(&Self, &Bond) -> bool) {
+        let mut bonds = self.units[unit].leads.clone();
+        bonds.retain(|number| is_chosen(self, &self.bonds[*number]));
+        if bonds.is_empty() || self.is_decided(unit) {
+            return;
+        }
+        let mut merge =
+            ScoreMerge::new(self, unit, self.units[unit].scores.clone(), Direction::Dependents, &bonds);
+        for number in bonds {
+            merge.add(self, number);
+            self.take_over(unit, merge.scores.clone(), Cause::Leads(number));
+        }
+    }
+
+    /// A resource has one node left, and no dependent can take that away. Skipping their scores keeps long chains linear.
+    fn is_decided(&self, unit: UnitId) -> bool {
+        let found = &self.units[unit];
+        let mut left = found.scores.iter().flatten().filter(|score| !score.is_never());
+        found.shape == Shape::Single
+            && left.next().is_none_or(|score| *score >= Score::ZERO)
+            && left.next().is_none()
     }
 
     /// Takes new scores, and notes what changed and why.
@@ -205,7 +235,7 @@ impl Board<'_> {
         if let Some(host) = self.serving(unit) {
             return self.finish(unit, Some(host), Reason::Serves, false);
         }
-        let prefer = prefer.or_else(|| self.fit_capacity(unit));
+        let prefer = prefer.or(self.fit_capacity(unit));
         // A migration cannot be turned round. Where it would rather be is for the next plan to say.
         let found = &self.units[unit];
         if let Some(host) = found.bound_for.filter(|host| self.welcomes(*host, found.scores[*host])) {

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use super::board::{Board, Cause, Copies, HostId, Reason, Shape, UnitId};
 use super::desired::{NoQuorumPolicy, Role};
-use super::lean::{Leaning, Manner};
+use super::merge::{Direction, ScoreMerge};
 use super::score::Score;
 
 impl Board<'_> {
@@ -113,16 +113,9 @@ impl Board<'_> {
             Some(Role::Unpromoted | Role::Stopped) => Score::MINUS_INFINITY,
             _ => self.agent_score(copy, host).unwrap_or(Score::new(-1)),
         };
-        for location in &self.desired.locations {
-            if location.role != Some(Role::Promoted) || !self.named(&location.resource).contains(&clone) {
-                continue;
-            }
-            let score = self.preferences(location).into_iter().find(|(place, _)| *place == host);
-            if let Some((_, score)) = score {
-                let unit = &mut self.units[copy];
-                unit.priority = unit.priority.plus(score);
-            }
-        }
+        let locations = self.units[clone].promoted_locations.iter().filter(|(place, _)| *place == host);
+        self.units[copy].priority =
+            locations.fold(self.units[copy].priority, |sum, (_, score)| sum.plus(*score));
         for number in self.units[clone].follows.clone() {
             if self.bonds[number].role.is_some() {
                 let leader = self.bonds[number].leader;
@@ -153,41 +146,26 @@ impl Board<'_> {
                 scores[host] = scores[host].map(|score| score.plus(rank));
             }
         }
-        let mut leaning = Leaning::new(scores);
-        let found = &self.units[clone];
-        let promoted = |role: Option<Role>| role == Some(Role::Promoted);
-        for number in found.follows.iter().filter(|number| promoted(self.bonds[**number].role)) {
+        // The clone's own primaries have counted in `rate`.
+        let mut bonds = self.units[clone].leads.clone();
+        bonds.retain(|number| {
             let bond = &self.bonds[*number];
-            let manner = Manner { optional: !bond.score.is_always(), ..Manner::default() };
-            self.lean(
-                bond.leader,
-                &mut leaning,
-                bond.attribute.as_deref(),
-                bond.score,
-                manner,
-                &mut vec![clone],
-            );
-        }
-        for number in found.leads.iter().filter(|number| promoted(self.bonds[**number].leader_role)) {
-            let bond = &self.bonds[*number];
-            if self.has_influence(bond, clone) {
-                let manner = Manner { optional: true, kind: true, leaders: false };
-                let attribute = bond.attribute.as_deref();
-                self.lean(bond.follower, &mut leaning, attribute, bond.score, manner, &mut vec![clone]);
-            }
-        }
+            bond.leader_role == Some(Role::Promoted) && self.has_influence(bond, clone)
+        });
+        let mut merge = ScoreMerge::new(self, clone, scores, Direction::Dependents, &bonds);
+        bonds.iter().for_each(|number| merge.add(self, *number));
         for copy in &members {
             let host = self.place_of(*copy);
             let unit = &mut self.units[*copy];
             if let (Some(host), true) = (host, unit.rank >= Score::ZERO) {
-                unit.rank = leaning.scores[host].unwrap_or(Score::MINUS_INFINITY);
+                unit.rank = merge.scores[host].unwrap_or(Score::MINUS_INFINITY);
             }
         }
         let mut order = members;
         order.sort_by_cached_key(|copy| {
             let unit = &self.units[*copy];
             let untouched = self.role_of(*copy) == Role::Promoted && unit.reason == Reason::Unmanaged;
-            (!untouched, Reverse(unit.rank), Reverse(self.role_of(*copy)), unit.active.is_empty(), unit.copy)
+            (!untouched, Reverse(unit.rank), Reverse(self.role_of(*copy)), self.turn(clone, *copy))
         });
         order
     }

@@ -23,6 +23,8 @@ pub(super) struct Deeds {
     pub(super) promotes: Vec<StepId>,
     /// Where it stops, for those that want its place.
     pub(super) leaves: Vec<(HostId, StepId)>,
+    /// The `migrate_to` of a live migration that has not begun.
+    pub(super) sends: Option<StepId>,
     /// The recurring monitors that begin.
     pub(super) monitors: Vec<StepId>,
 }
@@ -449,6 +451,9 @@ impl<'b, 'a> Drawing<'b, 'a> {
                         continue;
                     }
                     self.add_wishes((first, turn.first_action), (then, turn.then_action), number);
+                    if self.order_migration(turn, first, then) {
+                        continue;
+                    }
                     if turn.symmetrical {
                         let (undone, undo) = (opposite(turn.then_action), opposite(turn.first_action));
                         self.add_wishes((then, undone), (first, undo), number);

@@ -12,6 +12,10 @@ use super::desired::{Action, Order, OrderKind, Role};
 pub(super) struct Turn {
     /// Sets of singles; one set that is whole is enough.
     pub(super) firsts: Vec<Vec<UnitId>>,
+    /// How many of the sets are needed: 1, or `clone_min`.
+    pub(super) needed: usize,
+    /// The unit to name if there is no set at all.
+    pub(super) subject: UnitId,
     pub(super) first_action: Action,
     pub(super) thens: Vec<UnitId>,
     pub(super) then_action: Action,
@@ -25,12 +29,14 @@ pub(super) struct Turn {
 impl Board<'_> {
     pub(super) fn turns(&self) -> Vec<Turn> {
         let mut turns = Vec::new();
-        for group in self.units.iter().filter(|unit| unit.shape == Shape::Group) {
+        for group in self.units.iter().filter(|unit| unit.shape == Shape::Group && unit.is_ordered) {
             for pair in group.members.windows(2) {
                 let promotable = self.copies(pair[0]).is_some_and(|(_, copies)| copies.promotable);
                 for action in [Action::Start, Action::Promote].into_iter().take(1 + usize::from(promotable)) {
                     turns.push(Turn {
                         firsts: vec![vec![pair[0]]],
+                        needed: 1,
+                        subject: pair[0],
                         first_action: action,
                         thens: vec![pair[1]],
                         then_action: action,
@@ -48,6 +54,8 @@ impl Board<'_> {
             for pair in clone.members.windows(2) {
                 turns.push(Turn {
                     firsts: vec![self.singles(pair[0])],
+                    needed: 1,
+                    subject: pair[0],
                     first_action: Action::Start,
                     thens: self.singles(pair[1]),
                     then_action: Action::Start,
@@ -112,9 +120,16 @@ impl Board<'_> {
         then: UnitId,
         (first_action, then_action): (Action, Action),
     ) {
+        let Some(&subject) = firsts.first() else { return };
+        let least = match &self.units[subject].shape {
+            Shape::Clone(copies) if firsts.len() == 1 && first_action == Action::Start => copies.least,
+            _ => 0,
+        };
         let mut add = |firsts: Vec<Vec<UnitId>>, thens: Vec<UnitId>| {
             turns.push(Turn {
                 firsts,
+                needed: least.max(1),
+                subject,
                 first_action,
                 thens,
                 then_action,
@@ -129,7 +144,7 @@ impl Board<'_> {
         };
         let interleaved = matches!(&self.units[then].shape, Shape::Clone(copies) if copies.interleave);
         let clone = matches!(firsts, [first] if matches!(self.units[*first].shape, Shape::Clone(_)));
-        if !interleaved || !clone {
+        if !interleaved || !clone || least > 0 {
             return add(firsts.iter().flat_map(sets).collect(), self.singles(then));
         }
         for copy in &self.units[then].members {

@@ -56,7 +56,7 @@ pub(crate) fn desired(dice: &mut SplitMix) -> Desired {
     let names: Vec<String> = desired.resources.iter().map(|resource| resource.name.clone()).collect();
     if names.len() > 3 && dice.permille(500) {
         let members = names[..2].to_vec();
-        desired.groups.push(Group { name: "both".to_string(), members, meta: Meta::default() });
+        desired.groups.push(Group { name: "both".to_string(), members, ..Group::default() });
     }
     if names.len() > 2 && dice.permille(500) {
         desired.clones.push(Clone {

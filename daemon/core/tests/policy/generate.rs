@@ -1,8 +1,8 @@
 //! Clusters made up from a number: the same number gives the same desired state and status everywhere.
 
 use ringbeat_core::policy::desired::{
-    Action, Clone, Colocation, Desired, Group, Kind, Location, Meta, Node, Order, OrderKind,
-    PlacementStrategy, Resource, Role,
+    Action, Clone, Colocation, Desired, Group, Kind, Location, Node, Order, OrderKind, PlacementStrategy,
+    Resource, Role,
 };
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::{Instance, NodeState, NodeStatus, Status};
@@ -104,7 +104,7 @@ fn add_wholes(dice: &mut Dice, desired: &mut Desired, menu: Menu) -> Vec<String>
             let more = 1 + dice.below(singles.len().min(2));
             let members = std::iter::once(inner).chain(singles.drain(..more)).collect();
             inner = format!("g{}", desired.groups.len());
-            desired.groups.push(Group { name: inner.clone(), members, meta: Meta::default() });
+            desired.groups.push(Group { name: inner.clone(), members, ..Group::default() });
         }
         if menu.clones && dice.chance(35) {
             let promotable = menu.promotable && dice.chance(60);

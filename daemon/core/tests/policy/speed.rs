@@ -1,8 +1,11 @@
 //! How long a plan takes: 1,000 resources on 32 nodes. It is printed, and decides nothing: machines differ.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
-use ringbeat_core::policy::desired::{Colocation, Desired, Group, Kind, Location, Order, Resource};
+use ringbeat_core::policy::desired::{
+    Colocation, Desired, Group, Kind, Location, Order, PlacementStrategy, Resource, ResourceSet,
+};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::{NodeState, NodeStatus, Status};
@@ -73,4 +76,59 @@ fn a_thousand_resources() {
     running.nodes[0].state = NodeState::Unclean;
     let after = timed("a node is lost", &running);
     assert!(after.steps.len() >= RESOURCES / NODES);
+}
+
+/// Plans the start of `count` resources with these colocations on 32 nodes. Once they run, nothing may be left to do.
+fn plan_colocated(
+    count: usize,
+    colocations: Vec<Colocation>,
+    strategy: PlacementStrategy,
+) -> Vec<Option<String>> {
+    let resource = |number| Resource {
+        name: format!("r{number}"),
+        kind: Some(Kind::Ocf),
+        agent: Some("heartbeat:Dummy".to_string()),
+        ..Resource::default()
+    };
+    let mut desired =
+        Desired { resources: (0..count).map(resource).collect(), colocations, ..Desired::default() };
+    (desired.defaults.resource_stickiness, desired.cluster.placement_strategy) =
+        (Some(Score::new(100)), strategy);
+    assert_eq!(desired.check(&[]), []);
+    let nodes = (0..NODES).map(|number| NodeStatus::online(&format!("n{number}"))).collect();
+    let empty = Status { nodes, ..Status::default() };
+    let start = Instant::now();
+    let first = plan(&desired, &empty);
+    println!("{count} resources, {strategy:?}: {:?}", start.elapsed());
+    assert!(plan(&desired, &carry_out(&desired, &empty, &first)).is_idle());
+    first.placements.into_iter().map(|placement| placement.node).collect()
+}
+
+#[test]
+fn two_hundred_avoid_one_another() {
+    let resources = (0..200).map(|number| format!("r{number}")).collect();
+    let sets = vec![ResourceSet { resources, sequential: true, require_all: true, role: None, action: None }];
+    let apart =
+        Colocation { name: "apart".to_string(), score: Score::MINUS_INFINITY, sets, ..Colocation::default() };
+    let nodes = plan_colocated(200, vec![apart], PlacementStrategy::Default);
+    let running: Vec<&String> = nodes.iter().flatten().collect();
+    assert_eq!((running.len(), running.iter().collect::<BTreeSet<_>>().len()), (NODES, NODES));
+}
+
+/// In the second direction the first resource waits for all others to be placed, which must not overflow the stack.
+#[test]
+fn a_chain_of_four_thousand() {
+    for (dependent, strategy) in
+        [(1, PlacementStrategy::Default), (0, PlacementStrategy::Default), (1, PlacementStrategy::Balanced)]
+    {
+        let link = |number: usize| Colocation {
+            name: format!("c{number}"),
+            resource: Some(format!("r{}", number + dependent)),
+            with: Some(format!("r{}", number + 1 - dependent)),
+            ..Colocation::default()
+        };
+        let count = if strategy == PlacementStrategy::Default { 4000 } else { 1000 };
+        let nodes = plan_colocated(count, (0..count - 1).map(link).collect(), strategy);
+        assert!(nodes.iter().all(|node| node.is_some() && *node == nodes[0]));
+    }
 }

@@ -5,6 +5,7 @@
 //! agent is installed or its parameters are right; only the nodes know that.
 
 mod constraints;
+mod groups;
 mod operations;
 
 use std::borrow::Cow;
@@ -75,6 +76,8 @@ impl Desired {
         }
         check.groups();
         check.clones();
+        check.uncolocated_groups();
+        check.clone_minimums();
         check.addresses();
         check.tags();
         check.constraints();

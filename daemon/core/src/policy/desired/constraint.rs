@@ -16,7 +16,11 @@ pub struct Location {
     /// Its name.
     pub name: String,
     /// Whom it is about.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub resource: String,
+    /// Instead of `resource`: a [pattern](super::ResourcePattern) over the resources, groups and clones that are in no other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resource_pattern: Option<String>,
     /// The node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
@@ -164,11 +168,11 @@ pub struct ResourceSet {
     pub action: Option<Action>,
 }
 
-fn yes() -> bool {
+pub(super) fn yes() -> bool {
     true
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
-fn is_yes(value: &bool) -> bool {
+pub(super) fn is_yes(value: &bool) -> bool {
     *value
 }

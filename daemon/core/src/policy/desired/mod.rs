@@ -14,6 +14,7 @@ mod constraint;
 mod device;
 mod memory;
 mod notes;
+mod pattern;
 mod property;
 mod reach;
 mod resource;
@@ -32,6 +33,7 @@ pub use constraint::{Colocation, Discovery, Location, Order, OrderKind, Resource
 pub use device::{FenceDevice, FenceLevel};
 pub use memory::{FAILURES_MAX, FENCINGS_MAX, Failures, Fencing, Losses, Memory};
 pub use notes::{NOTES_MAX, Notes};
+pub use pattern::ResourcePattern;
 pub use property::{
     FenceAction, Health, HealthStrategy, NoQuorumPolicy, Node, PlacementStrategy, Properties,
 };

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Desired;
+use super::constraint::{is_yes, yes};
 use super::value::Value;
 use crate::policy::score::Score;
 
@@ -216,16 +217,34 @@ pub enum MultipleActive {
 }
 
 /// `[[group]]`: resources that run on one node, started in their order and stopped in the opposite one.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Group {
     /// Its name.
     pub name: String,
     /// The names of its resources, the first to start first.
     pub members: Vec<String>,
+    /// False: the members start and stop in parallel.
+    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    pub ordered: bool,
+    /// False: the members may run on different nodes.
+    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    pub colocated: bool,
     /// For all members that do not say it themselves.
     #[serde(default, skip_serializing_if = "Meta::is_empty")]
     pub meta: Meta,
+}
+
+impl Default for Group {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            members: Vec::new(),
+            ordered: true,
+            colocated: true,
+            meta: Meta::default(),
+        }
+    }
 }
 
 /// `[[clone]]`: a resource or a group that runs in several copies.
@@ -239,6 +258,9 @@ pub struct Clone {
     /// Copies in the cluster. Default: one for each node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clone_max: Option<u32>,
+    /// Instances that must run before a resource that is ordered after the clone may. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clone_min: Option<u32>,
     /// Copies on one node. Default: 1; more only if they are globally unique.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clone_node_max: Option<u32>,

@@ -3,8 +3,8 @@
 
 use super::{Check, MEMBERS_MAX, Named, RULE_DEPTH_MAX};
 use crate::policy::desired::{
-    Action, CalendarTest, Colocation, Comparison, Condition, Location, Order, OrderKind, ResourceSet, Role,
-    Rule,
+    Action, CalendarTest, Colocation, Comparison, Condition, Location, Order, OrderKind, ResourcePattern,
+    ResourceSet, Role, Rule,
 };
 
 impl Check<'_> {
@@ -22,7 +22,18 @@ impl Check<'_> {
 
     fn location(&mut self, location: &Location) {
         let place = format!("location {}", location.name);
-        self.any(&place, &location.resource);
+        match (location.resource.as_str(), &location.resource_pattern) {
+            ("", Some(pattern)) => {
+                if let Err(error) = ResourcePattern::new(pattern) {
+                    let hint = "write a regular expression, such as \"^web-[0-9]+$\"";
+                    self.fault(&place, format!("resource_pattern is not valid: {error}"), hint);
+                }
+            }
+            ("", None) | (_, Some(_)) => {
+                self.fault(&place, "it needs either resource or resource_pattern", "write one of them");
+            }
+            (name, None) => self.any(&place, name),
+        }
         if location.role == Some(Role::Stopped) {
             self.fault(
                 &place,
