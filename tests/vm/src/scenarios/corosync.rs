@@ -178,7 +178,7 @@ pub(super) fn remove(cluster: &mut TestCluster) -> Result<()> {
 fn ensure_undone(cluster: &mut TestCluster) -> Result<()> {
     let left = cluster.run_all(&format!(
         "systemctl show --value --property ExecStart corosync | grep -v /usr/sbin/corosync || true
-        pgrep --list-full 'ringbeatd|pacemaker' | grep -v bash || true
+        pgrep --list-full ringbeatd || true; pgrep --list-full pacemaker || true
         find /sys/fs/bpf -name 'ringbeat*'; find /etc/systemd/system -path '*.d/*ringbeat*'
         ip -oneline address show to {FLOATING_IP}; ip -oneline link | grep xdp || true"
     ))?;
