@@ -4,6 +4,7 @@
 //! through `ringbeat_config` like any other, so no rule of validation is repeated here.
 #![forbid(unsafe_code)]
 
+pub mod cib;
 mod cluster_text;
 pub mod corosync;
 mod error;

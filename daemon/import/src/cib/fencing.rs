@@ -1,0 +1,171 @@
+//! Resources of class `stonith` to `[[fence_device]]`, and `fencing-topology` to `[[fence_level]]`.
+
+use std::collections::BTreeMap;
+
+use ringbeat_core::policy::desired::{FenceDevice, FenceLevel, Node, Role, Value};
+
+use super::values::{count, duration_ms, role};
+use super::xml::Element;
+use super::{Converter, Primitive, operations};
+
+impl<'a> Converter<'a> {
+    pub(super) fn fence_device(&mut self, primitive: &Primitive<'a>) {
+        let Primitive { element, parameters, meta, .. } = primitive;
+        let agent = primitive.agent[2].unwrap_or_default();
+        if meta.get("target-role", role) == Some(Role::Stopped) {
+            return element.skip("the fence device is disabled");
+        }
+        if agent == "fence_watchdog" {
+            return element.skip("stonith_watchdog_timeout_ms applies to every node, and needs no device");
+        }
+        let mut plugs = BTreeMap::new();
+        let mut listed: Vec<&str> = Vec::new();
+        let map = parameters.text("pcmk_host_map").unwrap_or_default();
+        for (name, plug) in entries(map) {
+            listed.push(name);
+            plugs.extend(self.node_named(name).map(|node| (node.name.clone(), plug.to_owned())));
+        }
+        let list = parameters.text("pcmk_host_list").unwrap_or_default();
+        listed.extend(list.split([' ', '\t', ',', ';']).filter(|name| !name.is_empty()));
+        let mut nodes: Vec<String> = Vec::new();
+        for name in &listed {
+            match self.node_named(name) {
+                Some(node) if nodes.contains(&node.name) => {}
+                Some(node) => nodes.push(node.name.clone()),
+                None => {
+                    element.note(format!("`{name}` is left out of its hosts, because there is no such node"))
+                }
+            }
+        }
+        match parameters.text("pcmk_host_check") {
+            Some("none") => nodes.clear(),
+            _ if nodes.is_empty() && !listed.is_empty() => return element.skip("it fences no node of this cluster"),
+            _ if nodes.is_empty() => element.note(
+                "it has no host list, and Ringbeat does not ask the agent for one: set `nodes` unless it can fence every node",
+            ),
+            _ => {}
+        }
+        if !agent.starts_with("fence_") {
+            let message = format!("`{agent}` is a plugin of cluster-glue, which Ringbeat cannot run");
+            self.leave_open(*element, message, "replace it with an agent of the fence-agents package");
+        }
+        parameters.get("pcmk_host_argument", |name| ["port", "plug"].contains(&name).then_some(()));
+        parameters.skip("pcmk_delay_max", "delays are not random: set delay_ms on the device of one node");
+        parameters.skip("action", "stonith_action in [cluster] sets the action");
+        for name in parameters.names().filter(|name| name.starts_with("pcmk_") && name.ends_with("_timeout"))
+        {
+            parameters.skip(name, "stonith_timeout_ms in [cluster] applies to all devices");
+        }
+        let is_for_agent = |name: &str| {
+            !name.starts_with("pcmk_") && !["action", "provides", "stonith-timeout"].contains(&name)
+        };
+        let provides = meta.text("provides").or(parameters.text("provides"));
+        let device = FenceDevice {
+            name: self.name(*element, "fence device"),
+            agent: agent.to_owned(),
+            parameters: self.parameters(primitive, is_for_agent),
+            nodes,
+            plugs,
+            attempts: parameters.get("pcmk_off_retries|pcmk_reboot_retries", count),
+            is_blind: agent == "fence_kdump",
+            unfence: provides == Some("unfencing") || ["fence_scsi", "fence_mpath"].contains(&agent),
+            monitor_interval_ms: monitor_interval_ms(primitive),
+            ..FenceDevice::default()
+        };
+        let devices = match parameters.text("pcmk_delay_base").filter(|delays| delays.contains(':')) {
+            Some(delays) => self.split_by_delay(*element, &device, delays),
+            None => vec![FenceDevice {
+                delay_ms: parameters.get("pcmk_delay_base", duration_ms).unwrap_or(0),
+                ..device
+            }],
+        };
+        self.devices.insert(element.id(), devices.clone());
+        self.desired.fence_devices.extend(devices);
+    }
+
+    /// A device has one delay, so a delay for each node takes a device for each node.
+    fn split_by_delay(
+        &mut self,
+        element: Element<'a>,
+        device: &FenceDevice,
+        delays: &str,
+    ) -> Vec<FenceDevice> {
+        let nodes = self.desired.nodes.iter().map(|node| node.name.clone());
+        let nodes: Vec<String> = nodes.filter(|name| device.is_for(name)).collect();
+        let for_node = |node: String| {
+            let delay = entries(delays).find(|(name, _)| name.eq_ignore_ascii_case(&node));
+            FenceDevice {
+                name: self.unique_name(element, "fence device", &format!("{}-{node}", device.name)),
+                plugs: device
+                    .plugs
+                    .get_key_value(&node)
+                    .into_iter()
+                    .map(|(a, b)| (a.clone(), b.clone()))
+                    .collect(),
+                delay_ms: delay.and_then(|(_, delay)| duration_ms(delay)).unwrap_or(0),
+                nodes: vec![node],
+                ..device.clone()
+            }
+        };
+        nodes.into_iter().map(for_node).collect()
+    }
+
+    /// As in Pacemaker, a node's levels are those of its name, else of a pattern, else of an attribute.
+    pub(super) fn convert_levels(&mut self, configuration: Element<'a>) {
+        let mut elements = configuration.within("fencing-topology", "fencing-level");
+        elements.sort_by_cached_key(|level| level.parsed("index", count));
+        let mut is_used = vec![false; elements.len()];
+        for node in &self.desired.nodes {
+            let matches: Vec<Option<u8>> = elements.iter().map(|level| precedence(*level, node)).collect();
+            let best = matches.iter().flatten().min().copied();
+            for (index, level) in elements.iter().enumerate().filter(|(index, _)| matches[*index].is_some()) {
+                is_used[index] = true;
+                let ids =
+                    level.get("devices").unwrap_or_default().split([',', ' ']).filter(|id| !id.is_empty());
+                let device = |id: &str| {
+                    let devices = self.devices.get(id)?;
+                    devices
+                        .iter()
+                        .find(|it| it.is_for(&node.name))
+                        .or(devices.first())
+                        .map(|it| it.name.clone())
+                };
+                match ids.map(device).collect::<Option<Vec<String>>>().filter(|devices| !devices.is_empty()) {
+                    _ if matches[index] != best => {}
+                    Some(devices) => {
+                        self.desired.fence_levels.push(FenceLevel { node: node.name.clone(), devices })
+                    }
+                    None => level.skip("one of its devices is missing or not converted"),
+                }
+            }
+        }
+        for (level, _) in elements.iter().zip(is_used).filter(|(_, is_used)| !is_used) {
+            level.skip("it applies to no node");
+        }
+    }
+}
+
+/// How directly a level names a node; lower is more direct.
+fn precedence(level: Element<'_>, node: &Node) -> Option<u8> {
+    if let Some(target) = level.get("target") {
+        return target.eq_ignore_ascii_case(&node.name).then_some(0);
+    }
+    if let Some(pattern) = level.get("target-pattern") {
+        return regex_lite::Regex::new(pattern).ok()?.is_match(&node.name).then_some(1);
+    }
+    let (name, value) = (level.get("target-attribute")?, level.get("target-value")?);
+    (node.attributes.get(name).and_then(Value::text) == Some(value)).then_some(2)
+}
+
+/// Of `n1:1;n2:2`, or with `=` or spaces.
+fn entries(map: &str) -> impl Iterator<Item = (&str, &str)> {
+    map.split([';', ' ', '\t']).filter_map(|entry| entry.split_once([':', '=']))
+}
+
+/// The device's start, stop and their timeouts have no meaning, because a device is never started.
+fn monitor_interval_ms(primitive: &Primitive<'_>) -> Option<u64> {
+    let elements = operations::elements(primitive);
+    elements.iter().for_each(|op| op.finish());
+    let monitors = elements.into_iter().filter(|op| op.get("name") == Some("monitor"));
+    monitors.filter_map(|op| op.parsed("interval", duration_ms)).filter(|interval_ms| *interval_ms > 0).min()
+}
