@@ -63,6 +63,9 @@ enum Verb {
     Sim(sim::SimArgs),
     /// Look for inputs that make a way in panic or hang, until the time is over
     Fuzz(fuzz::FuzzArgs),
+    /// Compare the planner with Pacemaker's scheduler suite (arguments go to tests/conformance)
+    #[command(disable_help_flag = true)]
+    Conformance(Passed),
     /// The gate: format, lints, tidy, links, docs, licences; changes no file
     Verify,
     /// Repair what can be repaired: lints, then format
@@ -130,6 +133,18 @@ fn run(verb: Verb) -> Result<bool> {
             sim::run(&workspace, &args)
         }
         Verb::Fuzz(args) => fuzz::run(&workspace, &args),
+        Verb::Conformance(passed) => {
+            // It runs where the user stands, because its first argument is a path.
+            let mut cargo = workspace.cargo();
+            cargo.current_dir(std::env::current_dir()?).args([
+                "run",
+                "--locked",
+                "--release",
+                "--manifest-path",
+            ]);
+            cargo.arg(workspace.root().join("tests/conformance/Cargo.toml")).arg("--").args(&passed.args);
+            Err(process::hand_over(&mut cargo))
+        }
         Verb::Verify => {
             setup::ensure(&workspace)?;
             verify::run(&workspace)
