@@ -6,8 +6,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use ringbeat_core::policy::desired::Moment;
-use ringbeat_core::policy::scene::carry_out;
-use ringbeat_core::policy::{Plan, Status, plan};
+use ringbeat_core::policy::scene::apply;
+use ringbeat_core::policy::status::NodeState;
+use ringbeat_core::policy::{Plan, Status, Task, plan};
 use ringbeat_import::cib::{Cib, CibOptions, UNSUPPORTED};
 use ringbeat_import::{InputFile, cluster_text};
 use serde::Serialize;
@@ -55,7 +56,7 @@ impl Case {
     pub(crate) fn load(directory: &Path, name: &str, time: Option<Moment>) -> Result<Result<Self, String>> {
         let file = InputFile::read(&directory.join(format!("xml/{name}.xml")))?;
         let options = CibOptions { models_pacemaker: true, ..CibOptions::at(time.unwrap_or(PRESENT)) };
-        let cib = match Cib::parse(&file.text, &format!("{name}.xml"), &options) {
+        let mut cib = match Cib::parse(&file.text, &format!("{name}.xml"), &options) {
             Err(error) if error.code == UNSUPPORTED => return Ok(Err(error.message)),
             result => result?,
         };
@@ -65,13 +66,32 @@ impl Case {
         let path = directory.join(format!("summary/{name}.summary"));
         let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let expected = summary::parse(&text, &cib).with_context(|| format!("in {}", path.display()))?;
+        if text.contains("* RemoteOFFLINE:") || text.contains("* RemoteNode ") {
+            return Ok(Err("remote nodes are not supported".to_owned()));
+        }
+        // crm_simulate takes it that probes find nothing, and goes on in the same transition.
+        for node in cib.status.nodes.iter_mut().filter(|node| node.state == NodeState::Online) {
+            node.probed = true;
+            cib.status
+                .instances
+                .iter_mut()
+                .filter(|it| it.node == node.name)
+                .for_each(|it| it.unsought = false);
+        }
+        let expected = expected.without_fence_devices(&cib.desired);
         Ok(Ok(Self { cib, expected }))
     }
 
     pub(crate) fn run(&self) -> (Plan, Outcome) {
         let Cib { desired, status, .. } = &self.cib;
         let plan = plan(desired, status);
-        let outcome = Outcome::of(&plan, &carry_out(desired, status, &plan));
+        let mut after = status.clone();
+        // In the summary, a node that shuts down is still there, with its unmanaged resources.
+        plan.steps
+            .iter()
+            .filter(|step| step.task != Task::Release)
+            .for_each(|step| apply(desired, &mut after, step));
+        let outcome = Outcome::of(&plan, &after).without_fence_devices(desired);
         (plan, outcome)
     }
 

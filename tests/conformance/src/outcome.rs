@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ringbeat_core::policy::desired::Role;
+use ringbeat_core::policy::desired::{Desired, Role};
 use ringbeat_core::policy::status::NodeState;
 use ringbeat_core::policy::{Plan, Status, Task};
 
@@ -30,6 +30,19 @@ impl Outcome {
     pub(crate) fn add_active(&mut self, resource: &str, number: Option<u32>, node: &str, is_promoted: bool) {
         let number = number.map(|number| format!(":{number}")).unwrap_or_default();
         self.0.insert(format!("{resource}{number} on {node}{}", if is_promoted { " promoted" } else { "" }));
+    }
+
+    /// Ringbeat places no fence device. They are planned as resources only because they count as load in Pacemaker.
+    pub(crate) fn without_fence_devices(mut self, desired: &Desired) -> Self {
+        let devices = desired
+            .resources
+            .iter()
+            .filter(|it| it.agent.as_ref().is_some_and(|it| it.starts_with("stonith:")));
+        let devices: BTreeSet<&str> = devices.map(|device| device.name.as_str()).collect();
+        self.0.retain(|fact| {
+            !fact.contains(" on ") || !fact.split([' ', ':']).next().is_some_and(|it| devices.contains(it))
+        });
+        self
     }
 
     pub(crate) fn add_fenced(&mut self, node: &str) {

@@ -1,5 +1,7 @@
 //! Reads the output of `crm_simulate`: the fencing that it executed, and the revised cluster status.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result};
 use ringbeat_import::cib::Cib;
 
@@ -32,6 +34,15 @@ pub(crate) fn parse(text: &str, cib: &Cib) -> Result<Outcome> {
         }
     }
     let name = |id: &str| cib.names.get(id).cloned().unwrap_or_else(|| id.to_owned());
+    // The revised status still has a resource that was stopped while an action was pending, or under an old name.
+    let mut stopped = BTreeSet::new();
+    for line in transition.lines().filter_map(|line| line.strip_prefix("  * Resource action: ")) {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [id, "stop", "on", node] => stopped.insert((id, node)),
+            [id, "start" | "migrate_from", "on", node] => stopped.remove(&(id, node)),
+            _ => false,
+        };
+    }
     // The resources of the clone whose lines these are.
     let mut cloned: Vec<String> = Vec::new();
     for line in revised.lines().filter_map(|line| line.trim_start().strip_prefix("* ")) {
@@ -50,7 +61,10 @@ pub(crate) fn parse(text: &str, cib: &Cib) -> Result<Outcome> {
                 None => words.iter().copied().filter(|word| !STATES.contains(word)).collect::<Vec<_>>(),
             };
             // A stopped resource is shown with the node that it is locked to.
-            for node in nodes.into_iter().filter(|_| !words.contains(&"Stopped")) {
+            for node in nodes
+                .into_iter()
+                .filter(|node| !words.contains(&"Stopped") && !stopped.contains(&(id, *node)))
+            {
                 outcome.add_active(&resource, number, node, words.contains(&"Promoted"));
             }
         } else if let Some((role @ ("Started" | "Promoted" | "Unpromoted"), nodes)) = line.split_once(": ") {

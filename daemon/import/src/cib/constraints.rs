@@ -1,8 +1,10 @@
 //! Locations, colocations and orders. A constraint that Pacemaker would ignore is left out, with a note.
 
+use std::collections::BTreeSet;
+
 use ringbeat_core::policy::Score;
 use ringbeat_core::policy::desired::{
-    Action, Colocation, Location, Order, OrderKind, ResourceSet, Role, Rule,
+    Action, Colocation, Location, Order, OrderKind, ResourcePattern, ResourceSet, Role, Rule,
 };
 
 use super::Converter;
@@ -83,7 +85,20 @@ impl<'a> Converter<'a> {
             }));
         }
         if let Some(pattern) = element.get("rsc-pattern") {
-            subjects.push(Location { resource_pattern: Some(pattern.to_owned()), ..base });
+            if element
+                .descendants()
+                .any(|it| it.get("value-source").is_some_and(|source| source != "literal"))
+            {
+                // Each resource compares with a value of its own.
+                let (pattern, desired) = (ResourcePattern::new(pattern)?, &self.desired);
+                let names = desired.resources.iter().map(|resource| desired.outermost_name(&resource.name));
+                let names: BTreeSet<&str> = names.filter(|name| pattern.matches(name)).collect();
+                subjects.extend(
+                    names.into_iter().map(|name| Location { resource: name.to_owned(), ..base.clone() }),
+                );
+            } else {
+                subjects.push(Location { resource_pattern: Some(pattern.to_owned()), ..base });
+            }
         } else if subjects.is_empty() {
             subjects.push(Location { resource: self.side(element, "rsc")?, ..base });
         }
@@ -116,7 +131,7 @@ impl<'a> Converter<'a> {
 
     fn rule(&self, element: Element<'a>, resource: &str) -> Result<Rule, String> {
         let reference = |source: &str, name: &str| {
-            let primitive = self.primitives.get(resource).ok_or("value-source needs a single primitive")?;
+            let primitive = self.primitives.get(resource).ok_or("value-source needs a primitive")?;
             let pairs = if source == "param" { &primitive.parameters } else { &primitive.meta };
             Ok(pairs.text(name).map(str::to_owned))
         };
@@ -150,6 +165,12 @@ impl<'a> Converter<'a> {
             ));
         }
         let colocations = if sets.is_empty() {
+            if ["rsc", "with-rsc"]
+                .iter()
+                .all(|side| element.get(side).is_some_and(|id| self.aliases.contains_key(id)))
+            {
+                return Err("Pacemaker ignores a colocation of two tags or templates".to_owned());
+            }
             let [resource, with] = self.two_sides(element, ["rsc", "with-rsc"])?;
             vec![Colocation {
                 resource,

@@ -113,7 +113,8 @@ impl<'a> Converter<'a> {
     /// As in Pacemaker, a node's levels are those of its name, else of a pattern, else of an attribute.
     pub(super) fn convert_levels(&mut self, configuration: Element<'a>) {
         let mut elements = configuration.within("fencing-topology", "fencing-level");
-        elements.sort_by_cached_key(|level| level.parsed("index", count));
+        elements.retain(|level| level.parsed("index", count).is_some());
+        elements.sort_by_key(|level| level.get("index").and_then(count));
         let mut is_used = vec![false; elements.len()];
         for node in &self.desired.nodes {
             let matches: Vec<Option<u8>> = elements.iter().map(|level| precedence(*level, node)).collect();

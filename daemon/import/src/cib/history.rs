@@ -125,6 +125,10 @@ pub(super) struct History<'a> {
     pub(super) received: Option<MigrationEnd<'a>>,
     /// The time of the last entry that shows whether the resource runs.
     pub(super) changed: Option<Moment>,
+    /// As the history names the resource, with the number of a clone instance.
+    pub(super) id: &'a str,
+    /// A failure with `on-fail="ignore"`. Pacemaker then ignores the fail count too.
+    pub(super) has_ignored_failure: bool,
 }
 
 impl<'a> History<'a> {
@@ -137,6 +141,7 @@ impl<'a> History<'a> {
         entries.sort_by_key(|entry| (entry.call < 0, entry.call, entry.time));
         let mut history =
             Self { instance: Instance { unsought: true, ..Instance::default() }, ..Self::default() };
+        history.id = resource.id();
         entries.iter().for_each(|entry| history.apply(entry, policy));
         let instance = &mut history.instance;
         instance.role = match instance.role {
@@ -169,6 +174,7 @@ impl<'a> History<'a> {
             self.instance.hard_error = Some(HardError::Node);
         } else if on_fail == OnFail::Ignore && !is_missing {
             self.succeed(entry, entry.expected, policy);
+            self.has_ignored_failure = true;
         } else {
             self.fail(entry, failed, policy);
         }

@@ -16,15 +16,12 @@ pub(super) struct Pairs<'a>(BTreeMap<&'a str, Element<'a>>);
 impl<'a> Pairs<'a> {
     /// Of the sets with this tag in `owners`. As in Pacemaker, the highest score wins, and then the last set.
     pub(super) fn of(owners: &[Element<'a>], tag: &str, scope: &RuleScope<'_>) -> Self {
-        let mut sets: Vec<Element<'a>> = owners.iter().flat_map(|owner| owner.all(tag)).rev().collect();
-        sets.sort_by_cached_key(|set| {
-            (
-                set.id() != "cib-bootstrap-options",
-                Reverse(set.parsed("score", values::score).unwrap_or_default()),
-            )
-        });
+        let sets = owners.iter().flat_map(|owner| owner.all(tag)).rev();
+        let mut sets: Vec<_> =
+            sets.map(|set| (set, set.parsed("score", values::score).unwrap_or_default())).collect();
+        sets.sort_by_key(|(set, score)| (set.id() != "cib-bootstrap-options", Reverse(*score)));
         let mut pairs = BTreeMap::new();
-        for set in sets {
+        for (set, _) in sets {
             let applies = set.child("rule").is_none_or(|rule| rules::selects(rule, scope));
             for pair in set.unvisited(&["nvpair"]) {
                 let name = pair.get("name").unwrap_or_default();

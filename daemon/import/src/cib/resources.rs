@@ -103,7 +103,11 @@ impl<'a> Converter<'a> {
         let number =
             |names: &str, default: u32| options.get(names, count).filter(|number| *number != default);
         let node_max = number("clone-node-max", 1);
-        let globally_unique = flag("globally-unique").unwrap_or(node_max.is_some_and(|most| most > 1));
+        // Only OCF agents can tell instances apart.
+        let ids = element.descendants().filter(|it| it.tag() == "primitive").map(Element::id);
+        let mut classes = ids.filter_map(|id| self.primitives.get(id)?.agent[0]);
+        let globally_unique = flag("globally-unique").unwrap_or(node_max.is_some_and(|most| most > 1))
+            && classes.all(|class| ["ocf", "stonith"].contains(&class));
         self.desired.clones.push(Clone {
             name: name.clone(),
             of,

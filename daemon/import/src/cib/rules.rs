@@ -133,6 +133,13 @@ fn attribute(expression: Element<'_>, scope: &LocationScope<'_>) -> Result<Condi
     if name == "#is_dc" {
         expression.note("Ringbeat has no DC, so no node has the attribute #is_dc");
     }
+    if name.starts_with("fail-count-") || name.starts_with("last-failure-") {
+        expression.note("fail counts are not node attributes: use migration_threshold");
+    }
+    if expression.get("type") == Some("integer") && expression.get("value").is_some_and(|it| it.contains('.'))
+    {
+        expression.note("the values are compared with their fractions");
+    }
     let kind = expression.parsed("type", |kind| match kind {
         "string" => Some(ValueKind::Text),
         "integer" => Some(ValueKind::Number),
@@ -142,6 +149,9 @@ fn attribute(expression: Element<'_>, scope: &LocationScope<'_>) -> Result<Condi
         (Some(source), Some(name)) if source != "literal" => (scope.reference)(source, name)?,
         (_, value) => value.map(str::to_owned),
     };
+    // Pacemaker compares what is not a number as text.
+    let is_number = value.as_ref().is_some_and(|value| value.trim().parse::<f64>().is_ok());
+    let kind = kind.filter(|kind| is_number || *kind != ValueKind::Number);
     Ok(match (is, value) {
         (Comparison::Defined, _) | (Comparison::Ne, None) => presence(name, true),
         (Comparison::NotDefined, _) | (Comparison::Eq, None) => presence(name, false),

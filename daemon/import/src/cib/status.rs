@@ -52,6 +52,7 @@ impl<'a> Converter<'a> {
                     *flag = true;
                 }
             }
+            node.utilization.extend(Pairs::of(&transient, "utilization", &self.scope).amounts());
             let is_leaving = pairs.text("shutdown").is_some_and(|time| time != "0");
             let can_fence = self.desired.cluster.stonith_enabled;
             let unseen = if can_fence { NodeState::Unseen } else { NodeState::Offline };
@@ -179,7 +180,11 @@ impl<'a> Converter<'a> {
             || History { instance: Instance { unsought: true, ..Instance::default() }, ..History::default() };
         for (key, (fail_count, last_failure)) in counts.into_iter().filter(|(_, (count, _))| *count > 0) {
             let Some(known) = configured.get(key.0.as_str()) else { continue };
-            let instance = &mut histories.entry(key).or_insert_with(unsought).instance;
+            let History { instance, has_ignored_failure: false, .. } =
+                histories.entry(key).or_insert_with(unsought)
+            else {
+                continue;
+            };
             // Pacemaker records a fatal failure as an infinite count.
             let is_fatal =
                 Score::new(fail_count.into()).is_always() && known.meta.migration_threshold != Some(0);
@@ -187,16 +192,18 @@ impl<'a> Converter<'a> {
                 (fail_count, last_failure, is_fatal);
         }
         // Transient scores come last, and so replace permanent ones.
-        for (name, value) in node.attributes.iter().chain(&status.nodes[number].attributes) {
+        let attributes: BTreeMap<&String, &Value> =
+            node.attributes.iter().chain(&status.nodes[number].attributes).collect();
+        for (name, value) in &attributes {
             let Some(id) = name.strip_prefix("master-") else { continue };
             let key = self.instance_key(configured, id);
-            if configured
-                .get(key.0.as_str())
-                .and_then(|known| known.clone)
-                .is_some_and(|clone| clone.promotable)
-            {
-                histories.entry(key).or_insert_with(unsought).instance.promotion_score =
-                    Value::text(value).and_then(score);
+            if !configured.get(key.0.as_str()).and_then(|it| it.clone).is_some_and(|clone| clone.promotable) {
+                continue;
+            }
+            // Old agents left a score under each number that the instance has had. The name without one sorts first.
+            let history = histories.entry(key).or_insert_with(unsought);
+            if history.instance.promotion_score.is_none() || history.id == id {
+                history.instance.promotion_score = value.text().and_then(score);
             }
         }
         histories
