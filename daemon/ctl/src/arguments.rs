@@ -181,13 +181,12 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: ConfigVerb,
     },
-    /// Print a corosync.conf as ringbeat.toml.
+    /// Convert the configuration of Corosync or Pacemaker.
     ///
-    /// Comments name the keys that have no effect. Those that start with FILL IN mark values that the file leaves open.
-    Import {
-        /// A corosync.conf of Corosync 1.x, 2.x or 3.x, or - for standard input.
-        file: PathBuf,
-    },
+    /// The format is recognised by the contents. A corosync.conf gives the node configuration, and the output of
+    /// `cibadmin --query` gives the cluster configuration. Settings without an equivalent are listed with their lines.
+    /// Comments that start with FILL IN mark values that the files leave open.
+    Import(crate::import::ImportOptions),
     /// Rotate the cluster key without downtime: add, use, drop.
     Key {
         #[command(subcommand)]

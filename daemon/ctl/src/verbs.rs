@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         }
         Verb::Bench(options) => crate::bench::run(cluster, options),
         Verb::Tune(options) => crate::bench::tune::run(&cluster, options),
-        Verb::Import { file } => crate::import::run(output, file),
+        Verb::Import(options) => crate::import::run(output, options),
         Verb::Doctor => doctor::run(&arguments.config, &socket, output),
         Verb::Cpg { verb } => {
             let socket = ringbeat_client::socket_beside(&socket);
@@ -106,7 +106,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
             Ok(())
         }
         Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
-        Verb::Import { .. } => Ok(()),
+        Verb::Import(_) => Ok(()),
         Verb::Metrics => output.raw(metrics::encode(cluster.client()?.snapshot()?.into()).as_bytes()),
         Verb::Link { id } => links(arguments, output, *id),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),

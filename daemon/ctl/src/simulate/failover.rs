@@ -1,20 +1,22 @@
 //! What would run where: plans for the cluster as it is, or for a desired state in a file.
 //!
 //! Without a file the daemon tells what is wanted and what is true. A file is a desired state as `ringbeat config apply` takes
-//! it, and may have a `[status]` that says what is true. Without one everything has found its place, from all nodes being there
+//! it, or a CIB, and may have a status that says what is true. Without one everything has found its place, from all nodes being there
 //! and nothing running. Whether those who are left may act is the [`Electorate`]'s to say.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::validate;
 use ringbeat_config::Config;
 use ringbeat_core::policy::desired::{Action, Desired};
-use ringbeat_core::policy::plan::Plan;
+use ringbeat_core::policy::plan::{Plan, Task};
 use ringbeat_core::policy::scene::{beginning, settle};
 use ringbeat_core::policy::status::{Failed, NodeState, NodeStatus, Status};
 use ringbeat_core::policy::{explain, plan};
+use ringbeat_import::cib::{Cib, CibOptions};
+use ringbeat_import::{Format, InputFile};
 use serde::{Deserialize, Serialize};
 
 use super::electorate::{Electorate, Judgement};
@@ -24,12 +26,13 @@ use crate::desired::{self, invalid, read};
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
+use crate::output::Output;
 use crate::overview::{Row, rows};
 
 /// Where the desired state comes from, and who is there.
 #[derive(Debug, Args)]
 pub(crate) struct Source {
-    /// A cluster configuration, optionally with a status [default: the live cluster].
+    /// A cluster configuration or a Pacemaker CIB, optionally with a status [default: the live cluster].
     #[arg(long, value_name = "STATE")]
     file: Option<PathBuf>,
 }
@@ -55,6 +58,9 @@ pub(crate) struct FailoverCase {
 /// What would be done, and whether anybody may decide it.
 #[derive(Debug, Serialize)]
 struct Prospect {
+    /// What the file's status calls for before anything is simulated.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    due: Vec<Plan>,
     plans: Vec<Plan>,
     /// None as long as nobody goes.
     quorum: Option<Judgement>,
@@ -62,11 +68,14 @@ struct Prospect {
 
 /// Prints the plans that follow, until nothing is left to do.
 pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<Exit, Failure> {
-    let (desired, status) = case.source.load(cluster)?;
+    let (desired, status, is_given) = case.source.load(cluster)?;
     let electorate = case.source.electorate(cluster, &status)?.under(&desired.cluster);
     let (lost, left) = (electorate.slots(&case.kill)?, electorate.slots(&case.leave)?);
     electorate.slots(&case.standby)?;
-    let (_, mut status) = settle(&desired, status);
+    let (mut due, mut status) = settle(&desired, status);
+    if !is_given {
+        due.clear();
+    }
     type Change = fn(&mut NodeStatus);
     let changes: [(&Vec<String>, Change); 3] = [
         (&case.kill, |node| node.state = NodeState::Unclean),
@@ -98,7 +107,10 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<Exit, Fa
         judge(&mut status, quorum.as_ref());
         plans.extend(settle(&desired, status).0);
     }
-    cluster.output.value(&Prospect { plans, quorum }, |prospect, _| text(prospect))?;
+    if [&case.kill, &case.leave, &case.standby, &case.fail].iter().all(|names| names.is_empty()) {
+        plans.splice(..0, due.drain(..));
+    }
+    cluster.output.value(&Prospect { due, plans, quorum }, |prospect, _| text(prospect))?;
     if case.source.file.is_none() { cluster.end_listing() } else { Ok(Exit::Fine) }
 }
 
@@ -110,14 +122,52 @@ fn judge(status: &mut Status, quorum: Option<&Judgement>) {
 }
 
 fn text(prospect: &Prospect) -> String {
-    let plans: Vec<String> = prospect.plans.iter().map(ToString::to_string).collect();
-    let plans = if plans.is_empty() { "no actions are needed\n".to_owned() } else { plans.join("then:\n") };
-    plans + &prospect.quorum.as_ref().map(ToString::to_string).unwrap_or_default()
+    let mut text = String::new();
+    if !prospect.due.is_empty() {
+        text = format!("due now:\n{}after the simulated event:\n", plans_text(&prospect.due));
+    }
+    text + &plans_text(&prospect.plans)
+        + &prospect.quorum.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+fn plans_text(plans: &[Plan]) -> String {
+    let text = plans.iter().map(ToString::to_string).collect::<Vec<_>>().join("then:\n");
+    let mut tasks = plans.iter().flat_map(|plan| &plan.steps).map(|step| step.task);
+    if plans.is_empty() {
+        "no actions are needed\n".to_owned()
+    } else if tasks.all(|task| matches!(task, Task::Probe | Task::Monitor(_) | Task::EndMonitor(_))) {
+        text + "no resource is started, stopped or moved\n"
+    } else {
+        text
+    }
+}
+
+/// A CIB's configuration and status. Without a status section, all its nodes are online and run nothing.
+fn load_cib(output: Output, file: &InputFile) -> Result<(Desired, Status, bool), Failure> {
+    let cib = Cib::parse(&file.text, &file.name, &CibOptions::of_this_host())?;
+    if let Some(fault) = cib.faults.first() {
+        return Err(fault.clone().into());
+    }
+    if !cib.notes.is_empty() || !cib.open.is_empty() {
+        output.warn("some settings of the CIB have no equivalent: `ringbeat import` lists them");
+    }
+    if cib.has_status {
+        return Ok((cib.desired, cib.status, true));
+    }
+    output.warn("the CIB has no status, so every resource is placed anew: save it with `cibadmin --query`");
+    let status =
+        Status { now: cib.status.now, ..beginning(cib.desired.nodes.iter().map(|node| node.name.as_str())) };
+    Ok((cib.desired, status, false))
+}
+
+/// A regular file that is a CIB, which may be larger than a cluster configuration and in another encoding.
+fn cib_file(path: &Path) -> Option<InputFile> {
+    path.is_file().then(|| InputFile::read(path))?.ok().filter(|file| file.format == Format::Cib)
 }
 
 /// Says why a resource is where the rules have it.
 pub(crate) fn why(cluster: &Cluster<'_>, resource: &str, source: &Source) -> Result<Exit, Failure> {
-    let (desired, mut status) = source.load(cluster)?;
+    let (desired, mut status, _) = source.load(cluster)?;
     if source.file.is_some() {
         (_, status) = settle(&desired, status);
         debug_assert!(plan(&desired, &status).is_idle(), "it has settled");
@@ -140,15 +190,21 @@ pub(crate) fn why(cluster: &Cluster<'_>, resource: &str, source: &Source) -> Res
 }
 
 impl Source {
-    /// The desired state, without faults, and what is true.
-    fn load(&self, cluster: &Cluster<'_>) -> Result<(Desired, Status), Failure> {
+    /// The desired state, without faults, what is true, and whether a file says what is true.
+    fn load(&self, cluster: &Cluster<'_>) -> Result<(Desired, Status, bool), Failure> {
         let Some(file) = &self.file else {
             let (text, _) = desired::current(cluster.socket)?;
             let desired =
                 desired::parse_edited(&text, &text, "the cluster configuration", &cluster.nodes()?)?;
-            return Ok((desired, cluster.known_present()?.1));
+            return Ok((desired, cluster.known_present()?.1, false));
         };
+        if let Some(cib) = cib_file(file) {
+            return load_cib(cluster.output, &cib);
+        }
         let (text, name) = (read(file)?, file.to_string_lossy());
+        if Format::of(&text) == Some(Format::Cib) {
+            return load_cib(cluster.output, &InputFile::new(text.as_bytes(), &name, None)?);
+        }
         let refuse = |error: &toml::de::Error| invalid(&name)(validate::toml_error(&text, error));
         let mut table: toml::Table = toml::from_str(&text).unwrap_or_default();
         let status = table.remove("status");
@@ -161,7 +217,7 @@ impl Source {
         if let Some(status) = status {
             let known: Vec<String> = status.nodes.iter().map(|node| node.name.clone()).collect();
             validate::check(&desired, &known).map_err(invalid(&name))?;
-            return Ok((desired, status));
+            return Ok((desired, status, true));
         }
         // It names those nodes that it says something of; the configuration has all, unless it is of another cluster.
         let named: Vec<String> = desired.nodes.iter().map(|node| node.name.clone()).collect();
@@ -182,7 +238,7 @@ impl Source {
             }
         };
         validate::check(&desired, &known).map_err(invalid(&name))?;
-        Ok((desired, status))
+        Ok((desired, status, false))
     }
 
     /// The votes behind it: those of the running cluster; of a file those of the configuration, if it is of the same nodes.
