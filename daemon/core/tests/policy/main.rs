@@ -12,4 +12,5 @@ mod golden;
 mod page;
 mod properties;
 mod speed;
+mod time_zones;
 mod untouched;

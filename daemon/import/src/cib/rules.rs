@@ -223,9 +223,8 @@ fn calendar(spec: Element<'_>, zone: &TimeZone) -> Result<Condition, String> {
             .map(Some)
             .ok_or_else(|| format!("{name}=\"{text}\" never matches"))
     };
-    if zone.iana_name().is_some_and(|name| !name.ends_with("UTC")) {
-        spec.note("a calendar uses UTC, whereas Pacemaker uses local time: shift the hours");
-    }
+    // Pacemaker uses local time.
+    let local = zone.iana_name().filter(|name| !name.ends_with("UTC"));
     Ok(Condition::Calendar(CalendarTest {
         years: range("years", 1970, 9999)?,
         months: range("months", 1, 12)?,
@@ -234,5 +233,6 @@ fn calendar(spec: Element<'_>, zone: &TimeZone) -> Result<Condition, String> {
         yeardays: range("yeardays", 1, 366)?,
         hours: range("hours", 0, 23)?,
         minutes: range("minutes", 0, 59)?,
+        time_zone: local.map(|name| name.to_owned().try_into()).transpose()?,
     }))
 }

@@ -19,6 +19,7 @@ mod property;
 mod reach;
 mod resource;
 mod rule;
+mod time_zone;
 mod value;
 
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,7 @@ pub use resource::{
     Action, Clone, Fence, Group, Kind, Meta, MultipleActive, OnFail, Operation, Resource, Role, Tag,
 };
 pub use rule::{AttributeTest, CalendarTest, Comparison, Condition, Facts, Period, Rule, ValueKind};
+pub use time_zone::TimeZone;
 pub use value::{Calendar, Moment, Value};
 
 /// The whole desired state. An empty one is a cluster without resources.

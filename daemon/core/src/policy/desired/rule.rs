@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
 use super::resource::is_default;
+use super::time_zone::TimeZone;
 use super::value::{Moment, Value};
 use crate::policy::score::Score;
 
@@ -41,7 +42,7 @@ pub enum Condition {
     Attribute(AttributeTest),
     /// It is between two moments.
     Period(Period),
-    /// The calendar shows something, by UTC.
+    /// The calendar shows something.
     Calendar(CalendarTest),
 }
 
@@ -132,6 +133,9 @@ pub struct CalendarTest {
     /// 0 to 59.
     #[serde(default, skip_serializing_if = "is_default")]
     pub minutes: Option<[u32; 2]>,
+    /// The zone of all these. Default: UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<TimeZone>,
 }
 
 /// What a rule looks at: one node at one moment.
@@ -216,7 +220,7 @@ fn compare(one: &str, other: &str, kind: Option<ValueKind>) -> Option<Ordering> 
 
 impl CalendarTest {
     fn holds(&self, now: Moment) -> bool {
-        let shown = now.calendar();
+        let shown = self.time_zone.as_ref().map_or(now, |zone| zone.local(now)).calendar();
         let tests = [
             (self.years, shown.year),
             (self.months, shown.month),
