@@ -22,4 +22,5 @@ pub mod settings;
 pub mod snapshot;
 pub mod span;
 pub mod validate;
+pub mod warnings;
 pub mod why;

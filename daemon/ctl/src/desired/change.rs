@@ -16,6 +16,7 @@ use ringbeat_admin::error::EditError;
 use ringbeat_admin::inspection::{self, Remark};
 use ringbeat_admin::outlook::{Outlook, removed_running};
 use ringbeat_admin::span::Span;
+use ringbeat_admin::warnings::warnings;
 use ringbeat_control::text::printable;
 use ringbeat_control::{ClientError, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
@@ -234,6 +235,9 @@ impl Change<'_> {
         let outlook = status.as_ref().map(|status| Outlook::new(&desired, status));
         let mut applied = Applied::new(None, (before, after), outlook);
         applied.remarks = self.inspect(&former, &desired, is_whole)?;
+        // An edit is not warned of what it leaves as it was.
+        let old = if is_whole { Vec::new() } else { warnings(&former) };
+        applied.remarks.extend(warnings(&desired).into_iter().filter(|warning| !old.contains(warning)));
         if applied.has_errors() && !check && !force {
             let errors = applied.remarks.iter().filter(|remark| remark.is_error);
             return Err(Failure::Unfit {

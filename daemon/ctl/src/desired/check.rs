@@ -4,6 +4,7 @@ use std::path::Path;
 
 use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::validate;
+use ringbeat_admin::warnings::warnings;
 use ringbeat_config::{Config, FileKind};
 use ringbeat_import::corosync::CorosyncConf;
 use serde::Serialize;
@@ -67,6 +68,9 @@ fn check_cluster(cluster: &Cluster<'_>, text: &str, file: String) -> Result<(), 
     let nodes: Vec<String> =
         config.iter().flat_map(Config::nodes).map(|node| node.name().to_owned()).collect();
     validate::check(&desired, &nodes).map_err(invalid(&file))?;
+    for warning in warnings(&desired) {
+        cluster.output.warn(&format!("{file}: warning {}", warning.line()));
+    }
     let checked = CheckedConfig {
         kind: "cluster",
         file,

@@ -256,3 +256,24 @@ fn control_characters_are_never_printed_raw() {
         "the value itself is intact"
     );
 }
+
+#[test]
+fn a_promotable_clone_without_monitors_gets_a_warning() {
+    let node = Node::configured();
+    let monitor = |role: &str| format!("{{ action = 'monitor', interval_ms = 1000{role} }}");
+    for (operations, warning) in [
+        (String::new(), Some("has no monitor, so")),
+        (monitor(", role = 'unpromoted'"), Some("has no monitor for the promoted role")),
+        (monitor(""), None),
+    ] {
+        let text = format!(
+            "resource = [{{ name = 'pg', kind = 'ocf', agent = 'pacemaker:Stateful', operations = [{operations}] }}]\n\
+             clone = [{{ name = 'pgs', of = 'pg', promotable = true }}]\n"
+        );
+        fs::write(node.path("clone.toml"), text).expect("written");
+        for command in ["config check clone.toml", "config apply clone.toml --check"] {
+            let said = node.shell(&format!("ringbeat {command}")).1;
+            assert!(warning.map_or_else(|| !said.contains("no monitor"), |it| said.contains(it)), "{said}");
+        }
+    }
+}
