@@ -7,6 +7,7 @@
 //! and meanings as in "Pacemaker Administration", Clone Notifications. Deliberately not here: what the agents' driver
 //! knows by itself, as the name of the action.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::Catalogue;
@@ -180,14 +181,26 @@ fn lists(clone: &CloneOf, members: &[String], plan: &Plan, status: &Status) -> M
     for (list, pairs) in &lists {
         let (names, nodes): (Vec<&str>, Vec<&str>) =
             pairs.iter().map(|(name, node)| (name.as_str(), node.as_str())).unzip();
-        meta.insert(format!("notify_{list}_resource"), names.join(" "));
-        meta.insert(format!("notify_{list}_uname"), nodes.join(" "));
+        meta.insert(format!("notify_{list}_resource"), list_of(&names));
+        meta.insert(format!("notify_{list}_uname"), list_of(&nodes));
     }
     let all = members.iter().flat_map(|member| plan.of(member));
     let all = all.map(|placement| named(&placement.resource, placement.copy));
     let idle: Vec<String> = all.filter(|name| !active.contains(name)).collect();
-    meta.insert("notify_inactive_resource".to_string(), idle.join(" "));
+    meta.insert("notify_inactive_resource".to_string(), list_of(&idle));
     let nodes: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
-    meta.insert("notify_all_uname".to_string(), nodes.join(" "));
+    meta.insert("notify_all_uname".to_string(), list_of(&nodes));
+    let is_allowed = |number: usize| {
+        let mut placements = members.iter().flat_map(|member| plan.of(member));
+        placements.any(|placement| placement.scores.get(number).is_some_and(Option::is_some))
+    };
+    let allowed = plan.nodes.iter().enumerate().filter(|(number, _)| is_allowed(*number));
+    let allowed: Vec<&str> = allowed.map(|(_, node)| node.as_str()).collect();
+    meta.insert("notify_available_uname".to_string(), list_of(&allowed));
     meta
+}
+
+/// An empty list is one space, as in Pacemaker. pgsql compares with that before it removes its lock file.
+fn list_of<S: Borrow<str>>(words: &[S]) -> String {
+    if words.is_empty() { " ".to_string() } else { words.join(" ") }
 }

@@ -8,7 +8,8 @@
 //! Copies of a clone with `notify` have to hear of what was done to others, or a database follows a primary that is none any more.
 //! So once something was done they are told, whatever has changed since, before there is another plan. That waits for nobody who is
 //! slow to hear it; and what a coordinator has not come to say, the next one does. Agents change their scores all the time while
-//! they start and are promoted: no plan is thrown away for that before the others have heard of it.
+//! they start and are promoted: no plan is thrown away for that before the others have heard of it. Once a
+//! pre-notification is out, only a change of the placement discards the plan: agents set attributes in every such notification.
 //! Deliberately not here: what to do, and why.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use super::record::{Key, action_of};
 use super::wire::{Message, Order, Update};
 use super::{Failover, Output, Timer, Told};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Action, Desired, Fence, Losses, NoQuorumPolicy};
+use crate::policy::desired::{Action, Desired, Fence, Losses, NoQuorumPolicy, Role};
 use crate::policy::is_wish;
 use crate::policy::plan::{Placement, Plan, Step, Task};
 use crate::policy::status::{NodeState, Status};
@@ -229,6 +230,15 @@ impl Desk {
         })
     }
 
+    /// A pre-notification has been dispatched.
+    fn has_announced(&self) -> bool {
+        let Some(Transition { plan, items, .. }) = &self.transition else { return false };
+        let mut steps = plan.steps.iter().zip(items);
+        steps.any(|(step, item)| {
+            matches!(step.task, Task::NotifyBefore(_)) && item.progress != Progress::Waits
+        })
+    }
+
     /// All steps are done.
     fn is_finished(&self) -> bool {
         let done = |item: &Item| item.progress == Progress::Done;
@@ -254,8 +264,11 @@ impl Failover {
         }
         self.watch(&catalogue, now_ns);
         self.remember(&catalogue, now_ns);
-        self.desk.is_stale |=
-            self.desk.is_finished() || self.desk.is_outdated && !self.desk.is_to_tell(false);
+        self.desk.is_stale |= self.desk.is_finished();
+        if !self.desk.is_stale && self.desk.is_outdated && !self.desk.is_to_tell(false) {
+            self.desk.is_stale = !self.desk.has_announced() || self.has_other_placement(&catalogue, now_ns);
+            self.desk.is_outdated = false;
+        }
         if self.desk.is_stale {
             if self.desk.is_to_tell(true) {
                 self.hand_out(&catalogue, true);
@@ -267,6 +280,14 @@ impl Failover {
             self.plan_anew(&catalogue, now_ns);
         }
         self.hand_out(&catalogue, false);
+    }
+
+    /// A new plan would not end where the current one does.
+    fn has_other_placement(&self, catalogue: &Catalogue, now_ns: u64) -> bool {
+        let (Some(plan), Some(status)) = (self.desk.plan(), self.status_by(catalogue, now_ns)) else {
+            return true;
+        };
+        placement_of(plan) != placement_of(&crate::policy::plan(&catalogue.desired, &status))
     }
 
     fn plan_anew(&mut self, catalogue: &Catalogue, now_ns: u64) {
@@ -583,6 +604,14 @@ impl Failover {
         }
         able.get(self.fence_failures(slot) as usize % able.len().max(1)).copied()
     }
+}
+
+/// Where a plan ends, without instance numbers: those of anonymous clones differ between plans.
+fn placement_of(plan: &Plan) -> Vec<(&str, Option<&str>, Role)> {
+    let mut all: Vec<_> =
+        plan.placements.iter().map(|it| (it.resource.as_str(), it.node.as_deref(), it.role)).collect();
+    all.sort_unstable();
+    all
 }
 
 /// Nobody is told before something that has begun already.

@@ -3,9 +3,11 @@
 //! For each kind of change there is one round: all copies that run are told, then the change happens, then all that run
 //! are told again; a round begins after the one before it. What was done before, and was not told to all, makes a round
 //! without a change: a view may end between the two.
+//!
+//! The fencing of a node stands for the demotion and the stop of its instances, and is notified afterwards only.
 
 use super::board::{Board, HostId, Shape, UnitId};
-use super::desired::Action;
+use super::desired::{Action, Role};
 use super::graph::StepId;
 use super::plan::Task;
 use super::steps::Drawing;
@@ -45,7 +47,9 @@ impl Drawing<'_, '_> {
                 last = self.tell(all, Task::NotifyAfter(*action), last);
             }
         }
-        for (action, steps) in rounds.into_iter().filter(|(_, steps)| !steps.is_empty()) {
+        let has_fencing = rounds.iter().flat_map(|(_, steps)| steps).any(|step| self.is_fence(*step));
+        let has_demotions = !rounds[0].1.is_empty();
+        for (action, mut steps) in rounds.into_iter().filter(|(_, steps)| !steps.is_empty()) {
             let told =
                 self.tell(self.listeners(singles, action, true), Task::NotifyBefore(action), Vec::new());
             for (first, then) in
@@ -56,8 +60,43 @@ impl Drawing<'_, '_> {
             for (first, then) in told.iter().flat_map(|first| steps.iter().map(move |then| (*first, *then))) {
                 self.graph.firm_unless_fence(first, then);
             }
+            if action == Action::Stop && !has_demotions {
+                steps.extend(self.notify_fenced_primaries(singles, &last));
+            }
             last = self.tell(self.listeners(singles, action, false), Task::NotifyAfter(action), steps);
         }
+        self.delay_monitors(singles, &last, has_fencing);
+    }
+
+    /// Monitors begin after the last round, as in Pacemaker. pgsql's demotion stops the server, and a monitor that found it so would
+    /// put its recovery before the promotion. A fencing may never succeed, so it delays no monitor of an instance that stays as it is.
+    fn delay_monitors(&mut self, singles: &[UnitId], last: &[StepId], has_fencing: bool) {
+        for deeds in singles.iter().map(|single| &self.deeds[*single]) {
+            if has_fencing && deeds.starts.is_empty() && deeds.demotes.is_empty() && deeds.promotes.is_empty()
+            {
+                continue;
+            }
+            for monitor in &deeds.monitors {
+                last.iter().for_each(|step| self.graph.firm(*step, *monitor));
+            }
+        }
+    }
+
+    /// Notifies the remaining instances of the demotion that a fencing implies. This is no round of its own, because a node must be able
+    /// to stop its instance while the fencing of another one fails.
+    fn notify_fenced_primaries(&mut self, singles: &[UnitId], last: &[StepId]) -> Vec<StepId> {
+        let promoted = singles.iter().filter(|single| self.board.units[**single].role == Role::Promoted);
+        let stops = promoted.flat_map(|single| &self.deeds[*single].stops).copied();
+        let fences: Vec<StepId> = stops.filter(|step| self.is_fence(*step)).collect();
+        if fences.is_empty() {
+            return fences;
+        }
+        let listeners = self.listeners(singles, Action::Stop, false);
+        self.tell(listeners, Task::NotifyAfter(Action::Demote), [last, &fences[..]].concat())
+    }
+
+    fn is_fence(&self, step: StepId) -> bool {
+        self.graph.task(step) == Task::Fence
     }
 
     /// Tells copies that run on nodes that are well, after these steps; gives both.

@@ -73,7 +73,7 @@ esac"#,
             r#"
 set -f
 node="$OCF_RESKEY_CRM_meta_on_node"
-told() {{ eval "echo \"$1 [\$OCF_RESKEY_CRM_meta_$2]\""; }}
+told() {{ eval "echo \"$1 [\${{OCF_RESKEY_CRM_meta_$2% }}]\""; }}
 write() {{ echo "$node" "$@" >> "{folder}/lines"; }}
 case "$1" in
 monitor | meta-data | validate-all) is_quiet=yes ;;

@@ -41,8 +41,9 @@ fn agents_are_told_what_happens_to_their_clone() {
         ("notify_promote_uname", "n0"),
         ("notify_active_resource", "db:0 db:1"),
         ("notify_slave_uname", "n0 n1"),
-        ("notify_master_uname", ""),
-        ("notify_inactive_resource", ""),
+        ("notify_master_uname", " "),
+        ("notify_inactive_resource", " "),
+        ("notify_available_uname", "n0 n1"),
     ];
     for (name, value) in expected {
         assert_eq!(act.meta.get(name).map(String::as_str), Some(value), "{name}");
@@ -134,7 +135,7 @@ fn a_dead_primary_is_none_any_more() {
         let (_, act) = told.next().expect("somebody is told").clone();
         let lists = ["master", "demote", "stop"].map(|list| act.meta.get(&format!("notify_{list}_uname")));
         assert!(lists.iter().all(|list| list.is_some() && *list == lists[0]), "{fencing}: {lists:?}");
-        assert_eq!(lists[0].map(String::as_str), Some(if fencing { "n0" } else { "" }));
+        assert_eq!(lists[0].map(String::as_str), Some(if fencing { "n0" } else { " " }));
         assert_eq!(act.meta.get("notify_slave_uname").map(String::as_str), Some("n1 n2"));
     }
 }
@@ -169,7 +170,7 @@ fn who_was_promoted_is_told_by_the_next_coordinator() {
         let told_of = |(_, act): &&(u8, Act)| act.task == Task::NotifyAfter(Action::Promote);
         let (_, notice) = cluster.acts.iter().find(told_of).expect("somebody is told").clone();
         let list = |name: &str| notice.meta.get(name).map(String::as_str);
-        assert_eq!((list("notify_promote_uname"), list("notify_master_uname")), (Some("n1"), Some("")));
+        assert_eq!((list("notify_promote_uname"), list("notify_master_uname")), (Some("n1"), Some(" ")));
         // What runs on a node that is to be fenced ends with it.
         assert_eq!(list("notify_slave_uname"), Some(if fencing { "n0 n1 n2" } else { "n1 n2" }));
         assert_eq!(told(&cluster.run(), Task::NotifyAfter(Action::Promote)), [1, 2], "{is_apart}");
@@ -207,4 +208,79 @@ fn what_was_done_is_told_when_the_view_is_over() {
     let mut told = told(&cluster.run(), Task::NotifyAfter(Action::Promote));
     told.dedup();
     assert_eq!(told, [0, 1, 2]);
+}
+
+/// PAF publishes its WAL position in each of these notifications.
+#[test]
+fn an_attribute_set_before_a_promotion_keeps_the_plan() {
+    let mut cluster = Cluster::new(3, &format!("{DUMMY}\n{CLONE}"));
+    cluster.run();
+    cluster.feed(1, score("5"));
+    cluster.turn();
+    for slot in 0..3 {
+        cluster.feed(slot, Input::Attribute { name: "position".to_string(), value: Some("42".to_string()) });
+        cluster.feed(1, score(&format!("1{slot}")));
+        cluster.answer(Task::NotifyBefore(Action::Promote), Ended::Well);
+    }
+    let begun = cluster.run();
+    assert_eq!(told(&begun, Task::NotifyBefore(Action::Promote)), [0, 1, 2]);
+    assert_eq!(told(&begun, Task::Promote), [1]);
+}
+
+/// Slot 0 is promoted, and slot 1 comes next.
+fn with_primary(operations: &str) -> Cluster {
+    let mut cluster = Cluster::new(3, &format!("{DUMMY}\noperations = [{operations}]\n{CLONE}"));
+    cluster.run();
+    cluster.feed(0, score("10"));
+    cluster.feed(1, score("5"));
+    cluster.turn();
+    cluster.run();
+    cluster
+}
+
+#[test]
+fn no_monitor_runs_on_a_demoted_instance_before_the_promotion() {
+    for operations in [
+        r#"{ action = "monitor", interval_ms = 1000 }"#,
+        r#"{ action = "monitor", role = "promoted", interval_ms = 1000 },
+           { action = "monitor", role = "unpromoted", interval_ms = 2000 }"#,
+    ] {
+        let mut cluster = with_primary(operations);
+        let is_monitored = |cluster: &Cluster| {
+            cluster.acts.iter().any(|(slot, act)| *slot == 0 && matches!(act.task, Task::Monitor(_)))
+        };
+        cluster.feed(1, score("20"));
+        cluster.turn();
+        (0..3).for_each(|_| _ = cluster.answer(Task::NotifyBefore(Action::Demote), Ended::Well));
+        // As pgsql does while it demotes.
+        cluster.feed(0, score("-INFINITY"));
+        let (after, before) = (Task::NotifyAfter(Action::Demote), Task::NotifyBefore(Action::Promote));
+        for task in [Task::Demote, after, after, after, before, before, before, Task::Promote] {
+            assert!(!is_monitored(&cluster), "before {task:?}: {operations}");
+            cluster.answer(task, Ended::Well);
+        }
+        cluster.run();
+        assert!(is_monitored(&cluster), "{operations}");
+    }
+}
+
+#[test]
+fn the_fencing_of_a_primary_is_notified_as_a_demotion_and_a_stop() {
+    let mut cluster = with_primary("");
+    cluster.view(0b110);
+    assert_eq!(cluster.tasks(), []);
+    for (by, slot) in std::mem::take(&mut cluster.fences) {
+        cluster.feed(by, Input::Fenced { slot, began: None, is_dead: true, reason: String::new() });
+    }
+    cluster.turn();
+    let tasks: Vec<Task> =
+        cluster.tasks().into_iter().filter(|(slot, _)| *slot == 1).map(|(_, task)| task).collect();
+    let expected = [
+        Task::NotifyAfter(Action::Demote),
+        Task::NotifyAfter(Action::Stop),
+        Task::NotifyBefore(Action::Promote),
+        Task::Promote,
+        Task::NotifyAfter(Action::Promote),
+    ];
+    assert_eq!(tasks, expected);
 }
