@@ -273,7 +273,7 @@ impl Outcome {
 pub struct Attribute {
     /// Whose it is, and for how long.
     pub scope: Scope,
-    /// The node; empty for one of the whole cluster.
+    /// The node; empty for one of the whole cluster; the resource for [`Scope::ResourceUtilization`].
     pub node: String,
     /// Its name.
     pub name: String,
@@ -282,7 +282,7 @@ pub struct Attribute {
 }
 
 /// Whose an attribute is, and for how long.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     /// A node's, until that starts anew.
     Passing,
@@ -290,6 +290,10 @@ pub enum Scope {
     Lasting,
     /// The whole cluster's, for good.
     Cluster,
+    /// A node's capacity.
+    NodeUtilization,
+    /// What a resource needs of it.
+    ResourceUtilization,
 }
 
 /// What comes out.

@@ -22,6 +22,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::agent::log::AgentLog;
 use crate::cgroup::{Cgroup, KILL_PATIENCE};
 use crate::process::{Exit, Process};
 use crate::sys::spawn::{Identity, Program};
@@ -51,6 +52,8 @@ pub(crate) struct Command {
     pub(crate) limits: Vec<(u32, u64)>,
     /// What it reads.
     pub(crate) input: String,
+    /// Where its standard error is logged.
+    pub(crate) log: Option<AgentLog>,
 }
 
 impl Command {
@@ -188,7 +191,7 @@ async fn start(
     let (output, output_end) = pipe_with(PipeFlags::CLOEXEC)?;
     let (errors, errors_end) = pipe_with(PipeFlags::CLOEXEC)?;
     let program = command.program([input.into(), output_end, errors_end], cgroup)?;
-    let (output, errors) = (Stream::new(output)?, Stream::new(errors)?);
+    let (output, errors) = (Stream::new(output, None)?, Stream::new(errors, command.log.clone())?);
     Ok((Process::start(program, cgroup, patience).await?, output, errors))
 }
 
@@ -200,12 +203,13 @@ struct Stream {
     dropped: usize,
     /// Not to be read before.
     not_before: Instant,
+    log: Option<AgentLog>,
 }
 
 impl Stream {
-    fn new(pipe: OwnedFd) -> io::Result<Self> {
+    fn new(pipe: OwnedFd, log: Option<AgentLog>) -> io::Result<Self> {
         let pipe = Receiver::from_owned_fd(pipe)?;
-        Ok(Self { pipe, is_over: false, kept: Vec::new(), dropped: 0, not_before: Instant::now() })
+        Ok(Self { pipe, is_over: false, kept: Vec::new(), dropped: 0, not_before: Instant::now(), log })
     }
 
     /// Takes what is there, or waits. Nothing is lost when it is dropped while it waits.
@@ -235,6 +239,9 @@ impl Stream {
     }
 
     fn keep(&mut self, part: &[u8]) {
+        if let Some(log) = &mut self.log {
+            log.write(part);
+        }
         self.kept.extend_from_slice(part);
         // Moved now and then, not for each part.
         if self.kept.len() > 2 * OUTPUT_MAX {
@@ -252,6 +259,9 @@ impl Stream {
     }
 
     fn text(mut self) -> String {
+        if let Some(log) = &mut self.log {
+            log.flush();
+        }
         self.cut();
         let text = String::from_utf8_lossy(&self.kept);
         let mut end = text.len().min(OUTPUT_MAX);

@@ -12,7 +12,7 @@ use std::path::Path;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::{DupFlags, dup3};
 
-const TOOLS: [(&str, &str); 8] = [
+const TOOLS: [(&str, &str); 9] = [
     ("common", include_str!("../tools/common")),
     ("attrd_updater", include_str!("../tools/attrd_updater")),
     ("cibadmin", include_str!("../tools/cibadmin")),
@@ -21,6 +21,7 @@ const TOOLS: [(&str, &str); 8] = [
     ("crm_mon", include_str!("../tools/crm_mon")),
     ("crm_node", include_str!("../tools/crm_node")),
     ("crm_resource", include_str!("../tools/crm_resource")),
+    ("pacemakerd", include_str!("../tools/pacemakerd")),
 ];
 
 /// Writes them into a folder, where they are missing or those of another version.
@@ -75,6 +76,9 @@ mod tests {
     const KNOWN: &str = "own n1\nquorate 1\nnode 1 n1 member\nnode 2 n2 member\nnode 3 n3 lost\n\
                          +status n1 master-db=10\n+status n2 master-db=5\n+nodes n1 rack=a b\n+nodes n3 data=LATEST\n\
                          =crm_config - stonith-enabled=false\n+crm_config - db_REPL_INFO=n2\n\
+                         resource db dbs\nresource dbs -\nresource web -\n=meta dbs notify=true\n=meta - priority=3\n\
+                         +resource_utilization db cpu=2\n+node_utilization n1 cpu=8\n\
+                         active db n1 Promoted\nactive db n2 Unpromoted\n\
                          mon <nodes>\nmon   <node name=\"n1\"/>\n";
 
     struct Run {
@@ -150,8 +154,22 @@ mod tests {
                 "2\n",
                 0,
             ),
-            ("crm_resource -W -r db", "", 102),
-            ("crm_resource -Q -r db -z -g cpu 2>&1 >/dev/null | grep -q 'not connected'", "", 0),
+            (
+                "crm_resource --resource db --locate",
+                "resource db is running on: n1 Master\nresource db is running on: n2\n",
+                0,
+            ),
+            ("crm_resource -QW -r dbs", "n1\nn2\n", 0),
+            ("crm_resource -W -r web 2>&1", "resource web is NOT running\n", 0),
+            ("crm_resource -W -r none", "", 105),
+            ("crm_resource --resource db:1 --meta --get-parameter notify", "true\n", 0),
+            ("crm_resource -r db -m -g priority", "3\n", 0),
+            ("crm_resource -r web -m -g notify 2>&1", "Attribute 'notify' not found for 'web'\n", 0),
+            ("OCF_RESKEY_port=5432 crm_resource -r db -g port", "5432\n", 0),
+            ("crm_resource -Q -r db -z -g cpu", "2\n", 0),
+            ("crm_attribute --quiet -t nodes --node n1 -z -n cpu", "8\n", 0),
+            ("crm_attribute --quiet -t nodes --node n2 -z -n cpu", "", 105),
+            ("pacemakerd -$", "Pacemaker 2.1.5\n", 0),
         ] {
             assert_eq!(run.call(line), (output.to_owned(), code), "{line}");
         }
@@ -170,6 +188,10 @@ mod tests {
             "crm_attribute --type crm_config --name db_REPL_INFO -s x -v n1 -q",
             "attrd_updater -n ping -B 1=2 -d 5s",
             "crm_resource -B -r db -N N1 -Q",
+            "crm_master --lifetime forever --node n2 --quiet --update 990",
+            "crm_resource -r db -z -p memory -v 512",
+            "crm_resource --resource=db --utilization --delete-parameter=cpu",
+            "crm_attribute -t nodes --node n1 -z -n cpu -v 4",
             // Nobody has it there any more.
             "attrd_updater -n ping -N n3 -D",
         ] {
@@ -177,6 +199,8 @@ mod tests {
         }
         for (line, output, code) in [
             ("crm_master -l reboot -Gq", "100\n", 0),
+            ("crm_master --lifetime forever --quiet --get-value --node n2", "990\n", 0),
+            ("crm_resource -Q -r db -z -g memory", "512\n", 0),
             ("crm_master -l reboot -N n2 -Gq", "", 105),
             ("crm_attribute -l forever -N n3 -n data -Gq", "DIS CONNECT\n", 0),
             ("crm_attribute -n db_REPL_INFO -Gq", "n1\n", 0),
@@ -189,13 +213,16 @@ mod tests {
             Attribute { scope, node, name, value: value.map(str::to_owned) }
         };
         let wanted = [
-            set(Scope::Passing, "n1", "master-db", Some("-INFINITY")),
             set(Scope::Passing, "n2", "master-db", None),
             set(Scope::Passing, "n1", "master-db", Some("100")),
             set(Scope::Lasting, "n3", "data", Some("DIS CONNECT")),
             set(Scope::Cluster, "", "db_REPL_INFO", Some("n1")),
             set(Scope::Passing, "n1", "ping", Some("1=2")),
             set(Scope::Passing, "n1", "ban-db", Some("-INFINITY")),
+            set(Scope::Lasting, "n2", "master-db", Some("990")),
+            set(Scope::ResourceUtilization, "db", "memory", Some("512")),
+            set(Scope::ResourceUtilization, "db", "cpu", None),
+            set(Scope::NodeUtilization, "n1", "cpu", Some("4")),
         ];
         assert_eq!(run.slate.read(), wanted);
     }
@@ -207,8 +234,12 @@ mod tests {
             ("crm_attribute -N n3 -l reboot -n a -v 1", 105),
             ("crm_attribute -N n9 -l reboot -n a -v 1", 105),
             ("crm_attribute -n stonith-enabled -v true", 69),
-            ("crm_attribute -l forever -n master-db -v 1", 69),
-            ("crm_attribute -t nodes -z -n cpu -v 1", 69),
+            ("crm_attribute -t nodes -z -n cpu -v many", 64),
+            ("crm_resource -r db -z -p a/b -v 1", 64),
+            ("crm_resource -r db -m -p target-role -v Stopped", 69),
+            ("crm_resource -r web -g port", 69),
+            ("crm_resource --cleanup", 69),
+            ("pacemakerd --shutdown", 69),
             ("crm_attribute -t tickets -n a -v 1", 69),
             ("crm_attribute -l reboot -n 'a b' -v 1", 64),
             ("crm_attribute -l reboot -n a -v 'two\nlines'", 64),

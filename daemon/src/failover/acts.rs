@@ -179,7 +179,7 @@ impl Worker {
 
     /// Keeps account of what only fencing keeps single: the watchdog is for that.
     fn note_danger(&mut self, act: &Act, ended: Ended) {
-        let is_up = matches!(ended, Ended::Well | Ended::Promoted | Ended::Failed);
+        let is_up = matches!(ended, Ended::Well | Ended::Promoted | Ended::Failed | Ended::FailedPromoted);
         let changed = match act.task {
             // By now the lease may be to keep it single.
             Task::Stop => matches!(ended, Ended::Well | Ended::Stopped) && self.dangerous.remove(&act.key),
@@ -208,6 +208,7 @@ impl Worker {
         let ended = match code {
             // No agent has run, so there is nothing to stop.
             _ if act.task == Task::Start && started_ns == 0 => Ended::Unable,
+            Code::FailedPromoted if act.task == Task::Probe => Ended::FailedPromoted,
             // Without the right to go on, half of it may have been done.
             Code::Permission if act.task != Task::Probe => Ended::Failed,
             // A script may miss a program half-way, so it is asked to stop.

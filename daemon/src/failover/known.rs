@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Action, Desired, Kind, Role, Value};
+use ringbeat_core::policy::desired::{Action, Desired, Kind, Meta, Role, Value};
 use ringbeat_core::policy::status::{Instance, NodeState, NodeStatus};
+use ringbeat_core::policy::{Status, utilization};
 
 /// The text for the agents of this node. Writing to a text does not fail.
 pub(super) fn known(own: u8, names: &BTreeMap<u8, String>, desired: &Desired, status: &Status) -> String {
@@ -20,7 +20,7 @@ pub(super) fn known(own: u8, names: &BTreeMap<u8, String>, desired: &Desired, st
         let state = if is_member(node) { "member" } else { "lost" };
         let _ = writeln!(text, "node {} {} {state}", slot + 1, node.name);
     }
-    options(&mut text, desired);
+    options(&mut text, "=crm_config -", toml::Table::try_from(&desired.cluster).unwrap_or_default());
     for (name, value) in &desired.notes.cluster {
         line(&mut text, "+crm_config -", name, value);
     }
@@ -33,6 +33,11 @@ pub(super) fn known(own: u8, names: &BTreeMap<u8, String>, desired: &Desired, st
     }
     for node in status.nodes.iter().filter(|node| is_member(node)) {
         attributes(&mut text, &format!("+status {}", node.name), &node.attributes);
+    }
+    resources(&mut text, desired);
+    amounts(&mut text, &utilization::effective(desired, status));
+    for instance in status.instances.iter().filter(|instance| instance.role.is_active()) {
+        let _ = writeln!(text, "active {} {} {}", instance.resource, instance.node, role(instance));
     }
     monitor(&mut text, names, desired, status);
     text
@@ -61,16 +66,57 @@ fn line(text: &mut String, of: &str, name: &str, value: &str) {
     }
 }
 
-/// The cluster's properties by Pacemaker's names. Agents may read them.
-fn options(text: &mut String, desired: &Desired) {
-    let properties = toml::Table::try_from(&desired.cluster).unwrap_or_default();
+/// Resources, groups and clones, each with its parent and its own meta attributes.
+fn resources(text: &mut String, desired: &Desired) {
+    let members = desired.groups.iter().flat_map(|group| group.members.iter().map(|it| (it, &group.name)));
+    let parents: BTreeMap<&String, &String> =
+        members.chain(desired.clones.iter().map(|clone| (&clone.of, &clone.name))).collect();
+    let mut add = |name: &String, meta: &Meta| {
+        let _ = writeln!(text, "resource {name} {}", parents.get(name).map_or("-", |parent| parent.as_str()));
+        meta_attributes(text, name, meta);
+    };
+    desired.resources.iter().for_each(|resource| add(&resource.name, &desired.whole(resource).meta));
+    desired.groups.iter().for_each(|group| add(&group.name, &group.meta));
+    desired.clones.iter().for_each(|clone| add(&clone.name, &clone.meta));
+    meta_attributes(text, "-", &desired.defaults);
+    for clone in &desired.clones {
+        let mut settings = toml::Table::try_from(clone).unwrap_or_default();
+        settings.retain(|name, _| !matches!(name, "name" | "of" | "meta"));
+        options(text, &format!("=meta {}", clone.name), settings);
+    }
+}
+
+fn meta_attributes(text: &mut String, of: &str, meta: &Meta) {
+    if meta.is_empty() {
+        return;
+    }
+    let mut table = toml::Table::try_from(meta).unwrap_or_default();
+    if let Some(toml::Value::String(role)) = table.get_mut("target_role") {
+        role[..1].make_ascii_uppercase();
+    }
+    options(text, &format!("=meta {of}"), table);
+}
+
+/// The utilization of nodes and resources.
+fn amounts(text: &mut String, desired: &Desired) {
+    let mut add = |scope: &str, of: &str, amounts: &BTreeMap<String, i64>| {
+        for (name, amount) in amounts {
+            line(text, &format!("+{scope}_utilization {of}"), name, &amount.to_string());
+        }
+    };
+    desired.nodes.iter().for_each(|node| add("node", &node.name, &node.utilization));
+    desired.resources.iter().for_each(|it| add("resource", &it.name, &desired.whole(it).utilization));
+}
+
+/// Settings by Pacemaker's names. Agents may read them.
+fn options(text: &mut String, of: &str, properties: toml::Table) {
     for (name, value) in properties {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let (name, value) = match name.strip_suffix("_ms") {
             Some(name) => (name.to_owned(), format!("{value}ms")),
             None => (name, value),
         };
-        line(text, "=crm_config -", &name.replace('_', "-"), &value);
+        line(text, of, &name.replace('_', "-"), &value);
     }
 }
 

@@ -14,6 +14,8 @@
 mod absent;
 mod acts;
 mod addresses;
+mod agent_attributes;
+mod agent_state;
 mod config_events;
 mod descriptions;
 mod device_monitor;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 
 use bytes::Bytes;
-use ringbeat_agents::{Action, Agents, Attribute, Code, Outcome, Report, Scope, Settings};
+use ringbeat_agents::{Action, Agents, Code, Outcome, Report, Settings};
 use ringbeat_common::view::View;
 use ringbeat_control::{Event, Request};
 use ringbeat_core::failover::inspection::{self, Inspection, is_of_inspection};
@@ -81,7 +81,7 @@ pub(super) struct Worker {
     pub(super) host: Host,
     reaches: Reaches,
     pub(super) survival: Survival,
-    ledger: Ledger,
+    pub(super) ledger: Ledger,
     pub(super) descriptions: Descriptions,
     pub(super) looks: Looks,
     pub(super) inspection: Inspection,
@@ -556,7 +556,10 @@ impl Worker {
             Report::Failing { .. } => {}
             Report::Outcome(outcome) if self.note_outcome(&outcome) => {}
             Report::Outcome(outcome) => self.outcome(outcome),
-            Report::Attributes(attributes) => attributes.into_iter().for_each(|it| self.attribute(it)),
+            Report::Attributes(attributes) => {
+                self.outdated_ns.get_or_insert_with(boot_ns);
+                attributes.into_iter().for_each(|it| self.set_agent_attribute(it));
+            }
             Report::Died { resource, exit, again_in, at_ns } => {
                 let restart_in_ms = again_in.map(|pause| pause.as_millis() as u64);
                 let event = Event::ServiceDied { exit: exit.to_string(), restart_in_ms };
@@ -604,22 +607,6 @@ impl Worker {
         let done = if is_watch { Some(outcome) } else { self.ledger.hold(outcome, &self.state, boot_ns()) };
         if let Some(outcome) = done {
             self.finish(outcome);
-        }
-    }
-
-    /// An agent has set an attribute.
-    fn attribute(&mut self, attribute: Attribute) {
-        let Attribute { scope, node, name, value } = attribute;
-        self.outdated_ns.get_or_insert_with(boot_ns);
-        match scope {
-            Scope::Passing => {
-                let slot = self.names.iter().find(|(_, known)| **known == node).map(|(slot, _)| *slot);
-                if let Some(slot) = slot {
-                    self.give(Input::AttributeOf { slot, name, value });
-                }
-            }
-            Scope::Lasting => self.ledger.write(Some(node), name, value),
-            Scope::Cluster => self.ledger.write(None, name, value),
         }
     }
 
@@ -684,7 +671,7 @@ fn agents(config: &ringbeat_config::Config, homes: Homes, actions_max: usize) ->
         actions_max,
         bus: None,
         ocf_root: OCF_ROOT.into(),
-        agents_state: config.cluster().control().with_extension("agents"),
+        agents_state: super::agent_state::directory(config.cluster().control()),
         agents_tools: config.cluster().state().join("tools"),
     };
     Agents::start(settings, || {})

@@ -3,6 +3,7 @@
 //! Agents call `crm_attribute` and the like; ours, in `tools/`, write a line for each change into a file without a name that belongs
 //! to the run. So what a failed run has said is known too, and whoever asks in the same run is answered what it has set.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::os::fd::AsRawFd as _;
@@ -30,14 +31,18 @@ impl Slate {
         ("RINGBEAT_ATTRIBUTES".to_owned(), place)
     }
 
-    /// What was set, in order.
+    /// The last change of each attribute, in order. A value that the run has replaced must not cause a plan.
     pub(crate) fn read(mut self) -> Vec<Attribute> {
         let mut text = String::new();
         let read = self.0.rewind().and_then(|()| self.0.take(SLATE_BYTES).read_to_string(&mut text));
         if read.is_err() {
             return Vec::new();
         }
-        text.lines().filter_map(attribute).collect()
+        let mut seen = BTreeSet::new();
+        let mut last: Vec<Attribute> = text.lines().rev().filter_map(attribute).collect();
+        last.retain(|it| seen.insert((it.scope, it.node.clone(), it.name.clone())));
+        last.reverse();
+        last
     }
 }
 
@@ -55,6 +60,8 @@ fn attribute(line: &str) -> Option<Attribute> {
     let (scope, node) = match scope {
         "status" => (Scope::Passing, node),
         "nodes" => (Scope::Lasting, node),
+        "node_utilization" => (Scope::NodeUtilization, node),
+        "resource_utilization" => (Scope::ResourceUtilization, node),
         "crm_config" => (Scope::Cluster, ""),
         _ => return None,
     };

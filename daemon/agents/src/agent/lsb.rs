@@ -1,5 +1,6 @@
 //! Scripts as in /etc/init.d (LSB 3.1, "Init Script Actions"): start, stop, status, and exit codes of their own.
 
+use super::log::AgentLog;
 use super::{Call, Refusal, path_in};
 use crate::order::{Action, Code, Order};
 use crate::run::{Command, PATH};
@@ -16,7 +17,12 @@ pub(crate) fn call(order: &Order, script: &str) -> Result<Call, Refusal> {
     };
     let arguments = vec![path_in("/etc/init.d", script)?, name.to_owned()];
     let environment = vec![("PATH".to_owned(), PATH.to_owned()), ("LC_ALL".to_owned(), "C".to_owned())];
-    Ok(Call { command: Command { arguments, environment, ..Command::default() }, code, attributes: None })
+    let log = Some(AgentLog::new(&order.resource, name));
+    Ok(Call {
+        command: Command { arguments, environment, log, ..Command::default() },
+        code,
+        attributes: None,
+    })
 }
 
 const fn of_action(status: i32) -> Code {

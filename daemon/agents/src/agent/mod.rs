@@ -2,6 +2,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod fence;
+pub(crate) mod log;
 pub(crate) mod lsb;
 pub(crate) mod ocf;
 pub(crate) mod systemd;

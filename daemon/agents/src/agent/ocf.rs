@@ -9,6 +9,7 @@
 use std::path::Path;
 
 use super::attributes::Slate;
+use super::log::AgentLog;
 use super::{Call, Refusal};
 use crate::order::{Action, Code, Order, Role};
 use crate::run::{Command, PATH};
@@ -55,6 +56,9 @@ pub(crate) fn call(order: &Order, provider: &str, kind: &str, places: Places<'_>
         ("OCF_RESOURCE_TYPE".to_owned(), kind.to_owned()),
         ("OCF_RESOURCE_PROVIDER".to_owned(), provider.to_owned()),
         ("OCF_RESKEY_crm_feature_set".to_owned(), FEATURE_SET.to_owned()),
+        ("OCF_EXIT_REASON_PREFIX".to_owned(), REASON.to_owned()),
+        // PAF logs its debug messages if this is unset.
+        ("HA_debug".to_owned(), "0".to_owned()),
         ("HA_RSCTMP".to_owned(), places.state.display().to_string()),
         ("HA_SBIN_DIR".to_owned(), places.tools.display().to_string()),
         // Pacemaker's own tools then fail, instead of changing the CIB of a Pacemaker that runs here.
@@ -81,7 +85,8 @@ pub(crate) fn call(order: &Order, provider: &str, kind: &str, places: Places<'_>
         set(&mut environment, format!("OCF_RESKEY_{name}"), value)?;
     }
     let arguments = vec![path, order.action.name().to_owned()];
-    let command = Command { arguments, environment, ..Command::default() };
+    let log = Some(AgentLog::new(&order.resource, order.action.name()));
+    let command = Command { arguments, environment, log, ..Command::default() };
     Ok(Call { command, code: Code::from_ocf, attributes: Some(slate) })
 }
 

@@ -179,7 +179,7 @@ impl Service {
             directory: self.directory.clone(),
             identity: account::find(self.user.as_deref(), self.group.as_deref())?,
             limits: self.limits.iter().map(|(limit, value)| (limit.number(), *value)).collect(),
-            input: String::new(),
+            ..Command::default()
         })
     }
 

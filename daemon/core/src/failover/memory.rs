@@ -119,6 +119,7 @@ impl Failover {
                 }
             }
         }
+        super::scores::add_permanent_scores(&catalogue.desired, &mut status);
         self.add_absences(&mut status, catalogue, now_ns);
         Some(status)
     }

@@ -77,6 +77,7 @@ mod meta;
 mod migration;
 mod own;
 mod record;
+mod scores;
 mod start_note;
 #[cfg(test)]
 mod tests;
@@ -232,6 +233,7 @@ impl Failover {
                 let is_mistaken = ended == Ended::Unable && self.mutation == Mutation::RefusedStartStopped;
                 let ended = if is_mistaken { Ended::Failed } else { ended };
                 let (reason, known) = (short(reason), self.known());
+                let ended = self.own.note_failed_role(id, ended, known.as_deref());
                 let looked = self.own.looked(id, (ended, &reason), known.as_deref(), now, &mut self.outputs);
                 let news = looked.or_else(|| self.own.outcome(id, ended, reason, known.as_deref(), now));
                 self.go_on(news);

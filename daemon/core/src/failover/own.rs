@@ -333,8 +333,8 @@ impl Own {
             self.looks.retain(|_, of| *of != key);
             record.failed = record.failed.filter(|_| !record.is_cleaned());
         }
-        if task == Task::Reload {
-            // They would go on with the parameters before; the next plan has them begin anew.
+        if matches!(task, Task::Reload | Task::Demote) {
+            // They would go on with the parameters or the role before; the next plan has them begin anew.
             end_monitors(&mut self.acts, (&key, record), outputs);
         }
         record.claim(order);
@@ -374,6 +374,19 @@ impl Own {
         let record = self.records.entry(key.clone()).or_default().clone();
         let ended = action_of(task).map(|_| (task, false));
         Update { key: key.clone(), record, ended, reason: reason.to_string() }
+    }
+
+    /// Records the role in which a probe has found a failure, and returns the result without it.
+    pub(super) fn note_failed_role(&mut self, id: u64, ended: Ended, catalogue: Option<&Catalogue>) -> Ended {
+        if ended != Ended::FailedPromoted {
+            return ended;
+        }
+        let key =
+            self.acts.get(&id).map(|(key, _)| key).filter(|key| plain(catalogue, key) == Role::Unpromoted);
+        if let Some(record) = key.and_then(|key| self.records.get_mut(key)) {
+            record.role = Role::Promoted;
+        }
+        Ended::Failed
     }
 
     /// What an action has come to: the news, if there are any.

@@ -33,6 +33,8 @@ pub enum Ended {
     Stopped,
     /// Something went wrong, or it took too long.
     Failed,
+    /// A probe: it has failed in the promoted role, so its recovery begins with a demotion.
+    FailedPromoted,
     /// What it needs is not on this node, so nothing was begun.
     Unable,
     /// Its agent does not take the parameters, or has no right to act on them: it has not looked, or has not acted.
@@ -307,7 +309,7 @@ impl Record {
             Ended::Well => self.role = plain,
             Ended::Promoted => self.role = Role::Promoted,
             Ended::Stopped | Ended::Unable | Ended::Refused => self.role = Role::Stopped,
-            Ended::Failed | Ended::Cancelled => {}
+            Ended::Failed | Ended::FailedPromoted | Ended::Cancelled => {}
         }
     }
 

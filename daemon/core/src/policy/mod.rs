@@ -49,6 +49,7 @@ pub mod score;
 pub mod status;
 mod steps;
 mod turn;
+pub mod utilization;
 
 use board::{Board, Shape};
 use course::Course;
@@ -63,6 +64,7 @@ use turn::Turn;
 
 /// Plans for a desired state without [faults](Desired::check) from what is true now.
 pub fn plan(desired: &Desired, status: &Status) -> Plan {
+    let desired = &*utilization::effective(desired, status);
     let (mut board, turns, courses) = place(desired, status);
     let (steps, broken) = Drawing::new(&board, &courses).finish(&turns);
     for constraint in broken {
@@ -93,6 +95,7 @@ pub fn plan(desired: &Desired, status: &Status) -> Plan {
 /// Says in lines of text why a resource, or all in a group or clone, is where the plan has it: the scores on each node,
 /// and where they come from. No lines: there is no such resource.
 pub fn explain(desired: &Desired, status: &Status, resource: &str) -> Vec<String> {
+    let desired = &*utilization::effective(desired, status);
     let (board, _, courses) = place(desired, status);
     board.explain(resource, &courses)
 }

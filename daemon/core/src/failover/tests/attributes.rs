@@ -66,3 +66,40 @@ fn an_agent_can_ban_its_resource_from_its_node_until_somebody_cleans_up() {
     cluster.turn();
     assert_eq!(of(cluster.run(), Task::Start), [1]);
 }
+
+#[test]
+fn a_permanent_score_counts_where_there_is_no_transient_one() {
+    let text = format!("[[node]]\nname = \"n1\"\nattributes = {{ master-db = 5 }}\n{DUMMY}\n{CLONE}");
+    let mut cluster = Cluster::new(3, &text);
+    assert!(cluster.tasks().contains(&(1, Task::Promote)));
+    let mut desired: Desired = toml::from_str(&text).expect("TOML");
+    desired.notes.note(Some("n2"), "master-db", Some("1001"));
+    let version = Version { view: View::NONE, index: 2 };
+    (0..3).for_each(|slot| cluster.feed(slot, Input::Desired { version, value: Arc::new(desired.clone()) }));
+    cluster.turn();
+    assert_eq!(cluster.tasks(), [(1, Task::Demote), (2, Task::Promote)]);
+    cluster.feed(0, said_of(2, "1"));
+    cluster.turn();
+    assert_eq!(cluster.tasks(), [(2, Task::Demote), (1, Task::Promote)]);
+}
+
+/// PAF recovers a crashed primary only by a demotion. Its old score must not take the role from its successor.
+#[test]
+fn a_probe_can_find_a_failed_primary() {
+    for has_successor in [false, true] {
+        let score = |node| format!("[[node]]\nname = \"{node}\"\nattributes = {{ master-db = 1001 }}\n");
+        let mut cluster = Cluster::new(2, &format!("{}{}{DUMMY}\n{CLONE}", score("n0"), score("n1")));
+        assert_eq!(cluster.answer(Task::Probe, Ended::FailedPromoted), 0);
+        if !has_successor {
+            cluster.feed(0, said_of(1, "1000"));
+        }
+        cluster.answer(Task::Probe, if has_successor { Ended::Promoted } else { Ended::Stopped });
+        let tasks = cluster.tasks();
+        let on = |wanted: u8| {
+            tasks.iter().filter(|(slot, _)| *slot == wanted).map(|(_, task)| *task).collect::<Vec<_>>()
+        };
+        let recovery = [Task::Demote, Task::Stop, Task::Start, Task::Promote];
+        assert_eq!(on(0), recovery[..if has_successor { 3 } else { 4 }]);
+        assert_eq!(on(1).is_empty(), has_successor);
+    }
+}

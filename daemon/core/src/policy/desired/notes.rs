@@ -10,6 +10,7 @@ use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
 use super::memory::Memory;
+use crate::policy::utilization;
 
 /// The line between the text and the notes.
 const LINE: &str = "\n#=== what agents have written down; the cluster keeps it ===\n";
@@ -17,6 +18,8 @@ const LINE: &str = "\n#=== what agents have written down; the cluster keeps it =
 const FENCING: &str = "\n[[memory.fencing]]\n";
 /// Notes of the whole cluster, or of one node.
 pub const NOTES_MAX: usize = 256;
+/// Utilization has its own limit on each node, so that many virtual machines do not crowd out a database's attributes.
+const UTILIZATION_MAX: usize = 1024;
 
 /// The notes, by their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +65,10 @@ impl Notes {
             Some(node) => self.nodes.entry(node.to_string()).or_default(),
             None => &mut self.cluster,
         };
-        let has_room = value.is_none() || notes.len() < NOTES_MAX || notes.contains_key(name);
+        let is_utilization = |name: &str| name.starts_with(utilization::PREFIX);
+        let alike = notes.keys().filter(|other| is_utilization(other) == is_utilization(name)).count();
+        let most = if is_utilization(name) { UTILIZATION_MAX } else { NOTES_MAX };
+        let has_room = value.is_none() || alike < most || notes.contains_key(name);
         match value {
             Some(value) if has_room => drop(notes.insert(name.to_string(), value.to_string())),
             _ => drop(notes.remove(name)),
