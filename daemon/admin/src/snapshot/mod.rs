@@ -174,7 +174,7 @@ fn configuration(store: StateReport, desired: Option<&Desired>) -> Configuration
     let location = |location: &Location| {
         Some(LocationSnapshot {
             name: location.name.clone(),
-            resource: location.resource.clone(),
+            resource: location.resource_pattern.as_ref().unwrap_or(&location.resource).clone(),
             node: location.node.clone()?,
             role: location.role.map(|role| role.word().to_owned()),
             score: location.score?.value(),

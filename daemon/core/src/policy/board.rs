@@ -273,6 +273,8 @@ pub(super) enum Reason {
     NoLease,
     /// It may still run on a lost host that cannot be fenced.
     OutOfReach,
+    /// It may run on a pending host.
+    Unprobed,
     Orphan,
     Nowhere,
     Enough,

@@ -497,6 +497,8 @@ impl<'a> Board<'a> {
             if resists && on_fail == Some(OnFail::Demote) { Some(OnFail::Restart) } else { on_fail };
         let forgotten = self.is_forgotten(self.units[single].failure_timeout_ms, instance);
         let maintained = self.hosts[host].maintenance;
+        // Fencing stops what a failure has blocked.
+        let is_fenced = self.hosts[host].fence.is_some();
         let promotable = self.copies(single).is_some_and(|(_, copies)| copies.promotable);
         let is_superseded = self.is_superseded(single, host);
         let (is_waiting, is_lost) = (self.is_waiting(single, host), !self.is_here(host));
@@ -522,7 +524,7 @@ impl<'a> Board<'a> {
             None | Some(OnFail::Ignore | OnFail::Stop) => {}
             Some(OnFail::Demote) => unit.demote = true,
             Some(OnFail::Restart | OnFail::Standby | OnFail::Fence) => unit.failed = true,
-            Some(OnFail::Block) if forgotten => unit.failed = true,
+            Some(OnFail::Block) if forgotten || is_fenced => unit.failed = true,
             Some(OnFail::Block) => {
                 unit.blocked = Some("it failed, and on_fail is block");
                 (unit.managed, unit.stuck) = (false, true);

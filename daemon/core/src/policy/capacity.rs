@@ -40,15 +40,19 @@ impl Board<'_> {
     fn colocated(&self, unit: UnitId) -> Vec<UnitId> {
         let (mut found, mut seen) = (vec![unit], vec![false; self.units.len()]);
         seen[unit] = true;
+        self.copies(unit).into_iter().for_each(|(clone, _)| seen[clone] = true);
         let mut next = 0;
         while let Some(unit) = found.get(next).map(|unit| &self.units[*unit]) {
             next += 1;
             let bonds = unit.follows.iter().chain(&unit.leads).map(|number| &self.bonds[*number]);
             let bonds =
                 bonds.filter(|it| it.score.is_always() && it.role.is_none() && it.leader_role.is_none());
-            let others =
-                bonds.flat_map(|bond| [bond.leader, bond.follower]).chain(unit.members.iter().copied());
-            let others = others.filter(|other| !matches!(self.units[*other].shape, Shape::Clone(_)));
+            let is_clone = |other: &UnitId| matches!(self.units[*other].shape, Shape::Clone(_));
+            let primaries = bonds.clone().map(|bond| bond.leader).filter(|leader| !is_clone(leader));
+            // One instance of a dependent clone has to fit beside it.
+            let members = unit.members.iter().copied().filter(|member| self.units[*member].open);
+            let members = members.take(if matches!(unit.shape, Shape::Clone(_)) { 1 } else { usize::MAX });
+            let others = primaries.chain(bonds.map(|bond| bond.follower)).chain(members);
             found.extend(others.filter(|other| !std::mem::replace(&mut seen[*other], true)));
         }
         found

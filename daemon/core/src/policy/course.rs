@@ -184,6 +184,14 @@ impl Board<'_> {
         let steady = turn.firsts.iter().filter(kept).count() >= turn.needed;
         let is_missing = |first: &UnitId| possible || !self.reaches(*first, &courses[*first], role);
         let first = turn.firsts.iter().flatten().copied().find(is_missing).or(Some(turn.subject));
+        // What runs may go on beside a blocked resource, but nothing starts on top of one.
+        let is_blocked = |first: &UnitId| self.units[*first].stuck && self.units[*first].blocked.is_some();
+        let sound = turn.firsts.iter().filter(whole).filter(|set| !set.iter().any(is_blocked));
+        let blocked = if sound.count() < turn.needed {
+            turn.firsts.iter().flatten().copied().find(is_blocked)
+        } else {
+            None
+        };
         let promotes = turn.then_action == Action::Promote;
         let mut changed = false;
         for then in &turn.thens {
@@ -191,7 +199,13 @@ impl Board<'_> {
                 continue;
             }
             if !self.units[*then].managed || courses[*then].held.is_some() {
-                if !possible && turn.symmetrical && courses[*then].waits.is_none() {
+                let is_cause =
+                    |first: UnitId| courses[first].held == Some(*then) && courses[first].host.is_none();
+                if !possible
+                    && turn.symmetrical
+                    && !first.is_some_and(is_cause)
+                    && courses[*then].waits.is_none()
+                {
                     courses[*then].waits = first;
                     changed = true;
                 }
@@ -203,6 +217,12 @@ impl Board<'_> {
                     continue;
                 }
                 changed |= bar(&mut courses[*then], first, promotes);
+                continue;
+            }
+            if let Some(blocked) = blocked
+                && !self.stays(*then, &courses[*then], Self::leads_to(turn.then_action))
+            {
+                changed |= bar(&mut courses[*then], Some(blocked), promotes);
                 continue;
             }
             let host = courses[*then].host;
@@ -234,6 +254,10 @@ impl Board<'_> {
         let mut changed = false;
         for bond in self.bonds.iter().filter(|bond| bond.score.is_always()) {
             let role = bond.leader_role.unwrap_or(Role::Started);
+            if role > Role::Started && !self.copies(bond.leader).is_some_and(|(_, copies)| copies.promotable)
+            {
+                continue;
+            }
             let leaders = self.singles(bond.leader);
             // Only what was placed and then barred is news; the rest has been counted when the follower was placed.
             let barred = |single: &UnitId| {
@@ -298,12 +322,10 @@ impl Board<'_> {
     /// resource that is blocked or waits on a lost host. Says whether that is news for some.
     fn hold(&self, turns: &[Turn], courses: &[Course], held: &mut [Option<Held>]) -> bool {
         let mut news = false;
-        let raising = |action: Action| matches!(action, Action::Start | Action::Promote);
-        for turn in turns.iter().rev().filter(|turn| turn.kind == OrderKind::Mandatory) {
+        for turn in
+            turns.iter().rev().filter(|turn| turn.kind == OrderKind::Mandatory).filter_map(Turn::upwards)
+        {
             let is_inner = turn.constraint.is_none();
-            if !turn.symmetrical || !raising(turn.first_action) || !raising(turn.then_action) {
-                continue;
-            }
             for then in &turn.thens {
                 let found = &self.units[*then];
                 let fixed = if is_inner {
@@ -317,6 +339,12 @@ impl Board<'_> {
                 }
                 for first in turn.firsts.iter().flatten() {
                     let unit = &self.units[*first];
+                    // Nor does a member start under one that cannot be restarted.
+                    let starts = is_inner && unit.active.is_empty() && courses[*first].host.is_some();
+                    if starts && held[*first].is_none() {
+                        held[*first] = Some(Held { by: *then, unwanted: false });
+                        news = true;
+                    }
                     let [host] = unit.active[..] else { continue };
                     let here = self.is_here(host) && self.hosts[host].fence.is_none();
                     let role = if is_inner { Role::Stopped } else { Self::leads_to(turn.first_action) };

@@ -37,13 +37,29 @@ impl Board<'_> {
             return named.map(|(number, _)| (number, location.score.unwrap_or_default())).collect();
         };
         let scored = hosts.filter_map(|(number, host)| {
-            let attribute = |name: &str| host.attributes.get(expand(name).as_str()).cloned();
+            let attribute = |name: &str| {
+                let name = expand(name);
+                host.attributes
+                    .get(name.as_str())
+                    .cloned()
+                    .or_else(|| self.fail_count_attribute(&name, number))
+            };
             let holds = rule.holds(&Facts { attribute: &attribute, now: self.status.now });
             let own = || rule.score_attribute.as_ref().and_then(|name| attribute(name)?.parse().ok());
             let score = rule.score.or(location.score).or_else(own);
             holds.then_some((number, score?))
         });
         scored.collect()
+    }
+
+    /// Pacemaker's `fail-count-RESOURCE#OPERATION`. Failures are not counted by operation, so the last part is ignored.
+    fn fail_count_attribute(&self, name: &str, host: HostId) -> Option<String> {
+        let resource = name.strip_prefix("fail-count-")?.split('#').next()?;
+        let unit = self.units.iter().find(|unit| unit.resource.is_some() && unit.name == resource)?;
+        let records = self.records[unit.resource?].iter().filter(|record| record.host == host);
+        let records = records.filter(|record| !self.is_forgotten(unit.failure_timeout_ms, record.instance));
+        let count: u64 = records.map(|record| u64::from(record.instance.fail_count)).sum();
+        (count > 0).then(|| count.to_string())
     }
 
     fn apply_location(&mut self, number: usize) {

@@ -49,6 +49,7 @@ impl Board<'_> {
             }
             Reason::NoLease => "it needs a lease, which needs a majority of the votes; fencing is disabled",
             Reason::OutOfReach => "it may still run on a lost node that cannot be fenced",
+            Reason::Unprobed => "it may run on a node that has not reported its resources yet",
             Reason::Orphan if found.copy.is_some() => "no more clone instances are needed",
             Reason::Orphan => "it is no longer configured",
             Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::Lock) => {
@@ -63,7 +64,9 @@ impl Board<'_> {
             Reason::Nowhere => "no node can run it",
             Reason::Enough => "no more clone instances are needed",
             Reason::Waits(first) => {
-                return format!("it depends on {}, which is not running", self.units[first].name);
+                let first = &self.units[first];
+                let state = if first.stuck && first.blocked.is_some() { "blocked" } else { "not running" };
+                return format!("it depends on {}, which is {state}", first.name);
             }
             Reason::Taken(other) => {
                 return format!("{} uses the same address and has not stopped", self.units[other].name);

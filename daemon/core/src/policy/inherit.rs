@@ -41,7 +41,13 @@ impl Board<'_> {
                 (bond.follower == *member || bond.leader == *member)
                     && is_member(bond.follower) != is_member(bond.leader)
             };
-            follows.extend(found.follows.iter().filter(own).filter(|_| *member != first));
+            // A primary that follows an earlier member has to be placed after that one.
+            let is_independent = |number: &&usize| {
+                let primary = &self.units[self.bonds[**number].leader];
+                !primary.follows.iter().any(|it| is_member(self.bonds[*it].leader))
+            };
+            follows
+                .extend(found.follows.iter().filter(own).filter(is_independent).filter(|_| *member != first));
             leads.extend(found.leads.iter().filter(own).filter(|_| *member != last));
         }
         self.inherit(first, &follows, &[]);

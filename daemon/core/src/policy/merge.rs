@@ -30,6 +30,8 @@ pub(super) struct ScoreMerge {
     direction: Direction,
     /// A node that the merged resources reject drops to a score of 1, and stays usable. This is for the tables of clones.
     keeps_nodes: bool,
+    /// Such nodes. The resources behind the one that rejects a node cannot raise its score again.
+    rejected: Vec<bool>,
     available: Vec<bool>,
     marks: Vec<u8>,
     scratch: Vec<Option<Score>>,
@@ -50,6 +52,7 @@ impl ScoreMerge {
             direction,
             keeps_nodes: matches!(board.units[target].shape, Shape::Clone(_))
                 && direction == Direction::Dependents,
+            rejected: vec![false; board.hosts.len()],
             available: (0..board.hosts.len()).map(|host| board.available(host)).collect(),
             marks: if direct.is_empty() { Vec::new() } else { vec![0; board.units.len()] },
         };
@@ -63,6 +66,7 @@ impl ScoreMerge {
 
     /// Merges the resource at the far side of a colocation, and all behind it.
     pub(super) fn add(&mut self, board: &Board<'_>, bond: usize) {
+        self.rejected.fill(false);
         let mut stack = vec![Visit::Enter { bond, weight: board.bonds[bond].score }];
         while let Some(visit) = stack.pop() {
             match visit {
@@ -125,10 +129,10 @@ impl ScoreMerge {
             let allowed = board.units[bond.follower].scores.iter().flatten();
             allowed.filter(|score| **score >= Score::ZERO).count() == 1
         };
-        let mut is_usable = false;
+        let (mut is_usable, mut rejected) = (false, Vec::new());
         for (host, (before, after)) in self.scores.iter().zip(&mut self.scratch).enumerate() {
             *after = *before;
-            let Some(before) = *before else { continue };
+            let Some(before) = before.filter(|_| !self.rejected[host]) else { continue };
             let score = match bond.attribute.as_deref() {
                 None => own(host),
                 attribute => {
@@ -142,10 +146,12 @@ impl ScoreMerge {
             let sum = if is_ignored { before } else { before.plus(weighted(score, weight)) };
             let is_kept = self.keeps_nodes && sum < Score::ZERO && before >= Score::ZERO;
             *after = Some(if is_kept { before.min(Score::new(1)) } else { sum });
+            rejected.extend((is_kept && before > Score::ZERO).then_some(host));
             is_usable |= self.available[host] && (sum >= Score::ZERO || is_kept && before == Score::ZERO);
         }
         if is_usable {
             std::mem::swap(&mut self.scores, &mut self.scratch);
+            rejected.into_iter().for_each(|host| self.rejected[host] = true);
         }
         is_usable
     }

@@ -18,7 +18,7 @@ use super::desired::{Action, Role};
 use super::plan::Task;
 use super::status::{Changed, Migration, NodeState};
 use super::steps::{Deeds, Drawing};
-use super::turn::Turn;
+use super::turn::{Turn, opposite};
 
 impl Board<'_> {
     /// Tells a single where it is, if all that is active of it are the two ends of a migration; says whether that is so.
@@ -114,21 +114,21 @@ impl Drawing<'_, '_> {
     pub(super) fn order_migration(&mut self, turn: &Turn, first: UnitId, then: UnitId) -> bool {
         let (of_first, of_then) = (&self.deeds[first], &self.deeds[then]);
         let is_live = self.courses[first].migrates;
-        let restarts = !is_live && !of_first.stops.is_empty() && !of_first.starts.is_empty();
-        if !self.courses[then].migrates
-            || restarts
-            || [turn.first_action, turn.then_action] != [Action::Start; 2]
-        {
+        let (ups, downs) = (of_first.of(turn.first_action), of_first.of(opposite(turn.first_action)));
+        let restarts = !is_live && !ups.is_empty() && !downs.is_empty();
+        let is_upwards =
+            matches!(turn.first_action, Action::Start | Action::Promote) && turn.then_action == Action::Start;
+        if !self.courses[then].migrates || restarts || !is_upwards {
             return false;
         }
         let number = turn.constraint.unwrap_or(usize::MAX);
-        for (start, send) in of_first.starts.iter().flat_map(|start| Some(*start).zip(of_then.sends)) {
-            self.graph.wish(start, send, number);
+        for (up, send) in ups.iter().filter_map(|up| Some(*up).zip(of_then.sends)) {
+            self.graph.wish(up, send, number);
         }
-        for stop in of_first.stops.iter().filter(|_| turn.symmetrical && !is_live) {
-            if self.graph.task(*stop) != Task::Fence {
-                of_then.stops.iter().for_each(|send| self.graph.wish(*send, *stop, number));
-                of_then.leaves.iter().for_each(|(_, leave)| self.graph.wish(*leave, *stop, number));
+        for down in downs.iter().filter(|_| turn.symmetrical && !is_live) {
+            if self.graph.task(*down) != Task::Fence {
+                of_then.stops.iter().for_each(|send| self.graph.wish(*send, *down, number));
+                of_then.leaves.iter().for_each(|(_, leave)| self.graph.wish(*leave, *down, number));
             }
         }
         true

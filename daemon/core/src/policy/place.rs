@@ -8,9 +8,10 @@ use std::cmp::Ordering;
 
 use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
 use super::bond::Bond;
-use super::desired::{Fence, MultipleActive, NoQuorumPolicy, PlacementStrategy, Role};
+use super::desired::{Discovery, Fence, MultipleActive, NoQuorumPolicy, PlacementStrategy, Role};
 use super::merge::{Direction, ScoreMerge};
 use super::score::Score;
+use super::status::NodeState;
 
 /// Placements that may wait for one another on the stack.
 const DEPTH_MAX: u32 = 64;
@@ -217,6 +218,9 @@ impl Board<'_> {
         if self.units[unit].active.iter().any(|host| self.is_out_of_reach(*host)) {
             return self.finish(unit, None, Reason::OutOfReach, true);
         }
+        if present.is_none() && stop.is_none() && self.may_run_on_pending(unit) {
+            return self.finish(unit, None, Reason::Unprobed, true);
+        }
         if !quorum {
             // Nothing starts without quorum, so what may go on does so where it is.
             let keeps = policy == NoQuorumPolicy::Freeze || demoted;
@@ -258,8 +262,20 @@ impl Board<'_> {
 
     /// The host takes part in the installed view.
     pub(super) fn is_here(&self, host: HostId) -> bool {
-        use super::status::NodeState;
         matches!(self.hosts[host].state, NodeState::Online | NodeState::Pending)
+    }
+
+    /// A node that cannot be probed yet may be running it.
+    fn may_run_on_pending(&self, unit: UnitId) -> bool {
+        let is_unknown = |host: HostId| {
+            let found = &self.hosts[host];
+            let is_sought = self.units[unit].discovery[host] != Discovery::Never;
+            found.state == NodeState::Pending
+                && !found.probed
+                && is_sought
+                && self.record(unit, host).is_none()
+        };
+        self.desired.cluster.enable_startup_probes && (0..self.hosts.len()).any(is_unknown)
     }
 
     /// It was lost and may run things, and cannot be fenced.

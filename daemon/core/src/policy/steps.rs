@@ -30,7 +30,7 @@ pub(super) struct Deeds {
 }
 
 impl Deeds {
-    fn of(&self, action: Action) -> &[StepId] {
+    pub(super) fn of(&self, action: Action) -> &[StepId] {
         match action {
             Action::Start => &self.starts,
             Action::Stop => &self.stops,

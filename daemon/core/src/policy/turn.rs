@@ -4,6 +4,8 @@
 //! copies. Where something waits for a clone, one copy is enough, and more copies that come or go change nothing:
 //! DEVIATION from Pacemaker, which restarts whatever waits for a clone when a copy of it starts or stops anywhere.
 
+use std::borrow::Cow;
+
 use super::board::{Board, HostId, Shape, UnitId};
 use super::desired::{Action, Order, OrderKind, Role};
 
@@ -24,6 +26,23 @@ pub(super) struct Turn {
     pub(super) symmetrical: bool,
     /// The constraint; none: it is within a group or a clone.
     pub(super) constraint: Option<usize>,
+}
+
+impl Turn {
+    /// The order of starts and promotions whose reverse this one is, or this one if it orders such actions symmetrically.
+    pub(super) fn upwards(&self) -> Option<Cow<'_, Self>> {
+        match [self.first_action, self.then_action].map(|it| matches!(it, Action::Start | Action::Promote)) {
+            [true, true] if self.symmetrical => Some(Cow::Borrowed(self)),
+            [false, false] => Some(Cow::Owned(Self {
+                firsts: vec![self.thens.clone()],
+                first_action: opposite(self.then_action),
+                thens: self.firsts.concat(),
+                then_action: opposite(self.first_action),
+                ..*self
+            })),
+            _ => None,
+        }
+    }
 }
 
 impl Board<'_> {
