@@ -240,7 +240,7 @@ impl Fences {
     /// What is to be done now: orders for agents, orders to call off, nodes whose fencing has ended.
     pub(super) fn poll(&mut self) -> (Vec<Order>, Vec<u64>, Vec<Fenced>) {
         let (mut orders, mut called_off, mut fenced) = (Vec::new(), Vec::new(), Vec::new());
-        while !self.unfencing.machine.is_registering()
+        while !self.unfencing.delays_fencing()
             && let Some(step) = self.machine.poll(boot_ns())
         {
             match step {
@@ -291,7 +291,7 @@ impl Fences {
     }
 
     pub(super) fn next_timeout(&self) -> Option<u64> {
-        self.machine.next_timeout().filter(|_| !self.unfencing.machine.is_registering())
+        self.machine.next_timeout().filter(|_| !self.unfencing.delays_fencing())
     }
 
     /// Whether an agent is running for a fencing.

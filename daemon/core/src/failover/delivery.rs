@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::book::News;
-use super::catalogue::Shelf;
+use super::catalogue::{Catalogue, Shelf};
 use super::transition::Desk;
 use super::wire::{self, Fact, Message, Order};
 use super::{Failover, Output, Told};
@@ -96,6 +96,16 @@ impl Failover {
                     self.faults.insert(slot, reason.clone());
                 }
                 self.outputs.push_back(Output::Told(Told::Fenced { slot, is_dead, reason }));
+                // Storage fencing leaves this node running, while the others take over all that it holds.
+                let has_storage_fencing =
+                    |it: &Catalogue| it.desired.fence_devices.iter().any(|it| it.unfence);
+                if counts
+                    && slot == self.config.own
+                    && self.known().is_some_and(|it| has_storage_fencing(&it))
+                {
+                    let reason = "another node has fenced this one from its storage".to_string();
+                    self.outputs.push_back(Output::Fence { slot, is_preferred: false, reason });
+                }
             }
             Message::Attribute { slot, name, value } => {
                 if from == self.config.own && !self.is_over {

@@ -44,6 +44,11 @@ pub enum Access {
 struct DeviceState {
     is_new: bool,
     had_access: bool,
+    has_answered: bool,
+    /// This daemon has registered, and has not found its key missing since. A `status` is enough then.
+    is_registered: bool,
+    /// The device has granted access since the members last changed.
+    is_verified: bool,
     /// An action is running, and whether its result will count.
     running: Option<bool>,
     is_registering: bool,
@@ -55,6 +60,8 @@ struct DeviceState {
 #[derive(Clone, Debug, Default)]
 pub struct Unfencer {
     devices: BTreeMap<String, DeviceState>,
+    /// A device has reported this node as fenced, and it has not been idle since.
+    is_stale: bool,
     mutation: Mutation,
 }
 
@@ -68,9 +75,10 @@ impl Unfencer {
     pub fn configure(&mut self, devices: impl IntoIterator<Item = (String, bool)>) {
         let mut before = std::mem::take(&mut self.devices);
         for (name, is_new) in devices {
+            let is_trusted = !self.is_stale && before.get(&name).is_none_or(|state| state.is_verified);
             let mut state = before.remove(&name).unwrap_or_default();
             if is_new {
-                (state.is_new, state.had_access, state.result) = (true, false, None);
+                (state.is_new, state.is_registered, state.result) = (is_trusted, false, None);
                 state.running = state.running.map(|_| false);
             }
             self.devices.insert(name, state);
@@ -81,6 +89,7 @@ impl Unfencer {
     pub fn enter(&mut self, has_same_members: bool) {
         for state in self.devices.values_mut() {
             state.is_new &= has_same_members;
+            state.is_verified &= has_same_members;
             (state.result, state.running) = (None, state.running.map(|_| false));
         }
     }
@@ -89,6 +98,8 @@ impl Unfencer {
     pub fn reconsider(&mut self) {
         for state in self.devices.values_mut() {
             state.result = state.result.filter(|(answer, _)| *answer != Answer::IsOff);
+            state.running =
+                state.running.map(|counts| counts && (state.is_registered || state.is_registering));
         }
     }
 
@@ -101,13 +112,14 @@ impl Unfencer {
     pub fn poll(&mut self, condition: NodeCondition, is_needed: bool, now_ns: u64) -> Vec<(String, Act)> {
         let is_idle = condition.is_idle || self.mutation == Mutation::UnfencedWhileActive;
         let has_majority = condition.has_majority || self.mutation == Mutation::UnfencedWithoutMajority;
+        self.is_stale &= !is_idle;
         let due = self.devices.iter_mut().filter(|(_, state)| state.is_due(is_needed, now_ns));
         due.map(|(name, state)| {
             let may_register =
                 if has_majority { is_idle || state.is_new } else { is_idle && !state.had_access };
             (state.running, state.result) = (Some(true), None);
-            state.is_registering = may_register;
-            (name.clone(), if may_register { Act::On } else { Act::Status })
+            state.is_registering = may_register && !state.is_registered;
+            (name.clone(), if state.is_registering { Act::On } else { Act::Status })
         })
         .collect()
     }
@@ -115,18 +127,28 @@ impl Unfencer {
     /// An action has ended.
     pub fn answered(&mut self, device: &str, answer: Answer, now_ns: u64) {
         let Some(state) = self.devices.get_mut(device) else { return };
-        state.is_registering = false;
+        (state.is_registering, state.has_answered) = (false, true);
+        self.is_stale |= answer == Answer::IsOff;
+        let has_lost_key = state.is_registered && answer == Answer::IsOff;
+        state.is_registered = !has_lost_key && (state.is_registered || answer == Answer::Done);
         // A node that finds itself fenced has had access before.
         state.had_access |= answer != Answer::Failed;
         if state.running.take() == Some(true) {
             state.is_new &= answer == Answer::Failed;
-            state.result = Some((answer, now_ns));
+            state.is_verified = matches!(answer, Answer::Done | Answer::IsOn);
+            // It may be allowed to register again, which the next poll decides.
+            state.result = (!has_lost_key).then_some((answer, now_ns));
         }
     }
 
     /// Whether fencing by this node has to wait.
     pub fn is_registering(&self) -> bool {
         self.devices.values().any(|state| state.is_registering)
+    }
+
+    /// Whether a device has yet to answer this daemon for the first time.
+    pub fn is_untried(&self) -> bool {
+        self.devices.values().any(|state| !state.has_answered)
     }
 
     /// This node has fenced a peer.

@@ -13,7 +13,7 @@ use super::services::{Agent, LONG};
 use super::sheet::settled;
 use super::{ALL, Ctx, Test};
 use crate::bench::failover::services::apply;
-use crate::{Cut, Lab, LabSpec};
+use crate::{Cut, Lab, LabSpec, ProcessState};
 
 pub(super) const TESTS: &[Test] =
     &[Test { name: "fencing/scsi_unfencing", needs: ALL, timeout: LONG, run: scsi_unfencing }];
@@ -94,5 +94,10 @@ fn scsi_unfencing(ctx: &mut Ctx) -> Result<()> {
     fs::remove_file(disk.join("busy.a3"))?;
     wait("it runs on n3 again", || Ok(runs_on()? == ["n3"] && has("keys/a3")))?;
     ensure!(!has("denied"), "it was started on a node without a registration");
+
+    // A member that is fenced has power and a network, so it must end its own daemon.
+    let fenced = n1.output("ringbeat", &["fence", "n3", "--reason", "a test", "--yes", "--wait"])?;
+    ensure!(fenced.status.success() && !has("keys/a3"), "{fenced:?}");
+    wait("n3 has ended its daemon", || Ok(n3.daemon_state()? == ProcessState::Dead))?;
     lab.down()
 }
