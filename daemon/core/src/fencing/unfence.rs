@@ -98,6 +98,8 @@ impl Unfencer {
     pub fn reconsider(&mut self) {
         for state in self.devices.values_mut() {
             state.result = state.result.filter(|(answer, _)| *answer != Answer::IsOff);
+            // The resource may restart here without any fencing, so the first exception is over.
+            state.had_access = true;
             state.running =
                 state.running.map(|counts| counts && (state.is_registered || state.is_registering));
         }

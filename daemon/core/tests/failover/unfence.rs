@@ -56,7 +56,7 @@ fn history(seed: u64, mutation: Mutation) -> Result<u32, &'static str> {
                 (peer.has_key, own.may_mount) = (false, true);
                 own.unfencer.fenced_peer();
             }
-            4 | 5 => {
+            4 | 5 if own.is_mounted => {
                 (own.is_mounted, own.is_stale) = (false, false);
                 own.unfencer.reconsider();
             }
