@@ -48,6 +48,7 @@ impl Drawing<'_, '_> {
             }
         }
         let has_fencing = rounds.iter().flat_map(|(_, steps)| steps).any(|step| self.is_fence(*step));
+        let is_promotion_untold = rounds[3].1.is_empty() && self.is_untold(singles, Action::Promote);
         let has_demotions = !rounds[0].1.is_empty();
         for (action, mut steps) in rounds.into_iter().filter(|(_, steps)| !steps.is_empty()) {
             let told =
@@ -65,7 +66,20 @@ impl Drawing<'_, '_> {
             }
             last = self.tell(self.listeners(singles, action, false), Task::NotifyAfter(action), steps);
         }
+        if is_promotion_untold {
+            last = self.notify_starting_instances(singles, last);
+        }
         self.delay_monitors(singles, &last, has_fencing);
+    }
+
+    /// An instance that starts is not shown a promotion that is still to be notified, so it must get that notification too.
+    fn notify_starting_instances(&mut self, singles: &[UnitId], last: Vec<StepId>) -> Vec<StepId> {
+        if singles.iter().all(|single| self.courses[*single].role != Role::Promoted) {
+            return last;
+        }
+        let starting = singles.iter().filter(|single| !self.deeds[**single].starts.is_empty());
+        let starting = starting.filter_map(|single| Some((*single, self.courses[*single].host?))).collect();
+        self.tell(starting, Task::NotifyAfter(Action::Promote), last)
     }
 
     /// Monitors begin after the last round, as in Pacemaker. pgsql's demotion stops the server, and a monitor that found it so would
@@ -107,6 +121,10 @@ impl Drawing<'_, '_> {
             let notice =
                 self.step(Some(single), host, task, "other instances of its clone are changing".to_string());
             steps[..firsts].iter().for_each(|step| self.graph.firm(*step, notice));
+            if steps[..firsts].iter().any(|step| self.graph.task(*step) == Task::Promote) {
+                // A promotion that is under way does not wait for the starts.
+                self.deeds[single].starts.iter().for_each(|start| self.graph.firm(*start, notice));
+            }
             self.wait_for_checks(single, notice);
             steps.push(notice);
         }
