@@ -46,7 +46,7 @@ impl Worker {
         // Of a leased address the main loop looks at view and lease itself.
         let is_looked_at = act.resource.kind == Some(Kind::Address) && is_leased;
         let brings = brings_up(act.task) && !is_looked_at;
-        if act.task == Task::Start && act.fence == Fence::Required {
+        if brings && act.task != Task::MigrateTo && act.fence == Fence::Required {
             self.update_unfencing();
             if self.fences.unfencing.holds(id) {
                 self.acts.insert(id, Running { act, since_ns: boot_ns(), waits: true });

@@ -328,7 +328,8 @@ impl Record {
             start_failed: self.start_failed,
             last: self.last_failure,
             lasting: self.failure().filter(|_| !self.is_active()),
-            hard_error: self.hard_error,
+            // Stored failures outlive a change of parameters, so they ban one node only.
+            hard_error: self.hard_error.map(|_| HardError::Node),
         })
     }
 
