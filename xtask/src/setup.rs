@@ -4,7 +4,7 @@
 //! each. Where all is there it costs a few milliseconds, so every other command runs it first by itself.
 //!
 //! Deliberately not here: a Rust toolchain and a C linker (without them this program would not exist),
-//! cargo-deny (`verify` says how to get it), and anything that changes the machine's configuration.
+//! cargo-deny (`verify` says how to get it), and any change to the machine's configuration, other than disabling the servers that it installs.
 
 pub(crate) mod packaging;
 mod promtool;
@@ -103,13 +103,17 @@ const THINGS: [Thing; 7] = [
 ];
 
 /// What tests of agents need beside these: the real agents, and what they look after.
-const AGENTS: [Thing; 13] = [
+const AGENTS: [Thing; 17] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
     agents("nginx-light", "what an OCF agent looks after in the tests", "nginx"),
     agents("postgresql", "what an OCF agent looks after in the tests", "pg_lsclusters"),
     agents("redis-server", "what an OCF agent promotes in the tests", "redis-server"),
+    agents("resource-agents-paf", "a second agent for PostgreSQL in the tests", "pacemakerd"),
+    agents("mariadb-server", "what an OCF agent promotes in the tests", "mariadbd"),
+    agents("bc", "the agent for MariaDB compares positions with it", "bc"),
+    agents("tzdata", "tests of calendar rules name time zones", "zdump"),
     agents("systemd", "its units are resources in the tests", "systemctl"),
     agents("dbus-daemon", "the bus of systemd, played or real", "dbus-daemon"),
     agents("nftables", "a firewall blocks the ring's port in the tests", "nft"),
@@ -157,7 +161,8 @@ const fn library(name: &'static str) -> Thing {
 }
 
 /// Packages with the service that Debian may start when it installs them. No test needs the machine's own instance.
-const SERVICES: [(&str, &str); 9] = [
+const SERVICES: [(&str, &str); 10] = [
+    ("mariadb-server", "mariadb"),
     ("nginx-light", "nginx"),
     ("postgresql", "postgresql"),
     ("redis-server", "redis-server"),
@@ -323,7 +328,10 @@ fn install_packages<'a>(workspace: &Workspace, missing: &[&'a Thing]) -> Vec<(&'
     if missing.is_empty() {
         return Vec::new();
     }
+    let absent = absent_servers(workspace);
     let result = apt_get(workspace, missing);
+    let still_absent = absent_servers(workspace);
+    stop_services(workspace, absent.difference(&still_absent).copied().collect());
     let packages = Packages::ask(workspace, missing.iter().copied());
     let reason = reason(result);
     let state_of = |thing: &Thing| {
@@ -334,25 +342,37 @@ fn install_packages<'a>(workspace: &Workspace, missing: &[&'a Thing]) -> Vec<(&'
         let command = format!("apt-get update && apt-get install -y --no-install-recommends {}", thing.name);
         State::ToDo { command, reason: reason.clone() }
     };
-    let states: Vec<_> = missing.iter().map(|thing| (*thing, state_of(thing))).collect();
-    let installed = states.iter().filter(|(_, state)| *state == State::Installed);
-    if let Some(notice) = service_notice(&installed.map(|(thing, _)| thing.name).collect::<Vec<_>>()) {
-        eprintln!("{notice}");
-    }
-    states
+    missing.iter().map(|thing| (*thing, state_of(thing))).collect()
 }
 
-/// Names the services that came with these packages, and how to stop them.
-fn service_notice(installed: &[&str]) -> Option<String> {
-    let services = SERVICES.iter().filter(|(package, _)| installed.contains(package));
-    let services: Vec<&str> = services.map(|(_, service)| *service).collect();
-    (!services.is_empty()).then(|| {
-        format!(
-            "note: the new packages may have started services, some of which listen on the network. The tests do not \
-             need them. To stop them: systemctl disable --now {}",
-            services.join(" ")
-        )
-    })
+/// The services whose packages are not installed. Some arrive as dependencies of other packages.
+fn absent_servers(workspace: &Workspace) -> BTreeSet<&'static str> {
+    let things = AGENTS.iter().chain(&CLUSTER_STACK);
+    let Packages::Dpkg(installed) = Packages::ask(workspace, things) else { return BTreeSet::new() };
+    SERVICES
+        .iter()
+        .filter(|(package, _)| !installed.contains(*package))
+        .map(|(_, service)| *service)
+        .collect()
+}
+
+/// Stops and disables services that this run has installed. Those that were there before are left alone.
+fn stop_services(workspace: &Workspace, services: Vec<&str>) {
+    if services.is_empty() {
+        return;
+    }
+    let mut command = workspace.program("systemctl");
+    command.arg("disable");
+    if Path::new("/run/systemd/system").exists() {
+        command.arg("--now");
+    }
+    command.args(services);
+    if process::with_progress("systemctl disable", &mut command).is_err() {
+        eprintln!(
+            "note: the new packages may have started servers that the tests do not need. To stop them: {}",
+            words(&command)
+        );
+    }
 }
 
 fn apt_get(workspace: &Workspace, missing: &[&Thing]) -> Result<()> {
@@ -525,10 +545,10 @@ mod tests {
     }
 
     #[test]
-    fn new_services_are_named() {
-        let notice = service_notice(&["pcs", "libcpg-dev", "corosync"]).expect("two services");
-        assert!(notice.ends_with("systemctl disable --now pcsd corosync"), "{notice}");
-        assert_eq!(service_notice(&["libcpg-dev"]), None);
+    fn every_service_belongs_to_a_package_of_the_table() {
+        for (package, _) in SERVICES {
+            assert!(AGENTS.iter().chain(&CLUSTER_STACK).any(|thing| thing.name == package), "{package}");
+        }
     }
 
     #[test]
