@@ -16,9 +16,11 @@ use ringbeat_core::policy::desired::{
 const PAGE: &str = include_str!("../../../../docs/reference/cluster-configuration.md");
 const LIMITS: &str = include_str!("../../../../docs/reference/limits.md");
 const AGENTS: &str = include_str!("../../../../docs/reference/agents.md");
-const GUIDES: [&str; 3] = [
+const GUIDES: [&str; 5] = [
     include_str!("../../../../docs/how-to/resources.md"),
-    include_str!("../../../../docs/how-to/databases.md"),
+    include_str!("../../../../docs/how-to/postgresql.md"),
+    include_str!("../../../../docs/how-to/redis.md"),
+    include_str!("../../../../docs/how-to/mariadb.md"),
     include_str!("../../../../docs/how-to/fencing.md"),
 ];
 

@@ -4,6 +4,7 @@
 //! clean up harms no other. To add tests, write a module with a `TESTS` table and name it in `groups`.
 
 mod address;
+mod agent_environment;
 mod bench;
 mod bench_failover;
 mod beside_pacemaker;
@@ -12,6 +13,7 @@ mod changes;
 mod codes;
 mod corosync_conf;
 mod daemons;
+mod databases;
 mod discovery;
 mod docs;
 mod doctor;
@@ -40,8 +42,8 @@ mod moves;
 mod network;
 mod outages;
 mod pacemaker;
+mod page;
 mod pins;
-mod postgres;
 mod programs;
 mod promotion;
 mod quorum;
@@ -216,7 +218,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         two_nodes::TESTS,
         survivor::TESTS,
         promotion::TESTS,
-        postgres::TESTS,
+        databases::TESTS,
+        agent_environment::TESTS,
         libraries::TESTS,
         pacemaker::TESTS,
         upgrade::TESTS,

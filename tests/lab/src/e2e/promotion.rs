@@ -3,8 +3,6 @@
 //! What was promoted at one moment is read on the sheet on which the agents write down what they do.
 
 use std::fmt::Write as _;
-use std::fs;
-use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -12,19 +10,18 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Broken, Ctx, Skip, Test,
+    ALL, Ctx, Test,
     expect::{all_up, status, wait, wait_for},
     services::{WATCH, report},
-    sheet::{AGENTS, Sheet, settled},
+    sheet::{Sheet, settled},
 };
-use crate::{Lab, LabSpec, Node, StartOptions, bench::failover::services::apply};
+use crate::{Lab, LabSpec, StartOptions, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "promotion/another_one_when_it_dies", needs: ALL, timeout: LONG, run: dies },
     Test { name: "promotion/by_scores", needs: ALL, timeout: LONG, run: by_scores },
     Test { name: "promotion/without_quorum", needs: ALL, timeout: LONG, run: without_quorum },
     Test { name: "promotion/migrates", needs: ALL, timeout: LONG, run: migrates },
-    Test { name: "promotion/redis_replicates", needs: ALL, timeout: LONG, run: redis },
 ];
 
 const LONG: Duration = Duration::from_secs(180);
@@ -175,71 +172,5 @@ fn migrates(ctx: &mut Ctx) -> Result<()> {
         format!("{from} ends stop 0"),
     ];
     ensure!(sheet.lines()? == wanted, "{:#?}", sheet.lines()?);
-    lab.down()
-}
-
-/// Redis as Debian has it, with its agent: who is promoted is followed by the others, and what it was told outlives it.
-fn redis(ctx: &mut Ctx) -> Result<()> {
-    for path in ["/usr/bin/redis-server", "/usr/bin/redis-cli", &format!("{AGENTS}/heartbeat/redis")] {
-        if !Path::new(path).exists() {
-            return Err(Skip(format!("{path} is missing")).into());
-        }
-    }
-    let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
-    all_up(&lab)?;
-    // Its agent knows servers by the names of their nodes.
-    let mut hosts = String::new();
-    for node in lab.nodes() {
-        writeln!(hosts, "{} {}", node.service_address()?, node.name())?;
-    }
-    let prepare = |node: &Node<'_>| {
-        let run = node.root()?.join("run");
-        fs::write(run.join("hosts"), &hosts)?;
-        fs::write(run.join("redis.conf"), "bind 0.0.0.0\nprotected-mode no\nsave \"\"\n")?;
-        let mounted = node.output("mount", &["--bind", "/run/hosts", "/etc/hosts"])?;
-        ensure!(mounted.status.success(), "{mounted:?}");
-        Ok(())
-    };
-    let ask = |node: &str, words: &[&str]| -> Result<String> {
-        let words = [&["-s", "/run/redis/redis.sock"], words].concat();
-        Ok(String::from_utf8(lab.node(node)?.output("redis-cli", &words)?.stdout)?)
-    };
-    let follows = |node: &str, master: &str| {
-        wait_for(SERVER, &format!("{node} follows {master}"), || {
-            let told = ask(node, &["info", "replication"])?;
-            Ok(told.contains(&format!("master_host:{master}\r")) && told.contains("master_link_status:up"))
-        })
-    };
-    lab.nodes().try_for_each(|node| prepare(&node))?;
-    let parameters = "parameters = { config = \"/run/redis.conf\" }\noperations = [";
-    apply(&lab.node("n1")?, &database("heartbeat:redis").replacen("operations = [", parameters, 1))?;
-
-    let held = promoted(&lab, "n1", 3)?;
-    let others: Vec<String> =
-        lab.nodes().map(|node| node.name().to_owned()).filter(|name| *name != held).collect();
-    others.iter().try_for_each(|node| follows(node, &held))?;
-    // WAIT speaks of what was written over the same connection.
-    let write = "printf 'set promise kept\\nwait 2 30000\\n' | redis-cli -s /run/redis/redis.sock";
-    let told = String::from_utf8(lab.node(&held)?.output("sh", &["-c", write])?.stdout)?;
-    ensure!(told.lines().eq(["OK", "2"]), "{held} says that not all have it: {told:?}");
-
-    lab.crash(&held)?;
-    let next = promoted(&lab, &others[0], 2)?;
-    for node in others.iter().filter(|node| **node != next) {
-        follows(node, &next)?;
-    }
-    lab.boot(&held)?;
-    prepare(&lab.node(&held)?)?;
-    lab.node(&held)?.start(&StartOptions::default())?;
-    all_up(&lab)?;
-    ensure!(promoted(&lab, &held, 3)? == next, "it moved back for nothing");
-    follows(&held, &next)?;
-    let told = ask(&next, &["get", "promise"])?;
-    ensure!(told.trim() == "kept", Broken(format!("{next} has lost it: {told:?}")));
-    // Replication is asynchronous: one whose link is up may still have to take in what was written while it was away.
-    for node in lab.nodes() {
-        let has_it = || Ok(ask(node.name(), &["get", "promise"])?.trim() == "kept");
-        wait_for(SERVER, &format!("{} has it", node.name()), has_it)?;
-    }
     lab.down()
 }
