@@ -192,9 +192,9 @@ impl Worker {
         self.machine.running().filter(move |key| fence(key).is_none_or(|it| it == Fence::Required))
     }
 
-    /// None without quorum, or while it is unknown what runs here.
+    /// None without quorum. Probes need not have ended: what an earlier daemon started is known from its records.
     fn condition(&self, now_ns: u64) -> Option<NodeCondition> {
-        if self.is_witness || self.is_apart || !self.is_searched {
+        if self.is_witness || self.is_apart {
             return None;
         }
         let status = self.machine.status(now_ns).filter(|status| status.quorate)?;

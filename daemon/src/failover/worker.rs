@@ -98,7 +98,7 @@ pub(super) struct Worker {
     /// What runs here, or may, and is kept single by fencing alone.
     pub(super) dangerous: BTreeSet<Key>,
     /// All was looked for that may have run here before this daemon. Until then something may that needs fencing.
-    pub(super) is_searched: bool,
+    is_searched: bool,
     /// While this node leaves: until when it has said that what it was ordered to do may take, in ns.
     pub(super) leaving: Option<u64>,
     /// What the desired state says of the watchdog, in ms.
