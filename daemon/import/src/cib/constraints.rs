@@ -28,6 +28,24 @@ impl<'a> Converter<'a> {
         }
     }
 
+    /// The meta attribute `container` implies a colocation and an order.
+    pub(super) fn convert_containers(&mut self) {
+        let contained = self.primitives.iter().filter_map(|(id, it)| Some((*id, it.meta.pair("container")?)));
+        for (id, pair) in contained.collect::<Vec<_>>() {
+            let inner = self.names.get(id).cloned();
+            let container = pair.value().and_then(|id| self.names.get(id)).cloned();
+            if container.is_none() || container == inner {
+                continue;
+            }
+            pair.note("it becomes a colocation and an order, and a failure no longer restarts the container");
+            let name = self.unique_name(pair, "colocation", &format!("{id}-with-container"));
+            let (resource, with) = (inner.clone(), container.clone());
+            self.desired.colocations.push(Colocation { name, resource, with, ..Colocation::default() });
+            let name = self.unique_name(pair, "order", &format!("{id}-after-container"));
+            self.desired.orders.push(Order { name, first: container, then: inner, ..Order::default() });
+        }
+    }
+
     fn side(&mut self, element: Element<'a>, attribute: &str) -> Result<String, String> {
         let id = element.get(attribute).ok_or_else(|| format!("`{attribute}` is missing"))?;
         self.constrained(id).ok_or_else(|| self.why_missing(id))

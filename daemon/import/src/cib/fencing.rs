@@ -91,7 +91,8 @@ impl<'a> Converter<'a> {
         delays: &str,
     ) -> Vec<FenceDevice> {
         let nodes = self.desired.nodes.iter().map(|node| node.name.clone());
-        let nodes: Vec<String> = nodes.filter(|name| device.is_for(name)).collect();
+        let size = 1 + device.parameters.values().map(|value| 1 + value.size() / 256).sum::<usize>();
+        let nodes: Vec<String> = nodes.filter(|name| device.is_for(name) && element.may_copy(size)).collect();
         let for_node = |node: String| {
             let delay = entries(delays).find(|(name, _)| name.eq_ignore_ascii_case(&node));
             FenceDevice {
@@ -152,6 +153,8 @@ fn precedence(level: Element<'_>, node: &Node) -> Option<u8> {
         return target.eq_ignore_ascii_case(&node.name).then_some(0);
     }
     if let Some(pattern) = level.get("target-pattern") {
+        // The pattern is compiled for each node.
+        level.may_copy(4).then_some(())?;
         return regex_lite::Regex::new(pattern).ok()?.is_match(&node.name).then_some(1);
     }
     let (name, value) = (level.get("target-attribute")?, level.get("target-value")?);

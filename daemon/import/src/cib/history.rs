@@ -1,6 +1,6 @@
 //! Replays the operation history of one resource on one node, as Pacemaker's scheduler does.
 
-use ringbeat_core::policy::desired::{Action, Moment, OnFail, Operation, Role};
+use ringbeat_core::policy::desired::{Action, Moment, OPERATIONS_MAX, OnFail, Operation, Role};
 use ringbeat_core::policy::status::{Failed, HardError, Instance, Migration};
 
 use super::values::{action, epoch};
@@ -226,7 +226,9 @@ impl<'a> History<'a> {
         if matches!(entry.action, Action::MigrateTo | Action::MigrateFrom) {
             self.migrate(entry, [Migration::Sent, Migration::Arrived]);
         }
-        if entry.interval_ms > 0 && !self.instance.monitors.contains(&entry.interval_ms) {
+        let monitors = &self.instance.monitors;
+        if entry.interval_ms > 0 && monitors.len() < OPERATIONS_MAX && !monitors.contains(&entry.interval_ms)
+        {
             self.instance.monitors.push(entry.interval_ms);
         }
         if recovers && !matches!(on_fail, Some(OnFail::Stop | OnFail::Standby | OnFail::Fence)) {

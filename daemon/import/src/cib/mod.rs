@@ -259,6 +259,7 @@ impl<'a> Converter<'a> {
         self.convert_nodes(configuration, properties.text("cluster-name"));
         self.convert_resources(configuration);
         self.convert_constraints(configuration);
+        self.convert_containers();
         self.convert_levels(configuration);
         self.convert_alerts(configuration);
         for acls in configuration.all("acls").into_iter().filter(|acls| acls.descendants().nth(1).is_some()) {

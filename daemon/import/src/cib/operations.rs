@@ -1,6 +1,6 @@
 //! `op` and `op_defaults` to `operations`.
 
-use ringbeat_core::policy::desired::{Action, OnFail, Operation, Role};
+use ringbeat_core::policy::desired::{Action, OPERATIONS_MAX, OnFail, Operation, Role};
 
 use super::pairs::Pairs;
 use super::properties::timeout_ms;
@@ -134,7 +134,7 @@ pub(super) fn elements<'a>(primitive: &Primitive<'a>) -> Vec<Element<'a>> {
     let mut elements: Vec<Element<'a>> = Vec::new();
     for owner in primitive.owners.iter().rev() {
         let own: Vec<_> = elements.iter().map(|op| key(*op)).collect();
-        for op in owner.within("operations", "op") {
+        for op in owner.within("operations", "op").into_iter().take(4 * OPERATIONS_MAX) {
             if own.contains(&key(op)) { op.finish() } else { elements.push(op) }
         }
     }

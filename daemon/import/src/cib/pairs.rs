@@ -26,9 +26,10 @@ impl<'a> Pairs<'a> {
             for pair in set.unvisited(&["nvpair"]) {
                 let name = pair.get("name").unwrap_or_default();
                 let is_unset = pair.value().is_none_or(|value| value == "#default");
+                pair.record_selection(applies);
                 if applies && !is_unset && !pairs.contains_key(name) {
                     pairs.insert(name, pair);
-                } else if applies || !scope.is_partial() {
+                } else if applies {
                     pair.finish();
                 }
             }
@@ -38,7 +39,7 @@ impl<'a> Pairs<'a> {
 
     /// With the pairs of `outer` for the names that are missing.
     pub(super) fn or(mut self, outer: &Self) -> Self {
-        for (name, pair) in &outer.0 {
+        for (name, pair) in outer.0.iter().take_while(|(_, pair)| pair.may_copy(1)) {
             if *self.0.entry(name).or_insert(*pair) != *pair {
                 pair.finish();
             }

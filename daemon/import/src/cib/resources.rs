@@ -47,7 +47,8 @@ impl<'a> Converter<'a> {
 
     /// The resources that an id stands for: itself, or the members of a tag or the users of a template.
     pub(super) fn members(&self, id: &str) -> Option<Vec<String>> {
-        let alias = self.aliases.get(id).map(|(_, members)| members.clone());
+        let alias = self.aliases.get(id).filter(|(tag, members)| tag.may_copy(members.len()));
+        let alias = alias.map(|(_, members)| members.clone());
         alias.or_else(|| Some(vec![self.names.get(id)?.clone()]))
     }
 

@@ -22,13 +22,6 @@ pub(super) struct RuleScope<'a> {
     pub(super) operation: Option<(Action, u64)>,
 }
 
-impl RuleScope<'_> {
-    /// A set that is rejected here may still be selected for another operation.
-    pub(super) fn is_partial(&self) -> bool {
-        self.operation.is_some()
-    }
-}
-
 /// Whether the set with this rule applies.
 pub(super) fn selects(rule: Element<'_>, scope: &RuleScope<'_>) -> bool {
     rule.finish();

@@ -16,6 +16,8 @@ pub const XML_NODES_MAX: u32 = 1_000_000;
 const READ_BYTES_MAX: usize = 128 << 20;
 /// What a visit to an element counts for.
 const ELEMENT_BYTES: usize = 16;
+/// What an inherited value or a member of a tag counts for.
+const ENTRY_BYTES: usize = 256;
 
 pub(super) fn parse<'t>(text: &'t str, file: &Location) -> Result<Document<'t>, ImportError> {
     let options = ParsingOptions { nodes_limit: XML_NODES_MAX, ..ParsingOptions::default() };
@@ -49,6 +51,8 @@ pub(super) struct Tree<'a> {
     visited: RefCell<HashSet<NodeId>>,
     /// With all that is inside.
     finished: RefCell<HashSet<NodeId>>,
+    /// Of each pair in a set: whether the set's rule has selected it for any resource or operation.
+    selected: RefCell<HashMap<NodeId, bool>>,
     /// The positions of the attributes that were read.
     attributes: RefCell<HashSet<usize>>,
     notes: RefCell<BTreeSet<(usize, String, String)>>,
@@ -65,6 +69,7 @@ impl<'a> Tree<'a> {
             read_bytes: Cell::new(0),
             visited: RefCell::default(),
             finished: RefCell::default(),
+            selected: RefCell::default(),
             attributes: RefCell::default(),
             notes: RefCell::default(),
         };
@@ -197,9 +202,19 @@ impl<'a> Element<'a> {
         target
     }
 
+    /// Counts copies of entries against the limit. False once the conversion is cut short.
+    pub(super) fn may_copy(self, entries: usize) -> bool {
+        self.tree.spend(entries.saturating_mul(ENTRY_BYTES))
+    }
+
     /// The value of an nvpair.
     pub(super) fn value(self) -> Option<&'a str> {
         self.get("value").or_else(|| self.find("nvpair", self.get("id-ref")?)?.get("value"))
+    }
+
+    /// A pair that is never selected has no effect in Pacemaker either, or its rule has a note.
+    pub(super) fn record_selection(self, is_selected: bool) {
+        *self.tree.selected.borrow_mut().entry(self.node.id()).or_default() |= is_selected;
     }
 
     /// Nothing in it needs a note.
@@ -241,7 +256,8 @@ impl<'a> Element<'a> {
 
     /// Notes everything inside that was not read.
     pub(super) fn note_unread(self) {
-        if self.tree.finished.borrow().contains(&self.node.id()) {
+        let is_unselected = self.tree.selected.borrow().get(&self.node.id()) == Some(&false);
+        if is_unselected || self.tree.finished.borrow().contains(&self.node.id()) {
             return;
         }
         if !self.tree.visited.borrow().contains(&self.node.id()) {

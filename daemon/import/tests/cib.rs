@@ -1,0 +1,324 @@
+//! A CIB becomes a valid cluster configuration and a status, or is refused with its line.
+
+use std::fs;
+
+use ringbeat_core::policy::desired::{Action, Condition, Desired, Moment, Period, Role};
+use ringbeat_core::policy::status::{HardError, Instance, Migration, NodeState};
+use ringbeat_core::policy::{Score, plan};
+use ringbeat_import::cib::{Cib, CibOptions, DEPTH_MAX};
+use ringbeat_import::{Format, ImportError, InputFile};
+
+const SAMPLE: &str = include_str!("samples/cib.xml");
+const NOW: Moment = Moment(1_767_225_600);
+const DUMMY: &str = r#"class="ocf" provider="heartbeat" type="Dummy""#;
+const ONLINE: &str = r#"in_ccm="true" crmd="online" join="member" expected="member""#;
+
+fn parse(text: &str) -> Result<Cib, ImportError> {
+    Cib::parse(text, "cib.xml", &CibOptions::at(NOW))
+}
+
+/// Of the nodes n1 and n2.
+fn cib(configuration: &str, status: &str) -> Result<Cib, ImportError> {
+    let nodes = r#"<nodes><node id="1" uname="n1"/><node id="2" uname="n2"/></nodes>"#;
+    parse(&format!(
+        "<cib have-quorum=\"1\"><configuration>{nodes}\n{configuration}</configuration><status>{status}</status></cib>"
+    ))
+}
+
+fn notes(cib: &Cib) -> Vec<String> {
+    cib.notes.iter().map(|note| format!("{}: {}: {}", note.at, note.key, note.text)).collect()
+}
+
+/// A node's history of the resource `r`: operation, interval, exit code and expected code.
+fn history(node: u8, operations: &[(&str, u64, i32, i32)], attributes: &str) -> String {
+    let operations = operations.iter().enumerate().map(|(call, (name, interval, code, expected))| {
+        let (status, time) = (if *code == 193 { -1 } else { 0 }, NOW.0 - 100);
+        format!(
+            r#"<lrm_rsc_op operation="{name}" interval="{interval}" call-id="{call}" rc-code="{code}" op-status="{status}"
+               transition-key="1:1:{expected}:x" last-rc-change="{time}" migrate_source="n1" migrate_target="n2"/>"#
+        )
+    });
+    format!(
+        r#"<node_state id="{node}" {ONLINE}><transient_attributes><instance_attributes>{attributes}</instance_attributes>
+           </transient_attributes><lrm><lrm_resources><lrm_resource id="r">{}</lrm_resource></lrm_resources></lrm></node_state>"#,
+        operations.rev().collect::<String>()
+    )
+}
+
+fn instances(inside: &str, status: &str) -> Vec<Instance> {
+    let resources = format!(r#"<resources><primitive id="r" {DUMMY}>{inside}</primitive></resources>"#);
+    cib(&resources, status).expect("a CIB").status.instances
+}
+
+#[test]
+fn the_sample_becomes_its_golden_file() {
+    let cib = parse(SAMPLE).expect("a CIB");
+    let (imported, path) = (cib.imported(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/samples/cib.toml"));
+    let text = imported.cluster.expect("a cluster configuration");
+    if std::env::var_os("BLESS").is_some() {
+        fs::write(path, &text).expect("writable");
+    }
+    assert_eq!(text, fs::read_to_string(path).expect("the golden file"));
+    assert_eq!(toml::from_str::<Desired>(&text).expect("TOML"), cib.desired);
+    assert_eq!(imported.open, []);
+}
+
+#[test]
+fn a_settled_cluster_needs_no_action() {
+    let cib = parse(SAMPLE).expect("a CIB");
+    let plan = plan(&cib.desired, &cib.status);
+    assert!(plan.is_idle(), "{plan}");
+    let promoted = plan.of("db").find(|it| it.role == Role::Promoted).and_then(|it| it.node.as_deref());
+    assert_eq!(promoted, Some("birch"));
+}
+
+#[test]
+fn line_endings_and_encodings_change_nothing() {
+    let utf16 =
+        |order: fn(u16) -> [u8; 2]| format!("\u{feff}{SAMPLE}").encode_utf16().flat_map(order).collect();
+    let (head, tail) = SAMPLE.split_once("<nodes>").expect("nodes");
+    let variants: [Vec<u8>; 5] = [
+        SAMPLE.replace('\n', "\r\n").into(),
+        format!("\u{feff}{SAMPLE}").into(),
+        utf16(u16::to_le_bytes),
+        utf16(u16::to_be_bytes),
+        [head.as_bytes(), b"<!-- Gr\xfc\xdfe --><nodes>", tail.as_bytes()].concat(),
+    ];
+    let wanted = parse(SAMPLE).expect("a CIB").imported();
+    for bytes in variants {
+        let file = InputFile::new(&bytes, "cib.xml", None).expect("recognised");
+        assert_eq!(
+            (file.format, parse(&file.text).expect("a CIB").imported()),
+            (Format::Cib, wanted.clone())
+        );
+    }
+}
+
+#[test]
+fn a_parameter_in_another_encoding_is_not_passed_on_silently() {
+    let (head, tail) = SAMPLE.split_once("bond0").expect("a parameter");
+    let file = InputFile::new(&[head.as_bytes(), b"b\xf6nd", tail.as_bytes()].concat(), "cib.xml", None)
+        .expect("recognised");
+    let open = parse(&file.text).expect("a CIB").open;
+    assert!(open.len() == 1 && open[0].message.contains("nic of ip is not UTF-8"), "{open:?}");
+}
+
+#[test]
+fn broken_files_are_refused_with_their_line() {
+    let deep = format!("<cib>\n{}{}</cib>", "<a>".repeat(DEPTH_MAX), "</a>".repeat(DEPTH_MAX));
+    let bottomless = format!("<cib>{}", "<a>".repeat(200_000));
+    for (text, line, message) in [
+        (SAMPLE.replace("</nodes>", "</node>"), Some(18), "invalid XML"),
+        (SAMPLE.lines().take(20).collect::<Vec<_>>().join("\n"), Some(20), "ends inside"),
+        ("<!DOCTYPE cib [<!ENTITY a \"b\">]><cib/>".to_owned(), None, "document type"),
+        ("\n<cib/>".to_owned(), Some(2), "no <configuration>"),
+        (deep, Some(2), "nested more than"),
+        (bottomless, Some(1), "ends inside"),
+    ] {
+        let error = parse(&text).expect_err(message);
+        assert!(error.at.line == line && error.message.contains(message), "{error}");
+    }
+    let huge = [b"<cib>", &vec![b' '; Format::BYTES_MAX][..]].concat();
+    assert_eq!(InputFile::new(&huge, "", None).expect_err("too large").code, "import.too_large");
+}
+
+#[test]
+fn references_cannot_multiply_without_limit() {
+    let location = |rule: &str| {
+        cib(
+            &format!(
+                r#"<resources><primitive id="r" {DUMMY}/></resources><constraints>
+                        <rsc_location id="l" rsc="r"><rule id="a" score="1">{rule}</rule></rsc_location></constraints>"#
+            ),
+            "",
+        )
+    };
+    let circular = location(r#"<rule id-ref="a"/>"#).expect("a CIB");
+    assert!(circular.desired.locations.is_empty() && notes(&circular)[0].contains("nested more than"));
+    let tags: String = (1..60)
+        .map(|n| format!(r#"<tag id="t{n}">{0}{0}</tag>"#, format_args!(r#"<obj_ref id="t{}"/>"#, n - 1)))
+        .collect();
+    let doubling = format!(r#"<resources><primitive id="t0" {DUMMY}/></resources><tags>{tags}</tags>"#);
+    assert_eq!(cib(&doubling, "").expect_err("too large").code, "import.too_large");
+    let large = format!(r#"<nvpair name="x" value="{}"/>"#, "x".repeat(60_000));
+    let users: String = (0..3000)
+        .map(|n| format!(r#"<primitive id="r{n}" {DUMMY}><instance_attributes id-ref="s"/></primitive>"#))
+        .collect();
+    let resources = format!(
+        r#"<resources>{users}<template id="t"><instance_attributes id="s">{large}</instance_attributes></template></resources>"#
+    );
+    assert_eq!(cib(&resources, "").expect_err("too large").code, "import.too_large");
+}
+
+#[test]
+fn bundles_remote_nodes_and_tickets_are_refused_by_name() {
+    let guest = r#"<meta_attributes><nvpair name="remote-node" value="x"/></meta_attributes>"#;
+    for (xml, feature) in [
+        (r#"<resources><bundle id="x"/></resources>"#.to_owned(), "bundles"),
+        (
+            r#"<resources><primitive id="x" class="ocf" provider="pacemaker" type="remote"/></resources>"#
+                .to_owned(),
+            "remote nodes",
+        ),
+        (format!(r#"<resources><primitive id="vm" {DUMMY}>{guest}</primitive></resources>"#), "remote nodes"),
+        (r#"<constraints><rsc_ticket id="t" rsc="r" ticket="x"/></constraints>"#.to_owned(), "tickets"),
+    ] {
+        let error = cib(&xml, "").expect_err(feature);
+        assert_eq!(error.to_string(), format!("cib.xml:2: {feature} are not supported"));
+        assert!(error.help.ends_with("x (line 2)"), "{}", error.help);
+    }
+}
+
+#[test]
+fn every_unknown_element_attribute_and_pair_is_noted() {
+    let lines: Vec<&str> = SAMPLE.lines().collect();
+    let end = lines.iter().position(|line| line.contains("</configuration>")).expect("an end");
+    // These are left out as a whole, or are overridden.
+    let exempt = ["power-not-on-ash", "id=\"p2\"", "<nvpair", "id=\"rd2", "id=\"od2"];
+    for (index, line) in lines[..end].iter().enumerate().skip(2) {
+        let additions = [
+            (" id=\"", " odd=\"1\" id=\""),
+            ("</", "<odd/></"),
+            ("<nvpair ", "<nvpair name=\"odd\" value=\"1\"/><nvpair "),
+        ];
+        for (old, new) in additions.into_iter().filter(|(old, _)| line.contains(old)) {
+            let mut changed: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
+            changed[index] = line.replacen(old, new, 1);
+            let cib = parse(&changed.join("\n")).expect("a CIB");
+            let is_seen = cib.imported().cluster.expect("a text").contains("odd");
+            let is_exempt = !new.contains("nvpair") && exempt.iter().any(|part| line.contains(part));
+            assert!(is_seen || is_exempt, "{}", changed[index]);
+        }
+    }
+}
+
+#[test]
+fn values_that_depend_on_a_node_are_left_out_with_a_note() {
+    let set = r#"<instance_attributes><rule id="x"><expression attribute="a" operation="defined"/></rule>
+                 <nvpair name="p" value="1"/></instance_attributes>"#;
+    let cib = cib(&format!(r#"<resources><primitive id="r" {DUMMY}>{set}</primitive></resources>"#), "")
+        .expect("a CIB");
+    assert!(cib.desired.resources[0].parameters.is_empty());
+    assert!(
+        notes(&cib).len() == 1 && notes(&cib)[0].starts_with("cib.xml:2: primitive r, rule x: "),
+        "{:?}",
+        cib.notes
+    );
+}
+
+#[test]
+fn long_names_stay_valid_and_distinct() {
+    let long = "c".repeat(70);
+    let locations =
+        [1, 2].map(|n| format!(r#"<rsc_location id="{long}{n}" rsc="a:b" node="N{n}" score="1"/>"#)).concat();
+    let xml = format!(
+        r#"<resources><primitive id="a:b" {DUMMY}/></resources><constraints>{locations}</constraints>"#
+    );
+    let cib = cib(&xml, "").expect("a CIB");
+    assert_eq!((cib.desired.locations.len(), &cib.faults), (2, &vec![]));
+    assert!(notes(&cib).len() == 1 && notes(&cib)[0].contains("renamed to `a_b`"), "{:?}", cib.notes);
+}
+
+#[test]
+fn dates_have_the_forms_of_iso_8601() {
+    let moment = |text: &str| Moment::parse(text);
+    for (attributes, inner, from, until) in [
+        (r#"operation="gt" start="2026-060""#, "", "2026-03-01T00:00:01Z", ""),
+        (r#"operation="lt" end="2026-W01-1T08:30:00-0130""#, "", "", "2025-12-29T10:00:00Z"),
+        (
+            r#"operation="in_range" start="20260131T120000Z""#,
+            r#"<duration months="1"/>"#,
+            "2026-01-31T12:00:00Z",
+            "2026-02-28T12:00:01Z",
+        ),
+    ] {
+        let rule =
+            format!(r#"<rule score="1"><date_expression {attributes}>{inner}</date_expression></rule>"#);
+        let xml = format!(
+            r#"<resources><primitive id="r" {DUMMY}/></resources><constraints><rsc_location id="l" rsc="r">{rule}</rsc_location></constraints>"#
+        );
+        let cib = cib(&xml, "").expect("a CIB");
+        let rule = cib.desired.locations.first().and_then(|it| it.rule.clone()).unwrap_or_default();
+        assert_eq!(
+            rule.all,
+            [Condition::Period(Period { from: moment(from), until: moment(until) })],
+            "{:?}",
+            cib.notes
+        );
+    }
+}
+
+#[test]
+fn node_states_follow_membership_and_expectation() {
+    for (attributes, state) in [
+        (ONLINE, NodeState::Online),
+        (r#"in_ccm="false" crmd="offline" join="down" expected="member""#, NodeState::Unclean),
+        (r#"in_ccm="true" crmd="offline" join="member" expected="member""#, NodeState::Unclean),
+        (r#"in_ccm="0" crmd="0" join="down" expected="down""#, NodeState::Offline),
+        (r#"in_ccm="true" crmd="online" join="pending" expected="member""#, NodeState::Pending),
+    ] {
+        let status = cib("", &format!(r#"<node_state id="1" {attributes}/>"#)).expect("a CIB").status;
+        assert_eq!(
+            [status.nodes[0].state, status.nodes[1].state],
+            [state, NodeState::Unseen],
+            "{attributes}"
+        );
+    }
+}
+
+#[test]
+fn the_history_gives_role_and_failure() {
+    let (start, stop) = (("start", 0, 0, 0), ("stop", 0, 0, 0));
+    let lost = ("monitor", 1000, 7, 0);
+    for (operations, role, failed, hard_error) in [
+        (vec![("monitor", 0, 0, 7)], Role::Started, None, None),
+        (vec![start, lost], Role::Started, Some(Action::Monitor), None),
+        (vec![start, lost, stop], Role::Stopped, None, None),
+        (vec![lost, start], Role::Started, None, None),
+        (vec![("monitor", 0, 5, 7)], Role::Stopped, None, Some(HardError::Node)),
+        (vec![("start", 0, 6, 0), stop], Role::Stopped, None, Some(HardError::Cluster)),
+        (vec![start, ("stop", 0, 1, 0)], Role::Started, Some(Action::Stop), Some(HardError::Node)),
+    ] {
+        let found = &instances("", &history(1, &operations, ""))[0];
+        assert_eq!(
+            (found.role, found.failed.map(|it| it.action), found.hard_error),
+            (role, failed, hard_error),
+            "{operations:?}"
+        );
+    }
+    assert_eq!(
+        instances("", &history(1, &[stop, ("start", 0, 193, 0)], ""))[0].in_flight,
+        Some(Action::Start)
+    );
+    for (timeout, has_failed) in [("99s", false), ("101s", true)] {
+        let meta = format!(
+            r#"<meta_attributes><nvpair name="failure-timeout" value="{timeout}"/></meta_attributes>"#
+        );
+        assert_eq!(instances(&meta, &history(1, &[start, lost], ""))[0].failed.is_some(), has_failed);
+    }
+}
+
+#[test]
+fn fail_counts_add_up_and_infinity_bans() {
+    let count = |operation: &str, value: &str| {
+        format!(r#"<nvpair name="fail-count-r#{operation}" value="{value}"/>"#)
+    };
+    let found =
+        &instances("", &history(1, &[], &(count("monitor_1000", "2") + &count("monitor_5000", "1"))))[0];
+    assert_eq!((found.fail_count, found.start_failed, found.unsought), (3, false, true));
+    let found = &instances("", &history(1, &[], &count("start_0", "INFINITY")))[0];
+    assert!(found.start_failed && Score::new(found.fail_count.into()).is_always());
+}
+
+#[test]
+fn both_ends_of_a_live_migration_are_joined() {
+    let (sent, probed, received) = (("migrate_to", 0, 0, 0), ("monitor", 0, 7, 7), ("migrate_from", 0, 0, 0));
+    for (source, target, stages) in [
+        (vec![sent], vec![probed], [Some(Migration::Sent), Some(Migration::Awaited)]),
+        (vec![sent], vec![received], [Some(Migration::Sent), Some(Migration::Arrived)]),
+        (vec![sent, ("stop", 0, 0, 0)], vec![received], [None, None]),
+    ] {
+        let found = instances("", &(history(1, &source, "") + &history(2, &target, "")));
+        assert_eq!(([found[0].migration, found[1].migration], found[1].role), (stages, Role::Started));
+    }
+}
