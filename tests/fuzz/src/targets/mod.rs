@@ -1,5 +1,6 @@
 //! The targets, and the order in which they are listed: from the wire to the desk.
 
+mod cib;
 mod client;
 mod config;
 mod control;
@@ -31,7 +32,7 @@ macro_rules! target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 13] = [
     target!(heartbeat),
     target!(discovery),
     target!(membership),
@@ -44,4 +45,5 @@ pub const TARGETS: [Target; 12] = [
     target!(control),
     target!(config),
     target!(corosync_conf),
+    target!(cib),
 ];
