@@ -1,5 +1,6 @@
 //! Debian's unmodified Pacemaker on Ringbeat. An election takes seconds, so each test has several steps.
 
+mod adoption;
 mod cib;
 mod cluster;
 mod migration;
@@ -23,6 +24,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "pacemaker/standby_blip_and_partition", needs: ALL, timeout: LONG, run: without_fencing },
     Test { name: "pacemaker/nodes_start_one_by_one", needs: ALL, timeout: LONG, run: one_by_one },
     Test { name: "pacemaker/migration_and_back", needs: ALL, timeout: LONG, run: migration::there_and_back },
+    Test { name: "pacemaker/adoption", needs: ALL, timeout: LONG, run: adoption::adopts_and_fails_over },
     Test {
         name: "pacemaker/cib_never_diverges",
         needs: SWEEP,
