@@ -24,14 +24,18 @@ pub(super) struct RuleScope<'a> {
 
 /// Whether the set with this rule applies.
 pub(super) fn selects(rule: Element<'_>, scope: &RuleScope<'_>) -> bool {
-    rule.finish();
     evaluate(rule, scope, 0).unwrap_or_else(|reason| {
+        rule.finish();
         rule.note(format!("the values under this rule are not converted: {reason}"));
         false
     })
 }
 
 fn evaluate(part: Element<'_>, scope: &RuleScope<'_>, depth: usize) -> Result<bool, String> {
+    // A score has no effect here, and a test may end before it has read all its attributes.
+    for name in ["score", "class", "provider", "type", "name", "interval"] {
+        part.get(name);
+    }
     match part.tag() {
         "rule" if depth >= RULE_DEPTH_MAX => Err(too_deep()),
         "rule" => {
