@@ -1,6 +1,6 @@
 //! The node list of a cluster whose configuration file names no nodes.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use serde::{Deserialize, Serialize};

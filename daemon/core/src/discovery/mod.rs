@@ -10,8 +10,8 @@
 mod list;
 mod wire;
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use ringbeat_common::limits::NODES_MAX;
 use thiserror::Error;

@@ -1,6 +1,6 @@
 //! The announcement and its bytes. `docs/design/discovery.md` has the layout.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use bytes::{Buf, BufMut};
 use ringbeat_common::siphash::siphash24;
