@@ -76,11 +76,13 @@ fn is_any(rule: Element<'_>) -> bool {
     rule.get("boolean-op").is_some_and(|word| word.eq_ignore_ascii_case("or"))
 }
 
+/// Looks up the resource's value for a `value-source` and a name.
+type ValueLookup<'a> = dyn Fn(&str, &str) -> Result<Option<String>, String> + 'a;
+
 /// What a location's rule can refer to.
 pub(super) struct LocationScope<'a> {
     pub(super) zone: &'a TimeZone,
-    /// Looks up the resource's value for a `value-source` and a name.
-    pub(super) reference: &'a dyn Fn(&str, &str) -> Result<Option<String>, String>,
+    pub(super) reference: &'a ValueLookup<'a>,
 }
 
 /// The conditions of a location's rule, without its score.
