@@ -284,3 +284,31 @@ fn the_fencing_of_a_primary_is_notified_as_a_demotion_and_a_stop() {
     ];
     assert_eq!(tasks, expected);
 }
+
+/// Its start shows no primary, so an instance that missed the notification would follow none.
+#[test]
+fn an_instance_that_starts_during_a_promotion_is_notified_afterwards() {
+    for has_ended in [false, true] {
+        let text = format!("{DUMMY}\n{CLONE}");
+        let mut cluster = Cluster::new(3, &format!("[[node]]\nname = \"n2\"\nstandby = true\n{text}"));
+        cluster.run();
+        cluster.feed(1, score("5"));
+        cluster.turn();
+        (0..2).for_each(|_| _ = cluster.answer(Task::NotifyBefore(Action::Promote), Ended::Well));
+        if has_ended {
+            let place = cluster.acts.iter().position(|(_, act)| act.task == Task::Promote);
+            let (slot, act) = cluster.acts.remove(place.expect("there is one"));
+            cluster.feed(slot, Input::Transitional);
+            cluster.feed(slot, Input::Outcome { id: act.id, ended: Ended::Well, reason: String::new() });
+            cluster.install(0b111);
+        }
+        let version = Version { view: View::NONE, index: 2 };
+        let value: Arc<Desired> = Arc::new(toml::from_str(&text).expect("TOML"));
+        (0..3).for_each(|slot| cluster.feed(slot, Input::Desired { version, value: Arc::clone(&value) }));
+        cluster.turn();
+        let tasks: Vec<Task> =
+            cluster.tasks().into_iter().filter(|(slot, _)| *slot == 2).map(|(_, task)| task).collect();
+        assert_eq!(tasks.first(), Some(&Task::Start), "{has_ended}");
+        assert!(tasks.contains(&Task::NotifyAfter(Action::Promote)), "{has_ended}: {tasks:?}");
+    }
+}
