@@ -120,6 +120,11 @@ impl Draft {
         let Some(at) = self.entries(list).iter().position(|entry| text_at(&**entry, "name") == name) else {
             return false;
         };
+        self.remove_at(list, at);
+        true
+    }
+
+    fn remove_at(&mut self, list: &str, at: usize) {
         match self.document.get_mut(list) {
             Some(Item::ArrayOfTables(entries)) => {
                 let gone = entries.remove(at);
@@ -133,7 +138,6 @@ impl Draft {
             }
             _ => {}
         }
-        true
     }
 
     /// Takes out a resource, group, clone, tag or template, whatever is about nothing else, and its name everywhere else.
@@ -154,6 +158,11 @@ impl Draft {
             }
             let clones = self.entries("clone").into_iter().filter(|entry| text_at(&**entry, "of") == name);
             names.extend(clones.map(|entry| text_at(entry, "name").to_owned()));
+            while let Some(at) =
+                self.entries("notify").iter().position(|it| text_at(&**it, "resource") == name)
+            {
+                self.remove_at("notify", at);
+            }
             for (list, keys) in CONSTRAINTS {
                 let mut idle = Vec::new();
                 for entry in self.entries(list) {

@@ -62,6 +62,10 @@ fn text_of(wanted: &Desired, cluster: &Properties) -> Result<String, toml::ser::
     properties.retain(|name, value| usual.get(name) != Some(&*value));
     let mut text = toml::Table::try_from(wanted)?;
     text.insert("cluster".to_owned(), properties.into());
+    if wanted.resources.iter().any(has_later_parameters) {
+        // The first release would not object to the parameters, but refuses this key.
+        text.entry("track").or_insert(toml::Value::Array(Vec::new()));
+    }
     let lacks_interface =
         |it: &Resource| it.kind == Some(Kind::Address) && !it.parameters.contains_key("interface");
     let needs = if wanted.resources.iter().any(lacks_interface) { NEEDS_OPTIONAL_INTERFACE } else { "" };
@@ -88,14 +92,38 @@ fn changed(before: &Desired, after: &Desired) -> Desired {
     Desired {
         resources: resources.collect(),
         fence_devices: devices.cloned().collect(),
-        alerts: if adds_first_alert(before, after) { after.alerts.clone() } else { Vec::new() },
+        alerts: if before.alerts.is_empty() { after.alerts.clone() } else { Vec::new() },
+        tracks: after.tracks.iter().filter(|it| !before.tracks.contains(it)).cloned().collect(),
+        notify_scripts: after
+            .notify_scripts
+            .iter()
+            .filter(|it| !before.notify_scripts.contains(it))
+            .cloned()
+            .collect(),
         ..Desired::default()
     }
 }
 
-/// The first release cannot read a configuration with an alert, so every node must confirm that it can.
-pub fn adds_first_alert(before: &Desired, after: &Desired) -> bool {
-    before.alerts.is_empty() && !after.alerts.is_empty()
+/// The first release cannot read a configuration with an alert, a track, a notify script or such parameters, so every node
+/// must confirm that it can.
+pub fn needs_upgraded_nodes(before: &Desired, after: &Desired) -> bool {
+    let uses = |it: &Desired| {
+        !it.alerts.is_empty()
+            || !it.tracks.is_empty()
+            || !it.notify_scripts.is_empty()
+            || it.resources.iter().any(|resource| has_later_parameters(&it.whole(resource)))
+    };
+    !uses(before) && uses(after)
+}
+
+/// Parameters of built-in kinds that came after the first release.
+fn has_later_parameters(resource: &Resource) -> bool {
+    let names = match resource.kind {
+        Some(Kind::Address) => ["label", "routes"],
+        Some(Kind::Lsb) => ["arguments", "status_from_output"],
+        _ => return false,
+    };
+    names.iter().any(|name| resource.parameters.contains_key(*name))
 }
 
 /// The same on several nodes is told once; what is wrong where a resource never runs, not at all.
@@ -119,9 +147,9 @@ pub fn remarks(report: InspectionReport, before: &Desired, after: &Desired) -> V
         (report.away, "offline, so the change was not validated there"),
     ] {
         if !nodes.is_empty() {
-            let is_error = adds_first_alert(before, after);
+            let is_error = needs_upgraded_nodes(before, after);
             let hint = if is_error {
-                "release 0.1.0 runs no resources once there is an [[alert]], so make sure that the node is upgraded"
+                "release 0.1.0 runs no resources once there is an [[alert]], a [[track]] or another new key, so make sure that the node is upgraded"
             } else {
                 "run `ringbeat doctor` there later"
             };

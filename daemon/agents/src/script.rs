@@ -12,10 +12,14 @@ use crate::service::account;
 pub struct Script {
     /// Its absolute path.
     pub path: String,
+    /// Its arguments.
+    pub arguments: Vec<String>,
     /// Its environment, besides `PATH`.
     pub environment: Vec<(String, String)>,
     /// The account that runs it; none: the daemon's.
     pub user: Option<String>,
+    /// Its group; none: the account's.
+    pub group: Option<String>,
     /// After this its process group gets SIGTERM, then SIGKILL.
     pub timeout: Duration,
 }
@@ -26,12 +30,13 @@ impl Script {
     /// # Errors
     /// How it failed, with the last line of its standard error.
     pub async fn run(self) -> Result<(), String> {
-        let Self { path, mut environment, user, timeout } = self;
+        let Self { path, mut arguments, mut environment, user, group, timeout } = self;
         if !environment.iter().any(|(name, _)| name == "PATH") {
             environment.push(("PATH".to_owned(), PATH.to_owned()));
         }
-        let identity = account::find(user.as_deref(), None)?;
-        let command = Command { arguments: vec![path], environment, identity, ..Command::default() };
+        let identity = account::find(user.as_deref(), group.as_deref())?;
+        arguments.insert(0, path);
+        let command = Command { arguments, environment, identity, ..Command::default() };
         let ended = run(&command, None, timeout, pending()).await.map_err(|error| error.to_string())?;
         let how = match ended.end {
             End::Exit(Exit::Exited(0)) => return Ok(()),

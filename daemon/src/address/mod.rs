@@ -12,6 +12,7 @@ pub mod netlink;
 mod notes;
 mod place;
 mod promotion;
+mod routes;
 mod sweep;
 pub mod wire;
 mod worker;
@@ -30,6 +31,7 @@ use thiserror::Error;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use self::place::Place;
+pub use self::routes::AddressOptions;
 use self::worker::{Teller, Worker};
 use crate::network::InterfaceTable;
 
@@ -41,6 +43,7 @@ const CLEAR_PATIENCE: Duration = Duration::from_secs(5);
 enum Order {
     Take { index: usize, address: IpNet, interface: String },
     Forget(usize),
+    Configure(AddressOptions),
     Hold { index: usize, ifindex: u32, announced: bool },
     Announce(usize),
     AnnounceAll,
@@ -151,6 +154,11 @@ impl Actions {
     /// There is one more address, by a number that no other has or has had.
     pub fn take(&self, index: usize, address: IpNet, interface: &str) {
         self.order(Order::Take { index, address, interface: interface.to_owned() });
+    }
+
+    /// Sets the labels and routes of all addresses.
+    pub fn configure(&self, options: AddressOptions) {
+        self.order(Order::Configure(options));
     }
 
     /// Nothing more is done with an address that came by [`Self::take`], and nothing is told of it.

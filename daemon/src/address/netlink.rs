@@ -167,6 +167,7 @@ impl Netlink {
         prefix_len: u8,
         ifindex: u32,
         replaces: bool,
+        label: Option<&str>,
     ) -> Result<(), NetlinkError> {
         self.pace();
         let mut message = match address {
@@ -188,6 +189,7 @@ impl Netlink {
             }
         };
         message.attributes.push(AddressAttribute::Protocol(MARK));
+        message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
         let flags = NLM_F_ACK | NLM_F_CREATE | if replaces { NLM_F_REPLACE } else { NLM_F_EXCL };
         self.exchange(RouteNetlinkMessage::NewAddress(message), flags, |_| Ok(())).map(drop)
     }
@@ -203,7 +205,7 @@ impl Netlink {
         self.exchange(RouteNetlinkMessage::DelAddress(message), NLM_F_ACK, |_| Ok(())).map(drop)
     }
 
-    fn pace(&mut self) {
+    pub(super) fn pace(&mut self) {
         let (now, (began, last)) = (Instant::now(), self.burst);
         self.burst = (if now > last + BURST { now } else { began }, now);
         if now > self.burst.0 + BURST {

@@ -16,6 +16,7 @@ use super::netlink::{Found, GROUPS_ADDRESS, Netlink, NetlinkError};
 use super::notes::{LinkChanges, Notes};
 use super::place::{Place, Wish};
 use super::promotion::{ahead_of_host, remove_alone};
+use super::routes::RouteKeeper;
 use super::sweep::Sweep;
 use super::wire::Claim;
 use super::{Done, Order};
@@ -55,6 +56,7 @@ pub(super) struct Worker<'teller> {
     /// By the numbers that the main loop knows them by.
     places: BTreeMap<usize, Place>,
     lines: Lines,
+    routes: RouteKeeper,
     interfaces: InterfaceTable,
     /// A dump of all addresses, made at most once each time that the thread wakes: many may be taken over at once.
     dump: Option<Vec<Found>>,
@@ -69,7 +71,15 @@ impl<'teller> Worker<'teller> {
         interfaces: InterfaceTable,
         teller: &'teller Teller,
     ) -> Self {
-        Self { places, lines: Lines::default(), interfaces, dump: None, teller, blind: 0 }
+        Self {
+            places,
+            lines: Lines::default(),
+            routes: RouteKeeper::default(),
+            interfaces,
+            dump: None,
+            teller,
+            blind: 0,
+        }
     }
 
     /// Runs until nobody orders any more. An error is that there is no netlink to begin with.
@@ -146,6 +156,10 @@ impl<'teller> Worker<'teller> {
                 self.places.insert(index, Place::new(address, &interface));
             }
             Order::Forget(index) => drop(self.places.remove(&index)),
+            Order::Configure(options) => {
+                self.routes.configure(options);
+                self.remove_unwanted_routes(netlink);
+            }
             Order::Hold { index, ifindex, announced } => {
                 self.wish(index, Wish::Held(ifindex));
                 if announced {
@@ -160,6 +174,7 @@ impl<'teller> Worker<'teller> {
             }
             Order::Clear(extra) => {
                 self.places.values_mut().for_each(|place| place.wish(Wish::Nothing));
+                self.remove_unwanted_routes(netlink);
                 let own = self.places.values().map(|place| place.address.addr());
                 let sweep = self.sweep(own.chain(extra).collect());
                 self.teller.tell(Done::Cleared(sweep.run(netlink)));
@@ -174,6 +189,11 @@ impl<'teller> Worker<'teller> {
                 self.teller.tell(Done::Cleared(sweep.run(netlink)));
             }
         }
+    }
+
+    fn remove_unwanted_routes(&mut self, netlink: &mut Netlink) {
+        let held = self.places.values().filter(|place| matches!(place.wish, Wish::Held(_)));
+        self.routes.remove_unwanted(held.map(|place| place.address.addr()), netlink);
     }
 
     fn wish(&mut self, index: usize, wish: Wish) {
@@ -216,6 +236,7 @@ impl<'teller> Worker<'teller> {
         if going.is_empty() {
             return;
         }
+        self.remove_unwanted_routes(netlink);
         let left =
             self.sweep(going.iter().map(|index| self.places[index].address.addr()).collect()).remove(netlink);
         for &index in going {
@@ -236,7 +257,9 @@ impl<'teller> Worker<'teller> {
         if place.try_at.take_if(|at| *at <= Instant::now()).is_some()
             && let Wish::Held(ifindex) = place.wish
         {
-            match add(place, ifindex, (&self.interfaces, &mut self.dump), netlink) {
+            let address = place.address.addr();
+            match add(place, ifindex, self.routes.label(address), (&self.interfaces, &mut self.dump), netlink)
+            {
                 Ok(()) => {
                     (place.held_since, place.added_on) = (Some(Instant::now()), Some(ifindex));
                     let was_taken_away = std::mem::take(&mut place.is_taken_away);
@@ -245,6 +268,7 @@ impl<'teller> Worker<'teller> {
                     // First of all: others wait for it.
                     self.announce_if_due(index);
                     self.listen(index);
+                    self.routes.add(address, netlink);
                     self.teller.tell(done);
                 }
                 Err(why) => {
@@ -316,6 +340,10 @@ impl<'teller> Worker<'teller> {
         self.blind = 0;
         self.restore_marks(&there, netlink);
         self.yield_to_host(&there, netlink);
+        // The kernel deletes routes without notice when their interface goes down.
+        for place in self.places.values().filter(|place| place.held_since.is_some()) {
+            self.routes.add(place.address.addr(), netlink);
+        }
         let there = there.iter().map(|found| (found.address, found.ifindex)).collect();
         for (index, place) in &mut self.places {
             if place.is_missing(&there)
@@ -337,7 +365,7 @@ impl<'teller> Worker<'teller> {
             let is_unmarked = unmarked.contains(&(address, ifindex));
             if !std::mem::replace(&mut place.is_unmarked, is_unmarked)
                 && is_unmarked
-                && let Err(error) = netlink.add(address, place.address.prefix_len(), ifindex, true)
+                && let Err(error) = netlink.add(address, place.address.prefix_len(), ifindex, true, None)
             {
                 tracing::warn!(%address, %error, "cannot mark a floating IP as added by Ringbeat again");
             }
@@ -352,8 +380,9 @@ impl<'teller> Worker<'teller> {
             .filter_map(|it| Some((it.address.addr(), it.address.prefix_len(), it.held_on()?)));
         let held: BTreeSet<_> = held.collect();
         for found in ahead_of_host(there, |it| held.contains(&(it.address, it.prefix_len, it.ifindex))) {
+            let label = self.routes.label(found.address);
             let moved = remove_alone(netlink, found)
-                .and_then(|()| netlink.add(found.address, found.prefix_len, found.ifindex, false));
+                .and_then(|()| netlink.add(found.address, found.prefix_len, found.ifindex, false, label));
             if let Err(error) = moved {
                 tracing::debug!(address = %found.address, %error, "cannot reorder a floating IP behind the host's own address");
             }
@@ -377,11 +406,12 @@ impl<'teller> Worker<'teller> {
 fn add(
     place: &Place,
     ifindex: u32,
+    label: Option<&str>,
     (interfaces, dump): (&InterfaceTable, &mut Option<Vec<Found>>),
     netlink: &mut Netlink,
 ) -> Result<(), String> {
     let (address, prefix_len) = (place.address.addr(), place.address.prefix_len());
-    match netlink.add(address, prefix_len, ifindex, place.added_on == Some(ifindex)) {
+    match netlink.add(address, prefix_len, ifindex, place.added_on == Some(ifindex), label) {
         Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(libc::EEXIST) => {}
         added => return added.map_err(|error| error.to_string()),
     }
@@ -393,7 +423,7 @@ fn add(
     {
         return Err("the address is already configured, and Ringbeat did not add it".to_owned());
     }
-    netlink.add(address, prefix_len, ifindex, true).map_err(|error| error.to_string())
+    netlink.add(address, prefix_len, ifindex, true, label).map_err(|error| error.to_string())
 }
 
 /// Has a wish tried again, and tells why if that is news.

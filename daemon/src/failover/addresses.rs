@@ -10,6 +10,7 @@ use ringbeat_core::failover::{Act, Ended, Key};
 use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
 use ringbeat_core::policy::plan::Task;
 
+use crate::address::AddressOptions;
 use crate::runtime::services::{
     Found, Inherited, ServiceDone, ServiceError, ServiceFace, ServiceOrder, ServiceSaid, What,
 };
@@ -75,6 +76,8 @@ impl Addresses {
             }
         }
         self.face.door.order(ServiceOrder { id: LOOK, view, what: What::Know { addresses } });
+        let what = What::Configure(AddressOptions::of(desired));
+        self.face.door.order(ServiceOrder { id: LOOK, view, what });
     }
 
     /// Hands over an act; an error says what of the resource cannot be.

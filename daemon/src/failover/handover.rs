@@ -16,7 +16,9 @@ impl Worker {
     pub(super) fn bequeath(&self, until_ns: u64) {
         let is_reach = |name: &str| self.desired.iter().flat_map(|it| &it.reaches).any(|it| it.name == name);
         let mut attributes = self.machine.attributes().clone();
-        attributes.retain(|name, _| name.starts_with("#health") || is_reach(name));
+        attributes
+            .retain(|name, _| name.starts_with("#health") || is_reach(name) || self.scripts.is_tracked(name));
+        attributes.extend(self.scripts.saved());
         let text = toml::to_string(&attributes).unwrap_or_default();
         if let Err(error) = fs::write(&self.bequest, format!("{until_ns}\n{text}")) {
             tracing::warn!(%error, file = %self.bequest.display(), "cannot save the node attributes; they are lost in this restart");
@@ -33,7 +35,9 @@ impl Worker {
         let attributes: Option<BTreeMap<String, String>> =
             fresh.and_then(|(_, text)| toml::from_str(text).ok());
         for (name, value) in attributes.unwrap_or_default() {
-            self.machine.handle(Input::Attribute { name, value: Some(value) }, boot_ns());
+            if !self.scripts.restore(&name, &value) {
+                self.machine.handle(Input::Attribute { name, value: Some(value) }, boot_ns());
+            }
         }
     }
 }

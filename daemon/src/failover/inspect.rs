@@ -94,10 +94,12 @@ impl Worker {
                     let (door, files, host) = (self.door.clone(), wanted.clone(), self.host.clone());
                     let watchdog = self.unusable_watchdog(&wanted);
                     let in_use = self.addresses_in_use();
+                    let own = self.node(self.own);
                     let look = move || {
                         let conflicts = conflicts::conflicts(&files, &host, &in_use);
                         let findings = looks::files(&files, &host)
                             .into_iter()
+                            .chain(super::scripts::missing_scripts(&files, &own))
                             .chain(conflicts)
                             .chain(watchdog)
                             .collect();

@@ -246,7 +246,7 @@ fn file(resource: &Resource, host: &Host) -> Option<Finding> {
     }
 }
 
-fn program_at(of: &str, path: &str, what: &str) -> Option<Finding> {
+pub(super) fn program_at(of: &str, path: &str, what: &str) -> Option<Finding> {
     let hint = "install it, or ban the resource from this node";
     match fs::metadata(path) {
         _ if !path.starts_with('/') => Some(error(

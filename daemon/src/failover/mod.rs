@@ -37,6 +37,7 @@ mod reading;
 mod report;
 mod retries;
 mod roster;
+mod scripts;
 mod starts;
 mod survivor;
 mod teller;
@@ -108,6 +109,15 @@ pub enum News {
     },
     /// A desired state is on its way to the disks. It may never be committed, and can be read by then.
     Ahead(Arc<Entry>),
+    /// A `[[track]]` check has changed its result.
+    Tracked {
+        /// The number of the running check.
+        id: u64,
+        /// Whether it passes.
+        is_up: bool,
+        /// Why it does not.
+        reason: String,
+    },
     /// A desired state is committed.
     Committed(Arc<Entry>),
     /// Somebody has replaced all of the desired state: the view is to end with that.

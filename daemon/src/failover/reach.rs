@@ -7,7 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ringbeat_agents::{Action, Agent, Check, Code, Every, Order, Outcome, REACH_MAX, Role};
-use ringbeat_core::policy::desired::{REACH_ADDRESSES_MAX, Reach};
+use ringbeat_core::failover::Input;
+use ringbeat_core::policy::desired::{Desired, REACH_ADDRESSES_MAX, Reach};
+
+use super::survivor::GATEWAYS;
+use super::worker::Worker;
+use crate::sys::clock::boot_ns;
 
 const _: () = assert!(REACH_ADDRESSES_MAX <= REACH_MAX, "each address has to be asked");
 
@@ -98,6 +103,29 @@ impl Reaches {
     /// When less than before has lasted for long enough.
     pub(super) fn next_timeout(&self) -> Option<u64> {
         self.looks.values().filter_map(Look::falls_at).min()
+    }
+}
+
+impl Worker {
+    /// Whom this node looks for from now on.
+    pub(super) fn reach(&mut self, desired: &Desired) {
+        let gateways = self.survival.configure(&desired.cluster);
+        let change = self.reaches.configure(&[&desired.reaches, gateways.as_slice()].concat());
+        change.called_off.into_iter().for_each(|id| self.agents.cancel(id));
+        change.orders.into_iter().for_each(|order| self.agents.order(order));
+        change.gone.into_iter().for_each(|name| self.give(Input::Attribute { name, value: None }));
+    }
+
+    /// Rules of location read what this node reaches.
+    pub(super) fn look_at_reaches(&mut self) {
+        for (name, value) in self.reaches.poll(boot_ns()) {
+            if name == GATEWAYS {
+                self.survival.set_gateway(value != "0");
+            } else {
+                self.give(Input::Attribute { name, value: Some(value) });
+            }
+        }
+        self.look_at_survival();
     }
 }
 

@@ -37,8 +37,9 @@ use super::reading::{self, Reading};
 use super::report::{Cleaning, is_watch};
 use super::retries::Retries;
 use super::roster::{Roster, names_of};
+use super::scripts::Scripts;
 use super::starts::Starts;
-use super::survivor::{GATEWAYS, Survival};
+use super::survivor::Survival;
 use super::teller::Teller;
 use super::{FailoverDoor, Homes, Host, News, Said, Seat};
 use crate::agreed::{config_id, digest_of};
@@ -79,7 +80,8 @@ pub(super) struct Worker {
     pub(super) health: Health,
     pub(super) retries: Retries,
     pub(super) host: Host,
-    reaches: Reaches,
+    pub(super) reaches: Reaches,
+    pub(super) scripts: Scripts,
     pub(super) survival: Survival,
     pub(super) ledger: Ledger,
     pub(super) descriptions: Descriptions,
@@ -156,6 +158,7 @@ impl Worker {
             health: Health::default(),
             retries: Retries::default(),
             reaches: Reaches::new(own.witness()),
+            scripts: Scripts::default(),
             survival: Survival::new(config, ring.state().now().role.is_sole),
             ledger: Ledger::default(),
             descriptions: Descriptions::default(),
@@ -264,6 +267,7 @@ impl Worker {
             }
             self.shed_if_due();
             self.tell_busy();
+            self.run_notify_scripts(boot_ns());
             self.wait();
         }
     }
@@ -275,6 +279,7 @@ impl Worker {
             self.inspection.next_timeout(),
             self.fences.next_timeout(),
             self.reaches.next_timeout(),
+            self.scripts.next_timeout(now_ns),
             self.outages.next_timeout(),
             self.health.next_timeout(),
             self.shed_ns,
@@ -317,6 +322,7 @@ impl Worker {
         match news {
             News::Regular { view, quorate, is_silent, has_survivor, protocol } => {
                 self.is_apart = false;
+                quorate.into_iter().for_each(|quorate| self.scripts.set_quorate(quorate));
                 self.view = view;
                 if let Some((_, Roster { peers, is_pair })) =
                     self.next.take_if(|(config, _)| view.config() == *config)
@@ -338,7 +344,11 @@ impl Worker {
                 self.declare_recalled();
                 self.inspect(inspection::Input::Regular { members: view.members });
             }
-            News::Quorum { quorate } => self.give(Input::Quorum { quorate }),
+            News::Quorum { quorate } => {
+                self.scripts.set_quorate(quorate);
+                self.give(Input::Quorum { quorate });
+            }
+            News::Tracked { id, is_up, reason } => self.tracked(id, is_up, &reason),
             News::Transitional => {
                 self.is_apart = true;
                 self.give(Input::Transitional);
@@ -415,7 +425,7 @@ impl Worker {
                 Output::Remember(memory) => self.ledger.remember(memory),
                 Output::Renew { view } => self.teller.tell(Said::Renew { view }),
                 Output::Unwatched => self.teller.tell(Said::Unwatched),
-                Output::Released => self.teller.tell(Said::Released),
+                Output::Released => self.scripts.release(),
                 // What others run would crowd its own events out.
                 Output::Told(told) if self.is_witness && !matches!(told, failover::Told::Fenced { .. }) => {}
                 Output::Told(told) => {
@@ -446,6 +456,7 @@ impl Worker {
                 self.take_left();
                 self.tell_restarts();
                 self.reach(&desired);
+                self.configure_scripts(&desired);
             }
             (partial, Some(error)) => {
                 tracing::error!(
@@ -486,15 +497,6 @@ impl Worker {
                 _ => None,
             }
         })
-    }
-
-    /// Whom this node looks for from now on.
-    fn reach(&mut self, desired: &Desired) {
-        let gateways = self.survival.configure(&desired.cluster);
-        let change = self.reaches.configure(&[&desired.reaches, gateways.as_slice()].concat());
-        change.called_off.into_iter().for_each(|id| self.agents.cancel(id));
-        change.orders.into_iter().for_each(|order| self.agents.order(order));
-        change.gone.into_iter().for_each(|name| self.give(Input::Attribute { name, value: None }));
     }
 
     /// What agents are answered when they ask, if there may be news.
@@ -625,18 +627,6 @@ impl Worker {
             }
             self.give(Input::Fenced { slot, began: Some(began), is_dead, reason });
         }
-    }
-
-    /// Rules of location read what this node reaches.
-    fn look_at_reaches(&mut self) {
-        for (name, value) in self.reaches.poll(boot_ns()) {
-            if name == GATEWAYS {
-                self.survival.set_gateway(value != "0");
-            } else {
-                self.give(Input::Attribute { name, value: Some(value) });
-            }
-        }
-        self.look_at_survival();
     }
 
     /// This node has to end itself. The death of the daemon closes its gates. The rest ends with the machine: at once where `sysrq`

@@ -213,6 +213,12 @@ impl Runtime {
                 Ok(interface) => self.look_at_held(id, *address, &interface),
                 Err(_) => Some(Ok(Found::Gone)),
             },
+            What::Configure(options) => {
+                if let Some(actions) = &self.started.actions {
+                    actions.configure(options.clone());
+                }
+                Some(Ok(Found::Gone))
+            }
             What::Know { addresses } => {
                 for address in self.started.desk.shut.configure(addresses.clone()) {
                     self.started.plane.forget(address);

@@ -5,6 +5,10 @@ use super::{Call, Refusal, path_in};
 use crate::order::{Action, Code, Order};
 use crate::run::{Command, PATH};
 
+/// Heartbeat's scripts say in words whether they run, and their exit code means nothing.
+const STATUS_FROM_OUTPUT: &str =
+    r#"case $("$@") in *[Nn][Oo][Tt]\ *[Rr]unning*) exit 3 ;; *[Rr]unning*|*OK*) exit 0 ;; esac; exit 3"#;
+
 pub(crate) fn call(order: &Order, script: &str) -> Result<Call, Refusal> {
     let (name, code): (_, fn(i32) -> Code) = match order.action {
         Action::Start => ("start", of_action),
@@ -15,7 +19,13 @@ pub(crate) fn call(order: &Order, script: &str) -> Result<Call, Refusal> {
             return Err((Code::Unimplemented, format!("an LSB script does not support {}", action.name())));
         }
     };
-    let arguments = vec![path_in("/etc/init.d", script)?, name.to_owned()];
+    let parameter = |name: &str| order.parameters.get(name).map_or("", String::as_str);
+    let mut arguments = Vec::new();
+    if name == "status" && matches!(parameter("status_from_output"), "true" | "yes" | "on" | "1") {
+        arguments.extend(["/bin/sh", "-c", STATUS_FROM_OUTPUT, "sh"].map(str::to_owned));
+    }
+    arguments.push(path_in("/etc/init.d", script)?);
+    arguments.extend(parameter("arguments").split_whitespace().chain([name]).map(str::to_owned));
     let environment = vec![("PATH".to_owned(), PATH.to_owned()), ("LC_ALL".to_owned(), "C".to_owned())];
     let log = Some(AgentLog::new(&order.resource, name));
     Ok(Call {

@@ -363,6 +363,11 @@ impl Failover {
         self.own.records.get(key).is_some_and(record::Record::is_active)
     }
 
+    /// The resource has started on this node, and has not failed.
+    pub fn is_started(&self, key: &Key) -> bool {
+        self.own.records.get(key).is_some_and(|record| record.role.is_active() && record.failed.is_none())
+    }
+
     /// What may run on this node.
     pub fn running(&self) -> impl Iterator<Item = &Key> {
         self.own.records.iter().filter(|(_, record)| record.is_active()).map(|(key, _)| key)

@@ -272,7 +272,7 @@ impl Change<'_> {
                 what: format!("the change was not validated: {}", reply.message),
                 hint: "check the result with `ringbeat resources`".to_owned(),
                 nodes: vec!["all nodes".to_owned()],
-                is_error: inspection::adds_first_alert(before, after),
+                is_error: inspection::needs_upgraded_nodes(before, after),
                 ..Remark::default()
             }]),
             Err(error) => Err(error.into()),

@@ -128,8 +128,10 @@ async fn serve(alert: Arc<Alert>, mut jobs: mpsc::Receiver<Job>) {
             let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
             let script = Script {
                 path: alert.path.clone(),
+                arguments: Vec::new(),
                 environment: job.notification.environment(&alert, *recipient, job.time, job.sequence),
                 user: alert.user.clone(),
+                group: None,
                 timeout: Duration::from_millis(alert.timeout_ms),
             };
             let alert = Arc::clone(&alert);

@@ -66,6 +66,8 @@ pub enum What {
         /// The interface's name.
         interface: String,
     },
+    /// The labels and routes of the desired state's addresses from here on.
+    Configure(crate::address::AddressOptions),
     /// These are the addresses of the desired state from here on. What this node has released of them stays shut off.
     Know {
         /// Which.

@@ -15,7 +15,7 @@ pub const NODE_ADDRESSES_MAX: usize = 1024;
 const _: () = assert!(super::RESOURCES_MAX <= ringbeat_common::limits::DESIRED_MAX);
 
 /// All that an address can be told.
-const ADDRESS: [&str; 2] = ["address", "interface"];
+const ADDRESS: [&str; 4] = ["address", "interface", "label", "routes"];
 /// All that a service can be told.
 pub const SERVICE_PARAMETERS: [&str; 16] = [
     "command",
@@ -52,6 +52,9 @@ impl Check<'_> {
         for name in whole.parameters.keys().filter(|name| !known.contains(&name.as_str())) {
             let hint = format!("valid parameters: {}", known.join(", "));
             self.fault(place, format!("{what} has no parameter `{name}`"), hint);
+        }
+        if kind == Kind::Address {
+            self.address_options(place, whole);
         }
         if kind == Kind::Address && whole.parameters.contains_key("address") && whole.address().is_none() {
             self.fault(

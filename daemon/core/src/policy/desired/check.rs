@@ -84,6 +84,8 @@ impl Desired {
         check.devices();
         check.reaches();
         check.alerts();
+        check.tracks();
+        check.notify_scripts();
         check.faults
     }
 }
@@ -236,7 +238,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn node(&mut self, place: &str, name: &str) {
+    pub(super) fn node(&mut self, place: &str, name: &str) {
         if !self.nodes.is_empty() && !self.nodes.contains(&name) {
             let hint = format!("the nodes are {}", self.nodes.join(", "));
             self.fault(place, format!("there is no node `{name}`"), hint);

@@ -14,12 +14,15 @@ mod constraint;
 mod device;
 mod memory;
 mod notes;
+mod notify;
 mod pattern;
 mod property;
 mod reach;
 mod resource;
+mod route;
 mod rule;
 mod time_zone;
+mod track;
 mod value;
 
 use serde::{Deserialize, Serialize};
@@ -34,6 +37,7 @@ pub use constraint::{Colocation, Discovery, Location, Order, OrderKind, Resource
 pub use device::{FenceDevice, FenceLevel};
 pub use memory::{FAILURES_MAX, FENCINGS_MAX, Failures, Fencing, Losses, Memory};
 pub use notes::{NOTES_MAX, Notes};
+pub use notify::{NOTIFY_SCRIPTS_MAX, NotifyScript, NotifyState, STATE_PLACEHOLDER};
 pub use pattern::ResourcePattern;
 pub use property::{
     FenceAction, Health, HealthStrategy, NoQuorumPolicy, Node, PlacementStrategy, Properties,
@@ -42,8 +46,10 @@ pub use reach::{REACH_ADDRESSES_MAX, REACHES_MAX, Reach};
 pub use resource::{
     Action, Clone, Fence, Group, Kind, Meta, MultipleActive, OnFail, Operation, Resource, Role, Tag,
 };
+pub use route::{ROUTES_MAX, Route, RouteKind};
 pub use rule::{AttributeTest, CalendarTest, Comparison, Condition, Facts, Period, Rule, ValueKind};
 pub use time_zone::TimeZone;
+pub use track::{TRACKS_MAX, Track};
 pub use value::{Calendar, Moment, Value};
 
 /// The whole desired state. An empty one is a cluster without resources.
@@ -95,6 +101,12 @@ pub struct Desired {
     /// Scripts that run on events.
     #[serde(default, rename = "alert", skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<Alert>,
+    /// Checks that set node attributes.
+    #[serde(default, rename = "track", skip_serializing_if = "Vec::is_empty")]
+    pub tracks: Vec<Track>,
+    /// Scripts that run when a node's state for a resource changes.
+    #[serde(default, rename = "notify", skip_serializing_if = "Vec::is_empty")]
+    pub notify_scripts: Vec<NotifyScript>,
     /// What agents have written down, and what the cluster remembers. It stands in no file.
     #[serde(skip)]
     pub notes: Notes,
@@ -119,6 +131,8 @@ impl Desired {
             fence_levels,
             reaches,
             alerts,
+            tracks,
+            notify_scripts,
             notes: _,
         } = self;
         (cluster, defaults, nodes) == (&other.cluster, &other.defaults, &other.nodes)
@@ -127,6 +141,6 @@ impl Desired {
             && (locations, colocations, orders) == (&other.locations, &other.colocations, &other.orders)
             && (fence_devices, fence_levels, reaches)
                 == (&other.fence_devices, &other.fence_levels, &other.reaches)
-            && *alerts == other.alerts
+            && (alerts, tracks, notify_scripts) == (&other.alerts, &other.tracks, &other.notify_scripts)
     }
 }

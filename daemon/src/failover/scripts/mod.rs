@@ -1,0 +1,238 @@
+//! `[[track]]` and `[[notify]]` on this node: turns check results into attributes, and state changes into script runs.
+
+mod runner;
+mod state;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringbeat_core::failover::inspection::Finding;
+use ringbeat_core::failover::{Input, Key};
+use ringbeat_core::policy::desired::{
+    Desired, Facts, Moment, NotifyScript, NotifyState, STATE_PLACEHOLDER, Track,
+};
+use ringbeat_core::policy::score::Score;
+use tokio::sync::{mpsc, watch};
+
+use self::runner::{Batch, Job, script_of};
+use self::state::Observation;
+use super::Said;
+use super::looks::program_at;
+use super::worker::Worker;
+use crate::sys::clock::{boot_ns, wall_ns};
+
+/// Quorum must be lost for so long before a holder counts as backup, in ns: a sole survivor regains it at once.
+const QUORUM_LOSS_NS: u64 = 500_000_000;
+/// A clean shutdown waits so long for notify scripts, in ns.
+const STOP_WAIT_NS: u64 = 2_000_000_000;
+/// Interval of polling for their end, in ns.
+const STOP_POLL_NS: u64 = 10_000_000;
+/// Starts the keys of notify states in the file for the next daemon. No attribute has such a name.
+const SAVED_STATE: &str = "#notify ";
+
+/// A check that the thread repeats.
+struct RunningTrack {
+    id: u64,
+    track: Track,
+    /// Dropping it ends the check.
+    _cancel: watch::Sender<()>,
+}
+
+/// A resource or group that has notify scripts on this node.
+struct Watched {
+    members: Vec<Key>,
+    /// The indexes of the location rules that can ban it.
+    bans: Vec<usize>,
+    scripts: Vec<NotifyScript>,
+}
+
+/// This node's checks and notify scripts.
+#[derive(Default)]
+pub(super) struct Scripts {
+    thread: Option<mpsc::UnboundedSender<Job>>,
+    last_id: u64,
+    tracks: BTreeMap<String, RunningTrack>,
+    /// The configuration that `watched` was made from.
+    desired: Arc<Desired>,
+    watched: BTreeMap<String, Watched>,
+    /// The last state for which scripts were queued.
+    states: BTreeMap<String, NotifyState>,
+    /// Each batch of scripts that has not ended holds a clone.
+    pending: Arc<()>,
+    /// When quorum will have been lost for long enough, in ns.
+    backup_at_ns: Option<u64>,
+    /// The node is released: the latest time at which the main loop is told, in ns.
+    release_at_ns: Option<u64>,
+}
+
+impl Scripts {
+    pub(super) fn set_quorate(&mut self, is_quorate: bool) {
+        self.backup_at_ns = (!is_quorate).then(|| self.backup_at_ns.unwrap_or(boot_ns() + QUORUM_LOSS_NS));
+    }
+
+    /// The node may exit once its scripts have ended.
+    pub(super) fn release(&mut self) {
+        self.release_at_ns.get_or_insert(boot_ns() + STOP_WAIT_NS);
+    }
+
+    pub(super) fn next_timeout(&self, now_ns: u64) -> Option<u64> {
+        let backup = self.backup_at_ns.filter(|at_ns| *at_ns > now_ns && !self.watched.is_empty());
+        self.release_at_ns.map(|_| now_ns + STOP_POLL_NS).or(backup)
+    }
+
+    pub(super) fn is_tracked(&self, attribute: &str) -> bool {
+        self.tracks.contains_key(attribute)
+    }
+
+    /// The notify states, so that a graceful restart runs no script.
+    pub(super) fn saved(&self) -> impl Iterator<Item = (String, String)> {
+        self.states.iter().map(|(name, state)| (format!("{SAVED_STATE}{name}"), state.word().to_owned()))
+    }
+
+    /// Takes an entry of [`Self::saved`]. False if it is none.
+    pub(super) fn restore(&mut self, key: &str, value: &str) -> bool {
+        let Some(name) = key.strip_prefix(SAVED_STATE) else { return false };
+        let state = NotifyState::ALL.into_iter().find(|state| state.word() == value);
+        self.states.extend(state.map(|state| (name.to_owned(), state)));
+        true
+    }
+}
+
+impl Worker {
+    pub(super) fn configure_scripts(&mut self, desired: &Arc<Desired>) {
+        let own = self.node(self.own);
+        if self.is_witness {
+            return;
+        }
+        let mut before = std::mem::take(&mut self.scripts.tracks);
+        for track in desired.tracks.iter().filter(|track| track.runs_on(&own)) {
+            let running = before.remove(&track.name).filter(|running| running.track == *track);
+            let running = running.unwrap_or_else(|| self.start_track(track));
+            self.scripts.tracks.insert(track.name.clone(), running);
+        }
+        before.into_keys().for_each(|name| self.give(Input::Attribute { name, value: None }));
+
+        let mut watched: BTreeMap<String, Watched> = BTreeMap::new();
+        for script in desired.notify_scripts.iter().filter(|script| script.runs_on(&own)) {
+            let entry = watched.entry(script.resource.clone());
+            entry.or_insert_with_key(|name| Watched::new(name, desired)).scripts.push(script.clone());
+        }
+        self.scripts.states.retain(|name, _| watched.contains_key(name));
+        (self.scripts.watched, self.scripts.desired) = (watched, Arc::clone(desired));
+    }
+
+    /// An attribute keeps its value through a change of its check, and through a graceful restart.
+    fn start_track(&mut self, track: &Track) -> RunningTrack {
+        let mut value = self.machine.attributes().get(&track.name).map(|value| value == "1");
+        if value.is_none() && track.start_failed {
+            value = Some(false);
+            self.give(Input::Attribute { name: track.name.clone(), value: Some("0".to_owned()) });
+        }
+        self.scripts.last_id += 1;
+        let (id, (cancel, cancelled)) = (self.scripts.last_id, watch::channel(()));
+        self.send_job(Job::Track { id, track: track.clone(), value, cancelled });
+        RunningTrack { id, track: track.clone(), _cancel: cancel }
+    }
+
+    fn send_job(&mut self, job: Job) {
+        if self.scripts.thread.is_none() {
+            let started = runner::start(self.door.clone());
+            self.scripts.thread = started
+                .inspect_err(|error| tracing::error!(%error, "cannot start the thread for scripts"))
+                .ok();
+        }
+        if let Some(thread) = &self.scripts.thread {
+            let _ = thread.send(job);
+        }
+    }
+
+    /// A check has changed its attribute.
+    pub(super) fn tracked(&mut self, id: u64, is_up: bool, reason: &str) {
+        let Some(running) = self.scripts.tracks.values().find(|running| running.id == id) else { return };
+        let name = running.track.name.clone();
+        if is_up {
+            tracing::info!(track = name, "the tracked check passes");
+        } else {
+            tracing::warn!(track = name, reason, "the tracked check fails");
+        }
+        self.give(Input::Attribute { name, value: Some(u8::from(is_up).to_string()) });
+    }
+
+    /// To be called in each round: queues the scripts of states that have changed.
+    pub(super) fn run_notify_scripts(&mut self, now_ns: u64) {
+        let changed = self.scripts.watched.iter().filter_map(|(name, watched)| {
+            let before = self.scripts.states.get(name).copied();
+            let state = self.observe(watched, now_ns).next_state(before);
+            Some((name.clone(), state.filter(|_| state != before)?))
+        });
+        for (resource, state) in changed.collect::<Vec<_>>() {
+            tracing::info!(resource, state = state.word(), "running notify scripts");
+            let scripts = self.scripts.watched[&resource].scripts.iter().filter(|it| it.on.contains(&state));
+            let scripts = scripts.map(|it| {
+                let words = it.command.iter().map(|word| word.replace(STATE_PLACEHOLDER, state.word()));
+                script_of(&words.collect::<Vec<_>>(), &it.user, &it.group, it.timeout_ms)
+            });
+            let batch = Batch { scripts: scripts.collect(), pending: Arc::clone(&self.scripts.pending) };
+            self.scripts.states.insert(resource.clone(), state);
+            self.send_job(Job::Notify { resource, batch });
+        }
+        let is_idle = Arc::strong_count(&self.scripts.pending) == 1;
+        if self.scripts.release_at_ns.take_if(|at_ns| is_idle || now_ns >= *at_ns).is_some() {
+            self.teller.tell(Said::Released);
+        }
+    }
+
+    fn observe(&self, watched: &Watched, now_ns: u64) -> Observation {
+        let (desired, attributes) = (&self.scripts.desired, self.machine.attributes());
+        let own = self.names.get(&self.own);
+        let attribute = |name: &str| {
+            let configured = desired.nodes.iter().find(|node| Some(&node.name) == own);
+            let configured = || Some(configured?.attributes.get(name)?.to_string());
+            if name == "#uname" { own.cloned() } else { attributes.get(name).cloned().or_else(configured) }
+        };
+        let facts = Facts { attribute: &attribute, now: Moment(wall_ns() / 1_000_000_000) };
+        let mut bans = watched.bans.iter().map(|index| &desired.locations[*index]);
+        let is_banned = bans.any(|ban| {
+            ban.expires.is_none_or(|end| facts.now < end)
+                && ban.rule.as_ref().is_some_and(|it| it.holds(&facts))
+        });
+        Observation {
+            all_started: watched.members.iter().all(|key| self.machine.is_started(key)),
+            any_active: watched.members.iter().any(|key| self.machine.may_run(key)),
+            is_banned: is_banned || self.machine.failed_starts().any(|key| watched.members.contains(key)),
+            awaits_checks: self.scripts.tracks.keys().any(|name| !attributes.contains_key(name)),
+            has_lost_quorum: self.scripts.backup_at_ns.is_some_and(|at_ns| now_ns >= at_ns),
+            is_leaving: self.leaving.is_some(),
+        }
+    }
+}
+
+impl Watched {
+    fn new(name: &String, desired: &Desired) -> Self {
+        let members = desired.members_of(name);
+        let group = desired.groups.iter().find(|group| group.members.contains(name));
+        let is_about_it =
+            |it: &String| it == name || members.contains(it) || group.is_some_and(|group| group.name == *it);
+        let bans = desired.locations.iter().enumerate().filter(|(_, location)| {
+            let score = location.rule.as_ref().and_then(|rule| rule.score.or(location.score));
+            score == Some(Score::MINUS_INFINITY) && is_about_it(&location.resource)
+        });
+        Self {
+            members: members.iter().map(|it| Key { resource: it.clone(), copy: None }).collect(),
+            bans: bans.map(|(index, _)| index).collect(),
+            scripts: Vec::new(),
+        }
+    }
+}
+
+/// Warnings for the scripts that this node should run and does not have.
+pub(super) fn missing_scripts(wanted: &Desired, own: &str) -> Vec<Finding> {
+    let tracks = wanted.tracks.iter().filter(|it| it.runs_on(own));
+    let tracks = tracks.map(|it| (&it.name, &it.command, "the tracked script"));
+    let notify = wanted.notify_scripts.iter().filter(|it| it.runs_on(own));
+    let notify = notify.map(|it| (&it.resource, &it.command, "the notify script"));
+    let missing =
+        tracks.chain(notify).filter_map(|(of, command, what)| program_at(of, command.first()?, what));
+    let hint = "install it, or restrict the entry with `nodes`";
+    missing.map(|finding| Finding { is_error: false, hint: hint.to_owned(), ..finding }).collect()
+}
