@@ -181,10 +181,11 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: ConfigVerb,
     },
-    /// Convert the configuration of Corosync or Pacemaker.
+    /// Convert the configuration of Corosync, Pacemaker, keepalived or Heartbeat.
     ///
     /// The format is recognised by the contents. A corosync.conf gives the node configuration, and the output of
-    /// `cibadmin --query` gives the cluster configuration. Settings without an equivalent are listed with their lines.
+    /// `cibadmin --query` gives the cluster configuration. The keepalived.conf of each node gives both, and so does ha.cf
+    /// with haresources. Settings without an equivalent are listed with their lines.
     /// Comments that start with FILL IN mark values that the files leave open.
     Import(crate::import::ImportOptions),
     /// Rotate the cluster key without downtime: add, use, drop.

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use ringbeat_import::cib::{Cib, CibOptions};
 use ringbeat_import::corosync::CorosyncConf;
-use ringbeat_import::{Format, ImportError, Imported, InputFile, Location};
+use ringbeat_import::{Format, ImportError, Imported, InputFile, Location, heartbeat, keepalived};
 use serde::Serialize;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::import_facts::FactOptions;
 use crate::node_config;
 use crate::output::Output;
 
@@ -21,7 +22,7 @@ const CLUSTER_FILE: &str = "cluster.toml";
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportOptions {
-    /// The files of one cluster, in any order, or - for standard input.
+    /// The files of one cluster, or - for standard input.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Fail if a setting has no equivalent, or a value must be filled in.
@@ -33,6 +34,8 @@ pub(crate) struct ImportOptions {
     /// Print only this configuration.
     #[arg(long, value_enum, value_name = "WHICH")]
     only: Option<Part>,
+    #[command(flatten)]
+    facts: FactOptions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -52,7 +55,7 @@ struct Report {
 
 pub(crate) fn run(output: Output, options: &ImportOptions) -> Result<Exit, Failure> {
     let files: Vec<InputFile> = options.files.iter().map(|path| read(path)).collect::<Result<_, _>>()?;
-    let imported = convert(&files)?;
+    let imported = convert(&files, &options.facts)?;
     // A corosync.conf alone gives one short file, whose comments are enough.
     if options.strict || output.is_text() && (imported.cluster.is_some() || options.write.is_some()) {
         imported
@@ -99,7 +102,22 @@ fn refuse(
     ImportError { code, at: Location::of_file(file), message: message.into(), help: help.into() }
 }
 
-fn convert(files: &[InputFile]) -> Result<Imported, Failure> {
+fn convert(files: &[InputFile], facts: &FactOptions) -> Result<Imported, Failure> {
+    let all_are = |formats: &[Format]| files.iter().all(|file| formats.contains(&file.format));
+    if all_are(&[Format::Keepalived]) {
+        return Ok(keepalived::import(files, &facts.facts())?);
+    } else if all_are(&[Format::HaCf, Format::Haresources]) {
+        return Ok(heartbeat::import(files, &facts.facts())?);
+    } else if *facts != FactOptions::default() {
+        let message = "the flags for nodes and networks apply only to keepalived's and Heartbeat's files";
+        return Err(refuse(
+            &files[0].name,
+            "import.conflict",
+            message,
+            "remove the flags, or the other files",
+        )
+        .into());
+    }
     let mut all = Imported::default();
     for file in files {
         let part = match file.format {
@@ -114,6 +132,12 @@ fn convert(files: &[InputFile]) -> Result<Imported, Failure> {
                 }
             }
             Format::Cib => Cib::parse(&file.text, &file.name, &CibOptions::of_this_host())?.imported(),
+            Format::Keepalived | Format::HaCf | Format::Haresources => {
+                let message = "this file cannot be imported together with those of another engine";
+                return Err(
+                    refuse(&file.name, "import.conflict", message, "import each cluster by itself").into()
+                );
+            }
         };
         merge(&mut all, part, file)?;
     }

@@ -26,6 +26,7 @@ mod failure;
 mod fence;
 mod history;
 mod import;
+mod import_facts;
 mod key;
 mod man;
 mod mon;

@@ -12,6 +12,12 @@ pub enum Format {
     Corosync,
     /// Pacemaker's CIB, as `cibadmin --query` prints it.
     Cib,
+    /// keepalived.conf.
+    Keepalived,
+    /// Heartbeat's ha.cf.
+    HaCf,
+    /// Heartbeat's haresources.
+    Haresources,
 }
 
 impl Format {
@@ -34,7 +40,17 @@ impl Format {
                 rest.is_empty() || rest.trim_start_matches([' ', '\t', ':']).starts_with('{')
             })
         };
-        (!is_toml(text) && text.lines().map(str::trim).any(is_section)).then_some(Self::Corosync)
+        if is_toml(text) {
+            None
+        } else if text.lines().map(str::trim).any(is_section) {
+            Some(Self::Corosync)
+        } else if crate::keepalived::is_keepalived(text) {
+            Some(Self::Keepalived)
+        } else if crate::heartbeat::is_ha_cf(text) {
+            Some(Self::HaCf)
+        } else {
+            crate::heartbeat::is_haresources(text).then_some(Self::Haresources)
+        }
     }
 
     /// The format of a regular file. Nothing else is opened, because a pipe can be read only once.
@@ -54,7 +70,8 @@ impl Format {
             let help = if is_toml(text) {
                 "this looks like TOML, which needs no import: validate it with `ringbeat config check`"
             } else {
-                "the supported formats are corosync.conf, which has a `totem {` section, and the output of `cibadmin --query`"
+                "the supported formats are corosync.conf, which has a `totem {` section, the output of `cibadmin --query`, \
+                 keepalived.conf, and ha.cf. A haresources file is also read from the directory of ha.cf"
             };
             Location::of_file(file).error("import.unknown_format", message, help)
         })

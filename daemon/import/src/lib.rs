@@ -7,14 +7,19 @@
 pub mod cib;
 mod cluster_text;
 pub mod corosync;
+mod draft;
 mod error;
+mod facts;
 mod format;
+pub mod heartbeat;
 mod imported;
+pub mod keepalived;
 mod text;
 mod toml_writer;
 
 pub use crate::cluster_text::cluster_text;
 pub use crate::error::{ImportError, Location};
+pub use crate::facts::{ClusterFacts, NamedNode};
 pub use crate::format::Format;
 pub use crate::imported::{Imported, InputFile, Note};
 pub use crate::text::{FILE_BYTES_MAX, decode, read_bytes};

@@ -303,8 +303,9 @@ fn missing_addresses_are_left_to_fill_in() {
 
 #[test]
 fn other_formats_are_not_taken_for_corosync() {
-    for text in ["", Config::example(), "vrrp_instance VI_1 {\n state MASTER\n}\n", "<cib/>", "keepalive 2\n"]
-    {
+    assert_eq!(Format::of("vrrp_instance VI_1 {\n state MASTER\n}\n"), Some(Format::Keepalived));
+    assert_eq!(Format::of("<cib/>"), Some(Format::Cib));
+    for text in ["", Config::example(), "<html/>", "keepalive 2\n"] {
         assert_eq!(Format::require(text, "f").expect_err("unknown").code, "import.unknown_format");
     }
 }

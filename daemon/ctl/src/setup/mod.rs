@@ -30,6 +30,7 @@ pub(crate) use self::options::ClusterVerb;
 use self::options::SetupOptions;
 use self::plan::SetupPlan;
 use self::shell::{NodeShell, on_all};
+pub(crate) use self::survey::local_networks;
 use self::survey::{ExistingConfig, NodeFacts};
 use self::verify::DoctorResult;
 use crate::exit::Exit;

@@ -116,9 +116,14 @@ pub(super) fn short_name(name: &str) -> &str {
 }
 
 fn is_own_address(ip: IpAddr) -> bool {
-    let listing = || Command::new("ip").args(["-j", "address"]).stdin(Stdio::null()).output().ok();
-    let own = || addresses::parse(&String::from_utf8_lossy(&listing()?.stdout), "", "").ok();
-    ip.is_loopback() || own().is_some_and(|own| own.iter().any(|address| address.ip() == ip))
+    ip.is_loopback() || local_networks().iter().any(|(_, network)| network.addr() == ip)
+}
+
+/// This host's addresses with their interfaces, best first. Empty if they cannot be listed.
+pub(crate) fn local_networks() -> Vec<(String, ipnet::IpNet)> {
+    let listing = Command::new("ip").args(["-j", "address"]).stdin(Stdio::null()).output().ok();
+    let own = listing.and_then(|it| addresses::parse(&String::from_utf8_lossy(&it.stdout), "", "").ok());
+    own.into_iter().flatten().map(|address| (address.interface, address.cidr)).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! Whoever is left serves once the other one is off, not before, and never beside it. Clients ask the address all the time,
 //! and the nodes lose one another on their heartbeat links alone, so that both could answer.
 
+mod imports;
+
 use std::{net::Ipv4Addr, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -26,6 +28,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "two_nodes/left_in_order", needs: ALL, timeout: LONG, run: left_in_order },
     Test { name: "two_nodes/changed_alone", needs: ALL, timeout: LONG, run: changed_alone },
     Test { name: "two_nodes/with_a_quorum_device", needs: ALL, timeout: LONG, run: with_a_device },
+    Test { name: "two_nodes/from_keepalived", needs: ALL, timeout: LONG, run: imports::keepalived },
+    Test { name: "two_nodes/from_heartbeat", needs: ALL, timeout: LONG, run: imports::heartbeat },
 ];
 
 const NODES: [&str; 2] = ["n1", "n2"];

@@ -1,0 +1,134 @@
+//! What becomes of the keywords that are not converted.
+
+use super::syntax::Statement;
+use crate::draft::Findings;
+use crate::error::ImportError;
+
+#[derive(Clone, Copy)]
+enum Fate {
+    /// The import fails, with this help.
+    Refused(&'static str),
+    /// Listed as a difference.
+    Noted,
+    /// Ringbeat behaves the same without it.
+    Unneeded,
+}
+
+/// Keywords, their fate and the reason. A `*` matches any prefix or suffix. The first match counts.
+const KEYWORDS: &[(&str, Fate, &str)] = &[
+    (
+        "virtual_server virtual_server_group lvs_sync_daemon lvs_sync_daemon_interface",
+        Fate::Refused(
+            "import a copy without the LVS settings, and keep them in a keepalived that has no vrrp_instance",
+        ),
+        "Ringbeat has no LVS load balancer",
+    ),
+    (
+        "use_vmac use_vmac_addr use_ipvlan",
+        Fate::Refused(
+            "remove it if the neighbours accept gratuitous ARP, and correct what names its interface",
+        ),
+        "a floating IP uses the MAC address of its node, not a virtual one",
+    ),
+    (
+        "net_namespace vrf",
+        Fate::Refused("remove it, and start ringbeatd in that namespace or VRF"),
+        "the daemon serves only the network that it is started in",
+    ),
+    (
+        "virtual_router_id version vrrp_version native_ipv6 mcast_dst_ip vrrp_mcast_group* unicast_ttl \
+         unicast_fault_no_peer *check_unicast_src old_unicast_checksum *skip_check_adv_addr *lower_prio_no_advert \
+         *higher_prio_send_advert kernel_rx_buf_size vrrp_rx_bufs* log_unknown_vrids disable_local_igmp accept \
+         vmac_* vrrp_vmac_*",
+        Fate::Unneeded,
+        "Ringbeat does not speak VRRP on the wire, so every router of the instance must run Ringbeat",
+    ),
+    ("authentication", Fate::Unneeded, "the cluster's key authenticates heartbeats"),
+    (
+        "garp_* vrrp_garp_* vrrp_gna_interval vrrp_min_garp",
+        Fate::Unneeded,
+        "addresses are announced seven times after a takeover, and then every 5 s",
+    ),
+    (
+        "vrrp_strict strict_mode no_accept",
+        Fate::Noted,
+        "Ringbeat adds no firewall rules, so the holder accepts packets to the floating IP",
+    ),
+    (
+        "notification_email* smtp_* no_email_faults",
+        Fate::Noted,
+        "Ringbeat sends no mail; send it from an [[alert]] script",
+    ),
+    (
+        "enable_snmp* enable_traps snmp_socket enable_dbus dbus_*",
+        Fate::Noted,
+        "use the Prometheus metrics or events",
+    ),
+    (
+        "*notify_fifo *notify_fifo_script fifo_write* *notify_priority_changes notify_deleted \
+         notify_master_rx_lower_pri",
+        Fate::Noted,
+        "there is no such notification; follow `ringbeat events`, or use an [[alert]]",
+    ),
+    (
+        "enable_script_security",
+        Fate::Noted,
+        "script permissions are not checked; let only root write to them",
+    ),
+    (
+        "static_ipaddress static_routes static_rules track_group",
+        Fate::Noted,
+        "move these to the host's network configuration, because keepalived removes them when it stops",
+    ),
+    ("virtual_rules", Fate::Noted, "add the rules permanently, or from a [[notify]] script"),
+    (
+        "track_file vrrp_track_file track_bfd bfd_instance track_src_ip",
+        Fate::Noted,
+        "this kind of tracking is not converted; write a [[track]] with a command",
+    ),
+    ("preempt_delay", Fate::Noted, "a node with a higher priority takes over as soon as its checks pass"),
+    (
+        "startup_script* shutdown_script* vrrp_startup_delay",
+        Fate::Noted,
+        "use ExecStartPre or ExecStopPost in a drop-in for ringbeatd.service",
+    ),
+    ("interface_up_down_delays", Fate::Noted, "set rise and fall in the interface's [[track]]"),
+    ("linkbeat_* dynamic_interfaces promote_secondaries", Fate::Unneeded, "the daemon does this by itself"),
+    (
+        "router_id lvs_* checker_* bfd_* *process_name process_names *_priority *_no_swap *_cpu_affinity \
+         vrrp_rlimit* *_rcv_bufs *_rcv_bufs_force min_auto_priority_delay instance use_pid_dir child_wait_time \
+         umask random_seed reload_* include_check config_save_dir tmp_config_directory data_use_instance debug \
+         vrrp_iptables vrrp_ipsets nftables* namespace_with_ipsets net_namespace_ipvs rs_init_notifies \
+         no_checker_emails SSL",
+        Fate::Unneeded,
+        "it concerns only keepalived's own processes",
+    ),
+];
+
+/// Lists or refuses a statement that the reader has no use for. `section` is empty at the top of the file.
+pub(super) fn unconverted(
+    section: &str,
+    statement: &Statement,
+    findings: &mut Findings,
+) -> Result<(), ImportError> {
+    let (at, keyword) = (&statement.at, statement.keyword());
+    let key = if section.is_empty() { keyword.to_owned() } else { format!("{section}: {keyword}") };
+    let matches = |pattern: &str| match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
+        (Some(suffix), _) => keyword.ends_with(suffix),
+        (_, Some(prefix)) => keyword.starts_with(prefix),
+        _ => keyword == pattern,
+    };
+    match KEYWORDS.iter().find(|(patterns, ..)| patterns.split_whitespace().any(matches)) {
+        Some((_, Fate::Refused(help), why)) => {
+            return Err(at.error(
+                "import.unsupported",
+                format!("`{keyword}` is not supported: {why}"),
+                *help,
+            ));
+        }
+        Some((_, Fate::Noted, why)) => findings.note(at, &key, *why),
+        Some((_, Fate::Unneeded, why)) => findings.unneeded(at, &key, *why),
+        None => findings.note(at, &key, "this keyword is not known in this place, and has no effect"),
+    }
+    Ok(())
+}
