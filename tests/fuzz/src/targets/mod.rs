@@ -8,7 +8,9 @@ mod corosync_conf;
 mod discovery;
 mod failover;
 mod groups;
+mod ha_cf;
 mod heartbeat;
+mod keepalived_conf;
 mod membership;
 mod ring;
 mod sealed;
@@ -32,7 +34,7 @@ macro_rules! target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 15] = [
     target!(heartbeat),
     target!(discovery),
     target!(membership),
@@ -45,5 +47,7 @@ pub const TARGETS: [Target; 13] = [
     target!(control),
     target!(config),
     target!(corosync_conf),
+    target!(keepalived_conf),
+    target!(ha_cf),
     target!(cib),
 ];
