@@ -322,3 +322,48 @@ fn both_ends_of_a_live_migration_are_joined() {
         assert_eq!(([found[0].migration, found[1].migration], found[1].role), (stages, Role::Started));
     }
 }
+
+fn device(id: &str, agent: &str, inside: &str) -> String {
+    format!(r#"<primitive id="{id}" class="stonith" type="{agent}">{inside}</primitive>"#)
+}
+
+#[test]
+fn a_level_with_a_disabled_device_is_not_weakened() {
+    let disabled = r#"<meta_attributes><nvpair name="target-role" value="Stopped"/></meta_attributes>"#;
+    let devices = device("left", "fence_apc", "") + &device("right", "fence_apc", disabled);
+    let level = r#"<fencing-level id="l" target="n1" index="1" devices="left,right"/>"#;
+    let text = format!("<resources>{devices}</resources><fencing-topology>{level}</fencing-topology>");
+    let cib = cib(&text, "").expect("a CIB");
+    assert_eq!(cib.desired.fence_levels[0].devices, ["left", "right"]);
+    assert!(cib.faults[0].message.contains("no fence device `right`"), "{:?}", cib.faults);
+}
+
+#[test]
+fn a_host_map_has_escapes() {
+    let parameters = r#"<instance_attributes><nvpair name="pcmk_host_map" value="n1:db\ 1;n2=a:b"/>
+                        <nvpair name="port" value="dynamic"/></instance_attributes>"#;
+    let cib = cib(&format!("<resources>{}</resources>", device("vms", "fence_vmware_rest", parameters)), "");
+    let device = &cib.expect("a CIB").desired.fence_devices[0];
+    assert_eq!((device.plug("n1"), device.plug("n2"), device.parameters.len()), ("db 1", "a:b", 0));
+}
+
+#[test]
+fn settings_that_are_unsafe_without_pacemaker_are_left_to_fill_in() {
+    let property = |name: &str, value: &str| {
+        format!(
+            r#"<crm_config><cluster_property_set><nvpair name="{name}" value="{value}"/></cluster_property_set></crm_config>"#
+        )
+    };
+    let by_node = r##"<instance_attributes><rule id="x"><expression attribute="#uname" operation="eq" value="n1"/></rule>
+                      <nvpair name="device" value="/dev/sdb"/></instance_attributes>"##;
+    for (configuration, open) in [
+        (format!("<resources>{}</resources>", device("disk", "fence_sbd", "")), 1),
+        (property("stonith-watchdog-timeout", "-1"), 1),
+        (property("stonith-watchdog-timeout", "10s"), 1),
+        (property("stonith-watchdog-timeout", "0"), 0),
+        (property("db_REPL_INFO", "n1"), 1),
+        (format!(r#"<resources><primitive id="r" {DUMMY}>{by_node}</primitive></resources>"#), 1),
+    ] {
+        assert_eq!(cib(&configuration, "").expect("a CIB").open.len(), open, "{configuration}");
+    }
+}

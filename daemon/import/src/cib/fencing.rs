@@ -20,10 +20,10 @@ impl<'a> Converter<'a> {
         }
         let mut plugs = BTreeMap::new();
         let mut listed: Vec<&str> = Vec::new();
-        let map = parameters.text("pcmk_host_map").unwrap_or_default();
-        for (name, plug) in entries(map) {
+        let map = entries(parameters.text("pcmk_host_map").unwrap_or_default());
+        for (name, plug) in &map {
             listed.push(name);
-            plugs.extend(self.node_named(name).map(|node| (node.name.clone(), plug.to_owned())));
+            plugs.extend(self.node_named(name).map(|node| (node.name.clone(), plug.clone())));
         }
         let list = parameters.text("pcmk_host_list").unwrap_or_default();
         listed.extend(list.split([' ', '\t', ',', ';']).filter(|name| !name.is_empty()));
@@ -49,6 +49,10 @@ impl<'a> Converter<'a> {
             let message = format!("`{agent}` is a plugin of cluster-glue, which Ringbeat cannot run");
             self.leave_open(*element, message, "replace it with an agent of the fence-agents package");
         }
+        if agent == "fence_sbd" {
+            let help = "use another device, or run sbd without Corosync: a poison pill that no daemon reads fences nothing";
+            self.leave_open(*element, "sbd stops together with Corosync".to_owned(), help);
+        }
         parameters.get("pcmk_host_argument", |name| ["port", "plug"].contains(&name).then_some(()));
         parameters.skip("pcmk_delay_max", "delays are not random: set delay_ms on the device of one node");
         parameters.skip("action", "stonith_action in [cluster] sets the action");
@@ -60,10 +64,15 @@ impl<'a> Converter<'a> {
             !name.starts_with("pcmk_") && !["action", "provides", "stonith-timeout"].contains(&name)
         };
         let provides = meta.text("provides").or(parameters.text("provides"));
+        let mut for_agent = self.parameters(primitive, is_for_agent);
+        // `dynamic` asks for the target's name, which the agent gets anyway.
+        for_agent.retain(|name, value| {
+            !(["port", "plug"].contains(&name.as_str()) && value.text() == Some("dynamic"))
+        });
         let device = FenceDevice {
             name: self.name(*element, "fence device"),
             agent: agent.to_owned(),
-            parameters: self.parameters(primitive, is_for_agent),
+            parameters: for_agent,
             nodes,
             plugs,
             attempts: parameters.get("pcmk_off_retries|pcmk_reboot_retries", count),
@@ -93,8 +102,9 @@ impl<'a> Converter<'a> {
         let nodes = self.desired.nodes.iter().map(|node| node.name.clone());
         let size = 1 + device.parameters.values().map(|value| 1 + value.size() / 256).sum::<usize>();
         let nodes: Vec<String> = nodes.filter(|name| device.is_for(name) && element.may_copy(size)).collect();
+        let delays = entries(delays);
         let for_node = |node: String| {
-            let delay = entries(delays).find(|(name, _)| name.eq_ignore_ascii_case(&node));
+            let delay = delays.iter().find(|(name, _)| name.eq_ignore_ascii_case(&node));
             FenceDevice {
                 name: self.unique_name(element, "fence device", &format!("{}-{node}", device.name)),
                 plugs: device
@@ -132,12 +142,14 @@ impl<'a> Converter<'a> {
                         .or(devices.first())
                         .map(|it| it.name.clone())
                 };
-                match ids.map(device).collect::<Option<Vec<String>>>().filter(|devices| !devices.is_empty()) {
-                    _ if matches[index] != best => {}
-                    Some(devices) => {
-                        self.desired.fence_levels.push(FenceLevel { node: node.name.clone(), devices })
-                    }
-                    None => level.skip("one of its devices is missing or not converted"),
+                // The name of a missing device stays, and makes the level invalid. Without the level, each remaining device would
+                // count as enough, such as one of two power supplies.
+                let devices: Vec<String> =
+                    ids.clone().map(|id| device(id).unwrap_or_else(|| id.to_owned())).collect();
+                if matches[index] == best
+                    && !(self.scope.options.models_pacemaker && ids.clone().any(|id| device(id).is_none()))
+                {
+                    self.desired.fence_levels.push(FenceLevel { node: node.name.clone(), devices });
                 }
             }
         }
@@ -161,9 +173,19 @@ fn precedence(level: Element<'_>, node: &Node) -> Option<u8> {
     (node.attributes.get(name).and_then(Value::text) == Some(value)).then_some(2)
 }
 
-/// Of `n1:1;n2:2`, or with `=` or spaces.
-fn entries(map: &str) -> impl Iterator<Item = (&str, &str)> {
-    map.split([';', ' ', '\t']).filter_map(|entry| entry.split_once([':', '=']))
+/// Of `n1:1;n2:2`, or with `=` or spaces. A backslash takes the next character literally.
+fn entries(map: &str) -> Vec<(String, String)> {
+    let (mut entries, mut name, mut word) = (Vec::new(), None, String::new());
+    let mut chars = map.chars().chain([' ']);
+    while let Some(char) = chars.next() {
+        match char {
+            '\\' => word.extend(chars.next()),
+            ':' | '=' if name.is_none() => name = Some(std::mem::take(&mut word)),
+            ';' | ' ' | '\t' => entries.extend(name.take().zip(Some(std::mem::take(&mut word)))),
+            _ => word.push(char),
+        }
+    }
+    entries
 }
 
 /// The device's start, stop and their timeouts have no meaning, because a device is never started.

@@ -20,7 +20,7 @@ mod xml;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, FenceDevice, Meta, Moment, NAME_BYTES_MAX, Value};
 
@@ -247,6 +247,19 @@ impl<'a> Converter<'a> {
     fn convert(&mut self, configuration: Element<'a>) {
         let properties = Pairs::of(&configuration.all("crm_config"), "cluster_property_set", &self.scope);
         self.desired.cluster = properties::convert(&properties);
+        self.open_properties(&properties);
+        let options = self.scope.options;
+        let is_unnamed =
+            options.zone.iana_name().is_none() && options.zone.to_fixed_offset().ok() != Some(Offset::UTC);
+        if let Some(calendar) = configuration.descendants().find(|it| is_unnamed && it.tag() == "date_spec") {
+            let message =
+                "this machine's time zone has no name, so calendars are converted to UTC".to_owned();
+            self.leave_open(
+                calendar,
+                message,
+                "add time_zone to each calendar, or import with TZ set to the zone's name",
+            );
+        }
         // Pacemaker 1 had these among the cluster properties.
         self.desired.defaults = Meta {
             resource_stickiness: properties.get("default-resource-stickiness", values::score),
@@ -310,6 +323,13 @@ impl<'a> Converter<'a> {
         is_wanted: impl Fn(&str) -> bool,
     ) -> BTreeMap<String, Value> {
         let parameters = primitive.parameters.values(is_wanted);
+        let sets = primitive.owners.iter().flat_map(|owner| owner.all("instance_attributes"));
+        let mut rules = sets.filter_map(|set| set.child("rule"));
+        if let Some(rule) = rules.find(|rule| rule.descendants().any(|it| it.tag() == "expression")) {
+            let message =
+                format!("parameters of {} depend on the node, and are left out", primitive.element.id());
+            self.leave_open(rule, message, "use one value for all nodes, or one resource for each node");
+        }
         for (name, _) in parameters.iter().filter(|(_, value)| value.text() == Some("lrm://")) {
             let id = primitive.element.id();
             let help = format!("insert the value that `cibsecret get {id} {name}` prints");

@@ -2,12 +2,14 @@
 
 use ringbeat_core::policy::desired::{FenceAction, NoQuorumPolicy, Properties};
 
+use super::Converter;
 use super::pairs::Pairs;
 use super::values::{boolean, count, duration_ms, score, word};
 
 /// Pacemaker writes these itself, so they are not settings.
 const BOOKKEEPING: &str =
     "dc-version|cluster-infrastructure|last-lrm-refresh|have-watchdog|expected-quorum-votes|cluster-name";
+const WATCHDOG: &str = "fencing-watchdog-timeout|stonith-watchdog-timeout";
 const WITHOUT_EQUIVALENT: [(&str, &str); 6] = [
     ("cluster-recheck-interval", "rules and failure timeouts are checked without polling"),
     ("pe-error-series-max|pe-warn-series-max|pe-input-series-max", "Ringbeat does not save scheduler inputs"),
@@ -39,7 +41,7 @@ pub(super) fn convert(pairs: &Pairs<'_>) -> Properties {
         pairs.set(target, names, boolean);
     }
     for (target, names) in [
-        (&mut cluster.stonith_watchdog_timeout_ms, "fencing-watchdog-timeout|stonith-watchdog-timeout"),
+        (&mut cluster.stonith_watchdog_timeout_ms, WATCHDOG),
         (&mut cluster.priority_fencing_delay_ms, "priority-fencing-delay"),
         (&mut cluster.shutdown_lock_limit_ms, "shutdown-lock-limit"),
     ] {
@@ -82,10 +84,32 @@ pub(super) fn convert(pairs: &Pairs<'_>) -> Properties {
     for (names, reason) in WITHOUT_EQUIVALENT {
         pairs.skip(names, reason);
     }
-    for name in pairs.names().filter(|name| name.ends_with("_REPL_INFO")) {
-        pairs.skip(name, "it is an agent's state, which the agent sets again at its next promotion");
-    }
     cluster
+}
+
+impl<'a> Converter<'a> {
+    /// Marks the properties whose conversion alone does not keep the cluster safe.
+    pub(super) fn open_properties(&mut self, pairs: &Pairs<'a>) {
+        if let Some(pair) = pairs.pair(WATCHDOG).filter(|pair| pair.value().and_then(duration_ms) != Some(0))
+        {
+            let help =
+                "set `watchdog` in each ringbeat.toml, and stonith_watchdog_timeout_ms to a positive time";
+            self.leave_open(
+                pair,
+                "watchdog fencing relies on sbd, which stops together with Corosync".to_owned(),
+                help,
+            );
+        }
+        for name in pairs.names().filter(|name| name.ends_with("_REPL_INFO")) {
+            let Some(pair) = pairs.pair(name) else { continue };
+            let help = "switch the primary over once after the migration, before any replica restarts";
+            self.leave_open(
+                pair,
+                format!("{name} names the primary, and only a promotion sets it again"),
+                help,
+            );
+        }
+    }
 }
 
 pub(super) fn timeout_ms(text: &str) -> Option<u64> {

@@ -194,6 +194,11 @@ impl<'a> Converter<'a> {
 }
 
 fn pacemaker_only(agent: &str) -> Option<&'static str> {
+    if agent == "linbit:drbd" {
+        return Some(
+            "DRBD's handler crm-fence-peer needs Pacemaker: check `fencing` and `handlers` in DRBD's configuration",
+        );
+    }
     match agent.strip_prefix("pacemaker:")? {
         "controld" | "o2cb" => Some("this agent needs Pacemaker's fencer, so Ringbeat refuses to run it"),
         "ClusterMon" => Some("this agent watches Pacemaker: use [[alert]] or `ringbeat events` instead"),
