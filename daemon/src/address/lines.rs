@@ -62,7 +62,8 @@ impl Lines {
         match ear {
             Some(ear) if is_first => {
                 for _ in 0..STALE_MAX {
-                    if ear.get_ref().hear().is_err() {
+                    // A link that was down leaves an error in front of the old frames.
+                    if ear.get_ref().hear().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
                         break;
                     }
                 }
