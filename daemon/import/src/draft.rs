@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ringbeat_config::Config;
 use ringbeat_core::policy::desired::{
-    self, AttributeTest, Comparison, Condition, Desired, Group, Resource, Rule, Value,
+    self, AttributeTest, Comparison, Condition, Desired, Group, Kind, Resource, Rule, Value,
 };
 use ringbeat_core::policy::score::Score;
 
@@ -157,6 +157,16 @@ impl Draft {
     /// Two nodes alone cannot both fail over and prevent split brain, so that choice is the user's.
     fn choose_quorum(&mut self, engine: &str, at: &Location, facts: &ClusterFacts) {
         let is_pair = self.nodes.len() == 2 && facts.witness.is_none();
+        let is_ungated = |it: &&Resource| matches!(it.kind, Some(Kind::Ocf | Kind::Lsb));
+        if let Some(resource) =
+            self.desired.resources.iter().find(is_ungated).filter(|_| !self.desired.cluster.stonith_enabled)
+        {
+            let text = format!(
+                "without fencing, {} and other agents' resources can run on two nodes; add a [[fence_device]] if they share data",
+                resource.name
+            );
+            self.findings.note(at, "stonith", text);
+        }
         let cluster = &mut self.desired.cluster;
         if is_pair && cluster.stonith_enabled && !facts.availability_first {
             self.tables.table("[quorum]", None);

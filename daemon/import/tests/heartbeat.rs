@@ -60,7 +60,7 @@ fn resources_become_addresses_agents_and_scripts() {
     let imported = import(HA_CF, RESOURCES, &facts()).expect("an import");
     assert_eq!(imported.open, []);
     let listed: Vec<_> = imported.notes.iter().map(|note| format!("{} {}", note.at, note.key)).collect();
-    assert_eq!(listed, ["ha.cf:7 serial", "haresources:2 drbddisk"]);
+    assert_eq!(listed, ["ha.cf stonith", "ha.cf:7 serial", "haresources:2 drbddisk"]);
     let desired = desired(&imported);
     let resources = desired.resources.iter().map(|it| {
         let parameters: String =

@@ -112,8 +112,10 @@ impl Converter<'_> {
             // A positive weight applies while the check passes; any other, while it fails.
             let applies_while_up = if weight == 0 { is_reversed } else { weight > 0 };
             let (applying, other) = if applies_while_up { ("1", "0") } else { ("0", "1") };
-            // A node without a result must not preempt. Without preemption, the priorities choose the first holder.
-            let condition = if delta <= 0 && (preempts || definition.start_failed) {
+            // A node without a result must not preempt, nor start while a script may yet ban it. Otherwise the priorities
+            // choose the first holder.
+            let may_ban = weight == 0 && definition.interface.is_none();
+            let condition = if delta <= 0 && (may_ban || preempts || definition.start_failed) {
                 attribute_is(name, Comparison::Ne, Some(other))
             } else {
                 attribute_is(name, Comparison::Eq, Some(applying))

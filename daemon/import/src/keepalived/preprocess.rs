@@ -247,6 +247,11 @@ impl Expander<'_> {
         if !is_found {
             let text = format!("no file matches {pattern}; if this is another host's file, correct the path");
             self.findings.note(at, keyword, text);
+        } else if pattern.starts_with('/') {
+            let text = format!(
+                "{pattern} was read on this machine; in another host's file, name a copy of that host's"
+            );
+            self.findings.note(at, keyword, text);
         }
         Ok(())
     }

@@ -23,6 +23,9 @@ const ENTRIES_MAX: usize = 4096;
 /// Bytes of a command, a name or any other word.
 const WORD_BYTES_MAX: usize = 1024;
 
+/// The longest that the configuration allows, because keepalived has no limit.
+const NOTIFY_TIMEOUT_MS: u64 = 86_400_000;
+
 /// A user and a group.
 type Account = (Option<String>, Option<String>);
 
@@ -221,8 +224,14 @@ impl Reader<'_> {
         let named = line.words.get(2).map(|user| (Some(user.clone()), line.words.get(3).cloned()));
         let (user, group) = named.unwrap_or_else(|| self.account.clone());
         let is_generic = on.len() > 1;
-        let script =
-            NotifyScript { on, command: self.command(section, line)?, user, group, ..Default::default() };
+        let script = NotifyScript {
+            on,
+            command: self.command(section, line)?,
+            user,
+            group,
+            timeout_ms: NOTIFY_TIMEOUT_MS,
+            ..Default::default()
+        };
         // The generic script runs after the specific one.
         let place = if is_generic { scripts.len() } else { 0 };
         scripts.insert(place, Notify { at: line.at.clone(), script, is_generic });
