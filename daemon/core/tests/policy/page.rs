@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 use ringbeat_core::limits::STATE_VALUE_MAX;
 use ringbeat_core::policy::desired::{
     ALERTS_MAX, CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Desired, MEMBERS_MAX, NAME_BYTES_MAX,
-    NODE_ADDRESSES_MAX, OPERATIONS_MAX, Properties, REACH_ADDRESSES_MAX, REACHES_MAX, RECIPIENTS_MAX,
-    RESOURCES_MAX, RULE_DEPTH_MAX, Reach, SERVICE_PARAMETERS, VALUE_BYTES_MAX, VALUES_MAX,
+    NODE_ADDRESSES_MAX, NOTIFY_SCRIPTS_MAX, OPERATIONS_MAX, Properties, REACH_ADDRESSES_MAX, REACHES_MAX,
+    RECIPIENTS_MAX, RESOURCES_MAX, RULE_DEPTH_MAX, Reach, SERVICE_PARAMETERS, TRACKS_MAX, VALUE_BYTES_MAX,
+    VALUES_MAX,
 };
 
 const PAGE: &str = include_str!("../../../../docs/reference/cluster-configuration.md");
@@ -172,6 +173,8 @@ fn limits_are_the_real_ones() {
         REACH_ADDRESSES_MAX.to_string(),
         ALERTS_MAX.to_string(),
         RECIPIENTS_MAX.to_string(),
+        TRACKS_MAX.to_string(),
+        NOTIFY_SCRIPTS_MAX.to_string(),
         NODE_ADDRESSES_MAX.to_string(),
     ];
     let rows = table(LIMITS, "at most").into_iter();
