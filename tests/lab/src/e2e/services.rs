@@ -437,10 +437,10 @@ fn wrong_parameter(ctx: &mut Ctx) -> Result<()> {
         )
     };
     apply(&lab.node("n1")?, &desired("dev = \"/dev/sdb1\""))?;
-    wait("each node has tried once, and that is all", || {
+    wait("one node has tried, and OCF_ERR_CONFIGURED keeps the others from it", || {
         let (report, status) = report(&lab.node("n1")?)?;
         let failed = status.iter().flat_map(|status| &status.instances).filter(|it| it.start_failed).count();
-        Ok(failed == lab.nodes().count() && report.standing == "idle")
+        Ok(failed == 1 && report.standing == "idle")
     })?;
     for node in lab.nodes() {
         ensure!(node.daemon_state()? != ProcessState::Dead, "{} has ended itself", node.name());
