@@ -1,5 +1,5 @@
 /*
- * calls cmap | votequorum | sam: checks the calls of one library on a node of a quorate cluster of three.
+ * calls cmap | votequorum | sam-quorum | sam-cmap: checks the calls of one library on a node of a quorate cluster of three.
  * calls veto: refuses every shutdown, as Pacemaker does.
  */
 #include "check.h"
@@ -118,12 +118,16 @@ static void check_votequorum(void)
     RETURNS(CS_ERR_NOT_EXIST, votequorum_getinfo(votes, 4242, &info));
 }
 
-/* The first instance crashes, the second hangs, and the third finds what the first has stored. */
-static void check_sam(void)
+/*
+ * The first instance crashes, the second hangs, and the third finds what the first has stored.
+ * The policies are checked one at a time. With both, libsam's supervisor answers sam_start twice, and dies of SIGPIPE
+ * if the instance, now one answer ahead, exits before the last one is written.
+ */
+static void check_sam(sam_recovery_policy_t policy)
 {
     unsigned instance;
     char stored[6];
-    OK(sam_initialize(300, SAM_RECOVERY_POLICY_RESTART | SAM_RECOVERY_POLICY_QUORUM | SAM_RECOVERY_POLICY_CMAP));
+    OK(sam_initialize(1500, SAM_RECOVERY_POLICY_RESTART | policy));
     OK(sam_register(&instance));
     OK(sam_start());
     if (instance == 1) {
@@ -162,8 +166,10 @@ int main(int argc, char **argv)
         check_cmap();
     else if (!strcmp(argv[1], "votequorum"))
         check_votequorum();
-    else if (!strcmp(argv[1], "sam"))
-        check_sam();
+    else if (!strcmp(argv[1], "sam-quorum"))
+        check_sam(SAM_RECOVERY_POLICY_QUORUM);
+    else if (!strcmp(argv[1], "sam-cmap"))
+        check_sam(SAM_RECOVERY_POLICY_CMAP);
     else
         veto();
     return 0;

@@ -17,8 +17,10 @@ pub(super) fn tell_the_truth(ctx: &mut Ctx) -> Result<()> {
     let (n1, n2, calls) = (lab.node("n1")?, lab.node("n2")?, CALLS.compile(&lab)?);
     run(&n1, &format!("{calls} cmap"))?;
     run(&n1, &format!("{calls} votequorum"))?;
-    let restarted = run(&n1, &format!("{calls} sam"))?;
-    ensure!(restarted.trim() == "instance 3 has state", "libsam: {restarted}");
+    for policy in ["quorum", "cmap"] {
+        let restarted = run(&n1, &format!("{calls} sam-{policy}"))?;
+        ensure!(restarted.trim() == "instance 3 has state", "libsam with {policy}: {restarted}");
+    }
 
     ctx.step("a healthy cluster");
     n1.start_program("notifyd", &["corosync-notifyd", "-f", "-o", "-n"])?;
