@@ -135,13 +135,8 @@ fn attribute(expression: Element<'_>, scope: &LocationScope<'_>) -> Result<Condi
     if name.starts_with("fail-count-") || name.starts_with("last-failure-") {
         expression.note("fail counts are not node attributes: use migration_threshold");
     }
-    if expression.get("type") == Some("integer") && expression.get("value").is_some_and(|it| it.contains('.'))
-    {
-        expression.note("the values are compared with their fractions");
-    }
     let kind = expression.parsed("type", |kind| match kind {
         "string" => Some(ValueKind::Text),
-        "integer" => Some(ValueKind::Number),
         other => values::word(other),
     });
     let value = match (expression.get("value-source"), expression.get("value")) {
@@ -150,7 +145,7 @@ fn attribute(expression: Element<'_>, scope: &LocationScope<'_>) -> Result<Condi
     };
     // Pacemaker compares what is not a number as text.
     let is_number = value.as_ref().is_some_and(|value| value.trim().parse::<f64>().is_ok());
-    let kind = kind.filter(|kind| is_number || *kind != ValueKind::Number);
+    let kind = kind.filter(|kind| is_number || !matches!(kind, ValueKind::Number | ValueKind::Integer));
     Ok(match (is, value) {
         (Comparison::Defined, _) | (Comparison::Ne, None) => presence(name, true),
         (Comparison::NotDefined, _) | (Comparison::Eq, None) => presence(name, false),

@@ -92,6 +92,8 @@ pub enum ValueKind {
     Text,
     /// As numbers.
     Number,
+    /// As numbers without their fractions.
+    Integer,
     /// As versions: part by part, `1.10` after `1.9`.
     Version,
 }
@@ -204,6 +206,7 @@ fn compare(one: &str, other: &str, kind: Option<ValueKind>) -> Option<Ordering> 
     match kind {
         None => numbers.map_or_else(|| Some(text()), |(one, other)| one.partial_cmp(&other)),
         Some(ValueKind::Number) => numbers.and_then(|(one, other)| one.partial_cmp(&other)),
+        Some(ValueKind::Integer) => numbers.and_then(|(one, other)| one.trunc().partial_cmp(&other.trunc())),
         Some(ValueKind::Text) => Some(text()),
         Some(ValueKind::Version) => {
             let parts = |text: &str| -> Vec<u64> {
@@ -245,6 +248,7 @@ mod tests {
         assert_eq!(compare("10", "9", None), Some(Greater));
         assert_eq!(compare("10", "9", Some(ValueKind::Text)), Some(Less));
         assert_eq!(compare("ten", "9", Some(ValueKind::Number)), None);
+        assert_eq!(compare("2.9", "2", Some(ValueKind::Integer)), Some(Equal));
         assert_eq!(compare("1.10", "1.9", Some(ValueKind::Version)), Some(Greater));
         assert_eq!(compare("1.0", "1", Some(ValueKind::Version)), Some(Equal));
         assert_eq!(compare("Rack-A", "rack-a", None), Some(Equal));
