@@ -92,11 +92,11 @@ fn an_equal_priority_does_not_preempt() {
 #[test]
 fn nopreempt_yields_only_to_a_fault() {
     let imported = pair("priority 150\nnopreempt", "priority 100", "");
-    assert_eq!(holders(&imported, &["lb1?link-eth0", "lb1:link-eth0", ""]), "lb1 lb2 lb2");
+    assert_eq!(holders(&imported, &["lb1?link-eth0", "lb1:link-eth0", ""]), "- lb2 lb2");
     let checked = pair("priority 150", "priority 100", "nopreempt\ntrack_script { chk }");
     assert_eq!(holders(&checked, &["lb1?chk lb2?chk", "lb1:chk", ""]), "- lb2 lb2");
     let weighted = pair("priority 150", "priority 100", "nopreempt\ntrack_script {\nchk weight -90\n}");
-    assert_eq!(holders(&weighted, &["", "lb1:chk"]), "lb1 lb1");
+    assert_eq!(holders(&weighted, &["lb1?chk", "", "lb1:chk"]), "- lb1 lb1");
     let ignored = pair("priority 150\nstate MASTER\nnopreempt", "priority 100", "");
     assert_eq!(holders(&ignored, &["lb1:link-eth0", ""]), "lb2 lb1");
     assert_eq!(notes(&ignored), ["1.conf:8 vrrp_instance web: nopreempt"]);

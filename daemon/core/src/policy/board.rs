@@ -221,6 +221,8 @@ pub(super) struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     Location(usize),
+    /// A location reads a `[[track]]` that has no result yet.
+    PendingTrack,
     Health,
     Stickiness,
     Unmanaged,

@@ -1,10 +1,20 @@
 //! What speaks for and against each host before resources look at one another: locations, health, stickiness,
 //! failures, discovery, and locks of hosts that were shut down.
 
+use std::cell::Cell;
+
 use super::board::{Board, Cause, HostId, Shape, UnitId};
 use super::desired::{Discovery, Facts, Health, HealthStrategy, Location, OnFail, ResourcePattern, Role};
 use super::score::Score;
 use super::status::{HardError, Lock, NodeState};
+
+/// What a location says about each host.
+#[derive(Clone, Default)]
+struct Preferences {
+    scores: Vec<(HostId, Score)>,
+    /// Hosts for which its rule reads a `[[track]]` that has no result yet.
+    undecided: Vec<HostId>,
+}
 
 impl Board<'_> {
     pub(super) fn apply_criteria(&mut self) {
@@ -27,29 +37,67 @@ impl Board<'_> {
     }
 
     /// The hosts that a location is about, with their scores. `expand` gives the real name of an attribute.
-    fn preferences(&self, location: &Location, expand: impl Fn(&str) -> String) -> Vec<(HostId, Score)> {
-        let hosts = self.hosts.iter().enumerate();
+    fn preferences(&self, location: &Location, expand: impl Fn(&str) -> String) -> Preferences {
+        let mut preferences = Preferences::default();
         if location.expires.is_some_and(|end| self.status.now >= end) {
-            return Vec::new();
+            return preferences;
         }
-        let Some(rule) = &location.rule else {
-            let named = hosts.filter(|(_, host)| Some(host.name) == location.node.as_deref());
-            return named.map(|(number, _)| (number, location.score.unwrap_or_default())).collect();
-        };
-        let scored = hosts.filter_map(|(number, host)| {
+        for (number, host) in self.hosts.iter().enumerate() {
+            let Some(rule) = &location.rule else {
+                if Some(host.name) == location.node.as_deref() {
+                    preferences.scores.push((number, location.score.unwrap_or_default()));
+                }
+                continue;
+            };
+            let is_undecided = Cell::new(false);
             let attribute = |name: &str| {
                 let name = expand(name);
-                host.attributes
-                    .get(name.as_str())
-                    .cloned()
-                    .or_else(|| self.fail_count_attribute(&name, number))
+                let value = host.attributes.get(name.as_str()).cloned();
+                is_undecided.set(is_undecided.get() || value.is_none() && self.is_pending(&name, number));
+                value.or_else(|| self.fail_count_attribute(&name, number))
             };
             let holds = rule.holds(&Facts { attribute: &attribute, now: self.status.now });
             let own = || rule.score_attribute.as_ref().and_then(|name| attribute(name)?.parse().ok());
-            let score = rule.score.or(location.score).or_else(own);
-            holds.then_some((number, score?))
-        });
-        scored.collect()
+            let score = rule.score.or(location.score).or_else(own).filter(|_| holds);
+            if is_undecided.get() {
+                preferences.undecided.push(number);
+            } else {
+                preferences.scores.extend(score.map(|score| (number, score)));
+            }
+        }
+        preferences
+    }
+
+    fn is_pending(&self, attribute: &str, host: HostId) -> bool {
+        let track = self.desired.tracks.iter().find(|track| track.name == attribute);
+        let node = || self.status.nodes.iter().find(|node| node.name == self.hosts[host].name);
+        track.is_some_and(|track| node().is_some_and(|node| track.is_pending_on(node)))
+    }
+
+    /// Nothing changes on a host until its checks have a result: a unit neither leaves nor comes.
+    fn hold_for_tracks(&mut self, unit: UnitId, undecided: &[HostId], role: Option<Role>) {
+        let singles = self.singles(unit);
+        let is_on = |board: &Self, host: HostId| {
+            let mut singles = singles.iter().map(|single| &board.units[*single]);
+            singles.any(|it| {
+                it.active.contains(&host) && (role != Some(Role::Promoted) || it.role == Role::Promoted)
+            })
+        };
+        // A first start waits for all results, because stickiness may keep it where it begins. A failover does not.
+        let is_first_start = self.copies(unit).is_none()
+            && singles.iter().all(|single| self.units[*single].active.is_empty())
+            && self.hosts.iter().all(|host| host.state == NodeState::Online);
+        if is_first_start && undecided.iter().any(|host| self.available(*host)) {
+            return self.ban(unit, Cause::PendingTrack);
+        }
+        for &host in undecided {
+            let score = if is_on(self, host) { Score::INFINITY } else { Score::MINUS_INFINITY };
+            if role == Some(Role::Promoted) {
+                self.units[unit].promoted_locations.push((host, score));
+            } else {
+                self.add(unit, host, score, Cause::PendingTrack);
+            }
+        }
     }
 
     /// Pacemaker's `fail-count-RESOURCE#OPERATION`. Failures are not counted by operation, so the last part is ignored.
@@ -78,7 +126,10 @@ impl Board<'_> {
             targets
                 .extend(self.named(&location.resource).into_iter().map(|unit| (unit, preferences.clone())));
         }
-        for (unit, preferences) in targets {
+        for (unit, Preferences { scores: preferences, undecided }) in targets {
+            if !undecided.is_empty() {
+                self.hold_for_tracks(unit, &undecided, location.role);
+            }
             if location.role == Some(Role::Promoted) {
                 // Where to promote is asked when copies are there.
                 self.units[unit].promoted_locations.extend(preferences);

@@ -61,6 +61,9 @@ impl Board<'_> {
             Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::NotConfigured) => {
                 "its agent rejected its configuration; correct its parameters, or run `ringbeat resource cleanup`"
             }
+            Reason::Nowhere if found.ledger.iter().any(|entry| entry.cause == Cause::PendingTrack) => {
+                "it waits for the first result of a tracked check"
+            }
             Reason::Nowhere => "no node can run it",
             Reason::Enough => "no more clone instances are needed",
             Reason::Waits(first) => {
@@ -173,6 +176,7 @@ impl Board<'_> {
             Cause::NotConfigured => "its agent rejected its configuration".to_string(),
             Cause::GivenUp => "failed, and on_fail is stop".to_string(),
             Cause::Undiscovered => "resource discovery is exclusive to other nodes".to_string(),
+            Cause::PendingTrack => "a tracked check has no result yet".to_string(),
             Cause::Lock => "locked to a node that was shut down".to_string(),
             Cause::Follows(number) => {
                 format!("{} with {}", bond(number), self.units[self.bonds[number].leader].name)

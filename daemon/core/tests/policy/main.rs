@@ -13,4 +13,5 @@ mod page;
 mod properties;
 mod speed;
 mod time_zones;
+mod tracks;
 mod untouched;

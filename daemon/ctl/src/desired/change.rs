@@ -368,6 +368,7 @@ pub(crate) fn wait(
         // Nothing says that it has begun.
         thread::sleep(LOOK);
     }
+    let mut had_pending_tracks = false;
     loop {
         let report = client.failover()?;
         can_be_watched(&report)?;
@@ -377,13 +378,24 @@ pub(crate) fn wait(
             (Some(_), None) => false,
         };
         let is_idle = is_carried_out && matches!(report.standing.as_str(), "idle" | "empty");
+        // The plan follows the last result, so that takes one more round.
+        let has_pending_tracks = is_idle && has_pending_tracks(cluster, &report)?;
+        let is_idle =
+            is_idle && !std::mem::replace(&mut had_pending_tracks, has_pending_tracks) && !has_pending_tracks;
         if is_idle || Instant::now() >= end {
             cluster.output.progress("");
             return Ok((is_idle, report));
         }
-        cluster.output.progress(&doing(&report));
+        let doing = if has_pending_tracks { "waiting for tracked checks".to_owned() } else { doing(&report) };
+        cluster.output.progress(&doing);
         thread::sleep(LOOK);
     }
+}
+
+fn has_pending_tracks(cluster: &Cluster<'_>, report: &FailoverReport) -> Result<bool, Failure> {
+    let Some(status) = status_of(report)? else { return Ok(false) };
+    let Ok(desired) = parse_stored(&current(cluster.socket)?.0) else { return Ok(false) };
+    Ok(desired.tracks.iter().any(|track| status.nodes.iter().any(|node| track.is_pending_on(node))))
 }
 
 fn can_be_watched(report: &FailoverReport) -> Result<(), Failure> {

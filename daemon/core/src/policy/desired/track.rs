@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::VALUE_BYTES_MAX;
 use super::check::Check;
+use crate::policy::status::{NodeState, NodeStatus};
 
 /// `[[track]]` entries in all.
 pub const TRACKS_MAX: usize = 128;
@@ -74,6 +75,12 @@ impl Default for Track {
 }
 
 impl Track {
+    /// The node runs this check, and has no result yet.
+    pub fn is_pending_on(&self, node: &NodeStatus) -> bool {
+        let is_running = node.state == NodeState::Online && !node.outdated && self.runs_on(&node.name);
+        is_running && !node.attributes.contains_key(&self.name)
+    }
+
     /// The interval in effect, in ms.
     pub fn interval_ms(&self) -> u64 {
         self.interval_ms.unwrap_or(if self.interface.is_some() { 100 } else { 1000 })
