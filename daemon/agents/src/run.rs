@@ -10,7 +10,7 @@ use std::ffi::CString;
 use std::fs::File;
 use std::future::Future;
 use std::io::{self, Write as _};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
@@ -54,6 +54,8 @@ pub(crate) struct Command {
     pub(crate) input: String,
     /// Where its standard error is logged.
     pub(crate) log: Option<AgentLog>,
+    /// The output of children that outlive it is discarded. Otherwise they get SIGPIPE.
+    pub(crate) drains_output: bool,
 }
 
 impl Command {
@@ -157,6 +159,10 @@ pub(crate) async fn run(
     };
     output.rest();
     errors.rest();
+    if command.drains_output {
+        output.drain_in_background();
+        errors.drain_in_background();
+    }
 
     let mut is_stuck = exit.is_none();
     if why.is_some() && cgroup.is_none() {
@@ -236,6 +242,18 @@ impl Stream {
                 _ => return,
             }
         }
+    }
+
+    /// Discards further output until every writer has closed the pipe.
+    fn drain_in_background(&self) {
+        let pipe = self.pipe.as_fd().try_clone_to_owned().and_then(Receiver::from_owned_fd);
+        let Ok(mut pipe) = pipe else { return };
+        tokio::task::spawn_local(async move {
+            let mut part = vec![0; PIPE_BYTES / 8];
+            while pipe.read(&mut part).await.is_ok_and(|length| length > 0) {
+                sleep(FLOOD_PAUSE).await;
+            }
+        });
     }
 
     fn keep(&mut self, part: &[u8]) {

@@ -36,7 +36,7 @@ impl Script {
         }
         let identity = account::find(user.as_deref(), group.as_deref())?;
         arguments.insert(0, path);
-        let command = Command { arguments, environment, identity, ..Command::default() };
+        let command = Command { arguments, environment, identity, drains_output: true, ..Command::default() };
         let ended = run(&command, None, timeout, pending()).await.map_err(|error| error.to_string())?;
         let how = match ended.end {
             End::Exit(Exit::Exited(0)) => return Ok(()),

@@ -36,5 +36,7 @@ fn path_in(folder: &str, name: &str) -> Result<String, Refusal> {
 /// The last line that says something, for a failure that would have no reason.
 pub(crate) fn last_line(errors: &str, output: &str) -> String {
     let lines = errors.lines().rev().chain(output.lines().rev());
-    lines.map(str::trim).find(|line| !line.is_empty()).unwrap_or_default().to_owned()
+    // Fence agents end each error about their options with this hint.
+    let is_reason = |line: &&str| !line.is_empty() && !line.starts_with("Please use '-h' for usage");
+    lines.map(str::trim).find(is_reason).unwrap_or_default().to_owned()
 }
