@@ -2,68 +2,15 @@
 //!
 //! Asked again whenever the kernel says that something changed, and every `downcheck` should it not.
 
-use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-
 use ipnet::IpNet;
-use rustix::net::netlink::SocketAddrNetlink;
-use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, recv, socket_with};
 
-use crate::address::netlink::{Netlink, NetlinkError};
+use crate::netlink::{Netlink, NetlinkError};
 use crate::sys::socket::{interface_flags, interface_index};
 
-/// RTMGRP_LINK of linux/rtnetlink.h.
-pub const GROUP_LINK: u32 = 1;
-/// RTMGRP_TC.
-pub const GROUP_TC: u32 = 8;
 /// ARPHRD_ETHER of linux/if_arp.h.
 const TYPE_ETHER: u16 = 1;
 /// The number of the loopback interface in every network namespace.
 pub const LOOPBACK: u32 = 1;
-
-/// Tells when some link has changed.
-pub struct Carrier {
-    socket: OwnedFd,
-}
-
-impl Carrier {
-    /// Listens.
-    pub fn listen() -> io::Result<Self> {
-        Self::listen_to(GROUP_LINK)
-    }
-
-    /// Listens to these groups of rtnetlink(7).
-    pub fn listen_to(groups: u32) -> io::Result<Self> {
-        let socket = socket_with(
-            AddressFamily::NETLINK,
-            SocketType::RAW,
-            SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
-            // NETLINK_ROUTE is protocol 0.
-            None,
-        )?;
-        bind(&socket, &SocketAddrNetlink::new(0, groups))?;
-        Ok(Self { socket })
-    }
-
-    /// Readable when something changed.
-    pub fn fd(&self) -> BorrowedFd<'_> {
-        self.socket.as_fd()
-    }
-
-    /// Takes all notes; what they say is asked of the interface itself. True if there were any.
-    pub fn drain(&self) -> bool {
-        let mut buffer = [0; 8192];
-        let mut any = false;
-        loop {
-            match recv(&self.socket, &mut buffer, RecvFlags::DONTWAIT) {
-                Ok(_) => any = true,
-                // Notes were lost: something did change.
-                Err(rustix::io::Errno::NOBUFS) => return true,
-                Err(_) => return any,
-            }
-        }
-    }
-}
 
 /// When interfaces are looked at: `downcheck` of corosync.conf(5), for what netlink has lost.
 pub(crate) struct Downcheck {

@@ -14,9 +14,9 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use crate::discovery::{self, Ending};
 use crate::exit::Exit;
 use crate::plane::features;
-use crate::start::source;
+use crate::source;
 use crate::sys::{realtime, resident};
-use crate::{logging, start, state, witness};
+use crate::{corosync_conf, logging, start, state, witness};
 
 /// A disk with less room is full, in bytes: a new store needs about as much.
 const ROOM_BYTES_MIN: u64 = 2 << 20;
@@ -92,13 +92,17 @@ pub fn run() -> ExitCode {
         tracing::warn!(%error, "cannot disable core dumps, which would contain the cluster keys; set LimitCORE=0 or `ulimit -c \
              0`");
     }
-    let is_meant = arguments.corosync_conf.as_deref().map_or(Ok(()), source::require_corosync);
+    let is_meant = arguments.corosync_conf.as_deref().map_or(Ok(()), corosync_conf::require_corosync);
     let is_meant = is_meant.and_then(|()| if arguments.witness { witness::check(path) } else { Ok(()) });
     let ended = is_meant.and_then(|()| {
         if arguments.clear_pins {
             start::clear_pins(path).map(|()| Ending::Exit)
         } else {
-            discovery::run(path)
+            discovery::run(path, |has_started| {
+                let runtime = start::start(path)?;
+                has_started(runtime.stop());
+                runtime.run()
+            })
         }
     });
     match ended {
@@ -139,6 +143,6 @@ fn abort_on_panic() {
 
 fn is_disk_full(config: &Path) -> bool {
     let disk =
-        start::load(config).ok().and_then(|(config, ..)| rustix::fs::statvfs(config.cluster().state()).ok());
+        source::load(config).ok().and_then(|(config, ..)| rustix::fs::statvfs(config.cluster().state()).ok());
     disk.is_some_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_BYTES_MIN)
 }

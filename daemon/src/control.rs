@@ -3,13 +3,9 @@
 //! It has a thread of its own with normal scheduling. The main loop is asked through a bounded queue and answers with
 //! values; encoding, slow readers and broken ones are this thread's business and cost the loop nothing.
 
-use std::fs;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
 
 use ringbeat_admin::snapshot::NodeSample;
@@ -18,27 +14,26 @@ use ringbeat_control::{
     QuorumReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status, TestReport, code,
     encode, parse_request,
 };
-use rustix::event::{EventfdFlags, eventfd};
+use ringbeat_core::node::messages::ToController;
+use ringbeat_mailbox::{Mailbox, Sender, TrySendError, Wake, mailbox};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, broadcast, oneshot};
 
-use crate::failover::{self, FailoverDoor};
 use crate::frontend::events::{self, EventHub};
 use crate::frontend::snapshot::{self, SnapshotPublisher, SnapshotReader};
 use crate::keys::{KeySource, Keys};
+use crate::messages::{FailoverDoor, StateDoor};
 use crate::plane::load::chain;
-use crate::ring::state::StateDoor;
 use crate::state;
 use crate::state::validation::ProposalValidator;
+use crate::sys::listener::listen;
 
 /// Connections at a time.
 const CONNECTIONS_MAX: usize = 64;
 /// Requests that wait for the main loop.
 const QUEUE_MAX: usize = 64;
-/// Events that a follower may lag behind before it is told so and let go.
-pub const LAG_MAX: usize = 4096;
 /// A client that takes no byte for so long is let go.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -77,61 +72,36 @@ pub struct Ask {
     pub reply: oneshot::Sender<Reply>,
 }
 
-/// The main loop's end of the queue.
+/// The main loop's end of the control socket.
 pub struct Asks {
-    queue: Receiver<Ask>,
-    sender: SyncSender<Ask>,
-    wake: Arc<OwnedFd>,
-    snapshots: SnapshotReader,
+    /// The requests.
+    pub queue: Mailbox<Ask>,
+    /// Another way into the queue.
+    pub sender: AskSender,
+    /// The snapshots that the control socket publishes, for other monitoring interfaces.
+    pub snapshots: SnapshotReader,
 }
 
 /// Lets a thread without an async runtime ask the main loop.
-pub struct AskSender {
-    queue: SyncSender<Ask>,
-    wake: Arc<OwnedFd>,
-}
+#[derive(Clone)]
+pub struct AskSender(Sender<Ask>);
 
 impl AskSender {
     /// Waits for the answer; none once the main loop has ended.
     pub fn ask(&self, request: Request) -> Option<Reply> {
         let (reply, answer) = oneshot::channel();
-        self.queue.send(Ask { request, keys: None, reply }).ok()?;
-        let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
+        let mut ask = Ask { request, keys: None, reply };
+        while let Err(TrySendError::Full(refused)) = self.0.try_send(ask) {
+            ask = refused;
+            std::thread::sleep(Duration::from_millis(1));
+        }
         answer.blocking_recv().ok()
-    }
-}
-
-impl Asks {
-    /// Another way into the queue.
-    pub fn sender(&self) -> AskSender {
-        AskSender { queue: self.sender.clone(), wake: Arc::clone(&self.wake) }
-    }
-
-    /// The snapshots that the control socket publishes, for other monitoring interfaces.
-    pub fn snapshots(&self) -> SnapshotReader {
-        self.snapshots.clone()
-    }
-
-    /// Readable when somebody asks.
-    pub fn fd(&self) -> BorrowedFd<'_> {
-        self.wake.as_fd()
-    }
-
-    /// The next request, if there is one.
-    pub fn next(&self) -> Option<Ask> {
-        self.queue.try_recv().ok()
-    }
-
-    /// Makes the descriptor quiet; what was asked before is still in the queue.
-    pub fn acknowledge(&self) {
-        let _ = rustix::io::read(&*self.wake, &mut [0; 8]);
     }
 }
 
 #[derive(Clone)]
 struct Door {
-    queue: SyncSender<Ask>,
-    wake: Arc<OwnedFd>,
+    queue: Sender<Ask>,
     events: EventHub,
     keys: KeySource,
     state: StateDoor,
@@ -148,50 +118,21 @@ pub fn start(
     state: StateDoor,
     validator: ProposalValidator,
     failover: FailoverDoor,
+    wake: &Wake,
 ) -> io::Result<Asks> {
-    let (queue, asked) = sync_channel(QUEUE_MAX);
-    let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+    let (queue, asked) = mailbox(QUEUE_MAX, Some(wake));
     let listener = listen(path)?;
     let (snapshots, readers) = snapshot::channel();
     let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
-    let sender = queue.clone();
-    let door = Door {
-        queue,
-        wake: Arc::clone(&wake),
-        events,
-        keys,
-        state,
-        validator,
-        failover,
-        snapshots: snapshots.clone(),
-    };
+    let sender = AskSender(queue.clone());
+    let door = Door { queue, events, keys, state, validator, failover, snapshots: snapshots.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let sampled = door.clone();
     runtime.spawn(async move { publisher.run(readers, || sample(&sampled)).await });
     std::thread::Builder::new()
         .name("ringbeat-ctl".to_owned())
         .spawn(move || runtime.block_on(serve(listener, door)))?;
-    Ok(Asks { queue: asked, sender, wake, snapshots })
-}
-
-/// A socket for root alone, at a path whose lock this daemon holds.
-pub fn listen(path: &Path) -> io::Result<std::os::unix::net::UnixListener> {
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
-    }
-    // The daemon's lock is ours, so whatever is there is left over.
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    // Made under another name and moved: nobody connects before the mode is set.
-    let fresh: PathBuf = path.with_extension("new");
-    let _ = fs::remove_file(&fresh);
-    let listener = std::os::unix::net::UnixListener::bind(&fresh)?;
-    fs::set_permissions(&fresh, fs::Permissions::from_mode(0o600))?;
-    fs::rename(&fresh, path)?;
-    listener.set_nonblocking(true)?;
-    Ok(listener)
+    Ok(Asks { queue: asked, sender, snapshots })
 }
 
 async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
@@ -286,7 +227,7 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
                         Err(error) => Err(error),
                     };
                     if whole && answer.is_ok() {
-                        door.failover.tell(failover::News::Renew);
+                        door.failover.send(ToController::Renew);
                     }
                     write(stream, &Response::from(answer)).await?;
                 }
@@ -324,12 +265,11 @@ async fn ask(door: &Door, request: Request) -> Reply {
         Err(TrySendError::Full(_)) => {
             return Reply::Error(ErrorReply::new(code::BUSY, "the daemon is busy; try again"));
         }
-        Err(TrySendError::Disconnected(_)) => {
+        Err(TrySendError::Closed(_)) => {
             return Reply::Error(ErrorReply::new(code::INTERNAL, "the daemon is stopping"));
         }
         Ok(()) => {}
     }
-    let _ = rustix::io::write(&*door.wake, &1u64.to_ne_bytes());
     match tokio::time::timeout(PATIENCE, answered).await {
         Ok(Ok(reply)) => reply,
         _ => Reply::Error(ErrorReply::new(code::INTERNAL, "the daemon's main loop does not respond")),

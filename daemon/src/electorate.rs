@@ -16,7 +16,6 @@
 //! A change is on disk before this node says anything under it, and so is that it has parted with what was before. That it is
 //! confirmed may be on disk later: until then it is found out anew.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -27,7 +26,7 @@ use ringbeat_core::membership::electorate::{Electorate, Mark, Record, Standing, 
 use thiserror::Error;
 
 use crate::agreed::{config_id, digest_of};
-use crate::incarnation::write_durably;
+use crate::persist::StateFile;
 use crate::reserve::Reserve;
 
 const HEAD: &str = "# The nodes and votes (id:votes) that this node has run with, the present ones last.\n";
@@ -227,7 +226,8 @@ impl Kept {
         if !self.is_change {
             return Ok(());
         }
-        write_durably(&self.path, &self.text())
+        StateFile::durable(&self.path)
+            .write(&self.text())
             .map_err(|source| ElectorateError::Disk { path: self.path.clone(), source })
     }
 
@@ -320,10 +320,9 @@ fn text(record: &Record) -> String {
 }
 
 fn read(path: &Path) -> Result<(Record, Option<String>), ElectorateError> {
-    let text = match fs::read_to_string(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Record::default(), None)),
-        Err(source) => return Err(ElectorateError::Disk { path: path.to_owned(), source }),
+    let disk = |source| ElectorateError::Disk { path: path.to_owned(), source };
+    let Some(text) = StateFile::durable(path).read().map_err(disk)? else {
+        return Ok((Record::default(), None));
     };
     // An older build kept no copy.
     let (lines, copy) = match text.find(CONFIGURATION) {
@@ -375,10 +374,10 @@ fn parse(text: &str) -> Option<Record> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::fs;
 
     use proptest::prelude::*;
-    use rustix::event::{EventfdFlags, eventfd};
+    use ringbeat_mailbox::Wake;
 
     use super::*;
 
@@ -451,9 +450,9 @@ mod tests {
             Kept::open(&config, text, None)
         }
 
-        fn reserve(&self) -> (Reserve, Arc<std::os::fd::OwnedFd>) {
-            let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC).expect("an eventfd"));
-            (Reserve::open(self.0.path(), 5, Arc::clone(&wake)).expect("good"), wake)
+        fn reserve(&self) -> (Reserve, Wake) {
+            let wake = Wake::new().expect("an eventfd");
+            (Reserve::open(self.0.path(), 5, wake.clone()).expect("good"), wake)
         }
 
         /// Runs with it once, until it is confirmed.
@@ -462,7 +461,7 @@ mod tests {
             kept.write().expect("written");
             let (reserve, wake) = self.reserve();
             kept.confirm(&reserve);
-            rustix::io::read(&*wake, &mut [0; 8]).expect("woken");
+            wake.wait(std::time::Duration::from_secs(60));
         }
     }
 
@@ -497,7 +496,7 @@ mod tests {
         assert!(disk.open(&three).expect("taken back").outgoing().is_none());
         let (reserve, wake) = disk.reserve();
         let number = kept.part(&reserve);
-        rustix::io::read(&*wake, &mut [0; 8]).expect("woken");
+        wake.wait(std::time::Duration::from_secs(60));
         assert!(reserve.is_written(number));
         let refused =
             [disk.text(3, 5, ""), three.clone(), disk.text(3, 4, ADDRESS)].map(|text| disk.open(&text));

@@ -2,12 +2,13 @@
 //!
 //! The new counter is on disk before anything is sent under it.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
+
+use crate::persist::StateFile;
 
 /// Why there is no incarnation to run as.
 #[derive(Debug, Error)]
@@ -48,29 +49,18 @@ pub fn next(state: &Path) -> Result<u64, IncarnationError> {
     let path = state.join("incarnation");
     let disk = |source| IncarnationError::Disk { path: path.clone(), source };
     fs::create_dir_all(state).map_err(disk)?;
-    let before = match fs::read_to_string(&path) {
-        Ok(text) => text.trim().parse::<u32>().map_err(|_| IncarnationError::Spoiled {
+    let file = StateFile::durable(&path);
+    let before = match file.read().map_err(disk)? {
+        Some(text) => text.trim().parse::<u32>().map_err(|_| IncarnationError::Spoiled {
             path: path.clone(),
             found: text.chars().take(40).collect(),
         })?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-        Err(error) => return Err(disk(error)),
+        None => 0,
     };
     let counter = before.checked_add(1).ok_or_else(|| IncarnationError::Exhausted { path: path.clone() })?;
-    write_durably(&path, &format!("{counter}\n")).map_err(disk)?;
+    file.write(&format!("{counter}\n")).map_err(disk)?;
     let salt = getrandom::u32().map_err(IncarnationError::Salt)?;
     Ok(u64::from(counter) << 32 | u64::from(salt))
-}
-
-/// Writes a file whole or not at all, and has it on disk when it returns.
-pub(crate) fn write_durably(path: &Path, text: &str) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    let fresh = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&fresh, path)?;
-    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]

@@ -9,22 +9,19 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use ringbeat_common::limits::LEASE_MAX_NS;
+use ringbeat_mailbox::{LOSSLESS, Sender, Wake, mailbox};
 use thiserror::Error;
 
-use crate::incarnation::write_durably;
+use crate::persist::{BOOT_ID, StateFile};
 
 /// Between two tries of a disk that refuses.
 const AGAIN: Duration = Duration::from_millis(500);
-/// Another text after each boot (random(4)).
-pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Why what was reserved cannot be known.
 #[derive(Debug, Error)]
@@ -79,24 +76,24 @@ pub struct Reserve {
 impl Reserve {
     /// Reads what former daemons reserved, and makes `lease_ns` durable before anything is promised for it. `wake` is
     /// written when a wish has come true.
-    pub fn open(state: &Path, lease_ns: u64, wake: Arc<OwnedFd>) -> Result<Self, ReserveError> {
+    pub fn open(state: &Path, lease_ns: u64, wake: Wake) -> Result<Self, ReserveError> {
         let path = state.join("views");
         let disk = |source| ReserveError::Disk { path: path.clone(), source };
         let found = read(&path)?.unwrap_or(Reserved { ceiling: 0, lease_ns: 0 });
         let lease_ns = found.lease_ns.max(lease_ns);
         if found.lease_ns != lease_ns {
-            write_durably(&path, &text(Reserved { lease_ns, ..found })).map_err(disk)?;
+            StateFile::durable(&path).write(&text(Reserved { lease_ns, ..found })).map_err(disk)?;
         }
-        let (wanted, wishes) = channel::<Wish>();
+        let (wanted, mut wishes) = mailbox(LOSSLESS, None);
         let durable = Arc::new(AtomicU64::new(found.ceiling));
         let told = Arc::clone(&durable);
         let written = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&written);
         let failed = path.clone();
         let run = move || {
-            while let Ok(first) = wishes.recv() {
+            while let Some(first) = wishes.blocking_recv() {
                 let (mut ceiling, mut files) = (0, Vec::new());
-                for wish in std::iter::once(first).chain(wishes.try_iter()) {
+                for wish in std::iter::once(first).chain(std::iter::from_fn(|| wishes.take())) {
                     match wish {
                         Wish::Ceiling(wish) => ceiling = wish.max(ceiling),
                         Wish::File { path, text } => files.push((path, text)),
@@ -111,7 +108,7 @@ impl Reserve {
                     persist(&path, &text);
                     counted.fetch_add(1, Ordering::Release);
                 }
-                let _ = rustix::io::write(&*wake, &1u64.to_ne_bytes());
+                wake.signal();
             }
         };
         let named = std::thread::Builder::new().name("ringbeat-disk".to_owned());
@@ -127,12 +124,12 @@ impl Reserve {
     /// Wants this ceiling.
     pub fn want(&self, ceiling: u64) {
         // The thread lives as long as the process.
-        let _ = self.wanted.send(Wish::Ceiling(ceiling));
+        self.wanted.send(Wish::Ceiling(ceiling));
     }
 
     /// Has another file of the state folder written, whole, in a while; gives a number for [`Self::is_written`].
     pub fn write(&self, path: PathBuf, text: String) -> u64 {
-        let _ = self.wanted.send(Wish::File { path, text });
+        self.wanted.send(Wish::File { path, text });
         self.files.fetch_add(1, Ordering::Relaxed) + 1
     }
 
@@ -149,7 +146,7 @@ impl Reserve {
 
 /// Writes until it is written.
 fn persist(path: &Path, text: &str) {
-    while let Err(error) = write_durably(path, text) {
+    while let Err(error) = StateFile::durable(path).write(text) {
         tracing::error!(path = %path.display(), %error, "cannot write a state file; retrying (check the disk)");
         std::thread::sleep(AGAIN);
     }
@@ -160,11 +157,8 @@ fn text(reserved: Reserved) -> String {
 }
 
 fn read(path: &Path) -> Result<Option<Reserved>, ReserveError> {
-    let text = match fs::read_to_string(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(ReserveError::Disk { path: path.to_owned(), source }),
-    };
+    let disk = |source| ReserveError::Disk { path: path.to_owned(), source };
+    let Some(text) = StateFile::durable(path).read().map_err(disk)? else { return Ok(None) };
     let mut numbers = text.split_whitespace().map(str::parse::<u64>);
     match (numbers.next(), numbers.next(), numbers.next()) {
         (Some(Ok(ceiling)), Some(Ok(lease_ns)), None) if lease_ns <= LEASE_MAX_NS => {
@@ -179,25 +173,23 @@ fn read(path: &Path) -> Result<Option<Reserved>, ReserveError> {
 
 /// Notes that every promise of this node has run out, until the next boot.
 pub fn note_clean(note: &Path) -> io::Result<()> {
-    fs::write(note, fs::read_to_string(BOOT_ID)?)
+    StateFile::volatile(note).write(&fs::read_to_string(BOOT_ID)?)
 }
 
 /// Whether the last daemon noted so since this machine booted; the note is gone afterwards, before anything is promised.
 pub fn take_clean(note: &Path) -> bool {
-    let Ok(noted) = fs::read_to_string(note) else { return false };
-    let removed = fs::remove_file(note).is_ok();
-    removed && fs::read_to_string(BOOT_ID).is_ok_and(|boot| boot == noted)
+    let note = StateFile::volatile(note);
+    let noted = note.text();
+    note.remove() && fs::read_to_string(BOOT_ID).is_ok_and(|boot| boot == noted)
 }
 
 #[cfg(test)]
 mod tests {
-    use rustix::event::{EventfdFlags, eventfd};
-
     use super::*;
 
-    fn open(state: &Path, lease_ns: u64) -> Result<(Reserve, Arc<OwnedFd>), ReserveError> {
-        let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC).expect("an eventfd"));
-        Reserve::open(state, lease_ns, Arc::clone(&wake)).map(|reserve| (reserve, wake))
+    fn open(state: &Path, lease_ns: u64) -> Result<(Reserve, Wake), ReserveError> {
+        let wake = Wake::new().expect("an eventfd");
+        Reserve::open(state, lease_ns, wake.clone()).map(|reserve| (reserve, wake))
     }
 
     #[test]
@@ -206,11 +198,11 @@ mod tests {
         let (reserve, wake) = open(folder.path(), 5_000_000).expect("new");
         assert_eq!(reserve.found(), Reserved { ceiling: 0, lease_ns: 0 });
         reserve.want(4096);
-        rustix::io::read(&*wake, &mut [0; 8]).expect("woken");
+        wake.wait(Duration::from_secs(60));
         assert_eq!(reserve.durable(), 4096);
         let path = folder.path().join("other");
         let number = reserve.write(path.clone(), "text".to_owned());
-        rustix::io::read(&*wake, &mut [0; 8]).expect("woken");
+        wake.wait(Duration::from_secs(60));
         assert!(reserve.is_written(number) && !reserve.is_written(number + 1) && path.exists());
         let (again, _) = open(folder.path(), 1_000_000).expect("again");
         assert_eq!(again.found(), Reserved { ceiling: 4096, lease_ns: 5_000_000 }, "the longest lease stays");

@@ -15,7 +15,34 @@ use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use thiserror::Error;
 
-use crate::network::LinkPath;
+/// The interface that a link's sockets are bound to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BoundInterface {
+    /// Its name.
+    pub name: String,
+    /// Its index.
+    pub ifindex: u32,
+}
+
+/// The addresses of a link, as far as they are known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkPath {
+    /// The link.
+    pub id: u8,
+    /// None: the own address is on a loopback or dummy interface, and the routing table chooses the way.
+    pub interface: Option<BoundInterface>,
+    /// This node's address.
+    pub own: IpAddr,
+    /// The other nodes' slots and addresses.
+    pub peers: Vec<(u8, IpAddr)>,
+}
+
+impl LinkPath {
+    /// Whether this is a node's address.
+    pub fn has(&self, address: IpAddr) -> bool {
+        self.own == address || self.peers.iter().any(|(_, peer)| *peer == address)
+    }
+}
 
 /// Bytes that a socket keeps for a loop that is late.
 const RECEIVE_BYTES: usize = 1 << 20;

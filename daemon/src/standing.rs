@@ -8,13 +8,13 @@
 //! It is written as it changes, by the thread that writes, and only under a rule that has a memory: a plain majority
 //! has none.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use ringbeat_core::quorum::{Rule, Said, Standing};
 use thiserror::Error;
 
+use crate::persist::StateFile;
 use crate::reserve::Reserve;
 
 const HEAD: &str = "# The most votes ever expected here, and how this node stood under its last view.\n";
@@ -63,14 +63,12 @@ impl KeptStanding {
     pub fn open<'a>(state: &Path, rules: impl IntoIterator<Item = &'a Rule>) -> Result<Self, StandingError> {
         let path = state.join("quorum");
         let is_wanted = rules.into_iter().any(|rule| *rule != Rule::default());
-        let kept = match fs::read_to_string(&path) {
-            Ok(text) if is_wanted => parse(&text).ok_or_else(|| StandingError::Spoiled {
+        let kept = match StateFile::durable(&path).read() {
+            Ok(Some(text)) if is_wanted => parse(&text).ok_or_else(|| StandingError::Spoiled {
                 path: path.clone(),
                 found: text.chars().take(40).collect(),
             })?,
-            Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                return Err(StandingError::Disk { path, source });
-            }
+            Err(source) => return Err(StandingError::Disk { path, source }),
             _ => Kept::default(),
         };
         Ok(Self { path, is_wanted, kept })
@@ -126,6 +124,8 @@ fn parse(text: &str) -> Option<Kept> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use proptest::prelude::*;
 
     use super::*;

@@ -1,53 +1,48 @@
 //! Everything that can refuse to be, in the order in which it costs the cluster least: signals, configuration, lock,
-//! interfaces, sockets, pins, programs, disk. The plane is still closed at the end of it.
+//! interfaces, sockets, pins, programs, disk. The plane opens last.
 
 mod plane;
-pub(crate) mod source;
 mod successor;
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use ringbeat_agents::Tree;
-use ringbeat_common::lease::PROMISE_QUARTERS;
-use ringbeat_common::limits::LEASE_MAX_NS;
-use ringbeat_config::{Config, ConfigError, KeyFiles};
-use ringbeat_control::Realtime;
-use rustix::event::{EventfdFlags, eventfd};
-use rustix::fs::{FlockOperation, flock};
+use ringbeat_config::{Config, KeyFiles};
+use ringbeat_core::node::supervisor::EarlierLeases;
+use ringbeat_mailbox::Wake;
 
 use self::plane::{ChosenPlane, PlaneSetup};
-pub(crate) use self::source::load;
-pub use self::successor::SuccessorCheck;
+use self::successor::SuccessorCheck;
 use crate::address::Actions;
-use crate::address::netlink::Netlink;
 use crate::agreed;
-use crate::control::{self, Asks};
+use crate::control;
 use crate::corosync::{self, CorosyncService};
 use crate::discovery;
 use crate::electorate::Kept;
 use crate::exit::{Exit, Refusal};
-use crate::failover::{self, FailoverPlane, Homes, Host, Seat};
+use crate::failover::{self, Homes, Host, Seat};
 use crate::incarnation;
-use crate::journal::Journal;
 use crate::keys::{KeySource, Keys};
-use crate::network::{InterfaceTable, Network, NetworkWatcher};
+use crate::messages::{FailoverDoor, inbox};
+use crate::netlink::Netlink;
+use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::pacemaker::Pacemaker;
+use crate::persist::lock_file;
 use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::chain;
 use crate::plane::pins::{BPFFS, Pins};
+use crate::plane::probe::{self, Book};
 use crate::plane::{Identity, Others, Plane, PlaneLink};
-use crate::probe::{self, Book};
-use crate::reserve::{self, Reserve, Reserved};
+use crate::reserve::{self, Reserve};
 use crate::ring::{self, RingError, RingPlane};
-use crate::runtime::services::{ServiceDesk, inherited};
+use crate::runtime::{AddressHolder, KernelPort, NodeInfo, Runtime, StateFiles, Threads, inherited};
 use crate::scheduling;
+use crate::source::{self, cgroup_name, hostname, load};
 use crate::standing::KeptStanding;
 use crate::stop::Stop;
 use crate::sys::clock::boot_ns;
@@ -55,99 +50,30 @@ use crate::sys::realtime::{self, FAILOVER_PRIORITY, LOOP_PRIORITY, RING_PRIORITY
 use crate::sys::sysrq::Sysrq;
 use crate::witness;
 
-/// All that the main loop runs on.
-pub struct Started {
-    /// The configuration.
-    pub config: Config,
-    /// Where it was read.
-    pub config_path: PathBuf,
-    /// The closed plane.
-    pub plane: Plane,
-    /// What every frame carries.
-    pub identity: Identity,
-    /// The links, in the configuration's order.
-    pub links: Vec<PlaneLink>,
-    /// Their interfaces and sockets.
-    pub network: Network,
-    /// What this kernel has.
-    pub support: KernelSupport,
-    /// What the beating thread shares.
-    pub book: Arc<Book>,
-    /// The incarnation to open as.
-    pub incarnation: u64,
-    /// Whether it is that of a daemon that handed over.
-    pub adopted: bool,
-    /// Where the pins are.
-    pub pins: Option<Pins>,
-    /// The keys in force.
-    pub keys: Keys,
-    /// What is reserved on disk.
-    pub reserve: Reserve,
-    /// The nodes and votes that this node has run with.
-    pub electorate: Kept,
-    /// What the rule of quorum has kept.
-    pub standing: KeptStanding,
-    /// Nothing is announced before: a daemon before this one may have promised until then.
-    pub quiet_until_ns: u64,
-    /// Where a clean stop is noted.
-    pub clean_note: PathBuf,
-    /// The addresses; none where none is configured.
-    pub actions: Option<Actions>,
-    /// Where resources have their cgroups, if there are any.
-    pub cgroups: Option<Tree>,
-    /// The gates of other interfaces; none where nothing can be held.
-    pub others: Option<Others>,
-    /// The main loop's side of the door to the thread of failover.
-    pub desk: ServiceDesk,
-    /// The ordered ring.
-    pub ring: RingPlane,
-    /// The service for Corosync's client libraries, if it is on.
-    pub corosync: Option<CorosyncService>,
-    /// What runs where.
-    pub failover: FailoverPlane,
-    /// Pacemaker, if it may run on this daemon.
-    pub pacemaker: Pacemaker,
-    /// Wakes the main loop.
-    pub wake: Arc<OwnedFd>,
-    /// Whether this daemon was asked to stop.
-    pub stop: Stop,
-    /// What is not as it should be.
-    pub warnings: Vec<String>,
-    /// The main loop was refused what it asked for.
-    pub loop_is_normal: bool,
-    /// What real-time scheduling was granted to the thread of the probes.
-    pub realtime: Arc<Mutex<Realtime>>,
-    /// Who asks.
-    pub asks: Asks,
-    /// What is told.
-    pub journal: Journal,
-    /// Held as long as the daemon runs.
-    pub locks: Vec<File>,
-}
-
-/// Starts everything, up to the closed plane.
-pub fn start(path: &Path) -> Result<Started, Refusal> {
+/// Starts everything.
+pub fn start(path: &Path) -> Result<Runtime, Refusal> {
     start_with(path, |seat| {
         let enter = scheduling::enter_courteously(seat.config, FAILOVER_PRIORITY);
-        FailoverPlane::start(seat, enter)
+        failover::start(seat, enter)
     })
 }
 
 /// The same, with something else in the place of failover's thread.
 pub fn start_with(
     path: &Path,
-    failover: impl FnOnce(Seat<'_>) -> io::Result<FailoverPlane>,
-) -> Result<Started, Refusal> {
-    let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
-    let wake = Arc::new(
-        wake.map_err(|error| Refusal::because(Exit::Failed, format!("cannot create an eventfd: {error}")))?,
-    );
-    let stop = Stop::listen(Arc::clone(&wake)).map_err(|error| {
+    failover: impl FnOnce(Seat<'_>) -> io::Result<BTreeSet<IpAddr>>,
+) -> Result<Runtime, Refusal> {
+    let no_eventfd =
+        |error: io::Error| Refusal::because(Exit::Failed, format!("cannot create an eventfd: {error}"));
+    let (main, main_inbox) = inbox().map_err(no_eventfd)?;
+    let wake = main_inbox.wake.clone();
+    let stop = Stop::listen(wake.clone()).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot install signal handlers: {error}"))
     })?;
     let (config, files, text) = load(path)?;
     let config = discovery::restrict(config);
-    stop.check_restarts_by(SuccessorCheck { path: path.to_owned(), running: config.clone() });
+    let successor = SuccessorCheck { path: path.to_owned(), running: config.clone() };
+    stop.check_restarts_by(Box::new(move || successor.run()));
     let sysrq = sysrq(&config)?;
     let locks = lock(&config)?;
     let listeners = corosync::listen(&config)?;
@@ -155,7 +81,7 @@ pub fn start_with(
     let keys = Keys::derive(&files, &discovery::key_salt(&config));
     drop(files);
     let identity = Identity { slot: own, config_version: agreed::config_id(&config), keys: keys.frames() };
-    let mut watcher = NetworkWatcher::open(&config, Arc::clone(&wake))?;
+    let mut watcher = NetworkWatcher::open(&config, wake.clone())?;
     let network = watcher.network();
     let links: Vec<PlaneLink> = network.links.iter().map(|link| link.plane).collect();
     let book = Arc::new(Book::default());
@@ -163,14 +89,14 @@ pub fn start_with(
     witness::keep_little(&config);
     let granted = Arc::new(Mutex::new(scheduling::prepare(&config)));
     let lease_ns = u64::from(config.lease_us()) * 1000;
-    let reserve = Reserve::open(config.cluster().state(), lease_ns, Arc::clone(&wake))
+    let reserve = Reserve::open(config.cluster().state(), lease_ns, wake.clone())
         .map_err(|error| Refusal::new(Exit::State, &error))?;
     let electorate = electorate(&config, &text)?;
     let rules =
         electorate.outgoing().map(|(in_force, _)| in_force.quorum()).into_iter().chain([config.quorum()]);
     let standing = KeptStanding::open(config.cluster().state(), rules)
         .map_err(|error| Refusal::new(Exit::State, &error))?;
-    let actions = actions(&config, &network.interfaces)?;
+    let mut actions = actions(&config, &network.interfaces, &wake)?;
     witness::nothing_left(&config)?;
     // Between the steps, so that what they take does not add up.
     let mut relocked = witness::shed(&config);
@@ -182,7 +108,7 @@ pub fn start_with(
         watcher: &mut watcher,
         book: &book,
         granted: &granted,
-        actions: actions.as_ref(),
+        actions: actions.as_mut(),
         interfaces: &network.interfaces,
         warnings: &mut warnings,
     };
@@ -202,32 +128,24 @@ pub fn start_with(
     let others = others(&config, &plane, pins.as_ref(), &wake, &mut support);
     let homes = homes(&config, &mut plane, &mut support);
     let cgroups = homes.cgroups.clone();
-    let (mut face, desk) = ServiceDesk::open(Arc::clone(&wake))
-        .map_err(|error| Refusal::because(Exit::Failed, format!("cannot create an eventfd: {error}")))?;
-    if let Plane::Kernel(kernel) = &plane
-        && others.is_some()
-    {
+    let inherited = match &plane {
         // Who cannot look after the gates goes on with nothing.
-        face.inherited = inherited(kernel);
-    }
+        Plane::Kernel(kernel) if others.is_some() => inherited(kernel),
+        _ => Vec::new(),
+    };
     plane.lease().set_slack(config.cluster().gate_slack_us());
     let clean_note = config.cluster().control().with_extension("clean");
-    let clean = reserve::take_clean(&clean_note);
-    // A table that a daemon made and did not come to fill tells nothing.
-    let knows = has_promises && plane.lease().knows();
-    let quiet_until_ns = if knows || clean { 0 } else { quiet_until_ns(reserve.found(), boot_ns()) };
-    if quiet_until_ns != 0 {
-        plane.lease().adopt_unknown(quiet_until_ns);
-    }
-    plane.lease().set_knows();
+    let (is_clean, longest_ns) = (reserve::take_clean(&clean_note), reserve.found().lease_ns);
+    let quiet_until_ns =
+        EarlierLeases { has_table: has_promises, is_clean, longest_ns }.recover(&plane.lease(), boot_ns());
     let incarnation = match adopted {
         Some(incarnation) => incarnation,
         None => {
             incarnation::next(config.cluster().state()).map_err(|error| Refusal::new(Exit::State, &error))?
         }
     };
-    let door = failover::door()
-        .map_err(|error| Refusal::because(Exit::Failed, format!("cannot create an eventfd: {error}")))?;
+    let (door, failover_inbox) = inbox().map_err(no_eventfd)?;
+    let door = FailoverDoor(door);
     let in_force = electorate.outgoing().map(|(before, _)| before);
     let spec = ring::Spec {
         config: &config,
@@ -236,20 +154,29 @@ pub fn start_with(
         keys: &keys,
         incarnation,
         ceiling: reserve.found().ceiling,
-        wake: Arc::clone(&wake),
-        failover: door.0.clone(),
+        main: main.clone(),
+        failover: door.clone(),
     };
     relocked = relocked.and(witness::shed(&config));
     let mut ring = start_ring(&spec)?;
-    let asked = door.0.clone();
-    let main = Arc::clone(&wake);
     let host = Host {
         interfaces: network.interfaces.clone(),
         support: support.clone(),
         control: config.cluster().control().to_owned(),
     };
-    let seat = Seat { config: &config, in_force, door, ring: &ring, main, face, homes, host, sysrq };
-    let failover = failover(seat).map_err(|error| {
+    let seat = Seat {
+        config: &config,
+        in_force,
+        door: door.clone(),
+        inbox: failover_inbox,
+        state: ring.state().clone(),
+        main,
+        inherited,
+        homes,
+        host,
+        sysrq,
+    };
+    let kept = failover(seat).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the failover thread: {error}"))
     })?;
     warnings.extend(ring::warning(&config));
@@ -263,23 +190,25 @@ pub fn start_with(
         Refusal::because(Exit::Failed, format!("cannot start the threads for Pacemaker: {error}"))
     })?;
     let validator = crate::state::validation::ProposalValidator::new(&config, path, pacemaker.overlaps());
-    let asks =
-        control::start(socket, events, source, ring.state().clone(), validator, asked).map_err(|error| {
-            Refusal::because(
-                Exit::Failed,
-                format!("cannot open the control socket {}: {error}", socket.display()),
-            )
-        })?;
+    let asks = control::start(socket, events, source, ring.state().clone(), validator, door.clone(), &wake)
+        .map_err(|error| {
+        Refusal::because(
+            Exit::Failed,
+            format!("cannot open the control socket {}: {error}", socket.display()),
+        )
+    })?;
     let corosync = listeners.zip(ring.take_corosync());
     let corosync = corosync
-        .map(|(listeners, ends)| CorosyncService::start((&config, in_force), listeners, ends, asks.sender()))
+        .map(|(listeners, ends)| {
+            CorosyncService::start((&config, in_force), listeners, ends, asks.sender.clone())
+        })
         .transpose()
         .map_err(|error| {
             Refusal::because(Exit::Failed, format!("cannot start the Corosync service: {error}"))
         })?;
     // Not fatal: a monitoring port must not keep a node out of its cluster.
     if let Some(address) = config.http_listen()
-        && let Err(error) = crate::frontend::http::start(address, asks.snapshots())
+        && let Err(error) = crate::frontend::http::start(address, asks.snapshots.clone())
     {
         let text = format!(
             "HTTP is off: cannot listen on {address}: {error}; fix http.listen and restart ringbeatd"
@@ -309,41 +238,32 @@ pub fn start_with(
         warnings.push(format!("the main loop runs with normal scheduling: {error}"));
         loop_is_normal = true;
     }
-    Ok(Started {
-        config,
-        config_path: path.to_owned(),
-        plane,
-        identity,
-        links,
-        network,
-        support,
-        book,
-        incarnation,
-        adopted: adopted.is_some(),
-        pins,
-        keys,
-        reserve,
-        electorate,
-        standing,
-        quiet_until_ns,
-        clean_note,
+    let holder = AddressHolder::new(
+        &config,
         actions,
-        cgroups,
         others,
-        desk,
-        ring,
-        corosync,
-        failover,
-        pacemaker,
-        wake,
-        stop,
+        network.interfaces.clone(),
+        support.has(Feature::AddressGate),
+    );
+    let (config_path, adopted) = (path.to_owned(), adopted.is_some());
+    let info = NodeInfo {
+        config,
+        config_path,
+        support,
+        incarnation,
+        adopted,
+        pins,
+        cgroups,
         warnings,
         loop_is_normal,
         realtime: granted,
-        asks,
-        journal,
         locks,
-    })
+    };
+    let threads =
+        Threads { inbox: main_inbox, asks: asks.queue, stop, ring, failover: door, corosync, pacemaker };
+    let files = StateFiles { reserve, electorate, standing, clean_note, quiet_until_ns };
+    let kernel = KernelPort::new(plane, identity, links, book);
+    Runtime::open((info, threads, files), (kernel, network, keys), (holder, &kept), journal)
 }
 
 /// What this node has run with before, if it may run with what is configured now.
@@ -359,12 +279,12 @@ fn others(
     config: &Config,
     plane: &Plane,
     pins: Option<&Pins>,
-    wake: &Arc<OwnedFd>,
+    wake: &Wake,
     support: &mut KernelSupport,
 ) -> Option<Others> {
     let (programs, pins) = (plane.gates()?.programs().ok()?, pins.filter(|_| !config.own().witness())?);
     let own = config.services().iter().filter_map(|service| service.interface().map(str::to_owned)).collect();
-    let started = Others::start(programs, pins, own, !config.services().is_empty(), Arc::clone(wake));
+    let started = Others::start(programs, pins, own, !config.services().is_empty(), wake);
     let started = started.map_err(|error| format!("cannot start the gate thread: {error}"));
     support.note(Feature::AddressGate, started.as_ref().map_err(String::clone));
     started.ok()
@@ -385,21 +305,8 @@ fn homes(config: &Config, plane: &mut Plane, support: &mut KernelSupport) -> Hom
     Homes { cgroups: tree.ok(), gate }
 }
 
-/// Several daemons may run on one machine.
-pub(crate) fn cgroup_name(config: &Config) -> String {
-    format!("ringbeat-{}-{}", config.cluster().name(), config.own().id())
-}
-
-/// Until when a daemon before this one may have promised, when nothing pinned says so: 1.25 of the longest lease that
-/// was ever counted on, from now. If nothing on disk says which: of the longest that there can be. That a machine has just
-/// booted is no reason to wait for less: a container may be new where its machine's clock is old, and the other way round.
-fn quiet_until_ns(found: Reserved, now_ns: u64) -> u64 {
-    let quarters = |ns: u64| ns / 4 * PROMISE_QUARTERS;
-    now_ns + quarters(if found.lease_ns == 0 { LEASE_MAX_NS } else { found.lease_ns })
-}
-
 /// The thread that holds addresses, if there can be any.
-fn actions(config: &Config, interfaces: &InterfaceTable) -> Result<Option<Actions>, Refusal> {
+fn actions(config: &Config, interfaces: &InterfaceTable, wake: &Wake) -> Result<Option<Actions>, Refusal> {
     if config.own().witness() && config.services().is_empty() {
         return Ok(None);
     }
@@ -409,7 +316,7 @@ fn actions(config: &Config, interfaces: &InterfaceTable) -> Result<Option<Action
             tracing::info!(%error, "cannot set real-time scheduling for the address thread");
         }
     };
-    let started = Actions::start(config.services(), interfaces, enter);
+    let started = Actions::start(config.services(), interfaces, wake, enter);
     started
         .map(Some)
         .map_err(|error| Refusal::because(Exit::Failed, format!("cannot start the address thread: {error}")))
@@ -436,7 +343,7 @@ fn leased(config: &Config, interfaces: &InterfaceTable) -> Result<(Vec<IpAddr>, 
 /// Takes off what a former daemon left on the interfaces, its own addresses `former` too. Until that is done, no gate
 /// may go. What was taken over stays where it is held: `adopted` says where addresses of the desired state are.
 fn clear_addresses(
-    actions: Option<&Actions>,
+    actions: Option<&mut Actions>,
     interfaces: &InterfaceTable,
     former: &[IpAddr],
     adopted: Option<Vec<(IpAddr, u32)>>,
@@ -447,7 +354,7 @@ fn clear_addresses(
             format!("cannot remove the floating IPs that a previous daemon left: {error}"),
         )
     };
-    let clear = |actions: &Actions| {
+    let clear = |actions: &mut Actions| {
         let cleared = match adopted {
             Some(held) => actions.clear_strays(former, held),
             None => actions.clear(former),
@@ -458,7 +365,11 @@ fn clear_addresses(
         Some(actions) => clear(actions),
         None if former.is_empty() => Ok(()),
         // This daemon has none of its own.
-        None => clear(&Actions::start(&[], interfaces, || {}).map_err(|error| failed(&error))?),
+        None => clear(
+            &mut Wake::new()
+                .and_then(|wake| Actions::start(&[], interfaces, &wake, || {}))
+                .map_err(|error| failed(&error))?,
+        ),
     }
 }
 
@@ -482,23 +393,11 @@ pub fn clear_pins(path: &Path) -> Result<(), Refusal> {
     no_gated_services(&config)?;
     let interfaces = InterfaceTable::default();
     let (former, _) = leased(&config, &interfaces)?;
-    clear_addresses(actions(&config, &interfaces)?.as_ref(), &interfaces, &former, None)?;
+    let wake = Wake::new().map_err(|error| Refusal::new(Exit::Failed, &error))?;
+    clear_addresses(actions(&config, &interfaces, &wake)?.as_mut(), &interfaces, &former, None)?;
     Pins::remove_home(Path::new(BPFFS), config.cluster().name()).map_err(|error| {
         Refusal::because(Exit::Pins, format!("cannot clear the BPF pins in {BPFFS}: {error}"))
     })
-}
-
-fn hostname() -> Option<String> {
-    rustix::system::uname().nodename().to_str().ok().map(str::to_owned)
-}
-
-/// The error with its place and hint, as `ringbeat config check` shows it.
-fn refuse(error: &ConfigError) -> Refusal {
-    let place = error.place().map_or(String::new(), |place| format!("{place}: "));
-    Refusal::because(
-        Exit::Configuration,
-        format!("{place}{} [{}]. {}", chain(error), error.code(), error.help()),
-    )
 }
 
 /// The trigger that the configuration names. A witness never has to end itself.
@@ -521,40 +420,10 @@ fn lock(config: &Config) -> Result<Vec<File>, Refusal> {
     Ok(locks)
 }
 
-pub(crate) fn lock_file(path: &Path) -> Result<File, Refusal> {
-    let failed = |error: &io::Error| Refusal::because(Exit::State, format!("{}: {error}", path.display()));
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder).map_err(|error| failed(&error))?;
-    }
-    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
-    let file = file.map_err(|error| failed(&error))?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
-        Refusal::because(
-            Exit::Running,
-            format!("ringbeatd is already running: another daemon holds {}", path.display()),
-        )
-    })?;
-    Ok(file)
-}
-
 fn start_ring(spec: &ring::Spec<'_>) -> Result<RingPlane, Refusal> {
     let enter = |priority| scheduling::enter_courteously(spec.config, priority);
     RingPlane::start(spec, enter(RING_PRIORITY), enter(STORE_PRIORITY)).map_err(|error| {
         let exit = if matches!(error, RingError::State(_)) { Exit::State } else { Exit::Interface };
         Refusal::because(exit, chain(&error))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn who_knows_nothing_waits_for_the_longest_lease_that_there_can_be() {
-        let quiet = |lease_ns, now_ns| quiet_until_ns(Reserved { ceiling: 0, lease_ns }, now_ns);
-        // However long the machine has been up.
-        assert_eq!(quiet(0, 0), 2_500_000_000);
-        assert_eq!(quiet(0, 90_000_000_000), 92_500_000_000);
-        assert_eq!(quiet(20_000_000, 90_000_000_000), 90_025_000_000);
-    }
 }

@@ -9,7 +9,7 @@ use ringbeat_control::{ChangeReport, Committed, ErrorReply, StateReport, code};
 use ringbeat_core::policy::desired::Notes;
 use ringbeat_core::state::{Change, Entry, History, OWN_AUTHOR, Outcome, Place, Short, Standing};
 
-use crate::ring::state::{StateDoor, StateNow};
+use crate::messages::{StateDoor, StateNow};
 use crate::sys::clock::wall_ns;
 
 /// A change that is not committed after so long is given up; clients of the control socket wait a little longer.

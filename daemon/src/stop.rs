@@ -7,20 +7,21 @@
 //! there it asks for a graceful restart. A daemon of the first release takes it for a shutdown, where another signal would kill it.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use ringbeat_mailbox::Wake;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::start::SuccessorCheck;
+/// Returns the cluster id of the next daemon's key, or why that daemon could not take over. It reads files.
+pub type SuccessorCheck = Box<dyn Fn() -> Result<u64, String> + Send + Sync>;
 
 /// Whether this daemon was asked to stop.
 pub struct Stop {
     flags: Arc<SharedFlags>,
-    wake: Arc<OwnedFd>,
+    wake: Wake,
 }
 
 #[derive(Default)]
@@ -48,7 +49,7 @@ impl SharedFlags {
 
 impl Stop {
     /// From the return on no such signal ends the process by itself; each writes `wake`.
-    pub fn listen(wake: Arc<OwnedFd>) -> io::Result<Self> {
+    pub fn listen(wake: Wake) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (mut term, mut int, mut hup) = {
             let _inside = runtime.enter();
@@ -60,7 +61,7 @@ impl Stop {
         };
         let flags = Arc::new(SharedFlags::default());
         let told = Arc::clone(&flags);
-        let stop = Self { flags, wake: Arc::clone(&wake) };
+        let stop = Self { flags, wake: wake.clone() };
         let is_notify_unit = std::env::var_os("NOTIFY_SOCKET").is_some();
         std::thread::Builder::new().name("ringbeat-signal".to_owned()).spawn(move || {
             runtime.spawn(feed_watchdog(Arc::clone(&told)));
@@ -75,11 +76,11 @@ impl Stop {
                         }
                     };
                     // The check reads files, so it runs here and not in the main loop.
-                    match (told.check.get().filter(|_| is_restart).map(SuccessorCheck::run), told.restart.lock()) {
+                    match (told.check.get().filter(|_| is_restart).map(|check| check()), told.restart.lock()) {
                         (Some(checked), Ok(mut restart)) => *restart = Some(checked),
                         _ => told.request_stop(true),
                     }
-                    let _ = rustix::io::write(&*wake, &1u64.to_ne_bytes());
+                    wake.signal();
                 }
             });
         })?;
@@ -88,10 +89,10 @@ impl Stop {
 
     /// Returns a function that asks for a clean shutdown, unless one has begun.
     pub fn requester(&self) -> impl Fn() + Send + use<> {
-        let (flags, wake) = (Arc::clone(&self.flags), Arc::clone(&self.wake));
+        let (flags, wake) = (Arc::clone(&self.flags), self.wake.clone());
         move || {
             flags.request_stop(false);
-            let _ = rustix::io::write(&*wake, &1u64.to_ne_bytes());
+            wake.signal();
         }
     }
 
@@ -106,7 +107,7 @@ impl Stop {
         let _ = self.flags.check.set(check);
     }
 
-    /// If a graceful restart was asked for since the last call: the result of [`SuccessorCheck::run`].
+    /// If a graceful restart was asked for since the last call: the result of the [`SuccessorCheck`].
     pub fn take_restart(&self) -> Option<Result<u64, String>> {
         self.flags.restart.try_lock().ok()?.take()
     }

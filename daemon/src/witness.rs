@@ -10,7 +10,7 @@ use ringbeat_config::Config;
 
 use crate::exit::{Exit, Refusal};
 use crate::failover::Starts;
-use crate::start::{cgroup_name, load};
+use crate::source::{cgroup_name, load};
 use crate::sys::{realtime, resident};
 
 /// Refuses a configuration in which this node is no witness.

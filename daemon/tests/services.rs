@@ -23,9 +23,10 @@ use ringbeat_common::limits::{SERVICE_GATE, SHUT_GATE};
 use ringbeat_common::maps::{ABI, AddressKey, Desired, LeaseTable};
 use ringbeat_common::view::View;
 use ringbeat_control::Client;
-use ringbeatd::failover::FailoverPlane;
+use ringbeat_core::node::messages::{AddressAction, AddressOrder, ToController, ToSupervisor};
+use ringbeat_mailbox::Sender;
+use ringbeatd::messages::{FailoverMessage, Inbox, MainMessage};
 use ringbeatd::plane::lease::LeaseCells;
-use ringbeatd::runtime::services::{ServiceFace, ServiceOrder, ServiceSaid, What};
 use ringbeatd::sys::clock::{boot_ns, timespec};
 use ringbeatd::sys::mapped::Mapped;
 use ringbeatd::sys::packet::PacketSocket;
@@ -366,20 +367,21 @@ fn the_daemon() {
     let Some(config) = std::env::var_os(CONFIG) else { return };
     let known = std::env::var(KNOWN).unwrap_or_default();
     let started = ringbeatd::start::start_with(Path::new(&config), |seat| {
-        let (face, gate) = (seat.face, format!("{:?}", seat.homes.gate));
-        let kept = face.inherited.iter().map(|it| it.address).filter(|it| it.to_string() == known);
+        let (main, inbox, gate) = (seat.main, seat.inbox, format!("{:?}", seat.homes.gate));
+        let kept = seat.inherited.iter().map(|it| it.address).filter(|it| it.to_string() == known);
         let kept = kept.map(|address| address.addr()).collect();
-        std::thread::spawn(|| Failover::new(face, gate).run());
-        Ok(FailoverPlane::absent(seat.door.0).keeping(kept))
+        std::thread::spawn(|| Failover::new(main, inbox, gate).run());
+        Ok(kept)
     });
     let started = started.unwrap_or_else(|refusal| panic!("{}", refusal.message));
-    ringbeatd::runtime::run(started).unwrap_or_else(|refusal| panic!("{}", refusal.message));
+    started.run().unwrap_or_else(|refusal| panic!("{}", refusal.message));
     std::process::exit(0);
 }
 
 /// What orders in the thread of failover's place.
 struct Failover {
-    face: ServiceFace,
+    main: Sender<MainMessage>,
+    inbox: Inbox<FailoverMessage>,
     /// Whether leased services have theirs.
     gate: String,
     lease: Mapped<LeaseTable>,
@@ -392,14 +394,14 @@ struct Failover {
 }
 
 impl Failover {
-    fn new(face: ServiceFace, gate: String) -> Self {
+    fn new(main: Sender<MainMessage>, inbox: Inbox<FailoverMessage>, gate: String) -> Self {
         let Ok(Map::Array(map)) = MapData::from_pin(pin("LEASE")).and_then(Map::from_map_data) else {
             panic!("a pin")
         };
         let lease = Mapped::new(map.fd().as_fd(), 1).expect("mapped");
         let ear = PacketSocket::open(interface_index("svc1").expect("an interface"), ARP).expect("a socket");
         let (speakers, answers) = (BTreeMap::new(), BTreeMap::new());
-        Self { face, gate, lease, ear, speakers, news: Vec::new(), answers, next_id: 1 }
+        Self { main, inbox, gate, lease, ear, speakers, news: Vec::new(), answers, next_id: 1 }
     }
 
     fn run(mut self) {
@@ -413,7 +415,7 @@ impl Failover {
 
     fn carry_out(&mut self, words: &[&str]) -> String {
         let net = |address: &str| address.parse().expect("an address");
-        let hold = |address, interface: &str| What::Hold {
+        let hold = |address, interface: &str| AddressAction::Hold {
             address: net(address),
             interface: interface.to_owned(),
             is_leased: true,
@@ -422,13 +424,13 @@ impl Failover {
         match *words {
             ["gate"] => self.gate.clone(),
             ["view"] => self.wait_for_lease(),
-            ["open"] => match self.order_anew(&What::Open) {
+            ["open"] => match self.order_anew(&AddressAction::Open) {
                 said if said.starts_with("Ok(Open(") => "open".to_owned(),
                 said => said,
             },
             ["know", ref addresses @ ..] => {
                 let addresses = addresses.iter().map(|address| address.parse().expect("an address"));
-                self.order(view, What::Know { addresses: addresses.collect() })
+                self.order(view, AddressAction::Know { addresses: addresses.collect() })
             }
             ["gate", "of", address] => pointed(address.parse().expect("an address")),
             ["speak", address] => self.speak(address.parse().expect("an address")),
@@ -436,10 +438,9 @@ impl Failover {
             ["stale", address, interface] => {
                 self.order(View { epoch: view.epoch + 1, ..view }, hold(address, interface))
             }
-            ["release", address] => self.order(view, What::Release { address: net(address) }),
-            ["look", address, interface] => {
-                self.order(view, What::Look { address: net(address), interface: interface.to_owned() })
-            }
+            ["release", address] => self.order(view, AddressAction::Release { address: net(address) }),
+            ["look", address, interface] => self
+                .order(view, AddressAction::Look { address: net(address), interface: interface.to_owned() }),
             ["heard", address, ms] => {
                 let patience = Duration::from_millis(ms.parse().expect("a number"));
                 self.hear(address, patience).map_or_else(|| "nothing".to_owned(), |at_ns| at_ns.to_string())
@@ -454,8 +455,7 @@ impl Failover {
             ["many", interface] => self.many(view, interface),
             ["news"] => {
                 while self.news.is_empty() {
-                    let said = self.face.said.recv_timeout(PATIENCE).expect("news");
-                    self.take(said);
+                    self.take();
                 }
                 self.news.remove(0)
             }
@@ -468,7 +468,11 @@ impl Failover {
         let address =
             |at: u32| format!("10.79.{}.{}/16", at / 200, at % 200 + 1).parse().expect("an address");
         let from_ns = boot_ns();
-        let hold = |at| What::Hold { address: address(at), interface: interface.to_owned(), is_leased: true };
+        let hold = |at| AddressAction::Hold {
+            address: address(at),
+            interface: interface.to_owned(),
+            is_leased: true,
+        };
         let ids: Vec<u64> = (0..4097).map(|at| self.send(view, hold(at))).collect();
         let again = |(at, id)| match self.answer(id) {
             said if said == "Ok(Stale)" => self.order_anew(&hold(at)),
@@ -479,7 +483,7 @@ impl Failover {
         let refused = held.extract_if(.., |said| said.contains("more than 4096")).count();
         held.retain(|said| said == "Ok(Here)");
         let ids: Vec<u64> =
-            (0..4096).map(|at| self.send(view, What::Release { address: address(at) })).collect();
+            (0..4096).map(|at| self.send(view, AddressAction::Release { address: address(at) })).collect();
         let gone = ids.into_iter().filter(|id| self.answer(*id) == "Ok(Gone)").count();
         format!("{} held, {refused} refused, {gone} gone", held.len())
     }
@@ -495,9 +499,10 @@ impl Failover {
         "installed".to_owned()
     }
 
-    fn send(&mut self, view: View, what: What) -> u64 {
+    fn send(&mut self, view: View, what: AddressAction) -> u64 {
         self.next_id += 1;
-        self.face.door.order(ServiceOrder { id: self.next_id, view, what });
+        let order = AddressOrder { id: self.next_id, view, action: what };
+        self.main.send(MainMessage::Node(ToSupervisor::Address(order)));
         self.next_id
     }
 
@@ -507,7 +512,7 @@ impl Failover {
 
     /// Views come and go on a machine that is short of time, where a ring may not turn: whoever gives orders gives one
     /// anew whose view is over.
-    fn order_anew(&mut self, what: &What) -> String {
+    fn order_anew(&mut self, what: &AddressAction) -> String {
         let end = Instant::now() + PATIENCE;
         loop {
             let said = self.order(self.view(), what.clone());
@@ -518,7 +523,7 @@ impl Failover {
         }
     }
 
-    fn order(&mut self, view: View, what: What) -> String {
+    fn order(&mut self, view: View, what: AddressAction) -> String {
         let id = self.send(view, what);
         self.answer(id)
     }
@@ -529,18 +534,17 @@ impl Failover {
             if let Some(answer) = self.answers.remove(&id) {
                 return answer;
             }
-            let said = self.face.said.recv_timeout(PATIENCE).expect("an answer");
-            self.take(said);
+            self.take();
         }
     }
 
-    fn take(&mut self, said: ServiceSaid) {
-        match said {
-            ServiceSaid::Done(done) => {
-                let former = self.answers.insert(done.id, text(done.result));
-                assert_eq!(former, None, "a second answer to {}", done.id);
+    fn take(&mut self) {
+        match self.inbox.mailbox.take_before(Instant::now() + PATIENCE).expect("a message") {
+            FailoverMessage::Node(ToController::Address { id, result }) => {
+                assert_eq!(self.answers.insert(id, text(result)), None, "a second answer to {id}");
             }
-            ServiceSaid::News(news) => self.news.push(format!("{news:?}")),
+            FailoverMessage::Node(ToController::AddressLost { why, .. }) => self.news.push(why),
+            _ => {}
         }
     }
 

@@ -1,18 +1,18 @@
 //! The cluster's state on two of the daemon's own ring threads, over the loopback: proposed, on both disks, told.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
+use ringbeat_core::node::messages::{ToReplication, ViewStatus};
 use ringbeat_core::state::{Change, Outcome, Place, Standing};
 use ringbeatd::keys::{Derived, Keys};
+use ringbeatd::messages::{FailoverDoor, RingMessage, inbox};
 use ringbeatd::network::{BoundInterface, LinkPath};
 use ringbeatd::ring::{RingPlane, Spec};
-use rustix::event::{EventfdFlags, eventfd};
 
 /// The most time for anything.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -31,11 +31,10 @@ fn node(folder: &Path, name: &str, port: u16) -> RingPlane {
     let others = config.nodes().iter().filter(|node| node.id() != config.own().id());
     let peers = others.filter_map(|node| Some((node.slot(), node.address_on(0).ip()?))).collect();
     let interface = Some(BoundInterface { name: "lo".to_owned(), ifindex: 1 });
-    let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).expect("an eventfd"));
     let used = Derived { cluster_id: 9, frame_key: [1, 2], message_key: [3, 4], ring_key: [3; 32] };
     let keys = Keys { used, next: None, former: None };
     let incarnation = u64::from(config.own().id());
-    let failover = ringbeatd::failover::door().expect("an eventfd").0;
+    let failover = FailoverDoor(inbox().expect("an eventfd").0);
     let spec = Spec {
         config: &config,
         in_force: None,
@@ -43,7 +42,7 @@ fn node(folder: &Path, name: &str, port: u16) -> RingPlane {
         keys: &keys,
         incarnation,
         ceiling: 100,
-        wake,
+        main: inbox().expect("an eventfd").0,
         failover,
     };
     RingPlane::start(&spec, || None, || None).unwrap_or_else(|error| panic!("{error}"))
@@ -53,15 +52,18 @@ fn node(folder: &Path, name: &str, port: u16) -> RingPlane {
 fn together(nodes: &mut [RingPlane; 2], epoch: u64) {
     for (own, node) in nodes.iter_mut().enumerate() {
         let other = 1 - own;
-        node.accepted(other as u8, other as u64 + 1);
+        node.send(RingMessage::Accepted { slot: other as u8, incarnation: other as u64 + 1 });
         let mut edges = [0; NODES_MAX];
         edges[other] = 1;
-        node.edges(edges);
-        node.freeze();
+        node.send(RingMessage::Edges(Box::new(edges)));
+        node.send(RingMessage::Node(ToReplication::Freeze));
     }
-    nodes
-        .iter()
-        .for_each(|node| node.form(View::new(epoch, 0, 0b11, 5000, 1), ringbeatd::ring::Standing::default()));
+    nodes.iter().for_each(|node| {
+        node.send(RingMessage::Node(ToReplication::Form(
+            View::new(epoch, 0, 0b11, 5000, 1),
+            ViewStatus::default(),
+        )))
+    });
 }
 
 fn until(what: &str, is: impl Fn() -> bool) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::rc::Rc;
 
-use tokio::sync::mpsc::UnboundedReceiver;
+use ringbeat_mailbox::Mailbox;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::timeout;
 
@@ -93,7 +93,7 @@ pub(crate) async fn dispatch(
     settings: Settings,
     known: Known,
     teller: Teller,
-    mut messages: UnboundedReceiver<Message>,
+    mut messages: Mailbox<Message>,
 ) {
     let places = settings.actions_max.max(1);
     let desk = Rc::new(Desk {

@@ -36,15 +36,13 @@ mod teller;
 mod tools;
 
 use std::io;
-use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use rustix::event::{EventfdFlags, eventfd};
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 
 pub use self::cgroup::{CgroupError, Former, Tree};
 pub use self::check::{Check, REACH_MAX};
@@ -85,13 +83,13 @@ pub struct Settings {
 /// The face of the thread that does it all.
 pub struct Agents {
     /// None while it is dropped, and where there is no thread.
-    orders: Option<UnboundedSender<Message>>,
+    orders: Option<Sender<Message>>,
     thread: Option<JoinHandle<()>>,
     /// Answers orders where there is no thread.
     stand_in: Option<Teller>,
-    reports: Receiver<Report>,
+    reports: Mutex<Mailbox<Report>>,
     logs: Arc<AtomicUsize>,
-    wake: Arc<OwnedFd>,
+    wake: Wake,
 }
 
 impl Agents {
@@ -103,11 +101,11 @@ impl Agents {
         std::fs::create_dir_all(&settings.agents_state)?;
         tools::install(&settings.agents_tools)?;
         let known = Known::new()?;
-        let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        let (orders, theirs) = unbounded_channel();
-        let (say, reports) = channel();
+        let wake = Wake::new()?;
+        let (orders, theirs) = mailbox(LOSSLESS, None);
+        let (say, reports) = mailbox(LOSSLESS, Some(&wake));
         let logs = Arc::new(AtomicUsize::new(0));
-        let teller = Teller { say, wake: Arc::clone(&wake), logs: Arc::clone(&logs) };
+        let teller = Teller { say, logs: Arc::clone(&logs) };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name("ringbeat-agents".to_owned()).spawn(move || {
             enter();
@@ -115,16 +113,23 @@ impl Agents {
             // A start that the kernel keeps would keep us too.
             runtime.shutdown_background();
         })?;
-        Ok(Self { orders: Some(orders), thread: Some(thread), stand_in: None, reports, logs, wake })
+        Ok(Self {
+            orders: Some(orders),
+            thread: Some(thread),
+            stand_in: None,
+            reports: Mutex::new(reports),
+            logs,
+            wake,
+        })
     }
 
     /// Those of a node that runs nothing: there is no thread, and each order ends at once with [`Code::Installed`].
     pub fn absent() -> io::Result<Self> {
-        let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        let (say, reports) = channel();
+        let wake = Wake::new()?;
+        let (say, reports) = mailbox(LOSSLESS, Some(&wake));
         let logs = Arc::new(AtomicUsize::new(0));
-        let stand_in = Some(Teller { say, wake: Arc::clone(&wake), logs: Arc::clone(&logs) });
-        Ok(Self { orders: None, thread: None, stand_in, reports, logs, wake })
+        let stand_in = Some(Teller { say, logs: Arc::clone(&logs) });
+        Ok(Self { orders: None, thread: None, stand_in, reports: Mutex::new(reports), logs, wake })
     }
 
     /// Hands over an order. Its outcome comes as a report.
@@ -153,13 +158,15 @@ impl Agents {
             teller.outcome(Outcome { code: Code::Installed, reason, ..Outcome::of(order, 0) });
         }
         // The thread ends with this value only.
-        let _ = self.orders.as_ref().map(|orders| orders.send(message));
+        if let Some(orders) = &self.orders {
+            orders.send(message);
+        }
     }
 
     /// The next report, if there is one.
     pub fn next(&self) -> Option<Report> {
-        let _ = rustix::io::read(&*self.wake, &mut [0; 8]);
-        let report = self.reports.try_recv().ok();
+        self.wake.clear();
+        let report = self.reports.lock().ok()?.take();
         if matches!(report, Some(Report::Log { .. })) {
             self.logs.fetch_sub(1, Ordering::AcqRel);
         }

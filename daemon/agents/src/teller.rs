@@ -1,9 +1,9 @@
 //! The way out: reports for whoever has ordered, who may wait for them by a descriptor, in any kind of loop.
 
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::Sender;
+
+use ringbeat_mailbox::Sender;
 
 use crate::order::{Outcome, Report};
 
@@ -14,7 +14,6 @@ const LOGS_MAX: usize = 256;
 /// Tells reports.
 pub(crate) struct Teller {
     pub(crate) say: Sender<Report>,
-    pub(crate) wake: Arc<OwnedFd>,
     /// The log reports that nobody has read yet.
     pub(crate) logs: Arc<AtomicUsize>,
 }
@@ -22,8 +21,7 @@ pub(crate) struct Teller {
 impl Teller {
     pub(crate) fn tell(&self, report: Report) {
         // Nobody listens any more: then nobody misses it.
-        let _ = self.say.send(report);
-        let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
+        self.say.send(report);
     }
 
     pub(crate) fn outcome(&self, outcome: Outcome) {

@@ -39,6 +39,7 @@ pub mod limits;
 pub mod membership;
 #[doc(hidden)]
 pub mod mutation;
+pub mod node;
 pub mod path;
 pub mod policy;
 pub mod protocol;

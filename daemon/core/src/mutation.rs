@@ -209,4 +209,10 @@ pub enum Mutation {
     UnfencedWithoutMajority,
     /// A node that has fenced its peer may still unfence itself without a majority.
     UnfencedAfterFencing,
+    /// A view is announced to the peers before the lease table has changed.
+    SentBeforeAnnounce,
+    /// The watchdog is reported as armed, and resources start, before the device is armed.
+    StartedBeforeWatchdog,
+    /// A record counts as stored before it is durable.
+    AnsweredBeforeDurable,
 }

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use ringbeat_core::cpg::{Member, Name, Piece, Reason, Refused};
-use rustix::event::{EventfdFlags, eventfd};
+use ringbeat_mailbox::{LOSSLESS, Sender, Wake};
 
 /// The server takes no more messages from clients while this much waits for the ring.
 const OUTBOUND_BYTES_MAX: usize = 512 << 10;
@@ -145,25 +145,21 @@ impl Mailbox {
 struct Shared {
     /// Not a channel, whose receiver would spin while the server is preempted in the middle of a send.
     mailbox: Mutex<Mailbox>,
-    server_wake: OwnedFd,
+    server_wake: Wake,
     outbound_bytes: AtomicUsize,
     inbound_bytes: AtomicUsize,
 }
 
 /// Creates both ends. The server signals `ring_wake` when it has queued something.
-pub fn open(ring_wake: Arc<OwnedFd>) -> io::Result<(RingEnd, ServerEnd)> {
-    let server_wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+pub fn open(ring_wake: Wake) -> io::Result<(RingEnd, ServerEnd)> {
+    let server_wake = Wake::new()?;
     let (outbound_bytes, inbound_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let shared = Arc::new(Shared { mailbox: Mutex::default(), server_wake, outbound_bytes, inbound_bytes });
-    let (update, updates) = channel();
+    let (update, updates) = ringbeat_mailbox::mailbox(LOSSLESS, Some(&shared.server_wake));
     let sender = UpdateSender { update, shared: Arc::clone(&shared) };
     let ring =
         RingEnd { taken: Mailbox::default(), updates: sender, batch: Vec::new(), has_freed_room: false };
     Ok((ring, ServerEnd { submitted: Mailbox::default(), updates, ring_wake, shared }))
-}
-
-fn signal(wake: &OwnedFd) {
-    let _ = rustix::io::write(wake, &1u64.to_ne_bytes());
 }
 
 /// Sends updates to the server.
@@ -176,8 +172,7 @@ pub struct UpdateSender {
 impl UpdateSender {
     /// Queues an update and wakes the server.
     pub fn send(&self, update: Update) {
-        let _ = self.update.send(update);
-        signal(&self.shared.server_wake);
+        self.update.send(update);
     }
 }
 
@@ -237,7 +232,7 @@ impl RingEnd {
         if !self.batch.is_empty() {
             self.updates.send(Update::Deliveries(std::mem::take(&mut self.batch)));
         } else if has_freed_room {
-            signal(&self.updates.shared.server_wake);
+            self.updates.shared.server_wake.signal();
         }
     }
 }
@@ -246,8 +241,8 @@ impl RingEnd {
 #[derive(Debug)]
 pub struct ServerEnd {
     submitted: Mailbox,
-    updates: Receiver<Update>,
-    ring_wake: Arc<OwnedFd>,
+    updates: ringbeat_mailbox::Mailbox<Update>,
+    ring_wake: Wake,
     shared: Arc<Shared>,
 }
 
@@ -257,9 +252,9 @@ impl ServerEnd {
     }
 
     /// The updates that have arrived.
-    pub(crate) fn take_updates(&self) -> Vec<Update> {
-        let _ = rustix::io::read(&self.shared.server_wake, &mut [0; 8]);
-        let updates: Vec<Update> = self.updates.try_iter().collect();
+    pub(crate) fn take_updates(&mut self) -> Vec<Update> {
+        self.shared.server_wake.clear();
+        let updates: Vec<Update> = std::iter::from_fn(|| self.updates.take()).collect();
         for update in &updates {
             if let Update::Deliveries(deliveries) = update {
                 self.shared
@@ -279,7 +274,7 @@ impl ServerEnd {
 
     fn post(&self, items: &mut Mailbox) {
         self.shared.mailbox.lock().unwrap_or_else(PoisonError::into_inner).take_from(items);
-        signal(&self.ring_wake);
+        self.ring_wake.signal();
     }
 
     pub(crate) fn has_room(&self) -> bool {

@@ -8,7 +8,6 @@
 pub mod conflict;
 mod ear;
 mod lines;
-pub mod netlink;
 mod notes;
 mod place;
 mod promotion;
@@ -19,20 +18,16 @@ mod worker;
 
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use ringbeat_config::Service;
-use rustix::event::{EventfdFlags, eventfd};
+use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use thiserror::Error;
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use self::place::Place;
 pub use self::routes::AddressOptions;
-use self::worker::{Teller, Worker};
+use self::worker::Worker;
 use crate::network::InterfaceTable;
 
 /// How long somebody waits for addresses to go.
@@ -117,22 +112,20 @@ pub enum ClearError {
 
 /// The face of the thread.
 pub struct Actions {
-    orders: UnboundedSender<Order>,
-    done: Receiver<Done>,
-    wake: Arc<OwnedFd>,
+    orders: Sender<Order>,
+    done: Mailbox<Done>,
 }
 
 impl Actions {
-    /// Starts the thread; `enter` runs first in it (scheduling).
+    /// Starts the thread; `enter` runs first in it (scheduling). Its news signal `wake`.
     pub fn start(
         services: &[Service],
         interfaces: &InterfaceTable,
+        wake: &Wake,
         enter: impl FnOnce() + Send + 'static,
     ) -> io::Result<Self> {
-        let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        let (orders, theirs) = unbounded_channel();
-        let (say, done) = channel();
-        let teller = Teller { say, wake: Arc::clone(&wake) };
+        let (orders, theirs) = mailbox(LOSSLESS, None);
+        let (teller, done) = mailbox(LOSSLESS, Some(wake));
         let places = services.iter().enumerate().filter_map(|(index, service)| {
             let address = IpNet::new(service.address(), service.prefix_len()).ok()?;
             let interface = interfaces.choose(service.interface(), service.address());
@@ -145,10 +138,10 @@ impl Actions {
             enter();
             if let Err(error) = runtime.block_on(Worker::new(places, interfaces, &teller).run(theirs)) {
                 tracing::error!(%error, "cannot manage floating IPs any more; restart ringbeatd");
-                teller.tell(Done::Over);
+                teller.send(Done::Over);
             }
         })?;
-        Ok(Self { orders, done, wake })
+        Ok(Self { orders, done })
     }
 
     /// There is one more address, by a number that no other has or has had.
@@ -193,25 +186,25 @@ impl Actions {
 
     /// Takes the addresses off, and with them those of `extra`, from whatever interface they are on, and waits until they
     /// are known to be off. As long as they are not, no gate may go.
-    pub fn clear(&self, extra: &[IpAddr]) -> Result<(), ClearError> {
+    pub fn clear(&mut self, extra: &[IpAddr]) -> Result<(), ClearError> {
         self.clear_by(Order::Clear(extra.to_vec()))
     }
 
     /// The same, but for those addresses that are on their interfaces, or on those that `held` says: they were taken
     /// over, and are held.
-    pub fn clear_strays(&self, extra: &[IpAddr], held: Vec<(IpAddr, u32)>) -> Result<(), ClearError> {
+    pub fn clear_strays(&mut self, extra: &[IpAddr], held: Vec<(IpAddr, u32)>) -> Result<(), ClearError> {
         self.clear_by(Order::ClearStrays { extra: extra.to_vec(), held })
     }
 
-    fn clear_by(&self, order: Order) -> Result<(), ClearError> {
+    fn clear_by(&mut self, order: Order) -> Result<(), ClearError> {
         self.order(order);
         let end = Instant::now() + CLEAR_PATIENCE;
         loop {
-            match self.done.recv_timeout(end.saturating_duration_since(Instant::now())) {
-                Ok(Done::Cleared(cleared)) => return cleared.map_err(ClearError::Left),
-                Ok(_) => {}
-                Err(RecvTimeoutError::Timeout) => return Err(ClearError::Late),
-                Err(RecvTimeoutError::Disconnected) => return Err(ClearError::Over),
+            match self.done.take_before(end) {
+                Some(Done::Cleared(cleared)) => return cleared.map_err(ClearError::Left),
+                Some(Done::Over) => return Err(ClearError::Over),
+                Some(_) => {}
+                None => return Err(if self.is_over() { ClearError::Over } else { ClearError::Late }),
             }
         }
     }
@@ -222,19 +215,13 @@ impl Actions {
     }
 
     /// The next news, if there is any.
-    pub fn next(&self) -> Option<Done> {
-        let _ = rustix::io::read(&*self.wake, &mut [0; 8]);
-        self.done.try_recv().ok()
-    }
-
-    /// Readable when there is news.
-    pub fn fd(&self) -> BorrowedFd<'_> {
-        self.wake.as_fd()
+    pub fn take_done(&mut self) -> Option<Done> {
+        self.done.take()
     }
 
     fn order(&self, order: Order) {
         // The thread is gone only if netlink is, and it has said so.
-        let _ = self.orders.send(order);
+        self.orders.send(order);
     }
 }
 
@@ -244,17 +231,16 @@ mod tests {
 
     #[test]
     fn nothing_is_there_of_what_was_never_put_there() {
-        let actions = Actions::start(&[], &InterfaceTable::default(), || {}).expect("a thread");
+        let wake = Wake::new().expect("an eventfd");
+        let mut actions = Actions::start(&[], &InterfaceTable::default(), &wake, || {}).expect("a thread");
         actions.clear(&["192.0.2.77".parse().expect("an address")]).expect("nothing to take off");
         assert!(!actions.is_over());
     }
 
     #[test]
     fn a_thread_that_has_ended_has_taken_nothing_off() {
-        let (orders, theirs) = unbounded_channel();
-        let (say, done) = channel();
-        let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC).expect("an eventfd"));
-        let actions = Actions { orders, done, wake };
+        let ((orders, theirs), (say, done)) = (mailbox(1, None), mailbox(1, None));
+        let mut actions = Actions { orders, done };
         drop((theirs, say));
         assert!(actions.is_over());
         assert!(matches!(actions.clear(&[]), Err(ClearError::Over)));

@@ -2,15 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::OwnedFd;
 
 use rtnetlink::packet_core::NetlinkBuffer;
-use rustix::io::Errno;
-use rustix::net::netlink::SocketAddrNetlink;
-use rustix::net::{RecvFlags, SocketFlags, bind, recv};
 use tokio::io::unix::AsyncFd;
 
-use super::netlink::route_socket;
+use crate::netlink::Subscription;
 use crate::network::changed_interfaces;
 
 /// `struct nlmsghdr`.
@@ -31,13 +27,12 @@ impl LinkChanges {
 }
 
 /// A socket that receives them.
-pub(super) struct Notes(AsyncFd<OwnedFd>);
+pub(super) struct Notes(AsyncFd<Subscription>);
 
 impl Notes {
     /// Listens to these groups of rtnetlink(7).
     pub(super) fn listen(groups: u32) -> io::Result<Self> {
-        let socket = route_socket(SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
-        bind(&socket, &SocketAddrNetlink::new(0, groups))?;
+        let socket = Subscription::new(groups)?;
         #[expect(
             deprecated,
             reason = "its successor is unsafe; our socket owns one descriptor for its whole life"
@@ -49,23 +44,17 @@ impl Notes {
     /// Waits for some, and takes all that are there.
     pub(super) async fn some(&self) -> LinkChanges {
         let Ok(mut ready) = self.0.readable().await else { std::future::pending().await };
-        let (mut buffer, mut changes) = ([0; 8192], LinkChanges::default());
-        loop {
-            match recv(self.0.get_ref(), &mut buffer, RecvFlags::DONTWAIT) {
-                // Each notification is a datagram of its own. Of a long one the beginning is enough.
-                Ok((length, _)) => {
-                    let message = &buffer[..length];
-                    if length >= HEADER_BYTES
-                        && NetlinkBuffer::new(message).message_type() == libc::RTM_NEWLINK
-                    {
-                        changes.interfaces.extend(changed_interfaces(message));
-                    }
-                }
-                Err(Errno::NOBUFS) => changes.is_incomplete = true,
-                Err(Errno::INTR) => {}
-                Err(_) => break,
+        let mut changes = LinkChanges::default();
+        self.0.get_ref().read(|message| match message {
+            Some(message)
+                if message.len() >= HEADER_BYTES
+                    && NetlinkBuffer::new(message).message_type() == libc::RTM_NEWLINK =>
+            {
+                changes.interfaces.extend(changed_interfaces(message));
             }
-        }
+            Some(_) => {}
+            None => changes.is_incomplete = true,
+        });
         ready.clear_ready();
         changes
     }

@@ -12,7 +12,7 @@ use rtnetlink::packet_route::route::{
 };
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use super::netlink::{Netlink, NetlinkError};
+use crate::netlink::{Netlink, NetlinkError};
 use crate::sys::socket::interface_index;
 
 /// `ip route` shows it as `proto 114`. Addresses are marked with the same number.

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::netlink::{Found, Netlink, NetlinkError};
 use super::promotion::remove_alone;
+use crate::netlink::{Found, Netlink, NetlinkError};
 use crate::network::InterfaceTable;
 use crate::sys::socket::interface_name;
 

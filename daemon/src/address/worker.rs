@@ -3,16 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use rustix::fd::OwnedFd;
+use ringbeat_mailbox::{Mailbox, Sender};
 use tokio::io::unix::AsyncFd;
-use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::ear::Ear;
 use super::lines::Lines;
-use super::netlink::{Found, GROUPS_ADDRESS, Netlink, NetlinkError};
 use super::notes::{LinkChanges, Notes};
 use super::place::{Place, Wish};
 use super::promotion::{ahead_of_host, remove_alone};
@@ -20,7 +17,9 @@ use super::routes::RouteKeeper;
 use super::sweep::Sweep;
 use super::wire::Claim;
 use super::{Done, Order};
-use crate::carrier::{GROUP_LINK, LOOPBACK};
+use crate::carrier::LOOPBACK;
+use crate::netlink::GROUP_LINK;
+use crate::netlink::{Found, GROUPS_ADDRESS, Netlink, NetlinkError};
 use crate::network::InterfaceTable;
 use crate::sys::clock::boot_ns;
 use crate::sys::socket::interface_index;
@@ -38,19 +37,6 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Between two looks at the least, however much it says.
 const LOOK_LEAST: Duration = Duration::from_millis(10);
 
-/// The way back to the main loop.
-pub(super) struct Teller {
-    pub(super) say: Sender<Done>,
-    pub(super) wake: Arc<OwnedFd>,
-}
-
-impl Teller {
-    pub(super) fn tell(&self, done: Done) {
-        let _ = self.say.send(done);
-        let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
-    }
-}
-
 /// What the thread works on.
 pub(super) struct Worker<'teller> {
     /// By the numbers that the main loop knows them by.
@@ -60,7 +46,7 @@ pub(super) struct Worker<'teller> {
     interfaces: InterfaceTable,
     /// A dump of all addresses, made at most once each time that the thread wakes: many may be taken over at once.
     dump: Option<Vec<Found>>,
-    teller: &'teller Teller,
+    teller: &'teller Sender<Done>,
     /// Looks in a row that have shown nothing.
     blind: u32,
 }
@@ -69,7 +55,7 @@ impl<'teller> Worker<'teller> {
     pub(super) fn new(
         places: BTreeMap<usize, Place>,
         interfaces: InterfaceTable,
-        teller: &'teller Teller,
+        teller: &'teller Sender<Done>,
     ) -> Self {
         Self {
             places,
@@ -83,7 +69,7 @@ impl<'teller> Worker<'teller> {
     }
 
     /// Runs until nobody orders any more. An error is that there is no netlink to begin with.
-    pub(super) async fn run(mut self, mut orders: UnboundedReceiver<Order>) -> Result<(), NetlinkError> {
+    pub(super) async fn run(mut self, mut orders: Mailbox<Order>) -> Result<(), NetlinkError> {
         let mut netlink = Netlink::open()?;
         let notes = Notes::listen(GROUPS_ADDRESS)
             .inspect_err(|error| tracing::warn!(%error, "cannot subscribe to address changes; polling once a second instead"))
@@ -121,7 +107,7 @@ impl<'teller> Worker<'teller> {
     }
 
     /// Where many come over together, the first is not to wait for the last. Releases in a row share one sweep.
-    fn carry_out_all(&mut self, first: Order, orders: &mut UnboundedReceiver<Order>, netlink: &mut Netlink) {
+    fn carry_out_all(&mut self, first: Order, orders: &mut Mailbox<Order>, netlink: &mut Netlink) {
         let (mut next, mut is_releasing) = (Some(first), false);
         while let Some(order) = next {
             let was_releasing = std::mem::replace(&mut is_releasing, matches!(order, Order::Release(_)));
@@ -133,7 +119,7 @@ impl<'teller> Worker<'teller> {
             if is_urgent {
                 self.work(netlink);
             }
-            next = orders.try_recv().ok();
+            next = orders.take();
         }
     }
 
@@ -177,7 +163,7 @@ impl<'teller> Worker<'teller> {
                 self.remove_unwanted_routes(netlink);
                 let own = self.places.values().map(|place| place.address.addr());
                 let sweep = self.sweep(own.chain(extra).collect());
-                self.teller.tell(Done::Cleared(sweep.run(netlink)));
+                self.teller.send(Done::Cleared(sweep.run(netlink)));
             }
             Order::ClearStrays { extra, held } => {
                 let own = self.places.values().map(|place| place.address.addr());
@@ -186,7 +172,7 @@ impl<'teller> Worker<'teller> {
                 });
                 let sweep =
                     Sweep { kept: here.chain(held).collect(), ..self.sweep(own.chain(extra).collect()) };
-                self.teller.tell(Done::Cleared(sweep.run(netlink)));
+                self.teller.send(Done::Cleared(sweep.run(netlink)));
             }
         }
     }
@@ -246,7 +232,7 @@ impl<'teller> Worker<'teller> {
                 None => {
                     place.wish(Wish::Nothing);
                     place.added_on = None;
-                    self.teller.tell(Done::Released { index, stamp_ns: boot_ns() });
+                    self.teller.send(Done::Released { index, stamp_ns: boot_ns() });
                 }
             }
         }
@@ -269,7 +255,7 @@ impl<'teller> Worker<'teller> {
                     self.announce_if_due(index);
                     self.listen(index);
                     self.routes.add(address, netlink);
-                    self.teller.tell(done);
+                    self.teller.send(done);
                 }
                 Err(why) => {
                     let why = format!("{} on {}: {why}", place.address, place.interface);
@@ -331,7 +317,7 @@ impl<'teller> Worker<'teller> {
                     for (index, place) in held {
                         let why =
                             format!("cannot check whether {} is still configured: {error}", place.address);
-                        self.teller.tell(Done::Failed { index: *index, why });
+                        self.teller.send(Done::Failed { index: *index, why });
                     }
                 }
                 return;
@@ -349,7 +335,7 @@ impl<'teller> Worker<'teller> {
             if place.is_missing(&there)
                 && let Some(why) = place.taken_away(now)
             {
-                self.teller.tell(Done::Failed { index: *index, why });
+                self.teller.send(Done::Failed { index: *index, why });
             }
         }
     }
@@ -396,7 +382,7 @@ impl<'teller> Worker<'teller> {
             let is_own = place.held_on().and_then(|ifindex| self.lines.mac(ifindex)) == Some(mac)
                 || self.interfaces.has_mac(mac);
             if !is_own && place.strange(mac, now) {
-                self.teller.tell(Done::Conflict { index: *index, mac });
+                self.teller.send(Done::Conflict { index: *index, mac });
             }
         }
     }
@@ -427,7 +413,7 @@ fn add(
 }
 
 /// Has a wish tried again, and tells why if that is news.
-fn retry(place: &mut Place, failed: Done, teller: &Teller) {
+fn retry(place: &mut Place, failed: Done, teller: &Sender<Done>) {
     let now = Instant::now();
     place.try_at = Some(now + AGAIN);
     let (Done::Failed { why, .. } | Done::Stuck { why, .. }) = &failed else { return };
@@ -436,7 +422,7 @@ fn retry(place: &mut Place, failed: Done, teller: &Teller) {
     if place.why != *why || again {
         place.why.clone_from(why);
         place.told_at = Some(now);
-        teller.tell(failed);
+        teller.send(failed);
     }
 }
 

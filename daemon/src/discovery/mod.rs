@@ -13,22 +13,21 @@ mod worker;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use ringbeat_config::Config;
 use ringbeat_control::{DiscoveryReport, DiscoveryStep, ErrorReply, QuorumReport, code};
 use ringbeat_core::discovery::{NodeList, NodeRecord};
 use ringbeat_import::corosync::{DiscoveredNode, DiscoveryRequest, LocalHost};
-use rustix::event::{EventfdFlags, eventfd};
+use ringbeat_mailbox::Wake;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use self::worker::Worker;
 use crate::exit::{Exit, Refusal};
-use crate::start::source;
 use crate::stop::Stop;
 use crate::sys::realtime;
-use crate::{runtime, start};
+use crate::{corosync_conf, persist};
 
 /// The discovery of this process, if it has one.
 static SERVICE: OnceLock<Service> = OnceLock::new();
@@ -56,21 +55,23 @@ pub(crate) enum Ending {
     Restart,
 }
 
-/// Starts the daemon and runs it until it stops, after discovery if the file needs that.
-pub(crate) fn run(path: &Path) -> Result<Ending, Refusal> {
-    let Some((request, conf)) = source::corosync_conf(path)?.and_then(|conf| Some((conf.discovery()?, conf)))
+/// Runs `daemon`, after discovery if the file needs that. Once it has started, `daemon` passes on how it can be stopped.
+pub(crate) fn run(
+    path: &Path,
+    daemon: impl FnOnce(&mut dyn FnMut(&Stop)) -> Result<(), Refusal>,
+) -> Result<Ending, Refusal> {
+    let Some((request, conf)) =
+        corosync_conf::corosync_conf(path)?.and_then(|conf| Some((conf.discovery()?, conf)))
     else {
-        return start::start(path).and_then(runtime::run).map(|()| Ending::Exit);
+        return daemon(&mut |_| {}).map(|()| Ending::Exit);
     };
     let failed =
         |error: std::io::Error| Refusal::because(Exit::Failed, format!("cannot start discovery: {error}"));
     // A listener of its own tells a signal from the shutdown that discovery asks for.
-    let wake =
-        eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(|error| failed(error.into()))?;
-    let signals = Stop::listen(Arc::new(wake)).map_err(failed)?;
-    let _lock = start::lock_file(&request.state.join("discovery.lock"))?;
+    let signals = Wake::new().and_then(Stop::listen).map_err(failed)?;
+    let _lock = persist::lock_file(&request.state.join("discovery.lock"))?;
     // Writes a key that is in the file itself, and explains a missing one.
-    source::keys(&conf)?;
+    corosync_conf::keys(&conf)?;
     let worker = Mutex::new(Worker::open(conf, request.clone())?);
     let service = SERVICE.get_or_init(|| Service { worker, warnings: ArcSwap::default() });
     let thread = std::thread::Builder::new().name("ringbeat-discovery".to_owned());
@@ -81,13 +82,14 @@ pub(crate) fn run(path: &Path) -> Result<Ending, Refusal> {
     }
     store::clear_provisional(&request.state, is_provisional())?;
     let limits = [Resource::Rttime, Resource::Memlock].map(|resource| (resource, getrlimit(resource)));
-    let started = start::start(path)?;
-    let was_signalled = signals.take();
-    if was_signalled {
-        started.stop.requester()();
-    }
-    service.worker().stop_by(Box::new(started.stop.requester()));
-    runtime::run(started)?;
+    let mut was_signalled = false;
+    daemon(&mut |stop| {
+        was_signalled = signals.take();
+        if was_signalled {
+            stop.requester()();
+        }
+        service.worker().stop_by(Box::new(stop.requester()));
+    })?;
     if was_signalled || signals.take() || !service.worker().has_asked_to_restart() {
         return Ok(Ending::Exit);
     }

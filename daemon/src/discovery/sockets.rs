@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use ringbeat_import::corosync::DiscoveryRing;
 use socket2::{Domain, InterfaceIndexOrAddress, Protocol, Socket, Type};
 
-use crate::address::netlink::Found;
+use crate::netlink::Found;
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 

@@ -8,7 +8,7 @@ use ringbeat_core::discovery::{NodeList, NodeRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::{Exit, Refusal};
-use crate::incarnation::write_durably;
+use crate::persist::StateFile;
 
 const HEAD: &str =
     "# The nodes found by discovery. Do not edit or copy this file; see `ringbeat cluster nodes`.\n";
@@ -52,7 +52,7 @@ pub(super) fn read(state: &Path) -> Result<Option<StoredList>, Refusal> {
 pub(super) fn write(state: &Path, list: &NodeList, own: &NodeRecord) -> Result<(), String> {
     let stored = StoredList { own: list.find(own).map(|node| node.id), list: list.clone() };
     let text = toml::to_string(&stored).map_err(io::Error::other);
-    let written = text.and_then(|text| write_durably(&path(state), &format!("{HEAD}{text}")));
+    let written = text.and_then(|text| StateFile::durable(path(state)).write(&format!("{HEAD}{text}")));
     written.map_err(|error| format!("cannot write {}: {error}", path(state).display()))
 }
 

@@ -10,7 +10,8 @@ use ringbeat_control::{ErrorReply, Request, RequestLines, Response, code, encode
 use super::Service;
 use crate::exit::{Exit, Refusal};
 use crate::stop::{self, Stop};
-use crate::{control, start};
+use crate::sys::listener;
+use crate::{corosync_conf, persist};
 
 const POLL: Duration = Duration::from_millis(20);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,14 +23,14 @@ pub(super) fn wait(service: &Service, conf: &Path, socket: &Path, signals: &Stop
     if service.worker().choose() {
         return Ok(true);
     }
-    let _lock = start::lock_file(&socket.with_extension("lock"))?;
-    let listener = control::listen(socket).map_err(|error| {
+    let _lock = persist::lock_file(&socket.with_extension("lock"))?;
+    let listener = listener::listen(socket).map_err(|error| {
         Refusal::because(
             Exit::Failed,
             format!("cannot open the control socket {}: {error}", socket.display()),
         )
     })?;
-    start::source::link(Some(conf), socket);
+    corosync_conf::link(Some(conf), socket);
     // A node must be able to boot while it waits for an administrator.
     stop::notify_ready();
     let mut clients = Vec::new();

@@ -9,9 +9,9 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use super::sockets::{self, RingSocket};
 use super::{PROVISIONAL, Service, fill, report, store};
-use crate::address::netlink::{Found, Netlink};
 use crate::exit::{Exit, Refusal};
 use crate::keys::discovery_key;
+use crate::netlink::{Found, Netlink};
 use crate::plane::load::chain;
 use crate::sys::clock::{boot_ns, timespec};
 

@@ -3,28 +3,28 @@
 //! One line for each node's id. A node is struck out, durably, before this node reports in a view with it. No resource starts in a
 //! view before all members have reported, so the file never names a node that runs one.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_core::membership::choice::bits;
 
-use crate::incarnation::write_durably;
+use crate::persist::StateFile;
 
 /// The file, and the slots that it names.
 #[derive(Debug)]
 pub(super) struct AbsentNodes {
-    path: PathBuf,
+    file: StateFile,
     slots: u64,
 }
 
 impl AbsentNodes {
     /// A line that cannot be read names no node.
     pub(super) fn open(state: &Path) -> Self {
-        let path = state.join("absent");
-        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let file = StateFile::durable(state.join("absent"));
+        let text = file.text();
         let ids = text.lines().filter_map(|line| line.trim().parse::<usize>().ok());
         let slots = ids.filter(|id| (1..=NODES_MAX).contains(id)).fold(0, |set, id| set | 1 << (id - 1));
-        Self { path, slots }
+        Self { file, slots }
     }
 
     pub(super) const fn slots(&self) -> u64 {
@@ -36,10 +36,10 @@ impl AbsentNodes {
             return;
         }
         let text: String = bits(slots).map(|slot| format!("{}\n", slot + 1)).collect();
-        if let Err(error) = write_durably(&self.path, &text) {
+        if let Err(error) = self.file.write(&text) {
             // On a full disk this still works, and costs no more than a fencing after the next restart.
-            let _ = std::fs::remove_file(&self.path);
-            tracing::warn!(%error, path = %self.path.display(), "cannot record the absent nodes");
+            self.file.remove();
+            tracing::warn!(%error, path = %self.file.path().display(), "cannot record the absent nodes");
         }
     }
 }

@@ -4,7 +4,7 @@ use ringbeat_control::Event;
 use ringbeat_core::policy::desired::{Desired, Notes};
 use ringbeat_core::state::Entry;
 
-use super::Said;
+use crate::messages::MainMessage;
 use crate::state::version;
 use crate::sys::clock::wall_ns;
 
@@ -16,7 +16,7 @@ pub(super) fn config_events(
     before: Option<&Desired>,
     after: &Desired,
     entry: &Entry,
-) -> impl Iterator<Item = Said> + use<> {
+) -> impl Iterator<Item = MainMessage> + use<> {
     let has_other_alerts = before.map_or(&[][..], |before| &before.alerts) != after.alerts;
     let change = &entry.change;
     let is_changed = match before {
@@ -30,6 +30,6 @@ pub(super) fn config_events(
         author: change.author.clone(),
         reason: change.reason.clone(),
     };
-    let alerts = has_other_alerts.then(|| Said::Alerts(after.alerts.clone()));
-    alerts.into_iter().chain(is_changed.then(|| Said::ConfigChanged(event())))
+    let alerts = has_other_alerts.then(|| MainMessage::Alerts(after.alerts.clone()));
+    alerts.into_iter().chain(is_changed.then(|| MainMessage::ConfigChanged(event())))
 }

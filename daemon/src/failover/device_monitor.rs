@@ -12,7 +12,7 @@ use ringbeat_core::policy::desired::{Desired, FenceDevice};
 
 use super::descriptions::{Descriptions, Silence};
 use super::failures::cut;
-use super::fences::parameters_for;
+use ringbeat_core::node::controller::parameters_for;
 
 /// Orders for tests have numbers from here on, above those that ask for units.
 const FIRST_TEST: u64 = (1 << 61) + (1 << 60) + (1 << 59) + (1 << 58);
@@ -150,6 +150,22 @@ fn test_of(device: &FenceDevice, descriptions: &Descriptions) -> Option<Action> 
 mod tests {
     use super::*;
 
+    fn outcome(order: &Order, code: Code, reason: &str) -> Outcome {
+        Outcome {
+            id: order.id,
+            resource: order.resource.clone(),
+            action: order.action,
+            code,
+            reason: reason.to_owned(),
+            output: String::new(),
+            errors: String::new(),
+            exit_status: None,
+            reached: Vec::new(),
+            started_ns: 0,
+            ended_ns: 0,
+        }
+    }
+
     #[test]
     fn a_script_without_metadata_is_never_run_against_a_node() {
         let desired: Desired =
@@ -157,7 +173,7 @@ mod tests {
         for (code, wanted) in [(Code::Installed, &[Action::MetaData][..]), (Code::Generic, &[])] {
             let mut descriptions = Descriptions::default();
             let asked = descriptions.ask(&Agent::Fence("a".to_owned())).expect("an order");
-            descriptions.heard(&crate::failover::fences::tests::outcome(&asked, code, ""));
+            descriptions.heard(&outcome(&asked, code, ""));
             let mut monitor = DeviceMonitor::default();
             monitor.assign(&desired, "n1", &[("n1", true), ("n2", true)]);
             let orders = monitor.poll(&descriptions, u64::MAX);

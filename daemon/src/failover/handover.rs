@@ -4,39 +4,45 @@
 //! begins with what this one knew. Deliberately not here: other attributes. Agents set theirs anew, and some only if they find none.
 
 use std::collections::BTreeMap;
-use std::fs;
 
 use ringbeat_core::failover::Input;
 
-use super::worker::Worker;
+use ringbeat_core::node::controller::Controller;
+
+use super::scripts::Scripts;
+use crate::persist::StateFile;
 use crate::sys::clock::boot_ns;
 
-impl Worker {
+/// The file of attributes for the next daemon.
+pub(super) struct Bequest(pub(super) StateFile);
+
+impl Bequest {
     /// Leaves them for a daemon that starts until then, in ns. The file is beside the control socket, and goes with the machine's boot.
-    pub(super) fn bequeath(&self, until_ns: u64) {
-        let is_reach = |name: &str| self.desired.iter().flat_map(|it| &it.reaches).any(|it| it.name == name);
-        let mut attributes = self.machine.attributes().clone();
+    pub(super) fn write(&self, until_ns: u64, controller: &Controller, scripts: &Scripts) {
+        let is_reach =
+            |name: &str| controller.desired().iter().flat_map(|it| &it.reaches).any(|it| it.name == name);
+        let mut attributes = controller.machine().attributes().clone();
         attributes
-            .retain(|name, _| name.starts_with("#health") || is_reach(name) || self.scripts.is_tracked(name));
-        attributes.extend(self.scripts.saved());
+            .retain(|name, _| name.starts_with("#health") || is_reach(name) || scripts.is_tracked(name));
+        attributes.extend(scripts.saved());
         let text = toml::to_string(&attributes).unwrap_or_default();
-        if let Err(error) = fs::write(&self.bequest, format!("{until_ns}\n{text}")) {
-            tracing::warn!(%error, file = %self.bequest.display(), "cannot save the node attributes; they are lost in this restart");
+        if let Err(error) = self.0.write(&format!("{until_ns}\n{text}")) {
+            tracing::warn!(%error, file = %self.0.path().display(), "cannot save the node attributes; they are lost in this restart");
         }
     }
 
     /// Takes them, before the first view. What is late or cannot be read is as much as nothing.
-    pub(super) fn take_bequest(&mut self) {
-        let text = fs::read_to_string(&self.bequest).unwrap_or_default();
-        let _ = fs::remove_file(&self.bequest);
+    pub(super) fn take(&self, controller: &mut Controller, scripts: &mut Scripts) {
+        let text = self.0.text();
+        self.0.remove();
         let fresh = text
             .split_once('\n')
             .filter(|(until_ns, _)| until_ns.parse().is_ok_and(|it: u64| boot_ns() < it));
         let attributes: Option<BTreeMap<String, String>> =
             fresh.and_then(|(_, text)| toml::from_str(text).ok());
         for (name, value) in attributes.unwrap_or_default() {
-            if !self.scripts.restore(&name, &value) {
-                self.machine.handle(Input::Attribute { name, value: Some(value) }, boot_ns());
+            if !scripts.restore(&name, &value) {
+                controller.handle(Input::Attribute { name, value: Some(value) }, boot_ns());
             }
         }
     }

@@ -13,12 +13,15 @@ use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::policy::plan::Task;
 use serde::{Deserialize, Serialize};
 
-use super::Said;
 use super::device_monitor::DeviceMonitor;
 use super::failures::Failures;
-use super::orders::{agent_of, name_of};
-use super::worker::Worker;
+use super::orders::agent_of;
+use super::runner::ActionRunner;
+use crate::messages::MainMessage;
 use crate::sys::clock::{boot_ns, wall_ns};
+use bytes::Bytes;
+use ringbeat_core::node::controller::Controller;
+use ringbeat_mailbox::Sender;
 
 const MS: u64 = 1_000_000;
 /// The least time between two reports, and between a view change and the next one: a failover goes first. In ns.
@@ -83,67 +86,76 @@ impl Health {
         expired.for_each(|(_, failure)| failure.is_restarting = false);
         self.devices.retain(|slot, _| !is_expired(*slot));
     }
-}
 
-impl Worker {
-    /// To be called in each round: tests devices, and sends this node's report.
-    pub(super) fn report_health(&mut self, now_ns: u64) {
-        if self.is_witness || self.is_apart {
-            self.health.is_changed = false;
-            return;
+    /// To be called in each round: tests devices, and returns this node's report if it is to be sent.
+    pub(super) fn report(
+        &mut self,
+        controller: &Controller,
+        runner: &mut ActionRunner,
+        now_ns: u64,
+    ) -> Option<Bytes> {
+        if controller.is_witness() || controller.is_apart() {
+            self.is_changed = false;
+            return None;
         }
-        if self.health.assigned != (self.view, self.version) {
-            self.assign_devices(now_ns);
+        if self.assigned != (controller.view(), controller.version()) {
+            self.assign_devices(controller, runner, now_ns);
         }
-        if self.fences.pending().next().is_none() && self.machine.pending_fencings().next().is_none() {
-            let tests = self.health.monitor.poll(&self.descriptions, now_ns / MS);
-            tests.into_iter().for_each(|order| self.agents.order(order));
+        if controller.devices().pending().next().is_none()
+            && controller.machine().pending_fencings().next().is_none()
+        {
+            let tests = self.monitor.poll(&runner.descriptions, now_ns / MS);
+            tests.into_iter().for_each(|order| runner.agents.order(order));
         } else {
-            self.health.monitor.interrupt().into_iter().for_each(|id| self.agents.cancel(id));
+            self.monitor.interrupt().into_iter().for_each(|id| runner.agents.cancel(id));
         }
-        let health = &mut self.health;
-        if now_ns < health.not_before_ns || !std::mem::take(&mut health.is_changed) {
-            return;
+        if now_ns < self.not_before_ns || !std::mem::take(&mut self.is_changed) {
+            return None;
         }
-        let report = NodeReport { failures: health.own.latest().to_vec(), devices: health.monitor.reports() };
+        let report = NodeReport { failures: self.own.latest().to_vec(), devices: self.monitor.reports() };
         // An empty one is only needed to replace what this node, or its former daemon, has reported.
-        let is_news = health.sent.as_ref() != Some(&report);
-        if let Some(text) = is_news.then(|| serde_json::to_vec(&report).ok()).flatten() {
-            self.ring.submit(vec![(health_message(&text), false)]);
-            (health.sent, health.not_before_ns) = (Some(report), now_ns + PAUSE_NS);
-        }
+        let is_news = self.sent.as_ref() != Some(&report);
+        let text = is_news.then(|| serde_json::to_vec(&report).ok()).flatten()?;
+        (self.sent, self.not_before_ns) = (Some(report), now_ns + PAUSE_NS);
+        Some(health_message(&text))
     }
 
     /// The view or the desired state has changed.
-    fn assign_devices(&mut self, now_ns: u64) {
-        let (view, health) = (self.view, &mut self.health);
-        if std::mem::replace(&mut health.assigned, (view, self.version)).0 != view {
-            health.expire(|slot| !view.has(slot));
-            health.sent = health.sent.take().filter(|sent| *sent == NodeReport::default());
-            health.not_before_ns = now_ns + PAUSE_NS;
+    fn assign_devices(&mut self, controller: &Controller, runner: &mut ActionRunner, now_ns: u64) {
+        let view = controller.view();
+        if std::mem::replace(&mut self.assigned, (view, controller.version())).0 != view {
+            self.expire(|slot| !view.has(slot));
+            self.sent = self.sent.take().filter(|sent| *sent == NodeReport::default());
+            self.not_before_ns = now_ns + PAUSE_NS;
         }
-        health.is_changed = true;
-        let Some(desired) = self.desired.clone() else { return };
-        let nodes = self.machine.resource_nodes().map(|(slot, name)| (name, view.has(slot)));
-        let own = self.names.get(&self.own).map_or("", String::as_str);
-        health.monitor.assign(&desired, own, &nodes.collect::<Vec<_>>());
+        self.is_changed = true;
+        let Some(desired) = controller.desired() else { return };
+        let nodes = controller.machine().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
+        let own = controller.names().get(&controller.own()).map_or("", String::as_str);
+        self.monitor.assign(desired, own, &nodes.collect::<Vec<_>>());
         // Any node may have to fence, and has to know by then whether an agent can power off.
         for agent in desired.fence_devices.iter().map(|device| Agent::Fence(device.agent.clone())) {
-            if self.descriptions.find(&agent).is_none_or(Result::is_err) {
-                self.descriptions.ask(&agent).into_iter().for_each(|order| self.agents.order(order));
+            if runner.descriptions.find(&agent).is_none_or(Result::is_err) {
+                runner.descriptions.ask(&agent).into_iter().for_each(|order| runner.agents.order(order));
             }
         }
     }
 
     /// Takes a message of the ring. Whether it was a health report.
-    pub(super) fn hear_health(&mut self, from: u8, message: &[u8]) -> bool {
+    pub(super) fn hear(
+        &mut self,
+        from: u8,
+        message: &[u8],
+        controller: &Controller,
+        main: &Sender<MainMessage>,
+    ) -> bool {
         let Some(text) = health_report(message) else { return false };
-        let report = (!self.is_witness).then(|| serde_json::from_slice::<NodeReport>(text).ok());
+        let report = (!controller.is_witness()).then(|| serde_json::from_slice::<NodeReport>(text).ok());
         let Some(NodeReport { failures, mut devices }) = report.flatten() else { return true };
-        let (node, before) = (self.node(from), self.health.devices.remove(&from).unwrap_or_default());
-        self.health.expire(|slot| slot == from);
+        let (node, before) = (controller.name(from), self.devices.remove(&from).unwrap_or_default());
+        self.expire(|slot| slot == from);
         for failure in failures {
-            self.health.insert(from, FailedAction { node: node.clone(), ..failure });
+            self.insert(from, FailedAction { node: node.clone(), ..failure });
         }
         for report in &mut devices {
             report.node.clone_from(&node);
@@ -155,37 +167,33 @@ impl Worker {
                 None if had_failed => Event::FenceDeviceRecovered { tested_from },
                 _ => continue,
             };
-            self.teller.tell(Said::Noted { event, resource: device, stamp_ns: boot_ns() });
+            main.send(MainMessage::Noted { event, resource: device, stamp_ns: boot_ns() });
         }
-        self.health.devices.insert(from, devices);
+        self.devices.insert(from, devices);
         true
     }
 
     /// Takes the details of an outcome. Whether it was that of a device test, which needs nothing else.
-    pub(super) fn note_outcome(&mut self, outcome: &Outcome) -> bool {
-        let health = &mut self.health;
-        if health.monitor.heard(outcome, boot_ns() / MS, wall_ns() / MS) {
-            health.is_changed = true;
+    pub(super) fn note_outcome(&mut self, outcome: &Outcome, controller: &Controller) -> bool {
+        if self.monitor.heard(outcome, boot_ns() / MS, wall_ns() / MS) {
+            self.is_changed = true;
             return true;
         }
-        let Some(act) = self.acts.get(&outcome.id).map(|running| &running.act) else { return false };
+        let Some(act) = controller.actions().get(&outcome.id).map(|running| &running.act) else {
+            return false;
+        };
         let is_absent = act.task == Task::Probe && outcome.code == Code::NotRunning;
         if outcome.code == Code::Success && act.task == Task::Stop {
-            health.own.forget_evidence(&outcome.resource);
+            self.own.forget_evidence(&outcome.resource);
         } else if !matches!(outcome.code, Code::Success | Code::Cancelled)
             && !is_absent
             && let Ok(agent) = agent_of(&act.resource)
         {
-            health.own.agent_ended(&agent, outcome);
+            self.own.agent_ended(&agent, outcome);
             // A probe is done whatever it finds, so the journal has no failure of it.
             if act.task == Task::Probe && !outcome.code.is_running() {
-                health.own.record(
-                    &outcome.resource,
-                    Some("probe".to_owned()),
-                    &outcome.reason,
-                    wall_ns() / MS,
-                );
-                health.is_changed = true;
+                self.own.record(&outcome.resource, Some("probe".to_owned()), &outcome.reason, wall_ns() / MS);
+                self.is_changed = true;
             }
         }
         false
@@ -193,25 +201,24 @@ impl Worker {
 
     /// Takes an event of the journal. A node of an older release sends no report, so this is all that is known of its failures.
     /// Returns the exit code of a failure on this node.
-    pub(super) fn note_told(&mut self, told: &Told) -> Option<i32> {
+    pub(super) fn note_told(&mut self, told: &Told, controller: &Controller) -> Option<i32> {
         let Told::Failed { slot, key, task, reason } = told else { return None };
-        let (resource, time_ms) = (name_of(key), wall_ns() / MS);
+        let (resource, time_ms) = (key.name(), wall_ns() / MS);
         // Any news of a failed resource repeats the event, without a reason.
-        let is_known = || {
-            self.health.failures.get(&(resource.clone(), *slot)).is_some_and(|it| time_ms < it.time_ms + 1000)
-        };
+        let is_known =
+            || self.failures.get(&(resource.clone(), *slot)).is_some_and(|it| time_ms < it.time_ms + 1000);
         if task.is_none() && reason.is_empty() && is_known() {
             return None;
         }
         let operation = task.map(|task| task.to_string());
-        let failure = if *slot == self.own {
-            self.health.is_changed = true;
-            self.health.own.record(&resource, operation, reason, time_ms).clone()
+        let failure = if *slot == controller.own() {
+            self.is_changed = true;
+            self.own.record(&resource, operation, reason, time_ms).clone()
         } else {
             Failures::default().record(&resource, operation, reason, time_ms).clone()
         };
-        let (node, exit_code) = (self.node(*slot), failure.exit_code);
-        self.health.insert(*slot, FailedAction { node, ..failure });
+        let (node, exit_code) = (controller.name(*slot), failure.exit_code);
+        self.insert(*slot, FailedAction { node, ..failure });
         exit_code
     }
 }

@@ -9,28 +9,45 @@ mod node_check;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use bytes::Bytes;
 use ringbeat_admin::doctor::NODE_CHECK_REQUEST;
-use ringbeat_agents::Agent;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
-use ringbeat_core::failover::inspection::{self, Finding};
-use ringbeat_core::failover::{Act, Ended, Input};
+use ringbeat_core::failover::inspection::{self, Finding, Inspection};
 use ringbeat_core::policy::desired::Desired;
-use ringbeat_core::policy::plan::Task;
-use tokio::sync::oneshot;
 
-use super::News;
-use super::looks;
-use super::orders::agent_of;
+use super::Host;
+use super::descriptions::Descriptions;
+use super::looks::{self, Looks};
 use super::reading::parse;
-use super::worker::Worker;
+use super::runner::ActionRunner;
+use crate::messages::{FailoverDoor, FailoverMessage, Reply};
 use crate::sys::clock::boot_ns;
+use ringbeat_core::node::controller::Controller;
 
-/// Where the answer goes of somebody who wants to know whether all nodes could carry out a state.
-pub(super) type InspectionReply = oneshot::Sender<Result<InspectionReport, ErrorReply>>;
+/// The questions that are being asked here, and those that are being answered.
+pub(super) struct Inspector {
+    pub(super) inspection: Inspection,
+    pub(super) looks: Looks,
+    /// Who waits for what the nodes say of a state, by the numbers of the questions.
+    inspecting: BTreeMap<u64, Reply<InspectionReport>>,
+    pub(super) host: Host,
+    /// For threads that look at files.
+    door: FailoverDoor,
+}
 
-impl Worker {
+impl Inspector {
+    pub(super) fn new(own: u8, host: Host, door: FailoverDoor) -> Self {
+        Self {
+            inspection: Inspection::new(own),
+            looks: Looks::default(),
+            inspecting: BTreeMap::new(),
+            host,
+            door,
+        }
+    }
+
     /// Asks all members what only they can know of a state.
-    pub(super) fn ask_all(&mut self, wanted: &str, reply: InspectionReply) {
+    pub(super) fn ask_all(&mut self, wanted: &str, reply: Reply<InspectionReport>) {
         match self.inspection.ask(wanted, boot_ns()) {
             Some(number) => drop(self.inspecting.insert(number, reply)),
             None => {
@@ -39,19 +56,23 @@ impl Worker {
                 let _ = reply.send(Err(ErrorReply::new(code::TOO_LARGE, text)));
             }
         }
-        self.carry_out_inspection();
     }
 
     /// All members have answered, or nobody waits any longer.
-    fn answer_inspection(&mut self, number: u64, found: BTreeMap<u8, Option<Vec<Finding>>>) {
+    fn answer_inspection(
+        &mut self,
+        number: u64,
+        found: BTreeMap<u8, Option<Vec<Finding>>>,
+        controller: &Controller,
+    ) {
         let Some(reply) = self.inspecting.remove(&number) else { return };
-        let away = self.names.iter().filter(|(slot, _)| !found.contains_key(slot));
+        let away = controller.names().iter().filter(|(slot, _)| !found.contains_key(slot));
         let mut report = InspectionReport {
             away: away.map(|(_, name)| name.clone()).collect(),
             ..InspectionReport::default()
         };
         for (slot, findings) in found {
-            let node = self.node(slot);
+            let node = controller.name(slot);
             let Some(findings) = findings else {
                 report.silent.push(node);
                 continue;
@@ -64,22 +85,29 @@ impl Worker {
         let _ = reply.send(Ok(report));
     }
 
-    /// Hands the machine that asks all nodes an input, and carries out what it says.
+    /// Hands the machine that asks all nodes an input.
     pub(super) fn inspect(&mut self, input: inspection::Input) {
         self.inspection.handle(input, boot_ns());
-        self.carry_out_inspection();
     }
 
-    fn carry_out_inspection(&mut self) {
+    /// Carries out what that machine says, and returns its messages for the ring.
+    pub(super) fn carry_out(
+        &mut self,
+        controller: &Controller,
+        runner: &mut ActionRunner,
+    ) -> Vec<(Bytes, bool)> {
+        let mut messages = Vec::new();
         while let Some(output) = self.inspection.poll_output() {
             match output {
-                inspection::Output::Submit { bytes } => self.ring.submit(vec![(bytes, false)]),
-                inspection::Output::Answer { number, findings } => self.answer_inspection(number, findings),
+                inspection::Output::Submit { bytes } => messages.push((bytes, false)),
+                inspection::Output::Answer { number, findings } => {
+                    self.answer_inspection(number, findings, controller)
+                }
                 inspection::Output::Look { question, subject } if subject == NODE_CHECK_REQUEST => {
                     node_check::start(self.host.control.clone(), self.door.clone(), question);
                 }
                 // A witness carries out nothing.
-                inspection::Output::Look { question, .. } if self.is_witness => {
+                inspection::Output::Look { question, .. } if controller.is_witness() => {
                     self.inspect(inspection::Input::Looked { question, findings: Vec::new() });
                 }
                 inspection::Output::Look { question, subject } => {
@@ -92,9 +120,9 @@ impl Worker {
                         }
                     };
                     let (door, files, host) = (self.door.clone(), wanted.clone(), self.host.clone());
-                    let watchdog = self.unusable_watchdog(&wanted);
-                    let in_use = self.addresses_in_use();
-                    let own = self.node(self.own);
+                    let watchdog = Self::unusable_watchdog(&wanted, controller);
+                    let in_use = Self::addresses_in_use(controller);
+                    let own = controller.name(controller.own());
                     let look = move || {
                         let conflicts = conflicts::conflicts(&files, &host, &in_use);
                         let findings = looks::files(&files, &host)
@@ -103,7 +131,7 @@ impl Worker {
                             .chain(conflicts)
                             .chain(watchdog)
                             .collect();
-                        door.tell(News::Seen { question, findings });
+                        door.tell(FailoverMessage::Seen { question, findings });
                     };
                     if let Err(error) =
                         std::thread::Builder::new().name("ringbeat-look".to_owned()).spawn(look)
@@ -111,18 +139,19 @@ impl Worker {
                         tracing::warn!(%error, "cannot start a thread to validate the cluster configuration on this node");
                         continue;
                     }
-                    let orders = self.looks.begin(question, wanted, &mut self.descriptions);
-                    orders.into_iter().for_each(|order| self.agents.order(order));
+                    let orders = self.looks.begin(question, wanted, &mut runner.descriptions);
+                    orders.into_iter().for_each(|order| runner.agents.order(order));
                 }
             }
         }
+        messages
     }
 
     /// Watchdog fencing is refused for two nodes. Where it is configured already, other changes only get a warning.
-    fn unusable_watchdog(&self, wanted: &Desired) -> Option<Finding> {
+    fn unusable_watchdog(wanted: &Desired, controller: &Controller) -> Option<Finding> {
         let timeout_ms = |desired: &Desired| desired.cluster.stonith_watchdog_timeout_ms;
-        (timeout_ms(wanted) != 0 && self.machine.is_even_pair()).then(|| Finding {
-            is_error: self.desired.as_deref().is_none_or(|present| timeout_ms(present) == 0),
+        (timeout_ms(wanted) != 0 && controller.machine().is_even_pair()).then(|| Finding {
+            is_error: controller.desired().is_none_or(|present| timeout_ms(present) == 0),
             of: String::new(),
             what: "watchdog fencing cannot work with two nodes: a partition would reset both".to_owned(),
             hint: "add a witness, or use fence devices and remove stonith_watchdog_timeout_ms".to_owned(),
@@ -130,41 +159,22 @@ impl Worker {
     }
 
     /// The floating IPs that are configured, and those that a node still holds.
-    fn addresses_in_use(&self) -> BTreeSet<IpAddr> {
-        let configured = self
-            .desired
-            .iter()
+    fn addresses_in_use(controller: &Controller) -> BTreeSet<IpAddr> {
+        let configured = controller
+            .desired()
+            .into_iter()
             .flat_map(|desired| desired.resources.iter().filter_map(|it| desired.whole(it).address()));
-        let instances = self.machine.status(boot_ns()).into_iter().flat_map(|status| status.instances);
+        let instances =
+            controller.machine().status(boot_ns()).into_iter().flat_map(|status| status.instances);
         let held =
             instances.filter(|it| it.role.is_active() || it.in_flight.is_some()).flat_map(|it| it.addresses);
         configured.chain(held).collect()
     }
 
     /// What was looked at here is told to whoever has asked.
-    pub(super) fn end_looks(&mut self) {
-        for (question, findings) in self.looks.ended(&self.descriptions) {
+    pub(super) fn end_looks(&mut self, descriptions: &Descriptions) {
+        for (question, findings) in self.looks.ended(descriptions) {
             self.inspect(inspection::Input::Looked { question, findings });
-        }
-    }
-
-    /// What agents of running resources can take over: whoever plans has to know that before a parameter changes.
-    pub(super) fn tell_reloadable(&mut self) {
-        for (agent, parameters) in self.descriptions.take_reloadable() {
-            self.give(Input::Reloadable { agent, parameters });
-        }
-    }
-
-    /// Once something runs, its agent is asked what it could take over meanwhile; once for each agent is enough.
-    pub(super) fn describe(&mut self, act: &Act, ended: Ended) {
-        let runs = matches!(ended, Ended::Well | Ended::Promoted)
-            && matches!(act.task, Task::Start | Task::MigrateFrom | Task::Probe);
-        if let Ok(agent @ Agent::Ocf { .. }) = agent_of(&act.resource)
-            && runs
-            && self.descriptions.find(&agent).is_none()
-            && let Some(order) = self.descriptions.ask(&agent)
-        {
-            self.agents.order(order);
         }
     }
 }

@@ -16,7 +16,7 @@ use ringbeat_core::policy::desired::{Memory, Notes};
 use ringbeat_core::state::{Change, OWN_AUTHOR, Standing};
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
-use crate::ring::state::{Answer, StateDoor};
+use crate::messages::{Answer, StateDoor};
 use crate::sys::clock::wall_ns;
 
 /// The end of an action waits no longer for what it has written, in ns.

@@ -16,11 +16,11 @@ use ringbeat_core::policy::desired::{Desired, Fence, FenceDevice, Kind, Resource
 use rustix::net::{AddressFamily, SocketType, netdevice::name_to_index, socket};
 
 use super::Host;
-use super::addresses::place_of;
 use super::descriptions::{Descriptions, Silence};
 use super::orders::agent_of;
 use crate::carrier::check_prefix;
 use crate::plane::features::Feature;
+use ringbeat_core::node::controller::place_of;
 
 /// Orders that ask for units have numbers from here on, above those of descriptions.
 const FIRST_UNIT: u64 = (1 << 61) + (1 << 60) + (1 << 59);

@@ -8,9 +8,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ringbeat_agents::{Action, Agent, Backoff, Care, Check, Every, Limit, Order, Role, Service};
-use ringbeat_core::failover::{Act, Key, on_death};
+use ringbeat_core::failover::{Act, on_death};
 use ringbeat_core::policy::desired::{self, Fence, Kind, OnFail, Resource, Value};
 use ringbeat_core::policy::plan::Task;
+
+use ringbeat_core::node::controller::timeout_ms_of;
 
 use super::descriptions::Descriptions;
 
@@ -29,20 +31,6 @@ const LIMITS: [(&str, Limit); 5] = [
     ("address_bytes", Limit::AddressBytes),
     ("locked_bytes", Limit::LockedBytes),
 ];
-
-/// A resource's name for agents: `web`, or `web:1` for a copy with a number.
-pub(crate) fn name_of(key: &Key) -> String {
-    key.copy.map_or_else(|| key.resource.clone(), |copy| format!("{}:{copy}", key.resource))
-}
-
-/// What has this name.
-pub(super) fn key_of(name: &str) -> Key {
-    let copy = name.rsplit_once(':').and_then(|(resource, copy)| Some((resource, copy.parse().ok()?)));
-    match copy {
-        Some((resource, copy)) => Key { resource: resource.to_owned(), copy: Some(copy) },
-        None => Key { resource: name.to_owned(), copy: None },
-    }
-}
 
 /// The order for an act; an error says what of the resource cannot be.
 pub(super) fn order_of(act: &Act, descriptions: &Descriptions) -> Result<Order, String> {
@@ -63,7 +51,7 @@ pub(super) fn order_of(act: &Act, descriptions: &Descriptions) -> Result<Order, 
     };
     Ok(Order {
         id: act.id,
-        resource: name_of(&act.key),
+        resource: act.key.name(),
         action: match descriptions.find(&agent) {
             // What it runs with was told to all by this very description.
             Some(Ok(described)) if act.task == Task::Reload => {
@@ -79,15 +67,6 @@ pub(super) fn order_of(act: &Act, descriptions: &Descriptions) -> Result<Order, 
         is_gated: act.fence == Fence::Lease,
         begin_by_ns: None,
     })
-}
-
-/// The longest that an act may take, in ms. A service that says how long its stop may take has all of that, whatever timeout the stop
-/// has: half of it is for SIGKILL.
-pub(super) fn timeout_ms_of(act: &Act) -> u64 {
-    let is_stop = act.task == Task::Stop && act.resource.kind == Some(Kind::Service);
-    let patience = act.resource.parameters.get("stop_patience_ms").filter(|_| is_stop);
-    let patience_ms = patience.and_then(|value| value.text()?.parse::<u64>().ok()).unwrap_or(0);
-    act.timeout_ms.max(patience_ms.saturating_mul(2))
 }
 
 /// One look at a service that was left running: from then on its end is known.
@@ -264,6 +243,8 @@ fn signal(text: &str) -> Result<i32, String> {
 
 #[cfg(test)]
 mod tests {
+    use ringbeat_core::failover::Key;
+
     use std::sync::Arc;
 
     use ringbeat_common::view::View;
@@ -280,7 +261,7 @@ mod tests {
             Key { resource: "web".to_owned(), copy: None },
             Key { resource: "web".to_owned(), copy: Some(3) },
         ] {
-            assert_eq!(key_of(&name_of(&key)), key);
+            assert_eq!(Key::of(&key.name()), key);
         }
     }
 
@@ -423,7 +404,7 @@ mod tests {
             id: 1,
             view: View::NONE,
             task,
-            key: key_of("web"),
+            key: Key::of("web"),
             role: desired::Role::Started,
             resource: Arc::new(resource(&text)),
             timeout_ms: 20_000,

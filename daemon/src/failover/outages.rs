@@ -6,15 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_agents::Care;
-use ringbeat_core::failover::{Ended, Input, Key};
+use ringbeat_core::failover::{Act, Ended, Input, Key};
 use ringbeat_core::policy::desired::Kind;
-use ringbeat_core::policy::plan::Task;
 
-use super::acts::Running;
-use super::addresses::place_of;
 use super::orders::care_of;
-use super::worker::Worker;
 use crate::carrier;
+use crate::network::InterfaceTable;
+use ringbeat_core::node::controller::Controller;
+use ringbeat_core::node::controller::place_of;
 
 /// Between two looks at the interfaces, in ns.
 const LOOK_NS: u64 = 100_000_000;
@@ -66,57 +65,58 @@ impl Outages {
         }
         over
     }
-}
 
-impl Worker {
-    /// An act of an address has ended; `is_down`: the main loop has found its interface so.
-    pub(super) fn note_outage(&mut self, id: u64, ended: Ended, is_down: bool) {
-        let Some(Running { act, .. }) = self.acts.get(&id).filter(|it| it.act.task == Task::Start) else {
-            return;
-        };
+    /// The start of an address has ended; `is_down`: the main loop has found its interface so.
+    pub(super) fn note_outage(
+        &mut self,
+        act: &Act,
+        ended: Ended,
+        is_down: bool,
+        interfaces: &InterfaceTable,
+    ) {
         // One that goes amid a start has that fail in other ways.
         let has_gone = || {
             place_of(&act.resource).is_ok_and(|(address, named)| {
-                let interface = self.host.interfaces.choose(Some(&named), address.addr());
+                let interface = interfaces.choose(Some(&named), address.addr());
                 !interface.is_ok_and(|interface| carrier::fault(&interface).is_none())
             })
         };
-        self.outages.start_ended(act.key.clone(), is_down || ended != Ended::Well && has_gone());
+        self.start_ended(act.key.clone(), is_down || ended != Ended::Well && has_gone());
     }
 
     /// To be called in each round.
-    pub(super) fn look_at_outages(&mut self, now_ns: u64) {
-        if now_ns < self.outages.look_ns {
+    pub(super) fn clean_up(&mut self, controller: &mut Controller, interfaces: &InterfaceTable, now_ns: u64) {
+        if now_ns < self.look_ns {
             return;
         }
-        let mut interfaces = BTreeMap::new();
-        let failed = self.machine.failed_starts().filter_map(|key| {
-            let (resource, _) = self.machine.definition(&key.resource)?;
+        let mut states = BTreeMap::new();
+        let failed = controller.machine().failed_starts().filter_map(|key| {
+            let (resource, _) = controller.machine().definition(&key.resource)?;
             let is_ours =
                 resource.kind == Some(Kind::Address) && matches!(care_of(&resource), Care::Restart(_));
             let (address, named) = place_of(&resource).ok().filter(|_| is_ours)?;
-            let Ok(interface) = self.host.interfaces.choose(Some(&named), address.addr()) else {
+            let Ok(interface) = interfaces.choose(Some(&named), address.addr()) else {
                 return Some((key.clone(), false));
             };
-            let is_up = interfaces.entry(interface).or_insert_with_key(|name| carrier::fault(name).is_none());
+            let is_up = states.entry(interface).or_insert_with_key(|name| carrier::fault(name).is_none());
             Some((key.clone(), *is_up))
         });
-        for Key { resource, .. } in self.outages.look(failed.collect(), now_ns) {
+        for Key { resource, .. } in self.look(failed.collect(), now_ns) {
             tracing::info!(resource, "its interface is up: it may be started here again");
-            self.give(Input::Cleanup { resource: Some(resource), slot: Some(self.own) });
+            controller
+                .handle(Input::Cleanup { resource: Some(resource), slot: Some(controller.own()) }, now_ns);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::orders::key_of;
     use super::*;
 
     /// The looks at which an address that has failed is cleaned up after, of those at which its interface is up (`#`) or down.
     fn cleaned(outages: &mut Outages, looks: &str) -> Vec<u64> {
         let is_over = |(number, look): &(u64, char)| {
-            !outages.look([(key_of("ip"), *look == '#')].into(), number * LOOK_NS).is_empty()
+            !outages.look([(Key::of("ip"), *look == '#')].into(), number * LOOK_NS).is_empty()
         };
         (0..).zip(looks.chars()).filter(is_over).map(|(number, _)| number).collect()
     }
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn an_interface_has_to_stay_and_a_lost_clean_up_is_repeated() {
         let mut outages = Outages::default();
-        outages.start_ended(key_of("ip"), true);
+        outages.start_ended(Key::of("ip"), true);
         assert!(outages.next_timeout().is_some());
         assert_eq!(cleaned(&mut outages, "..#####.############"), [13, 19]);
         outages.look(BTreeMap::new(), 0);
@@ -134,7 +134,8 @@ mod tests {
     #[test]
     fn many_take_turns() {
         let mut outages = Outages::default();
-        let all: BTreeMap<Key, bool> = (0..10).map(|number| (key_of(&format!("ip{number}")), true)).collect();
+        let all: BTreeMap<Key, bool> =
+            (0..10).map(|number| (Key::of(&format!("ip{number}")), true)).collect();
         let over = [0, 5, 6].map(|look| outages.look(all.clone(), look * LOOK_NS).len());
         assert_eq!(over, [0, CLEANUPS_PER_LOOK, 10 - CLEANUPS_PER_LOOK]);
     }
@@ -143,10 +144,10 @@ mod tests {
     fn another_fault_is_tried_once_by_a_new_daemon_and_never_again() {
         let mut outages = Outages::default();
         assert_eq!(cleaned(&mut outages, "######"), [5]);
-        outages.start_ended(key_of("ip"), false);
+        outages.start_ended(Key::of("ip"), false);
         assert_eq!(cleaned(&mut outages, "..############"), [0; 0]);
         assert_eq!(outages.next_timeout(), None);
-        outages.start_ended(key_of("ip"), true);
+        outages.start_ended(Key::of("ip"), true);
         assert_eq!(
             cleaned(&mut outages, ".######"),
             [6],

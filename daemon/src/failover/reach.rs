@@ -10,9 +10,13 @@ use ringbeat_agents::{Action, Agent, Check, Code, Every, Order, Outcome, REACH_M
 use ringbeat_core::failover::Input;
 use ringbeat_core::policy::desired::{Desired, REACH_ADDRESSES_MAX, Reach};
 
-use super::survivor::GATEWAYS;
-use super::worker::Worker;
+use ringbeat_agents::Agents;
+use ringbeat_core::node::controller::Controller;
+
 use crate::sys::clock::boot_ns;
+
+/// The name of the ping check of the gateways. No attribute has a space in its name.
+const GATEWAYS: &str = "the gateways";
 
 const _: () = assert!(REACH_ADDRESSES_MAX <= REACH_MAX, "each address has to be asked");
 
@@ -104,28 +108,35 @@ impl Reaches {
     pub(super) fn next_timeout(&self) -> Option<u64> {
         self.looks.values().filter_map(Look::falls_at).min()
     }
-}
 
-impl Worker {
     /// Whom this node looks for from now on.
-    pub(super) fn reach(&mut self, desired: &Desired) {
-        let gateways = self.survival.configure(&desired.cluster);
-        let change = self.reaches.configure(&[&desired.reaches, gateways.as_slice()].concat());
-        change.called_off.into_iter().for_each(|id| self.agents.cancel(id));
-        change.orders.into_iter().for_each(|order| self.agents.order(order));
-        change.gone.into_iter().for_each(|name| self.give(Input::Attribute { name, value: None }));
+    pub(super) fn apply(&mut self, desired: &Desired, controller: &mut Controller, agents: &Agents) {
+        let gateways = controller.needs_gateway().then(|| Reach {
+            name: GATEWAYS.to_owned(),
+            addresses: desired.cluster.gateways.clone(),
+            interval_ms: 250,
+            timeout_ms: 600,
+            dampen_ms: 1000,
+            ..Reach::default()
+        });
+        let change = self.configure(&[&desired.reaches, gateways.as_slice()].concat());
+        change.called_off.into_iter().for_each(|id| agents.cancel(id));
+        change.orders.into_iter().for_each(|order| agents.order(order));
+        change
+            .gone
+            .into_iter()
+            .for_each(|name| controller.handle(Input::Attribute { name, value: None }, boot_ns()));
     }
 
     /// Rules of location read what this node reaches.
-    pub(super) fn look_at_reaches(&mut self) {
-        for (name, value) in self.reaches.poll(boot_ns()) {
+    pub(super) fn report(&mut self, controller: &mut Controller) {
+        for (name, value) in self.poll(boot_ns()) {
             if name == GATEWAYS {
-                self.survival.set_gateway(value != "0");
+                controller.set_gateway(value != "0");
             } else {
-                self.give(Input::Attribute { name, value: Some(value) });
+                controller.handle(Input::Attribute { name, value: Some(value) }, boot_ns());
             }
         }
-        self.look_at_survival();
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use ringbeat_core::failover::Input;
 use ringbeat_core::policy::desired::{Action, Desired, OnFail, Role};
 
-use super::worker::Worker;
+use ringbeat_core::node::controller::Controller;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The pause before the first new attempt, and the longest one, in ns.
@@ -59,15 +59,15 @@ pub(super) struct Retries {
     next_ns: u64,
 }
 
-impl Worker {
+impl Retries {
     /// To be called in each round.
-    pub(super) fn retry_crash_loops(&mut self, now_ns: u64) {
-        if now_ns < self.retries.next_ns {
+    pub(super) fn clean_up(&mut self, controller: &mut Controller, now_ns: u64) {
+        if now_ns < self.next_ns {
             return;
         }
-        self.retries.next_ns = now_ns + SECOND_NS / 2;
-        let resources = &mut self.retries.resources;
-        for key in self.machine.crash_loops() {
+        self.next_ns = now_ns + SECOND_NS / 2;
+        let resources = &mut self.resources;
+        for key in controller.machine().crash_loops() {
             let first = Retry { is_stranded: false, since_ns: now_ns, pause_ns: PAUSE_NS.0 };
             resources.entry(key.resource.clone()).or_insert(first);
         }
@@ -75,12 +75,14 @@ impl Worker {
             return;
         }
         // A status is costly in a large cluster.
-        self.retries.next_ns = now_ns + 2 * SECOND_NS;
-        let Some(status) = self.machine.status(now_ns).filter(|status| status.quorate) else { return };
+        self.next_ns = now_ns + 2 * SECOND_NS;
+        let Some(status) = controller.machine().status(now_ns).filter(|status| status.quorate) else {
+            return;
+        };
         let mut due = Vec::new();
         resources.retain(|name, retry| {
             let mut instances = status.instances.iter().filter(|it| it.resource == *name);
-            let is_stranded = self.desired.as_ref().is_some_and(|desired| may_retry(desired, name))
+            let is_stranded = controller.desired().is_some_and(|desired| may_retry(desired, name))
                 && instances.clone().any(|it| it.start_failed)
                 && instances.all(|it| !it.role.is_active() && it.in_flight.is_none());
             due.extend(retry.is_due(is_stranded, now_ns).then(|| name.clone()));
@@ -88,7 +90,7 @@ impl Worker {
         });
         for resource in due {
             tracing::info!(resource, "no node can run the resource: clearing its fail counts to try again");
-            self.give(Input::Cleanup { resource: Some(resource), slot: None });
+            controller.handle(Input::Cleanup { resource: Some(resource), slot: None }, now_ns);
         }
     }
 }

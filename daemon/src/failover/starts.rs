@@ -14,8 +14,7 @@ use ringbeat_core::failover::{Act, Ended, Key, StartNote};
 use ringbeat_core::policy::desired::{Kind, Resource};
 use serde::{Deserialize, Serialize};
 
-use super::orders::{key_of, name_of};
-use crate::reserve::BOOT_ID;
+use crate::persist::{BOOT_ID, StateFile};
 
 /// One file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,7 +54,7 @@ impl Starts {
         self.read()
             .iter()
             .filter(|(_, start)| is_foreign(start))
-            .map(|(name, _)| self.path(&key_of(name)))
+            .map(|(name, _)| self.path(&Key::of(name)))
             .collect()
     }
 
@@ -75,12 +74,10 @@ impl Starts {
 
     fn write(&self, key: &Key, resource: &Resource, is_finished: bool) {
         let start = Start { is_finished, boot: self.boot.clone(), resource: resource.clone() };
-        let fresh = self.folder.join("new");
         let write = || {
             // Parameters may be secrets.
             DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
-            fs::write(&fresh, toml::to_string(&start).map_err(io::Error::other)?)?;
-            fs::rename(&fresh, self.path(key))
+            StateFile::volatile(self.path(key)).write(&toml::to_string(&start).map_err(io::Error::other)?)
         };
         if let Err(error) = write() {
             self.forget(key);
@@ -89,7 +86,7 @@ impl Starts {
     }
 
     fn path(&self, key: &Key) -> PathBuf {
-        self.folder.join(format!("{}.toml", name_of(key)))
+        self.folder.join(format!("{}.toml", key.name()))
     }
 }
 

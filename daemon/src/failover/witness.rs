@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use ringbeat_core::policy::desired::{Desired, Notes};
+use ringbeat_core::state::Entry;
 
-use super::News;
-use super::worker::Worker;
+use super::reading::Reading;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime;
 use crate::sys::resident::resident_kib;
@@ -25,25 +25,30 @@ const SHED_FROM_KIB: u64 = 9 << 10;
 pub(super) const EXCUSE: &str =
     "a witness does not read the cluster configuration; run the command on a node that runs resources";
 
-impl Worker {
-    /// Gives back what is still to be taken as on any node.
-    pub(super) fn take_as_witness(&mut self, news: News) -> Option<News> {
-        if !self.is_witness {
-            return Some(news);
-        }
-        self.shed_ns.get_or_insert_with(|| self.may_shed_ns.max(boot_ns() + SHED_NS));
-        let News::Committed(entry) = news else { return Some(news) };
-        let text = entry.change.text();
-        let notes = toml::from_str(Notes::fencings(Notes::split(&text).1)).unwrap_or_default();
-        self.committed(&entry, (Arc::new(Desired { notes, ..Desired::default() }), None));
-        None
+/// What a witness reads of a committed state.
+pub(super) fn read(entry: &Entry) -> Reading {
+    let text = entry.change.text();
+    let notes = toml::from_str(Notes::fencings(Notes::split(&text).1)).unwrap_or_default();
+    (Arc::new(Desired { notes, ..Desired::default() }), None)
+}
+
+/// When a witness looks at its memory, and from when on it may give back again, in ns.
+#[derive(Default)]
+pub(super) struct Shedding {
+    pub(super) at_ns: Option<u64>,
+    not_before_ns: u64,
+}
+
+impl Shedding {
+    pub(super) fn worked(&mut self) {
+        self.at_ns.get_or_insert_with(|| self.not_before_ns.max(boot_ns() + SHED_NS));
     }
 
     pub(super) fn shed_if_due(&mut self) {
-        if self.shed_ns.take_if(|at_ns| *at_ns <= boot_ns()).is_some() && resident_kib() >= SHED_FROM_KIB {
+        if self.at_ns.take_if(|at_ns| *at_ns <= boot_ns()).is_some() && resident_kib() >= SHED_FROM_KIB {
             // That it is not locked again costs nothing here.
             let _ = realtime::shed();
-            self.may_shed_ns = boot_ns() + SHED_PAUSE_NS;
+            self.not_before_ns = boot_ns() + SHED_PAUSE_NS;
         }
     }
 }

@@ -16,9 +16,10 @@ use tokio::sync::{broadcast, mpsc};
 
 use super::alerts::Alerts;
 use super::event_log::EventLog;
-use crate::control::LAG_MAX;
-use crate::journal::Journal;
+use super::journal::Journal;
 
+/// Events that a follower may lag behind before it is told so and let go.
+pub const LAG_MAX: usize = 4096;
 /// Events that are kept in memory, and that may wait for this thread.
 const KEPT_MAX: usize = 10_000;
 /// The same on a witness: each takes some 600 bytes.

@@ -4,4 +4,5 @@ mod alerts;
 pub(crate) mod event_log;
 pub mod events;
 pub mod http;
+pub mod journal;
 pub mod snapshot;

@@ -17,8 +17,8 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::failover::{FailoverDoor, FailoverSample};
-use crate::ring::state::{StateDoor, StateNow};
+use crate::messages::{FailoverDoor, FailoverSample};
+use crate::messages::{StateDoor, StateNow};
 use crate::state;
 use crate::sys::clock::wall_ns;
 

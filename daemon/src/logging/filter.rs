@@ -9,17 +9,22 @@ const MODULES: [(LogSubsystem, &[&str]); 6] = [
     (LogSubsystem::Daemon, &["ringbeat"]),
     (
         LogSubsystem::Heartbeat,
+        &["ringbeatd::plane", "ringbeatd::sockets", "ringbeatd::network", "ringbeat_ebpf"],
+    ),
+    (
+        LogSubsystem::Membership,
         &[
-            "ringbeatd::plane",
-            "ringbeatd::probe",
-            "ringbeatd::sockets",
-            "ringbeatd::network",
-            "ringbeat_ebpf",
+            "ringbeatd::runtime",
+            "ringbeatd::electorate",
+            "ringbeatd::discovery",
+            "ringbeat_core::node::supervisor",
         ],
     ),
-    (LogSubsystem::Membership, &["ringbeatd::runtime", "ringbeatd::electorate", "ringbeatd::discovery"]),
-    (LogSubsystem::Ring, &["ringbeatd::ring", "ringbeatd::runtime::ring"]),
-    (LogSubsystem::Failover, &["ringbeatd::failover", "ringbeatd::address", "ringbeat_agents"]),
+    (LogSubsystem::Ring, &["ringbeatd::ring", "ringbeat_core::node::replication"]),
+    (
+        LogSubsystem::Failover,
+        &["ringbeatd::failover", "ringbeatd::address", "ringbeat_agents", "ringbeat_core::node::controller"],
+    ),
     (LogSubsystem::Corosync, &["ringbeat_corosync", "ringbeatd::corosync", "ringbeatd::pacemaker"]),
 ];
 

@@ -10,7 +10,7 @@ use rtnetlink::packet_core::{NLM_F_DUMP, NlasIterator};
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::link::LinkMessage;
 
-use crate::address::netlink::{Found, Netlink, NetlinkError};
+use crate::netlink::{Found, Netlink, NetlinkError};
 
 /// The netlink header and `struct ifinfomsg`, and where that has the type and the index.
 const HEADER_BYTES: usize = 16 + 16;

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs as _};
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,7 +12,8 @@ use std::{fs, io, thread};
 
 use ringbeat_config::{Config, NodeAddress};
 
-use crate::incarnation::write_durably;
+use crate::persist::StateFile;
+use ringbeat_mailbox::Wake;
 
 /// Between two lookups of a name that has an answer.
 const REFRESH: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ impl HostResolver {
     }
 
     /// Starts the thread, if there are names. A new answer writes `wake`.
-    pub(super) fn start(&self, wake: Arc<OwnedFd>) -> io::Result<()> {
+    pub(super) fn start(&self, wake: Wake) -> io::Result<()> {
         if self.names.is_empty() {
             return Ok(());
         }
@@ -55,7 +55,7 @@ impl HostResolver {
         thread::Builder::new().name("ringbeat-dns".to_owned()).spawn(move || resolver.run(&wake)).map(drop)
     }
 
-    fn run(&self, wake: &OwnedFd) {
+    fn run(&self, wake: &Wake) {
         let (mut refresh_at, mut failing) = (Instant::now(), BTreeSet::new());
         loop {
             let is_refresh = Instant::now() >= refresh_at;
@@ -81,7 +81,7 @@ impl HostResolver {
         }
     }
 
-    fn take(&self, name: &str, mut found: BTreeSet<IpAddr>, wake: &OwnedFd) {
+    fn take(&self, name: &str, mut found: BTreeSet<IpAddr>, wake: &Wake) {
         let mut answers = self.answers();
         // With DNS down, some resolvers still answer the own name with a loopback or link-local address.
         if found.iter().all(is_local) && answers.get(name).is_some_and(|known| !known.iter().all(is_local)) {
@@ -94,8 +94,8 @@ impl HostResolver {
         answers.insert(name.to_owned(), found);
         let text = text_of(&answers);
         drop(answers);
-        super::wake(wake);
-        if let Err(error) = write_durably(&self.path, &text) {
+        wake.signal();
+        if let Err(error) = StateFile::durable(&self.path).write(&text) {
             tracing::warn!(path = %self.path.display(), %error, "cannot save host names; the next start needs DNS");
         }
     }

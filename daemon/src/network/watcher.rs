@@ -1,22 +1,22 @@
 //! The network thread: updates all links whenever the kernel, the resolver or the main loop reports something.
 
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use arc_swap::ArcSwap;
 use ringbeat_config::{Config, Datapath};
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use ringbeat_mailbox::Wake;
+use rustix::event::{PollFd, PollFlags, poll};
 
 use super::datapath::LinkDatapath;
 use super::interfaces::{InterfaceTable, Interfaces};
 use super::link::LinkSetup;
 use super::resolver::HostResolver;
 use super::{DatapathState, LinkBinding, Network, SharedLink};
-use crate::address::netlink::GROUPS_ADDRESS;
-use crate::carrier::{Carrier, GROUP_LINK, GROUP_TC};
 use crate::exit::{Exit, Refusal};
+use crate::netlink::GROUPS_ADDRESS;
+use crate::netlink::{GROUP_LINK, GROUP_TC, Subscription};
 use crate::plane::link_table::LinkTable;
 use crate::plane::relay::FrameRelay;
 use crate::plane::{KernelPlane, Mode, PlaneLink};
@@ -43,25 +43,24 @@ pub struct NetworkWatcher {
     kernel: Option<(Arc<FrameRelay>, Arc<LinkTable>)>,
     /// Why there is no kernel plane.
     socket_reason: Option<String>,
-    notes: Option<Carrier>,
-    nudge: Arc<OwnedFd>,
+    notes: Option<Subscription>,
+    nudge: Wake,
     /// The main loop's.
-    wake: Arc<OwnedFd>,
+    wake: Wake,
     realtime: bool,
 }
 
 impl NetworkWatcher {
     /// Opens the sockets of the links that are there. Refuses a port that is in use.
-    pub fn open(config: &Config, wake: Arc<OwnedFd>) -> Result<Self, Refusal> {
+    pub fn open(config: &Config, wake: Wake) -> Result<Self, Refusal> {
         let failed = |error: &dyn std::error::Error| {
             Refusal::because(Exit::Failed, format!("cannot list interfaces: {error}"))
         };
         // Before the first snapshot, so that no later change is missed.
-        let notes = Carrier::listen_to(GROUP_LINK | GROUPS_ADDRESS | GROUP_TC).ok();
+        let notes = Subscription::new(GROUP_LINK | GROUPS_ADDRESS | GROUP_TC).ok();
         let interfaces = Interfaces::read().map_err(|error| failed(&error))?;
         let interfaces = InterfaceTable::new(interfaces);
-        let nudge =
-            eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(|error| failed(&error))?;
+        let nudge = Wake::new().map_err(|error| failed(&error))?;
         let mut watcher = Self {
             links: (0..config.links().len()).map(|index| WatchedLink::new(config, index)).collect(),
             interfaces,
@@ -69,7 +68,7 @@ impl NetworkWatcher {
             kernel: None,
             socket_reason: None,
             notes,
-            nudge: Arc::new(nudge),
+            nudge,
             wake,
             realtime: config.cluster().realtime(),
         };
@@ -82,7 +81,7 @@ impl NetworkWatcher {
     /// The other threads' view of it.
     pub fn network(&self) -> Network {
         let links = self.links.iter().map(|link| Arc::clone(&link.shared)).collect();
-        Network { links, interfaces: self.interfaces.clone(), nudge: Arc::clone(&self.nudge) }
+        Network { links, interfaces: self.interfaces.clone(), nudge: self.nudge.clone() }
     }
 
     /// Attaches the kernel programs to the links that are there.
@@ -114,7 +113,7 @@ impl NetworkWatcher {
 
     /// Starts the threads.
     pub fn start(mut self) -> io::Result<()> {
-        self.resolver.start(Arc::clone(&self.nudge))?;
+        self.resolver.start(self.nudge.clone())?;
         self.tell_relay();
         let run = move || {
             loop {
@@ -132,8 +131,8 @@ impl NetworkWatcher {
         fds.extend(self.notes.iter().map(|notes| PollFd::from_borrowed_fd(notes.fd(), PollFlags::IN)));
         let _ = poll(&mut fds, Some(&timespec(UPDATE_NS)));
         thread::sleep(SETTLE);
-        let _ = rustix::io::read(&*self.nudge, &mut [0; 8]);
-        if self.notes.as_ref().is_none_or(Carrier::drain) {
+        self.nudge.clear();
+        if self.notes.as_ref().is_none_or(Subscription::drain) {
             match Interfaces::read() {
                 Ok(interfaces) => self.interfaces.0.store(Arc::new(interfaces)),
                 Err(error) => tracing::warn!(%error, "cannot list interfaces; links keep their current ones"),
@@ -157,14 +156,14 @@ impl NetworkWatcher {
                 let interface = link.setup.ifindex().and_then(|ifindex| interfaces.by_index(ifindex));
                 let ifindex = interface.map_or(0, |interface| interface.ifindex);
                 table.set_interface(link.shared.plane.id, ifindex);
-                binding.datapath = datapath.update(interface, link.shared.take_symptom());
+                binding.datapath = datapath.update(interface, super::take_symptom(&link.shared));
                 if binding.datapath.mode == Mode::Native {
                     let members = interfaces.all.iter().filter(|member| member.master == Some(ifindex));
                     lower.extend(members.map(|member| (member.ifindex, ifindex)));
                 }
             }
             if link.publish(binding) {
-                super::wake(&self.wake);
+                self.wake.signal();
             }
         }
         if let Some(Err(error)) = self.kernel.as_ref().map(|(_, table)| table.set_lower(&lower)) {
@@ -209,7 +208,7 @@ impl WatchedLink {
         if !is_same {
             // What was seen meanwhile is about the datapath before.
             if old.datapath != new.datapath {
-                self.shared.take_symptom();
+                super::take_symptom(&self.shared);
             }
             self.shared.binding.store(Arc::new(new));
         }

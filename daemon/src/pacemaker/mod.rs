@@ -14,7 +14,7 @@ use ringbeat_config::Config;
 
 pub use self::overlap::OverlapCheck;
 use self::supervisor::Supervisor;
-use crate::ring::state::StateDoor;
+use crate::messages::StateDoor;
 
 /// The main loop's side. No method blocks.
 #[derive(Default)]

@@ -18,7 +18,7 @@ use ringbeat_core::policy::desired::Notes;
 
 use super::claims::{self, Inventory, ManagedResource, Overlap, Subject};
 use super::{WarningList, cib};
-use crate::ring::state::StateDoor;
+use crate::messages::StateDoor;
 
 const CIB_PATH: &str = "/var/lib/pacemaker/cib/cib.xml";
 const OCF_ROOT: &str = "/usr/lib/ocf";

@@ -12,7 +12,7 @@ use rtnetlink::packet_route::tc::{
     TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption,
 };
 
-use crate::address::netlink::{Netlink, NetlinkError, read};
+use crate::netlink::{Netlink, NetlinkError, read};
 use crate::sys::bpf::Hook;
 
 /// The first priority: a filter in front could pass a packet by the gate.

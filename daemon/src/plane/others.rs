@@ -10,16 +10,17 @@
 //! Deliberately not there: any decision. A gate that cannot be put somewhere is told; who holds something keeps it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
+use rustix::event::{PollFd, PollFlags, poll};
 
 use super::gates::GatePrograms;
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT};
 use super::pins::Pins;
-use crate::carrier::{self, Carrier, GROUP_LINK, GROUP_TC};
+use crate::carrier;
+use crate::netlink::{GROUP_LINK, GROUP_TC, Subscription};
 use crate::sys::clock::timespec;
 use crate::sys::socket::{ethernet_interfaces, interface_index, is_interface};
 
@@ -41,9 +42,7 @@ type Whole = (u32, Result<(), String>);
 /// The face of the thread.
 pub struct Others {
     orders: Sender<String>,
-    /// Wakes the thread.
-    nudge: Arc<OwnedFd>,
-    news: Receiver<News>,
+    news: Mailbox<News>,
     fault: Option<String>,
     /// What was asked for; none as long as there is no answer.
     whole: BTreeMap<String, Option<Whole>>,
@@ -57,21 +56,21 @@ impl Others {
         pins: &Pins,
         own: Vec<String>,
         begins: bool,
-        wake: Arc<OwnedFd>,
+        wake: &Wake,
     ) -> std::io::Result<Self> {
         let groups = if programs.need_filters() { GROUP_LINK | GROUP_TC } else { GROUP_LINK };
         let mut keeper =
             Keeper { programs, pins: pins.clone(), own, gated: BTreeSet::new(), asked: BTreeMap::new() };
         // Before the first pass, so that nothing which comes after it is missed.
-        let notes = Carrier::listen_to(groups).ok();
+        let notes = Subscription::new(groups).ok();
         let fault = if begins { keeper.pass().err() } else { None };
-        let nudge = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        let (orders, asked) = channel();
-        let (say, news) = channel();
-        let line = Line { asked, nudge: Arc::clone(&nudge), say, wake, said: fault.clone() };
+        let nudge = Wake::new()?;
+        let (orders, asked) = mailbox(LOSSLESS, Some(&nudge));
+        let (say, news) = mailbox(LOSSLESS, Some(wake));
+        let line = Line { asked, nudge, say, said: fault.clone() };
         let thread = std::thread::Builder::new().name("ringbeat-gates".to_owned());
         thread.spawn(move || keeper.run(notes.as_ref(), line, begins))?;
-        Ok(Self { orders, nudge, news, fault, whole: BTreeMap::new() })
+        Ok(Self { orders, news, fault, whole: BTreeMap::new() })
     }
 
     /// Why a gate is missing somewhere.
@@ -100,16 +99,15 @@ impl Others {
             // Or another interface has the name by now.
             None | Some(Some(_)) => {}
         }
-        if self.orders.send(interface.to_owned()).is_err() {
+        if self.orders.try_send(interface.to_owned()).is_err() {
             return Some(Err(OVER.to_owned()));
         }
         self.whole.insert(interface.to_owned(), None);
-        let _ = rustix::io::write(&*self.nudge, &1u64.to_ne_bytes());
         None
     }
 
     fn take_news(&mut self) {
-        while let Ok(news) = self.news.try_recv() {
+        while let Some(news) = self.news.take() {
             match news {
                 News::Fault(fault) => self.fault = fault,
                 News::Whole(interface, stands) => drop(self.whole.insert(interface, Some(stands))),
@@ -120,10 +118,9 @@ impl Others {
 
 /// The thread's end of the line.
 struct Line {
-    asked: Receiver<String>,
-    nudge: Arc<OwnedFd>,
+    asked: Mailbox<String>,
+    nudge: Wake,
     say: Sender<News>,
-    wake: Arc<OwnedFd>,
     /// The fault that was told last.
     said: Option<String>,
 }
@@ -131,9 +128,8 @@ struct Line {
 impl Line {
     /// False if nobody listens any more.
     fn tell(&self, news: News) -> bool {
-        let is_heard = self.say.send(news).is_ok();
-        let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
-        is_heard
+        self.say.send(news);
+        !self.say.is_closed()
     }
 }
 
@@ -148,16 +144,16 @@ struct Keeper {
 }
 
 impl Keeper {
-    fn run(mut self, notes: Option<&Carrier>, mut line: Line, mut begins: bool) {
+    fn run(mut self, notes: Option<&Subscription>, mut line: Line, mut begins: bool) {
         loop {
             let mut fds = vec![PollFd::from_borrowed_fd(line.nudge.as_fd(), PollFlags::IN)];
             if begins && let Some(notes) = notes {
                 fds.push(PollFd::from_borrowed_fd(notes.fd(), PollFlags::IN));
             }
             let _ = poll(&mut fds, begins.then(|| timespec(LOOK_NS)).as_ref());
-            let _ = rustix::io::read(&*line.nudge, &mut [0; 8]);
-            let _ = notes.map(Carrier::drain);
-            let asked: Vec<String> = line.asked.try_iter().collect();
+            line.nudge.clear();
+            let _ = notes.map(Subscription::drain);
+            let asked: Vec<String> = std::iter::from_fn(|| line.asked.take()).collect();
             begins |= !asked.is_empty();
             self.asked.extend(asked.into_iter().map(|interface| (interface, 0)));
             if !begins {
@@ -170,7 +166,7 @@ impl Keeper {
             }
             if fault.is_some() && self.programs.need_filters() {
                 // A failed attempt causes tc notifications of its own, which would start the next one at once.
-                let _ = notes.map(Carrier::drain);
+                let _ = notes.map(Subscription::drain);
             }
             if fault != line.said {
                 if let Some(why) = &fault {

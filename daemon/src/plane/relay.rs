@@ -4,20 +4,20 @@
 //! one link can fall back while the others keep XDP, and there is still one table of peers and one lease.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ringbeat_common::drops::Drop;
 use ringbeat_common::frame::{FRAME_BYTES, Frame};
 use ringbeat_common::maps::Drops;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use ringbeat_mailbox::Wake;
+use rustix::event::{PollFd, PollFlags, poll};
 
 use super::attach::InterfaceProgram;
 use super::inbox::{self, DatagramQueue};
+use super::link::SharedLink;
 use super::table::Outcome;
 use super::{Mode, PlaneLink};
-use crate::network::SharedLink;
 use crate::sys::bpf;
 use crate::sys::mapped::Mapped;
 use crate::sys::realtime::{self, PROBE_PRIORITY};
@@ -38,7 +38,7 @@ pub struct FrameRelay {
     drops: Arc<Mapped<Drops>>,
     queue: DatagramQueue,
     /// Wakes the thread, once there is one.
-    nudge: OnceLock<OwnedFd>,
+    nudge: OnceLock<Wake>,
     is_reading: AtomicBool,
 }
 
@@ -87,11 +87,12 @@ impl FrameRelay {
     pub fn follow(
         self: &Arc<Self>,
         links: &[Arc<SharedLink>],
-        wake: &Arc<OwnedFd>,
+        wake: &Wake,
         realtime: bool,
     ) -> io::Result<()> {
         if let Some(nudge) = self.nudge.get() {
-            return Ok(rustix::io::write(nudge, &1u64.to_ne_bytes()).map(drop)?);
+            nudge.signal();
+            return Ok(());
         }
         let needs_it = |link: &Arc<SharedLink>| {
             link.binding().datapath.mode == Mode::Socket && link.binding().sockets.is_some()
@@ -99,8 +100,8 @@ impl FrameRelay {
         if !links.iter().any(needs_it) {
             return Ok(());
         }
-        let _ = self.nudge.set(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        let (relay, links, wake) = (Arc::clone(self), links.to_vec(), Arc::clone(wake));
+        let _ = self.nudge.set(Wake::new()?);
+        let (relay, links, wake) = (Arc::clone(self), links.to_vec(), wake.clone());
         std::thread::Builder::new().name("ringbeat-relay".to_owned()).stack_size(256 << 10).spawn(
             move || {
                 if realtime && let Err(error) = realtime::enter(PROBE_PRIORITY) {
@@ -113,10 +114,10 @@ impl FrameRelay {
         Ok(())
     }
 
-    fn read_links(&self, links: &[Arc<SharedLink>], wake: &OwnedFd) {
+    fn read_links(&self, links: &[Arc<SharedLink>], wake: &Wake) {
         let Some(nudge) = self.nudge.get() else { return };
         loop {
-            let _ = rustix::io::read(nudge, &mut [0; 8]);
+            nudge.clear();
             let with_sockets = |link: &Arc<SharedLink>| {
                 let binding = link.binding();
                 Some((link.plane, binding.sockets.clone().filter(|_| binding.datapath.mode == Mode::Socket)?))
@@ -135,7 +136,7 @@ impl FrameRelay {
                     );
                 }
                 if !self.queue.is_empty() {
-                    let _ = rustix::io::write(wake, &1u64.to_ne_bytes());
+                    wake.signal();
                 }
             }
         }

@@ -4,7 +4,7 @@
 //! a killed daemon as silence; `ringbeat status` says so. Where the kernel takes the gates, it keeps the lease in their map.
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,17 +12,18 @@ use ringbeat_common::drops::DROPS_MAX;
 use ringbeat_common::event::Event;
 use ringbeat_common::maps::{Counters, Tick};
 use ringbeat_common::slot::Slot;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use ringbeat_mailbox::Wake;
+use rustix::event::{PollFd, PollFlags, poll};
 
 use super::gates::KernelGates;
 use super::inbox::{self, DatagramQueue};
 use super::lease::{LeaseCells, LeaseMemory};
+use super::link::SharedLink;
 use super::load::LoadError;
 use super::table::Table;
 use super::test_table::{TestTable, support_flag};
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
-use crate::network::SharedLink;
-use crate::probe::{Book, Pace};
+use crate::plane::probe::{Book, Pace};
 use crate::sockets::LinkSockets;
 use crate::sys::clock::{boot_ns, timespec};
 
@@ -38,7 +39,7 @@ pub struct SocketPlane {
 struct Shared {
     table: Mutex<Table>,
     datagrams: DatagramQueue,
-    wake: OwnedFd,
+    wake: Wake,
 }
 
 impl Shared {
@@ -67,7 +68,7 @@ impl SocketPlane {
         let shared = Arc::new(Shared {
             table: Mutex::new(table),
             datagrams: DatagramQueue::default(),
-            wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+            wake: Wake::new()?,
         });
         let (theirs, links) = (Arc::clone(&shared), links.to_vec());
         std::thread::Builder::new().name("ringbeat-plane".to_owned()).spawn(move || {
@@ -108,7 +109,7 @@ impl SocketPlane {
     pub fn next_event(&self) -> Option<Event> {
         let event = self.shared.table().events.pop_front();
         if event.is_none() {
-            let _ = rustix::io::read(&self.shared.wake, &mut [0; 8]);
+            self.shared.wake.clear();
             return self.shared.table().events.pop_front();
         }
         event
@@ -237,6 +238,6 @@ fn beat(shared: &Shared, link: u8, sockets: &LinkSockets, book: &Book) {
 fn wake_if_any(shared: &Shared) {
     let waits = !shared.table().events.is_empty() || !shared.datagrams.is_empty();
     if waits {
-        let _ = rustix::io::write(&shared.wake, &1u64.to_ne_bytes());
+        shared.wake.signal();
     }
 }

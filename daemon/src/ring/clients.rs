@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use ringbeat_client::wire::{self, Answer, Code, Request, VERSION};
 use rustix::net::sockopt::socket_peercred;
 
-use crate::control::listen;
+use crate::sys::listener::listen;
 
 /// Connections at a time.
 const CLIENTS_MAX: usize = 128;

@@ -13,115 +13,40 @@ mod gateway;
 mod link;
 mod links;
 mod seal;
-pub mod state;
+mod state;
 mod worker;
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use bytes::{Bytes, BytesMut};
-use ringbeat_common::limits::NODES_MAX;
-use ringbeat_common::view::View;
+use bytes::BytesMut;
 use ringbeat_config::{Cipher, Config, Totem};
 use ringbeat_control::RingReport;
-use ringbeat_core::cpg::Groups;
 use ringbeat_core::limits::PATH_FLOOR;
-use ringbeat_core::srp::{Params, Ring};
-use ringbeat_core::state::{Change, StoreRole};
+use ringbeat_core::mutation::Mutation;
+use ringbeat_core::node::replication::Replication;
+use ringbeat_core::srp::Params;
 use ringbeat_corosync::channel::{ServerEnd, UpdateSender};
+use ringbeat_mailbox::Sender;
 use ringbeat_store::StoreError;
-use rustix::event::{EventfdFlags, eventfd};
 use thiserror::Error;
-use tokio::sync::oneshot;
 
 use self::clients::Clients;
 use self::gateway::CorosyncGateway;
 use self::link::SOCKET_BYTES;
 use self::links::Links;
 use self::seal::{Opener, Sealer, Secret};
-use self::state::{Answer, StateDoor, StateSeat};
+use self::state::StateSeat;
 use self::worker::{Asleep, Counts, Worker};
-use crate::failover::FailoverDoor;
 use crate::keys::Keys;
+use crate::messages::{FailoverDoor, MainMessage, RingMessage, StateDoor, inbox};
 use crate::network::LinkPath;
 use crate::protocol::versions;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::Courtesy;
-
-/// What the main loop orders.
-#[derive(Debug)]
-enum Order {
-    Accepted {
-        slot: u8,
-        incarnation: u64,
-    },
-    Edges(Box<[u8; NODES_MAX]>),
-    Paths(Vec<LinkPath>),
-    Freeze,
-    Apart,
-    Form {
-        view: View,
-        standing: Standing,
-    },
-    /// Messages of failover's, in their order, and whether they are safe.
-    Submit(Vec<(Bytes, bool)>),
-    Abandon(View),
-    Probe(u64),
-    Recover(View),
-    /// The first seals, all open.
-    Keys(Vec<Secret>),
-    Propose {
-        change: Box<Change>,
-        reply: oneshot::Sender<Answer>,
-    },
-    Fenced {
-        slot: u8,
-        view: View,
-    },
-    /// The main loop has gone; others may still have a door.
-    End,
-}
-
-/// How this node stood when a view was installed; failover hears it with the ring.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Standing {
-    /// The view has quorum; none: the quorum device has yet to say.
-    pub quorate: Option<bool>,
-    /// The gate of services is shut.
-    pub is_silent: bool,
-    /// The lease rests on a sole survivor.
-    pub has_survivor: bool,
-}
-
-/// What the ring tells the main loop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
-    /// It turns: messages are of this view from here on.
-    Regular {
-        /// The view.
-        view: View,
-        /// Since when.
-        stamp_ns: u64,
-    },
-    /// It does not turn.
-    Lost {
-        /// The view whose ring it is.
-        view: View,
-    },
-    /// A peer has answered [`RingPlane::probe`].
-    Answered {
-        /// Which.
-        slot: u8,
-    },
-    /// What the store may do without the other nodes has changed.
-    Store(StoreRole),
-}
 
 /// Why there is no ring.
 #[derive(Debug, Error)]
@@ -156,21 +81,6 @@ pub enum RingError {
     Thread(#[source] io::Error),
 }
 
-/// Where failover's thread hands over what it has to say.
-#[derive(Clone, Debug)]
-pub struct Submitter {
-    orders: Sender<Order>,
-    wake: Arc<OwnedFd>,
-}
-
-impl Submitter {
-    /// Sends these messages to all members, in this order; each with whether it has to be safe.
-    pub fn submit(&self, messages: Vec<(Bytes, bool)>) {
-        let _ = self.orders.send(Order::Submit(messages));
-        let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
-    }
-}
-
 /// What the ring's thread needs before it can start.
 pub struct Spec<'a> {
     /// The configuration.
@@ -185,22 +95,17 @@ pub struct Spec<'a> {
     pub incarnation: u64,
     /// Epochs up to here were reserved by daemons before this one.
     pub ceiling: u64,
-    /// Wakes the main loop.
-    pub wake: Arc<OwnedFd>,
+    /// The main loop.
+    pub main: Sender<MainMessage>,
     /// Who hears what is failover's.
     pub failover: FailoverDoor,
 }
 
 /// The main loop's end of it. The thread ends with it.
 pub struct RingPlane {
-    orders: Sender<Order>,
-    said: Receiver<Said>,
-    wake: Arc<OwnedFd>,
     report: Arc<Mutex<RingReport>>,
     /// As it was seen last.
     last: RefCell<RingReport>,
-    edges: [u8; NODES_MAX],
-    cipher: Cipher,
     path: PathBuf,
     state: StateDoor,
     corosync: Option<(ServerEnd, UpdateSender)>,
@@ -229,13 +134,13 @@ impl RingPlane {
             Clients::listen(&path).map_err(|source| RingError::Socket { path: path.clone(), source })?;
         let cipher = config.ring().cipher();
         let secrets = secrets(spec.keys, cipher);
-        let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
-        let wake = Arc::new(wake.map_err(|error| RingError::Thread(error.into()))?);
-        let seat = StateSeat::open(spec, Arc::clone(&wake), enter_store)?;
-        let (orders, taken) = channel();
-        let state = StateDoor { orders: orders.clone(), wake: Arc::clone(&wake), now: seat.shown() };
-        let (say, said) = channel();
-        let ends = config.corosync().map(|_| ringbeat_corosync::channel::open(Arc::clone(&wake)));
+        let (sender, inbox) = inbox().map_err(RingError::Thread)?;
+        let (store, replica, record) = state::open(spec, inbox.wake.clone(), enter_store)?;
+        let params = Params { payload, ..params(config.ring().totem(), most, config.nodes().len() - 1) };
+        let machine = Replication::new(params, replica, record, Mutation::None);
+        let seat = StateSeat::new(store, &machine);
+        let state = StateDoor { ring: sender, now: Arc::clone(&seat.now) };
+        let ends = config.corosync().map(|_| ringbeat_corosync::channel::open(inbox.wake.clone()));
         let (ring_end, server_end) = ends.transpose().map_err(RingError::Thread)?.unzip();
         let corosync = server_end.zip(ring_end.as_ref().map(|end| end.updates().clone()));
         let report = Arc::new(Mutex::new(RingReport {
@@ -250,11 +155,8 @@ impl RingPlane {
         let worker = Worker {
             node: config.own().id(),
             is_witness: config.own().witness(),
-            ring: Ring::new(
-                own,
-                Params { payload, ..params(config.ring().totem(), most, config.nodes().len() - 1) },
-            ),
-            groups: Groups::new(own),
+            machine,
+            cipher,
             state: seat,
             links,
             // A daemon that goes on for another one has its life, and its own start.
@@ -262,14 +164,10 @@ impl RingPlane {
             opener: Opener::new(secrets),
             clients,
             corosync: CorosyncGateway::new(ring_end, own, &spec.paths),
-            orders: taken,
-            wake: Arc::clone(&wake),
-            said: say,
+            inbox,
             failover: spec.failover.clone(),
-            standing: Standing::default(),
-            main: Arc::clone(&spec.wake),
+            main: spec.main.clone(),
             report: Arc::clone(&report),
-            waiting: VecDeque::new(),
             turn: 0,
             probed: 0,
             has_orders: false,
@@ -282,7 +180,7 @@ impl RingPlane {
         let run = move || worker.run(Courtesy::new(enter()));
         thread::Builder::new().name("ringbeat-ring".to_owned()).spawn(run).map_err(RingError::Thread)?;
         let last = RefCell::new(RingReport::default());
-        Ok(Self { orders, said, wake, report, last, edges: [0; NODES_MAX], cipher, path, state, corosync })
+        Ok(Self { report, last, path, state, corosync })
     }
 
     /// The way to this ring for the service of Corosync's clients, if that is on.
@@ -290,72 +188,14 @@ impl RingPlane {
         self.corosync.take()
     }
 
-    /// The handshake has accepted a life.
-    pub fn accepted(&self, slot: u8, incarnation: u64) {
-        self.order(Order::Accepted { slot, incarnation });
-    }
-
-    /// The keys from now on.
-    pub fn rekey(&self, keys: &Keys) {
-        self.order(Order::Keys(secrets(keys, self.cipher)));
-    }
-
-    /// On which links each peer is heard, a bit for each link's id.
-    pub fn edges(&mut self, edges: [u8; NODES_MAX]) {
-        if self.edges != edges {
-            self.edges = edges;
-            self.order(Order::Edges(Box::new(edges)));
-        }
-    }
-
-    /// The links that can be used from now on.
-    pub fn set_paths(&self, paths: Vec<LinkPath>) {
-        self.order(Order::Paths(paths));
-    }
-
-    /// Another view has been announced.
-    pub fn freeze(&self) {
-        self.order(Order::Freeze);
-    }
-
-    /// This daemon takes no part any more.
-    pub fn stand_apart(&self) {
-        self.order(Order::Apart);
-    }
-
-    /// A view has been installed.
-    pub fn form(&self, view: View, standing: Standing) {
-        self.order(Order::Form { view, standing });
-    }
-
-    /// For failover's thread.
-    pub fn submitter(&self) -> Submitter {
-        Submitter { orders: self.orders.clone(), wake: Arc::clone(&self.wake) }
-    }
-
-    /// A view is installed whose ring another daemon knew.
-    pub fn abandon(&self, view: View) {
-        self.order(Order::Abandon(view));
-    }
-
-    /// Asks these peers for an answer on the ring's port.
-    pub fn probe(&self, peers: u64) {
-        self.order(Order::Probe(peers));
-    }
-
-    /// All nodes outside this view are confirmed to be off.
-    pub fn recover(&self, view: View) {
-        self.order(Order::Recover(view));
+    /// Sends the thread a message.
+    pub fn send(&self, message: RingMessage) {
+        self.state.ring.send(message);
     }
 
     /// The cluster's state.
     pub const fn state(&self) -> &StateDoor {
         &self.state
-    }
-
-    /// The next thing that it has told.
-    pub fn next(&self) -> Option<Said> {
-        self.said.try_recv().ok()
     }
 
     /// How it is.
@@ -366,16 +206,11 @@ impl RingPlane {
         }
         self.last.borrow().clone()
     }
-
-    fn order(&self, order: Order) {
-        let _ = self.orders.send(order);
-        let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
-    }
 }
 
 impl Drop for RingPlane {
     fn drop(&mut self) {
-        self.order(Order::End);
+        self.send(RingMessage::End);
         let _ = std::fs::remove_file(&self.path);
     }
 }

@@ -3,23 +3,21 @@
 //! Each input's outputs are carried out before the next input, as the core's contract asks. What leaves, leaves at the end of
 //! each round: frames first, programs then.
 
-use std::collections::VecDeque;
-use std::os::fd::{AsFd, OwnedFd};
-use std::sync::mpsc::{Receiver, Sender};
+use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ringbeat_client::wire::{self, Answer, Code, Request, kind};
+use ringbeat_config::Cipher;
 use ringbeat_control::RingReport;
-use ringbeat_core::cpg::{self, Groups, Member, Name};
-use ringbeat_core::failover::inspection::is_of_inspection;
-use ringbeat_core::failover::is_of_failover;
-use ringbeat_core::limits::RING_MESSAGE_MAX;
+use ringbeat_core::cpg::{self, Member, Name};
+use ringbeat_core::node::messages::{ToController, ToSupervisor};
+use ringbeat_core::node::replication::{Output, Replication};
 use ringbeat_core::path;
-use ringbeat_core::srp::{self, Params, Ring};
-use ringbeat_core::state::{self, is_of_state};
+use ringbeat_core::srp::{self, Params};
 use ringbeat_corosync::channel::Update;
+use ringbeat_mailbox::Sender;
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::clients::{Client, Clients, Next, welcome};
@@ -27,8 +25,7 @@ use super::gateway::CorosyncGateway;
 use super::links::Links;
 use super::seal::{Opener, Refused, Sealer};
 use super::state::StateSeat;
-use super::{Order, Said, Standing};
-use crate::failover::{FailoverDoor, News};
+use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, RingMessage};
 use crate::sys::clock::{boot_ns, timespec, wall_ns};
 use crate::sys::realtime::Courtesy;
 
@@ -53,24 +50,18 @@ pub(super) struct Worker {
     pub(super) node: u8,
     /// It hands on what is said in groups, and has nobody in one.
     pub(super) is_witness: bool,
-    pub(super) ring: Ring,
-    pub(super) groups: Groups,
+    pub(super) machine: Replication,
+    pub(super) cipher: Cipher,
     pub(super) state: StateSeat,
     pub(super) links: Links,
     pub(super) sealer: Sealer,
     pub(super) opener: Opener,
     pub(super) clients: Clients,
     pub(super) corosync: CorosyncGateway,
-    pub(super) orders: Receiver<Order>,
-    pub(super) wake: Arc<OwnedFd>,
-    pub(super) said: Sender<Said>,
+    pub(super) inbox: Inbox<RingMessage>,
     pub(super) failover: FailoverDoor,
-    /// In the view that the ring forms in.
-    pub(super) standing: Standing,
-    pub(super) main: Arc<OwnedFd>,
+    pub(super) main: Sender<MainMessage>,
     pub(super) report: Arc<Mutex<RingReport>>,
-    /// Messages of this daemon that the ring had no room for, and whether they are safe: they go before those of programs.
-    pub(super) waiting: VecDeque<(Bytes, bool)>,
     /// With which program a round begins.
     pub(super) turn: usize,
     /// The peers whose answer to a probe the main loop waits for.
@@ -98,9 +89,6 @@ pub(super) struct Asleep {
 /// What was counted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
-    pub(super) delivered: u64,
-    pub(super) bytes: u64,
-    pub(super) lost: u64,
     pub(super) refused: u64,
     pub(super) replayed: u64,
     pub(super) let_go: u64,
@@ -124,19 +112,19 @@ impl Worker {
             if !self.take_orders(now_ns) {
                 return;
             }
-            self.state.look(|bytes, safe| self.waiting.push_back((bytes, safe)));
-            self.send_waiting(now_ns);
+            self.state.look(&mut self.machine, now_ns);
+            self.carry_out();
             self.take_frames(now_ns);
             self.look_after_links(now_ns);
-            if self.ring.next_timeout().is_some_and(|at| at <= now_ns) {
+            if self.machine.ring().next_timeout().is_some_and(|at| at <= now_ns) {
                 self.give(srp::Input::Timeout, now_ns);
             }
             self.take_requests(now_ns);
             self.take_corosync(now_ns);
-            if let Some(role) = self.state.changed_role() {
-                self.tell_main(Said::Store(role));
+            if let Some(role) = self.machine.changed_role() {
+                self.main.send(MainMessage::Node(role));
             }
-            let has_ease = self.waiting.is_empty() && self.ring.has_ease();
+            let has_ease = self.machine.has_ease();
             self.clients.iter_mut().for_each(|client| client.tell_flow(has_ease));
             self.links.flush();
             self.corosync.flush();
@@ -155,15 +143,15 @@ impl Worker {
     /// Sleeps until there is something to do, and notes where. Whether it has slept at all.
     fn wait(&mut self) -> bool {
         let now_ns = boot_ns();
-        let mut until_ns = self.ring.next_timeout().unwrap_or(u64::MAX).min(now_ns + SLEEP_NS);
+        let mut until_ns = self.machine.ring().next_timeout().unwrap_or(u64::MAX).min(now_ns + SLEEP_NS);
         until_ns = until_ns.min(self.links.next_timeout());
-        let (has_room, is_open) = (self.has_room(), self.clients.is_open(now_ns));
+        let (has_room, is_open) = (self.machine.has_room(), self.clients.is_open(now_ns));
         if self.has_corosync_room() && self.corosync.has_outbound() {
             until_ns = now_ns;
         }
         let Asleep { fds, mut places, mut ready } = std::mem::take(&mut self.asleep);
         let mut fds = emptied(fds);
-        fds.push(PollFd::from_borrowed_fd(self.wake.as_fd(), PollFlags::IN));
+        fds.push(PollFd::from_borrowed_fd(self.inbox.wake.as_fd(), PollFlags::IN));
         let door = if is_open { PollFlags::IN } else { PollFlags::empty() };
         fds.push(PollFd::from_borrowed_fd(self.clients.fd(), door));
         if !is_open {
@@ -204,66 +192,52 @@ impl Worker {
         has_slept
     }
 
-    fn has_room(&self) -> bool {
-        self.waiting.is_empty() && self.ring.has_room()
-    }
-
     /// False once the main loop has gone.
     fn take_orders(&mut self, now_ns: u64) -> bool {
         if !self.has_orders {
             return true;
         }
-        let _ = rustix::io::read(&*self.wake, &mut [0; 8]);
-        loop {
-            match self.orders.try_recv() {
-                Ok(Order::Accepted { slot, incarnation }) => {
+        self.inbox.wake.clear();
+        while let Some(message) = self.inbox.mailbox.take() {
+            match message {
+                RingMessage::Node(message) => {
+                    self.machine.receive(message, now_ns, wall_ns() / 1_000_000_000)
+                }
+                RingMessage::Accepted { slot, incarnation } => {
                     self.opener.accept(slot, incarnation);
                     self.links.forget(slot);
                 }
-                Ok(Order::Edges(edges)) => {
+                RingMessage::Edges(edges) => {
                     self.corosync.update(|| Update::Connected(edges.to_vec()));
                     self.links.set_edges(*edges, now_ns);
                 }
-                Ok(Order::Paths(paths)) => {
+                RingMessage::Paths(paths) => {
                     self.corosync.set_paths(&paths);
                     self.links.set_paths(&paths, now_ns);
                 }
-                Ok(Order::Freeze) => self.give(srp::Input::Freeze, now_ns),
-                Ok(Order::Form { view, standing }) => {
-                    self.standing = standing;
-                    self.give(srp::Input::Form { view }, now_ns);
-                }
-                Ok(Order::Submit(messages)) => {
-                    self.waiting.extend(messages);
-                    self.send_waiting(now_ns);
-                }
-                Ok(Order::Apart) => {
-                    self.give(srp::Input::Freeze, now_ns);
+                RingMessage::Apart => {
                     self.clients.stand_apart();
                     self.corosync.update(|| Update::Excluded);
                 }
-                Ok(Order::Keys(secrets)) => {
+                RingMessage::Keys(keys) => {
+                    let secrets = super::secrets(&keys, self.cipher);
                     if let Some(seals) = secrets.first() {
                         self.sealer.rekey(seals.clone());
                     }
                     self.opener.rekey(secrets);
                 }
-                Ok(Order::Propose { change, reply }) => {
-                    self.state.propose(&change, reply, |bytes, safe| self.waiting.push_back((bytes, safe)));
+                RingMessage::Propose { change, reply } => {
+                    self.state.propose(&mut self.machine, &change, reply)
                 }
-                Ok(Order::Fenced { slot, view }) => self.tell_state(state::Input::Fenced { slot, view }),
-                Ok(Order::Recover(view)) => {
-                    self.tell_state(state::Input::Recover { view, now_s: wall_ns() / 1_000_000_000 });
-                }
-                Ok(Order::Probe(peers)) => {
+                RingMessage::Probe(peers) => {
                     self.probed = peers;
                     self.links.probe(peers, &mut self.sealer);
                 }
-                Ok(Order::Abandon(view)) => self.give(srp::Input::Abandon { view }, now_ns),
-                Err(std::sync::mpsc::TryRecvError::Empty) => return true,
-                Ok(Order::End) | Err(std::sync::mpsc::TryRecvError::Disconnected) => return false,
+                RingMessage::End => return false,
             }
+            self.carry_out();
         }
+        true
     }
 
     fn take_frames(&mut self, now_ns: u64) {
@@ -276,7 +250,7 @@ impl Worker {
                         self.links.answered(link, from);
                         if self.probed >> from & 1 != 0 {
                             self.probed &= !(1 << from);
-                            self.tell_main(Said::Answered { slot: from });
+                            self.main.send(MainMessage::Node(ToSupervisor::RingAnswered(from)));
                         }
                         continue;
                     }
@@ -306,70 +280,48 @@ impl Worker {
 
     /// Hands the ring an input, and carries out what it says.
     fn give(&mut self, input: srp::Input, now_ns: u64) {
-        self.ring.handle(input, now_ns);
+        self.machine.handle(input, now_ns);
         self.carry_out();
-        self.send_waiting(now_ns);
     }
 
     fn carry_out(&mut self) {
-        while let Some(output) = self.ring.poll_output() {
+        while let Some(output) = self.machine.poll_output() {
+            // Other threads find the replica as new as what they are told.
+            self.state.show(&self.machine);
             match output {
-                srp::Output::Send { to, bytes } => self.links.send(to, &bytes, &mut self.sealer),
-                srp::Output::Flush => self.links.flush(),
-                srp::Output::Deliver { from, bytes } => {
-                    self.counts.delivered += 1;
-                    self.counts.bytes += bytes.len() as u64;
-                    if is_of_state(&bytes) {
-                        self.tell_state(state::Input::Deliver { from, bytes });
-                    } else if is_of_failover(&bytes) || is_of_inspection(&bytes) {
-                        self.failover.tell(News::Deliver { from, bytes });
-                    } else {
-                        self.groups.delivered(from, bytes);
+                Output::Send { to, bytes } => self.links.send(to, &bytes, &mut self.sealer),
+                Output::Flush => self.links.flush(),
+                Output::Group(output) => self.tell_groups(output),
+                // A witness has too little memory to pack a change.
+                Output::Store(record) => {
+                    self.state.store.write(record, self.machine.replica().may_pack() && !self.is_witness)
+                }
+                Output::Pending(entry) => self.failover.tell(FailoverMessage::Pending(entry)),
+                Output::Committed(entry) => self.failover.tell(FailoverMessage::Committed(entry)),
+                Output::Answer { number, outcome } => self.state.answer(&self.machine, number, outcome),
+                Output::Supervisor(message) => self.main.send(MainMessage::Node(message)),
+                Output::Controller(message) => {
+                    match message {
+                        ToController::Transitional(members) => self.corosync.transitional(members),
+                        ToController::Regular { view, .. } => self.corosync.view = view,
+                        _ => {}
                     }
-                }
-                srp::Output::Transitional { members } => {
-                    self.failover.tell(News::Transitional);
-                    self.tell_state(state::Input::Transitional);
-                    self.corosync.transitional(members);
-                    self.groups.transitional(members);
-                }
-                srp::Output::Regular { view } => {
-                    let Standing { quorate, is_silent, has_survivor } = self.standing;
-                    let protocol = self.ring.params().protocol;
-                    self.failover.tell(News::Regular { view, quorate, is_silent, has_survivor, protocol });
-                    self.tell_main(Said::Regular { view, stamp_ns: boot_ns() });
-                    self.corosync.view = view;
-                    self.groups.regular(view.members);
-                    self.tell_state(state::Input::Regular { view, protocol });
-                }
-                srp::Output::Lost { view } => {
-                    self.counts.lost += 1;
-                    self.tell_main(Said::Lost { view });
+                    self.failover.send(message);
                 }
             }
-            self.carry_out_groups();
         }
+        self.state.show(&self.machine);
     }
 
-    /// What the state has to say waits for its turn: this may be in the middle of what the ring has delivered.
-    fn tell_state(&mut self, input: state::Input) {
-        self.state.give(input, |bytes, safe| self.waiting.push_back((bytes, safe)));
-    }
-
-    fn carry_out_groups(&mut self) {
-        while let Some(output) = self.groups.poll_output() {
-            self.corosync.forward(&output);
-            match output {
-                cpg::Output::First { bytes } => self.ring.submit_first(bytes),
-                cpg::Output::Synced => {}
-                cpg::Output::Configuration { group, members, left, joined } => {
-                    self.configuration(&group, &members, &left, &joined);
-                    self.corosync.forget(&group, &left);
-                }
-                cpg::Output::Message { group, from, piece, bytes } => {
-                    self.message(&group, from, piece, &bytes)
-                }
+    fn tell_groups(&mut self, output: cpg::Output) {
+        self.corosync.forward(&output);
+        match output {
+            cpg::Output::First { .. } | cpg::Output::Synced => {}
+            cpg::Output::Configuration { group, members, left, joined } => {
+                self.configuration(&group, &members, &left, &joined);
+                self.corosync.forget(&group, &left);
             }
+            cpg::Output::Message { group, from, piece, bytes } => self.message(&group, from, piece, &bytes),
         }
     }
 
@@ -379,7 +331,7 @@ impl Worker {
         let piece = wire::Piece { goes_on: piece.goes_on, more: piece.more };
         wire::put_message(&mut head, group.as_bytes(), outside(from), piece, bytes.len());
         let own = self.node - 1;
-        for member in self.groups.members(group).filter(|member| member.slot == own) {
+        for member in self.machine.groups().members(group).filter(|member| member.slot == own) {
             if let Some(client) =
                 self.clients.of(member.pid).filter(|_| !self.corosync.serves(group, member.pid))
             {
@@ -414,31 +366,11 @@ impl Worker {
         }
     }
 
-    fn tell_main(&self, said: Said) {
-        let _ = self.said.send(said);
-        let _ = rustix::io::write(&*self.main, &1u64.to_ne_bytes());
-    }
-
-    /// Messages of this daemon that had to wait.
-    fn send_waiting(&mut self, now_ns: u64) {
-        while let Some((bytes, _)) = self.waiting.front() {
-            if bytes.len() > RING_MESSAGE_MAX {
-                // It would stand in front of all others for ever.
-                tracing::error!(bytes = bytes.len(), "dropped a message that is too long for the ring");
-                self.waiting.pop_front();
-            } else if self.ring.submit_all(&mut self.waiting, now_ns) {
-                self.carry_out();
-            } else {
-                return;
-            }
-        }
-    }
-
     /// Lets in who knocks, and hears what programs ask. Those who send wait while the ring has no room; each round begins with
     /// another one.
     fn take_requests(&mut self, now_ns: u64) {
         let own = self.node - 1;
-        let groups = &self.groups;
+        let groups = self.machine.groups();
         if self.has_knocks {
             self.clients.accept(now_ns, |pid| groups.has_member(own, pid));
         }
@@ -453,7 +385,7 @@ impl Worker {
                 client.read(buffer);
             }
             for _ in 0..REQUESTS_MAX {
-                let has_room = self.has_room();
+                let has_room = self.machine.has_room();
                 let Some((client, _)) = self.clients.at(place) else { break };
                 if client.ends.is_some() || client.is_pushed_back() {
                     break;
@@ -482,18 +414,19 @@ impl Worker {
 
     /// The same for the clients of Corosync's libraries.
     fn take_corosync(&mut self, now_ns: u64) {
-        while let Some(bytes) = self.corosync.next_join(&mut self.groups) {
+        while let Some(bytes) = self.corosync.next_join(self.machine.groups_mut()) {
             self.submit_corosync(bytes, now_ns);
         }
         for _ in 0..REQUESTS_MAX {
-            let message = self.has_corosync_room().then(|| self.corosync.next_message(&mut self.groups));
+            let message =
+                self.has_corosync_room().then(|| self.corosync.next_message(self.machine.groups_mut()));
             let Some(bytes) = message.flatten() else { break };
             self.submit_corosync(bytes, now_ns);
         }
     }
 
     fn has_corosync_room(&self) -> bool {
-        self.corosync.is_before_first_ring() || self.has_room()
+        self.corosync.is_before_first_ring() || self.machine.has_room()
     }
 
     /// Before the first ring, these clients are a partition of one node without quorum, as under a Corosync that has just
@@ -501,8 +434,8 @@ impl Worker {
     /// ring then merges the groups like those of any partition.
     fn submit_corosync(&mut self, bytes: Bytes, now_ns: u64) {
         if self.corosync.is_before_first_ring() {
-            self.groups.delivered(self.node - 1, bytes);
-            self.carry_out_groups();
+            self.machine.groups_mut().delivered(self.node - 1, bytes);
+            self.carry_out();
         } else {
             self.submit(bytes, now_ns);
         }
@@ -541,9 +474,9 @@ impl Worker {
             }
             Request::Join { group } => {
                 let Some(group) = Name::new(group) else { return };
-                match self.groups.join(&group, pid) {
+                match self.machine.groups().join(&group, pid) {
                     Ok(bytes) => {
-                        self.groups.asked_in(group, pid);
+                        self.machine.groups_mut().asked_in(group, pid);
                         self.done(place, kind::JOIN);
                         self.submit(bytes, now_ns);
                     }
@@ -552,7 +485,7 @@ impl Worker {
             }
             Request::Leave { group } => {
                 let Some(group) = Name::new(group) else { return };
-                match self.groups.leave(&group, pid, false) {
+                match self.machine.groups_mut().leave(&group, pid, false) {
                     Ok(bytes) => {
                         self.done(place, kind::LEAVE);
                         self.submit(bytes, now_ns);
@@ -571,7 +504,7 @@ impl Worker {
                     return;
                 }
                 let Some(group) = Name::new(group) else { return };
-                match self.groups.send(
+                match self.machine.groups_mut().send(
                     &group,
                     pid,
                     cpg::Piece { goes_on: piece.goes_on, more: piece.more },
@@ -582,7 +515,7 @@ impl Worker {
                 }
             }
             Request::List => {
-                let groups = self.groups.all().map(|(group, members)| {
+                let groups = self.machine.groups().all().map(|(group, members)| {
                     let members = members.iter().copied().map(outside).collect();
                     (Bytes::copy_from_slice(group.as_bytes()), members)
                 });
@@ -595,8 +528,8 @@ impl Worker {
     }
 
     fn submit(&mut self, bytes: Bytes, now_ns: u64) {
-        self.waiting.push_back((bytes, false));
-        self.send_waiting(now_ns);
+        self.machine.submit(bytes, now_ns);
+        self.carry_out();
     }
 
     fn done(&mut self, place: usize, of: u8) {
@@ -625,10 +558,11 @@ impl Worker {
             self.counts.let_go += 1;
             client.write();
             drop(client);
-            let groups = self.groups.places_of(pid).filter(|group| !self.corosync.serves(group, pid));
+            let groups =
+                self.machine.groups().places_of(pid).filter(|group| !self.corosync.serves(group, pid));
             let groups: Vec<Name> = groups.cloned().collect();
             for group in groups {
-                if let Ok(bytes) = self.groups.leave(&group, pid, true) {
+                if let Ok(bytes) = self.machine.groups_mut().leave(&group, pid, true) {
                     self.submit(bytes, now_ns);
                 }
             }
@@ -636,19 +570,19 @@ impl Worker {
     }
 
     fn tell_report(&self) {
-        let (links, groups) = (self.links.counts(), self.groups.all().count() as u64);
+        let (links, groups) = (self.links.counts(), self.machine.groups().all().count() as u64);
         let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
-        if report.state != self.ring.state() {
-            report.state = self.ring.state().to_owned();
+        if report.state != self.machine.ring().state() {
+            report.state = self.machine.ring().state().to_owned();
         }
-        report.epoch = self.ring.view().epoch;
-        report.backlog = self.ring.backlog() as u64;
-        report.token_ms = self.ring.params().token_ns / 1_000_000;
-        report.hold_ms = self.ring.params().hold_ns / 1_000_000;
-        report.protocol = self.ring.params().protocol.into();
-        report.delivered = self.counts.delivered;
-        report.delivered_bytes = self.counts.bytes;
-        report.lost = self.counts.lost;
+        report.epoch = self.machine.ring().view().epoch;
+        report.backlog = self.machine.ring().backlog() as u64;
+        report.token_ms = self.machine.ring().params().token_ns / 1_000_000;
+        report.hold_ms = self.machine.ring().params().hold_ns / 1_000_000;
+        report.protocol = self.machine.ring().params().protocol.into();
+        report.delivered = self.machine.counters().delivered;
+        report.delivered_bytes = self.machine.counters().bytes;
+        report.lost = self.machine.counters().lost;
         report.frames_sent = links.sent;
         report.frames_received = links.received;
         report.frames_unsent = links.refused;

@@ -1,10 +1,19 @@
-//! Turns what the detector and the handshake report into events.
+//! Turns what the machines report into events, with the names of the nodes.
 
-use ringbeat_control::{Event, EventRecord, Evidence, LinkUpCause, incarnation_text};
+use std::collections::BTreeMap;
+
+use ringbeat_common::view::View;
+use ringbeat_config::Config;
+use ringbeat_control::{Event, EventRecord, Evidence, LinkUpCause, ViewReport, incarnation_text};
+use ringbeat_core::failover::{self, Key};
+use ringbeat_core::membership::choice::bits;
+use ringbeat_core::node::supervisor::ViewEvent;
+use ringbeat_core::quorum::{Takeover, Verdict};
 use ringbeat_core::told::{Told, ToldKind, UpCause};
 
-use super::Runtime;
 use crate::agreed::{digest_of, version_of};
+use crate::frontend::journal::Journal;
+use crate::plane::PlaneLink;
 use crate::sys::clock::boot_ns;
 
 /// A record without subjects, for something that happened at `stamp_ns`.
@@ -12,7 +21,106 @@ pub(super) fn record(details: Event, stamp_ns: u64) -> EventRecord {
     EventRecord { stamp_ns, told_ns: boot_ns(), details, ..EventRecord::default() }
 }
 
-impl Runtime {
+/// The journal, and the names for its events.
+pub(super) struct EventWriter {
+    pub(super) journal: Journal,
+    own: u8,
+    names: BTreeMap<u8, String>,
+}
+
+impl EventWriter {
+    /// `outgoing` has the names of nodes that are being removed.
+    pub(super) fn new(journal: Journal, config: &Config, outgoing: Option<&Config>) -> Self {
+        let mut writer = Self { journal, own: config.own().slot(), names: BTreeMap::new() };
+        outgoing.into_iter().chain([config]).for_each(|config| writer.learn_names(config));
+        writer
+    }
+
+    pub(super) fn learn_names(&mut self, config: &Config) {
+        self.names.extend(config.nodes().iter().map(|node| (node.slot(), node.name().to_owned())));
+    }
+
+    /// The name of a slot.
+    pub(super) fn name_of(&self, slot: u8) -> String {
+        self.names.get(&slot).cloned().unwrap_or_else(|| format!("#{}", u32::from(slot) + 1))
+    }
+
+    pub(super) fn names_of(&self, slots: u64) -> Vec<String> {
+        bits(slots).map(|slot| self.name_of(slot)).collect()
+    }
+
+    /// A view with its nodes' names.
+    pub(super) fn view_report(&self, view: &View) -> ViewReport {
+        let (proposer, members) = (self.name_of(view.proposer()), self.names_of(view.members));
+        ViewReport { epoch: view.epoch, proposer, members, config: view.config() }
+    }
+
+    /// An event of this node under a view, perhaps about an address.
+    pub(super) fn tell_view(&mut self, event: Event, view: &View, address: Option<String>, stamp_ns: u64) {
+        let view = Some(self.view_report(view).to_string());
+        self.journal.tell(EventRecord { view, address, ..self.own_record(event, stamp_ns) });
+    }
+
+    pub(super) fn view_event(&self, event: ViewEvent, view: &View) -> Event {
+        match event {
+            ViewEvent::Announced(wait_ns) => Event::Announce { grant_wait_us: wait_ns / 1000 },
+            ViewEvent::Installed(before) => Event::Install {
+                members: self.names_of(view.members),
+                joined: self.names_of(view.members & !before),
+                left: self.names_of(before & !view.members),
+            },
+            ViewEvent::Quorum(verdict @ Verdict { quorate, votes, expected, needed, .. }) => {
+                let (rule, needs_fencing) = (verdict.why.to_string(), verdict.takeover() == Takeover::Fenced);
+                if quorate {
+                    Event::QuorumGained { rule, votes, expected, needed, needs_fencing }
+                } else {
+                    Event::QuorumLost { rule, votes, expected, needed }
+                }
+            }
+            ViewEvent::LeaseGained => Event::LeaseGained,
+            ViewEvent::LeaseLost => Event::LeaseLost,
+            ViewEvent::RingFormed => Event::RingFormed,
+            ViewEvent::RingLost => Event::RingLost,
+        }
+    }
+
+    pub(super) fn tell_failover(&mut self, told: failover::Told, exit_code: Option<i32>) {
+        let stamp_ns = boot_ns();
+        let node = |slot: Option<u8>| slot.map(|slot| self.name_of(slot));
+        let (slot, key, event) = match told {
+            failover::Told::Coordinates { .. } => {
+                tracing::info!("this node is the coordinator");
+                return;
+            }
+            failover::Told::Planned { steps, remarks } => {
+                tracing::info!(steps, ?remarks, "new transition planned");
+                return;
+            }
+            failover::Told::Nowhere { resource, reason } => {
+                let event = record(Event::ResourceNowhere { reason }, stamp_ns);
+                return self.journal.tell(EventRecord { resource: Some(resource), ..event });
+            }
+            failover::Told::Ordered { slot, task, key, target, reason } => {
+                (slot, key, Event::Ordered { action: task.to_string(), target: node(target), reason })
+            }
+            failover::Told::Started { slot, key, from } => {
+                (slot, Some(key), Event::ResourceStarted { from: node(from) })
+            }
+            failover::Told::Stopped { slot, key } => (slot, Some(key), Event::ResourceStopped),
+            failover::Told::Done { slot, task, key } => {
+                (slot, Some(key), Event::Done { action: task.to_string() })
+            }
+            failover::Told::Failed { slot, key, task, reason } => {
+                let action = task.map(|task| task.to_string());
+                (slot, Some(key), Event::ResourceFailed { action, reason, exit_code })
+            }
+            failover::Told::Fenced { slot, is_dead: true, .. } => (slot, None, Event::Fenced),
+            failover::Told::Fenced { slot, reason, .. } => (slot, None, Event::FencingFailed { reason }),
+        };
+        let event = self.record_of(slot, event, stamp_ns);
+        self.journal.tell(EventRecord { resource: key.as_ref().map(Key::name), ..event });
+    }
+
     /// A record about the node in `slot`.
     pub(super) fn record_of(&self, slot: u8, details: Event, stamp_ns: u64) -> EventRecord {
         EventRecord { node: Some(self.name_of(slot)), node_id: Some(slot + 1), ..record(details, stamp_ns) }
@@ -20,16 +128,16 @@ impl Runtime {
 
     /// A record about this node.
     pub(super) fn own_record(&self, details: Event, stamp_ns: u64) -> EventRecord {
-        self.record_of(self.started.identity.slot, details, stamp_ns)
+        self.record_of(self.own, details, stamp_ns)
     }
 
     /// Records something that happens to this node now.
     pub(super) fn tell_own(&mut self, details: Event) {
-        self.started.journal.tell(self.own_record(details, boot_ns()));
+        self.journal.tell(self.own_record(details, boot_ns()));
     }
 
-    pub(super) fn tell(&mut self, told: &Told) {
-        let details = self.details(told);
+    pub(super) fn tell(&mut self, told: &Told, links: &[PlaneLink]) {
+        let details = Self::details(told, links);
         let mut event = match told.slot {
             Some(slot) => self.record_of(slot, details, told.stamp_ns),
             None => record(details, told.stamp_ns),
@@ -43,10 +151,10 @@ impl Runtime {
             daemon_age_us: told.evidence.daemon_age_us,
             by_timer: told.evidence.by_timer,
         };
-        self.started.journal.tell(event);
+        self.journal.tell(event);
     }
 
-    fn details(&self, told: &Told) -> Event {
+    fn details(told: &Told, links: &[PlaneLink]) -> Event {
         let incarnation = |number| incarnation_text(number).unwrap_or_else(|| "none".to_owned());
         match told.kind {
             ToldKind::LinkLate => Event::LinkLate,
@@ -55,10 +163,9 @@ impl Runtime {
             ToldKind::LinkUp { cause: UpCause::Recovered } => Event::LinkUp { cause: LinkUpCause::Recovered },
             ToldKind::LinkUp { cause: UpCause::Damped } => Event::LinkUp { cause: LinkUpCause::Damped },
             ToldKind::PeerUp => Event::PeerUp,
-            ToldKind::PeerDown => Event::PeerDown {
-                missed: self.missed_heartbeats(told),
-                links: self.started.links.len() as u8,
-            },
+            ToldKind::PeerDown => {
+                Event::PeerDown { missed: Self::missed_heartbeats(told, links), links: links.len() as u8 }
+            }
             ToldKind::PeerGone => Event::PeerGone,
             ToldKind::PeerStalled => Event::PeerStalled,
             ToldKind::PeerFailed => Event::PeerFailed,
@@ -85,8 +192,8 @@ impl Runtime {
     }
 
     /// Heartbeat intervals since the peer was last heard on the link that failed last; 0 if that is not known.
-    fn missed_heartbeats(&self, told: &Told) -> u32 {
-        let link = self.started.links.iter().find(|link| Some(link.id) == told.link);
+    fn missed_heartbeats(told: &Told, links: &[PlaneLink]) -> u32 {
+        let link = links.iter().find(|link| Some(link.id) == told.link);
         let silent_ns =
             told.stamp_ns.checked_sub(told.evidence.heard_ns).filter(|_| told.evidence.heard_ns != 0);
         let missed = link.zip(silent_ns).and_then(|(link, ns)| ns.checked_div(link.interval_ns));

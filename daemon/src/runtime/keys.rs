@@ -4,48 +4,41 @@
 //! would part (`ringbeat_core::keyring`).
 
 use ringbeat_control::{ErrorReply, Event, KeyStep, KeysReport, NodeKeys, code};
-use ringbeat_core::keyring::{self, Held, Step};
+use ringbeat_core::keyring::{Held, Step};
 use ringbeat_core::membership::choice::bits;
 
 use super::Runtime;
 use super::events::record;
 use crate::keys::{Keys, fingerprint};
+use crate::messages::RingMessage;
 use crate::plane::load::chain;
 use crate::sys::clock::boot_ns;
+use ringbeat_core::node::supervisor::Input;
 
 impl Runtime {
-    /// Hands an input to the machine of keys, and says what it says.
-    pub(super) fn key_input(&mut self, input: keyring::Input, now_ns: u64) {
-        self.keyring.handle(input, now_ns);
-        while let Some(keyring::Output { to, bytes }) = self.keyring.poll_output() {
-            self.send_message(to, &bytes);
-        }
-    }
-
     /// Uses and accepts these keys from now on, unless that parts this node from one that is not among `without`.
     pub fn take_keys(&mut self, keys: Keys, without: u64) -> Result<(), ErrorReply> {
         let held = keys.held();
-        if held == *self.keyring.held() {
+        if held == *self.supervisor.keyring().held() {
             return Ok(());
         }
         self.may_hold(&held, without)?;
         // Everything accepts the keys before anybody is told that it does.
         let frames = keys.frames();
-        self.started.identity.keys = frames;
-        self.started.plane.rekey(frames).map_err(|error| {
+        self.kernel.identity.keys = frames;
+        self.kernel.plane.rekey(frames).map_err(|error| {
             let text = format!("cannot load the keys into the kernel: {}; restart ringbeatd", chain(&error));
             tracing::error!("{text}");
             ErrorReply::new(code::INTERNAL, text)
         })?;
-        let (seals, others) = keys.messages();
-        self.views.office.rekey(seals, others);
-        self.started.ring.rekey(&keys);
-        self.started.keys = keys;
+        self.links.rekey(&keys);
+        self.threads.ring.send(RingMessage::Keys(Box::new(keys.clone())));
+        self.keys = keys;
         let now_ns = boot_ns();
         let accepted: Vec<String> = held.all().skip(1).map(fingerprint).collect();
         let event = Event::Keys { used: fingerprint(held.used), accepted };
-        self.key_input(keyring::Input::Held(held), now_ns);
-        self.started.journal.tell(record(event, now_ns));
+        self.feed(Input::Keys(held));
+        self.events.journal.tell(record(event, now_ns));
         Ok(())
     }
 
@@ -57,23 +50,23 @@ impl Runtime {
             KeyStep::DropNext => Step::DropNext,
         };
         // A step that was made already may be made again.
-        self.keyring.held().after(step).map_or(Ok(()), |after| self.may_hold(&after, without))
+        self.supervisor.keyring().held().after(step).map_or(Ok(()), |after| self.may_hold(&after, without))
     }
 
     fn may_hold(&self, after: &Held, without: u64) -> Result<(), ErrorReply> {
-        let parted = self.keyring.in_the_way(after) & !without;
+        let parted = self.supervisor.keyring().in_the_way(after) & !without;
         if parted == 0 {
             return Ok(());
         }
-        let why = |slot| match self.keyring.said(slot) {
+        let why = |slot| match self.supervisor.keyring().said(slot) {
             None => "has not reported its keys".to_owned(),
             Some(said) if !said.accepts(after.used) => format!("does not accept {}", fingerprint(after.used)),
             Some(said) => format!("uses {}", fingerprint(said.used)),
         };
         let each: Vec<String> =
-            bits(parted).map(|slot| format!("{} {}", self.name_of(slot), why(slot))).collect();
+            bits(parted).map(|slot| format!("{} {}", self.events.name_of(slot), why(slot))).collect();
         let names: Vec<String> =
-            bits(parted).map(|slot| format!("--without {}", self.name_of(slot))).collect();
+            bits(parted).map(|slot| format!("--without {}", self.events.name_of(slot))).collect();
         let text = format!(
             "this would split the cluster: {}. `ringbeat key status` shows the remaining steps; `{}` \
              continues without those nodes",
@@ -85,14 +78,15 @@ impl Runtime {
 
     /// The keys, for the command.
     pub fn keys_report(&self) -> KeysReport {
-        let held = self.keyring.held();
+        let held = self.supervisor.keyring().held();
         let waits = |step| {
-            let parted = held.after(step).map_or(0, |after| self.keyring.in_the_way(&after));
-            bits(parted).map(|slot| self.name_of(slot)).collect()
+            let parted = held.after(step).map_or(0, |after| self.supervisor.keyring().in_the_way(&after));
+            bits(parted).map(|slot| self.events.name_of(slot)).collect()
         };
-        let own = self.started.identity.slot;
-        let nodes = self.started.config.nodes().iter().map(|node| {
-            let said = if node.slot() == own { Some(held) } else { self.keyring.said(node.slot()) };
+        let own = self.kernel.identity.slot;
+        let nodes = self.info.config.nodes().iter().map(|node| {
+            let said =
+                if node.slot() == own { Some(held) } else { self.supervisor.keyring().said(node.slot()) };
             NodeKeys {
                 id: node.id(),
                 name: node.name().to_owned(),

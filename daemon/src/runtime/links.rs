@@ -1,49 +1,89 @@
 //! The main loop's side of the links: it follows their bindings, reads their sockets, and checks their datapaths.
 
+use std::collections::BTreeMap;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
-use ringbeat_common::frame::Kind;
-
+use ringbeat_common::frame::{Frame, Kind, MAGIC, VERSION};
 use ringbeat_control::Event;
+use ringbeat_core::membership::choice::bits;
+use ringbeat_core::membership::envelope::{Post, PostOffice, Refused};
+use ringbeat_core::node::supervisor::{Input, Supervisor};
+use ringbeat_core::protocol::Versions;
 
-use super::Runtime;
-use super::events::record;
-use crate::network::LinkBinding;
+use super::events::{EventWriter, record};
+use super::kernel::KernelPort;
+use crate::carrier;
+use crate::keys::Keys;
 use crate::network::selfcheck::{self, LinkCheck, Symptom};
+use crate::network::{LinkBinding, Network};
 use crate::plane::inbox::{self, Datagram};
 use crate::plane::table::Outcome;
-use crate::plane::{Mode, Plane};
+use crate::plane::{Identity, Mode, Plane};
+use crate::protocol::versions;
 use crate::sockets::LinkSockets;
+use crate::sys::clock::boot_ns;
+use crate::sys::socket::interface_name;
+
+/// Why a link with a carrier cannot send.
+const REFUSED: &str = "the kernel refuses to send its heartbeats";
 
 /// A link, as the main loop last saw it.
 #[derive(Default)]
-pub struct LinkView {
+pub(super) struct LinkView {
     /// Its interface, sockets and datapath.
-    pub binding: Arc<LinkBinding>,
+    pub(super) binding: Arc<LinkBinding>,
+    /// Why it cannot send.
+    pub(super) fault: Option<String>,
     check: LinkCheck,
+    /// The kernel refuses all its probes.
+    is_refused: bool,
+    /// Refusals and probes that left, at the last look.
+    flow: (u64, u64),
 }
 
-impl Runtime {
-    /// Takes over the bindings that have changed.
-    pub(super) fn follow_links(&mut self, now_ns: u64) {
-        let mut has_changed = false;
-        for index in 0..self.links.len() {
-            let new = Arc::clone(&self.started.network.links[index].binding());
-            if Arc::ptr_eq(&new, &self.links[index].binding) {
-                continue;
-            }
-            has_changed = true;
-            let view = LinkView { binding: Arc::clone(&new), check: LinkCheck::default() };
-            let old = std::mem::replace(&mut self.links[index], view).binding;
-            self.tell_binding(self.started.links[index].id, &old, &new, now_ns);
-        }
-        if has_changed {
-            self.started.ring.set_paths(self.started.network.paths());
-            self.look_at_carriers(now_ns);
-        }
+/// The links, and the envelopes of the messages on them.
+pub(super) struct Links {
+    pub(super) network: Network,
+    /// In the configuration's order.
+    pub(super) all: Vec<LinkView>,
+    office: PostOffice,
+    /// Messages that were not taken, whatever the reason.
+    pub(super) refused: u64,
+    /// Peers with which this build has no version of messages in common, and what they speak.
+    pub(super) apart: BTreeMap<u8, Versions>,
+}
+
+impl Links {
+    pub(super) fn new(network: Network, own: u8, incarnation: u64, keys: &Keys) -> Self {
+        let mut office = PostOffice::new(Post { own, incarnation, speaks: versions() }, keys.messages().0);
+        // Above what a daemon before this one has used in the same life: it sent less than one a microsecond.
+        office.go_on_after(boot_ns() / 1000);
+        let all = network.links.iter().map(|_| LinkView::default()).collect();
+        let mut links = Self { network, all, office, refused: 0, apart: BTreeMap::new() };
+        links.rekey(keys);
+        links
     }
 
-    fn tell_binding(&mut self, link: u8, old: &LinkBinding, new: &LinkBinding, now_ns: u64) {
+    pub(super) fn rekey(&mut self, keys: &Keys) {
+        let (seals, others) = keys.messages();
+        self.office.rekey(seals, others);
+    }
+
+    /// Takes over the bindings that have changed; whether any has.
+    pub(super) fn follow(&mut self, events: &mut EventWriter, now_ns: u64) -> bool {
+        let mut has_changed = false;
+        for (shared, view) in self.network.links.iter().zip(&mut self.all) {
+            let new = Arc::clone(&shared.binding());
+            if !Arc::ptr_eq(&new, &view.binding) {
+                Self::tell_binding(events, shared.plane.id, &view.binding, &new, now_ns);
+                (view.binding, view.check, has_changed) = (new, LinkCheck::default(), true);
+            }
+        }
+        has_changed
+    }
+
+    fn tell_binding(events: &mut EventWriter, link: u8, old: &LinkBinding, new: &LinkBinding, now_ns: u64) {
         let (interface, mode) = (new.interface.as_ref().map(|it| it.name.as_str()), new.datapath.mode.name());
         if let Some(why) = new.fault.as_ref().filter(|_| new.fault != old.fault) {
             tracing::warn!(link, why, "the link is down");
@@ -61,80 +101,171 @@ impl Runtime {
         if new.datapath.repairs != old.datapath.repairs {
             let mut event = record(Event::LinkDatapath { reason: new.datapath.repairs.1.clone() }, now_ns);
             event.link = Some(link);
-            self.started.journal.tell(event);
+            events.journal.tell(event);
         }
     }
 
-    /// The sockets of a link, if no other thread reads them.
-    pub(super) fn sockets_to_read(&self, index: usize) -> Option<&Arc<LinkSockets>> {
-        let Plane::Kernel(plane) = &self.started.plane else { return None };
-        let binding = &self.links[index].binding;
-        binding.sockets.as_ref().filter(|_| !plane.relay().reads(binding.datapath.mode))
+    /// The sockets that no other thread reads.
+    pub(super) fn fds<'a>(&'a self, plane: &'a Plane) -> impl Iterator<Item = BorrowedFd<'a>> {
+        let sockets = self.all.iter().filter_map(|view| view.sockets_to_read(plane));
+        sockets.flat_map(|sockets| [sockets.own(), sockets.everyone()])
     }
 
     /// Handshakes and messages, each with its link. Heartbeats that XDP has missed are answered on the way.
-    pub(super) fn take_datagrams(&mut self, now_ns: u64) -> Vec<(u8, Datagram)> {
+    pub(super) fn receive(&mut self, kernel: &KernelPort, now_ns: u64) -> Vec<(u8, Datagram)> {
         let mut taken = Vec::new();
-        for index in 0..self.links.len() {
-            let (Plane::Kernel(plane), Some(sockets)) = (&self.started.plane, self.sockets_to_read(index))
+        for (index, (link, view)) in kernel.links.iter().zip(&mut self.all).enumerate() {
+            let (Plane::Kernel(plane), Some(sockets)) = (&kernel.plane, view.sockets_to_read(&kernel.plane))
             else {
                 continue;
             };
-            let (link, mut strays) = (self.started.links[index], 0);
-            let receive = |frame: &mut ringbeat_common::frame::Frame| {
+            let mut strays = 0;
+            let receive = |frame: &mut Frame| {
                 let kind = Kind::from_u8(frame.kind());
                 if matches!(kind, Some(Kind::TestProbe | Kind::TestAnswer)) {
                     // Not counted as strays: a test must not change a link's datapath.
-                    return plane.relay().receive(&link, frame);
+                    return plane.relay().receive(link, frame);
                 }
                 if !matches!(kind, Some(Kind::Probe | Kind::Answer)) {
                     return Outcome::Handshake;
                 }
-                let outcome = plane.relay().receive(&link, frame);
+                let outcome = plane.relay().receive(link, frame);
                 strays += usize::from(matches!(outcome, Outcome::Answer(_)));
                 outcome
             };
             inbox::drain(sockets, receive, |datagram| taken.push((link.id, datagram)));
-            if (0..strays).any(|_| self.links[index].check.stray(now_ns)) {
-                self.started.network.report(index, Symptom::NotReceiving);
+            if (0..strays).any(|_| view.check.stray(now_ns)) {
+                self.network.report(index, Symptom::NotReceiving);
             }
         }
-        taken.extend(std::iter::from_fn(|| self.started.plane.queue().pop()));
+        taken.extend(std::iter::from_fn(|| kernel.plane.queue().pop()));
+        taken.retain(|(link, datagram)| match datagram {
+            Datagram::Handshake(frame) => is_for_handshake(&kernel.identity, *link, frame),
+            Datagram::Message(_) => true,
+        });
         taken
     }
 
+    /// Opens a message. One for the supervisor is given with its sender's slot and incarnation.
+    pub(super) fn open(
+        &mut self,
+        link: u8,
+        bytes: &[u8],
+        supervisor: &Supervisor,
+        kernel: &KernelPort,
+    ) -> Option<(u8, u64, Vec<u8>)> {
+        match self.office.open(link, bytes, |slot| supervisor.detector().incarnation(slot)) {
+            Ok(opened) => {
+                self.apart.remove(&opened.from);
+                match selfcheck::reported_link(&opened.message) {
+                    Some(link) => self.take_answer_report(opened.from, link, kernel),
+                    None => return Some((opened.from, opened.incarnation, opened.message)),
+                }
+            }
+            // The same message on another link.
+            Err(Refused::Replayed) => {}
+            Err(why) => {
+                self.refused += 1;
+                if let Refused::Apart { from, speaks } = why {
+                    self.apart.insert(from, speaks);
+                }
+                tracing::trace!(link, ?why, "rejected a membership message");
+            }
+        }
+        None
+    }
+
+    pub(super) fn send(&mut self, to: u64, bytes: &[u8], supervisor: &Supervisor) {
+        let number = self.office.number();
+        for slot in bits(to) {
+            let Some(life) = supervisor.detector().incarnation(slot) else { continue };
+            for (link, view) in self.network.links.iter().map(|link| link.plane.id).zip(&self.all) {
+                let Some(sockets) = &view.binding.sockets else { continue };
+                if let Err(error) = sockets.send(slot, &self.office.seal(number, slot, life, link, bytes)) {
+                    tracing::trace!(link, slot, %error, "cannot send a membership message");
+                }
+            }
+        }
+    }
+
+    pub(super) fn transmit(
+        &self,
+        link: u8,
+        target: u8,
+        broadcast: bool,
+        mut frame: Frame,
+        kernel: &KernelPort,
+    ) {
+        let Some(index) = kernel.links.iter().position(|own| own.id == link) else { return };
+        let Some(sockets) = &self.all[index].binding.sockets else { return };
+        kernel.identity.keys.seal(&mut frame);
+        let bytes = frame.to_bytes();
+        let sent = if broadcast { sockets.send_to_all(&bytes) } else { sockets.send(target, &bytes) };
+        if let Err(error) = sent {
+            tracing::debug!(link, target, %error, "cannot send a handshake frame");
+        }
+    }
+
+    /// A link on which probes are refused and none leaves cannot send, whatever its carrier says. Whether that has changed.
+    pub(super) fn look_at_flow(&mut self, kernel: &KernelPort, supervisor: &Supervisor) -> bool {
+        let mut has_changed = false;
+        for (link, view) in kernel.links.iter().zip(&mut self.all) {
+            let errors = kernel.book.send_errors(link.id).0;
+            let sent = supervisor.peers().map(|slot| kernel.plane.counters(link.id, slot).probes_sent).sum();
+            let before = std::mem::replace(&mut view.flow, (errors, sent));
+            let is_refused = sent <= before.1 && (errors > before.0 || view.is_refused);
+            has_changed |= std::mem::replace(&mut view.is_refused, is_refused) != is_refused;
+        }
+        has_changed
+    }
+
+    /// Asks every own link whether it can send; gives what has changed.
+    pub(super) fn look_at_carriers(&mut self) -> Vec<Input> {
+        let mut changes = Vec::new();
+        for (shared, view) in self.network.links.iter().zip(&mut self.all) {
+            // By its index: it may have been renamed a moment ago.
+            let name = view
+                .binding
+                .interface
+                .as_ref()
+                .map(|it| interface_name(it.ifindex).ok_or("no such interface"));
+            let carrier = name.and_then(|name| name.map_or_else(Some, |name| carrier::fault(&name)));
+            let fault = carrier.or(view.binding.fault.as_deref()).or(view.is_refused.then_some(REFUSED));
+            if fault.is_some() != view.fault.is_some() {
+                changes.push(Input::OwnLink { link: shared.plane.id, up: fault.is_none() });
+            }
+            view.fault = fault.map(str::to_owned);
+        }
+        changes
+    }
+
     /// Reports to the peers whose probes arrive while their answers do not.
-    pub(super) fn check_answers(&mut self, now_ns: u64) {
-        for slot in self.peer_slots() {
-            for index in 0..self.links.len() {
-                let link = self.started.links[index].id;
-                if self.links[index].check.lacks_answers(
-                    slot,
-                    self.started.plane.counters(link, slot),
-                    now_ns,
-                ) {
-                    self.send_message(1 << slot, &selfcheck::report(link));
+    pub(super) fn check_answers(&mut self, kernel: &KernelPort, supervisor: &Supervisor, now_ns: u64) {
+        for slot in supervisor.peers() {
+            for (index, link) in kernel.links.iter().enumerate() {
+                if self.all[index].check.lacks_answers(slot, kernel.plane.counters(link.id, slot), now_ns) {
+                    self.send(1 << slot, &selfcheck::report(link.id), supervisor);
                 }
             }
         }
     }
 
     /// A peer reports that this node's answers on a link do not arrive.
-    pub(super) fn take_answer_report(&mut self, slot: u8, link: u8, now_ns: u64) {
-        let Some(index) = self.started.links.iter().position(|own| own.id == link) else { return };
-        let view = &mut self.links[index];
+    fn take_answer_report(&mut self, slot: u8, link: u8, kernel: &KernelPort) {
+        let Some(index) = kernel.links.iter().position(|own| own.id == link) else { return };
+        let view = &mut self.all[index];
         if view.binding.datapath.mode != Mode::Socket
-            && view.check.reported(slot, self.started.plane.counters(link, slot), now_ns)
+            && view.check.reported(slot, kernel.plane.counters(link, slot), boot_ns())
         {
-            self.started.network.report(index, Symptom::AnswersLost);
+            self.network.report(index, Symptom::AnswersLost);
         }
     }
 
     /// What an administrator should know about the links.
-    pub fn link_warnings(&self) -> Vec<String> {
+    pub(super) fn warnings(&self, kernel: &KernelPort) -> Vec<String> {
         let mut warnings = Vec::new();
-        for (link, LinkView { binding, .. }) in self.started.links.iter().zip(&self.links) {
-            let is_fallback = self.started.plane.is_kernel() && binding.datapath.mode == Mode::Socket;
+        for (link, LinkView { binding, .. }) in kernel.links.iter().zip(&self.all) {
+            let is_fallback = kernel.plane.is_kernel() && binding.datapath.mode == Mode::Socket;
             let fallback = binding.datapath.fallback.iter().filter(|_| is_fallback);
             warnings.extend(
                 fallback.map(|why| format!("link {} uses a plain socket instead of XDP: {why}", link.id)),
@@ -145,4 +276,21 @@ impl Runtime {
         }
         warnings
     }
+}
+
+impl LinkView {
+    fn sockets_to_read(&self, plane: &Plane) -> Option<&Arc<LinkSockets>> {
+        let Plane::Kernel(plane) = plane else { return None };
+        self.binding.sockets.as_ref().filter(|_| !plane.relay().reads(self.binding.datapath.mode))
+    }
+}
+
+/// The kernel has checked all this; where it could not (no program on the interface yet), it is checked here.
+fn is_for_handshake(identity: &Identity, link: u8, frame: &Frame) -> bool {
+    frame.magic() == MAGIC
+        && frame.min_version() <= VERSION
+        && matches!(Kind::from_u8(frame.kind()), Some(Kind::Hello | Kind::Welcome | Kind::Confirm))
+        && frame.target() == identity.slot
+        && frame.link() == link
+        && identity.keys.fits(frame)
 }

@@ -1,521 +1,489 @@
-//! The main loop: one thread that waits, feeds the machines, and carries out what they say.
+//! The main loop: one thread that waits, feeds the supervisor (`ringbeat_core::node::supervisor`), and carries out what it says.
 //!
 //! It follows the core's contract to the letter: everything that is waiting goes in first, then the timers. It never
 //! blocks on a disk, a client or a peer. Its beat, which every frame carries to the peers, is the first thing of each
 //! round, so a loop that hangs anywhere is told by the kernel as stalled.
 
-mod ability;
 mod events;
-mod failover;
-mod handshakes;
+mod files;
+mod floating;
+mod kernel;
 mod keys;
 mod links;
-mod looks;
 mod quorum;
+mod report;
 mod restart;
-mod ring;
-pub mod services;
 mod test_requests;
 mod test_session;
-mod views;
 mod watchdog;
 
-use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::net::IpAddr;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use ringbeat_agents::Tree;
 use ringbeat_common::event::LEASE_CELL;
-use ringbeat_common::frame::flags;
-use ringbeat_common::lease::PROMISE_QUARTERS;
-use ringbeat_common::limits::SLOTS_MAX;
 use ringbeat_common::test_session::FIRST_TEST_CELL;
-use ringbeat_common::view::View;
-use ringbeat_control::{DaemonState, Event, incarnation_text};
-use ringbeat_core::detector::{self, Detector, LinkTimes};
-use ringbeat_core::failover::Beginning;
-use ringbeat_core::handshake::{self, Handshake};
-use ringbeat_core::keyring::{self, Keyring};
+use ringbeat_config::Config;
+use ringbeat_control::{DaemonState, Event, EventRecord, Realtime, incarnation_text};
 use ringbeat_core::membership;
-use ringbeat_core::told::ToldKind;
+use ringbeat_core::mutation::Mutation;
+use ringbeat_core::node::supervisor::{Handover, Input, Output, ROUND_NS, Startup, Supervisor, ViewEvent};
+use ringbeat_mailbox::Mailbox;
 use rustix::event::{PollFd, PollFlags, poll};
 
-use crate::carrier::{Carrier, Downcheck};
+use self::events::{EventWriter, record};
+use self::files::PendingWrites;
+pub use self::files::StateFiles;
+pub use self::floating::{AddressHolder, inherited};
+use self::floating::{ConfiguredAddresses, Context, FloatingIps, ResourceAddresses};
+pub use self::kernel::KernelPort;
+use self::links::Links;
+use self::watchdog::WatchdogDevice;
+use crate::carrier::Downcheck;
 use crate::control::Ask;
+use crate::corosync::CorosyncService;
 use crate::exit::{Exit, Refusal};
+use crate::frontend::journal::Journal;
+use crate::keys::Keys;
+use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, RingMessage};
+use crate::netlink::{GROUP_LINK, Subscription};
+use crate::network::Network;
+use crate::pacemaker::Pacemaker;
 use crate::plane::Plane;
+use crate::plane::features::KernelSupport;
+use crate::plane::inbox::Datagram;
 use crate::plane::pins::{BPFFS, Pins};
-use crate::report;
 use crate::reserve;
-use crate::start::Started;
-use crate::stop;
+use crate::ring::RingPlane;
+use crate::stop::{self, Stop};
 use crate::sys::clock::{boot_ns, timespec};
 use crate::sys::realtime;
 
-use self::events::record;
-pub use self::links::LinkView;
-pub use self::views::{GateState, Views};
-
-/// The longest sleep: the beat must be younger than what peers call stalled, by far.
-const BEAT_NS: u64 = 20_000_000;
 /// Between two looks over all cells for events that a full ring has lost.
 const LOOK_NS: u64 = 100_000_000;
-/// How long "leaving" is said before silence, at the least.
-const LEAVE_MIN_NS: u64 = 50_000_000;
-/// Intervals for which it is said.
-const LEAVE_INTERVALS: u64 = 3;
 
-/// The daemon's state around the machines.
+/// What the start has found, for reports and for the exit.
+pub struct NodeInfo {
+    /// The configuration.
+    pub config: Config,
+    /// Where it was read.
+    pub config_path: PathBuf,
+    /// What this kernel has.
+    pub support: KernelSupport,
+    /// The incarnation to open as.
+    pub incarnation: u64,
+    /// Whether it is that of a daemon that handed over.
+    pub adopted: bool,
+    /// Where the pins are.
+    pub pins: Option<Pins>,
+    /// Where resources have their cgroups, if there are any.
+    pub cgroups: Option<Tree>,
+    /// What is not as it should be.
+    pub warnings: Vec<String>,
+    /// The main loop was refused what it asked for.
+    pub loop_is_normal: bool,
+    /// What real-time scheduling was granted to the thread of the probes.
+    pub realtime: Arc<Mutex<Realtime>>,
+    /// Held as long as the daemon runs.
+    pub locks: Vec<File>,
+}
+
+/// The main loop's ends of the other threads.
+pub struct Threads {
+    /// Their messages.
+    pub inbox: Inbox<MainMessage>,
+    /// The requests of the control socket.
+    pub asks: Mailbox<Ask>,
+    /// Whether this daemon was asked to stop.
+    pub stop: Stop,
+    /// The ordered ring.
+    pub ring: RingPlane,
+    /// What runs where.
+    pub failover: FailoverDoor,
+    /// The service for Corosync's client libraries, if it is on.
+    pub corosync: Option<CorosyncService>,
+    /// Pacemaker, if it may run on this daemon.
+    pub pacemaker: Pacemaker,
+}
+
+/// The supervisor, and the parts that do its I/O. Each part owns its state.
 pub struct Runtime {
-    /// What it was started with.
-    pub started: Started,
-    /// Links and peers.
-    pub detector: Detector,
-    /// Incarnations.
-    pub handshake: Handshake,
-    /// Views, the lease, the addresses.
-    pub views: Views,
-    /// What nodes say of their keys.
-    pub keyring: Keyring,
-    /// When this daemon started.
-    pub since_ns: u64,
-    /// The longest round so far.
-    pub round_max_ns: u64,
-    /// Events found by the look over the cells.
-    pub events_lost: u64,
-    carrier: Option<Carrier>,
-    /// Whether each link's probes are refused by the kernel, all of them.
-    refused: Vec<bool>,
-    /// Refusals and probes that left, of each link, at the last look.
-    flow: Vec<(u64, u64)>,
-    /// Why each link cannot send, in the configuration's order.
-    pub faults: Vec<Option<String>>,
-    /// The links, in the same order.
-    pub links: Vec<LinkView>,
-    /// The state words as the detector knows them.
-    known: Vec<u64>,
-    /// Whether another machine bears our slot.
-    pub duplicate: Option<u64>,
-    /// A view whose members have not agreed anew yet: its ring does not turn, or else it is to end with a new desired state.
-    to_renew: Option<(View, bool)>,
-    leave_at_ns: Option<u64>,
+    supervisor: Supervisor,
+    info: NodeInfo,
+    threads: Threads,
+    kernel: KernelPort,
+    keys: Keys,
+    links: Links,
+    holder: AddressHolder,
+    floating: FloatingIps,
+    files: StateFiles,
+    writes: PendingWrites,
+    events: EventWriter,
+    watchdog: WatchdogDevice,
+    carrier: Option<Subscription>,
+    downcheck: Downcheck,
+    /// When the round under way began.
+    now_ns: u64,
+    look_ns: u64,
     /// When a graceful restart that a signal has asked for goes ahead.
     restart_at_ns: Option<u64>,
-    watch: watchdog::Watch,
-    /// What waits for its view's lease before it begins, by the numbers of the acts.
-    beginnings: Vec<(u64, Beginning)>,
-    /// Until when a node that wants to leave waits for its resources; and whether they are gone.
-    release_by_ns: Option<u64>,
-    is_released: bool,
-    handover_until_ns: u64,
-    look_ns: u64,
-    downcheck: Downcheck,
+    /// The supervisor has said to exit, and whether that is for a graceful restart.
+    exit: Option<bool>,
+    /// When this daemon started.
+    since_ns: u64,
+    /// The longest round so far.
+    round_max_ns: u64,
+    /// Events found by the look over the cells.
+    events_lost: u64,
     /// The last session of `ringbeat bench` or `ringbeat tune`.
     test_session: Option<test_session::TestSession>,
 }
 
-/// Runs until a signal ends it.
-pub fn run(started: Started) -> Result<(), Refusal> {
-    let wake = Arc::clone(&started.wake);
-    let mut runtime = Runtime::new(started);
-    runtime.open()?;
-    stop::notify_ready();
-    runtime.started.pacemaker.service_is_up();
-    stop::extend_watchdog(runtime.started.config.cluster().daemon_stall_ms());
-    loop {
-        runtime.wait(&wake);
-        let now_ns = boot_ns();
-        runtime.started.plane.beat(now_ns);
-        runtime.take_all(now_ns);
-        runtime.take_timeouts(now_ns);
-        runtime.end_handover(now_ns);
-        runtime.look_at_watchdog(now_ns);
-        runtime.answer_all();
-        let is_asked = runtime.started.stop.take() | runtime.is_restart_due(now_ns);
-        let is_asked = runtime.started.pacemaker.stop_first(is_asked);
-        if is_asked && runtime.release_by_ns.is_some() {
-            // A second signal does not wait.
-            runtime.release_by_ns = Some(now_ns);
-        }
-        if (is_asked || runtime.release_by_ns.is_some()) && runtime.leave_at_ns.is_none() {
-            runtime.leave(now_ns);
-        }
-        runtime.round_max_ns = runtime.round_max_ns.max(boot_ns() - now_ns);
-        if runtime.leave_at_ns.is_some_and(|at| boot_ns() >= at) {
-            return runtime.end();
-        }
-    }
-}
-
 impl Runtime {
-    fn new(started: Started) -> Self {
-        let own = started.identity.slot;
-        let peers: Vec<u8> = started.config.nodes().iter().map(|node| node.slot()).collect();
-        let times = started.links.iter().map(|link| LinkTimes {
-            link: link.id,
-            interval_ns: link.interval_ns,
-            deadline_ns: link.deadline_ns,
+    /// Opens the plane, and goes on for a daemon that handed over. `kept` are the address resources that go on with it.
+    pub fn open(
+        (info, threads, files): (NodeInfo, Threads, StateFiles),
+        (mut kernel, network, keys): (KernelPort, Network, Keys),
+        (holder, kept): (AddressHolder, &BTreeSet<IpAddr>),
+        journal: Journal,
+    ) -> Result<Self, Refusal> {
+        let (config, incarnation, adopted) = (&info.config, info.incarnation, info.adopted);
+        kernel.plane.open(incarnation).map_err(|error| Refusal::new(Exit::Failed, &error))?;
+        let (own, now_ns) = (config.own().slot(), boot_ns());
+        kernel.plane.beat(now_ns);
+        let mut events =
+            EventWriter::new(journal, config, files.electorate.outgoing().map(|(before, _)| before));
+        events.tell_own(Event::DaemonStarted {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            graceful: adopted,
         });
-        let detector = Detector::new(&detector::Config {
-            own,
-            peers: peers.clone(),
-            links: times.collect(),
-            daemon_stall_ns: u64::from(started.config.cluster().daemon_stall_ms()) * 1_000_000,
-            damping: detector::Damping::default(),
-        })
-        .with_blip_timeout(started.config.blip_timeout_ns());
-        let handshake = Handshake::new(&handshake::Config {
-            own,
-            incarnation: started.incarnation,
-            cluster_id: started.keys.used.cluster_id,
-            config_version: started.identity.config_version,
-            peers,
-            links: started.links.iter().map(|link| link.id).collect(),
-            merge_ns: u64::from(started.config.ring().totem().merge_ms) * 1_000_000,
+        let peers: Vec<u8> =
+            config.nodes().iter().map(|node| node.slot()).filter(|slot| *slot != own).collect();
+        let handover = adopted.then(|| Handover {
+            peers: kernel.accepted(&peers),
+            cells: kernel.missed_events(&peers, now_ns),
+            standing: files.standing.under(kernel.plane.lease().installed().epoch),
         });
-        let downcheck = Downcheck::new(started.config.ring().totem().downcheck_ms);
-        let carrier = Carrier::listen()
-            .inspect_err(
-                |error| tracing::warn!(%error, "cannot subscribe to carrier changes; polling instead"),
-            )
-            .ok();
-        let links = started.links.len();
-        let others = started.config.nodes().iter().map(|node| node.slot()).filter(|slot| *slot != own);
-        let keyring = Keyring::new(others.fold(0, |set, slot| set | 1 << slot), started.keys.held());
-        let now_ns = boot_ns();
-        let views = Views::new(&started, 1 << own, now_ns);
-        let watch = watchdog::Watch::new(&started.config);
-        let (faults, refused, flow) = (vec![None; links], vec![false; links], vec![(0, 0); links]);
-        Self {
-            started,
-            detector,
-            handshake,
-            views,
-            keyring,
+        let watchdog = WatchdogDevice::new(config);
+        let store = threads.ring.state().now().role;
+        let startup = Startup { keys: keys.held(), store, armed_watchdog: watchdog.left_armed(), handover };
+        let settings = files.supervisor_config(&info, &kernel, keys.used.cluster_id);
+        let carrier = Subscription::new(GROUP_LINK).inspect_err(
+            |error| tracing::warn!(%error, "cannot subscribe to carrier changes; polling instead"),
+        );
+        let mut runtime = Self {
+            writes: PendingWrites { ceiling: settings.membership.ceiling, parting: None },
+            supervisor: Supervisor::new(settings, startup, &mut kernel, Mutation::None, now_ns),
+            links: Links::new(network, own, incarnation, &keys),
+            floating: FloatingIps {
+                configured: ConfiguredAddresses::new(config.services(), adopted),
+                resources: ResourceAddresses::default(),
+            },
+            carrier: carrier.ok(),
+            downcheck: Downcheck::new(config.ring().totem().downcheck_ms),
+            now_ns,
+            look_ns: 0,
+            restart_at_ns: None,
+            exit: None,
             since_ns: now_ns,
             round_max_ns: 0,
             events_lost: 0,
-            carrier,
-            refused,
-            flow,
-            faults,
-            links: (0..links).map(|_| LinkView::default()).collect(),
-            known: vec![0; SLOTS_MAX],
-            duplicate: None,
-            to_renew: None,
-            leave_at_ns: None,
-            restart_at_ns: None,
-            watch,
-            beginnings: Vec::new(),
-            release_by_ns: None,
-            is_released: false,
-            handover_until_ns: 0,
-            look_ns: 0,
-            downcheck,
             test_session: None,
-        }
-    }
-
-    /// Takes over the peers of a daemon that handed over, then opens.
-    fn open(&mut self) -> Result<(), Refusal> {
-        let incarnation = self.started.incarnation;
-        self.started.plane.open(incarnation).map_err(|error| Refusal::new(Exit::Failed, &error))?;
-        let now_ns = boot_ns();
-        self.started.plane.beat(now_ns);
-        let version = env!("CARGO_PKG_VERSION").to_owned();
-        self.tell_own(Event::DaemonStarted { version, graceful: self.started.adopted });
-        if self.started.adopted {
-            self.adopt(now_ns);
-        }
-        self.follow_links(now_ns);
-        self.views = Views::new(&self.started, self.detector.heard(), now_ns);
-        self.begin_views(now_ns);
-        self.take_former_services();
-        self.give_nonces(now_ns);
-        self.carry_out(now_ns);
-        let said = incarnation_text(incarnation).unwrap_or_default();
-        let node = self.started.config.own().name();
-        let adopted = self.started.adopted;
+            info,
+            threads,
+            kernel,
+            keys,
+            holder,
+            files,
+            events,
+            watchdog,
+        };
+        runtime.follow_links();
+        runtime.with_addresses(|floating, cx| floating.resources.take_over(kept, cx));
+        runtime.check_addresses();
+        let (node, said) =
+            (runtime.info.config.own().name(), incarnation_text(incarnation).unwrap_or_default());
         tracing::info!(node, incarnation = %said, adopted, "heartbeats started");
-        Ok(())
+        Ok(runtime)
     }
 
-    /// The peers whose incarnations the pinned slots hold, in the state that their cells are in.
-    fn adopt(&mut self, now_ns: u64) {
-        for slot in self.peer_slots() {
-            let first = self.started.links.first().map_or(0, |link| link.id);
-            let incarnation = self.started.plane.slot(first, slot).incarnation;
-            if incarnation == 0 {
-                continue;
+    /// How it is asked to stop.
+    pub const fn stop(&self) -> &Stop {
+        &self.threads.stop
+    }
+
+    /// Runs until a signal ends it.
+    pub fn run(mut self) -> Result<(), Refusal> {
+        stop::notify_ready();
+        self.threads.pacemaker.service_is_up();
+        stop::extend_watchdog(self.info.config.cluster().daemon_stall_ms());
+        loop {
+            self.wait();
+            self.now_ns = boot_ns();
+            self.kernel.plane.beat(self.now_ns);
+            self.take_all();
+            let is_asked = self.threads.stop.take() | self.is_restart_due();
+            if self.threads.pacemaker.stop_first(is_asked) {
+                self.feed(Input::Stop);
             }
-            self.handshake.handle(handshake::Input::Adopted { slot, incarnation }, now_ns);
-            let accepted = detector::Input::Accepted { slot, incarnation, previous: None, stamp_ns: now_ns };
-            self.detector.handle(accepted, now_ns);
+            self.feed(Input::Tick);
+            if let Some(is_graceful) = self.exit {
+                return self.end(is_graceful);
+            }
+            while let Some(Ask { request, keys, reply }) = self.threads.asks.take() {
+                // Whoever asked may be gone.
+                let _ = reply.send(report::answer(&mut self, request, keys));
+            }
+            self.round_max_ns = self.round_max_ns.max(boot_ns() - self.now_ns);
         }
-        self.look_over_cells(now_ns, false);
-        self.aim();
     }
 
-    /// The slots of the other nodes.
-    pub fn peer_slots(&self) -> Vec<u8> {
-        let own = self.started.identity.slot;
-        self.started.config.nodes().iter().map(|node| node.slot()).filter(|slot| *slot != own).collect()
-    }
-
-    fn wait(&self, wake: &OwnedFd) {
+    fn wait(&self) {
         let now_ns = boot_ns();
-        let mut until_ns = now_ns + BEAT_NS;
-        let timeouts = [
-            self.detector.next_timeout(),
-            self.handshake.next_timeout(),
-            self.views.membership.next_timeout(),
-            self.views.alone_at_ns,
-            self.leave_at_ns,
-            self.restart_at_ns,
-        ];
-        for at in timeouts.into_iter().flatten() {
-            until_ns = until_ns.min(at);
+        let timeouts = [self.supervisor.next_timeout(), self.restart_at_ns];
+        let until_ns = timeouts.into_iter().flatten().fold(now_ns + ROUND_NS, u64::min);
+        let fds = [self.kernel.plane.events_fd(), self.threads.inbox.wake.as_fd()].into_iter();
+        let fds =
+            fds.chain(self.carrier.as_ref().map(Subscription::fd)).chain(self.links.fds(&self.kernel.plane));
+        let mut fds: Vec<PollFd<'_>> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
+        let _ = poll(&mut fds, Some(&timespec(until_ns.saturating_sub(now_ns))));
+        if !fds[1].revents().is_empty() {
+            self.threads.inbox.wake.clear();
         }
-        let timeout = timespec(until_ns.saturating_sub(now_ns));
-        let mut fds = vec![
-            PollFd::from_borrowed_fd(self.started.plane.events_fd(), PollFlags::IN),
-            PollFd::from_borrowed_fd(self.started.asks.fd(), PollFlags::IN),
-            PollFd::from_borrowed_fd(wake.as_fd(), PollFlags::IN),
-        ];
-        if let Some(actions) = &self.started.actions {
-            fds.push(PollFd::from_borrowed_fd(actions.fd(), PollFlags::IN));
-        }
-        if let Some(carrier) = &self.carrier {
-            fds.push(PollFd::from_borrowed_fd(carrier.fd(), PollFlags::IN));
-        }
-        for sockets in (0..self.links.len()).filter_map(|index| self.sockets_to_read(index)) {
-            fds.push(PollFd::from_borrowed_fd(sockets.own(), PollFlags::IN));
-            fds.push(PollFd::from_borrowed_fd(sockets.everyone(), PollFlags::IN));
-        }
-        let _ = poll(&mut fds, Some(&timeout));
-        let _ = rustix::io::read(wake, &mut [0; 8]);
     }
 
     /// Everything that is waiting: events first, then frames, then what the looks find.
-    fn take_all(&mut self, now_ns: u64) {
-        self.follow_links(now_ns);
-        self.take_events(now_ns);
-        self.take_handshakes(now_ns);
-        self.take_done();
-        self.take_ring();
-        self.take_failover();
-        self.agree_anew(now_ns);
-        self.take_services();
-        let changed = self.carrier.as_ref().is_some_and(|carrier| carrier.drain());
-        if self.downcheck.is_due(changed, now_ns) {
-            self.look_at_carriers(now_ns);
-            self.look_at_services(now_ns);
-            self.look_at_held_interfaces();
+    fn take_all(&mut self) {
+        self.follow_links();
+        self.take_events();
+        self.take_datagrams();
+        if self.with_addresses(FloatingIps::take_done) {
+            self.check_addresses();
+        }
+        while let Some(message) = self.threads.inbox.mailbox.take() {
+            self.take(message);
+        }
+        while let Some(input) = self.writes.poll(&self.files.reserve) {
+            self.feed(Input::Membership(input));
+        }
+        if self.downcheck.is_due(self.carrier.as_ref().is_some_and(Subscription::drain), self.now_ns) {
+            self.look_at_carriers();
+            self.check_addresses();
+            self.with_addresses(|floating, cx| floating.resources.check(cx));
             if realtime::unlock_if_over() {
-                let mut said = self.started.realtime.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut said = self.info.realtime.lock().unwrap_or_else(PoisonError::into_inner);
                 said.memory = format!("not locked: over {} MiB", realtime::LOCKED_MAX >> 20);
                 said.granted = false;
             }
         }
-        if now_ns >= self.look_ns {
-            self.look_ns = now_ns + LOOK_NS;
-            self.take_events(now_ns);
-            self.look_over_cells(now_ns, true);
-            self.look_over_lease(now_ns);
-            self.look_at_flow(now_ns);
-            self.check_answers(now_ns);
-            if let Plane::Kernel(plane) = &mut self.started.plane {
+        if self.now_ns >= self.look_ns {
+            self.look_ns = self.now_ns + LOOK_NS;
+            self.take_events();
+            for event in self.kernel.missed_events(&self.peer_slots(), self.now_ns) {
+                self.events_lost += 1;
+                self.feed(Input::Kernel(event));
+            }
+            self.feed(Input::CheckLease);
+            if self.links.look_at_flow(&self.kernel, &self.supervisor) {
+                self.look_at_carriers();
+            }
+            self.links.check_answers(&self.kernel, &self.supervisor, self.now_ns);
+            if let Plane::Kernel(plane) = &mut self.kernel.plane {
                 plane.listen();
             }
         }
-        self.carry_out(now_ns);
     }
 
-    fn take_events(&mut self, now_ns: u64) {
-        while let Some(event) = self.started.plane.next_event() {
+    fn follow_links(&mut self) {
+        if self.links.follow(&mut self.events, self.now_ns) {
+            self.threads.ring.send(RingMessage::Paths(self.links.network.paths()));
+            self.look_at_carriers();
+        }
+    }
+
+    fn look_at_carriers(&mut self) {
+        for input in self.links.look_at_carriers() {
+            self.supervisor.handle(input, &mut self.kernel, self.now_ns);
+        }
+        self.carry_out();
+    }
+
+    fn check_addresses(&mut self) {
+        let now_ns = self.now_ns;
+        if let Some(resources) = self.with_addresses(|floating, cx| floating.configured.check(cx, now_ns)) {
+            self.feed(Input::Membership(membership::Input::Able { resources }));
+        }
+    }
+
+    fn take_events(&mut self) {
+        while let Some(event) = self.kernel.next_event() {
             if event.cell >= FIRST_TEST_CELL {
                 self.test_session.iter_mut().for_each(|session| session.take(&event, boot_ns()));
                 continue;
             }
-            if event.cell == LEASE_CELL {
-                self.lease_event(&event);
-                continue;
-            }
-            if let Some(known) = self.known.get_mut(event.cell as usize) {
-                *known = event.to;
-            }
-            if event.by_timer != 0 {
+            if event.cell != LEASE_CELL && event.by_timer != 0 {
                 self.test_session.iter_mut().for_each(|session| session.back_off(event.cell as usize));
             }
             tracing::trace!(?event, "cell");
-            self.detector.handle(detector::Input::Cell(event), now_ns);
-            self.carry_out(now_ns);
+            self.feed(Input::Kernel(event));
         }
     }
 
-    fn take_timeouts(&mut self, now_ns: u64) {
-        if self.detector.next_timeout().is_some_and(|at| at <= now_ns) {
-            self.detector.handle(detector::Input::Timeout, now_ns);
-            self.carry_out(now_ns);
-        }
-        if self.handshake.next_timeout().is_some_and(|at| at <= now_ns) {
-            self.handshake.handle(handshake::Input::Timeout, now_ns);
-            self.carry_out(now_ns);
-        }
-        self.take_view_timeouts(now_ns);
-        // No reason to wake up: the beat is often enough.
-        if self.keyring.next_timeout() <= now_ns {
-            self.key_input(keyring::Input::Timeout, now_ns);
-        }
-    }
-
-    /// Carries out all that the machines have said.
-    fn carry_out(&mut self, now_ns: u64) {
-        let mut changed = false;
-        loop {
-            if let Some(output) = self.detector.poll_output() {
-                changed = true;
-                match output {
-                    detector::Output::Told(told) => {
-                        self.tell(&told);
-                        if let (ToldKind::PeerLeaving, Some(slot)) = (told.kind, told.slot) {
-                            self.view_input(membership::Input::Left { slot }, now_ns);
-                        }
-                        if let (ToldKind::PeerLeaving | ToldKind::PeerGone, Some(slot)) =
-                            (told.kind, told.slot)
-                        {
-                            let incarnation = told.incarnation;
-                            self.view_input(membership::Input::Ended { slot, incarnation }, now_ns);
-                        }
-                    }
-                    detector::Output::Heard { slot } => {
-                        self.handshake.handle(handshake::Input::Heard { slot }, now_ns);
-                    }
-                    detector::Output::Silent { slot } => {
-                        self.handshake.handle(handshake::Input::Silent { slot }, now_ns);
-                    }
-                }
-            } else if let Some(output) = self.handshake.poll_output() {
-                match output {
-                    handshake::Output::Transmit { link, target, broadcast, frame } => {
-                        self.transmit(link, target, broadcast, frame);
-                    }
-                    handshake::Output::Accept { slot, incarnation, previous } => {
-                        self.accept(slot, incarnation, previous);
-                    }
-                    handshake::Output::Told(told) => self.tell(&told),
-                    handshake::Output::DuplicateSelf { incarnation } => self.stand_aside(incarnation),
-                }
-            } else if self.handshake.nonces_wanted() > 0 && self.give_nonces(now_ns) {
-                // They may have been what it waited for.
-            } else {
-                break;
+    /// Where many nodes speak at once, membership looks once for what follows from all of it.
+    fn take_datagrams(&mut self) {
+        let mut sealed = Vec::new();
+        for (link, datagram) in self.links.receive(&self.kernel, self.now_ns) {
+            match datagram {
+                Datagram::Message(bytes) => sealed.push((link, bytes)),
+                Datagram::Handshake(frame) => self.feed(Input::Handshake { link, frame }),
             }
         }
-        if changed {
-            self.say();
-            self.feed_edges();
-            self.feed_row(now_ns);
-            self.wait_no_longer(now_ns);
+        let open =
+            |(link, bytes): &(u8, Vec<u8>)| self.links.open(*link, bytes, &self.supervisor, &self.kernel);
+        let messages = sealed.iter().filter_map(open).collect();
+        self.feed(Input::Messages(messages));
+    }
+
+    fn take(&mut self, message: MainMessage) {
+        match message {
+            MainMessage::Node(message) => self.feed(Input::Message(message)),
+            MainMessage::Told { told, exit_code } => self.events.tell_failover(told, exit_code),
+            MainMessage::Noted { event, resource, stamp_ns } => {
+                let event =
+                    EventRecord { resource: Some(resource), ..self.events.own_record(event, stamp_ns) };
+                self.events.journal.tell(event);
+            }
+            MainMessage::ConfigChanged(event) => self.events.journal.tell(record(event, boot_ns())),
+            MainMessage::Alerts(alerts) => self.events.journal.set_alerts(alerts),
+            MainMessage::AddressOptions(options) => {
+                if let Some(actions) = &self.holder.actions {
+                    actions.configure(options);
+                }
+            }
         }
     }
 
-    /// Row and flags, as every frame carries them.
-    fn say(&self) {
-        let mut said = 0;
-        if self.leave_at_ns.is_some() {
-            // The gates are closed by now.
-            said |= flags::LEAVING | flags::RELEASED;
-        }
-        if self.handover_until_ns > boot_ns() {
-            said |= flags::HANDOVER;
-        }
-        self.started.plane.say(self.detector.heard(), said);
+    /// Hands the supervisor an input, and carries out what it says.
+    fn feed(&mut self, input: Input) {
+        self.supervisor.handle(input, &mut self.kernel, self.now_ns);
+        self.carry_out();
     }
 
-    fn answer_all(&mut self) {
-        self.started.asks.acknowledge();
-        while let Some(Ask { request, keys, reply }) = self.started.asks.next() {
-            // Whoever asked may be gone.
-            let _ = reply.send(report::answer(self, request, keys));
+    fn carry_out(&mut self) {
+        while let Some(output) = self.supervisor.poll_output() {
+            if let Some(result) = self.carry_out_one(output) {
+                self.supervisor.handle(result, &mut self.kernel, self.now_ns);
+            }
+        }
+        let quorum = self.supervisor.membership().quorum();
+        self.files.standing.stand(quorum.own(), &self.files.reserve);
+        if let Some(corosync) = &mut self.threads.corosync {
+            corosync.set_verdict(quorum.own().epoch, quorum.verdict());
         }
     }
 
-    /// Announces a planned restart of this daemon; gives its end.
-    pub fn hand_over(&mut self, ms: u32) -> u64 {
-        let until_ns = boot_ns() + u64::from(ms) * 1_000_000;
-        self.handover_until_ns = until_ns;
-        self.started.plane.hand_over(until_ns);
-        self.started.failover.tell(crate::failover::News::HandOver { until_ns });
-        self.say();
-        self.started.journal.tell(record(Event::Handover { ms }, boot_ns()));
-        until_ns
+    /// Gives the result, if the supervisor has to know it.
+    fn carry_out_one(&mut self, output: Output) -> Option<Input> {
+        match output {
+            Output::Transmit { link, target, broadcast, frame } => {
+                self.links.transmit(link, target, broadcast, frame, &self.kernel);
+            }
+            Output::Send { to, bytes } => self.links.send(to, &bytes, &self.supervisor),
+            Output::Membership(output) => self.persist_or_tell(output),
+            Output::Accepted { slot, incarnation } => {
+                self.threads.ring.send(RingMessage::Accepted { slot, incarnation })
+            }
+            Output::Edges(edges) => self.threads.ring.send(RingMessage::Edges(edges)),
+            Output::Duplicate(other) => {
+                self.threads.ring.send(RingMessage::Apart);
+                let incarnation = incarnation_text(other);
+                self.events
+                    .journal
+                    .tell(EventRecord { incarnation, ..record(Event::DuplicateSelf, boot_ns()) });
+            }
+            Output::Gate { gate, change, stamp_ns } => {
+                self.with_addresses(|floating, cx| floating.configured.change(gate, change, stamp_ns, cx));
+            }
+            Output::AnnounceResources => self.with_addresses(|floating, cx| floating.resources.announce(cx)),
+            Output::Address(order) => {
+                return self
+                    .with_addresses(|floating, cx| floating.resources.order(order, cx))
+                    .map(Input::Deferred);
+            }
+            Output::Watchdog(action) => return self.watchdog.carry_out(action, &mut self.events),
+            Output::Told(told) => self.events.tell(&told, &self.kernel.links),
+            Output::Event { event, view, stamp_ns } => {
+                self.events.tell_view(self.events.view_event(event, &view), &view, None, stamp_ns);
+                let ViewEvent::Installed(before) = event else { return None };
+                // A node that joins may have held the same addresses, and neighbours may still send to it.
+                if let Some(actions) =
+                    self.holder.actions.as_ref().filter(|_| before != 0 && view.members & !before != 0)
+                {
+                    actions.announce_all();
+                }
+                self.events.tell_view(
+                    Event::SoleSurvivor { warning: self.survivor_warning()? },
+                    &view,
+                    None,
+                    stamp_ns,
+                );
+            }
+            Output::Stopping => self.events.tell_own(Event::DaemonStopping),
+            Output::Exit { is_graceful } => self.exit = Some(is_graceful),
+            Output::Replication(message) => self.threads.ring.send(RingMessage::Node(message)),
+            Output::Controller(message) => self.threads.failover.send(message),
+        }
+        None
     }
 
-    /// A hand-over that was announced and did not come is over.
-    fn end_handover(&mut self, now_ns: u64) {
-        if self.handover_until_ns != 0 && now_ns >= self.handover_until_ns && self.leave_at_ns.is_none() {
-            self.handover_until_ns = 0;
-            self.say();
-        }
+    fn with_addresses<T>(&mut self, act: impl FnOnce(&mut FloatingIps, &mut Context<'_>) -> T) -> T {
+        let mut cx = Context {
+            holder: &mut self.holder,
+            plane: &mut self.kernel.plane,
+            events: &mut self.events,
+            supervisor: &self.supervisor,
+            config: &self.info.config,
+            links: &self.links,
+            failover: &self.threads.failover,
+        };
+        act(&mut self.floating, &mut cx)
+    }
+
+    /// The slots of the other nodes.
+    fn peer_slots(&self) -> Vec<u8> {
+        self.supervisor.peers().collect()
     }
 
     /// Whether this node takes part.
-    pub fn state(&self) -> DaemonState {
-        if self.duplicate.is_some() {
+    fn state(&self) -> DaemonState {
+        if self.supervisor.duplicate().is_some() {
             DaemonState::Duplicate
-        } else if self.leave_at_ns.is_some() {
+        } else if self.supervisor.is_leaving() {
             DaemonState::Leaving
-        } else if self.detector.is_alone() {
+        } else if self.supervisor.detector().is_alone() {
             DaemonState::Alone
         } else {
             DaemonState::Running
         }
     }
 
-    /// A signal: inside an announced hand-over the successor takes over what is there, else the peers are told.
-    fn leave(&mut self, now_ns: u64) {
-        if self.handover_until_ns > now_ns && matches!(self.started.plane, Plane::Kernel(_)) {
-            self.leave_at_ns = Some(now_ns);
-            return;
-        }
-        if !self.is_let_go(now_ns) {
-            return;
-        }
-        let slowest = self.started.links.iter().map(|link| link.interval_ns).max().unwrap_or(0);
-        self.give_up_all();
-        let said_ns = now_ns + LEAVE_MIN_NS.max(LEAVE_INTERVALS * slowest);
-        // The last grant may leave in this moment.
-        let promised_ns = boot_ns() + u64::from(self.started.config.lease_us()) * 1000 / 4 * PROMISE_QUARTERS;
-        self.leave_at_ns = Some(said_ns.max(promised_ns + LEAVE_MIN_NS));
-        tracing::info!("leaving the cluster");
-        self.say();
-        self.view_input(membership::Input::Leaving, now_ns);
-    }
-
-    fn end(&mut self) -> Result<(), Refusal> {
+    fn end(&mut self, is_graceful: bool) -> Result<(), Refusal> {
         self.test_session = None;
-        self.started.journal.flush();
-        let socket = self.started.config.cluster().control();
+        self.events.journal.flush();
+        let socket = self.info.config.cluster().control();
         let _ = std::fs::remove_file(socket);
-        if let Plane::Kernel(plane) = &self.started.plane
-            && self.handover_until_ns > boot_ns()
-        {
+        self.threads.failover.tell(FailoverMessage::End);
+        if let (Plane::Kernel(plane), true) = (&self.kernel.plane, is_graceful) {
             tracing::info!("exiting for a graceful restart; resources keep running");
             plane.go();
-            self.hand_over_watchdog();
             return Ok(());
         }
-        self.started.plane.close();
-        if self.watch.guards() {
-            tracing::error!(
-                "resources that need fencing still run here: the watchdog stays armed and will reset this \
-                 machine"
-            );
-        } else {
-            self.disarm();
-        }
-        if let Some(actions) = &self.started.actions {
-            let desired = self.started.plane.gates().map(|gates| gates.desired().all()).unwrap_or_default();
+        if let Some(actions) = &mut self.holder.actions {
+            let desired = self.kernel.plane.gates().map(|gates| gates.desired().all()).unwrap_or_default();
             // With the pins the gates would go.
             actions.clear(&desired).map_err(|error| {
                 Refusal::because(
@@ -524,11 +492,11 @@ impl Runtime {
                 )
             })?;
         }
-        if let Some(cgroups) = &self.started.cgroups {
+        if let Some(cgroups) = &self.info.cgroups {
             cgroups.tidy();
         }
-        let gated = Pins::gated_services(Path::new(BPFFS), self.started.config.cluster().name());
-        match (&self.started.pins, &self.started.plane) {
+        let gated = Pins::gated_services(Path::new(BPFFS), self.info.config.cluster().name());
+        match (&self.info.pins, &self.kernel.plane) {
             (Some(_), _) if !gated.is_empty() => {
                 tracing::warn!(?gated, "lease-protected services are still running; their gate stays closed");
             }
@@ -536,8 +504,8 @@ impl Runtime {
             (Some(pins), Plane::Socket(_)) => pins.remove_all(),
             (None, _) => {}
         }
-        if boot_ns() > self.started.plane.lease().promised_ns()
-            && let Err(error) = reserve::note_clean(&self.started.clean_note)
+        if boot_ns() > self.kernel.plane.lease().promised_ns()
+            && let Err(error) = reserve::note_clean(&self.files.clean_note)
         {
             tracing::warn!(%error, "cannot record the clean shutdown; the next start will wait for old leases to expire");
         }

@@ -33,7 +33,7 @@ impl Runtime {
             return Err(ErrorReply::new(code::WRONG_STATE, text));
         };
         session.drop_peers(|slot, incarnation| self.test_obstacle(slot, incarnation));
-        let has_same_keys = *session.keys() == self.started.identity.keys;
+        let has_same_keys = *session.keys() == self.kernel.identity.keys;
         if is_last || !has_same_keys {
             session.end();
         } else {
@@ -50,18 +50,17 @@ impl Runtime {
             let text = "another `ringbeat bench` or `ringbeat tune` is running on this node";
             return Err(ErrorReply::new(code::BUSY, text));
         }
-        if self.state() != DaemonState::Running || self.handover_until_ns > boot_ns() {
+        if self.state() != DaemonState::Running || self.supervisor.is_handing_over(boot_ns()) {
             let text = "this node has no working link, or ringbeatd is stopping; see `ringbeat status`";
             return Err(ErrorReply::new(code::WRONG_STATE, text));
         }
         let planned = self.plan_test(targets)?;
         // Dropping the old session ends whatever the table holds, so it goes first.
         self.test_session = None;
-        let (table, own) =
-            (self.started.plane.test_table(), (&self.started.identity, self.started.incarnation));
+        let (table, own) = (self.kernel.plane.test_table(), (&self.kernel.identity, self.info.incarnation));
         let mut session = TestSession::new(Arc::clone(table), own, planned, runs);
         session.drop_peers(|slot, incarnation| self.test_obstacle(slot, incarnation));
-        session.start(self.started.config.cluster().realtime()).map_err(|error| {
+        session.start(self.info.config.cluster().realtime()).map_err(|error| {
             ErrorReply::new(code::INTERNAL, format!("cannot start the thread of the test session: {error}"))
         })?;
         Ok(self.test_session.insert(session).report())
@@ -89,7 +88,7 @@ impl Runtime {
 
     fn plan_target(&self, target: &TestTarget) -> Result<PlannedTarget, ErrorReply> {
         let unknown = |what: String| ErrorReply::new(code::BAD_REQUEST, format!("there is no {what}"));
-        let slot = self.peer_slots().into_iter().find(|slot| self.name_of(*slot) == target.peer);
+        let slot = self.peer_slots().into_iter().find(|slot| self.events.name_of(*slot) == target.peer);
         let slot = slot.ok_or_else(|| unknown(format!("peer {:?}", target.peer)))?;
         let named = |name: &str| {
             let profile = Profile::ALL.into_iter().find(|profile| profile.name() == name);
@@ -97,7 +96,7 @@ impl Runtime {
         };
         let profile = target.profile.as_deref().map(named).transpose()?;
         let plan_link = |id: &u8| {
-            let link = self.started.network.links.iter().find(|link| link.plane.id == *id);
+            let link = self.links.network.links.iter().find(|link| link.plane.id == *id);
             let link = Arc::clone(link.ok_or_else(|| unknown(format!("link {id}")))?);
             let (interval_ns, deadline_ns) =
                 profile.map_or((link.plane.interval_ns, link.plane.deadline_ns), |it| {
@@ -107,16 +106,20 @@ impl Runtime {
             Ok(PlannedLink { link, interval_ns, deadline_ns })
         };
         let links = target.links.iter().map(plan_link).collect::<Result<_, ErrorReply>>()?;
-        Ok(PlannedTarget { slot, incarnation: self.detector.incarnation(slot).unwrap_or(0), links })
+        Ok(PlannedTarget {
+            slot,
+            incarnation: self.supervisor.detector().incarnation(slot).unwrap_or(0),
+            links,
+        })
     }
 
     /// Why a peer gets no test probes. An older release would count each one as a malformed frame.
     fn test_obstacle(&self, slot: u8, incarnation: u64) -> Option<String> {
-        if self.detector.incarnation(slot) != Some(incarnation) {
+        if self.supervisor.detector().incarnation(slot) != Some(incarnation) {
             return Some("its ringbeatd was restarted during the test".to_owned());
         }
-        let plane = &self.started.plane;
-        let newest = self.started.links.iter().max_by_key(|link| plane.heard_ns(link.id, slot))?;
+        let plane = &self.kernel.plane;
+        let newest = self.kernel.links.iter().max_by_key(|link| plane.heard_ns(link.id, slot))?;
         if boot_ns() > plane.heard_ns(newest.id, slot) + OUTAGE_NS {
             return Some("the node is not reachable".to_owned());
         }

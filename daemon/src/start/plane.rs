@@ -16,8 +16,8 @@ use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::{self, LoadError, Loaded, chain};
 use crate::plane::pins::{BPFFS, PinError, Pins};
+use crate::plane::probe::Book;
 use crate::plane::{Identity, KernelGates, KernelPlane, Plane, PlaneLink, SocketPlane};
-use crate::probe::Book;
 use crate::scheduling;
 
 /// What the choice needs.
@@ -30,7 +30,7 @@ pub(super) struct PlaneSetup<'a> {
     pub(super) watcher: &'a mut NetworkWatcher,
     pub(super) book: &'a Arc<Book>,
     pub(super) granted: &'a Arc<Mutex<Realtime>>,
-    pub(super) actions: Option<&'a Actions>,
+    pub(super) actions: Option<&'a mut Actions>,
     pub(super) interfaces: &'a InterfaceTable,
     pub(super) warnings: &'a mut Vec<String>,
 }
@@ -115,7 +115,7 @@ impl PlaneSetup<'_> {
 
     /// Removes the addresses that an earlier daemon left, except in a graceful restart, and names those of this one.
     fn take_gates(
-        &self,
+        &mut self,
         gates: &mut KernelGates,
         former: &[IpAddr],
         is_adopted: bool,
@@ -124,7 +124,7 @@ impl PlaneSetup<'_> {
         let held = gates.desired().held().into_iter().map(|(address, desired)| (address, desired.ifindex()));
         let held: Option<Vec<(IpAddr, u32)>> = is_adopted.then(|| held.collect());
         // If that fails an earlier daemon's pins stay, with closed gates. New ones go: they would say that nothing was promised.
-        clear_addresses(self.actions, self.interfaces, former, held.clone())
+        clear_addresses(self.actions.as_deref_mut(), self.interfaces, former, held.clone())
             .inspect_err(|_| new_pins.into_iter().for_each(Pins::remove_all))?;
         if !is_adopted {
             // A graceful restart that is neither completed nor over has its gates open: none may stand for another address.
@@ -142,9 +142,9 @@ impl PlaneSetup<'_> {
     }
 
     /// Nothing of an earlier daemon may answer beside sockets. Its gates go with its pins, so its addresses go first.
-    fn remove_former(&self, former: &[IpAddr]) -> Result<(), Refusal> {
+    fn remove_former(&mut self, former: &[IpAddr]) -> Result<(), Refusal> {
         no_gated_services(self.config)?;
-        clear_addresses(self.actions, self.interfaces, former, None)?;
+        clear_addresses(self.actions.as_deref_mut(), self.interfaces, former, None)?;
         let _ = Pins::remove_home(Path::new(BPFFS), self.config.cluster().name());
         Ok(())
     }

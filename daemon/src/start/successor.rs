@@ -12,14 +12,14 @@ use crate::exit::Refusal;
 use crate::keys::Keys;
 
 /// The running daemon's configuration, and where the next one reads its own.
-pub struct SuccessorCheck {
+pub(super) struct SuccessorCheck {
     pub(super) path: PathBuf,
     pub(super) running: Config,
 }
 
 impl SuccessorCheck {
     /// Reads the files, so it may block. Returns the cluster id of the next daemon's key, or why it could not take over.
-    pub fn run(&self) -> Result<u64, String> {
+    pub(super) fn run(&self) -> Result<u64, String> {
         let refused =
             |refusal: Refusal| format!("ringbeatd would refuse to start again: {}", refusal.message);
         let (next, keys, text) = load(&self.path).map_err(refused)?;

@@ -17,8 +17,8 @@ use ringbeat_core::limits::STATE_VALUE_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use crate::messages::StateDoor;
 use crate::pacemaker::OverlapCheck;
-use crate::ring::state::StateDoor;
 
 /// A longer text is validated by a child process.
 const IN_PROCESS_BYTES_MAX: usize = 32 << 10;
@@ -95,7 +95,7 @@ impl Shared {
         };
         let Some(faults) = job(&self.nodes)? else { return Ok(None) };
         // A node that is being added is in ringbeat.toml before this daemon restarts, and the command accepts its name.
-        let file = crate::start::source::text(&self.config_path).unwrap_or_default();
+        let file = crate::source::text(&self.config_path).unwrap_or_default();
         let added = Config::parse(&file, "", Some(&self.own_name)).map(|config| node_names(&config));
         let mut added = added.unwrap_or_default();
         added.retain(|name| !self.nodes.contains(name));

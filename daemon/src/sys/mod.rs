@@ -6,6 +6,7 @@
 pub mod blindfold;
 pub mod bpf;
 pub mod clock;
+pub mod listener;
 pub mod mapped;
 pub mod packet;
 pub mod pod;

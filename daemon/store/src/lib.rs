@@ -16,7 +16,7 @@ mod file;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -50,7 +50,7 @@ struct Told {
 
 /// The store, and the thread that writes it. The thread ends with it.
 pub struct Store {
-    orders: Sender<Order>,
+    orders: SyncSender<Order>,
     told: Arc<Told>,
     thread: JoinHandle<()>,
 }
@@ -69,7 +69,8 @@ impl Store {
     ) -> Result<(Self, Record), StoreError> {
         let path = folder.join(NAME);
         let (file, record) = StoreFile::open(&path)?;
-        let (orders, taken) = channel();
+        // The replica waits for each write before it asks for the next.
+        let (orders, taken) = sync_channel(4);
         let told = Arc::new(Told::default());
         let writer = Writer { path, file: Some(file), taken, told: Arc::clone(&told), wake };
         let named = thread::Builder::new().name("ringbeat-store".to_owned());

@@ -7,17 +7,17 @@ use std::cell::OnceCell;
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ringbeat_client::wire::{self, Answer, Request};
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
+use ringbeat_core::node::messages::{ToReplication, ViewStatus};
 use ringbeatd::keys::{Derived, Keys};
+use ringbeatd::messages::{FailoverDoor, RingMessage, inbox};
 use ringbeatd::network::{BoundInterface, LinkPath};
-use ringbeatd::ring::{RingPlane, Spec, Standing};
-use rustix::event::{EventfdFlags, eventfd};
+use ringbeatd::ring::{RingPlane, Spec};
 
 /// The cluster of its frames.
 pub(crate) const CLUSTER: u64 = 9;
@@ -61,11 +61,9 @@ impl Living {
             own: [127, 0, 0, 1].into(),
             peers: vec![(1, [127, 0, 0, 2].into())],
         };
-        let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).expect("an eventfd");
         let used = Derived { cluster_id: CLUSTER, frame_key: [1, 2], message_key: [3, 4], ring_key: [3; 32] };
         let keys = Keys { used, next: None, former: None };
-        let wake = Arc::new(wake);
-        let (failover, _) = ringbeatd::failover::door().expect("an eventfd");
+        let failover = FailoverDoor(inbox().expect("an eventfd").0);
         let spec = Spec {
             config: &config,
             in_force: None,
@@ -73,12 +71,13 @@ impl Living {
             keys: &keys,
             incarnation: 1,
             ceiling: 0,
-            wake,
+            main: inbox().expect("an eventfd").0,
             failover,
         };
         let plane = RingPlane::start(&spec, || None, || None).unwrap_or_else(|error| panic!("{error}"));
-        plane.accepted(1, 2);
-        plane.form(View::new(1, 0, 1, 5000, 1), Standing::default());
+        plane.send(RingMessage::Accepted { slot: 1, incarnation: 2 });
+        plane
+            .send(RingMessage::Node(ToReplication::Form(View::new(1, 0, 1, 5000, 1), ViewStatus::default())));
         let path = ringbeat_client::socket_beside(config.cluster().control());
         Self { _plane: plane, _folder: folder, path, port }
     }

@@ -10,8 +10,8 @@ use crate::address::conflict::find_users;
 use crate::address::wire::mac_text;
 use crate::carrier::LOOPBACK;
 use crate::failover::Host;
-use crate::failover::addresses::place_of;
 use crate::sys::socket::interface_index;
+use ringbeat_core::node::controller::place_of;
 
 /// Probes the network for each address but those of `in_use`, for which a node of the cluster may answer. This takes a while.
 pub(super) fn conflicts(wanted: &Desired, host: &Host, in_use: &BTreeSet<IpAddr>) -> Vec<Finding> {

@@ -8,7 +8,7 @@ use ringbeat_admin::doctor::{Health, NodeCheck};
 use ringbeat_control::Client;
 use ringbeat_core::failover::inspection::{Finding, Question};
 
-use crate::failover::{FailoverDoor, News};
+use crate::messages::{FailoverDoor, FailoverMessage};
 
 /// A node that cannot check itself does not answer, and `doctor` reports that.
 pub(super) fn start(socket: PathBuf, door: FailoverDoor, question: Question) {
@@ -20,7 +20,7 @@ pub(super) fn start(socket: PathBuf, door: FailoverDoor, question: Question) {
                 what: finding.found,
                 hint: finding.advice,
             });
-            door.tell(News::Checked { question, findings: findings.collect() });
+            door.tell(FailoverMessage::Checked { question, findings: findings.collect() });
         }
         Err(error) => tracing::info!(%error, "cannot run the checks that doctor asked for"),
     };

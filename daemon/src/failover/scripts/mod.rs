@@ -12,14 +12,15 @@ use ringbeat_core::policy::desired::{
     Desired, Facts, Moment, NotifyScript, NotifyState, STATE_PLACEHOLDER, Track,
 };
 use ringbeat_core::policy::score::Score;
-use tokio::sync::{mpsc, watch};
+use ringbeat_mailbox::Sender;
+use tokio::sync::watch;
 
 use self::runner::{Batch, Job, script_of};
 use self::state::Observation;
-use super::Said;
 use super::looks::program_at;
-use super::worker::Worker;
+use crate::messages::FailoverDoor;
 use crate::sys::clock::{boot_ns, wall_ns};
+use ringbeat_core::node::controller::Controller;
 
 /// Quorum must be lost for so long before a holder counts as backup, in ns: a sole survivor regains it at once.
 const QUORUM_LOSS_NS: u64 = 500_000_000;
@@ -47,9 +48,9 @@ struct Watched {
 }
 
 /// This node's checks and notify scripts.
-#[derive(Default)]
 pub(super) struct Scripts {
-    thread: Option<mpsc::UnboundedSender<Job>>,
+    door: FailoverDoor,
+    thread: Option<Sender<Job>>,
     last_id: u64,
     tracks: BTreeMap<String, RunningTrack>,
     /// The configuration that `watched` was made from.
@@ -66,6 +67,21 @@ pub(super) struct Scripts {
 }
 
 impl Scripts {
+    pub(super) fn new(door: FailoverDoor) -> Self {
+        Self {
+            door,
+            thread: None,
+            last_id: 0,
+            tracks: BTreeMap::new(),
+            desired: Arc::default(),
+            watched: BTreeMap::new(),
+            states: BTreeMap::new(),
+            pending: Arc::default(),
+            backup_at_ns: None,
+            release_at_ns: None,
+        }
+    }
+
     pub(super) fn set_quorate(&mut self, is_quorate: bool) {
         self.backup_at_ns = (!is_quorate).then(|| self.backup_at_ns.unwrap_or(boot_ns() + QUORUM_LOSS_NS));
     }
@@ -96,95 +112,96 @@ impl Scripts {
         self.states.extend(state.map(|state| (name.to_owned(), state)));
         true
     }
-}
 
-impl Worker {
-    pub(super) fn configure_scripts(&mut self, desired: &Arc<Desired>) {
-        let own = self.node(self.own);
-        if self.is_witness {
+    pub(super) fn configure(&mut self, desired: &Arc<Desired>, controller: &mut Controller) {
+        let own = controller.name(controller.own());
+        if controller.is_witness() {
             return;
         }
-        let mut before = std::mem::take(&mut self.scripts.tracks);
+        let mut before = std::mem::take(&mut self.tracks);
         for track in desired.tracks.iter().filter(|track| track.runs_on(&own)) {
             let running = before.remove(&track.name).filter(|running| running.track == *track);
-            let running = running.unwrap_or_else(|| self.start_track(track));
-            self.scripts.tracks.insert(track.name.clone(), running);
+            let running = running.unwrap_or_else(|| self.start_track(track, controller));
+            self.tracks.insert(track.name.clone(), running);
         }
-        before.into_keys().for_each(|name| self.give(Input::Attribute { name, value: None }));
+        before
+            .into_keys()
+            .for_each(|name| controller.handle(Input::Attribute { name, value: None }, boot_ns()));
 
         let mut watched: BTreeMap<String, Watched> = BTreeMap::new();
         for script in desired.notify_scripts.iter().filter(|script| script.runs_on(&own)) {
             let entry = watched.entry(script.resource.clone());
             entry.or_insert_with_key(|name| Watched::new(name, desired)).scripts.push(script.clone());
         }
-        self.scripts.states.retain(|name, _| watched.contains_key(name));
-        (self.scripts.watched, self.scripts.desired) = (watched, Arc::clone(desired));
+        self.states.retain(|name, _| watched.contains_key(name));
+        (self.watched, self.desired) = (watched, Arc::clone(desired));
     }
 
     /// An attribute keeps its value through a change of its check, and through a graceful restart.
-    fn start_track(&mut self, track: &Track) -> RunningTrack {
-        let mut value = self.machine.attributes().get(&track.name).map(|value| value == "1");
+    fn start_track(&mut self, track: &Track, controller: &mut Controller) -> RunningTrack {
+        let mut value = controller.machine().attributes().get(&track.name).map(|value| value == "1");
         if value.is_none() && track.start_failed {
             value = Some(false);
-            self.give(Input::Attribute { name: track.name.clone(), value: Some("0".to_owned()) });
+            controller.handle(
+                Input::Attribute { name: track.name.clone(), value: Some("0".to_owned()) },
+                boot_ns(),
+            );
         }
-        self.scripts.last_id += 1;
-        let (id, (cancel, cancelled)) = (self.scripts.last_id, watch::channel(()));
+        self.last_id += 1;
+        let (id, (cancel, cancelled)) = (self.last_id, watch::channel(()));
         self.send_job(Job::Track { id, track: track.clone(), value, cancelled });
         RunningTrack { id, track: track.clone(), _cancel: cancel }
     }
 
     fn send_job(&mut self, job: Job) {
-        if self.scripts.thread.is_none() {
+        if self.thread.is_none() {
             let started = runner::start(self.door.clone());
-            self.scripts.thread = started
+            self.thread = started
                 .inspect_err(|error| tracing::error!(%error, "cannot start the thread for scripts"))
                 .ok();
         }
-        if let Some(thread) = &self.scripts.thread {
-            let _ = thread.send(job);
+        if let Some(thread) = &self.thread {
+            thread.send(job);
         }
     }
 
     /// A check has changed its attribute.
-    pub(super) fn tracked(&mut self, id: u64, is_up: bool, reason: &str) {
-        let Some(running) = self.scripts.tracks.values().find(|running| running.id == id) else { return };
+    pub(super) fn tracked(&mut self, id: u64, is_up: bool, reason: &str, controller: &mut Controller) {
+        let Some(running) = self.tracks.values().find(|running| running.id == id) else { return };
         let name = running.track.name.clone();
         if is_up {
             tracing::info!(track = name, "the tracked check passes");
         } else {
             tracing::warn!(track = name, reason, "the tracked check fails");
         }
-        self.give(Input::Attribute { name, value: Some(u8::from(is_up).to_string()) });
+        controller.handle(Input::Attribute { name, value: Some(u8::from(is_up).to_string()) }, boot_ns());
     }
 
-    /// To be called in each round: queues the scripts of states that have changed.
-    pub(super) fn run_notify_scripts(&mut self, now_ns: u64) {
-        let changed = self.scripts.watched.iter().filter_map(|(name, watched)| {
-            let before = self.scripts.states.get(name).copied();
-            let state = self.observe(watched, now_ns).next_state(before);
+    /// To be called in each round: queues the scripts of states that have changed. Returns true once the node may exit.
+    pub(super) fn notify(&mut self, controller: &Controller, now_ns: u64) -> bool {
+        let changed = self.watched.iter().filter_map(|(name, watched)| {
+            let before = self.states.get(name).copied();
+            let state = self.observe(watched, controller, now_ns).next_state(before);
             Some((name.clone(), state.filter(|_| state != before)?))
         });
         for (resource, state) in changed.collect::<Vec<_>>() {
             tracing::info!(resource, state = state.word(), "running notify scripts");
-            let scripts = self.scripts.watched[&resource].scripts.iter().filter(|it| it.on.contains(&state));
+            let scripts = self.watched[&resource].scripts.iter().filter(|it| it.on.contains(&state));
             let scripts = scripts.map(|it| {
                 let words = it.command.iter().map(|word| word.replace(STATE_PLACEHOLDER, state.word()));
                 script_of(&words.collect::<Vec<_>>(), &it.user, &it.group, it.timeout_ms)
             });
-            let batch = Batch { scripts: scripts.collect(), pending: Arc::clone(&self.scripts.pending) };
-            self.scripts.states.insert(resource.clone(), state);
+            let batch = Batch { scripts: scripts.collect(), pending: Arc::clone(&self.pending) };
+            self.states.insert(resource.clone(), state);
             self.send_job(Job::Notify { resource, batch });
         }
-        let is_idle = Arc::strong_count(&self.scripts.pending) == 1;
-        if self.scripts.release_at_ns.take_if(|at_ns| is_idle || now_ns >= *at_ns).is_some() {
-            self.teller.tell(Said::Released);
-        }
+        let is_idle = Arc::strong_count(&self.pending) == 1;
+        self.release_at_ns.take_if(|at_ns| is_idle || now_ns >= *at_ns).is_some()
     }
 
-    fn observe(&self, watched: &Watched, now_ns: u64) -> Observation {
-        let (desired, attributes) = (&self.scripts.desired, self.machine.attributes());
-        let own = self.names.get(&self.own);
+    fn observe(&self, watched: &Watched, controller: &Controller, now_ns: u64) -> Observation {
+        let (desired, attributes) = (&self.desired, controller.machine().attributes());
+        let own = controller.names().get(&controller.own());
         let attribute = |name: &str| {
             let configured = desired.nodes.iter().find(|node| Some(&node.name) == own);
             let configured = || Some(configured?.attributes.get(name)?.to_string());
@@ -197,12 +214,13 @@ impl Worker {
                 && ban.rule.as_ref().is_some_and(|it| it.holds(&facts))
         });
         Observation {
-            all_started: watched.members.iter().all(|key| self.machine.is_started(key)),
-            any_active: watched.members.iter().any(|key| self.machine.may_run(key)),
-            is_banned: is_banned || self.machine.failed_starts().any(|key| watched.members.contains(key)),
-            awaits_checks: self.scripts.tracks.keys().any(|name| !attributes.contains_key(name)),
-            has_lost_quorum: self.scripts.backup_at_ns.is_some_and(|at_ns| now_ns >= at_ns),
-            is_leaving: self.leaving.is_some(),
+            all_started: watched.members.iter().all(|key| controller.machine().is_started(key)),
+            any_active: watched.members.iter().any(|key| controller.machine().may_run(key)),
+            is_banned: is_banned
+                || controller.machine().failed_starts().any(|key| watched.members.contains(key)),
+            awaits_checks: self.tracks.keys().any(|name| !attributes.contains_key(name)),
+            has_lost_quorum: self.backup_at_ns.is_some_and(|at_ns| now_ns >= at_ns),
+            is_leaving: controller.is_leaving(),
         }
     }
 }

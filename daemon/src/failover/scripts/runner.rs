@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use ringbeat_agents::Script;
 use ringbeat_core::policy::desired::Track;
-use tokio::sync::{mpsc, watch};
+use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, mailbox};
+use tokio::sync::watch;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep_until};
 
 use crate::carrier;
-use crate::failover::{FailoverDoor, News};
+use crate::messages::{FailoverDoor, FailoverMessage};
 
 /// State changes of one resource that may wait for its scripts. The oldest are skipped.
 const WAITING_MAX: usize = 16;
@@ -31,12 +32,12 @@ pub(super) struct Batch {
     pub(super) pending: Arc<()>,
 }
 
-pub(super) fn start(door: FailoverDoor) -> io::Result<mpsc::UnboundedSender<Job>> {
-    let (sender, mut jobs) = mpsc::unbounded_channel();
+pub(super) fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
+    let (sender, mut jobs) = mailbox(LOSSLESS, None);
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
     let accept = async move {
-        let mut queues: BTreeMap<String, mpsc::UnboundedSender<Batch>> = BTreeMap::new();
+        let mut queues: BTreeMap<String, Sender<Batch>> = BTreeMap::new();
         while let Some(job) = jobs.recv().await {
             match job {
                 Job::Track { id, track, value, cancelled } => {
@@ -44,11 +45,11 @@ pub(super) fn start(door: FailoverDoor) -> io::Result<mpsc::UnboundedSender<Job>
                 }
                 Job::Notify { resource, batch } => {
                     let queue = queues.entry(resource).or_insert_with_key(|resource| {
-                        let (queue, batches) = mpsc::unbounded_channel();
+                        let (queue, batches) = mailbox(LOSSLESS, None);
                         spawn_local(notify(resource.clone(), batches));
                         queue
                     });
-                    let _ = queue.send(batch);
+                    queue.send(batch);
                 }
             }
         }
@@ -58,9 +59,9 @@ pub(super) fn start(door: FailoverDoor) -> io::Result<mpsc::UnboundedSender<Job>
     Ok(sender)
 }
 
-async fn notify(resource: String, mut batches: mpsc::UnboundedReceiver<Batch>) {
+async fn notify(resource: String, mut batches: Mailbox<Batch>) {
     while let Some(Batch { scripts, pending }) = batches.recv().await {
-        if batches.len() >= WAITING_MAX {
+        if batches.waiting() >= WAITING_MAX {
             tracing::warn!(resource, "the notify scripts are too slow; skipping a state change");
             continue;
         }
@@ -87,7 +88,7 @@ async fn repeat(
         // A running script is not interrupted, so that its timeout ends it and it is reaped.
         let result = check(&track).await;
         if let Some(is_up) = counter.count(result.is_ok(), &track) {
-            door.tell(News::Tracked { id, is_up, reason: result.err().unwrap_or_default() });
+            door.tell(FailoverMessage::Tracked { id, is_up, reason: result.err().unwrap_or_default() });
         }
         tokio::select! {
             biased;

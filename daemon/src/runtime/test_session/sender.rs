@@ -17,8 +17,8 @@ use ringbeat_common::test_session::{cell_row, running, word};
 
 use crate::network::SharedLink;
 use crate::plane::FrameKeys;
+use crate::plane::probe::Pace;
 use crate::plane::test_table::TestTable;
-use crate::probe::Pace;
 use crate::sys::clock::{boot_ns, sleep_until};
 use crate::sys::realtime::Courtesy;
 

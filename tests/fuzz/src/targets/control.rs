@@ -10,27 +10,22 @@ use ringbeat_config::{Config, KeyFiles};
 use ringbeat_control::{ErrorReply, RESPONSE_BYTES_MAX, Request, Response, code};
 use ringbeatd::control::{Asks, Reply, start};
 use ringbeatd::keys::KeySource;
-use ringbeatd::ring::state::StateDoor;
+use ringbeatd::messages::{FailoverDoor, StateDoor, inbox};
 use ringbeatd::state::validation::ProposalValidator;
-use rustix::event::{PollFd, PollFlags, poll};
 
 /// Longer than this nobody may have to wait, however busy the machine is.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The main loop's part: it answers with nothing, or that it cannot.
-fn answer(asks: &Asks) {
-    loop {
-        let _ = poll(&mut [PollFd::from_borrowed_fd(asks.fd(), PollFlags::IN)], None);
-        asks.acknowledge();
-        while let Some(ask) = asks.next() {
-            let reply = match ask.request {
-                Request::Link => Reply::Links(Vec::new()),
-                Request::Peers => Reply::Peers(Vec::new()),
-                _ => Reply::Error(ErrorReply::new(code::WRONG_STATE, "nobody is at home")),
-            };
-            // Whoever asked may have gone.
-            let _ = ask.reply.send(reply);
-        }
+fn answer(mut asks: Asks) {
+    while let Some(ask) = asks.queue.blocking_recv() {
+        let reply = match ask.request {
+            Request::Link => Reply::Links(Vec::new()),
+            Request::Peers => Reply::Peers(Vec::new()),
+            _ => Reply::Error(ErrorReply::new(code::WRONG_STATE, "nobody is at home")),
+        };
+        // Whoever asked may have gone.
+        let _ = ask.reply.send(reply);
     }
 }
 
@@ -57,11 +52,13 @@ fn serve() -> Served {
     let (_, events) = ringbeatd::frontend::events::open(&config).expect("a thread");
     // No key is there: who asks to read them is told so.
     let keys = KeySource { files: KeyFiles::of(&folder.path().join("authkey")), cluster: "fuzz".to_owned() };
-    let (failover, _) = ringbeatd::failover::door().expect("an eventfd");
-    let state = StateDoor::without_ring().expect("an eventfd");
+    let (failover, unread) = inbox().expect("an eventfd");
+    let (failover, wake) = (FailoverDoor(failover), unread.wake);
+    drop(unread.mailbox);
+    let state = StateDoor::without_ring();
     let validator = ProposalValidator::new(&config, &path.with_extension("toml"), None);
-    let asks = start(&path, events, keys, state, validator, failover).expect("a socket");
-    std::thread::spawn(move || answer(&asks));
+    let asks = start(&path, events, keys, state, validator, failover, &wake).expect("a socket");
+    std::thread::spawn(move || answer(asks));
     Served { path, _folder: folder }
 }
 

@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime, Time};
 use serde::de::{Error, SeqAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -136,28 +138,18 @@ pub struct Calendar {
     pub yearday: u32,
 }
 
-const DAY_S: u64 = 86_400;
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 impl Moment {
     /// What calendar and clock show, by UTC. Beyond the year 9999 it stays at that year's end.
     pub fn calendar(self) -> Calendar {
-        let seconds = self.0.min(Self::LAST.0);
-        let (days, rest) = (seconds / DAY_S, (seconds % DAY_S) as u32);
-        // 1970-01-01 was a Thursday.
-        let weekday = ((days + 3) % 7) as u32 + 1;
-        let (mut year, mut left) = (1970, days as u32);
-        while left >= days_of_year(year) {
-            left -= days_of_year(year);
-            year += 1;
-        }
-        let yearday = left + 1;
-        let mut month = 1;
-        while left >= days_of_month(year, month) {
-            left -= days_of_month(year, month);
-            month += 1;
-        }
-        let (hour, minute, second) = (rest / 3600, rest / 60 % 60, rest % 60);
-        Calendar { year, month, day: left + 1, hour, minute, second, weekday, yearday }
+        // `Timestamp` ends a day before that year does.
+        let at = EPOCH.saturating_add(SignedDuration::from_secs(self.0.min(Self::LAST.0).cast_signed()));
+        let [year, yearday] = [at.year(), at.day_of_year()].map(|it| it.unsigned_abs().into());
+        let parts =
+            [at.month(), at.day(), at.hour(), at.minute(), at.second(), at.weekday().to_monday_one_offset()];
+        let [month, day, hour, minute, second, weekday] = parts.map(|it| it.unsigned_abs().into());
+        Calendar { year, month, day, hour, minute, second, weekday, yearday }
     }
 
     /// The last one that can be written.
@@ -168,14 +160,10 @@ impl Moment {
         let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00:00Z"));
         let [year, month, day] = numbers(date, '-')?;
         let [hour, minute, second] = numbers(time.strip_suffix('Z')?, ':')?;
-        let in_range = (1970..=9999).contains(&year) && (1..=12).contains(&month) && day >= 1;
-        if !in_range || day > days_of_month(year, month) || hour > 23 || minute > 59 || second > 59 {
-            return None;
-        }
-        let years = (1970..year).map(days_of_year).sum::<u32>();
-        let months = (1..month).map(|month| days_of_month(year, month)).sum::<u32>();
-        let days = u64::from(years + months + day - 1);
-        Some(Self(days * DAY_S + u64::from(hour * 3600 + minute * 60 + second)))
+        let small = |number: u32| i8::try_from(number).ok();
+        let date = Date::new(year.try_into().ok()?, small(month)?, small(day)?).ok()?;
+        let time = Time::new(small(hour)?, small(minute)?, small(second)?, 0).ok()?;
+        date.to_datetime(time).duration_since(EPOCH).as_secs().try_into().ok().map(Self)
     }
 }
 
@@ -186,23 +174,6 @@ fn numbers(text: &str, between: char) -> Option<[u32; 3]> {
     });
     let three = [parts.next()??, parts.next()??, parts.next()??];
     parts.next().is_none().then_some(three)
-}
-
-fn days_of_year(year: u32) -> u32 {
-    if is_leap(year) { 366 } else { 365 }
-}
-
-fn days_of_month(year: u32, month: u32) -> u32 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-fn is_leap(year: u32) -> bool {
-    year.is_multiple_of(4) && !year.is_multiple_of(100) || year.is_multiple_of(400)
 }
 
 impl fmt::Display for Moment {

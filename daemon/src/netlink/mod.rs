@@ -3,6 +3,8 @@
 //! The kernel answers within the call that asks, so nothing is waited for. An answer that does not come, or comes cut
 //! short, is an error and never an empty answer: what is not known to be gone counts as there.
 
+mod subscription;
+
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
@@ -24,8 +26,8 @@ use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
 use thiserror::Error;
 
-/// The groups of linux/rtnetlink.h that tell of addresses: RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR.
-pub(crate) const GROUPS_ADDRESS: u32 = 0x10 | 0x100;
+pub use self::subscription::{GROUP_LINK, GROUP_TC, GROUPS_ADDRESS, Subscription};
+
 /// The largest datagram that the kernel makes of a dump.
 const DATAGRAM_BYTES: usize = 64 * 1024;
 /// How long an answer may take.
@@ -205,7 +207,7 @@ impl Netlink {
         self.exchange(RouteNetlinkMessage::DelAddress(message), NLM_F_ACK, |_| Ok(())).map(drop)
     }
 
-    pub(super) fn pace(&mut self) {
+    pub(crate) fn pace(&mut self) {
         let (now, (began, last)) = (Instant::now(), self.burst);
         self.burst = (if now > last + BURST { now } else { began }, now);
         if now > self.burst.0 + BURST {
@@ -322,7 +324,7 @@ fn requests() -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-pub(super) fn route_socket(flags: SocketFlags) -> io::Result<OwnedFd> {
+fn route_socket(flags: SocketFlags) -> io::Result<OwnedFd> {
     // NETLINK_ROUTE is protocol 0.
     Ok(socket_with(rustix::net::AddressFamily::NETLINK, SocketType::RAW, flags, None)?)
 }

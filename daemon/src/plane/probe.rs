@@ -12,7 +12,7 @@ use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind};
 use ringbeat_common::histogram::Histogram;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 
-use crate::network::SharedLink;
+use super::link::SharedLink;
 use crate::plane::relay::FrameRelay;
 use crate::sys::clock::{boot_ns, sleep_until};
 use crate::sys::realtime::Breath;

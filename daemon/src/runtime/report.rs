@@ -18,6 +18,8 @@ use ringbeat_core::membership::{NOBODY, choice::bits};
 use ringbeat_core::protocol::Versions;
 use ringbeat_core::quorum::Takeover;
 
+use super::Runtime;
+use super::floating::ConfiguredAddress;
 use crate::agreed::version_of;
 use crate::control::Reply;
 use crate::keys::Keys;
@@ -25,16 +27,16 @@ use crate::plane;
 use crate::plane::features::Feature;
 use crate::plane::reading::{SILENCES_MS, buckets, quantiles};
 use crate::protocol::versions;
-use crate::runtime::{GateState, Runtime};
 use crate::scheduling::STARTING;
 use crate::sys::clock::boot_ns;
 use crate::sys::{realtime, resident};
+use ringbeat_core::node::supervisor::Gate;
 
 /// Readings of a cell that shows a loss: it has to show in each of them.
 const LOSS_READINGS: usize = 3;
 
 /// Answers a request.
-pub fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Reply {
+pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Reply {
     match request {
         Request::Status => Reply::Status(Box::new(status(runtime))),
         Request::Link => Reply::Links(links(runtime)),
@@ -82,9 +84,9 @@ pub fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Re
 /// The main loop's part of a snapshot.
 fn sample(runtime: &Runtime) -> NodeSample {
     let mut timings = Vec::new();
-    for link in &runtime.started.links {
+    for link in &runtime.kernel.links {
         for slot in runtime.peer_slots() {
-            let trips = runtime.started.plane.cell(link.id, slot).trips;
+            let trips = runtime.kernel.plane.cell(link.id, slot).trips;
             timings.push(PeerTimings {
                 link: link.id,
                 peer: name(runtime, slot),
@@ -105,7 +107,7 @@ fn sample(runtime: &Runtime) -> NodeSample {
 }
 
 fn handover(runtime: &mut Runtime, ms: u32) -> Reply {
-    let most = runtime.started.config.cluster().daemon_stall_ms();
+    let most = runtime.info.config.cluster().daemon_stall_ms();
     if ms == 0 || ms > most {
         let text = format!("{ms} ms is out of range: use 1 to {most} (daemon_stall_ms)");
         return Reply::Error(ErrorReply::new(code::OUT_OF_RANGE, text));
@@ -123,17 +125,17 @@ fn handover(runtime: &mut Runtime, ms: u32) -> Reply {
 }
 
 fn status(runtime: &Runtime) -> Status {
-    let started = &runtime.started;
     let slots = runtime.peer_slots();
-    let heard = runtime.detector.heard();
-    let mut realtime = started.realtime.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-    realtime.granted &= !started.loop_is_normal;
-    let mut warnings = started.warnings.clone();
+    let heard = runtime.supervisor.detector().heard();
+    let mut realtime =
+        runtime.info.realtime.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+    realtime.granted &= !runtime.info.loop_is_normal;
+    let mut warnings = runtime.info.warnings.clone();
     warnings.extend(crate::discovery::warnings());
-    warnings.extend(runtime.link_warnings());
-    warnings.extend(runtime.address_warnings());
-    warnings.extend(started.pacemaker.warnings());
-    let mut support = started.support.clone();
+    warnings.extend(runtime.links.warnings(&runtime.kernel));
+    warnings.extend(runtime.floating.resources.warnings());
+    warnings.extend(runtime.threads.pacemaker.warnings());
+    let mut support = runtime.info.support.clone();
     if support.has(Feature::GracefulRestart).is_ok() {
         support.note(Feature::GracefulRestart, runtime.socket_only_peer().map_or(Ok(()), Err));
     }
@@ -145,23 +147,23 @@ fn status(runtime: &Runtime) -> Status {
         }
         warnings
             .push("real-time scheduling was turned off because a thread exceeded its CPU budget".to_owned());
-    } else if !realtime.granted && realtime.probe != STARTING && started.config.cluster().realtime() {
+    } else if !realtime.granted && realtime.probe != STARTING && runtime.info.config.cluster().realtime() {
         warnings.push(format!(
             "real-time setup is incomplete: heartbeat thread: {}; memory: {}",
             realtime.probe, realtime.memory
         ));
     }
-    if let Some(other) = runtime.duplicate.and_then(incarnation_text) {
+    if let Some(other) = runtime.supervisor.duplicate().and_then(incarnation_text) {
         warnings.push(format!(
             "duplicate node id: another machine runs with this node's id, as incarnation {other}"
         ));
     }
-    if let Some(why) = started.others.as_ref().and_then(plane::Others::last_fault) {
+    if let Some(why) = runtime.holder.others.as_ref().and_then(plane::Others::last_fault) {
         warnings.push(why.to_owned());
     }
-    let membership = &runtime.views.membership;
+    let membership = runtime.supervisor.membership();
     if !membership.is_confirmed() {
-        let unmet: Vec<String> = bits(membership.unmet()).map(|slot| runtime.name_of(slot)).collect();
+        let unmet: Vec<String> = bits(membership.unmet()).map(|slot| runtime.events.name_of(slot)).collect();
         let what = "no quorum until every node has been seen once with these nodes and votes";
         warnings.push(if unmet.is_empty() {
             format!("{what}: all have been seen; waiting for the previous leases to expire")
@@ -179,7 +181,7 @@ fn status(runtime: &Runtime) -> Status {
     warnings.extend(runtime.survivor_warning());
     warnings.extend(bits(membership.ring_unreachable()).map(|slot| runtime.ring_warning(slot)));
     let verdict = membership.quorum().verdict();
-    let services = started.config.services().len();
+    let services = runtime.info.config.services().len();
     if verdict.takeover() == Takeover::Fenced && services != 0 {
         warnings.push(format!(
             "{}, but no majority: `[[address]]` entries cannot be assigned until the absent nodes are back \
@@ -187,45 +189,46 @@ fn status(runtime: &Runtime) -> Status {
             verdict.why
         ));
     }
-    if runtime.keyring.held().all().count() > 1 {
+    if runtime.supervisor.keyring().held().all().count() > 1 {
         warnings
             .push("a key change is in progress: `ringbeat key status` shows the remaining steps".to_owned());
     }
-    let ring = started.ring.report();
-    warnings.extend(another_pace(started.config.ring().totem(), &ring));
+    let ring = runtime.threads.ring.report();
+    warnings.extend(another_pace(runtime.info.config.ring().totem(), &ring));
     warnings.extend(older_protocol(versions(), &ring));
-    let name = |slot: u8| started.config.nodes().iter().find(|node| node.slot() == slot).map(Node::name);
-    let apart = runtime.views.apart.iter().filter_map(|(slot, theirs)| Some((name(*slot)?, *theirs)));
+    let name = |slot: u8| runtime.info.config.nodes().iter().find(|node| node.slot() == slot).map(Node::name);
+    let apart = runtime.links.apart.iter().filter_map(|(slot, theirs)| Some((name(*slot)?, *theirs)));
     warnings.extend(apart.map(|(name, theirs)| strange_protocol(name, versions(), theirs)));
     let missing = ringbeat_ebpf_object::MISSING;
     Status {
-        cluster: started.config.cluster().name().to_owned(),
-        node_id: started.config.own().id(),
-        node_name: started.config.own().name().to_owned(),
+        cluster: runtime.info.config.cluster().name().to_owned(),
+        node_id: runtime.info.config.own().id(),
+        node_name: runtime.info.config.own().name().to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         state: runtime.state(),
         uptime_ms: (boot_ns() - runtime.since_ns) / 1_000_000,
-        incarnation: incarnation_text(started.incarnation).unwrap_or_default(),
-        config_version: version_of(started.identity.config_version),
-        config_path: started.config_path.display().to_string(),
+        incarnation: incarnation_text(runtime.info.incarnation).unwrap_or_default(),
+        config_version: version_of(runtime.kernel.identity.config_version),
+        config_path: runtime.info.config_path.display().to_string(),
         bpf: Bpf { compiled: ringbeat_ebpf_object::KERNEL.is_some(), reason: missing.map(str::to_owned) },
         kernel: support.report(),
         realtime,
-        links_up: runtime.faults.iter().filter(|fault| fault.is_none()).count() as u32,
-        links_total: runtime.faults.len() as u32,
+        links_up: runtime.links.all.iter().filter(|link| link.fault.is_none()).count() as u32,
+        links_total: runtime.links.all.len() as u32,
         peers_up: slots.iter().filter(|slot| heard & (1 << **slot) != 0).count() as u32,
         peers_total: slots.len() as u32,
-        view: view_of(runtime, runtime.views.membership.installed().view),
-        announced: view_of(runtime, runtime.views.membership.announced())
-            .filter(|_| runtime.views.membership.announced() != runtime.views.membership.installed().view),
-        quorate: runtime.views.membership.is_quorate(),
+        view: view_of(runtime, runtime.supervisor.membership().installed().view),
+        announced: view_of(runtime, runtime.supervisor.membership().announced()).filter(|_| {
+            runtime.supervisor.membership().announced() != runtime.supervisor.membership().installed().view
+        }),
+        quorate: runtime.supervisor.membership().is_quorate(),
         votes: votes(runtime),
         lease: lease(runtime),
         addresses: addresses(runtime),
         ring,
         warnings,
-        pins: started.pins.as_ref().map(|pins| pins.folder().display().to_string()),
-        adopted: started.adopted.then(|| "planned restart, incarnation kept".to_owned()),
+        pins: runtime.info.pins.as_ref().map(|pins| pins.folder().display().to_string()),
+        adopted: runtime.info.adopted.then(|| "planned restart, incarnation kept".to_owned()),
     }
 }
 
@@ -264,24 +267,24 @@ fn strange_protocol(peer: &str, ours: Versions, theirs: Versions) -> String {
 }
 
 fn view_of(runtime: &Runtime, view: View) -> Option<ViewReport> {
-    view.is_some().then(|| runtime.view_report(&view))
+    view.is_some().then(|| runtime.events.view_report(&view))
 }
 
 fn votes(runtime: &Runtime) -> Votes {
-    let membership = &runtime.views.membership;
+    let membership = runtime.supervisor.membership();
     let verdict = membership.quorum().verdict();
     Votes { present: verdict.votes, quorum: verdict.needed, total: verdict.expected }
 }
 
 fn lease(runtime: &Runtime) -> LeaseReport {
-    let lease = runtime.started.plane.lease();
+    let lease = runtime.kernel.plane.lease();
     let (lapses, lapse_max_us, lapse_ended_us) = lease.lapses();
     let (now_ns, until_ns) = (boot_ns(), lease.until_ns());
     let alone = lease.alone_from_ns().is_some_and(|from| now_ns >= from);
     let margin_us = (until_ns.cast_signed() - now_ns.cast_signed()) / 1000;
     LeaseReport {
         valid: alone || now_ns < until_ns,
-        length_us: runtime.started.config.lease_us(),
+        length_us: runtime.info.config.lease_us(),
         margin_us: (until_ns != 0 && !alone).then_some(margin_us),
         lapses,
         lapse_max_us,
@@ -292,28 +295,30 @@ fn lease(runtime: &Runtime) -> LeaseReport {
 }
 
 fn addresses(runtime: &Runtime) -> Vec<AddressReport> {
-    let owners = &runtime.views.membership.installed().owners;
-    let services = runtime.started.config.services().iter().zip(&runtime.views.gates);
-    let one = |(index, (service, gate)): (usize, (&ringbeat_config::Service, &GateState))| AddressReport {
+    let owners = &runtime.supervisor.membership().installed().owners;
+    let services = runtime.floating.configured.all.iter().zip(runtime.supervisor.gates());
+    let one = |(index, (address, gate)): (usize, (&ConfiguredAddress, &Gate))| AddressReport {
         index: index as u8,
-        address: service.to_string(),
-        interface: gate.interface.clone(),
-        holder: Some(owners[index]).filter(|owner| *owner != NOBODY).map(|owner| runtime.name_of(owner)),
+        address: address.service.to_string(),
+        interface: address.interface.clone(),
+        holder: Some(owners[index])
+            .filter(|owner| *owner != NOBODY)
+            .map(|owner| runtime.events.name_of(owner)),
         here: match (gate.owned, gate.open) {
             (true, true) => "open",
             (true, false) => "waiting",
             (false, _) => "closed",
         }
         .to_owned(),
-        conflict: gate.conflict.clone(),
-        error: gate.error.clone().or_else(|| gate.failing().map(str::to_owned)),
+        conflict: address.conflict.clone(),
+        error: address.error(gate.owned),
     };
     services.enumerate().map(one).collect()
 }
 
 fn gates(runtime: &Runtime) -> Vec<GateStats> {
-    let one = |(index, gate): (usize, &GateState)| {
-        let log = runtime.started.plane.gate_log(index);
+    let one = |(index, gate): (usize, &Gate)| {
+        let log = runtime.kernel.plane.gate_log(index);
         GateStats {
             index: index as u8,
             passed: log.passed,
@@ -324,18 +329,17 @@ fn gates(runtime: &Runtime) -> Vec<GateStats> {
             closed_ns: gate.closed_ns,
         }
     };
-    runtime.views.gates.iter().enumerate().map(one).collect()
+    runtime.supervisor.gates().iter().enumerate().map(one).collect()
 }
 
 fn links(runtime: &Runtime) -> Vec<LinkReport> {
-    let started = &runtime.started;
-    let own = started.config.own();
+    let own = runtime.info.config.own();
     let one = |(index, link): (usize, &ringbeat_config::Link)| {
-        let binding = &runtime.links[index].binding;
+        let binding = &runtime.links.all[index].binding;
         let (mode, why) = (binding.datapath.mode, binding.datapath.fallback.clone());
         let interface = binding.interface.as_ref();
-        let (send_errors, last) = started.book.send_errors(link.id());
-        let fault = runtime.faults[index].as_deref();
+        let (send_errors, last) = runtime.kernel.book.send_errors(link.id());
+        let fault = runtime.links.all[index].fault.as_deref();
         let standard =
             link.interval_us() == link.profile().interval_us() && link.count() == link.profile().count();
         LinkReport {
@@ -356,28 +360,28 @@ fn links(runtime: &Runtime) -> Vec<LinkReport> {
                 plane::Mode::Generic => Mode::Generic,
                 plane::Mode::Socket => Mode::Socket,
             },
-            forced: started.config.cluster().datapath() != Datapath::Auto,
+            forced: runtime.info.config.cluster().datapath() != Datapath::Auto,
             fallback: why,
             state: if fault.is_none() { LinkState::Up } else { LinkState::Down },
             reason: fault.map(str::to_owned).or_else(|| last.map(|error| format!("last refusal: {error}"))),
             send_errors,
             drops: drops(runtime, link.id()),
-            probe_lateness_us: quantiles(&started.book.lateness(link.id())),
-            beats_skipped: started.book.skipped(link.id()),
+            probe_lateness_us: quantiles(&runtime.kernel.book.lateness(link.id())),
+            beats_skipped: runtime.kernel.book.skipped(link.id()),
             peers: runtime.peer_slots().into_iter().map(|slot| edge(runtime, link.id(), slot)).collect(),
         }
     };
-    started.config.links().iter().enumerate().map(one).collect()
+    runtime.info.config.links().iter().enumerate().map(one).collect()
 }
 
 fn drops(runtime: &Runtime, link: u8) -> BTreeMap<String, u64> {
-    let counts = runtime.started.plane.drops(link);
+    let counts = runtime.kernel.plane.drops(link);
     Drop::ALL.into_iter().map(|reason| (reason.name().to_owned(), counts[reason as usize])).collect()
 }
 
 fn edge(runtime: &Runtime, link: u8, slot: u8) -> EdgeReport {
     let read = || {
-        let cell = runtime.started.plane.cell(link, slot);
+        let cell = runtime.kernel.plane.cell(link, slot);
         // The newest one may still be on its way: then it is not answered yet.
         let on_its_way = u64::from(cell.watch.unanswered_ns != 0);
         let lost = cell.counters.probes_sent.saturating_sub(cell.counters.answers).saturating_sub(on_its_way);
@@ -408,7 +412,7 @@ fn edge(runtime: &Runtime, link: u8, slot: u8) -> EdgeReport {
 }
 
 fn edge_state(runtime: &Runtime, link: u8, slot: u8) -> EdgeState {
-    match runtime.detector.edge_state(link, slot) {
+    match runtime.supervisor.detector().edge_state(link, slot) {
         detector::EdgeState::Unknown => EdgeState::Unknown,
         detector::EdgeState::Up => EdgeState::Up,
         detector::EdgeState::Late => EdgeState::Late,
@@ -418,8 +422,8 @@ fn edge_state(runtime: &Runtime, link: u8, slot: u8) -> EdgeState {
 }
 
 fn peers(runtime: &Runtime) -> Vec<PeerReport> {
-    let own = runtime.started.identity.slot;
-    let nodes = runtime.started.config.nodes();
+    let own = runtime.kernel.identity.slot;
+    let nodes = runtime.info.config.nodes();
     nodes
         .iter()
         .map(|node| if node.slot() == own { myself(runtime) } else { peer(runtime, node.slot()) })
@@ -427,17 +431,17 @@ fn peers(runtime: &Runtime) -> Vec<PeerReport> {
 }
 
 fn myself(runtime: &Runtime) -> PeerReport {
-    let own = runtime.started.config.own();
+    let own = runtime.info.config.own();
     PeerReport {
         id: own.id(),
         name: own.name().to_owned(),
         state: runtime.state().name().to_owned(),
-        incarnation: incarnation_text(runtime.started.incarnation),
+        incarnation: incarnation_text(runtime.info.incarnation),
         daemon_age_ms: Some(0.0),
-        config_version: Some(version_of(runtime.started.identity.config_version)),
-        view: view_text(runtime, runtime.views.membership.installed().view),
+        config_version: Some(version_of(runtime.kernel.identity.config_version)),
+        view: view_text(runtime, runtime.supervisor.membership().installed().view),
         links: Vec::new(),
-        hears: ids(runtime.detector.heard()),
+        hears: ids(runtime.supervisor.detector().heard()),
         row_age_ms: Some(0.0),
         own: true,
     }
@@ -446,19 +450,19 @@ fn myself(runtime: &Runtime) -> PeerReport {
 fn peer(runtime: &Runtime, slot: u8) -> PeerReport {
     // The row comes with a proof of life. Frames that prove nothing, because this node's own do not arrive, leave it as old
     // as it is.
-    let proofs = runtime.started.links.iter().map(|link| {
-        let plane = &runtime.started.plane;
+    let proofs = runtime.kernel.links.iter().map(|link| {
+        let plane = &runtime.kernel.plane;
         (plane.heard_ns(link.id, slot), plane.slot(link.id, slot))
     });
     let newest = proofs.filter(|(_, there)| there.proof != 0).max_by_key(|(heard_ns, _)| *heard_ns);
     let row = newest.map(|(heard_ns, there)| (there.heard, heard_ns));
     let newest = newest.map(|(_, there)| there);
-    let links = runtime.started.links.iter();
+    let links = runtime.kernel.links.iter();
     PeerReport {
         id: slot + 1,
         name: name(runtime, slot),
-        state: runtime.detector.peer_state(slot).name().to_owned(),
-        incarnation: runtime.detector.incarnation(slot).and_then(incarnation_text),
+        state: runtime.supervisor.detector().peer_state(slot).name().to_owned(),
+        incarnation: runtime.supervisor.detector().incarnation(slot).and_then(incarnation_text),
         daemon_age_ms: newest.map(|there| f64::from(there.daemon_age_us) / 1000.0),
         config_version: newest.map(|there| version_of(there.config_version)),
         view: view_text(runtime, newest.map_or(View::NONE, view_of_slot)),
@@ -476,11 +480,11 @@ fn view_of_slot(there: Slot) -> View {
 }
 
 fn view_text(runtime: &Runtime, view: View) -> String {
-    if view.is_some() { runtime.view_report(&view).to_string() } else { "none".to_owned() }
+    if view.is_some() { runtime.events.view_report(&view).to_string() } else { "none".to_owned() }
 }
 
 fn stats(runtime: &Runtime) -> Stats {
-    let tick = runtime.started.plane.tick();
+    let tick = runtime.kernel.plane.tick();
     let us = |ns: u64| ns as f64 / 1000.0;
     let mut stats = Stats {
         ticks: tick.runs,
@@ -489,22 +493,22 @@ fn stats(runtime: &Runtime) -> Stats {
         stalled_ms: us(tick.stalled_ns) / 1000.0,
         credit_ms: us(tick.credit.ns) / 1000.0,
         scan_us: us(tick.scan_ns),
-        events_lost: runtime.events_lost,
-        events_told: runtime.started.journal.told(),
+        events_lost: runtime.events_lost + runtime.supervisor.events_lost(),
+        events_told: runtime.events.journal.told(),
         rss_kib: resident::resident_kib(),
         loop_age_max_ms: us(runtime.round_max_ns) / 1000.0,
         ..Stats::default()
     };
-    for link in &runtime.started.links {
+    for link in &runtime.kernel.links {
         let mut one = LinkStats {
             id: link.id,
-            dropped: runtime.started.plane.drops(link.id).iter().sum(),
-            send_errors: runtime.started.book.send_errors(link.id).0,
-            beats_skipped: runtime.started.book.skipped(link.id),
+            dropped: runtime.kernel.plane.drops(link.id).iter().sum(),
+            send_errors: runtime.kernel.book.send_errors(link.id).0,
+            beats_skipped: runtime.kernel.book.skipped(link.id),
             ..LinkStats::default()
         };
         for slot in runtime.peer_slots() {
-            let counters = runtime.started.plane.cell(link.id, slot).counters;
+            let counters = runtime.kernel.plane.cell(link.id, slot).counters;
             one.probes_sent += counters.probes_sent;
             one.answers += counters.answers;
             one.probes_answered += counters.probes_answered;
@@ -517,17 +521,17 @@ fn stats(runtime: &Runtime) -> Stats {
         stats.dropped += one.dropped;
         stats.links.push(one);
     }
-    let (seen, met) = (runtime.detector.counters(), runtime.handshake.counters());
+    let (seen, met) = (runtime.supervisor.detector().counters(), runtime.supervisor.handshake().counters());
     let mut silences = [0; SILENCES_MS.len()];
-    for link in &runtime.started.links {
+    for link in &runtime.kernel.links {
         for slot in runtime.peer_slots() {
-            let cell = runtime.started.plane.cell(link.id, slot);
+            let cell = runtime.kernel.plane.cell(link.id, slot);
             silences.iter_mut().zip(cell.silences).for_each(|(sum, more)| *sum += more);
         }
     }
     stats.gates = gates(runtime);
     stats.extra = [
-        ("messages_refused", runtime.views.refused),
+        ("messages_refused", runtime.links.refused),
         ("detector_flaps", seen.flaps),
         ("detector_recovered", seen.recovered),
         ("detector_stale_events", seen.stale_events),
@@ -546,7 +550,7 @@ fn stats(runtime: &Runtime) -> Stats {
 }
 
 fn name(runtime: &Runtime, slot: u8) -> String {
-    let node = runtime.started.config.nodes().iter().find(|node| node.slot() == slot);
+    let node = runtime.info.config.nodes().iter().find(|node| node.slot() == slot);
     node.map(|node| node.name().to_owned()).unwrap_or_default()
 }
 

@@ -1,0 +1,79 @@
+//! The controller's configuration and outputs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::devices::DeviceOrder;
+use crate::failover::{Act, Ended, Key, Peer, Told};
+use crate::node::messages::{ToReplication, ToSupervisor};
+use crate::policy::desired::{Fence, Memory, Resource};
+
+/// The nodes of one node configuration.
+#[derive(Clone, Debug, Default)]
+pub struct Roster {
+    /// By slot.
+    pub peers: BTreeMap<u8, Peer>,
+    /// Either of two nodes may go on alone.
+    pub is_pair: bool,
+    /// `two_node` is set.
+    pub is_two_node: bool,
+}
+
+impl Roster {
+    pub(super) fn names(&self) -> BTreeMap<u8, String> {
+        self.peers.iter().map(|(slot, peer)| (*slot, peer.name.clone())).collect()
+    }
+}
+
+/// What a controller is built for.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// This node's slot.
+    pub own: u8,
+    /// The nodes in force.
+    pub roster: Roster,
+    /// The nodes from the first view with this configuration id on.
+    pub next: Option<(u32, Roster)>,
+    /// How many actions may run at once on this node.
+    pub actions_max: u32,
+    /// Set on a witness: how many records it keeps.
+    pub witness_entries_max: Option<usize>,
+    /// This node can reset its machine at once, without waiting for the watchdog.
+    pub has_sysrq: bool,
+    /// The last [`Output::Absent`], if the store has decided alone since. No other node can have run anything then.
+    pub absent: u64,
+}
+
+/// What the thread is to do.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum Output {
+    /// Runs an agent. If it has not begun by `begin_by_ns`, it is cancelled and retried.
+    Run { act: Act, begin_by_ns: Option<u64> },
+    /// Runs a fence agent.
+    Device(DeviceOrder),
+    /// Cancels the agent with this id.
+    Cancel(u64),
+    /// An action has ended.
+    Ended { act: Act, ended: Ended },
+    /// The start of an address has ended; `is_down`: because its interface is down.
+    AddressStarted { act: Act, ended: Ended, is_down: bool },
+    /// This resource does not run here, so the next daemon need not know of it.
+    Forget(Key),
+    /// Supervises a resource that the previous daemon left running. Without a definition, kills its processes.
+    Adopt { key: Key, definition: Option<(Arc<Resource>, Fence)> },
+    /// Writes these absent nodes durably, before the next output.
+    Absent(u64),
+    /// Persists fail counts and the fencing history in the cluster configuration.
+    Remember(Box<Memory>),
+    /// An event.
+    Told(Told),
+    /// The resources have left. [`ToSupervisor::Released`] is due once the notify scripts have ended.
+    Released,
+    /// Ends the daemon at once, for this reason.
+    SelfFence(String),
+    /// A message for the supervisor.
+    Supervisor(ToSupervisor),
+    /// A message for replication.
+    Replication(ToReplication),
+}

@@ -1,0 +1,699 @@
+//! The machine of the failover thread: from the ring's messages to actions and fencing.
+//!
+//! The supervisor hears that a resource needs the watchdog before it is asked for the start, and it confirms the view right
+//! before each start, because this thread may have stalled.
+
+mod actions;
+mod addresses;
+mod devices;
+mod interface;
+mod survival;
+mod unfencing;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringbeat_common::view::View;
+
+use self::actions::Actions;
+pub use self::actions::{RunningAction, brings_up, timeout_ms_of};
+use self::addresses::Addresses;
+pub use self::addresses::{InheritedAddress, place_of};
+use self::devices::DeviceStep;
+pub use self::devices::{
+    DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, parameters_for,
+};
+pub use self::interface::{Config, Output, Roster};
+pub use self::survival::StoreCondition;
+use self::survival::Survival;
+use self::unfencing::Unfencing;
+use super::messages::{
+    AddressAction, AddressError, AddressOrder, AddressState, ToController, ToReplication, ToSupervisor,
+    ViewStatus, WatchdogDemand,
+};
+use crate::failover::{self, Act, Beginning, Ended, Failover, Input, Key, Told, Version};
+use crate::fencing::{Answer, Fate};
+use crate::membership::choice::bits;
+use crate::mutation::Mutation;
+use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
+use crate::policy::plan::Task;
+use crate::policy::status::HardError;
+
+/// The supervisor's permission to begin holds for so long, in ns. An action that was queued or stalled for longer asks again.
+const PERMISSION_NS: u64 = 100_000_000;
+/// The wall clock was set if it is off by more than this, in ns.
+const CLOCK_STEP_NS: u64 = 1_000_000_000;
+
+/// The machine of the failover thread.
+pub struct Controller {
+    config: Config,
+    names: BTreeMap<u8, String>,
+    machine: Failover,
+    actions: Actions,
+    addresses: Addresses,
+    devices: FenceDevices,
+    unfencing: Unfencing,
+    survival: Survival,
+    /// The last regular configuration of the ring, and whether it has ended.
+    view: View,
+    is_apart: bool,
+    version: Option<Version>,
+    desired: Option<Arc<Desired>>,
+    /// Resources that the previous daemon left, until there is a cluster configuration.
+    left: Vec<(Key, Option<Arc<Resource>>)>,
+    /// Every resource was probed once. Until then one that needs fencing may be running.
+    is_probed: bool,
+    /// As the supervisor knows it; none until there is a cluster configuration.
+    watchdog: Option<WatchdogDemand>,
+    /// During a shutdown: the last [`ToSupervisor::Busy`].
+    busy_until_ns: Option<u64>,
+    now_ns: u64,
+    /// The wall clock less `now_ns`.
+    wall_ahead_ns: u64,
+    /// For the ring, in order. An action that cannot begin adds its result in between.
+    messages: Vec<(Bytes, bool)>,
+    outputs: VecDeque<Output>,
+}
+
+impl Controller {
+    /// A controller that knows no view yet.
+    pub fn new(config: Config, mutation: Mutation) -> Self {
+        let Config { own, actions_max, witness_entries_max: entries_max, .. } = config;
+        let (names, peers, is_pair) =
+            (config.roster.names(), config.roster.peers.clone(), config.roster.is_pair);
+        Self {
+            machine: Failover::mutated(
+                failover::Config { own, peers, actions_max, entries_max, is_pair },
+                mutation,
+            ),
+            actions: Actions::default(),
+            addresses: Addresses::default(),
+            devices: FenceDevices::new(names.clone()),
+            unfencing: Unfencing::default(),
+            survival: Survival::new(config.absent),
+            view: View::NONE,
+            is_apart: true,
+            version: None,
+            desired: None,
+            left: Vec::new(),
+            is_probed: false,
+            watchdog: None,
+            busy_until_ns: None,
+            now_ns: 0,
+            wall_ahead_ns: 0,
+            messages: Vec::new(),
+            outputs: VecDeque::new(),
+            names,
+            config,
+        }
+    }
+
+    /// Reports a resource that the previous daemon left running. This must precede the first view: a node that hears that nothing
+    /// runs here may start it elsewhere.
+    pub fn found(
+        &mut self,
+        key: Key,
+        is_gated: bool,
+        definition: Option<Arc<Resource>>,
+        is_unfinished: bool,
+        now_ns: u64,
+    ) {
+        self.left.push((key.clone(), definition.clone()));
+        self.handle(Input::Left { key, is_gated, definition, is_unfinished }, now_ns);
+    }
+
+    /// The same for an address. `history` has the configurations on disk, newest first. If this returns false, the address
+    /// must be removed.
+    pub fn inherit(&mut self, inherited: &InheritedAddress, history: &[Desired], now_ns: u64) -> bool {
+        let Some(resource) = inherited.resource(history) else {
+            tracing::info!(address = %inherited.address, "a floating IP kept over the restart matches no known resource, and is not adopted");
+            return false;
+        };
+        let (key, is_gated) = (Key { resource: resource.name.clone(), copy: None }, inherited.is_leased);
+        self.actions.fenced.extend((!is_gated).then(|| key.clone()));
+        self.addresses.0.insert(inherited.address, key.clone());
+        self.handle(
+            Input::Left { key, is_gated, definition: Some(Arc::new(resource)), is_unfinished: false },
+            now_ns,
+        );
+        true
+    }
+
+    /// Takes a message of another thread.
+    pub fn receive(&mut self, message: ToController, now_ns: u64) {
+        self.now_ns = now_ns;
+        match message {
+            ToController::Regular { view, status, protocol } => self.enter(view, status, protocol),
+            ToController::Transitional(_) => {
+                self.is_apart = true;
+                self.give(Input::Transitional);
+            }
+            ToController::Quorum(quorate) => self.give(Input::Quorum { quorate }),
+            ToController::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
+            ToController::MayBegin { id, may: true, at_ns } => {
+                self.actions.running.entry(id).and_modify(|running| running.waits = false);
+                self.dispatch(id, Some(at_ns + PERMISSION_NS));
+            }
+            ToController::MayBegin { id, may: false, .. } => {
+                self.end(id, Ended::Cancelled, "the membership changed".to_owned(), None);
+            }
+            ToController::Address { id, result } => self.address_result(id, result),
+            ToController::AddressLost { address, why } => {
+                if let Some(key) = self.addresses.0.get(&address).cloned() {
+                    self.give(Input::Changed { key, ended: Ended::Failed, reason: why });
+                }
+            }
+            ToController::Watchdog(is_armed) => self.give(Input::Watchdog { is_armed }),
+            ToController::Renew => self.give(Input::Renew),
+            ToController::Leaving => {
+                self.busy_until_ns = Some(0);
+                self.give(Input::Leaving);
+            }
+        }
+    }
+
+    /// Takes an input that needs no other step, such as an attribute, a cleanup or a resource that has failed by itself.
+    pub fn handle(&mut self, input: Input, now_ns: u64) {
+        self.now_ns = now_ns;
+        self.give(input);
+    }
+
+    /// A cluster configuration is committed.
+    pub fn configure(&mut self, version: Version, desired: &Arc<Desired>, now_ns: u64) {
+        (self.now_ns, self.version) = (now_ns, Some(version));
+        self.devices.fencer.configure(Arc::clone(desired));
+        self.prepare(desired);
+        self.desired = Some(Arc::clone(desired));
+        self.give(Input::Desired { version, value: Arc::clone(desired) });
+        self.adopt_left();
+        self.survival.configure(&desired.cluster, self.latest_roster().is_two_node);
+    }
+
+    /// This build can read only `partial` of a configuration, so it keeps to the one before. `last` is the newest readable one on
+    /// disk, for a daemon that has had none yet. Only a committed one decides about what the previous daemon left.
+    pub fn configure_partly(
+        &mut self,
+        (version, partial): (Version, Arc<Desired>),
+        last: Option<(Version, Arc<Desired>)>,
+        is_committed: bool,
+        now_ns: u64,
+    ) {
+        self.now_ns = now_ns;
+        if is_committed {
+            self.prepare(&partial);
+        } else {
+            self.demand_watchdog(partial.cluster.stonith_watchdog_timeout_ms);
+        }
+        if let Some((_, desired)) = &last {
+            self.devices.fencer.configure(Arc::clone(desired));
+        }
+        let known = self.desired.take().or_else(|| last.as_ref().map(|(_, desired)| Arc::clone(desired)));
+        self.desired =
+            known.map(|known| Arc::new(Desired { notes: partial.notes.clone(), ..Desired::clone(&known) }));
+        self.give(Input::Unread { version, value: partial, last });
+        if is_committed {
+            self.adopt_left();
+        }
+    }
+
+    /// An agent has a result. A monitor has one each time it reports.
+    pub fn action_ended(
+        &mut self,
+        id: u64,
+        ended: Ended,
+        reason: String,
+        error: Option<HardError>,
+        now_ns: u64,
+    ) {
+        self.now_ns = now_ns;
+        self.end(id, ended, reason, error);
+    }
+
+    /// An action has not begun within its permission, and asks for another.
+    pub fn retry(&mut self, id: u64, now_ns: u64) {
+        self.now_ns = now_ns;
+        if let Some(running) = self.actions.running.get(&id) {
+            self.begin(running.act.clone());
+        }
+    }
+
+    /// A fence agent has ended.
+    pub fn device_answered(&mut self, id: u64, answer: Answer, reason: &str, now_ns: u64) {
+        self.now_ns = now_ns;
+        if !self.unfencing.answered(id, answer, reason, now_ns) {
+            self.devices.answered(id, answer, reason, now_ns, self.wall_ms());
+        }
+    }
+
+    /// Whether a fence agent has `reboot` and no `off`, by its metadata.
+    pub fn set_only_reboots(&mut self, agent: &str, only_reboots: bool) {
+        self.devices.only_reboot.remove(agent);
+        self.devices.only_reboot.extend(only_reboots.then(|| agent.to_owned()));
+    }
+
+    /// Whether a gateway answers, if [`Self::needs_gateway`].
+    pub const fn set_gateway(&mut self, answers: bool) {
+        self.survival.has_gateway = answers;
+    }
+
+    /// An administrator asks for a fencing. `stays_off` overrides the configured action.
+    pub fn fence(&mut self, slot: u8, reason: String, stays_off: Option<bool>, now_ns: u64) {
+        let fate = stays_off.map(|off| if off { Fate::Off } else { Fate::Reboot });
+        self.devices.fencer.wish(slot, self.view, fate);
+        self.handle(Input::Fence { slot, reason }, now_ns);
+    }
+
+    /// An administrator confirms that a node is off, so its fencing in this view needs no device.
+    pub fn confirm_off(&mut self, slot: u8, store: StoreCondition) -> Result<(), String> {
+        if self.is_apart {
+            return Err(
+                "this node is in no membership now, so it cannot tell which nodes are absent; try again"
+                    .to_owned(),
+            );
+        }
+        if self.view.has(slot) {
+            let node = self.name(slot);
+            return Err(format!(
+                "{node} is not off: it is a cluster member. To fence it, run the command without --confirm"
+            ));
+        }
+        let nodes = self.names.keys().fold(0, |set, slot| set | 1 << slot);
+        let members = self.survival.confirm(slot, nodes, store)?;
+        self.outputs.extend(members.map(|members| Output::Supervisor(ToSupervisor::Recover(members))));
+        self.devices.fencer.vouch(slot, self.view);
+        Ok(())
+    }
+
+    /// An administrator asks for a node to be powered on.
+    pub fn power_on(&mut self, slot: u8, reason: &str, now_ns: u64) -> Result<(), String> {
+        self.now_ns = now_ns;
+        let node = self.name(slot);
+        if !self.is_apart && self.view.has(slot) {
+            return Err(format!("cannot power on {node}: it is a cluster member"));
+        }
+        if self.others_fencings().any(|(target, ..)| target == slot)
+            || self.devices.pending().any(|it| it.node == node)
+        {
+            return Err(format!("cannot power on {node}: it is being fenced"));
+        }
+        let orders = self.devices.power_on(slot, self.devices.report(slot, reason, self.wall_ms()));
+        self.outputs.extend(orders.into_iter().map(Output::Device));
+        Ok(())
+    }
+
+    /// Begins a round. Rules with times and failure timeouts go by the wall clock, which may be set.
+    pub fn set_clock(&mut self, now_ns: u64, wall_ns: u64) {
+        let ahead_ns = wall_ns.saturating_sub(now_ns);
+        if ahead_ns.abs_diff(self.wall_ahead_ns) > CLOCK_STEP_NS {
+            self.wall_ahead_ns = ahead_ns;
+            self.handle(Input::Calendar { now: Moment(wall_ns / 1_000_000_000) }, now_ns);
+        }
+    }
+
+    /// Ends a round, after all waiting inputs.
+    pub fn tick(&mut self, now_ns: u64) {
+        self.now_ns = now_ns;
+        if self.machine.next_timeout().is_some_and(|at_ns| at_ns <= now_ns) {
+            self.give(Input::Timeout);
+        }
+        for act in self.actions.late(now_ns) {
+            self.order_addresses(addresses::withdraw(&act));
+            let reason = "this node had no valid lease before the action timed out".to_owned();
+            self.end(act.id, Ended::Cancelled, reason, None);
+        }
+        self.run_devices();
+        self.run_unfencing();
+        // The first registration may just have stopped holding a fencing back.
+        self.run_devices();
+        self.update_survival();
+        if let Some(reported_ns) = &mut self.busy_until_ns {
+            let until_ns = self.actions.busy_until_ns();
+            if std::mem::replace(reported_ns, until_ns) != until_ns {
+                self.outputs.push_back(Output::Supervisor(ToSupervisor::Busy(until_ns)));
+            }
+        }
+    }
+
+    /// The next output, until there is none.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// When the next round is due. There is also one at least every second.
+    pub fn next_timeout(&self) -> Option<u64> {
+        let fencing = self.devices.fencer.next_timeout().filter(|_| !self.unfencing.delays_fencing());
+        self.machine.next_timeout().into_iter().chain(fencing).min()
+    }
+
+    fn enter(&mut self, view: View, status: ViewStatus, protocol: u8) {
+        (self.view, self.is_apart) = (view, false);
+        if let Some((_, roster)) = self.config.next.take_if(|(id, _)| view.config() == *id) {
+            self.names = roster.names();
+            self.devices.set_nodes(self.names.clone());
+            let nodes = Input::Nodes { peers: roster.peers.clone(), is_pair: roster.is_pair };
+            self.config.roster = roster;
+            self.give(nodes);
+        }
+        // A node is struck from the absent ones before this one reports in a view with it, and so before it can start anything.
+        let absent = self.survival.absent;
+        self.survival.enter(view, status.has_survivor, protocol);
+        self.outputs.extend((self.survival.absent != absent).then_some(Output::Absent(self.survival.absent)));
+        // A recovery changes the view at once, and the fencing is then dispatched again.
+        bits(self.survival.vouched).for_each(|slot| self.devices.fencer.vouch(slot, view));
+        self.give(Input::Survivor(status.has_survivor));
+        self.give(Input::Silent { is_silent: status.is_silent });
+        self.give(Input::Speak { protocol });
+        for (slot, begins) in self.devices.enter(view, self.now_ns) {
+            self.give(Input::Delayed { slot, begins });
+        }
+        self.give(Input::Regular { view, quorate: status.quorate == Some(true) });
+        if status.quorate.is_none() {
+            self.give(Input::Undecided);
+        }
+        for slot in bits(std::mem::take(&mut self.survival.recalled)) {
+            let reason = "it was down before this node restarted, and has not rejoined".to_owned();
+            self.give(Input::Fence { slot, reason });
+        }
+    }
+
+    fn give(&mut self, input: Input) {
+        self.machine.handle(input, self.now_ns);
+        self.is_probed = self.is_probed || self.machine.is_searched();
+        self.update_watchdog();
+        while let Some(output) = self.machine.poll_output() {
+            self.carry_out(output);
+        }
+        if !self.messages.is_empty() {
+            self.outputs
+                .push_back(Output::Replication(ToReplication::Submit(std::mem::take(&mut self.messages))));
+        }
+    }
+
+    fn carry_out(&mut self, output: failover::Output) {
+        let output = match output {
+            failover::Output::Submit { bytes, safe } => return self.messages.push((bytes, safe)),
+            failover::Output::Act(act) => return self.begin(act),
+            failover::Output::Cancel { id } => match self.actions.running.remove(&id) {
+                Some(running) if running.act.resource.kind != Some(Kind::Address) => Output::Cancel(id),
+                _ => return,
+            },
+            failover::Output::Fence { slot, reason, .. } if slot == self.config.own => {
+                Output::SelfFence(reason)
+            }
+            failover::Output::Fence { slot, is_preferred, reason } => {
+                let report = self.devices.report(slot, &reason, self.wall_ms());
+                return self.devices.fence(slot, self.view, is_preferred, report, self.now_ns);
+            }
+            failover::Output::Starve { reason } if self.config.has_sysrq => Output::SelfFence(reason),
+            failover::Output::Starve { reason } => {
+                tracing::error!(
+                    reason,
+                    "self-fencing: the watchdog is no longer fed and will reset this node"
+                );
+                Output::Supervisor(ToSupervisor::Starve)
+            }
+            failover::Output::Open { view } => {
+                return self.order_addresses([AddressOrder {
+                    id: addresses::OPEN,
+                    view,
+                    action: AddressAction::Open,
+                }]);
+            }
+            failover::Output::Remember(memory) => Output::Remember(memory),
+            failover::Output::Renew { view } => Output::Supervisor(ToSupervisor::Renew(view)),
+            failover::Output::Unwatched => Output::Supervisor(ToSupervisor::Unwatched),
+            failover::Output::Released => Output::Released,
+            // The resources of other nodes would crowd out a witness's own events.
+            failover::Output::Told(told) if self.is_witness() && !matches!(told, Told::Fenced { .. }) => {
+                return;
+            }
+            failover::Output::Told(told) => Output::Told(told),
+        };
+        self.outputs.push_back(output);
+    }
+
+    fn begin(&mut self, act: Act) {
+        let (id, beginning) = (act.id, Beginning { view: act.view, is_leased: act.fence == Fence::Lease });
+        // The supervisor checks a leased address in the same step in which it adds it.
+        let is_leased_address = act.resource.kind == Some(Kind::Address) && beginning.is_leased;
+        let asks = brings_up(act.task) && !is_leased_address;
+        let needs_fencing = asks && act.fence == Fence::Required;
+        let is_held = needs_fencing && act.task != Task::MigrateTo && {
+            self.update_unfencing();
+            self.unfencing.holds(id, self.now_ns)
+        };
+        if needs_fencing && !is_held {
+            self.actions.fenced.insert(act.key.clone());
+            self.update_watchdog();
+        }
+        let waits = asks || is_leased_address && act.task == Task::Start;
+        self.actions.running.insert(id, RunningAction { act, since_ns: self.now_ns, waits });
+        if !asks {
+            self.dispatch(id, None);
+        } else if !is_held {
+            self.outputs.push_back(Output::Supervisor(ToSupervisor::MayBegin { id, beginning }));
+        }
+    }
+
+    fn dispatch(&mut self, id: u64, begin_by_ns: Option<u64>) {
+        let Some(RunningAction { act, .. }) = self.actions.running.get(&id) else { return };
+        if act.resource.kind != Some(Kind::Address) {
+            return self.outputs.push_back(Output::Run { act: act.clone(), begin_by_ns });
+        }
+        match self.addresses.order(act) {
+            Ok(order) => self.order_addresses([order]),
+            Err(why) => self.end(id, Ended::Unable, why, None),
+        }
+    }
+
+    fn order_addresses(&mut self, orders: impl IntoIterator<Item = AddressOrder>) {
+        self.outputs.extend(orders.into_iter().map(|order| Output::Supervisor(ToSupervisor::Address(order))));
+    }
+
+    fn address_result(&mut self, id: u64, result: Result<AddressState, AddressError>) {
+        match id {
+            // A gate that was opened in another view may be closed again.
+            addresses::OPEN if result == Ok(AddressState::Open(self.view)) => {
+                self.give(Input::Silent { is_silent: false })
+            }
+            addresses::OPEN | addresses::UNAWAITED => {}
+            _ => {
+                let is_down = matches!(result, Err(AddressError::Down { .. }));
+                let (ended, reason) = addresses::ended_by(result);
+                let start = self.actions.running.get(&id).filter(|running| running.act.task == Task::Start);
+                self.outputs.extend(start.map(|it| Output::AddressStarted {
+                    act: it.act.clone(),
+                    ended,
+                    is_down,
+                }));
+                self.end(id, ended, reason, None);
+            }
+        }
+    }
+
+    fn end(&mut self, id: u64, ended: Ended, reason: String, error: Option<HardError>) {
+        let key = self.actions.running.get(&id).map(|running| running.act.key.clone());
+        if let Some(act) = self.actions.end(id, ended) {
+            if act.task == Task::Stop {
+                self.unfencing.machine.reconsider();
+            }
+            self.outputs.push_back(Output::Ended { act, ended });
+        }
+        self.give(match error {
+            Some(error) => Input::HardFailure { id, ended, reason, error },
+            None => Input::Outcome { id, ended, reason },
+        });
+        // A refused action may have had no effect. The machine knows.
+        if let Some(key) = key.filter(|key| !self.machine.may_run(key)) {
+            self.actions.fenced.remove(&key);
+            self.outputs.push_back(Output::Forget(key));
+            self.update_watchdog();
+        }
+    }
+
+    fn prepare(&mut self, desired: &Desired) {
+        self.order_addresses(addresses::prepare(desired, self.view));
+        self.demand_watchdog(desired.cluster.stonith_watchdog_timeout_ms);
+    }
+
+    fn adopt_left(&mut self) {
+        for (key, former) in std::mem::take(&mut self.left) {
+            let definition = match (self.machine.definition(&key.resource), former) {
+                (Some((resource, fence)), former) => Some((former.unwrap_or(resource), fence)),
+                // An orphan like any other: the policy decides whether it is stopped.
+                (None, Some(_)) => continue,
+                (None, None) => None,
+            };
+            self.outputs.push_back(Output::Adopt { key, definition });
+        }
+        self.update_watchdog();
+    }
+
+    fn update_watchdog(&mut self) {
+        if let Some(demand) = self.watchdog {
+            self.demand_watchdog(demand.timeout_ms);
+        }
+    }
+
+    fn demand_watchdog(&mut self, timeout_ms: u64) {
+        let is_known = self.is_probed && self.left.is_empty();
+        let needs_fencing = !is_known || !self.actions.fenced.is_empty() || self.machine.needs_fencing();
+        let demand =
+            WatchdogDemand { timeout_ms, extension_ms: self.machine.watchdog_extension_ms(), needs_fencing };
+        if self.watchdog.replace(demand) != Some(demand) {
+            self.outputs.push_back(Output::Supervisor(ToSupervisor::Watchdog(demand)));
+        }
+    }
+
+    fn run_devices(&mut self) {
+        while !self.unfencing.delays_fencing()
+            && let Some(step) = self.devices.poll(self.now_ns)
+        {
+            match step {
+                DeviceStep::Run(order) => self.outputs.push_back(Output::Device(order)),
+                DeviceStep::Cancel(id) => self.outputs.push_back(Output::Cancel(id)),
+                DeviceStep::Ended { slot, began, is_dead, reason } => {
+                    if is_dead {
+                        self.unfencing.machine.fenced_peer();
+                        self.survival.vouched &= !(1 << slot);
+                        self.outputs
+                            .push_back(Output::Replication(ToReplication::Fenced { slot, view: began }));
+                    }
+                    self.give(Input::Fenced { slot, began: Some(began), is_dead, reason });
+                }
+            }
+        }
+    }
+
+    fn update_unfencing(&mut self) {
+        let own = self.names.get(&self.config.own);
+        self.unfencing.update(self.view, own.and(self.desired.as_ref()), own.map_or("", String::as_str));
+    }
+
+    fn run_unfencing(&mut self) {
+        let now_ns = self.now_ns;
+        self.update_unfencing();
+        if std::mem::take(&mut self.unfencing.has_lost_access) {
+            // They have lost writes, also where no other node has taken them over.
+            for key in unfencing::protected(&self.machine).cloned().collect::<Vec<Key>>() {
+                let reason = "this node was fenced from its storage".to_owned();
+                self.give(Input::Changed { key, ended: Ended::Failed, reason });
+            }
+        }
+        if self.unfencing.machine.is_untried() {
+            self.unfencing.lacks_quorum =
+                self.is_witness() || self.machine.status(now_ns).is_some_and(|it| !it.quorate);
+        }
+        self.unfencing.waiting.retain(|id| self.actions.running.contains_key(id));
+        if self.unfencing.machine.is_due(!self.unfencing.waiting.is_empty(), now_ns)
+            && !self.devices.is_asking()
+            && !self.is_witness()
+            && !self.is_apart
+            && let Some(condition) =
+                self.unfencing.condition(&self.machine, &self.actions, !self.left.is_empty(), now_ns)
+            && let Some(own) = self.names.get(&self.config.own)
+        {
+            let orders = self.unfencing.poll(condition, (self.config.own, own), now_ns);
+            self.outputs.extend(orders.into_iter().map(Output::Device));
+        }
+        let Some(verdict) = self.unfencing.verdict(&self.actions, now_ns) else { return };
+        for id in std::mem::take(&mut self.unfencing.waiting) {
+            match &verdict {
+                Ok(()) => self.retry(id, now_ns),
+                Err(reason) => self.end(id, Ended::Unable, reason.clone(), None),
+            }
+        }
+    }
+
+    /// Tells the supervisor whether this node may presume its peer down, and records which absent nodes run nothing.
+    fn update_survival(&mut self) {
+        let may = self.survival.changed_presumption();
+        self.outputs.extend(may.map(|may| Output::Supervisor(ToSupervisor::AvailabilityFirst(may))));
+        let fences = self.desired.as_ref().is_some_and(|desired| desired.cluster.stonith_enabled);
+        if fences
+            && !self.is_apart
+            && self.survival.find_absent(&self.names, || self.machine.status(self.now_ns))
+        {
+            self.outputs.push_back(Output::Absent(self.survival.absent));
+        }
+    }
+
+    fn latest_roster(&self) -> &Roster {
+        self.config.next.as_ref().map_or(&self.config.roster, |(_, roster)| roster)
+    }
+
+    const fn wall_ms(&self) -> u64 {
+        (self.now_ns + self.wall_ahead_ns) / 1_000_000
+    }
+
+    /// The fencings that are pending on other nodes, each with its target, executor and reason.
+    pub fn others_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
+        self.machine.pending_fencings().filter(|(slot, by, _)| *by != self.config.own || slot == by)
+    }
+
+    /// The coordinator's machine.
+    pub const fn machine(&self) -> &Failover {
+        &self.machine
+    }
+
+    /// The running actions, by id.
+    pub const fn actions(&self) -> &BTreeMap<u64, RunningAction> {
+        &self.actions.running
+    }
+
+    /// The fence devices.
+    pub const fn devices(&self) -> &FenceDevices {
+        &self.devices
+    }
+
+    /// This node's slot.
+    pub const fn own(&self) -> u8 {
+        self.config.own
+    }
+
+    /// The nodes' names, by slot.
+    pub const fn names(&self) -> &BTreeMap<u8, String> {
+        &self.names
+    }
+
+    /// A node's name; its id if it is not configured.
+    pub fn name(&self, slot: u8) -> String {
+        self.names.get(&slot).cloned().unwrap_or_else(|| format!("#{}", u32::from(slot) + 1))
+    }
+
+    /// The view of the last operational ring.
+    pub const fn view(&self) -> View {
+        self.view
+    }
+
+    /// Whether that ring has ended.
+    pub const fn is_apart(&self) -> bool {
+        self.is_apart
+    }
+
+    /// The version of the cluster configuration in force.
+    pub const fn version(&self) -> Option<Version> {
+        self.version
+    }
+
+    /// The cluster configuration in force.
+    pub const fn desired(&self) -> Option<&Arc<Desired>> {
+        self.desired.as_ref()
+    }
+
+    /// Whether this node is a witness.
+    pub const fn is_witness(&self) -> bool {
+        self.config.witness_entries_max.is_some()
+    }
+
+    /// Whether this node is shutting down.
+    pub const fn is_leaving(&self) -> bool {
+        self.busy_until_ns.is_some()
+    }
+
+    /// Whether the gateways have to be pinged.
+    pub const fn needs_gateway(&self) -> bool {
+        self.survival.needs_gateway
+    }
+}

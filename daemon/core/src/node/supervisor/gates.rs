@@ -1,0 +1,215 @@
+//! The lease table and the gates of the `[[address]]` entries.
+
+use std::collections::VecDeque;
+
+use ringbeat_common::event::Event as KernelEvent;
+use ringbeat_common::lease::{self, Ballot, Installation, PROMISE_QUARTERS, Words};
+use ringbeat_common::limits::{LEASE_MAX_NS, SERVICE_GATE};
+use ringbeat_common::view::View;
+
+use super::interface::{GateChange, Kernel, Output, ViewEvent};
+use crate::failover::has_lease;
+use crate::membership::choice::bits;
+
+/// What a starting daemon knows of the leases that earlier daemons granted.
+#[derive(Clone, Copy, Debug)]
+pub struct EarlierLeases {
+    /// The table is the previous daemon's.
+    pub has_table: bool,
+    /// The previous daemon shut down cleanly in this boot, after its promises had expired.
+    pub is_clean: bool,
+    /// The longest lease that was ever granted here, in ns; 0 if that is unknown.
+    pub longest_ns: u64,
+}
+
+impl EarlierLeases {
+    /// Enters unknown promises into the table, and returns the time before which nothing may be announced.
+    ///
+    /// A recent boot does not shorten the wait: a container can be new where its machine's clock is old.
+    pub fn recover(self, table: &impl Words, now_ns: u64) -> u64 {
+        // A table that a daemon created and never filled says nothing.
+        let is_known = self.is_clean || self.has_table && table.load(lease::KNOWS) == 1;
+        let longest_ns = if self.longest_ns == 0 { LEASE_MAX_NS } else { self.longest_ns };
+        let quiet_until_ns = if is_known { 0 } else { now_ns + longest_ns / 4 * PROMISE_QUARTERS };
+        if !is_known {
+            lease::adopt_unknown(table, quiet_until_ns);
+        }
+        table.store(lease::KNOWS, 1);
+        quiet_until_ns
+    }
+}
+
+/// The gate of one `[[address]]`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Gate {
+    /// The installed view assigns the address to this node.
+    pub owned: bool,
+    /// The gate was reported as open.
+    pub open: bool,
+    /// When it last opened.
+    pub opened_ns: u64,
+    /// When it last closed.
+    pub closed_ns: u64,
+}
+
+/// All gates, in the order of the configuration.
+#[derive(Debug, Default)]
+pub(super) struct Gates {
+    pub(super) all: Vec<Gate>,
+    /// This node grants no lease before.
+    not_before_ns: u64,
+    /// When this node's own votes begin to be a lease.
+    pub(super) alone_at_ns: Option<u64>,
+    /// The last check found the lease other than its events said.
+    differs: bool,
+    /// How often a lost event was made up for.
+    pub(super) events_lost: u64,
+}
+
+/// Whether the gate of resources is this node's to open.
+pub(super) fn serves(table: &impl Words) -> bool {
+    table.load(lease::GATES + 2 * SERVICE_GATE) != 0
+}
+
+fn alone_from_ns(table: &impl Words) -> Option<u64> {
+    Some(table.load(lease::ALONE_FROM_NS)).filter(|from_ns| *from_ns != u64::MAX)
+}
+
+fn until_ns(table: &impl Words) -> u64 {
+    lease::until_us(table).max(table.load(lease::CARRIED_MAX_US)) * 1000
+}
+
+impl Gates {
+    pub(super) fn new(count: usize) -> Self {
+        Self { all: vec![Gate::default(); count], ..Self::default() }
+    }
+
+    /// Goes on with the gates of the previous daemon.
+    pub(super) fn adopt(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
+        let owned = lease::owned(kernel);
+        // A view that was announced and not installed waits for the promises in the table.
+        let view = lease::announced(kernel).max(lease::installed(kernel));
+        self.not_before_ns = kernel.announce(&view, owned);
+        for (index, gate) in self.all.iter_mut().enumerate() {
+            gate.owned = owned >> index & 1 != 0;
+            gate.open = gate.owned && now_ns < until_ns(kernel);
+        }
+    }
+
+    /// Closes the gates that the view does not give this node, and ends its grants under earlier views.
+    pub(super) fn announce(
+        &mut self,
+        view: View,
+        owned: u64,
+        kernel: &mut impl Kernel,
+        out: &mut VecDeque<Output>,
+    ) {
+        self.not_before_ns = kernel.announce(&view, owned);
+        let stamp_ns = kernel.now_ns();
+        self.revoke(!owned, stamp_ns, out);
+        let event = ViewEvent::Announced(self.not_before_ns.saturating_sub(stamp_ns));
+        out.push_back(Output::Event { event, view, stamp_ns });
+    }
+
+    pub(super) fn install(
+        &mut self,
+        (view, ballot, own): (View, &Ballot, u8),
+        (owned, keeps): (u64, bool),
+        kernel: &mut impl Kernel,
+        out: &mut VecDeque<Output>,
+    ) {
+        // Once more, because a promise may have ended since the announcement. None has grown.
+        let not_before_ns = kernel.announce(&view, owned);
+        let is_new = |gate: &usize| self.all.get(*gate).is_some_and(|gate| !gate.owned);
+        let gained: Vec<usize> = bits(owned).map(usize::from).filter(is_new).collect();
+        gained.iter().for_each(|gate| kernel.open_gate_log(*gate));
+        let now_ns = kernel.now_ns();
+        kernel.install(&Installation { view, not_before_ns, own, ballot, owned, keeps, now_ns });
+        (self.not_before_ns, self.alone_at_ns) = (not_before_ns, alone_from_ns(kernel));
+        for gate in gained {
+            self.all[gate].owned = true;
+            out.push_back(Output::Gate { gate, change: GateChange::Assigned, stamp_ns: now_ns });
+        }
+    }
+
+    /// Shortens the wait for earlier promises, because a peer may have given its lease up.
+    pub(super) fn shorten_wait(&mut self, table: &impl Words, now_ns: u64) {
+        if now_ns < self.not_before_ns {
+            self.not_before_ns = self.not_before_ns.min(lease::shorten_wait(table));
+            self.alone_at_ns = self.alone_at_ns.and_then(|_| alone_from_ns(table));
+        }
+    }
+
+    /// The lease has become valid, or has expired.
+    pub(super) fn lease_event(
+        &mut self,
+        event: &KernelEvent,
+        table: &impl Words,
+        out: &mut VecDeque<Output>,
+    ) {
+        // Otherwise it is of an earlier view.
+        if event.incarnation == table.load(lease::GENERATION) {
+            self.report(event.to == 1, event.stamp_ns, event.heard_ns, table, out);
+        }
+    }
+
+    /// Makes up for a lost event. A difference that two checks in a row find is no event on its way.
+    pub(super) fn check(&mut self, table: &impl Words, now_ns: u64, out: &mut VecDeque<Output>) {
+        let is_valid = has_lease(table, now_ns);
+        let differs = self.all.iter().any(|gate| gate.owned && gate.open != is_valid);
+        if std::mem::replace(&mut self.differs, differs) && differs {
+            (self.differs, self.events_lost) = (false, self.events_lost + 1);
+            self.report(is_valid, now_ns, until_ns(table), table, out);
+        }
+    }
+
+    fn report(
+        &mut self,
+        is_valid: bool,
+        stamp_ns: u64,
+        end_ns: u64,
+        table: &impl Words,
+        out: &mut VecDeque<Output>,
+    ) {
+        let event = if is_valid { ViewEvent::LeaseGained } else { ViewEvent::LeaseLost };
+        out.push_back(Output::Event { event, view: lease::installed(table), stamp_ns });
+        if is_valid {
+            self.open(stamp_ns, out);
+        } else {
+            // Gates close a little before the lease ends.
+            self.close(u64::MAX, end_ns.saturating_sub(table.load(lease::SLACK_US) * 1000), out);
+        }
+    }
+
+    pub(super) fn open(&mut self, stamp_ns: u64, out: &mut VecDeque<Output>) {
+        for (index, gate) in self.all.iter_mut().enumerate().filter(|(_, gate)| gate.owned && !gate.open) {
+            (gate.open, gate.opened_ns) = (true, stamp_ns);
+            out.push_back(Output::Gate { gate: index, change: GateChange::Opened, stamp_ns });
+        }
+        out.push_back(Output::AnnounceResources);
+    }
+
+    fn close(&mut self, gates: u64, stamp_ns: u64, out: &mut VecDeque<Output>) {
+        for (index, gate) in self.all.iter_mut().enumerate() {
+            if gates >> index & 1 != 0 && std::mem::take(&mut gate.open) {
+                gate.closed_ns = stamp_ns;
+                out.push_back(Output::Gate { gate: index, change: GateChange::Closed, stamp_ns });
+            }
+        }
+    }
+
+    fn revoke(&mut self, gates: u64, stamp_ns: u64, out: &mut VecDeque<Output>) {
+        self.close(gates, stamp_ns, out);
+        for (index, gate) in self.all.iter_mut().enumerate() {
+            if gates >> index & 1 != 0 && std::mem::take(&mut gate.owned) {
+                out.push_back(Output::Gate { gate: index, change: GateChange::Revoked, stamp_ns });
+            }
+        }
+    }
+
+    /// Closes every gate, that of resources too.
+    pub(super) fn release(&mut self, kernel: &impl Kernel, out: &mut VecDeque<Output>) {
+        lease::release(kernel);
+        self.revoke(u64::MAX, kernel.now_ns(), out);
+    }
+}

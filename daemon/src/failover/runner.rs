@@ -1,0 +1,283 @@
+//! Carries the controller's actions out through the agents, and reports their outcomes back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringbeat_agents::{Action, Agent, Agents, Care, Code, Order, Outcome, Service, Settings, Tree};
+use ringbeat_common::view::View;
+use ringbeat_config::Config;
+use ringbeat_core::failover::{Act, Ended, Input, Key, Version};
+use ringbeat_core::fencing::Answer;
+use ringbeat_core::node::controller::{Controller, DeviceAction, DeviceOrder, brings_up};
+use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
+use ringbeat_core::policy::plan::Task;
+use ringbeat_core::policy::status::HardError;
+
+use super::Homes;
+use super::descriptions::Descriptions;
+use super::known::known;
+use super::orders::{agent_of, care_of, look_at, order_of};
+use super::starts::Starts;
+use crate::sys::clock::boot_ns;
+
+/// Where the agents of Debian's packages are.
+const OCF_ROOT: &str = "/usr/lib/ocf";
+/// The status that agents can query is at most this old, in ns, and never older than an action other than a probe.
+const STATUS_AGE_NS: u64 = 100_000_000;
+/// Orders for what the previous daemon left have ids from here on, between those of resources and of fence devices.
+const FIRST_ADOPTION: u64 = 1 << 61;
+
+/// The agents, and what is kept for them.
+pub(super) struct ActionRunner {
+    pub(super) agents: Agents,
+    pub(super) descriptions: Descriptions,
+    pub(super) starts: Starts,
+    /// The resources of [`Self::adopt`], by the ids of their orders.
+    adopting: BTreeMap<u64, Key>,
+    /// Since when the agents' status may be out of date, in ns.
+    outdated_ns: Option<u64>,
+    /// The view and the configuration of that status.
+    informed: Option<(View, Option<Version>)>,
+}
+
+impl ActionRunner {
+    /// A witness has no agents.
+    pub(super) fn start(config: &Config, homes: Homes, actions_max: usize) -> io::Result<Self> {
+        let settings = || Settings {
+            cgroups: homes.cgroups,
+            gate: homes.gate,
+            clock: boot_ns,
+            actions_max,
+            bus: None,
+            ocf_root: OCF_ROOT.into(),
+            agents_state: super::agent_state::directory(config.cluster().control()),
+            agents_tools: config.cluster().state().join("tools"),
+        };
+        Ok(Self {
+            agents: if config.own().witness() {
+                Agents::absent()?
+            } else {
+                Agents::start(settings(), || {})?
+            },
+            descriptions: Descriptions::default(),
+            starts: Starts::new(config.cluster().control()),
+            adopting: BTreeMap::new(),
+            outdated_ns: None,
+            informed: None,
+        })
+    }
+
+    /// Reports the services and agents' resources that the previous daemon left running.
+    pub(super) fn report_left(&self, cgroups: Option<&Tree>, controller: &mut Controller) {
+        let mut starts = self.starts.read();
+        let mut names: BTreeSet<String> = cgroups.into_iter().flat_map(Tree::running).collect();
+        let is_ungated = |name: &String| cgroups.is_some_and(|tree| tree.is_in_the_open(name));
+        let gated: BTreeSet<String> = names.iter().filter(|name| !is_ungated(name)).cloned().collect();
+        for (name, start) in &starts {
+            if start.resource.kind != Some(Kind::Service) {
+                names.insert(name.clone());
+            } else if !names.contains(name) {
+                // A service is its processes.
+                self.starts.forget(&Key::of(name));
+            }
+        }
+        for name in names {
+            let start = starts.remove(&name);
+            let is_unfinished = start.as_ref().is_some_and(|start| !start.is_finished);
+            let definition = start.map(|start| Arc::new(start.resource));
+            controller.found(Key::of(&name), gated.contains(&name), definition, is_unfinished, boot_ns());
+        }
+    }
+
+    /// Supervises a service that was left running. Without a definition, kills the resource's processes.
+    pub(super) fn adopt(&mut self, key: Key, definition: Option<(Arc<Resource>, Fence)>) {
+        let (id, name) =
+            (self.adopting.last_key_value().map_or(FIRST_ADOPTION, |(id, _)| id + 1), key.name());
+        let order = if let Some((resource, fence)) = definition {
+            look_at(id, &name, &resource, fence)
+        } else {
+            tracing::warn!(
+                resource = name,
+                "stopping an orphaned resource: it is still running but no longer configured"
+            );
+            Some(Order::new(id, &name, Action::Stop, Agent::Service(Box::new(Service::new(Vec::new())))))
+        };
+        if let Some(order) = order {
+            self.adopting.insert(id, key);
+            self.agents.order(order);
+        }
+    }
+
+    /// Takes an outcome, and returns whether it was one of [`Self::adopt`].
+    pub(super) fn adopted(&mut self, outcome: &Outcome, controller: &mut Controller) -> bool {
+        let Some(key) = self.adopting.remove(&outcome.id) else { return false };
+        let is_killed = outcome.action == Action::Stop && outcome.code == Code::Success;
+        let ended = if is_killed { Ended::Stopped } else { ended_by(outcome.code) };
+        controller.handle(Input::Changed { key, ended, reason: outcome.reason.clone() }, boot_ns());
+        true
+    }
+
+    pub(super) fn run(&mut self, act: &Act, begin_by_ns: Option<u64>, controller: &mut Controller) {
+        self.starts.note(act, None);
+        // An agent that is told of a promotion must find it in the status. Thousands of probes would each cost a status.
+        let is_current = self.informed == Some((controller.view(), controller.version()));
+        if act.resource.kind == Some(Kind::Ocf) && (act.task != Task::Probe || !is_current) {
+            self.inform(controller);
+        }
+        match order_of(act, &self.descriptions) {
+            Ok(order) => self.agents.order(Order { begin_by_ns, ..order }),
+            Err(why) => controller.action_ended(act.id, Ended::Unable, why, None, boot_ns()),
+        }
+        // It has waited for its permission, and maintenance may have begun meanwhile.
+        if act.task == Task::Start {
+            self.set_care(&act.key, controller);
+        }
+    }
+
+    /// Sets what follows the death of a running service.
+    pub(super) fn set_care(&self, key: &Key, controller: &Controller) {
+        if let Some((resource, _)) = controller.machine().definition(&key.resource)
+            && resource.kind == Some(Kind::Service)
+        {
+            let care = if controller.machine().is_maintained() { Care::Leave } else { care_of(&resource) };
+            self.agents.set_care(&key.name(), care);
+        }
+    }
+
+    /// Once a resource runs, its agent is asked which parameters it can reload.
+    pub(super) fn ended(&mut self, act: &Act, ended: Ended) {
+        self.starts.note(act, Some(ended));
+        let runs = matches!(ended, Ended::Well | Ended::Promoted)
+            && matches!(act.task, Task::Start | Task::MigrateFrom | Task::Probe);
+        if let Ok(agent @ Agent::Ocf { .. }) = agent_of(&act.resource)
+            && runs
+            && self.descriptions.find(&agent).is_none()
+            && let Some(order) = self.descriptions.ask(&agent)
+        {
+            self.agents.order(order);
+        }
+    }
+
+    pub(super) fn run_device(&self, order: DeviceOrder) {
+        let action = match order.action {
+            DeviceAction::Off => Action::Off,
+            DeviceAction::Reboot => Action::Reboot,
+            DeviceAction::Status => Action::Status,
+            DeviceAction::On => Action::On,
+            DeviceAction::OnAgain => Action::OnAgain,
+        };
+        let (parameters, timeout) = (order.parameters, Duration::from_millis(order.timeout_ms));
+        self.agents.order(Order {
+            parameters,
+            timeout,
+            ..Order::new(order.id, &order.device, action, Agent::Fence(order.agent))
+        });
+    }
+
+    /// Passes on what the agents' metadata says.
+    pub(super) fn share_metadata(&mut self, controller: &mut Controller) {
+        for (agent, parameters) in self.descriptions.take_reloadable() {
+            controller.handle(Input::Reloadable { agent, parameters }, boot_ns());
+        }
+        for device in controller.desired().cloned().iter().flat_map(|desired| &desired.fence_devices) {
+            if let Some(Ok(metadata)) = self.descriptions.find(&Agent::Fence(device.agent.clone())) {
+                controller.set_only_reboots(&device.agent, metadata.only_reboots());
+            }
+        }
+    }
+
+    /// The status may have changed.
+    pub(super) fn outdate(&mut self) {
+        self.outdated_ns.get_or_insert_with(boot_ns);
+    }
+
+    /// When [`Self::inform`] is due.
+    pub(super) fn next_timeout(&self) -> Option<u64> {
+        self.outdated_ns.map(|since_ns| since_ns + STATUS_AGE_NS)
+    }
+
+    /// Updates the status that agents can query.
+    pub(super) fn inform(&mut self, controller: &Controller) {
+        // A template may have the kind.
+        let has_agents = |desired: &&Arc<Desired>| {
+            desired.resources.iter().any(|it| matches!(it.kind, Some(Kind::Ocf) | None))
+        };
+        if self.outdated_ns.take().is_some()
+            && let Some(desired) = controller.desired().filter(has_agents)
+            && let Some(mut status) = controller.machine().status(boot_ns())
+        {
+            // An attribute that was set here a moment ago is still on its way through the ring.
+            let own = controller.name(controller.own());
+            if let Some(node) = status.nodes.iter_mut().find(|node| node.name == own) {
+                let set = controller.machine().attributes().iter();
+                node.attributes = set.map(|(name, value)| (name.clone(), value.as_str().into())).collect();
+            }
+            self.agents.inform(known(controller.own(), controller.names(), desired, &status));
+            self.informed = Some((controller.view(), controller.version()));
+        }
+    }
+}
+
+/// Reports the outcome of an action.
+pub(super) fn finish(outcome: Outcome, controller: &mut Controller) {
+    let Outcome { id, code, reason, started_ns, exit_status, .. } = outcome;
+    let Some(act) = controller.actions().get(&id).map(|running| &running.act) else { return };
+    if code == Code::Cancelled && brings_up(act.task) {
+        // These are never cancelled, so its permission has expired.
+        return controller.retry(id, boot_ns());
+    }
+    let is_script = matches!(act.resource.kind, Some(Kind::Ocf | Kind::Lsb));
+    let ended = match code {
+        // No agent has run, so there is nothing to stop.
+        _ if act.task == Task::Start && started_ns == 0 => Ended::Unable,
+        Code::FailedPromoted if act.task == Task::Probe => Ended::FailedPromoted,
+        // Half of it may have been done.
+        Code::Permission if act.task != Task::Probe => Ended::Failed,
+        // A script may miss an executable half-way, so it is asked to stop.
+        Code::Installed if act.task == Task::Start && is_script => Ended::Refused,
+        _ => ended_by(code),
+    };
+    let error = exit_status.and_then(|status| hard_error(act, status));
+    controller.action_ended(id, ended, reason, error, boot_ns());
+}
+
+/// What the outcome of a fence agent means.
+pub(super) const fn device_answer(outcome: &Outcome) -> Answer {
+    match (outcome.action, outcome.code) {
+        (Action::Status, Code::Success) => Answer::IsOn,
+        (Action::Status, Code::NotRunning) => Answer::IsOff,
+        (_, Code::Success) => Answer::Done,
+        _ => Answer::Failed,
+    }
+}
+
+/// The ban that follows from an OCF agent's exit status. A probe bans nothing: passive nodes often lack what an agent validates.
+fn hard_error(act: &Act, status: i32) -> Option<HardError> {
+    let is_monitor = matches!(act.task, Task::Monitor(_));
+    if act.resource.kind != Some(Kind::Ocf)
+        || !(brings_up(act.task) || is_monitor || act.task == Task::Demote)
+    {
+        return None;
+    }
+    match status {
+        3 if is_monitor => None,
+        2..=5 => Some(HardError::Node),
+        6 => Some(HardError::Cluster),
+        _ => None,
+    }
+}
+
+/// What an agent's exit code means to the cluster.
+pub(super) const fn ended_by(code: Code) -> Ended {
+    match code {
+        Code::Success | Code::Degraded => Ended::Well,
+        Code::RunningPromoted | Code::DegradedPromoted => Ended::Promoted,
+        Code::NotRunning => Ended::Stopped,
+        Code::Installed => Ended::Unable,
+        Code::Cancelled => Ended::Cancelled,
+        Code::Arguments | Code::Unimplemented | Code::Permission | Code::Configured => Ended::Refused,
+        Code::Generic | Code::FailedPromoted | Code::TimedOut => Ended::Failed,
+    }
+}

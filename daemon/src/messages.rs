@@ -1,0 +1,218 @@
+//! What the daemon's threads send one another: the messages of `ringbeat_core::node`, and those about I/O and requests.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use ringbeat_common::limits::NODES_MAX;
+use ringbeat_control::{ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
+use ringbeat_core::failover::Told;
+use ringbeat_core::failover::inspection::{Finding, Question};
+use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
+use ringbeat_core::policy::Status;
+use ringbeat_core::policy::desired::{Alert, Desired};
+use ringbeat_core::state::{Change, Entry, History, Outcome, ProposeError, Standing, StoreRole};
+use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
+use tokio::sync::oneshot;
+
+use crate::address::AddressOptions;
+use crate::keys::Keys;
+use crate::sockets::LinkPath;
+
+/// Where the answer to a request goes.
+pub type Reply<T> = oneshot::Sender<Result<T, ErrorReply>>;
+
+/// A thread's own end of its mailbox.
+pub struct Inbox<T> {
+    /// The messages.
+    pub mailbox: Mailbox<T>,
+    /// Readable when there may be some.
+    pub wake: Wake,
+}
+
+/// Creates the mailbox of one of the three threads.
+pub fn inbox<T>() -> io::Result<(Sender<T>, Inbox<T>)> {
+    let wake = Wake::new()?;
+    let (sender, mailbox) = mailbox(LOSSLESS, Some(&wake));
+    Ok((sender, Inbox { mailbox, wake }))
+}
+
+/// A message for the main loop.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum MainMessage {
+    /// For the supervisor.
+    Node(ToSupervisor),
+    /// An event of failover. `exit_code` is that of a failure on this node.
+    Told { told: Told, exit_code: Option<i32> },
+    /// An event of a resource on this node that other nodes need not know.
+    Noted { event: Event, resource: String, stamp_ns: u64 },
+    /// An [`Event::ConfigChanged`].
+    ConfigChanged(Event),
+    /// The alerts of the cluster configuration.
+    Alerts(Vec<Alert>),
+    /// The labels and routes of its addresses.
+    AddressOptions(AddressOptions),
+}
+
+/// A message for the ring thread.
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum RingMessage {
+    /// For replication.
+    Node(ToReplication),
+    /// The handshake has accepted a peer's incarnation.
+    Accepted { slot: u8, incarnation: u64 },
+    /// The links on which each peer is heard, a bit for each link's id.
+    Edges(Box<[u8; NODES_MAX]>),
+    /// The links that can be used.
+    Paths(Vec<LinkPath>),
+    /// This daemon takes no part any more.
+    Apart,
+    /// Asks these peers for an answer on the ring's port.
+    Probe(u64),
+    /// The keys in force.
+    Keys(Box<Keys>),
+    /// A change of the cluster configuration.
+    Propose { change: Box<Change>, reply: oneshot::Sender<Answer> },
+    /// The main loop has ended.
+    End,
+}
+
+/// A message for the failover thread.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum FailoverMessage {
+    /// For the controller.
+    Node(ToController),
+    /// A cluster configuration is being written, and can be parsed meanwhile.
+    Pending(Arc<Entry>),
+    /// A cluster configuration is committed.
+    Committed(Arc<Entry>),
+    /// The running `[[track]]` check `id` has changed its result.
+    Tracked { id: u64, is_up: bool, reason: String },
+    /// A graceful restart is announced until this time, in ns.
+    HandOver(u64),
+    /// A request of the control socket.
+    Asked { request: Request, reply: Reply<FailoverReport> },
+    /// The snapshot publisher asks for a copy of the current state.
+    Sample(oneshot::Sender<FailoverSample>),
+    /// Asks all nodes whether they could apply this cluster configuration.
+    Inspect { wanted: String, reply: Reply<InspectionReport> },
+    /// This node's files were checked for such a question.
+    Seen { question: Question, findings: Vec<Finding> },
+    /// This node has checked itself for `doctor`.
+    Checked { question: Question, findings: Vec<Finding> },
+    /// The main loop has ended.
+    End,
+}
+
+/// The thread's state, copied without planning or encoding.
+#[derive(Debug)]
+pub struct FailoverSample {
+    /// The report without `status` and `reloadable`. It says `working` even when idle.
+    pub report: FailoverReport,
+    /// Why fencing has failed.
+    pub fencing_error: Option<String>,
+    /// The cluster configuration in force.
+    pub desired: Option<Arc<Desired>>,
+    /// The state of nodes and resources, once all members have reported.
+    pub status: Option<Status>,
+}
+
+/// Where other threads reach the failover thread.
+#[derive(Clone, Debug)]
+pub struct FailoverDoor(pub Sender<FailoverMessage>);
+
+impl FailoverDoor {
+    /// Sends a message.
+    pub fn tell(&self, message: FailoverMessage) {
+        self.0.send(message);
+    }
+
+    /// Sends one to the controller.
+    pub fn send(&self, message: ToController) {
+        self.tell(FailoverMessage::Node(message));
+    }
+
+    /// Asks, and waits for the answer.
+    pub async fn ask(&self, request: Request) -> Result<FailoverReport, ErrorReply> {
+        self.call(|reply| FailoverMessage::Asked { request, reply }).await.unwrap_or_else(stopping)
+    }
+
+    /// A copy of the current state; none if the daemon is stopping.
+    pub async fn sample(&self) -> Option<FailoverSample> {
+        self.call(FailoverMessage::Sample).await
+    }
+
+    /// Asks all nodes whether they could apply a cluster configuration, and waits for those that answer.
+    pub async fn inspect(&self, wanted: String) -> Result<InspectionReport, ErrorReply> {
+        self.call(|reply| FailoverMessage::Inspect { wanted, reply }).await.unwrap_or_else(stopping)
+    }
+
+    async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> FailoverMessage) -> Option<T> {
+        let (reply, answer) = oneshot::channel();
+        self.tell(message(reply));
+        answer.await.ok()
+    }
+}
+
+fn stopping<T>() -> Result<T, ErrorReply> {
+    Err(ErrorReply::new(code::INTERNAL, "the daemon is stopping"))
+}
+
+/// What has become of a proposal, or why it was none.
+pub type Answer = Result<Outcome, ProposeError>;
+
+/// The state as this node knows it.
+#[derive(Clone, Debug)]
+pub struct StateNow {
+    /// Whether changes come about, and if not, why.
+    pub standing: Standing,
+    /// The last change that is known to be committed.
+    pub committed: Option<Arc<Entry>>,
+    /// That one and those before it, as far as they are kept; perhaps some after it that are not committed yet.
+    pub history: History,
+    /// When the store has last written, in ns of the boot-time clock.
+    pub durable_ns: Option<u64>,
+    /// What keeps the store from writing.
+    pub trouble: Option<String>,
+    /// What the store may do without the other nodes.
+    pub role: StoreRole,
+    /// The store has had this cluster's state, even if that was empty.
+    pub has_joined: bool,
+}
+
+/// Where other threads read the cluster configuration, and propose changes.
+#[derive(Clone)]
+pub struct StateDoor {
+    pub(crate) ring: Sender<RingMessage>,
+    pub(crate) now: Arc<Mutex<StateNow>>,
+}
+
+impl StateDoor {
+    /// A door with no ring behind it: there is no configuration, and a proposal ends at once.
+    pub fn without_ring() -> Self {
+        let now = StateNow {
+            standing: Standing::Apart,
+            committed: None,
+            history: History::default(),
+            durable_ns: None,
+            trouble: None,
+            role: StoreRole::default(),
+            has_joined: false,
+        };
+        Self { ring: mailbox(1, None).0, now: Arc::new(Mutex::new(now)) }
+    }
+
+    /// A copy of the replica's state.
+    pub fn now(&self) -> StateNow {
+        self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Proposes a change. The answer comes once it is durable on a majority, or has lost to another one, which may take any
+    /// time. Dropping the receiver withdraws the proposal; it may be committed all the same.
+    pub fn propose(&self, change: Change) -> oneshot::Receiver<Answer> {
+        let (reply, answer) = oneshot::channel();
+        self.ring.send(RingMessage::Propose { change: Box::new(change), reply });
+        answer
+    }
+}

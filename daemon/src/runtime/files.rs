@@ -1,0 +1,157 @@
+//! The files of the state directory that membership depends on.
+
+use std::path::PathBuf;
+
+use ringbeat_config::{Config, Totem};
+use ringbeat_core::limits::CONFIRM_WAIT_NS;
+use ringbeat_core::membership::joint::Outgoing;
+use ringbeat_core::membership::{self, NodeConfig, ResourceConfig, Timing};
+use ringbeat_core::node::supervisor::{self, WatchdogConfig};
+use ringbeat_core::{detector, handshake};
+
+use super::NodeInfo;
+use super::kernel::KernelPort;
+use crate::agreed::{config_id, digest_of};
+use crate::electorate::Kept;
+use crate::reserve::Reserve;
+use crate::standing::KeptStanding;
+
+/// A peer that is heard and sends no message is left out so long after its daemon or its links would have failed, in ns.
+const MUTE_BEYOND_STALL_NS: u64 = 1_000_000_000;
+
+/// The files, and the thread that writes them.
+pub struct StateFiles {
+    /// The reserved epochs.
+    pub reserve: Reserve,
+    /// The nodes and votes that this node has run with.
+    pub electorate: Kept,
+    /// What the quorum rule remembers.
+    pub standing: KeptStanding,
+    /// Where a clean shutdown is recorded.
+    pub clean_note: PathBuf,
+    /// Nothing is announced before, because an earlier daemon may have granted a lease until then.
+    pub quiet_until_ns: u64,
+}
+
+/// The writes that membership waits for.
+#[derive(Default)]
+pub(super) struct PendingWrites {
+    /// The ceiling of epochs that it knows to be durable.
+    pub(super) ceiling: u64,
+    /// The number of the write that says that this node has left the outgoing voters.
+    pub(super) parting: Option<u64>,
+}
+
+impl PendingWrites {
+    /// An input for a write that has become durable.
+    pub(super) fn poll(&mut self, reserve: &Reserve) -> Option<membership::Input> {
+        if reserve.durable() > self.ceiling {
+            self.ceiling = reserve.durable();
+            return Some(membership::Input::Reserved { ceiling: self.ceiling });
+        }
+        self.parting.take_if(|number| reserve.is_written(*number)).map(|_| membership::Input::Parted)
+    }
+}
+
+impl StateFiles {
+    /// The supervisor's configuration, by the node configuration and these files.
+    pub(super) fn supervisor_config(
+        &self,
+        info: &NodeInfo,
+        kernel: &KernelPort,
+        cluster_id: u64,
+    ) -> supervisor::Config {
+        let (config, incarnation, config_version) =
+            (&info.config, info.incarnation, kernel.identity.config_version);
+        let (own, totem) = (config.own().slot(), config.ring().totem());
+        let peers: Vec<u8> = config.nodes().iter().map(|node| node.slot()).collect();
+        let stall_ns = ns(config.cluster().daemon_stall_ms());
+        let times = kernel.links.iter().map(|link| detector::LinkTimes {
+            link: link.id,
+            interval_ns: link.interval_ns,
+            deadline_ns: link.deadline_ns,
+        });
+        let outgoing = self.electorate.outgoing();
+        let mut standing = self.electorate.standing();
+        // A list that is never quorate need not wait for all its nodes. Without a view, Pacemaker is slow to shut down.
+        standing.confirmed |= config.quorum().provisional;
+        let membership = membership::Config {
+            own,
+            incarnation,
+            config_version: digest_of(config_version).into(),
+            lease_us: config.lease_us(),
+            nodes: nodes_of(config),
+            rule: config.quorum().clone(),
+            tracked: self.standing.most(),
+            resources: config
+                .services()
+                .iter()
+                .map(|it| ResourceConfig { failback: it.failback() })
+                .collect(),
+            interval_ns: kernel.links.iter().map(|link| link.interval_ns).max().unwrap_or(0),
+            timing: timing(totem),
+            ceiling: self.reserve.durable(),
+            announced_floor: 0,
+            front: 0,
+            mute_ns: stall_ns.max(config.timeout_ns()) + MUTE_BEYOND_STALL_NS,
+            promised_ns: CONFIRM_WAIT_NS,
+            quiet_until_ns: self.quiet_until_ns,
+            started_ns: 0,
+            standing,
+            outgoing: outgoing.map(|(before, has_parted)| Outgoing {
+                config_version: digest_of(config_id(before)).into(),
+                nodes: nodes_of(before),
+                rule: before.quorum().clone(),
+                has_parted,
+            }),
+            adopted: None,
+        };
+        supervisor::Config {
+            detector: detector::Config {
+                own,
+                peers: peers.clone(),
+                links: times.collect(),
+                daemon_stall_ns: stall_ns,
+                damping: detector::Damping::default(),
+            },
+            handshake: handshake::Config {
+                own,
+                incarnation,
+                cluster_id,
+                config_version,
+                peers,
+                links: kernel.links.iter().map(|link| link.id).collect(),
+                merge_ns: ns(totem.merge_ms),
+            },
+            membership,
+            blip_timeout_ns: config.blip_timeout_ns(),
+            watchdog: WatchdogConfig {
+                has_device: config.cluster().watchdog().is_some(),
+                is_witness: config.own().witness(),
+                is_pair: config.is_even_pair(),
+                was_pair: outgoing.is_some_and(|(before, _)| before.is_even_pair()),
+            },
+        }
+    }
+}
+
+fn ns(ms: u32) -> u64 {
+    u64::from(ms) * 1_000_000
+}
+
+fn nodes_of(config: &Config) -> Vec<NodeConfig> {
+    let node = |node: &ringbeat_config::Node| NodeConfig {
+        slot: node.slot(),
+        votes: node.votes(),
+        witness: node.witness(),
+    };
+    config.nodes().iter().map(node).collect()
+}
+
+fn timing(totem: &Totem) -> Timing {
+    Timing {
+        join_ns: ns(totem.join_ms),
+        send_join_ns: ns(totem.send_join_ms),
+        consensus_ns: ns(totem.consensus_ms),
+    }
+}
