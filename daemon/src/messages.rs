@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_common::limits::NODES_MAX;
+use ringbeat_config::Config;
 use ringbeat_control::{ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, Question};
@@ -52,6 +53,19 @@ pub enum MainMessage {
     Alerts(Vec<Alert>),
     /// The labels and routes of its addresses.
     AddressOptions(AddressOptions),
+    /// A changed node configuration.
+    Reload(Box<Reload>),
+}
+
+/// A validated node configuration for the running daemon.
+#[derive(Debug)]
+pub struct Reload {
+    /// The configuration. Keys that need a restart have their running values.
+    pub config: Config,
+    /// The text of the file.
+    pub text: String,
+    /// Whether it was applied. After an error nothing has changed.
+    pub reply: oneshot::Sender<Result<(), String>>,
 }
 
 /// A message for the ring thread.

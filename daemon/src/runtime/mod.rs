@@ -364,6 +364,9 @@ impl Runtime {
                     actions.configure(options);
                 }
             }
+            MainMessage::Reload(reload) => {
+                let _ = reload.reply.send(Err("this change needs a restart of ringbeatd".to_owned()));
+            }
         }
     }
 
