@@ -79,6 +79,8 @@ pub enum RingMessage {
     Edges(Box<[u8; NODES_MAX]>),
     /// The links that can be used.
     Paths(Vec<LinkPath>),
+    /// The links' priorities, multicast groups and ports after a reload. Their addresses come by [`Self::Paths`].
+    Links(Box<ringbeat_config::Config>),
     /// This daemon takes no part any more.
     Apart,
     /// Asks these peers for an answer on the ring's port.

@@ -29,6 +29,7 @@ pub(super) struct Links {
     /// Those that should be, in the same order.
     wanted: Vec<LinkSpec>,
     config: Config,
+    paths: Vec<LinkPath>,
     mode: LinkMode,
     /// For each slot, a bit for each link id on which it is heard.
     edges: [u8; NODES_MAX],
@@ -53,6 +54,7 @@ impl Links {
             links: Vec::new(),
             wanted: link_specs(config, paths),
             config: config.clone(),
+            paths: paths.to_vec(),
             mode: config.ring().link_mode(),
             edges: [0; NODES_MAX],
             unanswered: [0; NODES_MAX],
@@ -72,7 +74,18 @@ impl Links {
 
     /// Follows a change of interfaces or addresses. A link that has not changed keeps its socket.
     pub(super) fn set_paths(&mut self, paths: &[LinkPath], now_ns: u64) {
-        self.wanted = link_specs(&self.config, paths);
+        self.paths = paths.to_vec();
+        self.reopen(now_ns);
+    }
+
+    /// Follows a reload of the node configuration.
+    pub(super) fn reconfigure(&mut self, config: Config, now_ns: u64) {
+        (self.mode, self.config) = (config.ring().link_mode(), config);
+        self.reopen(now_ns);
+    }
+
+    fn reopen(&mut self, now_ns: u64) {
+        self.wanted = link_specs(&self.config, &self.paths);
         self.links.retain(|link| self.wanted.contains(&link.spec));
         for (link, error) in self.open_missing() {
             tracing::warn!(link, %error, "the ring cannot use the link yet; retrying every second");

@@ -215,6 +215,7 @@ impl Worker {
                     self.corosync.set_paths(&paths);
                     self.links.set_paths(&paths, now_ns);
                 }
+                RingMessage::Links(config) => self.links.reconfigure(*config, now_ns),
                 RingMessage::Apart => {
                     self.clients.stand_apart();
                     self.corosync.update(|| Update::Excluded);

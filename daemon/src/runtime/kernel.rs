@@ -31,6 +31,13 @@ impl KernelPort {
         Self { plane, identity, links, book, known: vec![0; SLOTS_MAX] }
     }
 
+    /// Changes a link's probe interval and its deadline (as `Link::kernel_deadline_ns`).
+    pub(super) fn set_timing(&mut self, link: u8, interval_ns: u64, deadline_ns: u64) {
+        for own in self.links.iter_mut().filter(|own| own.id == link) {
+            (own.interval_ns, own.deadline_ns) = (interval_ns, deadline_ns);
+        }
+    }
+
     pub(super) fn next_event(&mut self) -> Option<Event> {
         let event = self.plane.next_event()?;
         if let Some(known) = self.known.get_mut(event.cell as usize) {

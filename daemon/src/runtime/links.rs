@@ -5,6 +5,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 use ringbeat_common::frame::{Frame, Kind, MAGIC, VERSION};
+use ringbeat_config::Config;
 use ringbeat_control::Event;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::membership::envelope::{Post, PostOffice, Refused};
@@ -63,6 +64,16 @@ impl Links {
         let mut links = Self { network, all, office, refused: 0, apart: BTreeMap::new() };
         links.rekey(keys);
         links
+    }
+
+    /// Follows a reload. Afterwards `kernel.links` and `kernel.identity` are the new ones. A link that stays keeps its
+    /// timing until [`KernelPort::set_timing`]. An error changes nothing.
+    pub(super) fn reconfigure(&mut self, config: &Config, kernel: &mut KernelPort) -> Result<(), String> {
+        if !config.links().iter().map(|link| link.id()).eq(kernel.links.iter().map(|link| link.id)) {
+            return Err("links cannot be added or removed by a reload; restart ringbeatd".to_owned());
+        }
+        kernel.identity.config_version = crate::agreed::config_id(config);
+        Ok(())
     }
 
     pub(super) fn rekey(&mut self, keys: &Keys) {
