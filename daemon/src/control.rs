@@ -26,6 +26,7 @@ use crate::frontend::snapshot::{self, SnapshotPublisher, SnapshotReader};
 use crate::keys::{KeySource, Keys};
 use crate::messages::{FailoverDoor, StateDoor};
 use crate::plane::load::chain;
+use crate::reload::Reloader;
 use crate::state;
 use crate::state::validation::ProposalValidator;
 use crate::sys::listener::listen;
@@ -106,6 +107,7 @@ struct Door {
     keys: KeySource,
     state: StateDoor,
     validator: ProposalValidator,
+    reloader: Option<Arc<Reloader>>,
     failover: FailoverDoor,
     snapshots: SnapshotReader,
 }
@@ -116,7 +118,7 @@ pub fn start(
     events: EventHub,
     keys: KeySource,
     state: StateDoor,
-    validator: ProposalValidator,
+    (validator, reloader): (ProposalValidator, Option<Reloader>),
     failover: FailoverDoor,
     wake: &Wake,
 ) -> io::Result<Asks> {
@@ -125,7 +127,9 @@ pub fn start(
     let (snapshots, readers) = snapshot::channel();
     let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
     let sender = AskSender(queue.clone());
-    let door = Door { queue, events, keys, state, validator, failover, snapshots: snapshots.clone() };
+    let reloader = reloader.map(Arc::new);
+    let door =
+        Door { queue, events, keys, state, validator, reloader, failover, snapshots: snapshots.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let sampled = door.clone();
     runtime.spawn(async move { publisher.run(readers, || sample(&sampled)).await });
@@ -144,6 +148,9 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
         }
     };
     tokio::spawn(door.events.clone().run());
+    if let Some(reloader) = door.reloader.clone() {
+        tokio::spawn(reloader.serve_triggers());
+    }
     // Whoever changed the files of keys before there was a socket has told nobody.
     let first = door.clone();
     tokio::spawn(async move { ask(&first, Request::TakeKeys { without: 0 }).await });
@@ -208,6 +215,13 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
                 }
                 Ok(Request::Discovery { step }) => {
                     write(stream, &Response::from(discover(door, step).await)).await?
+                }
+                Ok(Request::Reload { dry_run }) => {
+                    let answer = match door.reloader.clone() {
+                        Some(reloader) => reloader.reload(dry_run).await,
+                        None => Err(ErrorReply::new(code::WRONG_STATE, "there is no file to reload")),
+                    };
+                    write(stream, &Response::from(answer)).await?;
                 }
                 Ok(Request::EventLog) => write(stream, &Response::Ok(door.events.log_report())).await?,
                 Ok(Request::State { at }) => {

@@ -1,5 +1,6 @@
 //! Starts the service for Corosync's client libraries, and connects it to the rest of the daemon.
 
+use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
@@ -9,6 +10,7 @@ use ringbeat_core::quorum::Verdict;
 use ringbeat_corosync::channel::{QuorumVerdict, ServerEnd, Update, UpdateSender};
 use ringbeat_corosync::{Engine, ListenError, Listeners, Server, ServerSetup};
 use rustix::process::{Signal, getpid, kill_process};
+use tokio::sync::Notify;
 
 use crate::control::{AskSender, Reply};
 use crate::exit::{Exit, Refusal};
@@ -41,11 +43,12 @@ impl CorosyncService {
         listeners: Listeners,
         (ring, updates): (ServerEnd, UpdateSender),
         asks: AskSender,
+        reload: Arc<Notify>,
     ) -> io::Result<Self> {
         let setup = ServerSetup { config: config.clone(), outgoing: outgoing.cloned(), listeners, ring };
         let priority = config.cluster().realtime().then_some(PRIORITY);
         thread::Builder::new().name("ringbeat-corosync".to_owned()).spawn(move || {
-            match Server::new(setup, DaemonEngine { asks, courtesy: Courtesy::enter(priority) }) {
+            match Server::new(setup, DaemonEngine { asks, reload, courtesy: Courtesy::enter(priority) }) {
                 Ok(server) => server.run(),
                 Err(error) => tracing::error!(%error, "cannot serve Corosync's clients"),
             }
@@ -65,6 +68,7 @@ impl CorosyncService {
 
 struct DaemonEngine {
     asks: AskSender,
+    reload: Arc<Notify>,
     courtesy: Courtesy,
 }
 
@@ -83,6 +87,10 @@ impl Engine for DaemonEngine {
 
     fn device_vote(&self, epoch: u64, votes: bool) {
         self.asks.ask(Request::QuorumDevice { epoch, votes });
+    }
+
+    fn reload(&self) {
+        self.reload.notify_one();
     }
 
     fn shut_down(&self) {

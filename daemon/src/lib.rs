@@ -27,6 +27,7 @@ pub mod pacemaker;
 pub mod persist;
 pub mod plane;
 pub mod protocol;
+pub mod reload;
 pub mod reserve;
 pub mod ring;
 pub mod runtime;

@@ -6,22 +6,26 @@
 
 mod file;
 mod filter;
+mod swap;
 mod syslog;
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use ringbeat_config::{LogLevel, LoggingConfig};
 use ringbeat_control::text::printable;
 use tracing::field::{Field, Visit};
+use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
-use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
+use tracing_subscriber::layer::{Context, Filter, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry};
 
 use self::file::LogFile;
+use self::swap::Slot;
 use self::syslog::{SyslogLayer, SyslogSocket};
 
 /// Lines that wait to be written; more are lost. Each has its place in memory from the start on, 32 bytes.
@@ -30,16 +34,41 @@ const LINES_MAX: usize = 8192;
 const VALUE_BYTES_MAX: usize = 32 << 10;
 const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 
-/// The running log. Dropping it writes what is left.
-pub(crate) struct Log {
+/// Standard error or the journal, syslog, and the file.
+static SLOTS: LazyLock<[Slot; 3]> = LazyLock::new(Default::default);
+static WRITERS: Mutex<Writers> = Mutex::new(Writers { _queues: Vec::new(), has_stderr: false });
+
+/// The threads of the current destinations. Dropping them writes what is left.
+#[derive(Default)]
+struct Writers {
     _queues: Vec<WorkerGuard>,
     has_stderr: bool,
 }
 
-type Destination = Box<dyn Layer<Registry> + Send + Sync>;
+fn writers() -> MutexGuard<'static, Writers> {
+    WRITERS.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
-/// Starts the log. Each destination has its own queue and thread, so that a slow one does not hold up the others.
+/// The running log. Dropping it writes what is left.
+pub(crate) struct Log(());
+
+type Destination = Box<dyn Layer<Registry> + Send + Sync>;
+type DestinationFilter = Box<dyn Filter<Registry> + Send + Sync>;
+
+/// Starts the log.
 pub(crate) fn start(config: &LoggingConfig) -> Log {
+    let slots: Vec<_> = SLOTS.iter().map(|slot| slot.clone().with_filter(slot.clone())).collect();
+    tracing_subscriber::registry().with(slots).init();
+    let log = Log(());
+    if let Some(text) = configure(config) {
+        log.also_on_stderr(&text);
+    }
+    log
+}
+
+/// Replaces the destinations; returns a warning if the file cannot be opened. Each destination has its own queue and
+/// thread, so that a slow one does not hold up the others.
+pub(crate) fn configure(config: &LoggingConfig) -> Option<String> {
     let (mut queues, mut destinations) = (Vec::new(), Vec::new());
     let mut queue = |writer: Box<dyn Write + Send>| {
         let (queue, guard) = NonBlockingBuilder::default().buffered_lines_limit(LINES_MAX).finish(writer);
@@ -47,10 +76,11 @@ pub(crate) fn start(config: &LoggingConfig) -> Log {
         queue
     };
     let mut add = |destination: Destination, priorities: &[Option<LogLevel>]| {
-        destinations.push(match EnvFilter::try_from_env("RINGBEAT_LOG") {
-            Ok(filter) => destination.with_filter(filter).boxed(),
-            Err(_) => destination.with_filter(filter::targets(config, priorities)).boxed(),
-        });
+        let filter: DestinationFilter = match EnvFilter::try_from_env("RINGBEAT_LOG") {
+            Ok(filter) => Box::new(filter),
+            Err(_) => Box::new(filter::targets(config, priorities)),
+        };
+        destinations.push((destination, filter));
     };
     let (journal, facility, fileline) = (journal(), config.syslog_facility, config.fileline);
     // Standard error and /dev/log would both end up in the journal.
@@ -79,20 +109,28 @@ pub(crate) fn start(config: &LoggingConfig) -> Log {
         file_error = file.current().err().map(|error| (path.display(), error));
         add(text_lines(config, queue(Box::new(EscapedLines(file)))), &[config.file_priority]);
     }
-    tracing_subscriber::registry().with(destinations).init();
-    let log = Log { _queues: queues, has_stderr };
-    if let Some((path, error)) = file_error {
-        let text = format!("cannot open the log file {path}: {error}; it is tried again for each line");
-        tracing::warn!("{text}");
-        log.also_on_stderr(&text);
+    let mut destinations = destinations.into_iter();
+    SLOTS.iter().for_each(|slot| slot.set(destinations.next()));
+    tracing::callsite::rebuild_interest_cache();
+    // The records of aya-log come through the crate `log`, which has a limit of its own.
+    log::set_max_level(LevelFilter::current().to_string().parse().unwrap_or(log::LevelFilter::Info));
+    *writers() = Writers { _queues: queues, has_stderr };
+    let (path, error) = file_error?;
+    let text = format!("cannot open the log file {path}: {error}; it is tried again for each line");
+    tracing::warn!("{text}");
+    Some(text)
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        *writers() = Writers::default();
     }
-    log
 }
 
 impl Log {
     /// For a message that whoever starts the daemon must see, even if the log goes elsewhere.
     pub(crate) fn also_on_stderr(&self, message: &str) {
-        if !self.has_stderr {
+        if !writers().has_stderr {
             let _ = writeln!(io::stderr(), "ringbeatd: {}", printable(message));
         }
     }

@@ -55,6 +55,8 @@ pub enum MainMessage {
     AddressOptions(AddressOptions),
     /// A changed node configuration.
     Reload(Box<Reload>),
+    /// An [`Event::Reloaded`] or [`Event::ReloadFailed`].
+    Reloaded(Event),
 }
 
 /// A validated node configuration for the running daemon.

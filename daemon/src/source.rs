@@ -20,6 +20,17 @@ pub(crate) fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
     Ok((loaded.config, keys(&conf)?, loaded.text))
 }
 
+/// The configuration and its text for a reload. Unlike [`load`], it writes no key file.
+pub(crate) fn read_again(path: &Path) -> Result<(Config, String), Refusal> {
+    if path.exists() && !path.is_file() {
+        let text = format!("{} is not a regular file, so it cannot be read again", path.display());
+        return Err(Refusal::because(Exit::Configuration, text));
+    }
+    let Some(conf) = corosync_conf(path)? else { return load(path).map(|(config, _, text)| (config, text)) };
+    let loaded = conf.load(&local_host(&conf)?).map_err(refuse_import)?;
+    Ok((loaded.config, loaded.text))
+}
+
 /// The file as TOML text, if it can be read.
 pub(crate) fn text(path: &Path) -> Option<String> {
     match corosync_conf(path).ok()? {

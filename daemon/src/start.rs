@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use arc_swap::ArcSwap;
 use ringbeat_agents::Tree;
 use ringbeat_config::{Config, KeyFiles};
 use ringbeat_core::node::supervisor::EarlierLeases;
@@ -38,6 +39,7 @@ use crate::plane::load::chain;
 use crate::plane::pins::{BPFFS, Pins};
 use crate::plane::probe::{self, Book};
 use crate::plane::{Identity, Others, Plane, PlaneLink};
+use crate::reload::Reloader;
 use crate::reserve::{self, Reserve};
 use crate::ring::{self, RingError, RingPlane};
 use crate::runtime::{AddressHolder, KernelPort, NodeInfo, Runtime, StateFiles, Threads, inherited};
@@ -72,7 +74,8 @@ pub fn start_with(
     })?;
     let (config, files, text) = load(path)?;
     let config = discovery::restrict(config);
-    let successor = SuccessorCheck { path: path.to_owned(), running: config.clone() };
+    let running = Arc::new(ArcSwap::from_pointee(config.clone()));
+    let successor = SuccessorCheck { path: path.to_owned(), running: Arc::clone(&running) };
     stop.check_restarts_by(Box::new(move || successor.run()));
     let sysrq = sysrq(&config)?;
     let locks = lock(&config)?;
@@ -170,7 +173,7 @@ pub fn start_with(
         door: door.clone(),
         inbox: failover_inbox,
         state: ring.state().clone(),
-        main,
+        main: main.clone(),
         inherited,
         homes,
         host,
@@ -190,17 +193,34 @@ pub fn start_with(
         Refusal::because(Exit::Failed, format!("cannot start the threads for Pacemaker: {error}"))
     })?;
     let validator = crate::state::validation::ProposalValidator::new(&config, path, pacemaker.overlaps());
-    let asks = control::start(socket, events, source, ring.state().clone(), validator, door.clone(), &wake)
-        .map_err(|error| {
-        Refusal::because(
-            Exit::Failed,
-            format!("cannot open the control socket {}: {error}", socket.display()),
-        )
-    })?;
     let corosync = listeners.zip(ring.take_corosync());
+    let reloader = Reloader {
+        path: path.to_owned(),
+        running,
+        main,
+        validator: validator.clone(),
+        events: events.clone(),
+        corosync: corosync.as_ref().map(|(_, (_, updates))| updates.clone()),
+        trigger: stop.reload_trigger(),
+        turn: Mutex::default(),
+    };
+    let changes = (validator, Some(reloader));
+    let asks = control::start(socket, events, source, ring.state().clone(), changes, door.clone(), &wake)
+        .map_err(|error| {
+            Refusal::because(
+                Exit::Failed,
+                format!("cannot open the control socket {}: {error}", socket.display()),
+            )
+        })?;
     let corosync = corosync
         .map(|(listeners, ends)| {
-            CorosyncService::start((&config, in_force), listeners, ends, asks.sender.clone())
+            CorosyncService::start(
+                (&config, in_force),
+                listeners,
+                ends,
+                asks.sender.clone(),
+                stop.reload_trigger(),
+            )
         })
         .transpose()
         .map_err(|error| {

@@ -3,7 +3,7 @@
 //! Listening is the first thing of a start. A signal that comes before the main loop runs is kept for it: what the start
 //! had opened is closed in order, and nothing is left over that would look like a daemon.
 //!
-//! SIGTERM asks for a clean shutdown. So does SIGINT, except in a unit of `Type=notify`, whose `RestartKillSignal` it is:
+//! SIGHUP asks for a reload. SIGTERM asks for a clean shutdown. So does SIGINT, except in a unit of `Type=notify`, whose `RestartKillSignal` it is:
 //! there it asks for a graceful restart. A daemon of the first release takes it for a shutdown, where another signal would kill it.
 
 use std::io;
@@ -14,6 +14,7 @@ use std::time::Duration;
 use ringbeat_mailbox::Wake;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
 
 /// Returns the cluster id of the next daemon's key, or why that daemon could not take over. It reads files.
 pub type SuccessorCheck = Box<dyn Fn() -> Result<u64, String> + Send + Sync>;
@@ -34,6 +35,8 @@ struct SharedFlags {
     /// A graceful restart was asked for, and this is the result of the check.
     restart: Mutex<Option<Result<u64, String>>>,
     check: OnceLock<SuccessorCheck>,
+    /// Keeps a request that comes during the start.
+    reload: Arc<Notify>,
     /// The main loop has run since systemd's watchdog was last fed.
     has_run: AtomicBool,
 }
@@ -71,12 +74,14 @@ impl Stop {
                         _ = term.recv() => false,
                         _ = int.recv() => is_notify_unit,
                         _ = hup.recv() => {
-                            tracing::info!("SIGHUP is ignored; restart ringbeatd to read its configuration again");
+                            tracing::info!("SIGHUP: reloading the node configuration");
+                            told.reload.notify_one();
                             continue;
                         }
                     };
                     // The check reads files, so it runs here and not in the main loop.
-                    match (told.check.get().filter(|_| is_restart).map(|check| check()), told.restart.lock()) {
+                    match (told.check.get().filter(|_| is_restart).map(|check| check()), told.restart.lock())
+                    {
                         (Some(checked), Ok(mut restart)) => *restart = Some(checked),
                         _ => told.request_stop(true),
                     }
@@ -94,6 +99,11 @@ impl Stop {
             flags.request_stop(false);
             wake.signal();
         }
+    }
+
+    /// Notified by SIGHUP, and by anything else that asks for a reload.
+    pub fn reload_trigger(&self) -> Arc<Notify> {
+        Arc::clone(&self.flags.reload)
     }
 
     /// Whether it was asked since the last call. Each call shows that the main loop runs.

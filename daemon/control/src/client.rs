@@ -124,6 +124,11 @@ impl Client {
         self.ask(Request::Discovery { step }).map_err(|error| error.or_too_old("discovery"))
     }
 
+    /// Reloads the node configuration, or only reports what that would change.
+    pub fn reload(&mut self, dry_run: bool) -> Result<crate::ReloadReport, ClientError> {
+        self.ask(Request::Reload { dry_run }).map_err(|error| error.or_too_old("reload"))
+    }
+
     /// The keys that nodes hold.
     pub fn keys(&mut self) -> Result<KeysReport, ClientError> {
         self.ask(Request::Keys)

@@ -57,6 +57,11 @@ pub enum Request {
         /// Which of them.
         step: DiscoveryStep,
     },
+    /// Reads the node configuration again; answered by a [`ReloadReport`](crate::ReloadReport).
+    Reload {
+        /// Only report what would change.
+        dry_run: bool,
+    },
     /// Answered by a [`KeysReport`](crate::KeysReport), as the two below.
     Keys,
     /// Whether a step of a key change may be made. One that would part this node from another is refused.
@@ -168,6 +173,10 @@ enum Wire {
     Discovery {
         step: DiscoveryStep,
     },
+    Reload {
+        #[serde(default)]
+        dry_run: bool,
+    },
     Keys {},
     MayChangeKeys {
         step: KeyStep,
@@ -238,6 +247,7 @@ impl From<Wire> for Request {
             Wire::Quorum {} => Self::Quorum,
             Wire::QuorumDevice { epoch, votes } => Self::QuorumDevice { epoch, votes },
             Wire::Discovery { step } => Self::Discovery { step },
+            Wire::Reload { dry_run } => Self::Reload { dry_run },
             Wire::Keys {} => Self::Keys,
             Wire::MayChangeKeys { step, without } => Self::MayChangeKeys { step, without },
             Wire::TakeKeys { without } => Self::TakeKeys { without },

@@ -59,7 +59,7 @@ pub mod code {
     pub const LAGGED: &str = "lagged";
     /// It makes no sense in the daemon's present state.
     pub const WRONG_STATE: &str = "wrong_state";
-    /// The proposed text is not a valid cluster configuration.
+    /// The proposed cluster configuration, or the node configuration to reload, is invalid.
     pub const INVALID_CONFIG: &str = "invalid_config";
     /// The daemon's fault.
     pub const INTERNAL: &str = "internal";

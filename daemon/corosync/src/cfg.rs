@@ -1,4 +1,4 @@
-//! libcfg: link status, node addresses, and ending a daemon.
+//! libcfg: link status, node addresses, reloads, and ending a daemon.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,6 +27,7 @@ const TRACK_START: u32 = 10;
 const TRACK_STOP: u32 = 11;
 
 const RESPONSE_TRY_SHUTDOWN: u32 = 9;
+const RESPONSE_RELOAD_CONFIG: u32 = 14;
 const EVENT_TEST_SHUTDOWN: u32 = 10;
 
 const SHUTDOWN_REGARDLESS: u32 = 1;
@@ -58,6 +59,8 @@ pub(crate) struct CfgService {
     /// The slots of the members that serve Corosync's clients.
     pub(crate) servers: u64,
     trackers: BTreeSet<ClientId>,
+    /// The clients that wait for the result of a reload.
+    reloaders: BTreeSet<ClientId>,
     vote: Option<ShutdownVote>,
     is_shutting_down: bool,
 }
@@ -89,8 +92,11 @@ impl CfgService {
             NODE_ADDRESSES => Handled::padded(11, 32, node_addresses(request.u32(16)?, cluster)),
             LOCAL_GET => Handled::Reply(12, Ok(Fields::new().u32(24, cluster.own().nodeid()))),
             RELOAD_CONFIG => {
-                tracing::warn!("refused to reload the configuration: ringbeatd reads it only when it starts");
-                Handled::status(14, Err(CsError::NotSupported))
+                // As in Corosync, every node reads its own file, and the client gets the result of this node.
+                PeerMessage::Reload.send(ring);
+                engine.reload();
+                self.reloaders.insert(id);
+                Handled::Silent
             }
             REOPEN_LOG_FILES => Handled::status(15, Ok(())),
             NODE_STATUS => {
@@ -142,7 +148,15 @@ impl CfgService {
         }
     }
 
+    pub(crate) fn reloaded(&mut self, has_succeeded: bool, clients: &mut Clients) {
+        for id in std::mem::take(&mut self.reloaders) {
+            let outcome = if has_succeeded { Ok(Fields::new()) } else { Err(CsError::InvalidParam) };
+            clients.respond(id, RESPONSE_RELOAD_CONFIG, outcome);
+        }
+    }
+
     pub(crate) fn closed(&mut self, id: ClientId) {
+        self.reloaders.remove(&id);
         self.stop_tracking(id);
         self.vote.take_if(|vote| vote.asker == id);
     }

@@ -9,6 +9,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use ringbeat_config::Config;
 use ringbeat_core::cpg::{Member, Name, Piece, Reason, Refused};
 use ringbeat_mailbox::{LOSSLESS, Sender, Wake};
 
@@ -123,6 +124,10 @@ pub enum Update {
     Connected(Vec<u8>),
     /// The resolved address of each slot and link id.
     Addresses(BTreeMap<(u8, u8), IpAddr>),
+    /// The daemon is about to apply this configuration.
+    Reloading(Box<Config>),
+    /// A reload has ended, with the configuration that now runs; none if it has failed.
+    Reloaded(Option<Box<Config>>),
     /// This daemon takes no part in the cluster any more.
     Excluded,
 }

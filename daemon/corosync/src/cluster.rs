@@ -10,12 +10,16 @@ use ringbeat_core::membership::choice::bits;
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) config: Config,
-    /// By slot. During a change of the node list, this also has the nodes that are being removed.
+    /// By slot. This also has the nodes that are being removed, or about to be added.
     nodes: BTreeMap<u8, Node>,
     /// For each slot, one bit per link on which it is heard.
     pub(crate) connected: Vec<u8>,
     /// By slot and link id.
     pub(crate) addresses: BTreeMap<(u8, u8), IpAddr>,
+}
+
+fn has_slot(config: &Config, slot: u8) -> bool {
+    config.nodes().iter().any(|node| node.slot() == slot)
 }
 
 impl Cluster {
@@ -25,12 +29,25 @@ impl Cluster {
         Self { config, nodes, connected: Vec::new(), addresses: BTreeMap::new() }
     }
 
+    /// Learns the ids of the nodes that a reload is about to add.
+    pub(crate) fn expect(&mut self, next: &Config) {
+        let new = next.nodes().iter().filter(|node| !has_slot(&self.config, node.slot()));
+        self.nodes.extend(new.map(|node| (node.slot(), node.clone())));
+    }
+
+    pub(crate) fn reconfigure(&mut self, config: Config) {
+        self.nodes.extend(config.nodes().iter().map(|node| (node.slot(), node.clone())));
+        self.config = config;
+    }
+
     pub(crate) fn own(&self) -> &Node {
         self.config.own()
     }
 
+    /// The configured nodes, and removed ones that are still heard.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.values()
+        let is_heard = |slot: u8| self.connected.get(usize::from(slot)).is_some_and(|links| *links != 0);
+        self.nodes.values().filter(move |node| has_slot(&self.config, node.slot()) || is_heard(node.slot()))
     }
 
     pub(crate) fn nodeid(&self, slot: u8) -> u32 {

@@ -32,6 +32,8 @@ pub trait Engine {
     fn ring(&self) -> RingReport;
     /// Passes on the quorum device's answer for the view with this epoch.
     fn device_vote(&self, epoch: u64, votes: bool);
+    /// Begins a reload of the node configuration. The result comes as [`channel::Update::Reloaded`].
+    fn reload(&self);
     /// Begins a clean shutdown.
     fn shut_down(&self);
     /// Ends the daemon at once, as a crash would.

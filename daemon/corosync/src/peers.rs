@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! byte 0   1 kill: the target's slot (1), the reason     2 device: flags (1), the device's name
-//!          3 pause, 4 resume: a group's name
+//!          3 pause, 4 resume: a group's name                   5 reload
 //! ```
 //! A message of another kind is ignored.
 
@@ -23,6 +23,8 @@ pub(crate) enum PeerMessage {
     Device { flags: u8, name: Vec<u8> },
     /// A client of the sender is behind with this group's messages, or has caught up.
     Flow { group: Name, is_paused: bool },
+    /// `corosync_cfg_reload_config`.
+    Reload,
 }
 
 impl PeerMessage {
@@ -33,6 +35,7 @@ impl PeerMessage {
             [kind @ (3 | 4), group @ ..] => {
                 Some(Self::Flow { group: Name::new(Bytes::copy_from_slice(group))?, is_paused: *kind == 3 })
             }
+            [5, ..] => Some(Self::Reload),
             _ => None,
         }
     }
@@ -43,6 +46,7 @@ impl PeerMessage {
             Self::Kill { slot, reason } => [&[1, *slot], &reason[..]].concat(),
             Self::Device { flags, name } => [&[2, *flags], &name[..]].concat(),
             Self::Flow { group, is_paused } => [&[if *is_paused { 3 } else { 4 }], group.as_bytes()].concat(),
+            Self::Reload => vec![5],
         };
         if let Some(group) = name() {
             let (pid, piece) = (std::process::id(), Piece::default());

@@ -114,6 +114,17 @@ impl<E: Engine> Server<E> {
                 self.cmap.set_connected(&self.cluster);
             }
             Update::Addresses(addresses) => self.cluster.addresses.extend(addresses),
+            Update::Reloading(config) => self.cluster.expect(&config),
+            Update::Reloaded(config) => {
+                let has_succeeded = config.is_some();
+                if let Some(config) = config {
+                    self.cluster.reconfigure(*config);
+                    self.cmap.reconfigure(&self.cluster);
+                    self.votequorum.reconfigure(&self.cluster);
+                    self.cmap.notify(&mut self.clients);
+                }
+                self.cfg.reloaded(has_succeeded, &mut self.clients);
+            }
             Update::Excluded => return false,
         }
         true
@@ -145,6 +156,11 @@ impl<E: Engine> Server<E> {
                     printable(&reason)
                 );
                 self.engine.kill();
+            }
+            Some(PeerMessage::Reload) if from != own => {
+                let nodeid = self.cluster.nodeid(from);
+                tracing::info!("a libcfg client on the node with id {nodeid} has requested a reload");
+                self.engine.reload();
             }
             Some(PeerMessage::Device { flags, name }) if from != own => {
                 self.votequorum.devices.heard(from, flags, name)

@@ -158,6 +158,15 @@ pub(crate) enum Verb {
     /// All profiles run in a test session beside the real heartbeats, so membership and resources are not affected.
     /// Exits with 5 if no profile fits, or a peer or link was skipped.
     Tune(TuneOptions),
+    /// Apply a changed ringbeat.toml to this node's running daemon.
+    ///
+    /// Lists the changes that took effect, and those that need a restart. An invalid file changes nothing. Run it on every
+    /// node: a change of nodes, votes, timeouts or addresses completes when all nodes have it.
+    Reload {
+        /// Only show what would change.
+        #[arg(long)]
+        check: bool,
+    },
     /// Prepare a graceful restart of this node's daemon.
     ///
     /// Restart ringbeatd within --ms, and resources keep running.

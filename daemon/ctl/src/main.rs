@@ -37,6 +37,7 @@ mod overview;
 mod recover;
 #[cfg(test)]
 mod reference;
+mod reload;
 mod render;
 mod resource;
 mod setup;

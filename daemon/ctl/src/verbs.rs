@@ -34,6 +34,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
     let cluster = Cluster { config: &arguments.config, socket: &socket, output };
     match &arguments.verb {
         Verb::Mon(options) => crate::mon::run(&cluster, options),
+        Verb::Reload { check } => crate::reload::run(&cluster, arguments.socket.is_some(), *check),
         Verb::Top => crate::top::run(&cluster),
         Verb::Quorum { verb } => quorum(arguments, output, verb.as_ref()),
         Verb::Resource { verb } => resource::run(cluster, verb.as_ref()),
@@ -106,7 +107,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
             Ok(())
         }
         Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
-        Verb::Import(_) => Ok(()),
+        Verb::Import(_) | Verb::Reload { .. } => Ok(()),
         Verb::Metrics => output.raw(metrics::encode(cluster.client()?.snapshot()?.into()).as_bytes()),
         Verb::Link { id } => links(arguments, output, *id),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),

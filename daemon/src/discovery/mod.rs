@@ -1,7 +1,7 @@
 //! Runs a corosync.conf that lists no nodes: finds them, starts the daemon with them, and keeps the list.
 //!
-//! The rules are in `ringbeat_core::discovery`. The daemon cannot change its nodes while it runs, so until the list is
-//! confirmed it shuts down cleanly and executes itself again whenever the list changes. It has no quorum in that time.
+//! The rules are in `ringbeat_core::discovery`. Until the list is confirmed, the daemon has no quorum, and shuts down
+//! cleanly and executes itself again whenever the list changes. Later changes are reloads.
 
 mod commands;
 mod report;
@@ -134,6 +134,20 @@ fn fill(host: &mut LocalHost, list: &NodeList, own: &NodeRecord) {
     host.discovered = nodes.collect();
     (host.version, host.list_version) = (None, Some(list.version));
     host.hostname = Some(own.name.clone());
+}
+
+/// The confirmed list, which a reload is about to read.
+pub(crate) fn stored_list() -> Option<NodeList> {
+    SERVICE.get()?.worker().machine.as_ref()?.membership().cloned()
+}
+
+/// The daemon has reloaded with this list.
+pub(crate) fn set_running(list: Option<NodeList>) {
+    if let Some((service, list)) = SERVICE.get().zip(list)
+        && let Some(machine) = &mut service.worker().machine
+    {
+        machine.run(list);
+    }
 }
 
 /// Whether this process runs a list that is not confirmed.

@@ -65,13 +65,15 @@ fn own_warning(worker: &Worker, machine: &Discovery) -> Option<String> {
         )
     });
     let is_pending = PROVISIONAL.get().is_none() && machine.running().is_some_and(|running| running != kept);
-    is_pending.then(|| {
-        format!(
-            "the node list has changed to {} (version {}); restart ringbeatd on each old node, one at a time",
-            kept.names(),
-            kept.version
-        )
-    }).or(stale)
+    is_pending
+        .then(|| {
+            format!(
+                "the node list has changed to {} (version {}); run `ringbeat reload` on this node",
+                kept.names(),
+                kept.version
+            )
+        })
+        .or(stale)
 }
 
 pub(super) fn report(worker: &Worker) -> DiscoveryReport {

@@ -98,6 +98,11 @@ impl EventHub {
         newest(&publisher.kept, since, limit)
     }
 
+    /// Follows a reload.
+    pub fn set_nodes(&self, config: &Config) {
+        self.lock().alerts.set_nodes(config);
+    }
+
     /// Where the log is, and whether it can be written.
     pub fn log_report(&self) -> EventLogReport {
         self.lock().log.report()

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use ringbeat_agents::describe_ocf_agent;
 use ringbeat_agents::metadata::Parameter;
 use ringbeat_config::Config;
@@ -37,7 +38,7 @@ pub struct OverlapCheck(Arc<SharedState>);
 
 struct SharedState {
     /// The `[[address]]` entries.
-    addresses: Vec<ManagedResource>,
+    addresses: ArcSwap<Vec<ManagedResource>>,
     /// The parameters of OCF agents, by their paths.
     described: Mutex<BTreeMap<PathBuf, Vec<Parameter>>>,
     warnings: WarningList,
@@ -45,18 +46,19 @@ struct SharedState {
 
 impl OverlapCheck {
     pub(super) fn spawn(config: &Config, state: StateDoor) -> io::Result<Self> {
-        let addresses = config.services().iter().map(|entry| ManagedResource {
-            name: "[[address]]".to_owned(),
-            subject: Subject::Address(entry.address()),
-        });
         let shared = Arc::new(SharedState {
-            addresses: addresses.collect(),
+            addresses: ArcSwap::from_pointee(addresses(config)),
             described: Mutex::default(),
             warnings: WarningList::default(),
         });
         let theirs = Arc::clone(&shared);
         std::thread::Builder::new().name("ringbeat-cib".to_owned()).spawn(move || theirs.watch(&state))?;
         Ok(Self(shared))
+    }
+
+    /// Follows a reload.
+    pub fn reconfigure(&self, config: &Config) {
+        self.0.addresses.store(Arc::new(addresses(config)));
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
@@ -75,8 +77,15 @@ impl OverlapCheck {
     }
 }
 
+fn addresses(config: &Config) -> Vec<ManagedResource> {
+    let resource =
+        |address| ManagedResource { name: "[[address]]".to_owned(), subject: Subject::Address(address) };
+    config.services().iter().map(|entry| resource(entry.address())).collect()
+}
+
 impl SharedState {
     fn watch(&self, state: &StateDoor) {
+        let mut addresses = self.addresses.load_full();
         let (mut text, mut ours, mut compared) = (String::new(), self.inventory(""), None);
         loop {
             let now = state.now();
@@ -84,7 +93,8 @@ impl SharedState {
             let current = entry.map(|entry| entry.change.text()).unwrap_or_default();
             let current = Notes::split(&current).0;
             let file = fs::metadata(CIB_PATH).ok().map(|it| (it.ino(), it.mtime(), it.mtime_nsec()));
-            if file.is_some() && current != text {
+            if file.is_some() && (current != text || !Arc::ptr_eq(&addresses, &self.addresses.load())) {
+                addresses = self.addresses.load_full();
                 (text, ours, compared) = (current.to_owned(), self.inventory(current), None);
             }
             if compared != Some(file) {
@@ -122,7 +132,7 @@ impl SharedState {
     fn inventory(&self, text: &str) -> Inventory {
         let desired = toml::from_str(Notes::split(text).0).unwrap_or_default();
         let mut inventory = Inventory::of(&desired);
-        inventory.resources.extend(self.addresses.iter().cloned());
+        inventory.resources.extend(self.addresses.load().iter().cloned());
         inventory
     }
 

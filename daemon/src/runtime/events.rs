@@ -26,18 +26,33 @@ pub(super) struct EventWriter {
     pub(super) journal: Journal,
     own: u8,
     names: BTreeMap<u8, String>,
+    /// The keys that the last reload could not apply.
+    needs_restart: Vec<String>,
 }
 
 impl EventWriter {
     /// `outgoing` has the names of nodes that are being removed.
     pub(super) fn new(journal: Journal, config: &Config, outgoing: Option<&Config>) -> Self {
-        let mut writer = Self { journal, own: config.own().slot(), names: BTreeMap::new() };
+        let mut writer =
+            Self { journal, own: config.own().slot(), names: BTreeMap::new(), needs_restart: Vec::new() };
         outgoing.into_iter().chain([config]).for_each(|config| writer.learn_names(config));
         writer
     }
 
     pub(super) fn learn_names(&mut self, config: &Config) {
         self.names.extend(config.nodes().iter().map(|node| (node.slot(), node.name().to_owned())));
+    }
+
+    pub(super) fn tell_reload(&mut self, event: Event) {
+        if let Event::Reloaded { needs_restart, .. } = &event {
+            self.needs_restart.clone_from(needs_restart);
+        }
+        self.tell_own(event);
+    }
+
+    pub(super) fn restart_warning(&self) -> Option<String> {
+        let keys = Some(self.needs_restart.join(", ")).filter(|keys| !keys.is_empty())?;
+        Some(format!("restart ringbeatd to apply these changes of the node configuration: {keys}"))
     }
 
     /// The name of a slot.

@@ -358,6 +358,7 @@ impl Runtime {
                 self.events.journal.tell(event);
             }
             MainMessage::ConfigChanged(event) => self.events.journal.tell(record(event, boot_ns())),
+            MainMessage::Reloaded(event) => self.events.tell_reload(event),
             MainMessage::Alerts(alerts) => self.events.journal.set_alerts(alerts),
             MainMessage::AddressOptions(options) => {
                 if let Some(actions) = &self.holder.actions {

@@ -48,6 +48,9 @@ pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>
         Request::Discovery { .. } => {
             Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not serve discovery"))
         }
+        Request::Reload { .. } => {
+            Reply::Error(ErrorReply::new(code::INTERNAL, "the main loop does not read files"))
+        }
         Request::Snapshot { .. } => Reply::Sample(Box::new(sample(runtime))),
         Request::TestSession { step } => runtime.test_step(step).map_or_else(Reply::Error, Reply::Test),
         Request::Handover { ms } => handover(runtime, ms),
@@ -178,6 +181,7 @@ fn status(runtime: &Runtime) -> Status {
             "nodes, votes or quorum options {what} (version {from} to {to}): see `ringbeat quorum`"
         ));
     }
+    warnings.extend(runtime.events.restart_warning());
     warnings.extend(runtime.survivor_warning());
     warnings.extend(bits(membership.ring_unreachable()).map(|slot| runtime.ring_warning(slot)));
     let verdict = membership.quorum().verdict();

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use ringbeat_admin::validate;
 use ringbeat_config::Config;
 use ringbeat_control::text::printable;
@@ -30,7 +31,7 @@ pub struct ProposalValidator(Arc<Shared>);
 struct Shared {
     config_path: PathBuf,
     own_name: String,
-    nodes: Vec<String>,
+    nodes: ArcSwap<Vec<String>>,
     is_witness: bool,
     overlaps: Option<OverlapCheck>,
     turn: Mutex<()>,
@@ -49,11 +50,17 @@ impl ProposalValidator {
         Self(Arc::new(Shared {
             config_path: path.to_owned(),
             own_name: config.own().name().to_owned(),
-            nodes: node_names(config),
+            nodes: ArcSwap::from_pointee(node_names(config)),
             is_witness: config.own().witness(),
             overlaps,
             turn: Mutex::new(()),
         }))
+    }
+
+    /// Follows a reload.
+    pub fn reconfigure(&self, config: &Config) {
+        self.0.nodes.store(Arc::new(node_names(config)));
+        self.0.overlaps.iter().for_each(|overlaps| overlaps.reconfigure(config));
     }
 
     /// Returns `text` if it is a valid change of the present configuration.
@@ -93,13 +100,14 @@ impl Shared {
         let job = |nodes: &[String]| {
             self.run(&ValidationJob { text: text.into(), before: before.into(), nodes: nodes.into() })
         };
-        let Some(faults) = job(&self.nodes)? else { return Ok(None) };
-        // A node that is being added is in ringbeat.toml before this daemon restarts, and the command accepts its name.
+        let nodes = self.nodes.load_full();
+        let Some(faults) = job(&nodes)? else { return Ok(None) };
+        // A node that is being added is in ringbeat.toml before this daemon reloads, and the command accepts its name.
         let file = crate::source::text(&self.config_path).unwrap_or_default();
         let added = Config::parse(&file, "", Some(&self.own_name)).map(|config| node_names(&config));
         let mut added = added.unwrap_or_default();
-        added.retain(|name| !self.nodes.contains(name));
-        if added.is_empty() { Ok(Some(faults)) } else { job(&[&self.nodes[..], &added].concat()) }
+        added.retain(|name| !nodes.contains(name));
+        if added.is_empty() { Ok(Some(faults)) } else { job(&[&nodes[..], &added].concat()) }
     }
 
     fn run(&self, job: &ValidationJob<'_>) -> io::Result<Option<String>> {

@@ -37,6 +37,15 @@ impl Display for Message<'_> {
             Event::ConfigChanged { version, author, reason } => {
                 write!(f, "{author} changed the cluster configuration to version {version}{}", Detail(reason))
             }
+            Event::Reloaded { version, applied, needs_restart } => {
+                let applied = if applied.is_empty() { "nothing".to_owned() } else { applied.join(", ") };
+                write!(f, "reloaded version {version} of the node configuration, and applied {applied}")?;
+                match &needs_restart[..] {
+                    [] => Ok(()),
+                    keys => write!(f, "; a restart is needed for {}", keys.join(", ")),
+                }
+            }
+            Event::ReloadFailed { reason } => write!(f, "the reload changed nothing{}", Detail(reason)),
             Event::Keys { used, accepted } if accepted.is_empty() => write!(f, "uses key {used}"),
             Event::Keys { used, accepted } => {
                 write!(f, "uses key {used} and accepts {}", accepted.join(", "))

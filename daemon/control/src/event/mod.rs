@@ -99,6 +99,10 @@ events! {
         "A graceful restart of this node's daemon was announced.", "Restart the daemon within that time.";
     ConfigChanged { version: String, author: String, reason: String } = "config_changed", Info,
         "The cluster configuration changed.", "";
+    Reloaded { version: u64, applied: Vec<String>, needs_restart: Vec<String> } = "reloaded", Info,
+        "This node's daemon read its node configuration again.", "";
+    ReloadFailed { reason: String } = "reload_failed", Warning,
+        "The node configuration was refused. The daemon keeps the previous one.", "Fix the file, and run `ringbeat reload`.";
     Keys { used: String, accepted: Vec<String> } = "keys", Info,
         "This node uses or accepts different keys.", "";
 

@@ -7,6 +7,7 @@ mod keys;
 mod link;
 mod peers;
 mod quorum;
+mod reload;
 mod snapshot;
 mod state;
 mod stats;
@@ -23,6 +24,7 @@ pub use keys::{KeyStep, KeysReport, NodeKeys};
 pub use link::{EdgeReport, EdgeState, LinkReport, LinkState, Mode, Quantiles};
 pub use peers::{PeerLink, PeerReport};
 pub use quorum::{QuorumChange, QuorumNode, QuorumReport};
+pub use reload::{ChangedKey, ReloadReport};
 pub use snapshot::{
     ClusterSnapshot, ConfigurationSnapshot, DetectionTimes, EventTotals, FailoverSnapshot, HealthLevel,
     InstanceSnapshot, InstanceState, LocationSnapshot, MemberState, NodeSnapshot, PeerTimings, Problem,

@@ -41,6 +41,8 @@ const SHUTDOWN_TIMEOUT_MS: u64 = 5000;
 #[derive(Debug, Default)]
 pub(crate) struct CmapService {
     main: KeyStore,
+    /// The keys of the main map that come from the configuration.
+    configured: Vec<String>,
     stats: KeyStore,
     stats_at: Option<Instant>,
     sessions: BTreeMap<ClientId, Session>,
@@ -49,12 +51,32 @@ pub(crate) struct CmapService {
 impl CmapService {
     pub(crate) fn new(cluster: &Cluster) -> Self {
         let mut service = Self::default();
-        if let Some(settings) = cluster.config.corosync() {
-            keys::set_configured(&mut service.main, cluster, settings);
-        }
+        service.configure(cluster);
         service.stats.set("stats.ipcs.global.closed", 0u64);
-        service.set_connected(cluster);
         service
+    }
+
+    /// Follows a reload. Trackers such as corosync-qdevice read the keys again when the flags fall.
+    pub(crate) fn reconfigure(&mut self, cluster: &Cluster) {
+        const FLAGS: [&str; 2] = ["config.totemconfig_reload_in_progress", "config.reload_in_progress"];
+        FLAGS.iter().for_each(|flag| self.main.set(*flag, true));
+        self.configure(cluster);
+        FLAGS.iter().for_each(|flag| self.main.set(*flag, false));
+    }
+
+    fn configure(&mut self, cluster: &Cluster) {
+        let mut fresh = KeyStore::default();
+        if let Some(settings) = cluster.config.corosync() {
+            keys::set_configured(&mut fresh, cluster, settings);
+        }
+        for key in std::mem::take(&mut self.configured).iter().filter(|key| fresh.get(key).is_none()) {
+            let _ = self.main.delete(key);
+        }
+        for (key, value) in fresh.into_values() {
+            self.main.set(key.as_str(), value);
+            self.configured.push(key);
+        }
+        self.set_connected(cluster);
     }
 
     /// Root may connect, and the users and groups in `uidgid`.

@@ -120,6 +120,10 @@ impl KeyStore {
         Ok(())
     }
 
+    pub(super) fn into_values(self) -> BTreeMap<String, Value> {
+        self.values
+    }
+
     pub(super) fn delete_prefix(&mut self, prefix: &str) {
         while let Some(key) = self.next(prefix, None).map(|(key, _)| key.clone()) {
             let _ = self.delete(&key);

@@ -54,6 +54,13 @@ impl Devices {
         Self { config, own, announced, alive_until: None, others: BTreeMap::new() }
     }
 
+    pub(super) fn reconfigure(&mut self, config: Option<Device>) {
+        self.config = config;
+        if config.is_none() {
+            self.unregister();
+        }
+    }
+
     pub(super) fn register(&mut self, name: Vec<u8>) -> Result<(), CsError> {
         let config = self.config.ok_or(CsError::Access)?;
         if self.own.is_registered() {

@@ -51,6 +51,10 @@ pub(crate) struct VotequorumService {
     trackers: BTreeMap<ClientId, u64>,
 }
 
+fn has_qdevice(cluster: &Cluster) -> bool {
+    cluster.config.corosync().is_some_and(|it| it.cmap.contains_key("quorum.device.model"))
+}
+
 impl VotequorumService {
     pub(crate) fn new(ring: Membership, cluster: &Cluster) -> Self {
         let (config, rule) = (&cluster.config, cluster.config.quorum());
@@ -60,10 +64,15 @@ impl VotequorumService {
             ring,
             verdict: QuorumVerdict { expected, ..QuorumVerdict::default() },
             quorate: false,
-            has_qdevice: config.corosync().is_some_and(|it| it.cmap.contains_key("quorum.device.model")),
+            has_qdevice: has_qdevice(cluster),
             declined_epoch: 0,
             trackers: BTreeMap::new(),
         }
+    }
+
+    pub(crate) fn reconfigure(&mut self, cluster: &Cluster) {
+        self.devices.reconfigure(cluster.config.quorum().device);
+        self.has_qdevice = has_qdevice(cluster);
     }
 
     pub(crate) fn handle(

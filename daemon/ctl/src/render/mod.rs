@@ -25,7 +25,7 @@ pub(crate) use keys::keys;
 pub(crate) use links::links;
 pub(crate) use outcomes::outcomes;
 pub(crate) use peers::peers;
-pub(crate) use quorum::quorum;
+pub(crate) use quorum::{change_progress, quorum};
 pub(crate) use resources::{overview, rows};
 pub(crate) use stats::stats;
 pub(crate) use status::status;

@@ -30,7 +30,7 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
     line("takeover", tone, takeover);
     if let Some(change) = &report.change {
         let tone = if change.can_begin { Tone::Warning } else { Tone::Bad };
-        line("change", tone, &progress(change));
+        line("change", tone, &change_progress(change));
     }
     let mut table = Table::new([Right("ID"), Left("NAME"), Right("VOTES"), Left("MEMBER"), Left("WITNESS")]);
     for node in &report.nodes {
@@ -46,7 +46,7 @@ pub(crate) fn quorum(report: &QuorumReport, screen: Screen) -> String {
 }
 
 /// How far a change is, and what it waits for.
-fn progress(change: &QuorumChange) -> String {
+pub(crate) fn change_progress(change: &QuorumChange) -> String {
     let QuorumChange { from, to, stage, waits_for, can_begin } = change;
     let nodes = waits_for.join(", ");
     let how = match stage.as_str() {

@@ -51,8 +51,18 @@ pub(super) struct Alerts {
 
 impl Alerts {
     pub(super) fn new(config: &Config) -> Self {
-        let node_ids = config.nodes().iter().map(|node| (node.name().to_owned(), node.id())).collect();
-        Self { own: config.own().name().to_owned(), node_ids, queues: Vec::new(), thread: None, sequence: 0 }
+        let own = config.own().name().to_owned();
+        let mut alerts = Self { own, node_ids: Vec::new(), queues: Vec::new(), thread: None, sequence: 0 };
+        alerts.set_nodes(config);
+        alerts
+    }
+
+    /// A removed node keeps its entry, because events may still name it.
+    pub(super) fn set_nodes(&mut self, config: &Config) {
+        for node in config.nodes() {
+            self.node_ids.retain(|(name, id)| name != node.name() && *id != node.id());
+            self.node_ids.push((node.name().to_owned(), node.id()));
+        }
     }
 
     /// An alert that has not changed keeps its queue. The others finish the events that wait for them.

@@ -56,7 +56,7 @@ fn serve() -> Served {
     let (failover, wake) = (FailoverDoor(failover), unread.wake);
     drop(unread.mailbox);
     let state = StateDoor::without_ring();
-    let validator = ProposalValidator::new(&config, &path.with_extension("toml"), None);
+    let validator = (ProposalValidator::new(&config, &path.with_extension("toml"), None), None);
     let asks = start(&path, events, keys, state, validator, failover, &wake).expect("a socket");
     std::thread::spawn(move || answer(asks));
     Served { path, _folder: folder }
@@ -94,6 +94,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         Request::Events { follow: false, since: Some(3), limit: None },
         Request::Events { follow: true, since: None, limit: Some(2) },
         Request::EventLog,
+        Request::Reload { dry_run: true },
         Request::Handover { ms: 900 },
     ];
     let mut lines: Vec<Vec<u8>> = requests.iter().filter_map(|one| serde_json::to_vec(one).ok()).collect();

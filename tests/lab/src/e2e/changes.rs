@@ -60,7 +60,7 @@ fn said(lab: &Lab, name: &str) -> Result<QuorumReport> {
 }
 
 /// Waits until these are in one view with so many votes, and no change is under way.
-fn is_done(lab: &Lab, names: &[&str], votes: u32) -> Result<()> {
+pub(super) fn is_done(lab: &Lab, names: &[&str], votes: u32) -> Result<()> {
     for name in names {
         wait(&format!("{name} is done with the change"), || {
             let said = said(lab, name)?;

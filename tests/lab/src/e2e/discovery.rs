@@ -172,7 +172,7 @@ fn changes(ctx: &mut Ctx) -> Result<()> {
     is_refused(&n2, "cluster add n9", "no node named n9")?;
     succeeds(&n2, "cluster add n1")?;
     for name in ["n2", "n3", "n4"] {
-        prints(&lab.node(name)?, "status", "restart ringbeatd on each old node")?;
+        prints(&lab.node(name)?, "status", "run `ringbeat reload`")?;
         restart(&lab, name)?;
         wait_for(TIMEOUT, "quorum", || Ok(status(&lab.node(name)?)?.quorate))?;
     }
@@ -192,7 +192,7 @@ fn changes(ctx: &mut Ctx) -> Result<()> {
     n4.stop(TIMEOUT)?;
     succeeds(&n1, "cluster remove n4")?;
     for name in ["n1", "n2", "n3"] {
-        prints(&lab.node(name)?, "status", "restart ringbeatd on each old node")?;
+        prints(&lab.node(name)?, "status", "run `ringbeat reload`")?;
         restart(&lab, name)?;
         wait_for(TIMEOUT, "quorum", || Ok(status(&lab.node(name)?)?.quorate))?;
     }

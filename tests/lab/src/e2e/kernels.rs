@@ -173,7 +173,7 @@ fn restart_signal(ctx: &Ctx, features: &str) -> Result<()> {
     drop(managers);
 
     node.signal(Signal::HUP)?;
-    wait("SIGHUP is logged", || Ok(node.log_tail(200)?.contains("SIGHUP is ignored")))?;
+    wait("SIGHUP reloads", || Ok(node.log_tail(200)?.contains("reloaded version 1")))?;
     node.signal(Signal::INT)?;
     wait("the daemon exits", || Ok(node.daemon_state()? == ProcessState::Dead))?;
     // Longer than `daemon_stall_ms`, as after an upgrade on a busy machine.

@@ -47,6 +47,7 @@ mod pins;
 mod programs;
 mod promotion;
 mod quorum;
+mod reload;
 mod ring_links;
 mod rings;
 mod services;
@@ -198,6 +199,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         views::TESTS,
         quorum::TESTS,
         changes::TESTS,
+        reload::TESTS,
         discovery::TESTS,
         witness::TESTS,
         state::TESTS,

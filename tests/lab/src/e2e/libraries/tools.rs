@@ -50,7 +50,6 @@ pub(super) fn tell_the_truth(ctx: &mut Ctx) -> Result<()> {
     ctx.step("what cannot take effect is refused");
     shows(&n1, "corosync-cmapctl -s totem.token u32 5", &["CS_ERR_ACCESS"])?;
     shows(&n1, "corosync-quorumtool -e 5", &["CS_ERR_NOT_SUPPORTED"])?;
-    shows(&n1, "corosync-cfgtool -R", &["CS_ERR_NOT_SUPPORTED"])?;
     run(&n1, "corosync-cfgtool -L")?;
 
     ctx.step("one link to n3 fails, and recovers");

@@ -1,0 +1,146 @@
+//! Reads the node configuration again, for `ringbeat reload`, SIGHUP, `corosync-cfgtool -R` and discovery.
+//!
+//! The file is read and compared here, off the real-time threads. The main loop then accepts or refuses the whole change, and
+//! only after that do the other copies of the configuration follow.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arc_swap::ArcSwap;
+use ringbeat_config::{Config, KeyChange, ReloadPlan};
+use ringbeat_control::{ChangedKey, ErrorReply, Event, ReloadReport, code};
+use ringbeat_corosync::channel::{Update, UpdateSender};
+use ringbeat_mailbox::Sender;
+use tokio::sync::{Notify, oneshot};
+
+use crate::electorate::Kept;
+use crate::frontend::events::EventHub;
+use crate::messages::{MainMessage, Reload};
+use crate::state::validation::ProposalValidator;
+use crate::{discovery, logging, source};
+
+/// An event names at most so many keys.
+const KEYS_MAX: usize = 32;
+
+/// The parts of the daemon that a reload changes.
+pub struct Reloader {
+    pub(crate) path: PathBuf,
+    pub(crate) running: Arc<ArcSwap<Config>>,
+    pub(crate) main: Sender<MainMessage>,
+    pub(crate) validator: ProposalValidator,
+    pub(crate) events: EventHub,
+    pub(crate) corosync: Option<UpdateSender>,
+    /// Asks for a reload without waiting for its result.
+    pub(crate) trigger: Arc<Notify>,
+    /// Held during a reload.
+    pub(crate) turn: Mutex<()>,
+}
+
+impl Reloader {
+    /// Reloads after each trigger. Triggers that come during a reload lead to one more.
+    pub(crate) async fn serve_triggers(self: Arc<Self>) {
+        loop {
+            self.trigger.notified().await;
+            // The result is an event.
+            let _ = Arc::clone(&self).reload(false).await;
+        }
+    }
+
+    /// Reloads the file, or only reports what that would do.
+    pub(crate) async fn reload(self: Arc<Self>, dry_run: bool) -> Result<ReloadReport, ErrorReply> {
+        let work = move || {
+            let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+            if dry_run { self.plan().map(|(plan, _)| self.report(&plan, true)) } else { self.run() }
+        };
+        let result = tokio::task::spawn_blocking(work).await;
+        result.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?
+    }
+
+    fn run(&self) -> Result<ReloadReport, ErrorReply> {
+        let result = self.apply();
+        let event = match &result {
+            Ok(report) => Event::Reloaded {
+                version: report.version,
+                applied: key_names(&report.applied),
+                needs_restart: key_names(&report.needs_restart),
+            },
+            Err(error) => Event::ReloadFailed { reason: error.message.clone() },
+        };
+        self.main.send(MainMessage::Reloaded(event));
+        self.tell_corosync(|| {
+            Update::Reloaded(result.is_ok().then(|| Box::new(Config::clone(&self.running.load()))))
+        });
+        result
+    }
+
+    fn plan(&self) -> Result<(ReloadPlan, String), ErrorReply> {
+        if discovery::is_provisional() {
+            let text = "the node list is not confirmed; see `ringbeat cluster nodes`";
+            return Err(ErrorReply::new(code::WRONG_STATE, text));
+        }
+        let invalid = |text: String| ErrorReply::new(code::INVALID_CONFIG, text);
+        let (file, text) = source::read_again(&self.path).map_err(|refusal| invalid(refusal.message))?;
+        let refused = |error: &dyn std::fmt::Display| invalid(format!("{}: {error}", self.path.display()));
+        let running = self.running.load();
+        let plan = running.plan_reload(&file).map_err(|error| refused(&error))?;
+        if running.differs_in_protocol(&plan.config) {
+            Kept::open(&plan.config, &text, source::hostname().as_deref())
+                .map_err(|error| refused(&error))?;
+        }
+        Ok((plan, text))
+    }
+
+    fn apply(&self) -> Result<ReloadReport, ErrorReply> {
+        let list = discovery::stored_list();
+        let (plan, text) = self.plan()?;
+        let (mut report, running) = (self.report(&plan, false), self.running.load_full());
+        let config = plan.config;
+        // Corosync's clients need the id of a new node before it is a member.
+        self.tell_corosync(|| Update::Reloading(Box::new(config.clone())));
+        if running.differs_in_protocol(&config) {
+            let (reply, answer) = oneshot::channel();
+            let reload = Reload { config: config.clone(), text: text.clone(), reply };
+            self.main.send(MainMessage::Reload(Box::new(reload)));
+            let answer = answer.blocking_recv().unwrap_or_else(|_| Err("the daemon is stopping".to_owned()));
+            answer.map_err(|why| ErrorReply::new(code::WRONG_STATE, why))?;
+        }
+        if running.logging() != config.logging() {
+            report.warnings.extend(logging::configure(config.logging()));
+        }
+        if let Err(refusal) = source::publish(&self.path, &config, &text) {
+            tracing::warn!("{}", refusal.message);
+            report.warnings.push(refusal.message);
+        }
+        self.validator.reconfigure(&config);
+        self.events.set_nodes(&config);
+        discovery::set_running(list);
+        self.running.store(Arc::new(config));
+        Ok(report)
+    }
+
+    fn report(&self, plan: &ReloadPlan, dry_run: bool) -> ReloadReport {
+        let keys = |changes: &[KeyChange]| {
+            let changes = changes.iter().cloned();
+            changes.map(|KeyChange { key, before, after }| ChangedKey { key, before, after }).collect()
+        };
+        ReloadReport {
+            file: self.path.display().to_string(),
+            version: plan.config.cluster().version(),
+            dry_run,
+            applied: keys(&plan.applied),
+            needs_restart: keys(&plan.needs_restart),
+            warnings: Vec::new(),
+        }
+    }
+
+    fn tell_corosync(&self, update: impl FnOnce() -> Update) {
+        if let Some(corosync) = &self.corosync {
+            corosync.send(update());
+        }
+    }
+}
+
+fn key_names(changes: &[ChangedKey]) -> Vec<String> {
+    let more = (changes.len() > KEYS_MAX).then(|| format!("{} more", changes.len() - KEYS_MAX));
+    changes.iter().take(KEYS_MAX).map(|change| change.key.clone()).chain(more).collect()
+}
