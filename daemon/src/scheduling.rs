@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use ringbeat_config::{Config, Link};
+use ringbeat_config::Config;
 use ringbeat_control::Realtime;
 
 use crate::sys::realtime::{self, PROBE_PRIORITY, Share};
@@ -27,18 +27,17 @@ pub(crate) fn prepare(config: &Config) -> Realtime {
     Realtime { probe: STARTING.to_owned(), memory, granted: false }
 }
 
-/// What the beating thread does first.
+/// What the beating thread does first, and again when its load changes. It passes its shortest interval, and the probes
+/// of one beat.
 pub(crate) fn enter_probe(
     config: &Config,
     granted: &Arc<Mutex<Realtime>>,
     by_deadline: bool,
-) -> impl FnOnce() + Send + 'static {
+) -> impl FnMut(u64, usize) + Send + 'static {
     let wanted = config.cluster().realtime();
     let granted = Arc::clone(granted);
-    let interval_ns = config.links().iter().map(Link::interval_ns).min().unwrap_or_default();
-    let probes = config.links().len() * config.nodes().len().saturating_sub(1);
-    move || {
-        if !wanted {
+    move |interval_ns, probes| {
+        if !wanted || realtime::is_over_budget() {
             return;
         }
         let by_deadline = if by_deadline {

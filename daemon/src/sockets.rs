@@ -82,8 +82,13 @@ pub struct LinkSockets {
 }
 
 impl LinkSockets {
-    /// Opens both, for no peer yet.
-    pub fn open(path: &LinkPath, network: IpNet, own: SocketAddr) -> Result<Self, SocketError> {
+    /// Opens both, for no peer yet. `before` are the link's sockets so far, which other threads may still use.
+    pub fn open(
+        path: &LinkPath,
+        network: IpNet,
+        own: SocketAddr,
+        before: Option<&Self>,
+    ) -> Result<Self, SocketError> {
         let (link, port) = (path.id, own.port());
         let (interface, ifindex) =
             path.interface.as_ref().map_or(("", 0), |it| (it.name.as_str(), it.ifindex));
@@ -127,7 +132,12 @@ impl LinkSockets {
             accept_own_address(interface);
         }
         // The first shares with nobody: a daemon of another cluster would take frames away from this one, and drop them.
-        let everyone = bind(scoped(unspecified(own.ip()), port, 0), false)?;
+        let everyone = match before {
+            Some(it) if (it.ifindex, it.port, it.broadcast.is_ipv4()) == (ifindex, port, own.is_ipv4()) => {
+                it.everyone.try_clone().map_err(fail("cannot duplicate a socket", ""))?
+            }
+            _ => bind(scoped(unspecified(own.ip()), port, 0), false)?,
+        };
         let sockets = Self {
             own: bind(own, true)?,
             everyone,

@@ -86,7 +86,7 @@ pub fn start_with(
     let identity = Identity { slot: own, config_version: agreed::config_id(&config), keys: keys.frames() };
     let mut watcher = NetworkWatcher::open(&config, wake.clone())?;
     let network = watcher.network();
-    let links: Vec<PlaneLink> = network.links.iter().map(|link| link.plane).collect();
+    let links: Vec<PlaneLink> = network.links.iter().map(|link| link.plane()).collect();
     let book = Arc::new(Book::default());
     let mut warnings = Vec::new();
     witness::keep_little(&config);
@@ -241,9 +241,10 @@ pub fn start_with(
     })?;
     if let Plane::Kernel(kernel) = &plane {
         let enter = scheduling::enter_probe(&config, &granted, true);
-        probe::start(network.links.clone(), Arc::clone(kernel.relay()), Arc::clone(&book), enter).map_err(
-            |error| Refusal::because(Exit::Failed, format!("cannot start the heartbeat thread: {error}")),
-        )?;
+        probe::start(Arc::clone(&network.set), Arc::clone(kernel.relay()), Arc::clone(&book), enter)
+            .map_err(|error| {
+                Refusal::because(Exit::Failed, format!("cannot start the heartbeat thread: {error}"))
+            })?;
     }
     if let Err(error) = relocked.and(witness::shed(&config)) {
         let mut said = granted.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -282,7 +283,7 @@ pub fn start_with(
     let threads =
         Threads { inbox: main_inbox, asks: asks.queue, stop, ring, failover: door, corosync, pacemaker };
     let files = StateFiles { reserve, electorate, standing, clean_note, quiet_until_ns };
-    let kernel = KernelPort::new(plane, identity, links, book);
+    let kernel = KernelPort::new(plane, identity, Arc::clone(&network.set), book);
     Runtime::open((info, threads, files), (kernel, network, keys), (holder, &kept), journal)
 }
 

@@ -144,6 +144,11 @@ impl InterfaceTable {
         Self(Arc::new(ArcSwap::from_pointee(interfaces)), Arc::default())
     }
 
+    /// The newest snapshot.
+    pub fn snapshot(&self) -> Arc<Interfaces> {
+        self.0.load_full()
+    }
+
     /// Names the floating IPs that release 0.1 has left without a mark. Before Linux 6.4 an IPv4 address cannot get one later.
     pub fn adopt_unmarked(&self, addresses: BTreeSet<IpAddr>) {
         let _ = self.1.set(addresses);

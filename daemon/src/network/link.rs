@@ -1,8 +1,10 @@
 //! One link's addresses, interface and sockets, from the configuration and the present state of the machine.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use ringbeat_config::{Config, Link, NodeAddress};
 
 use super::interfaces::{Interface, Interfaces};
@@ -14,24 +16,39 @@ use crate::sys::socket::interface_index;
 /// A link of the configuration, and the sockets that it has now.
 pub(super) struct LinkSetup {
     link: Link,
+    own_slot: u8,
     own: NodeAddress,
     peers: Vec<(u8, NodeAddress)>,
     /// The interface that was found last.
     ifindex: Option<u32>,
-    /// The sockets, and the address that they are bound to on that interface.
-    sockets: Option<(IpAddr, Arc<LinkSockets>)>,
+    /// The sockets on that interface, and what they were opened with.
+    sockets: Option<(SocketSettings, Arc<LinkSockets>)>,
+    /// Each slot's last address. It stands in for a host name from a reload until the first lookup succeeds.
+    last: BTreeMap<u8, IpAddr>,
 }
+
+/// The own address and port, and the configured network.
+type SocketSettings = (SocketAddr, Option<IpNet>);
 
 impl LinkSetup {
     pub(super) fn new(config: &Config, index: usize) -> Self {
         let others = config.nodes().iter().filter(|node| node.id() != config.own().id());
         Self {
             link: config.links()[index].clone(),
+            own_slot: config.own().slot(),
             own: config.own().address_on(index).clone(),
             peers: others.map(|node| (node.slot(), node.address_on(index).clone())).collect(),
             ifindex: None,
             sockets: None,
+            last: BTreeMap::new(),
         }
+    }
+
+    /// Takes the link's settings from a new configuration. The next update keeps the sockets if they still suit.
+    pub(super) fn reconfigure(&mut self, config: &Config, index: usize) {
+        let before = std::mem::replace(self, Self::new(config, index));
+        (self.ifindex, self.sockets, self.last) = (before.ifindex, before.sockets, before.last);
+        self.last.retain(|slot, _| config.nodes().iter().any(|node| node.slot() == *slot));
     }
 
     pub(super) const fn ifindex(&self) -> Option<u32> {
@@ -46,16 +63,20 @@ impl LinkSetup {
         answers: &HostAnswers,
         taken: &[(u32, u8)],
     ) -> (LinkBinding, Option<SocketError>) {
-        let own = self.resolve(&self.own, answers);
+        let mut unresolved = Vec::new();
+        let own = self.address_of(self.own_slot, &self.own.clone(), answers, &mut unresolved);
+        let settings =
+            own.as_ref().ok().map(|own| (SocketAddr::new(*own, self.link.port()), self.link.network()));
         let interface = self.locate(interfaces, own.as_ref().ok().copied(), taken);
         let ifindex = interface.as_ref().ok().map(|interface| interface.ifindex);
         let has_moved = std::mem::replace(&mut self.ifindex, ifindex) != ifindex;
-        self.sockets.take_if(|(bound, _)| has_moved || own.as_ref() != Ok(bound));
+        let before = self.sockets.take_if(|(opened, _)| has_moved || settings != Some(*opened));
         let mut binding = LinkBinding {
             interface: interface
                 .as_ref()
                 .ok()
                 .map(|it| BoundInterface { name: it.name.clone(), ifindex: it.ifindex }),
+            unresolved,
             ..LinkBinding::default()
         };
         let (own, interface) = match own.and_then(|own| Ok((own, interface?))) {
@@ -69,9 +90,9 @@ impl LinkSetup {
             own,
             peers: Vec::new(),
         };
-        for (slot, address) in &self.peers {
-            match self.resolve(address, answers) {
-                Ok(address) => path.peers.push((*slot, address)),
+        for (slot, address) in self.peers.clone() {
+            match self.address_of(slot, &address, answers, &mut binding.unresolved) {
+                Ok(address) => path.peers.push((slot, address)),
                 Err(why) => binding.unresolved.push(why),
             }
         }
@@ -81,8 +102,9 @@ impl LinkSetup {
             None => binding.fault = Some(format!("no interface has the address {own}")),
             Some((_, network)) if self.sockets.is_none() => {
                 let network = self.link.network().unwrap_or(network);
-                match LinkSockets::open(&path, network, SocketAddr::new(own, self.link.port())) {
-                    Ok(sockets) => self.sockets = Some((own, Arc::new(sockets))),
+                let own = SocketAddr::new(own, self.link.port());
+                match LinkSockets::open(&path, network, own, before.as_ref().map(|(_, sockets)| &**sockets)) {
+                    Ok(sockets) => self.sockets = Some(((own, self.link.network()), Arc::new(sockets))),
                     Err(error) => {
                         binding.fault = Some(error.to_string());
                         lasting = Some(error).filter(|error| !error.is_of_network());
@@ -124,6 +146,27 @@ impl LinkSetup {
                 Err(format!("link {other} uses {} already; each link needs its own", interface.name))
             }
             None => Ok(interface),
+        }
+    }
+
+    /// A node's address, or its last one while its host name has no answer; `unresolved` then gets the reason.
+    fn address_of(
+        &mut self,
+        slot: u8,
+        address: &NodeAddress,
+        answers: &HostAnswers,
+        unresolved: &mut Vec<String>,
+    ) -> Result<IpAddr, String> {
+        match (self.resolve(address, answers), self.last.get(&slot).copied()) {
+            (Ok(found), _) => {
+                self.last.insert(slot, found);
+                Ok(found)
+            }
+            (Err(why), Some(last)) if !answers.contains_key(&address.to_string()) => {
+                unresolved.push(format!("{why}; still using {last}"));
+                Ok(last)
+            }
+            (refused, _) => refused,
         }
     }
 

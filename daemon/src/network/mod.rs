@@ -7,6 +7,7 @@
 mod datapath;
 mod interfaces;
 mod link;
+mod reload_check;
 mod resolver;
 pub mod selfcheck;
 mod watcher;
@@ -14,13 +15,17 @@ mod watcher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ringbeat_mailbox::Wake;
+use ringbeat_config::Config;
+use ringbeat_mailbox::{Sender, Wake};
 
 pub(crate) use self::interfaces::changed_interfaces;
 pub use self::interfaces::{InterfaceTable, Interfaces};
+pub use self::reload_check::check_reload;
 use self::selfcheck::Symptom;
 pub use self::watcher::NetworkWatcher;
+use crate::plane::PlaneLink;
 pub use crate::plane::link::{DatapathState, LinkBinding, SharedLink};
+use crate::plane::link_set::LinkSet;
 pub use crate::sockets::{BoundInterface, LinkPath};
 
 /// The main loop's end of the network thread.
@@ -29,10 +34,35 @@ pub struct Network {
     pub links: Vec<Arc<SharedLink>>,
     /// The interfaces of this machine.
     pub interfaces: InterfaceTable,
+    /// The same links, for the threads that send and read heartbeats.
+    pub set: Arc<LinkSet>,
+    reloads: Sender<NetworkReload>,
     nudge: Wake,
 }
 
+/// A new configuration for the network thread, with its links in the same order.
+struct NetworkReload {
+    config: Config,
+    links: Vec<Arc<SharedLink>>,
+}
+
 impl Network {
+    /// Follows a reload; `links` are those of `config`. The network thread binds and releases them a moment later.
+    pub fn reconfigure(&mut self, config: &Config, links: &[PlaneLink]) {
+        let shared = |new: &PlaneLink| {
+            let kept = self.links.iter().find(|old| (old.id, old.port) == (new.id, new.port));
+            kept.map_or_else(|| Arc::new(SharedLink::new(*new)), Arc::clone)
+        };
+        self.links = links.iter().map(shared).collect();
+        self.set.replace(self.links.clone(), config.nodes().len() - 1);
+        self.reloads.send(NetworkReload { config: config.clone(), links: self.links.clone() });
+    }
+
+    /// Changes the timing by which a link is probed. The plane has its own copy.
+    pub fn set_timing(&self, link: u8, interval_ns: u64, deadline_ns: u64) {
+        self.set.set_timing(link, interval_ns, deadline_ns);
+    }
+
     /// Has the datapath of the link at this position repaired.
     pub fn report(&self, index: usize, symptom: Symptom) {
         self.links[index].symptoms[symptom as usize].store(true, Ordering::Release);

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
+use arc_swap::ArcSwap;
 use ringbeat_config::{Config, NodeAddress};
 
 use crate::persist::StateFile;
@@ -26,7 +27,8 @@ pub(super) type HostAnswers = BTreeMap<String, BTreeSet<IpAddr>>;
 /// The names of a configuration, and their last answers.
 #[derive(Clone)]
 pub(super) struct HostResolver {
-    names: BTreeSet<String>,
+    names: Arc<ArcSwap<BTreeSet<String>>>,
+    is_started: bool,
     answers: Arc<Mutex<HostAnswers>>,
     path: PathBuf,
 }
@@ -34,32 +36,42 @@ pub(super) struct HostResolver {
 impl HostResolver {
     /// Begins with the answers of the last daemon.
     pub(super) fn open(config: &Config) -> Self {
+        let path = config.cluster().state().join("hosts");
+        let answers = Arc::new(Mutex::new(parse(&fs::read_to_string(&path).unwrap_or_default())));
+        let resolver = Self { names: Arc::default(), is_started: false, answers, path };
+        resolver.set_names(config);
+        resolver
+    }
+
+    /// Resolves the names of this configuration from now on.
+    pub(super) fn set_names(&self, config: &Config) {
         let addresses = config.nodes().iter().flat_map(|node| node.addresses());
         let names = addresses.filter(|it| matches!(it, NodeAddress::Host(_))).map(ToString::to_string);
-        let (names, path): (BTreeSet<String>, _) = (names.collect(), config.cluster().state().join("hosts"));
-        let mut answers = parse(&fs::read_to_string(&path).unwrap_or_default());
-        answers.retain(|name, _| names.contains(name));
-        Self { names, answers: Arc::new(Mutex::new(answers)), path }
+        let names: BTreeSet<String> = names.collect();
+        self.answers().retain(|name, _| names.contains(name));
+        self.names.store(Arc::new(names));
     }
 
     pub(super) fn answers(&self) -> MutexGuard<'_, HostAnswers> {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts the thread, if there are names. A new answer writes `wake`.
-    pub(super) fn start(&self, wake: Wake) -> io::Result<()> {
-        if self.names.is_empty() {
+    /// Starts the thread, if there are names and it does not run yet. A new answer writes `wake`.
+    pub(super) fn start(&mut self, wake: &Wake) -> io::Result<()> {
+        if self.is_started || self.names.load().is_empty() {
             return Ok(());
         }
-        let resolver = self.clone();
-        thread::Builder::new().name("ringbeat-dns".to_owned()).spawn(move || resolver.run(&wake)).map(drop)
+        let (resolver, wake) = (self.clone(), wake.clone());
+        thread::Builder::new().name("ringbeat-dns".to_owned()).spawn(move || resolver.run(&wake))?;
+        self.is_started = true;
+        Ok(())
     }
 
     fn run(&self, wake: &Wake) {
         let (mut refresh_at, mut failing) = (Instant::now(), BTreeSet::new());
         loop {
             let is_refresh = Instant::now() >= refresh_at;
-            for name in &self.names {
+            for name in self.names.load_full().iter() {
                 if !is_refresh && self.answers().contains_key(name) {
                     continue;
                 }
@@ -68,7 +80,7 @@ impl HostResolver {
                         failing.remove(name);
                         self.take(name, found.map(|address| address.ip()).collect(), wake);
                     }
-                    Err(error) if failing.insert(name) => {
+                    Err(error) if failing.insert(name.clone()) => {
                         tracing::warn!(name, %error, "a node's host name does not resolve; its last address, if any, is used");
                     }
                     Err(_) => {}

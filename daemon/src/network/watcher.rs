@@ -4,22 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
-use arc_swap::ArcSwap;
 use ringbeat_config::{Config, Datapath};
-use ringbeat_mailbox::Wake;
+use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::datapath::LinkDatapath;
 use super::interfaces::{InterfaceTable, Interfaces};
 use super::link::LinkSetup;
 use super::resolver::HostResolver;
-use super::{DatapathState, LinkBinding, Network, SharedLink};
+use super::{DatapathState, LinkBinding, Network, NetworkReload, SharedLink};
 use crate::exit::{Exit, Refusal};
 use crate::netlink::GROUPS_ADDRESS;
 use crate::netlink::{GROUP_LINK, GROUP_TC, Subscription};
+use crate::plane::link_set::LinkSet;
 use crate::plane::link_table::LinkTable;
 use crate::plane::relay::FrameRelay;
-use crate::plane::{KernelPlane, Mode, PlaneLink};
+use crate::plane::{KernelPlane, Mode};
 use crate::sockets::SocketError;
 use crate::sys::clock::timespec;
 
@@ -38,9 +38,13 @@ struct WatchedLink {
 /// Keeps the bindings of all links up to date.
 pub struct NetworkWatcher {
     links: Vec<WatchedLink>,
+    set: Arc<LinkSet>,
+    reloads: (Sender<NetworkReload>, Mailbox<NetworkReload>),
     interfaces: InterfaceTable,
     resolver: HostResolver,
     kernel: Option<(Arc<FrameRelay>, Arc<LinkTable>)>,
+    /// The datapath that the configuration asks for.
+    wanted: Datapath,
     /// Why there is no kernel plane.
     socket_reason: Option<String>,
     notes: Option<Subscription>,
@@ -61,8 +65,14 @@ impl NetworkWatcher {
         let interfaces = Interfaces::read().map_err(|error| failed(&error))?;
         let interfaces = InterfaceTable::new(interfaces);
         let nudge = Wake::new().map_err(|error| failed(&error))?;
+        let shared: Vec<_> =
+            config.links().iter().map(|link| Arc::new(SharedLink::new(link.into()))).collect();
+        let watched = |(index, shared)| WatchedLink::new(config, index, Arc::clone(shared));
         let mut watcher = Self {
-            links: (0..config.links().len()).map(|index| WatchedLink::new(config, index)).collect(),
+            links: shared.iter().enumerate().map(watched).collect(),
+            set: Arc::new(LinkSet::new(shared, config.nodes().len() - 1)),
+            reloads: mailbox(LOSSLESS, Some(&nudge)),
+            wanted: Datapath::Auto,
             interfaces,
             resolver: HostResolver::open(config),
             kernel: None,
@@ -81,7 +91,8 @@ impl NetworkWatcher {
     /// The other threads' view of it.
     pub fn network(&self) -> Network {
         let links = self.links.iter().map(|link| Arc::clone(&link.shared)).collect();
-        Network { links, interfaces: self.interfaces.clone(), nudge: self.nudge.clone() }
+        let (set, reloads) = (Arc::clone(&self.set), self.reloads.0.clone());
+        Network { links, interfaces: self.interfaces.clone(), set, reloads, nudge: self.nudge.clone() }
     }
 
     /// Attaches the kernel programs to the links that are there.
@@ -90,15 +101,16 @@ impl NetworkWatcher {
     /// The configuration forces a mode that one of them cannot have.
     pub fn use_kernel(&mut self, plane: &KernelPlane, wanted: Datapath) -> Result<(), String> {
         for link in &mut self.links {
-            link.datapath = Some(LinkDatapath::new(link.shared.plane.id, wanted, Arc::clone(plane.relay())));
+            link.datapath = Some(LinkDatapath::new(link.shared.id, wanted, Arc::clone(plane.relay())));
         }
+        self.wanted = wanted;
         self.kernel = Some((Arc::clone(plane.relay()), Arc::clone(plane.link_table())));
         self.update();
         self.links.iter().filter(|_| wanted != Datapath::Auto).try_for_each(|link| {
             let binding = link.shared.binding();
             match (&binding.interface, &binding.datapath) {
                 (Some(interface), DatapathState { mode: Mode::Socket, fallback: Some(why), .. }) => {
-                    Err(format!("link {} on {}: {why}", link.shared.plane.id, interface.name))
+                    Err(format!("link {} on {}: {why}", link.shared.id, interface.name))
                 }
                 _ => Ok(()),
             }
@@ -113,11 +125,17 @@ impl NetworkWatcher {
 
     /// Starts the threads.
     pub fn start(mut self) -> io::Result<()> {
-        self.resolver.start(self.nudge.clone())?;
+        self.resolver.start(&self.nudge)?;
         self.tell_relay();
         let run = move || {
             loop {
                 self.wait();
+                while let Some(reload) = self.reloads.1.take() {
+                    self.reconfigure(reload);
+                }
+                if let Err(error) = self.resolver.start(&self.nudge) {
+                    tracing::warn!(%error, "cannot start the thread that resolves host names");
+                }
                 self.update();
                 self.tell_relay();
             }
@@ -140,6 +158,37 @@ impl NetworkWatcher {
         }
     }
 
+    /// Releases the links that are gone, and gives the others their new settings for the next update.
+    fn reconfigure(&mut self, NetworkReload { config, links }: NetworkReload) {
+        self.resolver.set_names(&config);
+        let mut before = std::mem::take(&mut self.links);
+        for (index, shared) in links.into_iter().enumerate() {
+            let link = if let Some(at) = before.iter().position(|link| link.shared.id == shared.id) {
+                let mut link = before.swap_remove(at);
+                link.setup.reconfigure(&config, index);
+                if !Arc::ptr_eq(&link.shared, &shared) {
+                    link.publish(LinkBinding::default());
+                    link.shared = shared;
+                }
+                link
+            } else {
+                let datapath =
+                    |(relay, _): &(_, _)| LinkDatapath::new(shared.id, self.wanted, Arc::clone(relay));
+                let datapath = self.kernel.as_ref().map(datapath);
+                WatchedLink { datapath, ..WatchedLink::new(&config, index, shared) }
+            };
+            self.links.push(link);
+        }
+        for mut link in before {
+            // A test session may still hold the link, and must not keep its sockets open.
+            link.publish(LinkBinding::default());
+            if let (Some(datapath), Some((_, table))) = (&mut link.datapath, &self.kernel) {
+                table.set_interface(link.shared.id, 0);
+                datapath.update(None, None);
+            }
+        }
+    }
+
     /// Updates every link. Returns an error of a socket that waiting will not mend.
     fn update(&mut self) -> Option<SocketError> {
         let (interfaces, answers) = (self.interfaces.0.load_full(), self.resolver.answers().clone());
@@ -147,7 +196,7 @@ impl NetworkWatcher {
         for index in 0..self.links.len() {
             let others = self.links.iter().enumerate().filter(|(other, _)| *other != index);
             let taken: Vec<(u32, u8)> =
-                others.filter_map(|(_, link)| Some((link.setup.ifindex()?, link.shared.plane.id))).collect();
+                others.filter_map(|(_, link)| Some((link.setup.ifindex()?, link.shared.id))).collect();
             let link = &mut self.links[index];
             let (mut binding, error) = link.setup.update(&interfaces, &answers, &taken);
             lasting = lasting.or(error);
@@ -155,7 +204,7 @@ impl NetworkWatcher {
             if let (Some(datapath), Some((_, table))) = (&mut link.datapath, &self.kernel) {
                 let interface = link.setup.ifindex().and_then(|ifindex| interfaces.by_index(ifindex));
                 let ifindex = interface.map_or(0, |interface| interface.ifindex);
-                table.set_interface(link.shared.plane.id, ifindex);
+                table.set_interface(link.shared.id, ifindex);
                 binding.datapath = datapath.update(interface, super::take_symptom(&link.shared));
                 if binding.datapath.mode == Mode::Native {
                     let members = interfaces.all.iter().filter(|member| member.master == Some(ifindex));
@@ -174,7 +223,7 @@ impl NetworkWatcher {
 
     fn tell_relay(&self) {
         if let Some((relay, _)) = &self.kernel
-            && let Err(error) = relay.follow(&self.network().links, &self.wake, self.realtime)
+            && let Err(error) = relay.follow(&self.set, &self.wake, self.realtime)
         {
             tracing::debug!(%error, "cannot start the relay thread; the main loop reads the links without XDP");
         }
@@ -182,21 +231,8 @@ impl NetworkWatcher {
 }
 
 impl WatchedLink {
-    fn new(config: &Config, index: usize) -> Self {
-        let link = &config.links()[index];
-        let plane = PlaneLink {
-            id: link.id(),
-            port: link.port(),
-            interval_ns: link.interval_ns(),
-            deadline_ns: link.kernel_deadline_ns(),
-        };
-        let shared = SharedLink {
-            plane,
-            next_probe_ns: 0.into(),
-            binding: ArcSwap::default(),
-            symptoms: Default::default(),
-        };
-        Self { setup: LinkSetup::new(config, index), datapath: None, shared: Arc::new(shared) }
+    fn new(config: &Config, index: usize, shared: Arc<SharedLink>) -> Self {
+        Self { setup: LinkSetup::new(config, index), datapath: None, shared }
     }
 
     /// Publishes the binding if it differs from the last one; true if so.

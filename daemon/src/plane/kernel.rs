@@ -158,7 +158,8 @@ impl KernelPlane {
         let identity = self.identity;
         let (node, latch) = (self.node.copy(0), self.latch());
         let fits = self.gates.found_pins
-            && self.link_table.has(&self.links)
+            // The same version has the same lease. Its deadlines differ while a reload changes them.
+            && self.link_table.has(&self.links, node.config_version == identity.config_version)
             && latch.state == self.gates.state_after_handover()
             && boot_ns() + latch::ADOPT_LEAST_NS < latch.handover_until_ns
             && self.lease().can_go_on()
@@ -196,15 +197,7 @@ impl KernelPlane {
         for place in 0..KEYS_MAX as u32 {
             self.keys.set(place, [0; 2], 0)?;
         }
-        self.link_table.configure(&self.links);
-        let node = Node {
-            slot: u64::from(self.identity.slot),
-            config_version: self.identity.config_version,
-            deadline_max_ns: self.links.iter().map(|link| link.deadline_ns).max().unwrap_or(0),
-            interval_min_ns: self.links.iter().map(|link| link.interval_ns).min().unwrap_or(0),
-            abi: u64::from(ABI),
-            ..Node::default()
-        };
+        let node = Node { slot: u64::from(self.identity.slot), abi: u64::from(ABI), ..Node::default() };
         self.node.fill(0, &node);
         Ok(())
     }
@@ -260,8 +253,7 @@ impl KernelPlane {
         // Of what was taken over, too: the key files may have changed since.
         self.write_keys().map_err(|error| LoadError::Map { name: "KEYS", why: chain(&error) })?;
         self.node.word(0, offset_of!(Node, abi)).store(u64::from(ABI), Ordering::SeqCst);
-        let version = self.identity.config_version;
-        self.node.word(0, offset_of!(Node, config_version)).store(version, Ordering::SeqCst);
+        self.write_links();
         // What lies between the decision to take over and this may have taken its time. Registration opens the latch, so it
         // looks itself, and refuses where the end is near or over.
         self.gates.register()?;
@@ -275,6 +267,31 @@ impl KernelPlane {
         self.node.word(0, offset_of!(Node, flags)).store(u64::from(support_flag()), Ordering::SeqCst);
         self.node.word(0, offset_of!(Node, incarnation)).store(incarnation, Ordering::SeqCst);
         Ok(())
+    }
+
+    /// See [`super::Plane::reconfigure`].
+    pub fn reconfigure(&mut self, links: &[PlaneLink], config_version: u64) {
+        (self.links, self.identity.config_version) = (links.to_vec(), config_version);
+        if self.is_ours {
+            self.write_links();
+        }
+    }
+
+    /// Writes the links, their timing and the configuration's version. Each word is valid beside the old value of any other.
+    fn write_links(&self) {
+        for link in &self.links {
+            for slot in 0..NODES_MAX as u8 {
+                self.watch_word(cell(link.id, slot), offset_of!(Watch, deadline_ns))
+                    .store(timing_word(link), Ordering::SeqCst);
+            }
+        }
+        self.link_table.configure(&self.links);
+        let set = |offset, value: Option<u64>| {
+            self.node.word(0, offset).store(value.unwrap_or(0), Ordering::SeqCst)
+        };
+        set(offset_of!(Node, deadline_max_ns), self.links.iter().map(|link| link.deadline_ns).max());
+        set(offset_of!(Node, interval_min_ns), self.links.iter().map(|link| link.interval_ns).min());
+        set(offset_of!(Node, config_version), Some(self.identity.config_version));
     }
 
     /// See [`super::Plane::rekey`].
@@ -318,21 +335,26 @@ impl KernelPlane {
         self.node.word(0, offset_of!(Node, incarnation)).store(0, Ordering::SeqCst);
     }
 
-    /// See [`super::Plane::accept`]. The order: the cell is not watched, then the slot is replaced under its lock,
-    /// then the cell is watched; an old frame in between finds either the old slot or a closed door.
+    /// See [`super::Plane::accept`].
     pub fn accept(&mut self, slot: u8, incarnation: u64) -> Result<(), MapError> {
-        for link in &self.links {
-            let index = cell(link.id, slot);
-            let set = |offset, value| {
-                watch_word(&self.watches, index, offset).store(value, Ordering::SeqCst);
-            };
-            set(offset_of!(Watch, state), 0);
-            self.slots.set(index as u32, Value(Slot::accepting(incarnation)), UNDER_LOCK)?;
-            set(offset_of!(Watch, heard_ns), 0);
-            set(offset_of!(Watch, unanswered_ns), 0);
-            // Two halves of one word, low one first.
-            let half = |ns: u64| ns.min(u64::from(u32::MAX));
-            set(offset_of!(Watch, deadline_ns), half(link.interval_ns) << 32 | half(link.deadline_ns));
+        for index in 0..self.links.len() {
+            let link = self.links[index];
+            self.reset_cell(&link, slot, incarnation)?;
+        }
+        Ok(())
+    }
+
+    /// See [`super::Plane::reset_cell`]. The order: the cell is not watched, then the slot is replaced under its lock,
+    /// then the cell is watched; an old frame in between finds either the old slot or a closed door.
+    pub fn reset_cell(&mut self, link: &PlaneLink, slot: u8, incarnation: u64) -> Result<(), MapError> {
+        let index = cell(link.id, slot);
+        let set = |offset, value| watch_word(&self.watches, index, offset).store(value, Ordering::SeqCst);
+        set(offset_of!(Watch, state), 0);
+        self.slots.set(index as u32, Value(Slot::accepting(incarnation)), UNDER_LOCK)?;
+        set(offset_of!(Watch, heard_ns), 0);
+        set(offset_of!(Watch, unanswered_ns), 0);
+        set(offset_of!(Watch, deadline_ns), timing_word(link));
+        if incarnation != 0 {
             set(offset_of!(Watch, state), state::watched(incarnation));
         }
         Ok(())
@@ -435,6 +457,12 @@ impl KernelPlane {
 /// A word of a cell of the watches.
 fn watch_word(watches: &Mapped<Watches>, index: usize, offset: usize) -> &AtomicU64 {
     watches.word(0, index * size_of::<Watch>() + offset)
+}
+
+/// `deadline_ns` and `interval_ns` of a watch: two halves of one word, low one first.
+fn timing_word(link: &PlaneLink) -> u64 {
+    let half = |ns: u64| ns.min(u64::from(u32::MAX));
+    half(link.interval_ns) << 32 | half(link.deadline_ns)
 }
 
 fn empty_trips() -> Trips {

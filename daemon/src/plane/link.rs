@@ -1,7 +1,7 @@
 //! A link's interface, sockets and datapath, as the network thread publishes them for the real-time threads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 
@@ -53,8 +53,12 @@ pub struct LinkBinding {
 /// A link, as all threads see it.
 #[derive(Debug)]
 pub struct SharedLink {
-    /// Its id, port and times.
-    pub plane: PlaneLink,
+    /// Its number.
+    pub id: u8,
+    /// Its port. A reload that changes the port makes a new `SharedLink`.
+    pub port: u16,
+    interval_ns: AtomicU64,
+    deadline_ns: AtomicU64,
     /// When its next probe is due. A test session sends its probes at the same point of the interval.
     pub next_probe_ns: AtomicU64,
     pub(crate) binding: ArcSwap<LinkBinding>,
@@ -63,6 +67,34 @@ pub struct SharedLink {
 }
 
 impl SharedLink {
+    /// A link without interface and sockets.
+    pub fn new(link: PlaneLink) -> Self {
+        Self {
+            id: link.id,
+            port: link.port,
+            interval_ns: link.interval_ns.into(),
+            deadline_ns: link.deadline_ns.into(),
+            next_probe_ns: 0.into(),
+            binding: ArcSwap::default(),
+            symptoms: Default::default(),
+        }
+    }
+
+    /// Its id, port and present timing.
+    pub fn plane(&self) -> PlaneLink {
+        PlaneLink {
+            id: self.id,
+            port: self.port,
+            interval_ns: self.interval_ns.load(Ordering::Relaxed),
+            deadline_ns: self.deadline_ns.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(super) fn set_timing(&self, interval_ns: u64, deadline_ns: u64) {
+        self.interval_ns.store(interval_ns, Ordering::Relaxed);
+        self.deadline_ns.store(deadline_ns, Ordering::Relaxed);
+    }
+
     /// The present binding, for a short look.
     pub fn binding(&self) -> Guard<Arc<LinkBinding>> {
         self.binding.load()

@@ -24,20 +24,20 @@ impl LinkTable {
         Self { links, lower: Mutex::new(lower) }
     }
 
-    /// Whether it has exactly these links, on whatever interfaces.
-    pub(super) fn has(&self, links: &[PlaneLink]) -> bool {
+    /// Whether it has exactly these links, on whatever interfaces, and with whatever deadlines if `any_deadline`.
+    pub(super) fn has(&self, links: &[PlaneLink], any_deadline: bool) -> bool {
         (0..LINKS_MAX).all(|id| {
-            let there = self.links.copy(id);
-            (u64::from(there.port), there.deadline_ns) == entry(links, id)
+            let (there, (port, deadline_ns)) = (self.links.copy(id), entry(links, id));
+            u64::from(there.port) == port && (any_deadline || there.deadline_ns == deadline_ns)
         })
     }
 
-    /// Writes ports and deadlines, while the plane is closed.
+    /// Writes ports and deadlines. The port opens a link, so it comes last.
     pub(super) fn configure(&self, links: &[PlaneLink]) {
         for id in 0..LINKS_MAX {
             let (port, deadline_ns) = entry(links, id);
-            self.update(id, |word| if port == 0 { 0 } else { word & IFINDEX_BITS | port << 32 });
             self.links.word(id, std::mem::offset_of!(Link, deadline_ns)).store(deadline_ns, Ordering::SeqCst);
+            self.update(id, |word| if port == 0 { 0 } else { word & IFINDEX_BITS | port << 32 });
         }
     }
 

@@ -14,6 +14,7 @@ pub mod kernel;
 pub mod keys;
 pub mod lease;
 pub mod link;
+pub mod link_set;
 pub mod link_table;
 pub mod load;
 pub mod logs;
@@ -84,6 +85,17 @@ pub struct PlaneLink {
     pub deadline_ns: u64,
 }
 
+impl From<&ringbeat_config::Link> for PlaneLink {
+    fn from(link: &ringbeat_config::Link) -> Self {
+        Self {
+            id: link.id(),
+            port: link.port(),
+            interval_ns: link.interval_ns(),
+            deadline_ns: link.kernel_deadline_ns(),
+        }
+    }
+}
+
 /// What every frame of this node carries.
 #[derive(Clone, Copy, Debug)]
 pub struct Identity {
@@ -132,6 +144,21 @@ impl Plane {
     /// Accepts a peer's incarnation: its cells on all links start anew, watched and not heard yet.
     pub fn accept(&mut self, slot: u8, incarnation: u64) -> Result<(), aya::maps::MapError> {
         either!(self, plane => plane.accept(slot, incarnation))
+    }
+
+    /// Starts one cell anew for an incarnation, on a link that need not be in use yet. Incarnation 0 clears the cell.
+    pub fn reset_cell(
+        &mut self,
+        link: &PlaneLink,
+        slot: u8,
+        incarnation: u64,
+    ) -> Result<(), aya::maps::MapError> {
+        either!(self, plane => plane.reset_cell(link, slot, incarnation))
+    }
+
+    /// Changes links, their timing and the configuration's version while the plane is open. No cell changes its state.
+    pub fn reconfigure(&mut self, links: &[PlaneLink], config_version: u64) {
+        either!(self, plane => plane.reconfigure(links, config_version));
     }
 
     /// The next event, if there is one.

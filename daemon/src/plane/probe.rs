@@ -13,8 +13,9 @@ use ringbeat_common::histogram::Histogram;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 
 use super::link::SharedLink;
+use super::link_set::LinkSet;
 use crate::plane::relay::FrameRelay;
-use crate::sys::clock::{boot_ns, sleep_until};
+use crate::sys::clock::boot_ns;
 use crate::sys::realtime::Breath;
 use crate::sys::socket::Batch;
 
@@ -51,6 +52,41 @@ impl Pace {
     /// When the next beat is due.
     pub const fn next_ns(&self) -> u64 {
         self.next_ns
+    }
+}
+
+/// A sending thread's copy of the links, each with its pace.
+#[derive(Default)]
+pub(super) struct ProbeSchedule {
+    pub(super) links: Vec<(Arc<SharedLink>, Pace)>,
+    generation: Option<u32>,
+}
+
+impl ProbeSchedule {
+    /// Follows a change of the links; true if there was one. All links then beat at once: none has a gap, and those
+    /// with one interval go on sharing a wake-up.
+    pub(super) fn follow(&mut self, set: &LinkSet) -> bool {
+        let generation = Some(set.generation());
+        if std::mem::replace(&mut self.generation, generation) == generation {
+            return false;
+        }
+        let next_ns = boot_ns();
+        let paced = |link: &Arc<SharedLink>| {
+            (Arc::clone(link), Pace { next_ns, interval_ns: link.plane().interval_ns, skipped: 0 })
+        };
+        self.links = set.links().iter().map(paced).collect();
+        true
+    }
+
+    /// When the next beat is due.
+    pub(super) fn next_ns(&self) -> u64 {
+        self.links.iter().map(|(_, pace)| pace.next_ns).min().unwrap_or(u64::MAX)
+    }
+
+    /// The shortest interval, and the probes of one beat on all links.
+    pub(super) fn load(&self, set: &LinkSet) -> (u64, usize) {
+        let interval_ns = self.links.iter().map(|(_, pace)| pace.interval_ns).min().unwrap_or_default();
+        (interval_ns, self.links.len() * set.peers())
     }
 }
 
@@ -121,44 +157,46 @@ impl Book {
     }
 }
 
-/// Starts the thread that beats for the kernel plane; `enter` runs first in it (scheduling).
+/// Starts the thread that beats for the kernel plane. `enter` sets its scheduling, first and whenever its load changes.
 pub fn start(
-    links: Vec<Arc<SharedLink>>,
+    links: Arc<LinkSet>,
     relay: Arc<FrameRelay>,
     book: Arc<Book>,
-    enter: impl FnOnce() + Send + 'static,
+    enter: impl FnMut(u64, usize) + Send + 'static,
 ) -> io::Result<()> {
-    std::thread::Builder::new().name("ringbeat-probe".to_owned()).stack_size(256 << 10).spawn(move || {
-        enter();
-        run(&links, &relay, &book);
-    })?;
-    Ok(())
+    let thread = std::thread::Builder::new().name("ringbeat-probe".to_owned()).stack_size(256 << 10);
+    thread.spawn(move || run(&links, &relay, &book, enter)).map(drop)
 }
 
-fn run(links: &[Arc<SharedLink>], relay: &FrameRelay, book: &Book) {
-    let start_ns = boot_ns();
-    let mut pace: Vec<Pace> = links.iter().map(|link| Pace::new(link.plane.interval_ns, start_ns)).collect();
+fn run(links: &LinkSet, relay: &FrameRelay, book: &Book, mut enter: impl FnMut(u64, usize)) {
+    let (mut schedule, mut load) = (ProbeSchedule::default(), None);
     let (mut batch, mut breath) = (Batch::new(NODES_MAX), Breath::default());
     loop {
-        let next_ns = pace.iter().map(Pace::next_ns).min().unwrap_or(u64::MAX);
-        let has_slept = next_ns > boot_ns();
-        if has_slept {
-            sleep_until(next_ns);
+        if schedule.follow(links) {
+            let new = schedule.load(links);
+            if load.replace(new) != Some(new) {
+                enter(new.0, new.1);
+            }
         }
-        breath.taken(has_slept);
-        for (link, pace) in links.iter().zip(&mut pace) {
+        for (link, pace) in &mut schedule.links {
             if let Some(late_ns) = pace.due(boot_ns()) {
                 link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
-                book.beat(link.plane.id, late_ns, pace.skipped());
+                book.beat(link.id, late_ns, pace.skipped());
                 beat(link, relay, book, &mut batch);
             }
         }
+        let next_ns = schedule.next_ns();
+        let has_slept = next_ns > boot_ns();
+        if has_slept {
+            links.sleep_until(schedule.generation.unwrap_or_default(), next_ns);
+        }
+        breath.taken(has_slept);
     }
 }
 
 /// One probe to each target; what could not leave is counted, and the others still leave.
 fn beat(shared: &SharedLink, relay: &FrameRelay, book: &Book, batch: &mut Batch<FRAME_BYTES>) {
-    let (link, binding) = (shared.plane.id, shared.binding());
+    let (link, binding) = (shared.id, shared.binding());
     let targets = book.targets[usize::from(link) % LINKS_MAX].load(Ordering::Acquire);
     let Some(sockets) = binding.sockets.as_ref().filter(|_| targets != 0) else { return };
     for slot in 0..NODES_MAX as u8 {
@@ -166,8 +204,11 @@ fn beat(shared: &SharedLink, relay: &FrameRelay, book: &Book, batch: &mut Batch<
             && let Some(address) = sockets.address_of(slot)
         {
             let probe = template(link, slot);
-            let probe =
-                if binding.datapath.has_egress { Some(probe) } else { relay.complete(&shared.plane, &probe) };
+            let probe = if binding.datapath.has_egress {
+                Some(probe)
+            } else {
+                relay.complete(&shared.plane(), &probe)
+            };
             probe.into_iter().for_each(|probe| batch.push(address, probe.to_bytes()));
         }
     }

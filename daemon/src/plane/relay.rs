@@ -16,6 +16,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use super::attach::InterfaceProgram;
 use super::inbox::{self, DatagramQueue};
 use super::link::SharedLink;
+use super::link_set::LinkSet;
 use super::table::Outcome;
 use super::{Mode, PlaneLink};
 use crate::sys::bpf;
@@ -84,12 +85,7 @@ impl FrameRelay {
     }
 
     /// A link has changed. The thread starts with the first link that needs it; `wake` is the main loop's.
-    pub fn follow(
-        self: &Arc<Self>,
-        links: &[Arc<SharedLink>],
-        wake: &Wake,
-        realtime: bool,
-    ) -> io::Result<()> {
+    pub fn follow(self: &Arc<Self>, links: &Arc<LinkSet>, wake: &Wake, realtime: bool) -> io::Result<()> {
         if let Some(nudge) = self.nudge.get() {
             nudge.signal();
             return Ok(());
@@ -97,11 +93,11 @@ impl FrameRelay {
         let needs_it = |link: &Arc<SharedLink>| {
             link.binding().datapath.mode == Mode::Socket && link.binding().sockets.is_some()
         };
-        if !links.iter().any(needs_it) {
+        if !links.links().iter().any(needs_it) {
             return Ok(());
         }
         let _ = self.nudge.set(Wake::new()?);
-        let (relay, links, wake) = (Arc::clone(self), links.to_vec(), wake.clone());
+        let (relay, links, wake) = (Arc::clone(self), Arc::clone(links), wake.clone());
         std::thread::Builder::new().name("ringbeat-relay".to_owned()).stack_size(256 << 10).spawn(
             move || {
                 if realtime && let Err(error) = realtime::enter(PROBE_PRIORITY) {
@@ -114,15 +110,18 @@ impl FrameRelay {
         Ok(())
     }
 
-    fn read_links(&self, links: &[Arc<SharedLink>], wake: &Wake) {
+    fn read_links(&self, links: &LinkSet, wake: &Wake) {
         let Some(nudge) = self.nudge.get() else { return };
         loop {
             nudge.clear();
             let with_sockets = |link: &Arc<SharedLink>| {
                 let binding = link.binding();
-                Some((link.plane, binding.sockets.clone().filter(|_| binding.datapath.mode == Mode::Socket)?))
+                Some((
+                    link.plane(),
+                    binding.sockets.clone().filter(|_| binding.datapath.mode == Mode::Socket)?,
+                ))
             };
-            let read: Vec<_> = links.iter().filter_map(with_sockets).collect();
+            let read: Vec<_> = links.links().iter().filter_map(with_sockets).collect();
             let sockets = read.iter().flat_map(|(_, sockets)| [sockets.own(), sockets.everyone()]);
             let mut polled = vec![PollFd::new(nudge, PollFlags::IN)];
             polled.extend(sockets.map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)));

@@ -18,12 +18,12 @@ use rustix::event::{PollFd, PollFlags, poll};
 use super::gates::KernelGates;
 use super::inbox::{self, DatagramQueue};
 use super::lease::{LeaseCells, LeaseMemory};
-use super::link::SharedLink;
+use super::link_set::LinkSet;
 use super::load::LoadError;
 use super::table::Table;
 use super::test_table::{TestTable, support_flag};
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
-use crate::plane::probe::{Book, Pace};
+use crate::plane::probe::{Book, ProbeSchedule};
 use crate::sockets::LinkSockets;
 use crate::sys::clock::{boot_ns, timespec};
 
@@ -54,11 +54,11 @@ impl SocketPlane {
     pub fn start(
         identity: Identity,
         mut gates: Option<KernelGates>,
-        links: &[Arc<SharedLink>],
+        links: Arc<LinkSet>,
         book: Arc<Book>,
-        enter: impl FnOnce() + Send + 'static,
+        enter: impl FnOnce(u64, usize) + Send + 'static,
     ) -> io::Result<Self> {
-        let times: Vec<PlaneLink> = links.iter().map(|link| link.plane).collect();
+        let times: Vec<PlaneLink> = links.links().iter().map(|link| link.plane()).collect();
         let mut table = Table::new(identity, &times);
         if let Some(gates) = &mut gates {
             gates.stop_kernel_heartbeats().map_err(io::Error::other)?;
@@ -70,10 +70,13 @@ impl SocketPlane {
             datagrams: DatagramQueue::default(),
             wake: Wake::new()?,
         });
-        let (theirs, links) = (Arc::clone(&shared), links.to_vec());
+        let theirs = Arc::clone(&shared);
         std::thread::Builder::new().name("ringbeat-plane".to_owned()).spawn(move || {
-            enter();
-            run(&theirs, &links, &book);
+            let mut schedule = ProbeSchedule::default();
+            schedule.follow(&links);
+            let (interval_ns, probes) = schedule.load(&links);
+            enter(interval_ns, probes);
+            run(&theirs, &links, schedule, &book);
         })?;
         Ok(Self { gates, tests, shared, lease })
     }
@@ -103,6 +106,22 @@ impl SocketPlane {
     pub fn accept(&self, slot: u8, incarnation: u64) -> Result<(), aya::maps::MapError> {
         self.shared.table().accept(slot, incarnation);
         Ok(())
+    }
+
+    /// See [`super::Plane::reset_cell`].
+    pub fn reset_cell(
+        &self,
+        link: &PlaneLink,
+        slot: u8,
+        incarnation: u64,
+    ) -> Result<(), aya::maps::MapError> {
+        self.shared.table().reset_cell(link, slot, incarnation);
+        Ok(())
+    }
+
+    /// See [`super::Plane::reconfigure`].
+    pub fn reconfigure(&self, links: &[PlaneLink], config_version: u64) {
+        self.shared.table().reconfigure(links, config_version);
     }
 
     /// See [`super::Plane::next_event`].
@@ -185,18 +204,18 @@ impl SocketPlane {
 }
 
 /// The thread: sleeps until a frame, a beat or a deadline.
-fn run(shared: &Shared, links: &[Arc<SharedLink>], book: &Book) {
-    let mut pace: Vec<Pace> = links.iter().map(|link| Pace::new(link.plane.interval_ns, boot_ns())).collect();
+fn run(shared: &Shared, links: &LinkSet, mut schedule: ProbeSchedule, book: &Book) {
     let mut tick_ns = boot_ns();
     loop {
+        schedule.follow(links);
         let mut now_ns = boot_ns();
         if now_ns >= tick_ns {
             tick_ns = shared.table().expire(tick_ns, now_ns);
         }
         let test_ns = shared.table().expire_tests(now_ns);
         let sockets: Vec<_> =
-            links.iter().map(|link| (link.plane.id, link.binding().sockets.clone())).collect();
-        for (((link, sockets), pace), shared_link) in sockets.iter().zip(&mut pace).zip(links) {
+            schedule.links.iter().map(|(link, _)| (link.id, link.binding().sockets.clone())).collect();
+        for ((link, sockets), (shared_link, pace)) in sockets.iter().zip(&mut schedule.links) {
             if let (Some(late_ns), Some(sockets)) = (pace.due(now_ns), sockets) {
                 shared_link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
                 book.beat(*link, late_ns, pace.skipped());
@@ -205,7 +224,7 @@ fn run(shared: &Shared, links: &[Arc<SharedLink>], book: &Book) {
         }
         wake_if_any(shared);
         now_ns = boot_ns();
-        let next_ns = pace.iter().map(Pace::next_ns).min().unwrap_or(u64::MAX).min(tick_ns).min(test_ns);
+        let next_ns = schedule.next_ns().min(tick_ns).min(test_ns);
         let timeout = timespec(next_ns.saturating_sub(now_ns));
         let mut polled: Vec<PollFd<'_>> = sockets
             .iter()

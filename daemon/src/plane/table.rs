@@ -72,12 +72,9 @@ impl Table {
         let node = Node {
             slot: u64::from(identity.slot),
             cluster_id: identity.keys.seals().cluster_id,
-            config_version: identity.config_version,
-            deadline_max_ns: links.iter().map(|link| link.deadline_ns).max().unwrap_or(0),
-            interval_min_ns: links.iter().map(|link| link.interval_ns).min().unwrap_or(0),
             ..Node::default()
         };
-        Self {
+        let mut table = Self {
             node,
             latch: Latch { state: latch::ALIVE, ..Latch::default() },
             tick: Tick::default(),
@@ -85,13 +82,15 @@ impl Table {
             lease: Arc::new(LeaseMemory::Heap(super::lease::empty())),
             tests: Arc::new(TestTable::on_heap()),
             keys: identity.keys,
-            links: links.to_vec(),
+            links: Vec::new(),
             slots: vec![Slot::default(); SLOTS_MAX],
             watches: vec![Watch::default(); SLOTS_MAX],
             counters: vec![Counters::default(); SLOTS_MAX],
             trips: vec![empty; SLOTS_MAX],
             drops: [[0; DROPS_MAX]; LINKS_MAX],
-        }
+        };
+        table.reconfigure(links, identity.config_version);
+        table
     }
 
     /// The keys from now on.
@@ -351,15 +350,29 @@ impl Table {
 
     /// Accepts a peer's incarnation on all links.
     pub fn accept(&mut self, slot: u8, incarnation: u64) {
-        for link in &self.links {
-            let index = cell(link.id, slot);
-            self.slots[index] = Slot::accepting(incarnation);
-            self.watches[index] = Watch {
-                deadline_ns: u32::try_from(link.deadline_ns).unwrap_or(u32::MAX),
-                interval_ns: u32::try_from(link.interval_ns).unwrap_or(u32::MAX),
-                state: state::WATCHED,
-                ..Watch::default()
-            };
+        for link in self.links.clone() {
+            self.reset_cell(&link, slot, incarnation);
+        }
+    }
+
+    /// See [`super::Plane::reset_cell`].
+    pub fn reset_cell(&mut self, link: &PlaneLink, slot: u8, incarnation: u64) {
+        let index = cell(link.id, slot);
+        self.slots[index] = Slot::accepting(incarnation);
+        let state = if incarnation == 0 { 0 } else { state::WATCHED };
+        self.watches[index] = with_timing(Watch { state, ..Watch::default() }, link);
+    }
+
+    /// See [`super::Plane::reconfigure`].
+    pub fn reconfigure(&mut self, links: &[PlaneLink], config_version: u64) {
+        self.links = links.to_vec();
+        self.node.config_version = config_version;
+        self.node.deadline_max_ns = links.iter().map(|link| link.deadline_ns).max().unwrap_or(0);
+        self.node.interval_min_ns = links.iter().map(|link| link.interval_ns).min().unwrap_or(0);
+        for link in links {
+            for watch in &mut self.watches[cell(link.id, 0)..][..NODES_MAX] {
+                *watch = with_timing(*watch, link);
+            }
         }
     }
 
@@ -389,6 +402,11 @@ impl Table {
             self.events.push_back(event);
         }
     }
+}
+
+fn with_timing(watch: Watch, link: &PlaneLink) -> Watch {
+    let narrow = |ns| u32::try_from(ns).unwrap_or(u32::MAX);
+    Watch { deadline_ns: narrow(link.deadline_ns), interval_ns: narrow(link.interval_ns), ..watch }
 }
 
 #[cfg(test)]

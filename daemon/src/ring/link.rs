@@ -178,6 +178,24 @@ impl Link {
         })
     }
 
+    /// Takes other peers, priority and MTU without closing the socket; false if `spec` needs another socket.
+    pub(super) fn adapt(&mut self, spec: &LinkSpec, now_ns: u64) -> bool {
+        if (spec.ifindex, spec.group, spec.own) != (self.spec.ifindex, self.spec.group, self.spec.own) {
+            return false;
+        }
+        for (slot, peer) in self.peers.iter_mut().enumerate() {
+            let ip = spec.peers.iter().find(|(at, _)| usize::from(*at) == slot).map(|(_, ip)| *ip);
+            let address = ip.map(|ip| scoped(ip, spec.own.port(), spec.ifindex));
+            if peer.as_ref().map(|peer| peer.address) != address {
+                *peer = address.map(|address| Peer { address, path: Path::new(self.ceiling) });
+            }
+        }
+        if std::mem::replace(&mut self.spec, spec.clone()).netmtu != spec.netmtu {
+            self.look(now_ns);
+        }
+        true
+    }
+
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }

@@ -72,7 +72,7 @@ impl Links {
         }
     }
 
-    /// Follows a change of interfaces or addresses. A link that has not changed keeps its socket.
+    /// Follows a change of interfaces or addresses. A link keeps its socket while its own address stays.
     pub(super) fn set_paths(&mut self, paths: &[LinkPath], now_ns: u64) {
         self.paths = paths.to_vec();
         self.reopen(now_ns);
@@ -86,7 +86,11 @@ impl Links {
 
     fn reopen(&mut self, now_ns: u64) {
         self.wanted = link_specs(&self.config, &self.paths);
-        self.links.retain(|link| self.wanted.contains(&link.spec));
+        self.flush();
+        self.links.retain_mut(|link| {
+            let spec = self.wanted.iter().find(|spec| spec.id == link.id);
+            spec.is_some_and(|spec| link.adapt(spec, now_ns))
+        });
         for (link, error) in self.open_missing() {
             tracing::warn!(link, %error, "the ring cannot use the link yet; retrying every second");
         }

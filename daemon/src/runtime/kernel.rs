@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use ringbeat_common::event::Event;
 use ringbeat_common::lease::Words;
-use ringbeat_common::limits::{SLOTS_MAX, cell};
+use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, cell};
 use ringbeat_common::watch::state;
+use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::supervisor::Kernel;
 
+use crate::plane::link_set::LinkSet;
+use crate::plane::load::chain;
 use crate::plane::probe::Book;
 use crate::plane::{Identity, Plane, PlaneLink};
 use crate::sys::clock::boot_ns;
@@ -21,14 +24,19 @@ pub struct KernelPort {
     pub(super) links: Vec<PlaneLink>,
     /// Shared with the probe thread.
     pub(super) book: Arc<Book>,
+    /// The links as that thread sees them.
+    set: Arc<LinkSet>,
+    /// The slots that get probes.
+    targets: u64,
     /// The state words as the detector knows them.
     known: Vec<u64>,
 }
 
 impl KernelPort {
     /// The plane is still closed.
-    pub fn new(plane: Plane, identity: Identity, links: Vec<PlaneLink>, book: Arc<Book>) -> Self {
-        Self { plane, identity, links, book, known: vec![0; SLOTS_MAX] }
+    pub fn new(plane: Plane, identity: Identity, set: Arc<LinkSet>, book: Arc<Book>) -> Self {
+        let links = set.links().iter().map(|link| link.plane()).collect();
+        Self { plane, identity, links, book, set, targets: 0, known: vec![0; SLOTS_MAX] }
     }
 
     /// Changes a link's probe interval and its deadline (as `Link::kernel_deadline_ns`).
@@ -36,6 +44,51 @@ impl KernelPort {
         for own in self.links.iter_mut().filter(|own| own.id == link) {
             (own.interval_ns, own.deadline_ns) = (interval_ns, deadline_ns);
         }
+        self.plane.reconfigure(&self.links, self.identity.config_version);
+        self.set.set_timing(link, interval_ns, deadline_ns);
+    }
+
+    /// Changes the links and the set of peers. Only the cells of added and removed ones are touched. After an error the
+    /// old configuration still runs.
+    pub(super) fn reconfigure(
+        &mut self,
+        links: Vec<PlaneLink>,
+        peers: u64,
+        config_version: u64,
+    ) -> Result<(), String> {
+        let has = |links: &[PlaneLink], id| links.iter().any(|link| link.id == id);
+        let accepted = self.accepted(&bits(peers).collect::<Vec<_>>());
+        for link in links.iter().filter(|link| !has(&self.links, link.id)) {
+            for (slot, incarnation) in &accepted {
+                self.plane.reset_cell(link, *slot, *incarnation).map_err(|error| {
+                    format!("cannot add link {} to the BPF maps: {}", link.id, chain(&error))
+                })?;
+                self.known[cell(link.id, *slot)] = state::WATCHED;
+            }
+        }
+        let before = std::mem::replace(&mut self.links, links);
+        self.identity.config_version = config_version;
+        before.iter().filter(|link| !has(&self.links, link.id)).for_each(|link| self.book.aim(link.id, 0));
+        self.plane.reconfigure(&self.links, config_version);
+        self.aim(self.targets & peers);
+        for link in &before {
+            let kept = if has(&self.links, link.id) { peers } else { 0 };
+            for slot in (0..NODES_MAX as u8).filter(|slot| kept >> slot & 1 == 0) {
+                self.known[cell(link.id, slot)] = 0;
+                if self.plane.state(link.id, slot) != 0
+                    && let Err(error) = self.plane.reset_cell(link, slot, 0)
+                {
+                    tracing::warn!(link = link.id, slot, %error, "cannot remove a peer from the BPF map");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The links on which a slot is heard, a bit for each id.
+    pub(super) fn heard_on(&self, slot: u8) -> u8 {
+        let is_heard = |id| self.plane.state(id, slot) & (state::HEARD | state::GONE) == state::HEARD;
+        self.links.iter().filter(|link| is_heard(link.id)).fold(0, |set, link| set | 1 << link.id)
     }
 
     pub(super) fn next_event(&mut self) -> Option<Event> {
@@ -118,6 +171,7 @@ impl Kernel for KernelPort {
     }
 
     fn aim(&mut self, peers: u64) {
+        self.targets = peers;
         self.links.iter().for_each(|link| self.book.aim(link.id, peers));
     }
 

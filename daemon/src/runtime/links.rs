@@ -14,13 +14,14 @@ use ringbeat_core::protocol::Versions;
 
 use super::events::{EventWriter, record};
 use super::kernel::KernelPort;
+use crate::agreed::config_id;
 use crate::carrier;
 use crate::keys::Keys;
 use crate::network::selfcheck::{self, LinkCheck, Symptom};
-use crate::network::{LinkBinding, Network};
+use crate::network::{LinkBinding, Network, check_reload};
 use crate::plane::inbox::{self, Datagram};
 use crate::plane::table::Outcome;
-use crate::plane::{Identity, Mode, Plane};
+use crate::plane::{Identity, Mode, Plane, PlaneLink};
 use crate::protocol::versions;
 use crate::sockets::LinkSockets;
 use crate::sys::clock::boot_ns;
@@ -48,6 +49,8 @@ pub(super) struct Links {
     pub(super) network: Network,
     /// In the configuration's order.
     pub(super) all: Vec<LinkView>,
+    /// The list has changed since the last [`Self::follow`].
+    is_reconfigured: bool,
     office: PostOffice,
     /// Messages that were not taken, whatever the reason.
     pub(super) refused: u64,
@@ -61,18 +64,40 @@ impl Links {
         // Above what a daemon before this one has used in the same life: it sent less than one a microsecond.
         office.go_on_after(boot_ns() / 1000);
         let all = network.links.iter().map(|_| LinkView::default()).collect();
-        let mut links = Self { network, all, office, refused: 0, apart: BTreeMap::new() };
+        let mut links =
+            Self { network, all, is_reconfigured: false, office, refused: 0, apart: BTreeMap::new() };
         links.rekey(keys);
         links
+    }
+
+    /// Refuses a reload that takes away the last working link to a peer.
+    pub(super) fn check(&self, running: &Config, new: &Config, kernel: &KernelPort) -> Result<(), String> {
+        check_reload(running, new, &self.network.interfaces.snapshot(), |slot| kernel.heard_on(slot))
     }
 
     /// Follows a reload. Afterwards `kernel.links` and `kernel.identity` are the new ones. A link that stays keeps its
     /// timing until [`KernelPort::set_timing`]. An error changes nothing.
     pub(super) fn reconfigure(&mut self, config: &Config, kernel: &mut KernelPort) -> Result<(), String> {
-        if !config.links().iter().map(|link| link.id()).eq(kernel.links.iter().map(|link| link.id)) {
-            return Err("links cannot be added or removed by a reload; restart ringbeatd".to_owned());
-        }
-        kernel.identity.config_version = crate::agreed::config_id(config);
+        let plane_link = |link: &ringbeat_config::Link| {
+            let kept = kernel.links.iter().find(|old| old.id == link.id());
+            kept.map_or_else(|| link.into(), |old| PlaneLink { port: link.port(), ..*old })
+        };
+        let links = config.links().iter().map(plane_link).collect();
+        let slots = config.nodes().iter().fold(0u64, |set, node| set | 1 << node.slot());
+        let peers = slots & !(1 << config.own().slot());
+        kernel.reconfigure(links, peers, config_id(config))?;
+        let ids = self.network.links.iter().map(|link| link.id);
+        let mut before: BTreeMap<u8, LinkView> = ids.zip(std::mem::take(&mut self.all)).collect();
+        self.network.reconfigure(config, &kernel.links);
+        // The sum of probes is over other peers now, so the next comparison must not find a refusal in it.
+        let view = |link: &PlaneLink| LinkView {
+            flow: (u64::MAX, 0),
+            ..before.remove(&link.id).unwrap_or_default()
+        };
+        self.all = kernel.links.iter().map(view).collect();
+        before.keys().for_each(|link| tracing::info!(link, "the link is removed"));
+        self.apart.retain(|slot, _| peers >> slot & 1 == 1);
+        self.is_reconfigured = true;
         Ok(())
     }
 
@@ -83,11 +108,11 @@ impl Links {
 
     /// Takes over the bindings that have changed; whether any has.
     pub(super) fn follow(&mut self, events: &mut EventWriter, now_ns: u64) -> bool {
-        let mut has_changed = false;
+        let mut has_changed = std::mem::take(&mut self.is_reconfigured);
         for (shared, view) in self.network.links.iter().zip(&mut self.all) {
             let new = Arc::clone(&shared.binding());
             if !Arc::ptr_eq(&new, &view.binding) {
-                Self::tell_binding(events, shared.plane.id, &view.binding, &new, now_ns);
+                Self::tell_binding(events, shared.id, &view.binding, &new, now_ns);
                 (view.binding, view.check, has_changed) = (new, LinkCheck::default(), true);
             }
         }
@@ -95,6 +120,10 @@ impl Links {
     }
 
     fn tell_binding(events: &mut EventWriter, link: u8, old: &LinkBinding, new: &LinkBinding, now_ns: u64) {
+        if new.interface.is_none() && new.fault.is_none() {
+            // After a reload, until the network thread has seen the link.
+            return;
+        }
         let (interface, mode) = (new.interface.as_ref().map(|it| it.name.as_str()), new.datapath.mode.name());
         if let Some(why) = new.fault.as_ref().filter(|_| new.fault != old.fault) {
             tracing::warn!(link, why, "the link is down");
@@ -190,7 +219,7 @@ impl Links {
         let number = self.office.number();
         for slot in bits(to) {
             let Some(life) = supervisor.detector().incarnation(slot) else { continue };
-            for (link, view) in self.network.links.iter().map(|link| link.plane.id).zip(&self.all) {
+            for (link, view) in self.network.links.iter().map(|link| link.id).zip(&self.all) {
                 let Some(sockets) = &view.binding.sockets else { continue };
                 if let Err(error) = sockets.send(slot, &self.office.seal(number, slot, life, link, bytes)) {
                     tracing::trace!(link, slot, %error, "cannot send a membership message");
@@ -243,7 +272,7 @@ impl Links {
             let carrier = name.and_then(|name| name.map_or_else(Some, |name| carrier::fault(&name)));
             let fault = carrier.or(view.binding.fault.as_deref()).or(view.is_refused.then_some(REFUSED));
             if fault.is_some() != view.fault.is_some() {
-                changes.push(Input::OwnLink { link: shared.plane.id, up: fault.is_none() });
+                changes.push(Input::OwnLink { link: shared.id, up: fault.is_none() });
             }
             view.fault = fault.map(str::to_owned);
         }

@@ -96,10 +96,10 @@ impl Runtime {
         };
         let profile = target.profile.as_deref().map(named).transpose()?;
         let plan_link = |id: &u8| {
-            let link = self.links.network.links.iter().find(|link| link.plane.id == *id);
+            let link = self.links.network.links.iter().find(|link| link.id == *id);
             let link = Arc::clone(link.ok_or_else(|| unknown(format!("link {id}")))?);
             let (interval_ns, deadline_ns) =
-                profile.map_or((link.plane.interval_ns, link.plane.deadline_ns), |it| {
+                profile.map_or((link.plane().interval_ns, link.plane().deadline_ns), |it| {
                     let interval_ns = u64::from(it.interval_us()) * 1000;
                     (interval_ns, interval_ns * u64::from(it.count()))
                 });

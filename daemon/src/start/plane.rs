@@ -182,8 +182,8 @@ impl PlaneSetup<'_> {
         self.watcher.use_sockets(why);
         // It shares a lock with the main loop, and its work is what peers send: no SCHED_DEADLINE share would be right.
         let enter = scheduling::enter_probe(self.config, self.granted, false);
-        let links = self.watcher.network().links;
-        let plane = SocketPlane::start(self.identity, gates, &links, Arc::clone(self.book), enter);
+        let links = self.watcher.network().set;
+        let plane = SocketPlane::start(self.identity, gates, links, Arc::clone(self.book), enter);
         let plane = plane.map_err(|error| {
             Refusal::because(Exit::Failed, format!("cannot open the UDP heartbeat sockets: {error}"))
         })?;

@@ -1,12 +1,13 @@
 //! The boot-time clock, the one that stamps, deadlines and leases are in: it runs on through suspend, and nobody can
 //! step it. A lab may give it another rate and another zero, once, before anything has read it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::num::NonZero;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ringbeat_common::clock;
 
-use rustix::thread::{ClockId as SleepClock, clock_nanosleep_absolute};
+use rustix::thread::{ClockId as SleepClock, clock_nanosleep_absolute, futex};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 static RATE: AtomicU64 = AtomicU64::new(0);
@@ -37,10 +38,24 @@ pub fn wall_ns() -> u64 {
 
 /// Sleeps until a point of the boot-time clock; a signal ends it early.
 pub fn sleep_until(at_ns: u64) {
-    // Boot time and monotonic time run alike but for suspend, and only the latter is a clock to sleep by everywhere.
-    let monotonic = ns(clock_gettime(ClockId::Monotonic));
-    let at = monotonic + at_ns.saturating_sub(boot_ns());
-    let _ = clock_nanosleep_absolute(SleepClock::Monotonic, &timespec(at));
+    let _ = clock_nanosleep_absolute(SleepClock::Monotonic, &monotonic(at_ns));
+}
+
+/// The same, but only while `word` is `seen`; [`wake_sleepers`] ends it early.
+pub fn sleep_unless_changed(word: &AtomicU32, seen: u32, at_ns: u64) {
+    let _ =
+        futex::wait_bitset(word, futex::Flags::PRIVATE, seen, Some(&monotonic(at_ns)), NonZero::<u32>::MAX);
+}
+
+/// Wakes the threads in [`sleep_unless_changed`], after `word` was changed.
+pub fn wake_sleepers(word: &AtomicU32) {
+    let _ = futex::wake(word, futex::Flags::PRIVATE, i32::MAX.cast_unsigned());
+}
+
+/// Boot time and monotonic time run alike but for suspend, and only the latter is a clock to sleep by everywhere.
+fn monotonic(at_ns: u64) -> Timespec {
+    let now_ns = ns(clock_gettime(ClockId::Monotonic));
+    timespec(now_ns + at_ns.saturating_sub(boot_ns()))
 }
 
 /// The duration until a point of the boot-time clock.

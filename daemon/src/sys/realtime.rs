@@ -136,7 +136,12 @@ pub fn enter(priority: i32) -> io::Result<()> {
     schedule(0, libc::SCHED_FIFO, priority)?;
     let tid = rustix::thread::gettid().as_raw_nonzero().get();
     for place in &THREADS {
-        if place.compare_exchange(0, tid, Ordering::AcqRel, Ordering::Acquire).is_ok() {
+        // After a reload the probe thread asks again.
+        if place
+            .compare_exchange(0, tid, Ordering::AcqRel, Ordering::Acquire)
+            .err()
+            .is_none_or(|it| it == tid)
+        {
             break;
         }
     }

@@ -95,7 +95,7 @@ impl TestSession {
                 let mut template = Frame::new(Kind::TestProbe);
                 template.set_sender(identity.slot);
                 template.set_target(target.slot);
-                template.set_link(link.plane.id);
+                template.set_link(link.id);
                 template.set_incarnation(incarnation);
                 template.set_target_incarnation(target.incarnation);
                 template.set_sequence(token(session, streams.len()));
@@ -162,7 +162,7 @@ impl TestSession {
     /// A real cell has timed out. The test may be the cause, so targets that probe it at the real rate or faster stop.
     pub(super) fn back_off(&mut self, real_cell: usize) {
         let loads_it = |stream: &ProbeStream| {
-            let real = stream.link.plane;
+            let real = stream.link.plane();
             cell(real.id, stream.template.target()) == real_cell && stream.interval_ns <= real.interval_ns
         };
         for target in &mut self.targets {
@@ -213,7 +213,7 @@ impl Drop for TestSession {
 }
 
 fn fill_cell(table: &TestTable, index: usize, slot: u8, planned: &PlannedLink) {
-    let (row, real) = (table.at(cell_row(index)), planned.link.plane);
+    let (row, real) = (table.at(cell_row(index)), planned.link.plane());
     (0..ROW_WORDS).for_each(|at| row.store(at, 0));
     row.store(word::EDGE, cell(real.id, slot) as u64);
     row.store(word::INTERVAL_NS, planned.interval_ns);

@@ -84,7 +84,7 @@ impl ProbeSender {
     fn is_throttled(&self, index: usize, since_last_ns: u64) -> bool {
         let stream = &self.streams[index];
         let is_heard = self.table.at(cell_row(index)).load(word::STATE) != 0;
-        !is_heard && since_last_ns + stream.interval_ns < stream.link.plane.interval_ns
+        !is_heard && since_last_ns + stream.interval_ns < stream.link.plane().interval_ns
     }
 
     fn send(&self, index: usize, stamp_ns: u64) {

@@ -1,0 +1,64 @@
+//! The links in use, as the main loop publishes them for the threads that send and read heartbeats.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+
+use arc_swap::ArcSwap;
+
+use super::link::SharedLink;
+use crate::sys::clock::{sleep_unless_changed, wake_sleepers};
+
+/// A reader keeps its own copy of the list, and compares only the generation in each round.
+#[derive(Debug)]
+pub struct LinkSet {
+    links: ArcSwap<Vec<Arc<SharedLink>>>,
+    peers: AtomicUsize,
+    generation: AtomicU32,
+}
+
+impl LinkSet {
+    /// These links, each with so many peers.
+    pub fn new(links: Vec<Arc<SharedLink>>, peers: usize) -> Self {
+        Self { links: ArcSwap::from_pointee(links), peers: peers.into(), generation: 0.into() }
+    }
+
+    /// Replaces both.
+    pub fn replace(&self, links: Vec<Arc<SharedLink>>, peers: usize) {
+        self.links.store(Arc::new(links));
+        self.peers.store(peers, Ordering::Relaxed);
+        self.announce();
+    }
+
+    /// Changes the timing of a link.
+    pub fn set_timing(&self, link: u8, interval_ns: u64, deadline_ns: u64) {
+        if let Some(link) = self.links().iter().find(|it| it.id == link) {
+            link.set_timing(interval_ns, deadline_ns);
+            self.announce();
+        }
+    }
+
+    /// The links, in the order of the configuration.
+    pub fn links(&self) -> Arc<Vec<Arc<SharedLink>>> {
+        self.links.load_full()
+    }
+
+    /// The number of other nodes.
+    pub fn peers(&self) -> usize {
+        self.peers.load(Ordering::Relaxed)
+    }
+
+    /// Differs after each change. Read it before the links.
+    pub fn generation(&self) -> u32 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Sleeps until `at_ns`, or until the generation is another than `seen`.
+    pub fn sleep_until(&self, seen: u32, at_ns: u64) {
+        sleep_unless_changed(&self.generation, seen, at_ns);
+    }
+
+    fn announce(&self) {
+        self.generation.fetch_add(1, Ordering::Release);
+        wake_sleepers(&self.generation);
+    }
+}
