@@ -180,7 +180,7 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: CpgVerb,
     },
-    /// Set up or recover a cluster; confirm discovered nodes.
+    /// Set up or recover a cluster; add and remove nodes.
     Cluster {
         #[command(subcommand)]
         verb: ClusterVerb,

@@ -19,6 +19,8 @@ pub(super) enum ErrorKind {
     Exists,
     Files,
     Declined,
+    Refused,
+    Invalid,
     NoQuorum,
 }
 
@@ -67,6 +69,7 @@ impl SetupError {
         match self.kind {
             ErrorKind::Usage => Exit::Usage,
             ErrorKind::NoQuorum => Exit::NotAsWanted,
+            ErrorKind::Invalid => Exit::BadConfig,
             _ => Exit::Error,
         }
     }
@@ -80,6 +83,8 @@ impl SetupError {
             ErrorKind::Exists => "setup.exists",
             ErrorKind::Files => "setup.write_failed",
             ErrorKind::Declined => "setup.declined",
+            ErrorKind::Refused => "setup.refused",
+            ErrorKind::Invalid => "setup.invalid_config",
             ErrorKind::NoQuorum => "setup.no_quorum",
         }
     }

@@ -4,7 +4,7 @@
 //! `plan`, `install`, `verify`. Nothing is written until every node has passed the checks, and no daemon starts until
 //! every node has its files. The plan holds only what is missing, so a second run completes a failed one.
 //!
-//! Not here: changes to a running cluster, such as adding a node.
+//! `node_change` adds and removes nodes of a running cluster with the same parts.
 
 mod addresses;
 mod config_text;
@@ -14,6 +14,7 @@ mod export;
 mod files;
 mod install;
 mod links;
+pub(crate) mod node_change;
 mod options;
 mod plan;
 mod shell;

@@ -12,6 +12,7 @@ use ringbeat_admin::span::Span;
 use ringbeat_common::limits::LEASE_MAX_NS;
 use ringbeat_config::Profile;
 
+use super::node_change::NodeChangeVerb;
 use crate::arguments::Format;
 
 const CLUSTER_NAME_MAX: usize = 63;
@@ -27,6 +28,8 @@ pub(crate) enum ClusterVerb {
     ///
     /// Example: ringbeat cluster setup web n1 n2 n3
     Setup(SetupOptions),
+    #[command(flatten)]
+    Change(NodeChangeVerb),
     /// Resume service on the remaining nodes after the majority was lost.
     ///
     /// Declares all absent nodes off. If one of them still runs, resources run twice and data can be lost. Run it on
@@ -105,7 +108,7 @@ impl SetupOptions {
 
 /// `HOST` or `USER@HOST`, without any character that ssh or a shell would interpret.
 #[derive(Clone, Debug)]
-pub(super) struct SshTarget(String);
+pub(crate) struct SshTarget(String);
 
 impl SshTarget {
     pub(super) fn host(&self) -> &str {

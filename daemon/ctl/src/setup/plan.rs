@@ -26,7 +26,7 @@ pub(super) enum NodeAction {
 
 impl NodeAction {
     /// The actions that the node still needs, in order.
-    fn needed(node: &NodeFacts) -> Vec<Self> {
+    pub(super) fn needed(node: &NodeFacts) -> Vec<Self> {
         let defaults = node.defaults.as_deref().unwrap_or_default();
         let actions = [
             (Self::WriteKey, node.key.is_none()),

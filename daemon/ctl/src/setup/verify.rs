@@ -88,7 +88,10 @@ impl DoctorResult {
 }
 
 /// The answer of a `ringbeat` subcommand. Its exit code is ignored, because it also reflects the cluster's health.
-fn query<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Result<Result<T, String>, SetupError> {
+pub(super) fn query<T: DeserializeOwned>(
+    shell: &mut NodeShell,
+    verb: &str,
+) -> Result<Result<T, String>, SetupError> {
     let output =
         shell.run(&format!("run `ringbeat {verb}`"), &format!("ringbeat -o json {verb}"), STEP_TIMEOUT)?;
     Ok(serde_json::from_str(&output.stdout).map_err(|_| output.stdout + &output.stderr))

@@ -40,6 +40,7 @@ mod memory;
 mod monitoring;
 mod moves;
 mod network;
+mod node_commands;
 mod outages;
 mod pacemaker;
 mod page;
@@ -200,6 +201,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         quorum::TESTS,
         changes::TESTS,
         reload::TESTS,
+        node_commands::TESTS,
         discovery::TESTS,
         witness::TESTS,
         state::TESTS,

@@ -1,0 +1,130 @@
+//! A node that is in the cluster already, reached through its shell and its own `ringbeat` command.
+
+use std::time::Duration;
+
+use ringbeat_config::{CONFIG_PATH, Config};
+use ringbeat_control::{QuorumReport, ReloadReport};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::super::error::{ErrorKind, SetupError};
+use super::super::files::{self, WriteMode};
+use super::super::install::with_journal;
+use super::super::shell::NodeShell;
+use super::super::verify::query;
+
+/// As `TimeoutStopSec` of the unit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(31 * 60);
+
+/// A row of `ringbeat node`.
+#[derive(Deserialize)]
+pub(super) struct NodeRow {
+    pub(super) name: String,
+    pub(super) state: String,
+    pub(super) flags: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct StoreState {
+    standing: String,
+}
+
+/// A node that stays.
+pub(super) struct Member {
+    pub(super) name: String,
+    pub(super) shell: NodeShell,
+    /// Its ringbeat.toml before the change.
+    pub(super) text: String,
+    pub(super) config: Config,
+}
+
+/// The answer of a `ringbeat` subcommand, or its error.
+pub(super) fn ask<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Result<T, SetupError> {
+    query(shell, verb)?.map_err(|output| {
+        let json = serde_json::from_str::<serde_json::Value>(&output).unwrap_or_default();
+        let message = json["error"]["message"].as_str().unwrap_or(&output);
+        shell.error(&format!("run `ringbeat {verb}`")).quoting(message)
+    })
+}
+
+impl Member {
+    /// Reads the node's file, which must be the one that its daemon runs with, apart from a change of nodes.
+    pub(super) fn survey(mut shell: NodeShell) -> Result<Self, SetupError> {
+        let target = shell.target.clone();
+        let pending: ReloadReport = ask(&mut shell, "reload --check").map_err(|mut error| {
+            error.help = format!("ringbeatd must run on {target}, in a release that has `ringbeat reload`");
+            error
+        })?;
+        if pending.file != CONFIG_PATH {
+            let message = format!("{target}: ringbeatd runs from {}, not from {CONFIG_PATH}", pending.file);
+            let help = "edit that file on all nodes and run `ringbeat reload` on each; for a corosync.conf without a \
+                        node list, use `ringbeat cluster add` and `remove`";
+            return Err(SetupError::new(ErrorKind::Refused, message, help));
+        }
+        let is_of_nodes =
+            |key: &str| ["node.", "quorum.", "cluster.version"].iter().any(|prefix| key.starts_with(prefix));
+        if let Some(change) = pending.applied.iter().find(|change| !is_of_nodes(&change.key)) {
+            let message =
+                format!("{target}: {} has changed in {CONFIG_PATH} since the last reload", change.key);
+            return Err(SetupError::new(
+                ErrorKind::Refused,
+                message,
+                "run `ringbeat reload` there, or undo the edit",
+            ));
+        }
+        let hostname = shell.check("read the host name", "uname -n")?;
+        let text =
+            String::from_utf8_lossy(&files::read(&mut shell, CONFIG_PATH)?.unwrap_or_default()).into_owned();
+        let config = Config::parse(&text, CONFIG_PATH, Some(hostname.trim()))
+            .map_err(|error| shell.error(&format!("read {CONFIG_PATH}")).quoting(&error.to_string()))?;
+        Ok(Self { name: config.own().name().to_owned(), shell, text, config })
+    }
+
+    pub(super) fn write(&mut self, text: &str) -> Result<(), SetupError> {
+        files::write(&mut self.shell, CONFIG_PATH, text.as_bytes(), WriteMode::Replace)
+    }
+
+    /// The state of the configuration store, unless it accepts changes.
+    pub(super) fn unsettled_store(&mut self) -> Result<Option<String>, SetupError> {
+        let store: StoreState = ask(&mut self.shell, "config show")?;
+        Ok(Some(store.standing).filter(|standing| standing != "settled"))
+    }
+}
+
+/// What the node still lacks until exactly the nodes of `config` vote, and `members` are in its quorate view.
+pub(super) fn problem(
+    shell: &mut NodeShell,
+    config: &Config,
+    members: &[&str],
+) -> Result<Option<String>, SetupError> {
+    let Ok(quorum) = query::<QuorumReport>(shell, "quorum")? else {
+        let error = shell.error("complete the change: ringbeatd does not answer");
+        return Err(with_journal(shell, error));
+    };
+    let is_member = |name: &&str| quorum.nodes.iter().any(|node| node.name == *name && node.member);
+    let absent: Vec<&str> = members.iter().copied().filter(|name| !is_member(name)).collect();
+    let voters = quorum.nodes.iter().map(|node| node.name.as_str());
+    Ok(if let Some(change) = &quorum.change {
+        Some(crate::render::change_progress(change))
+    } else if !voters.eq(config.nodes().iter().map(|node| node.name())) {
+        Some("it runs with another node list".to_owned())
+    } else if !absent.is_empty() {
+        Some(format!("not in its membership: {}", absent.join(", ")))
+    } else {
+        (!quorum.quorate).then(|| format!("no quorum: {}", quorum.why))
+    })
+}
+
+/// Shuts a node down cleanly, which moves its resources.
+pub(super) fn stop(shell: &mut NodeShell) -> Result<(), SetupError> {
+    let task = "stop ringbeatd";
+    let output = shell.run(task, "systemctl disable --now ringbeatd", STOP_TIMEOUT)?;
+    if output.succeeded { Ok(()) } else { Err(shell.error(task).quoting(&output.stderr)) }
+}
+
+/// Keeps a stopped node from answering heartbeats and from starting again, because its id may be given out anew.
+pub(super) fn retire(shell: &mut NodeShell) -> Result<(), SetupError> {
+    let file = files::shell_path(CONFIG_PATH);
+    let script = format!("if [ -e {file} ]; then ringbeatd --clear-pins; mv -f {file} {file}.removed; fi");
+    shell.check("retire the node", &script).map(drop)
+}

@@ -1,0 +1,334 @@
+//! `ringbeat cluster add-node`, `remove-node` and `replace-node`: a change of nodes in a running cluster, from one member.
+//!
+//! The order keeps an interrupted change safe. Removed nodes stop before any file drops them, because a node that is not in
+//! the file is never fenced. This node's file is written first, so a second run finds the change there and completes it.
+
+mod edit;
+mod member;
+mod options;
+mod plan;
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringbeat_config::{CONFIG_PATH, Config, KeyChange};
+use ringbeat_control::{ChangedKey, QuorumReport, ReloadReport};
+use serde::Serialize;
+
+use self::edit::NodeListEdit;
+use self::member::{Member, NodeRow, ask};
+use self::options::ChangeRequest;
+pub(crate) use self::options::NodeChangeVerb;
+use self::plan::{ChangePlan, refusal};
+use super::error::{ErrorKind, SetupError};
+use super::files::{self, STATE_PATH};
+use super::options::SshTarget;
+use super::plan::NodeAction;
+use super::shell::NodeShell;
+use super::survey::{self, ExistingConfig, NodeFacts};
+use super::{confirm, existing, install};
+use crate::arguments::KEY_PATH;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// For the news of a clean shutdown to reach this node.
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The result, as `-o json` prints it.
+#[derive(Serialize)]
+struct ChangeReport {
+    /// `planned` or `done`.
+    outcome: &'static str,
+    nodes: Vec<String>,
+    #[serde(flatten)]
+    plan: ChangePlan,
+}
+
+/// A machine that joins.
+struct Newcomer {
+    shell: NodeShell,
+    facts: NodeFacts,
+    name: String,
+    text: String,
+}
+
+/// A change that has passed all checks.
+struct NodeChange {
+    output: Output,
+    /// The nodes that reload, this one first, each with its new file. Only this one if no file changes.
+    members: Vec<(Member, String)>,
+    newcomers: Vec<Newcomer>,
+    /// The nodes to stop.
+    leavers: Vec<(String, NodeShell)>,
+    key: Vec<u8>,
+    next: Config,
+    needs_reload: bool,
+}
+
+pub(crate) fn run(output: Output, verb: &NodeChangeVerb) -> Result<Exit, Failure> {
+    let request = verb.request().map_err(usage)?;
+    let mut change = NodeChange::prepare(output, &request)?;
+    let plan = change.plan();
+    output.narrate(|_| plan.render());
+    if !request.common.check {
+        if !request.common.yes {
+            confirm(output)?;
+        }
+        change.stop_leavers()?;
+        change.write_files()?;
+        change.start_and_reload()?;
+        change.wait(request.common.wait.0)?;
+    }
+    let nodes = change.next.nodes().iter().map(|node| node.name().to_owned()).collect();
+    let report = ChangeReport { outcome: if request.common.check { "planned" } else { "done" }, nodes, plan };
+    output.value(&report, |report, _| match report.outcome {
+        "planned" => "Nothing was changed (--check).\n".to_owned(),
+        _ => format!("Cluster {} now has the nodes {}.\n", report.plan.cluster, report.nodes.join(", ")),
+    })?;
+    Ok(Exit::Fine)
+}
+
+fn usage(message: String) -> SetupError {
+    SetupError::new(ErrorKind::Usage, message, "see --help")
+}
+
+fn connect(output: Output, target: &SshTarget) -> Result<NodeShell, SetupError> {
+    output.narrate(|_| format!("Checking {target}\n"));
+    NodeShell::open(target, false, true)
+}
+
+impl NodeChange {
+    /// Surveys all nodes, and changes none.
+    fn prepare(output: Output, request: &ChangeRequest<'_>) -> Result<Self, SetupError> {
+        let login = |name: &str| request.common.login(name).map_err(usage);
+        let local = "localhost".parse().map_err(|help: &str| usage(help.to_owned()))?;
+        let mut own = Member::survey(NodeShell::open(&local, true, true)?)?;
+        let quorum: QuorumReport = ask(&mut own.shell, "quorum")?;
+        let pending: ReloadReport = ask(&mut own.shell, "reload --check")?;
+        let mut shells = SetupError::collect(request.add.iter().map(|target| connect(output, target)))?;
+        let machines = SetupError::collect(shells.iter_mut().map(survey::installation))?;
+        existing::check_names(&machines)?;
+        let edit = plan::node_list_edit(request, &own.config, &quorum, &machines)?;
+
+        let version = own.config.cluster().version();
+        let is_edited = plan::edited(&edit, &own.text, &own.config, version)?.1 == own.config;
+        let is_under_way = quorum.change.is_some() || !pending.applied.is_empty();
+        if is_under_way && !is_edited {
+            let help =
+                "see `ringbeat quorum` and `ringbeat reload --check`; complete that change, or undo it";
+            return Err(refusal("another change of nodes, votes or quorum options is not complete", help));
+        }
+        let version = version + u64::from(!is_edited);
+        let (text, next) = plan::edited(&edit, &own.text, &own.config, version)?;
+        let needs_reload = is_under_way || !is_edited;
+        if needs_reload {
+            plan::check_votes(&quorum, &next)?;
+        }
+        if !is_edited && let Some(standing) = own.unsettled_store()? {
+            let message = format!("the configuration store is not settled (its state: {standing})");
+            return Err(refusal(
+                message,
+                "try again in a moment; `ringbeat doctor` shows the cause if it lasts",
+            ));
+        }
+
+        let key = files::read(&mut own.shell, KEY_PATH)?.unwrap_or_default();
+        let newcomers = shells.into_iter().zip(machines).zip(&edit.add).map(|((shell, facts), entry)| {
+            Newcomer { shell, facts, name: entry.name.clone(), text: edit::for_node(&text, &entry.name) }
+        });
+        let newcomers: Vec<Newcomer> = newcomers.collect();
+        SetupError::collect(newcomers.iter().map(|newcomer| newcomer.check(&next, &key)))?;
+        let leaving = quorum.nodes.iter().filter(|node| edit.remove.contains(&node.id) && !request.is_off);
+        let leavers = SetupError::collect(leaving.map(|node| {
+            check_leaver(&mut own, &node.name, node.member)?;
+            let shell = connect(output, &login(&node.name)?).map_err(|mut error| {
+                error.help.push_str("; if the machine is off for good, add --off");
+                error
+            })?;
+            Ok((node.name.clone(), checked_host(shell, &node.name)?))
+        }))?;
+        let others = quorum.nodes.iter().filter(|node| needs_reload && stays(&edit, &own.config, node.id));
+        let others = SetupError::collect(others.map(|node| {
+            if !node.member {
+                let help = "all nodes that stay must be up: start it, or remove it too with --off";
+                return Err(refusal(format!("{} is not in the membership", node.name), help));
+            }
+            let member = Member::survey(checked_host(connect(output, &login(&node.name)?)?, &node.name)?)?;
+            let (text, config) = plan::edited(&edit, &member.text, &member.config, version)?;
+            plan::check_alike(&next, &config).map(|()| (member, text))
+        }))?;
+        let members = [(own, text)].into_iter().chain(others).collect();
+        Ok(Self { output, members, newcomers, leavers, key, next, needs_reload })
+    }
+
+    fn plan(&self) -> ChangePlan {
+        let (own, text) = &self.members[0];
+        let changes = own.config.changes_to(&self.next).into_iter();
+        let changes = changes.map(|KeyChange { key, before, after }| ChangedKey { key, before, after });
+        let leavers: Vec<&str> = self.leavers.iter().map(|(name, _)| name.as_str()).collect();
+        let newcomers: Vec<&str> = self.newcomers.iter().map(|it| it.name.as_str()).collect();
+        let members = self.members.iter().filter(|_| self.needs_reload);
+        let members: Vec<&str> = members.map(|(member, _)| member.name.as_str()).collect();
+        let steps = [
+            ("move the resources away, then stop and disable ringbeatd", &leavers),
+            ("rename ringbeat.toml to ringbeat.toml.removed", &leavers),
+            ("write ringbeat.toml", &members),
+            ("install the key and ringbeat.toml, then enable and start ringbeatd", &newcomers),
+            ("reload ringbeatd", &members),
+        ];
+        let steps = steps.into_iter().filter(|(_, nodes)| !nodes.is_empty());
+        ChangePlan {
+            cluster: self.next.cluster().name().to_owned(),
+            changes: changes.collect(),
+            steps: steps.map(|(step, nodes)| format!("{step} on {}", nodes.join(", "))).collect(),
+            notes: plan::notes(&self.next),
+            config: text.clone(),
+        }
+    }
+
+    fn stop_leavers(&mut self) -> Result<(), SetupError> {
+        for (name, shell) in &mut self.leavers {
+            self.output.narrate(|_| format!("Stopping {name}\n"));
+            member::stop(shell)?;
+            let deadline = Instant::now() + DEPARTURE_TIMEOUT;
+            while let Err(error) = check_leaver(&mut self.members[0].0, name, false) {
+                if Instant::now() >= deadline {
+                    return Err(error);
+                }
+                thread::sleep(POLL_INTERVAL);
+            }
+            member::retire(shell)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the members' files, and takes them back if a daemon would refuse its own.
+    fn write_files(&mut self) -> Result<(), SetupError> {
+        self.output.narrate(|_| "Writing files\n".to_owned());
+        let mut changed: Vec<_> =
+            self.members.iter_mut().filter(|(member, text)| member.text != *text).collect();
+        changed.iter_mut().try_for_each(|(member, text)| member.write(text))?;
+        let checks =
+            changed.iter_mut().map(|(member, _)| ask::<ReloadReport>(&mut member.shell, "reload --check"));
+        if let Err(error) = SetupError::collect(checks) {
+            changed.iter_mut().rev().try_for_each(|(member, _)| member.write(&member.text.clone()))?;
+            return Err(error);
+        }
+        self.newcomers.iter_mut().try_for_each(|it| {
+            install::write_files(
+                &mut it.shell,
+                &it.facts,
+                &NodeAction::needed(&it.facts),
+                &it.text,
+                &self.key,
+            )
+        })
+    }
+
+    fn start_and_reload(&mut self) -> Result<(), SetupError> {
+        for Newcomer { shell, facts, name, .. } in &mut self.newcomers {
+            self.output.narrate(|_| format!("Starting {name}\n"));
+            install::start(shell, &NodeAction::needed(facts))?;
+        }
+        for (member, _) in self.members.iter_mut().filter(|_| self.needs_reload) {
+            self.output.narrate(|_| format!("Reloading {}\n", member.name));
+            ask::<ReloadReport>(&mut member.shell, "reload")?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the new nodes count alone, and the next change could follow.
+    fn wait(&mut self, timeout: Duration) -> Result<(), SetupError> {
+        self.output.narrate(|_| "Waiting for the change to complete\n".to_owned());
+        let deadline = Instant::now() + timeout;
+        loop {
+            let problems = self.problems()?;
+            if problems.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                let message = format!("the change is not complete after {} s", timeout.as_secs());
+                let help = "check the firewall and `ringbeat link` on the new nodes. The daemons keep trying, and \
+                            `ringbeat quorum` shows their progress";
+                return Err(SetupError::new(ErrorKind::NoQuorum, message, help).quoting(&problems));
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// A line for each node that is not done.
+    fn problems(&mut self) -> Result<String, SetupError> {
+        let members = self.members.iter_mut().map(|(member, _)| (member.name.as_str(), &mut member.shell));
+        let newcomers = self.newcomers.iter_mut().map(|it| (it.name.as_str(), &mut it.shell));
+        let (names, shells): (Vec<&str>, Vec<_>) = members.chain(newcomers).unzip();
+        let mut lines = String::new();
+        for (name, shell) in names.iter().zip(shells) {
+            lines.extend(member::problem(shell, &self.next, &names)?.map(|it| format!("{name}: {it}\n")));
+        }
+        if lines.is_empty() {
+            let store = self.members[0].0.unsettled_store()?;
+            lines.extend(store.map(|standing| format!("the configuration store is {standing}\n")));
+        }
+        Ok(lines)
+    }
+}
+
+impl Newcomer {
+    /// Refuses a machine on which something would be overwritten or adopted.
+    fn check(&self, next: &Config, key: &[u8]) -> Result<(), SetupError> {
+        if (next.cluster().authkey(), next.cluster().state()) != (Path::new(KEY_PATH), Path::new(STATE_PATH))
+        {
+            let help = format!("copy the key and an edited {CONFIG_PATH} by hand, and run `ringbeat reload`");
+            return Err(refusal("cluster.authkey or cluster.state is not the default path", help));
+        }
+        existing::check_nodes(
+            std::slice::from_ref(&self.facts),
+            &ExistingConfig::parse(Some(self.text.as_bytes())),
+        )?;
+        if self.facts.key.as_ref().is_some_and(|own| own != key) {
+            let message = format!("{}: {KEY_PATH} differs from this cluster's key", self.name);
+            return Err(SetupError::new(ErrorKind::Exists, message, "remove that file, unless it is in use"));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a voter is another node than this one, and is neither removed nor replaced.
+fn stays(edit: &NodeListEdit, own: &Config, id: u8) -> bool {
+    id != own.own().id() && !edit.remove.contains(&id) && edit.add.iter().all(|entry| entry.id != id)
+}
+
+/// Refuses a machine that ssh reaches under a node's name, but that is another one.
+fn checked_host(mut shell: NodeShell, name: &str) -> Result<NodeShell, SetupError> {
+    let hostname = shell.check("read the host name", "uname -n")?;
+    let text = files::read(&mut shell, CONFIG_PATH)?.unwrap_or_default();
+    let config = Config::parse(&String::from_utf8_lossy(&text), CONFIG_PATH, Some(hostname.trim()));
+    if config.map_or_else(|_| plan::is_named(name, hostname.trim()), |config| config.own().name() == name) {
+        return Ok(shell);
+    }
+    let message =
+        format!("`ssh {}` leads to {}, which is not the node {name}", shell.target, hostname.trim());
+    Err(refusal(message, "fix the name resolution, or set HostName in ~/.ssh/config"))
+}
+
+/// Refuses to drop a node that may still run resources.
+fn check_leaver(own: &mut Member, name: &str, may_run: bool) -> Result<(), SetupError> {
+    let rows: Vec<NodeRow> = ask(&mut own.shell, "node")?;
+    match rows.iter().find(|row| row.name == name) {
+        Some(row) if row.flags.iter().any(|flag| flag == "maintenance") => Err(refusal(
+            format!("{name} is in maintenance, so its resources would keep running"),
+            "end the maintenance with `ringbeat node unmaintenance`",
+        )),
+        Some(row) if !may_run && row.state != "offline" => Err(refusal(
+            format!(
+                "{name} has not shut down cleanly, and may still run resources (its state: {})",
+                row.state
+            ),
+            "fence it, or power it off for good and add --off",
+        )),
+        _ => Ok(()),
+    }
+}

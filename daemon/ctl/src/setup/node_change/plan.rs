@@ -1,0 +1,212 @@
+//! Works out a change of nodes, and refuses one that is unsafe or could not complete. Pure.
+
+use ringbeat_common::limits::NODES_MAX;
+use ringbeat_config::{CONFIG_PATH, Config, Node};
+use ringbeat_control::{ChangedKey, QuorumReport};
+use serde::Serialize;
+
+use super::super::error::{ErrorKind, SetupError};
+use super::super::survey::{NodeFacts, short_name};
+use super::edit::{self, NodeEntry, NodeListEdit};
+use super::options::ChangeRequest;
+use crate::reload::key_lines;
+use crate::table::one_line;
+
+/// The preview, as text and as JSON.
+#[derive(Debug, Serialize)]
+pub(super) struct ChangePlan {
+    pub(super) cluster: String,
+    /// Of ringbeat.toml on the node that runs the command.
+    pub(super) changes: Vec<ChangedKey>,
+    pub(super) steps: Vec<String>,
+    pub(super) notes: Vec<&'static str>,
+    /// The new text of that file.
+    pub(super) config: String,
+}
+
+impl ChangePlan {
+    pub(super) fn render(&self) -> String {
+        let mut text =
+            format!("\ncluster: {}\n{}\n", one_line(&self.cluster), key_lines(self.changes.clone()));
+        text.extend(self.steps.iter().map(|step| format!("will {}\n", one_line(step))));
+        text.extend(self.notes.iter().map(|note| format!("note: {note}\n")));
+        text
+    }
+}
+
+pub(super) fn refusal(message: impl AsRef<str>, help: impl Into<String>) -> SetupError {
+    SetupError::new(ErrorKind::Refused, message, help)
+}
+
+/// Whether a machine with this host name would take the node for itself.
+pub(super) fn is_named(node: &str, hostname: &str) -> bool {
+    [hostname, short_name(hostname)].iter().any(|name| name.eq_ignore_ascii_case(node))
+        || short_name(node).eq_ignore_ascii_case(hostname)
+}
+
+/// The edit of the node list. `config` may have it already from an interrupted run, and `quorum` has the nodes in force.
+pub(super) fn node_list_edit(
+    request: &ChangeRequest<'_>,
+    config: &Config,
+    quorum: &QuorumReport,
+    machines: &[NodeFacts],
+) -> Result<NodeListEdit, SetupError> {
+    let mut edit = NodeListEdit::default();
+    let mut role = request.role;
+    for name in &request.remove {
+        let Some(node) = quorum.nodes.iter().find(|node| node.name == *name) else {
+            let names: Vec<&str> = quorum.nodes.iter().map(|node| node.name.as_str()).collect();
+            return Err(refusal(
+                format!("there is no node {name}"),
+                format!("the nodes are: {}", names.join(", ")),
+            ));
+        };
+        let is_rebuilt = machines.iter().any(|machine| is_named(name, &machine.name));
+        if node.id == config.own().id() {
+            return Err(refusal(format!("{name} is this node"), "run the command on a node that stays"));
+        } else if node.member && (request.is_off || is_rebuilt) {
+            let help =
+                if is_rebuilt { "shut the old machine down for good first" } else { "leave out --off" };
+            return Err(refusal(format!("{name} is running, and is a member of the cluster"), help));
+        } else if is_rebuilt && !request.is_off {
+            let help = "two machines with one id can cause split brain; make sure that the old one is off for good, \
+                        and add --off";
+            return Err(refusal(format!("the new machine would get the id of {name}"), help));
+        } else if !is_rebuilt {
+            edit.remove.push(node.id);
+        }
+        role = role.or(Some((u8::try_from(node.votes).unwrap_or(u8::MAX), node.witness)));
+    }
+    let mut taken: Vec<u8> =
+        config.nodes().iter().map(Node::id).chain(quorum.nodes.iter().map(|it| it.id)).collect();
+    for machine in machines {
+        let voter = quorum.nodes.iter().find(|node| is_named(&node.name, &machine.name));
+        if let Some(voter) = voter.filter(|voter| !request.remove.contains(&voter.name)) {
+            let help =
+                format!("for a newly installed machine, run `ringbeat cluster replace-node {}`", voter.name);
+            return Err(refusal(format!("{} is a node of this cluster already", voter.name), help));
+        }
+        let listed = config.nodes().iter().find(|node| is_named(node.name(), &machine.name));
+        let id = match (listed.map(Node::id), request.entry.id) {
+            (listed, Some(id)) if listed.map_or(taken.contains(&id), |listed| listed != id) => {
+                return Err(refusal(format!("{} cannot get the id {id}", machine.name), "leave out --id"));
+            }
+            (Some(id), _) | (None, Some(id)) => id,
+            (None, None) => free_id(&taken)?,
+        };
+        taken.push(id);
+        let (votes, witness) = role.unwrap_or((1, false));
+        let name = listed.map_or(machine.name.as_str(), Node::name).to_owned();
+        let addresses = addresses(&request.entry.addresses, config, listed, machine)?;
+        edit.add.push(NodeEntry { id, name, addresses, votes, witness });
+    }
+    Ok(edit)
+}
+
+/// Prefers an id that no earlier node can have had.
+fn free_id(taken: &[u8]) -> Result<u8, SetupError> {
+    let next = taken.iter().max().map_or(1, |id| id + 1);
+    let mut ids = (next..=NODES_MAX as u8).chain(1..next);
+    ids.find(|id| !taken.contains(id))
+        .ok_or_else(|| refusal(format!("a cluster has at most {NODES_MAX} nodes"), "remove a node first"))
+}
+
+fn addresses(
+    given: &[String],
+    config: &Config,
+    listed: Option<&Node>,
+    machine: &NodeFacts,
+) -> Result<Vec<String>, SetupError> {
+    let count = config.links().len();
+    let help = format!("configure the address there, or give --address once for each link ({count})");
+    let fault = |what: String| SetupError::new(ErrorKind::Links, format!("{}: {what}", machine.name), &help);
+    if !given.is_empty() {
+        let wrong_count = || fault(format!("{} addresses were given", given.len()));
+        return (given.len() == count).then(|| given.to_vec()).ok_or_else(wrong_count);
+    }
+    let links = config.links().iter().enumerate();
+    let address = |(index, link): (usize, &ringbeat_config::Link)| match listed.map(|it| it.address_on(index))
+    {
+        Some(address)
+            if address.ip().is_some_and(|ip| machine.addresses.iter().all(|own| own.ip() != ip)) =>
+        {
+            Err(fault(format!("no interface has {address}, the node's address on link {}", link.id())))
+        }
+        Some(address) => Ok(address.to_string()),
+        None => edit::address_on(config, index, link, &machine.addresses)
+            .ok_or_else(|| fault(format!("no address fits link {}", link.id()))),
+    };
+    links.map(address).collect()
+}
+
+/// The text of a member's new file, and its meaning.
+pub(super) fn edited(
+    edit: &NodeListEdit,
+    text: &str,
+    config: &Config,
+    version: u64,
+) -> Result<(String, Config), SetupError> {
+    let own = config.own().name();
+    let text = edit.apply(text, config, version).map_err(|why| {
+        refusal(
+            format!("{own}: cannot edit {CONFIG_PATH}: {why}"),
+            "edit it by hand, and run `ringbeat reload`",
+        )
+    })?;
+    let next = Config::parse(&text, CONFIG_PATH, Some(own)).map_err(|error| {
+        SetupError::new(
+            ErrorKind::Invalid,
+            format!("{own}: the new file would be invalid: {error}"),
+            error.help(),
+        )
+    })?;
+    Ok((text, next))
+}
+
+/// Refuses a change for which the joint quorum would never begin.
+pub(super) fn check_votes(quorum: &QuorumReport, next: &Config) -> Result<(), SetupError> {
+    if !quorum.quorate {
+        let help = "bring the absent nodes back, or see `ringbeat cluster recover --help`";
+        return Err(refusal("this node has no quorum", help));
+    }
+    let staying =
+        quorum.nodes.iter().filter_map(|old| Some((old, next.nodes().iter().find(|it| it.id() == old.id)?)));
+    let (before, after) = staying
+        .fold((0, 0), |(before, after), (old, new)| (before + old.votes, after + u32::from(new.votes())));
+    if before * 2 > quorum.nodes.iter().map(|node| node.votes).sum() && after * 2 > next.voters().all() {
+        return Ok(());
+    }
+    Err(refusal(
+        "the nodes that stay must have a majority of the votes before and after the change",
+        "change fewer nodes at a time. If only one node stays, first give it `votes = 2` and run `ringbeat reload` on all nodes",
+    ))
+}
+
+/// Refuses a member whose new file would not share a view with this node's.
+pub(super) fn check_alike(own: &Config, other: &Config) -> Result<(), SetupError> {
+    let what = if own.cluster().name() != other.cluster().name() {
+        "cluster.name"
+    } else if own.nodes() != other.nodes() {
+        "[[node]]"
+    } else if own.quorum() != other.quorum() {
+        "[quorum]"
+    } else {
+        return Ok(());
+    };
+    let message =
+        format!("{}: {what} in {CONFIG_PATH} differs from {}", other.own().name(), own.own().name());
+    Err(refusal(message, "make the files agree, and run `ringbeat reload` on the nodes"))
+}
+
+pub(super) fn notes(next: &Config) -> Vec<&'static str> {
+    let voters = next.nodes().iter().filter(|node| node.votes() != 0).count();
+    let has_tie_breaker = next.quorum().device.is_some() || next.quorum().auto_tie_breaker.is_some();
+    match voters {
+        _ if has_tie_breaker || next.quorum().two_node => Vec::new(),
+        2 => vec!["two nodes cannot fail over without a witness, or two_node and fencing"],
+        _ if voters % 2 == 0 => {
+            vec!["an even number of voters tolerates no more failures than one voter fewer"]
+        }
+        _ => Vec::new(),
+    }
+}
