@@ -3,7 +3,7 @@
 //!
 //! Several may run beside each other, with other seeds each: cargo lets go of the build before a simulator starts.
 //!
-//! Deliberately not here: the simulators. They are tests of `ringbeat-core`, and read what is wanted from the environment.
+//! Deliberately not here: the simulators. They are tests of `ringbeat-sim`, and read what is wanted from the environment.
 
 use std::process::Command;
 
@@ -57,14 +57,15 @@ enum Simulator {
 }
 
 impl Simulator {
-    const fn test(self) -> [&'static str; 2] {
+    /// Selects its tests by name.
+    const fn filter(self) -> &'static str {
         match self {
-            Self::Cluster => ["cluster", "clusters_keep_their_promises"],
-            Self::Ring => ["ring", "the_promises_are_kept"],
-            Self::State => ["state", "the_promises_are_kept"],
+            Self::Cluster => "clusters_keep_their_promises",
+            Self::Ring => "ring::the_promises_are_kept",
+            Self::State => "state::the_promises_are_kept",
             // Each kind of cluster is a test of its own.
-            Self::Failover => ["failover", "survive"],
-            Self::Stack => ["stack", "the_stack_keeps_its_promises"],
+            Self::Failover => "failover::services_",
+            Self::Stack => "the_stack_keeps_its_promises",
         }
     }
 
@@ -110,27 +111,26 @@ impl SimArgs {
 }
 
 /// A simulator as `cargo xtask test` compiles it: overflows and broken assertions panic.
-fn simulator(workspace: &Workspace, target: &str) -> Command {
+fn simulator(workspace: &Workspace) -> Command {
     let mut command = workspace.cargo();
     command.args(["test", "--locked", "--release"]);
-    suite::checked(&mut command).args(["-p", "ringbeat-core", "--test", target, "--"]);
+    suite::checked(&mut command).args(["-p", "ringbeat-sim", "--lib", "--"]);
     command
 }
 
 /// Runs them; false if one found something.
 pub(crate) fn run(workspace: &Workspace, args: &SimArgs) -> Result<bool> {
     if args.scale {
-        let mut command = simulator(workspace, "cluster");
-        command.args(["scale", "--nocapture"]);
+        let mut command = simulator(workspace);
+        command.args(["cluster::scale", "--nocapture"]);
         return process::shown(
             command.env("RINGBEAT_SCALE", workspace.root().join("docs/reference/scale.svg")),
         );
     }
     let mut all_well = true;
     for wanted in args.simulators()? {
-        let [target, test] = wanted.test();
-        let mut command = simulator(workspace, target);
-        command.args([test, "--nocapture"]).env("RINGBEAT_SEEDS", args.seeds());
+        let mut command = simulator(workspace);
+        command.args([wanted.filter(), "--nocapture"]).env("RINGBEAT_SEEDS", args.seeds());
         let knobs = [
             ("RINGBEAT_MINUTES", args.minutes),
             ("RINGBEAT_NODES", args.nodes),

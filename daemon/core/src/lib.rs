@@ -8,8 +8,7 @@
 //! * Times are ns of `CLOCK_BOOTTIME`, the clock of the kernel's stamps. `now_ns` never goes back.
 //! * A timer fires on `Input::Timeout` only. A driver that woke up late finds older news in its queues, and the news
 //!   come first: what has recovered in the meantime is not told as lost.
-//! * The same inputs at the same times give the same outputs, on any machine: [`record`] writes them down as text and
-//!   [`record::Replay`] runs them again.
+//! * The same inputs at the same times give the same outputs, on any machine.
 //!
 //! | machine | in | out |
 //! |---|---|---|
@@ -23,7 +22,7 @@
 //! | [`quorum::Quorum`] | installed views, what their members bring, a quorum device | whether a view is quorate, and why |
 //! | [`state::Replica`] | what the ring delivers, proposals, what the disk has | changes in one order, what is to be on disk |
 //!
-//! Deliberately not here: clocks, randomness, sockets, files, threads, logging, tables without order. This crate's
+//! Deliberately not here: clocks, randomness, sockets, files, threads, tables without order. This crate's
 //! clippy.toml forbids them. No resources either: these machines say what was seen and who is in; the next ones decide what runs where.
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -44,7 +43,6 @@ pub mod path;
 pub mod policy;
 pub mod protocol;
 pub mod quorum;
-pub mod record;
 pub mod slab;
 pub mod srp;
 pub mod state;

@@ -15,9 +15,10 @@ use crate::process::{self, Workspace};
 
 /// The project's crates with their optimisation level in tests, where assertions and overflow checks are on. Dependencies
 /// keep the release profile, so that tests and release share one build of them.
-const CHECKED: [(&str, u8); 13] = [
+const CHECKED: [(&str, u8); 14] = [
     ("ringbeat-common", 3),
     ("ringbeat-core", 3),
+    ("ringbeat-sim", 3),
     ("ringbeatd", 1),
     ("ringbeat-store", 1),
     ("ringbeat-client", 1),
@@ -32,8 +33,8 @@ const CHECKED: [(&str, u8); 13] = [
 ];
 /// The kernel programs build for another target, and the benches are not tests.
 const PACKAGES: [&str; 5] = ["--workspace", "--exclude", "ringbeat-ebpf", "--exclude", "ringbeat-benches"];
-/// The package of the simulations. They are pure, so no load changes their result.
-const SIMULATIONS: &str = "daemon/core";
+/// The packages of the pure machines and their simulations. No load changes their result.
+const PURE: [&str; 2] = ["daemon/core", "daemon/sim"];
 /// Tests that race two threads or take real-time priority. No other foreground test runs beside them.
 const EXCLUSIVE: [&str; 6] = ["hammer", "gates", "deadline", "realtime", "loans", "witness"];
 /// Executables that run at once in the foreground.
@@ -106,7 +107,7 @@ impl UnitTests {
             }
             run_one(&format!("{} {}", test.package.display(), test.name), command, Counts::Last, report)
         };
-        let is_background = |test: &&TestExecutable| test.package == Path::new(SIMULATIONS);
+        let is_background = |test: &&TestExecutable| PURE.iter().any(|it| test.package == Path::new(it));
         let (background, foreground): (Vec<_>, Vec<_>) = self.0.iter().partition(is_background);
         if lane == Lane::Background {
             return side_by_side(1, background, &run);

@@ -1,7 +1,0 @@
-//! Once nothing goes wrong any more, a change comes about, and all nodes know of it.
-
-use crate::log::Log;
-
-pub(crate) fn broken(log: &Log) -> Option<String> {
-    log.stuck.clone()
-}

@@ -1,0 +1,8 @@
+//! Simulations of one protocol each, in which an adversary does whatever the layers below are allowed to do.
+
+mod detector;
+mod discovery;
+pub(crate) mod failover;
+mod lease;
+mod ring;
+pub(crate) mod state;

@@ -1,0 +1,103 @@
+//! The cluster's state in simulated worlds: views as an adversary likes them, crashes, restarts, disks that are slow
+//! or come back empty, fencing, and other electorates. `invariants` has a file for each promise.
+//!
+//! `RINGBEAT_SEED=123 cargo test --release -p ringbeat-sim state::the_promises -- --nocapture` runs one history and prints
+//! it; `RINGBEAT_SEEDS=0..100000` runs more than usual. Each clause of the machine, left out, must be missed.
+
+pub(crate) mod invariants;
+pub(crate) mod log;
+mod plan;
+mod rings;
+mod world;
+
+use ringbeat_core::mutation::Mutation;
+
+use crate::adversaries::state::invariants::Broken;
+use crate::adversaries::state::plan::Plan;
+use crate::adversaries::state::world::{Tally, World};
+use crate::runner::Stopwatch;
+use crate::runner::{seeds, setting};
+use crate::splitmix::SplitMix;
+
+/// Histories by default.
+const HISTORIES: u64 = 10_000;
+/// Histories in which a missing clause must show.
+const BOUND: u64 = 40_000;
+
+/// One history: what is wrong with it, and its trace if that is wanted.
+fn history(seed: u64, mutation: Mutation, is_loud: bool, tally: &mut Tally) -> (Vec<Broken>, Vec<String>) {
+    let mut dice = SplitMix::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x7374_6174);
+    let plan = Plan::new(&mut dice);
+    let mut world = World::new(plan, mutation, dice, is_loud);
+    world.run();
+    tally.add(std::mem::take(&mut world.tally));
+    (invariants::broken(&world.log), world.trace.take().unwrap_or_default())
+}
+
+#[test]
+fn the_promises_are_kept() {
+    if let Some(seed) = setting("RINGBEAT_SEED") {
+        let (broken, trace) = history(seed, Mutation::None, true, &mut Tally::default());
+        assert!(broken.is_empty(), "{}\nseed {seed}: {broken:#?}", trace.join("\n"));
+        return println!("{}\nseed {seed}: nothing is broken", trace.join("\n"));
+    }
+    let mut tally = Tally::default();
+    let (most, watch) = (setting("RINGBEAT_MINUTES"), Stopwatch::start());
+    let mut histories = 0u64;
+    for seed in seeds(HISTORIES) {
+        if watch.is_over(most) {
+            break;
+        }
+        histories += 1;
+        let (broken, _) = history(seed, Mutation::None, false, &mut tally);
+        if !broken.is_empty() {
+            let (_, trace) = history(seed, Mutation::None, true, &mut Tally::default());
+            panic!("{}\nseed {seed}: {broken:#?}", trace.join("\n"));
+        }
+    }
+    println!("{histories} histories: {tally:?}, in {:.0} s", watch.passed().as_secs_f64());
+    assert!(histories < 1000 || tally.has_all(), "hardly a history: {tally:?}");
+}
+
+/// Without a clause, some history must break just this promise; others may be broken, too.
+fn misses(promise: &str, mutation: Mutation) {
+    let mut others = std::collections::BTreeSet::new();
+    for seed in 0..BOUND {
+        let (broken, _) = history(seed, mutation, false, &mut Tally::default());
+        if let Some((_, how)) = broken.iter().find(|(name, _)| *name == promise) {
+            return println!("{mutation:?}: {promise}, at seed {seed}: {how}; before that {others:?}");
+        }
+        others.extend(broken.iter().map(|(name, _)| *name));
+    }
+    panic!("{promise} holds without {mutation:?} in {BOUND} histories; broken are {others:?}");
+}
+
+macro_rules! missed {
+    ($($test:ident: $promise:ident by $mutation:ident;)*) => {
+        $(
+            #[test]
+            fn $test() {
+                misses(stringify!($promise), Mutation::$mutation);
+            }
+        )*
+    };
+}
+
+missed! {
+    disk_unawaited: durable_first by DiskUnawaited;
+    answer_early: durable_first by AnswerEarly;
+    agreed_only: safe_first by AgreedOnly;
+    place_kept: rising by PlaceKept;
+    first_wins: kept by FirstWins;
+    new_store_votes: kept by NewStoreVotes;
+    few_merge: one_line by FewMerge;
+    vote_at_once: kept by VoteAtOnce;
+    loss_ignored: kept by LossIgnored;
+    strangers_mixed: kept by StrangersMixed;
+    rest_ordered: one_line by RestOrdered;
+    base_ignored: made_from by BaseIgnored;
+    any_view_taken: durable_first by AnyViewTaken;
+    fence_kept: kept by FenceKept;
+    anyone_alone: kept by AnyoneAlone;
+    abreast_early: kept by AbreastEarly;
+}

@@ -1,0 +1,148 @@
+//! Short histories without resources: views, the lease of `[[address]]` entries, the ring and process groups.
+//!
+//! `RINGBEAT_NODES=64` makes clusters of so many nodes. After `RINGBEAT_LASTING=1000` of a thousand histories the network stays
+//! torn, and in `RINGBEAT_CHANGES=1000` of a thousand votes change.
+
+mod found;
+mod mutants;
+mod scale;
+
+use ringbeat_core::mutation::Mutation;
+
+use crate::invariants::Broken;
+use crate::runner::{setting, shrink_by, shrink_list, sweep};
+use crate::splitmix::SplitMix;
+use crate::table::Functions;
+use crate::world::plan::{Fault, MS, Plan};
+use crate::world::story::Story;
+use crate::world::{Counts, World};
+
+/// Histories by default.
+const HISTORIES: u64 = 3000;
+/// Of a thousand histories, those after which some nodes never reach one another again.
+const LASTING_PERMILLE: u64 = 50;
+/// Of a thousand histories, those in which votes change.
+const CHANGES_PERMILLE: u64 = 200;
+
+/// What a series has met.
+#[derive(Debug, Default)]
+struct Tally {
+    histories: u64,
+    views: u64,
+    messages: u64,
+    changes: u64,
+    lost: u64,
+    heartbeats: u64,
+    moved: u64,
+    faults: [u64; Fault::KINDS],
+    /// Histories whose network stays torn, and in which not all could be together.
+    apart: u64,
+    nodes_max: u8,
+    stable_max_ms: u64,
+    unserved_max_ms: u64,
+}
+
+impl Tally {
+    fn add(&mut self, world: &World) {
+        let Counts { views, lost, heartbeats, moved, met, stable_ns, unserved_ns, .. } = world.counts;
+        self.histories += 1;
+        self.views += views;
+        self.lost += lost;
+        self.heartbeats += heartbeats;
+        self.moved += moved;
+        self.messages += world.group_logs.iter().map(|log| log.messages()).sum::<u64>();
+        self.changes += world.group_logs.iter().map(|log| log.changes()).sum::<u64>();
+        self.faults.iter_mut().zip(met).for_each(|(sum, met)| *sum += met);
+        self.apart +=
+            u64::from(world.nodes.iter().any(|node| node.ring().view() != world.nodes[0].ring().view()));
+        self.nodes_max = self.nodes_max.max(world.plan.nodes);
+        self.stable_max_ms = self.stable_max_ms.max(stable_ns / MS);
+        self.unserved_max_ms = self.unserved_max_ms.max(unserved_ns / MS);
+    }
+}
+
+/// What is taken out of the machines, or of the lease's rule.
+#[derive(Clone, Copy)]
+struct Without {
+    mutation: Mutation,
+    functions: Functions,
+}
+
+impl Without {
+    fn nothing() -> Self {
+        Self { mutation: Mutation::None, functions: Functions::whole() }
+    }
+}
+
+/// One history: what is wrong with it, and its trace.
+fn history(plan: Plan, dice: SplitMix, without: Without, tally: &mut Tally) -> (Vec<Broken>, Vec<String>) {
+    let mut world = World::new(plan, Story::default(), without.mutation, without.functions, dice);
+    world.run();
+    tally.add(&world);
+    (world.verdict(), world.trace)
+}
+
+fn plan_of(seed: u64) -> (Plan, SplitMix) {
+    let mut dice = SplitMix::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x636c_7573);
+    let plan = Plan::new(&mut dice, setting("RINGBEAT_NODES").map(|nodes| nodes as u8));
+    // Dice of its own: what else a seed means stays as it was.
+    let mut ends = SplitMix::new(seed ^ 0x656e_6473);
+    let permille = setting("RINGBEAT_LASTING").unwrap_or(LASTING_PERMILLE);
+    let lasting = ends.permille(permille).then(|| ends.next());
+    let mut plan = Plan { lasting, ..plan };
+    let mut turns = SplitMix::new(seed ^ 0x766f_7465);
+    let permille = setting("RINGBEAT_CHANGES").unwrap_or(CHANGES_PERMILLE);
+    // Where some never hear one another again, a change may never begin.
+    if lasting.is_none() && turns.permille(permille) {
+        plan.change_votes(&mut turns);
+    }
+    (plan, dice)
+}
+
+/// The same history with as little as it takes to break the same promise.
+fn shrink(seed: u64, promise: &str) -> String {
+    let (mut best, dice) = plan_of(seed);
+    let run = |plan: &Plan| history(plan.clone(), dice.clone(), Without::nothing(), &mut Tally::default());
+    let fails = |plan: &Plan| run(plan).0.iter().any(|(name, _)| *name == promise);
+    shrink_list(&mut best, |plan| &mut plan.faults, fails);
+    let simpler: [fn(&mut Plan); 10] = [
+        |plan| plan.lasting = None,
+        |plan| {
+            plan.next = None;
+            plan.faults.retain(|(_, _, what)| !matches!(what, Fault::Configure(_)));
+        },
+        |plan| plan.loss_permille = 0,
+        |plan| plan.late_permille = 0,
+        |plan| plan.twice_permille = 0,
+        |plan| plan.drift = 0,
+        |plan| plan.resources = plan.resources.min(1),
+        |plan| plan.failback = false,
+        |plan| plan.votes.fill(1),
+        |plan| plan.talk_ns = 100 * MS,
+    ];
+    simpler.into_iter().for_each(|simplify| shrink_by(&mut best, simplify, fails));
+    let (broken, trace) = run(&best);
+    format!("{}\n{best:?}\n{broken:#?}", trace.join("\n"))
+}
+
+#[test]
+fn clusters_keep_their_promises() {
+    let mut tally = Tally::default();
+    let one = |seed| {
+        let (plan, dice) = plan_of(seed);
+        history(plan, dice, Without::nothing(), &mut tally)
+    };
+    sweep(HISTORIES, one, shrink);
+    println!("{tally:?}");
+    if tally.histories >= 1000 && setting("RINGBEAT_NODES").is_none() {
+        let all = tally.faults.iter().all(|met| *met > 0);
+        assert!(
+            all && tally.messages > 0
+                && tally.changes > 0
+                && tally.lost > 0
+                && tally.apart > 0
+                && tally.moved > tally.histories / 4,
+            "not all was met: {tally:?}"
+        );
+    }
+}

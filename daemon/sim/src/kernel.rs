@@ -1,0 +1,391 @@
+//! The kernel plane of one machine, made of the very functions that the kernel programs run.
+//!
+//! The order of the steps is that of `ebpf/src/heartbeat.rs` and `egress.rs`, whole at once. The lease's adversary stops them in between.
+
+use std::sync::Arc;
+
+use ringbeat_common::compose::{Address, Granting, compose, may_grant};
+use ringbeat_common::drops::Drop;
+use ringbeat_common::event::{Event, LEASE_CELL};
+use ringbeat_common::frame::{Frame, Kind, flags};
+use ringbeat_common::lease::{self, Installation, Serving, Words};
+use ringbeat_common::limits::{TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS, cell};
+use ringbeat_common::maps::{Latch, Node, latch};
+use ringbeat_common::slot::{Local, Slot, Snapshot};
+use ringbeat_common::view::View;
+use ringbeat_common::watch::{Credit, Survey, Watch, after_proof, state};
+use ringbeat_core::detector::LinkTimes;
+use ringbeat_core::failover::has_lease;
+use ringbeat_core::node::supervisor::{self, Handover};
+
+use crate::splitmix::SplitMix;
+use crate::table::{ALL, Call, Functions, Gave, Progress, Table};
+
+/// A clause of the kernel's rules that the world leaves out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Broken {
+    Nothing,
+    /// Own stalls widen no deadline.
+    Credit,
+    /// Late ticks do, and the silence of all does not.
+    Silence,
+    /// Who hears nobody doubts itself for ever.
+    Patience,
+    /// However old a returned stamp is, it proves life.
+    Freshness,
+    /// Any sequence number will do.
+    Sequence,
+}
+
+/// A peer on a link.
+#[derive(Clone, Copy, Default)]
+struct Cell {
+    slot: Slot,
+    watch: Watch,
+    probes_sent: u64,
+}
+
+pub(crate) struct Kernel {
+    pub(crate) table: Box<Table>,
+    pub(crate) functions: Functions,
+    /// The clock, as the supervisor reads it.
+    pub(crate) now_ns: u64,
+    pub(crate) node: Node,
+    pub(crate) latch: Latch,
+    pub(crate) credit: Credit,
+    pub(crate) next_ns: u64,
+    pub(crate) events: Vec<Event>,
+    links: Vec<LinkTimes>,
+    cells: Vec<Vec<Cell>>,
+    grid_ns: u64,
+    broken: Broken,
+    /// The peers that get probes.
+    aimed: u64,
+    /// What the last event of the lease said.
+    has_lease: bool,
+    random: SplitMix,
+}
+
+impl Kernel {
+    /// A plane opened for a new daemon.
+    pub(crate) fn new(
+        slot: u8,
+        incarnation: u64,
+        slots: usize,
+        links: &[LinkTimes],
+        now_ns: u64,
+        broken: Broken,
+    ) -> Self {
+        let node = Node {
+            incarnation,
+            slot: u64::from(slot),
+            deadline_max_ns: links.iter().map(|link| link.deadline_ns).max().unwrap_or(0),
+            interval_min_ns: links.iter().map(|link| link.interval_ns).min().unwrap_or(0),
+            ..Node::default()
+        };
+        let cells = links.iter().map(|link| {
+            let watch = Watch {
+                deadline_ns: link.deadline_ns as u32,
+                interval_ns: link.interval_ns as u32,
+                ..Watch::default()
+            };
+            vec![Cell { watch, ..Cell::default() }; slots]
+        });
+        Self {
+            table: Box::new(Table::new()),
+            functions: Functions::whole(),
+            now_ns,
+            aimed: 0,
+            has_lease: false,
+            random: SplitMix::new(incarnation ^ now_ns),
+            node,
+            latch: Latch { state: latch::ALIVE, registered_ns: now_ns, beat_ns: now_ns, ..Latch::default() },
+            credit: Credit::default(),
+            next_ns: now_ns + TICK_MIN_NS,
+            events: Vec::new(),
+            links: links.to_vec(),
+            cells: cells.collect(),
+            grid_ns: now_ns + TICK_MIN_NS,
+            broken,
+        }
+    }
+
+    /// A call into the lease's rule.
+    pub(crate) fn call(&self, call: Call) -> Gave {
+        Progress::new(call).advance(&self.table, &self.functions, ALL).unwrap_or(Gave::Nothing)
+    }
+
+    pub(crate) fn is_gone(&self, now_ns: u64) -> bool {
+        Latch::is_gone(self.latch.state, self.latch.handover_until_ns, now_ns)
+    }
+
+    /// The incarnation of a peer whose frames are taken in.
+    pub(crate) fn accepted(&self, slot: u8) -> u64 {
+        self.cells[0][usize::from(slot)].slot.incarnation
+    }
+
+    /// Whether packets of a gate pass.
+    pub(crate) fn is_open(&self, gate: u8, now_ns: u64) -> bool {
+        lease::is_open(self, usize::from(gate), now_ns) && !self.is_gone(now_ns)
+    }
+
+    /// The next daemon registers in a graceful restart, and reads the maps.
+    pub(crate) fn adopt(&mut self, now_ns: u64) -> Handover {
+        (self.latch.state, self.latch.handover_until_ns, self.latch.beat_ns) = (latch::ALIVE, 0, now_ns);
+        self.events.clear();
+        let peers = (0..).zip(&self.cells[0]).map(|(slot, it)| (slot, it.slot.incarnation));
+        let cells = (0..)
+            .zip(&self.cells)
+            .flat_map(|(link, cells)| (0..).zip(cells).map(move |(slot, it)| (cell(link, slot), it)));
+        let cells = cells.filter(|(_, it)| it.watch.state & state::WATCHED != 0).map(
+            |(index, Cell { slot, watch, .. })| Event {
+                stamp_ns: now_ns,
+                cell: index as u32,
+                to: watch.state,
+                heard_ns: watch.heard_ns,
+                unanswered_ns: watch.unanswered_ns,
+                incarnation: slot.incarnation,
+                daemon_age_us: slot.daemon_age_us,
+                flags: slot.flags as u32,
+                ..Event::default()
+            },
+        );
+        Handover {
+            peers: peers.filter(|(_, incarnation)| *incarnation != 0).collect(),
+            cells: cells.collect(),
+            standing: None,
+        }
+    }
+
+    fn granting(&self, serving: &Serving, slot: u8, received_ns: u64, now_ns: u64) -> Granting {
+        let grant = || self.call(Call::Grant { serving: *serving, slot, received_ns, now_ns });
+        let grant = may_grant(&self.node, &self.latch, now_ns) && matches!(grant(), Gave::Granted(true));
+        Granting { view: serving.view, grant }
+    }
+
+    fn count(&mut self, frame: &Frame, serving: Serving, now_ns: u64) {
+        let slot = frame.sender();
+        if frame.flags() & (flags::GONE | flags::RELEASED) != 0 {
+            self.call(Call::Ended { serving, slot, now_ns });
+        } else if frame.flags() & flags::GRANT != 0 {
+            let view = View { epoch: frame.view_epoch(), members: frame.view_members(), rest: frame.0[9] };
+            self.call(Call::Count { serving, slot, view, stamp_ns: frame.returned(), now_ns });
+            self.report_lease(now_ns);
+        }
+    }
+
+    fn report_lease(&mut self, now_ns: u64) {
+        let is_valid = has_lease(self, now_ns);
+        if std::mem::replace(&mut self.has_lease, is_valid) != is_valid {
+            let (incarnation, to) = (self.load(lease::GENERATION), is_valid.into());
+            self.events.push(Event {
+                stamp_ns: now_ns,
+                cell: LEASE_CELL,
+                to,
+                incarnation,
+                heard_ns: now_ns,
+                ..Event::default()
+            });
+        }
+    }
+
+    /// The egress program.
+    pub(crate) fn probe(&mut self, link: usize, target: u8, now_ns: u64) -> Option<Frame> {
+        let cell = &mut self.cells[link][usize::from(target)];
+        let peer = cell.slot.snapshot();
+        if self.node.incarnation == 0 || peer.incarnation == 0 || self.aimed >> target & 1 == 0 {
+            return None;
+        }
+        if cell.watch.unanswered_ns == 0 {
+            cell.watch.unanswered_ns = now_ns;
+        }
+        cell.probes_sent += 1;
+        let to = Address { target, link: link as u8, sequence: cell.probes_sent };
+        let mut frame = Frame::new(Kind::Probe);
+        let granting = self.granting(&lease::serving(self), target, peer.received, now_ns);
+        compose(&mut frame, Kind::Probe, &self.node, &self.latch, to, peer, granting, now_ns);
+        Some(frame)
+    }
+
+    /// The receiving program: whether the frame proved life, and the answer to a probe.
+    pub(crate) fn receive(&mut self, frame: &Frame, now_ns: u64) -> Result<(bool, Option<Frame>), Drop> {
+        let link = usize::from(frame.link());
+        if frame.sender() == self.node.slot as u8 {
+            return Err(Drop::SelfSent);
+        }
+        if self.node.incarnation == 0 {
+            return Err(Drop::Closed);
+        }
+        let freshness_ns =
+            if self.broken == Broken::Freshness { u64::MAX } else { self.links[link].deadline_ns };
+        let serving = lease::serving(self);
+        let view = [serving.view.epoch, serving.view.members, serving.view.rest];
+        let local = Local { incarnation: self.node.incarnation, view, freshness_ns, now_ns };
+        let slot = &mut self.cells[link][usize::from(frame.sender())].slot;
+        if self.broken == Broken::Sequence {
+            (slot.probe_sequence, slot.answer_sequence) = (0, 0);
+        }
+        let proves = slot.accept(frame, &local)?;
+        if proves {
+            self.seen(frame, now_ns);
+            self.count(frame, serving, now_ns);
+        }
+        let is_probe = frame.kind() == Kind::Probe as u8;
+        let answer = is_probe.then(|| {
+            let to = Address { target: frame.sender(), link: frame.link(), sequence: frame.sequence() };
+            let peer = Snapshot { incarnation: frame.incarnation(), stamp: frame.stamp(), received: now_ns };
+            let mut answer = *frame;
+            compose(
+                &mut answer,
+                Kind::Answer,
+                &self.node,
+                &self.latch,
+                to,
+                peer,
+                self.granting(&serving, frame.sender(), now_ns, now_ns),
+                now_ns,
+            );
+            answer
+        });
+        Ok((proves, answer))
+    }
+
+    fn seen(&mut self, frame: &Frame, now_ns: u64) {
+        let (link, slot) = (frame.link(), frame.sender());
+        let watch = &mut self.cells[usize::from(link)][usize::from(slot)].watch;
+        let before = *watch;
+        watch.heard_ns = now_ns;
+        watch.unanswered_ns = 0;
+        watch.state = after_proof(before.state, frame.flags(), frame.daemon_age_us());
+        if watch.state != before.state {
+            self.events.push(Event {
+                stamp_ns: now_ns,
+                cell: cell(link, slot) as u32,
+                by_timer: 0,
+                from: before.state,
+                to: watch.state,
+                heard_ns: before.heard_ns,
+                unanswered_ns: before.unanswered_ns,
+                credit_ns: 0,
+                incarnation: frame.incarnation(),
+                daemon_age_us: frame.daemon_age_us(),
+                flags: u32::from(frame.flags()),
+            });
+        }
+    }
+
+    /// The timer; leaves the time of its next run in `next_ns`.
+    pub(crate) fn tick(&mut self, now_ns: u64) {
+        if self.broken != Broken::Credit {
+            let deadline_max_ns = self.node.deadline_max_ns;
+            self.credit = self.credit.after_tick(self.next_ns, now_ns, TICK_LATE_NS, deadline_max_ns);
+        }
+        let cells = self.cells.iter().flat_map(|cells| (0..).zip(cells.iter().map(|cell| &cell.watch)));
+        let survey = Survey::of(cells, self.credit.ns, now_ns + TICK_MAX_NS);
+        if !matches!(self.broken, Broken::Credit | Broken::Silence) {
+            self.credit = self.credit.after_silence(&survey, now_ns);
+        }
+        let silence_ns = survey.silence_ns(now_ns);
+        if self.broken == Broken::Patience && silence_ns > self.credit.ns {
+            self.credit = Credit { ns: silence_ns, since_ns: now_ns };
+        }
+        let credit_ns = self.credit.ns;
+        let mut earliest_ns = now_ns + TICK_MAX_NS;
+        for (link, cells) in self.cells.iter_mut().enumerate() {
+            for (slot, Cell { watch, .. }) in cells.iter_mut().enumerate() {
+                if watch.state & state::HEARD == 0 || watch.unanswered_ns == 0 {
+                    continue;
+                }
+                if !watch.is_late(now_ns, credit_ns) {
+                    earliest_ns = earliest_ns.min(watch.expires_ns(credit_ns));
+                    continue;
+                }
+                let to = watch.state & !state::HEARD;
+                self.events.push(Event {
+                    stamp_ns: now_ns,
+                    cell: cell(link as u8, slot as u8) as u32,
+                    by_timer: 1,
+                    from: watch.state,
+                    to,
+                    heard_ns: watch.heard_ns,
+                    unanswered_ns: watch.unanswered_ns,
+                    credit_ns,
+                    ..Event::default()
+                });
+                watch.state = to;
+            }
+        }
+        self.report_lease(now_ns);
+        let interval_ns = self.node.interval_min_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
+        if self.grid_ns <= now_ns {
+            self.grid_ns += ((now_ns - self.grid_ns) / interval_ns + 1) * interval_ns;
+        }
+        self.next_ns = earliest_ns.min(self.grid_ns).max(now_ns + TICK_MIN_NS);
+    }
+}
+
+impl Words for Kernel {
+    fn load(&self, at: usize) -> u64 {
+        self.table.load(at)
+    }
+
+    fn store(&self, at: usize, value: u64) {
+        self.table.store(at, value);
+    }
+
+    fn swap_if(&self, at: usize, old: u64, new: u64) -> bool {
+        self.table.swap_if(at, old, new)
+    }
+}
+
+impl supervisor::Kernel for Kernel {
+    fn now_ns(&self) -> u64 {
+        self.now_ns
+    }
+
+    fn nonces(&mut self, count: usize) -> Option<Vec<u64>> {
+        Some((0..count).map(|_| self.random.next()).collect())
+    }
+
+    fn accept(&mut self, slot: u8, incarnation: u64) -> bool {
+        for cells in &mut self.cells {
+            let cell = &mut cells[usize::from(slot)];
+            cell.slot = Slot::accepting(incarnation);
+            (cell.watch.heard_ns, cell.watch.unanswered_ns, cell.watch.state) = (0, 0, state::WATCHED);
+        }
+        true
+    }
+
+    fn aim(&mut self, peers: u64) {
+        self.aimed = peers;
+    }
+
+    fn say(&mut self, heard: u64, flags: u8) {
+        (self.node.heard, self.node.flags) = (heard, flags.into());
+    }
+
+    fn hand_over(&mut self, until_ns: u64) {
+        self.latch.handover_until_ns = until_ns;
+    }
+
+    fn close(&mut self) {
+        self.node.incarnation = 0;
+    }
+
+    fn announce(&mut self, view: &View, owned: u64) -> u64 {
+        if let Gave::NotBefore(ns) = self.call(Call::Announce { view: *view, owned }) { ns } else { 0 }
+    }
+
+    fn install(&mut self, installation: &Installation<'_>) {
+        let Installation { view, not_before_ns, own, ballot, owned, keeps, now_ns } = *installation;
+        self.call(Call::Install {
+            view,
+            not_before_ns,
+            own,
+            ballot: Arc::new(ballot.clone()),
+            owned,
+            keeps,
+            now_ns,
+        });
+    }
+}

@@ -1,0 +1,18 @@
+//! Deterministic simulations. Everything here is a test; docs/testing.md says how to run and replay one.
+//!
+//! [`world`] runs the shipped machines of `ringbeat_core::node` on a model of the kernel, the network, disks and agents.
+//! [`cluster`] and [`stack`] are its two series of histories. The [`adversaries`] test one protocol each, with the same clock,
+//! event queue, lease table and seeds.
+#![cfg(test)]
+
+mod adversaries;
+mod clock;
+mod cluster;
+mod invariants;
+mod kernel;
+mod queue;
+mod runner;
+mod splitmix;
+mod stack;
+mod table;
+mod world;

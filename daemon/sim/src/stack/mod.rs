@@ -1,0 +1,112 @@
+//! Long histories with resources: they run or do not, devices fence nodes, fail or lie, and disks lose what they had.
+
+mod mutants;
+mod survivors;
+
+use ringbeat_core::mutation::Mutation;
+
+use crate::invariants::Broken;
+use crate::runner::{shrink_by, shrink_list, sweep};
+use crate::splitmix::SplitMix;
+use crate::table::Functions;
+use crate::world::World;
+use crate::world::plan::{Fault, MS, Plan};
+use crate::world::resources::Met;
+use crate::world::story::{self, Story};
+
+/// Histories by default.
+const HISTORIES: u64 = 500;
+/// One history in so many is about live migrations, which are rare in the others.
+const GUESTS: u64 = 5;
+
+/// What a series has met.
+#[derive(Debug, Default)]
+struct Tally {
+    histories: u64,
+    views: u64,
+    heartbeats: u64,
+    met: Met,
+    faults: [u64; Fault::KINDS],
+    stable_max_ms: u64,
+    stable_sum_ms: u64,
+}
+
+impl Tally {
+    fn add(&mut self, world: &World) {
+        let (counts, met) = (&world.counts, &world.upper.met);
+        self.histories += 1;
+        self.views += counts.views;
+        self.heartbeats += counts.heartbeats;
+        self.faults.iter_mut().zip(counts.met).for_each(|(sum, met)| *sum += met);
+        self.stable_max_ms = self.stable_max_ms.max(counts.stable_ns / MS);
+        self.stable_sum_ms += counts.stable_ns / MS;
+        self.met.add(met);
+    }
+}
+
+/// One history: what is wrong with it, and its trace.
+fn history(seed: &Seed, mutation: Mutation, tally: &mut Tally) -> (Vec<Broken>, Vec<String>) {
+    let mut world =
+        World::new(seed.plan.clone(), seed.story.clone(), mutation, Functions::whole(), seed.dice.clone());
+    world.run();
+    tally.add(&world);
+    (world.verdict(), world.trace)
+}
+
+/// What a seed means.
+#[derive(Clone, Debug)]
+struct Seed {
+    plan: Plan,
+    story: Story,
+    dice: SplitMix,
+}
+
+impl Seed {
+    fn new(seed: u64) -> Self {
+        let mut dice = SplitMix::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x7374_6163);
+        let mut plan = story::plan(&mut dice);
+        let story = if seed % GUESTS == GUESTS - 1 {
+            Story::of_a_guest(&mut dice, &mut plan)
+        } else {
+            Story::new(&mut dice, &plan)
+        };
+        Self { plan, story, dice }
+    }
+}
+
+/// The same history with as little as it takes to break the same promise.
+fn shrink(number: u64, promise: &str) -> String {
+    let mut best = Seed::new(number);
+    let run = |seed: &Seed| history(seed, Mutation::None, &mut Tally::default());
+    let fails = |seed: &Seed| run(seed).0.iter().any(|(name, _)| *name == promise);
+    shrink_list(&mut best, |seed| &mut seed.plan.faults, fails);
+    shrink_list(&mut best, |seed| &mut seed.story.deeds, fails);
+    shrink_list(&mut best, |seed| &mut seed.story.traps, fails);
+    let simpler: [fn(&mut Seed); 8] = [
+        |seed| seed.plan.loss_permille = 0,
+        |seed| seed.plan.late_permille = 0,
+        |seed| seed.plan.twice_permille = 0,
+        |seed| seed.plan.slow_permille = 0,
+        |seed| seed.plan.drift = 0,
+        |seed| seed.story.agents = story::Odds::default(),
+        |seed| seed.story.devices = story::Odds::default(),
+        |seed| seed.story.late_permille = 0,
+    ];
+    simpler.into_iter().for_each(|simplify| shrink_by(&mut best, simplify, fails));
+    let (broken, trace) = run(&best);
+    format!("{}\n{:?} {:?}\n{broken:#?}", trace.join("\n"), best.plan, best.story)
+}
+
+#[test]
+fn the_stack_keeps_its_promises() {
+    let mut tally = Tally::default();
+    sweep(HISTORIES, |number| history(&Seed::new(number), Mutation::None, &mut tally), shrink);
+    println!("{tally:?}");
+    assert!(tally.histories < HISTORIES || tally.met.has_all(), "not all was met");
+}
+
+/// The target of a migration is cut off, and its daemon restarted: the next one knows nothing of the guest, and must not feed the watchdog.
+#[test]
+fn a_new_daemon_takes_nothing_for_harmless() {
+    assert_eq!(history(&Seed::new(2674), Mutation::None, &mut Tally::default()).0, []);
+}

@@ -1,0 +1,44 @@
+//! Each promise has a clause without which some history breaks it.
+
+use ringbeat_core::mutation::Mutation;
+
+use crate::runner::assert_caught;
+use crate::stack::{GUESTS, Seed, Tally, history};
+
+/// Histories in which a missing clause must show.
+const BOUND: u64 = 3000;
+
+macro_rules! missed {
+    ($($test:ident: $promise:ident by $mutation:ident;)*) => {
+        $(
+            #[test]
+            fn $test() {
+                assert_caught(stringify!($promise), BOUND, |seed| history(&Seed::new(seed), Mutation::$mutation, &mut Tally::default()).0);
+            }
+        )*
+    };
+}
+
+missed! {
+    opened_early: single_active by OpenedEarly;
+    lost_is_clean: fence_before_start by LostIsClean;
+    guests_unwatched: fence_before_start by GuestsUnwatched;
+    first_wins: kept by FirstWins;
+    disk_unawaited: durable_first by DiskUnawaited;
+    answered_before_durable: durable_first by AnsweredBeforeDurable;
+    surprises_ignored: progress by SurprisesIgnored;
+}
+
+/// No watchdog can be opened, and the node of a guest is cut off.
+#[test]
+fn started_before_watchdog() {
+    let run = |number, mutation| {
+        let mut seed = Seed::new(GUESTS * number + GUESTS - 1);
+        seed.story.busy = u64::MAX;
+        history(&seed, mutation, &mut Tally::default()).0
+    };
+    assert_caught("fence_before_start", BOUND, |number| {
+        assert_eq!(run(number, Mutation::None), [], "guest {number}");
+        run(number, Mutation::StartedBeforeWatchdog)
+    });
+}

@@ -1,0 +1,101 @@
+//! What people do to the cluster, and what becomes of processes by themselves.
+
+use ringbeat_core::failover::Input;
+use ringbeat_core::node::supervisor;
+use ringbeat_core::state::Record;
+
+use crate::world::plan::{Fault, MS};
+use crate::world::resources::Happening;
+use crate::world::story::Deed;
+use crate::world::threads::Job;
+use crate::world::{Event, World};
+
+/// When the first desired state is applied.
+const FIRST_NS: u64 = 50 * MS;
+/// Somebody looks at what has failed so long after the last fault: what was begun before has come to its end by then.
+const CLEANUP_NS: u64 = 4000 * MS;
+
+impl World {
+    pub(crate) fn first_of_all(&mut self) {
+        if !self.upper.story.has_resources() {
+            return;
+        }
+        if self.calm.is_some() {
+            return self.clean_up();
+        }
+        self.after(FIRST_NS, Event::Above(Happening::Deed(usize::MAX)));
+        for (number, (at_ns, _)) in self.upper.story.deeds.clone().into_iter().enumerate() {
+            self.after(at_ns, Event::Above(Happening::Deed(number)));
+        }
+    }
+
+    pub(crate) fn deed(&mut self, number: usize) {
+        let deed = self.upper.story.deeds.get(number).map_or(Deed::Apply(0), |(_, deed)| *deed);
+        let is_well = |slot: u8| {
+            let node = &self.nodes[usize::from(slot)];
+            node.is_alive && !node.is_stopping() && !self.stands_still(slot)
+        };
+        let goes = match deed {
+            Deed::Apply(_) | Deed::Cleanup | Deed::Die(..) => self.calm.is_none(),
+            Deed::Fence(slot, _) | Deed::Vouch(slot, _) | Deed::Leave(slot) | Deed::Recover(slot) => {
+                self.calm.is_none() && is_well(slot)
+            }
+            Deed::Lose(slot) => self.calm.is_none() && is_well(slot) && self.may_lose(slot),
+        };
+        if !goes {
+            return;
+        }
+        self.upper.met.deeds[deed.kind()] += 1;
+        self.note(|| format!("{deed:?}"));
+        match deed {
+            Deed::Apply(version) => self.wish(version),
+            Deed::Cleanup => self.clean_up(),
+            Deed::Fence(by, slot) => {
+                let reason = "somebody wants it".to_owned();
+                self.tell_failover(by, Job::Input(Input::Fence { slot, reason }));
+            }
+            // Its daemon refuses to hear it of a member.
+            Deed::Vouch(by, slot) if !self.nodes[usize::from(slot)].is_up => {
+                self.tell_failover(by, Job::Confirm(slot))
+            }
+            Deed::Vouch(..) => {}
+            Deed::Recover(by) => {
+                let members = self.nodes[usize::from(by)].membership().installed().view.members;
+                for slot in (0..self.plan.nodes).filter(|slot| members >> slot & 1 == 0) {
+                    self.tell_failover(by, Job::Confirm(slot));
+                }
+            }
+            Deed::Die(slot, which) => {
+                let machine = &mut self.upper.machines[usize::from(slot)];
+                let running = &machine.agents.running;
+                let key = running.keys().nth(usize::from(which) % running.len().max(1)).cloned();
+                if let Some(key) = key {
+                    machine.end(&key);
+                    self.count_doubles();
+                }
+            }
+            Deed::Leave(slot) => self.tell_main(slot, supervisor::Input::Stop),
+            Deed::Lose(slot) => {
+                let lasts_ns = self.dice.within(50, 2000) * MS;
+                self.befall(lasts_ns, Fault::Crash(slot));
+                let machine = &mut self.upper.machines[usize::from(slot)];
+                (machine.record, machine.disk) = (Record::default(), machine.disk + 1);
+                self.upper.met.lost_stores += 1;
+            }
+        }
+    }
+
+    fn clean_up(&mut self) {
+        let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive;
+        if let Some(slot) = (0..self.plan.nodes).find(lives) {
+            self.tell_failover(slot, Job::Input(Input::Cleanup { resource: None, slot: None }));
+        }
+    }
+
+    /// Nothing more goes wrong: somebody wants all to run, and looks after what has failed.
+    pub(crate) fn mend(&mut self) {
+        let Some(last) = self.upper.story.desired.len().checked_sub(1) else { return };
+        self.wish(last);
+        self.after(CLEANUP_NS, Event::Above(Happening::First));
+    }
+}

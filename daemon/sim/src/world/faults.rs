@@ -1,0 +1,161 @@
+//! What goes wrong begins, and is mended.
+
+use ringbeat_common::maps::latch;
+use ringbeat_core::node::supervisor::Input;
+
+use super::node::Found;
+use super::plan::{Fault, MS, Plan};
+use super::wires::Wires;
+use super::{Event, QUIET_NS, World};
+use crate::invariants::progress::Progress;
+
+/// All nodes are together, their ring turns, nothing waits and every address is served so long after the last fault, at the
+/// latest. Who starts last waits for others for 100 ms before it leaves them out; a ring that was lost a few times is tried
+/// again after 0.2 s, and after twice as long each time.
+const STABLE_NS: u64 = 3000 * MS;
+/// The same with resources: plans that lead to nothing are made more and more slowly.
+const RESOURCES_STABLE_NS: u64 = 120_000 * MS;
+
+impl World {
+    pub(crate) fn begin(&mut self, fault: usize) {
+        let what = self.plan.faults[fault].2;
+        let is_fit = |slot: u8| {
+            let node = &self.nodes[usize::from(slot)];
+            node.is_alive && !node.is_stopping() && !self.stands_still(slot)
+        };
+        let concerns_daemon = !matches!(what, Fault::DiskHangs(_) | Fault::DiskFails(_) | Fault::Slew(..));
+        let (_, slot) = what.kind();
+        if self.calm.is_some() || (concerns_daemon && slot.is_some_and(|slot| !is_fit(slot))) {
+            return;
+        }
+        self.strike(fault);
+    }
+
+    pub(crate) fn strike(&mut self, fault: usize) {
+        let (_, lasts_ns, what) = self.plan.faults[fault];
+        self.counts.met[what.kind().0] += 1;
+        self.note(|| format!("{what:?}"));
+        self.in_force.push(fault);
+        match what {
+            Fault::Kill(slot) => self.dies(slot, latch::GONE),
+            Fault::Crash(slot) => {
+                self.dies(slot, latch::GONE);
+                self.nodes[usize::from(slot)].is_up = false;
+                self.upper.machines[usize::from(slot)].crash();
+                self.count_doubles();
+            }
+            Fault::Pause(slot) => self.paused |= 1 << slot,
+            Fault::Freeze(slot) => self.frozen |= 1 << slot,
+            Fault::Replace(slot) | Fault::Configure(slot) => {
+                let until_ns = self.local_ns(slot) + self.dice.within(10, 400) * MS;
+                self.signal(slot, [Input::HandOver(until_ns), Input::Stop]);
+            }
+            // The second signal does not wait for the resources.
+            Fault::Leave(slot) if self.nodes[usize::from(slot)].is_alive => {
+                self.signal(slot, [Input::Stop, Input::Stop])
+            }
+            Fault::Slew(slot, rate) => self.nodes[usize::from(slot)].clock.slew(self.now_ns, rate),
+            _ => {}
+        }
+        self.after(lasts_ns, Event::End { fault });
+        self.changed();
+    }
+
+    fn signal(&mut self, slot: u8, inputs: [Input; 2]) {
+        self.daemon(slot).inputs.extend(inputs);
+        self.main_round(slot);
+    }
+
+    /// A daemon ends by itself. After a shutdown that no fault has asked for it is started again.
+    pub(crate) fn exits(&mut self, slot: u8, state: u64) {
+        self.dies(slot, state);
+        let is_planned = self.in_force.iter().any(|fault| self.plan.faults[*fault].2 == Fault::Leave(slot));
+        if state == latch::GONE && !is_planned {
+            self.befall(MS, Fault::Leave(slot));
+        }
+    }
+
+    fn dies(&mut self, slot: u8, state: u64) {
+        let node = &mut self.nodes[usize::from(slot)];
+        (node.is_alive, node.kernel.latch.state) = (false, state);
+        self.logs[node.daemon.log].has_died = true;
+        self.died(slot);
+    }
+
+    pub(crate) fn end(&mut self, fault: usize) {
+        let Some(place) = self.in_force.iter().position(|of| *of == fault) else { return };
+        let what = self.plan.faults[fault].2;
+        if let Fault::Kill(slot)
+        | Fault::Crash(slot)
+        | Fault::Replace(slot)
+        | Fault::Leave(slot)
+        | Fault::Configure(slot) = what
+            && (self.disk_waits(slot).is_some() || self.nodes[usize::from(slot)].is_alive)
+        {
+            // No daemon starts without a number of its own on disk, or before the last one has ended.
+            return self.after(10 * MS, Event::End { fault });
+        }
+        self.in_force.remove(place);
+        self.note(|| format!("{what:?} is over"));
+        match what {
+            Fault::Kill(slot) => self.restart(slot, Found::Pins),
+            Fault::Crash(slot) => self.restart(slot, Found::Nothing),
+            Fault::Leave(slot) => self.restart(slot, Found::Clean),
+            Fault::Replace(slot) | Fault::Configure(slot) => {
+                self.nodes[usize::from(slot)].disk.is_next |= matches!(what, Fault::Configure(_));
+                self.restart(slot, Found::Handover);
+            }
+            Fault::Pause(slot) => self.paused &= !(1 << slot),
+            Fault::Freeze(slot) => self.frozen &= !(1 << slot),
+            Fault::Slew(slot, _) => {
+                self.nodes[usize::from(slot)].clock.slew(self.now_ns, self.plan.rate(&mut self.dice))
+            }
+            _ => {}
+        }
+        self.changed();
+    }
+
+    /// Who reaches whom.
+    fn changed(&mut self) {
+        self.wires = Wires::new(&self.plan, &self.in_force);
+        self.disturbed();
+        for slot in 0..self.plan.nodes {
+            self.look_at_gates(slot);
+        }
+    }
+
+    /// Nothing more goes wrong from here on, and everybody is there; who never reaches whom again is settled, too.
+    pub(crate) fn calm_down(&mut self) {
+        let is_disk = |plan: &Plan, fault: usize| {
+            matches!(plan.faults[fault].2, Fault::DiskHangs(_) | Fault::DiskFails(_))
+        };
+        // A daemon that starts needs its disk.
+        let mut faults = self.in_force.clone();
+        faults.sort_by_key(|fault| !is_disk(&self.plan, *fault));
+        for fault in faults {
+            self.end(fault);
+        }
+        (self.plan.loss_permille, self.plan.late_permille, self.plan.twice_permille) = (0, 0, 0);
+        for slot in 0..self.plan.nodes {
+            let node = &mut self.nodes[usize::from(slot)];
+            // Who missed it gets it now.
+            if self.plan.next.is_some()
+                && !std::mem::replace(&mut node.disk.is_next, true)
+                && !node.is_stopping()
+            {
+                self.dies(slot, latch::GONE);
+                self.restart(slot, Found::Pins);
+            }
+        }
+        if let Some(graph) = self.plan.lasting {
+            self.in_force.push(self.plan.faults.len());
+            self.plan.faults.push((self.plan.trouble_ns, u64::MAX, Fault::Graph(graph)));
+            self.changed();
+        }
+        let quiet_ns = self.plan.lasting.map_or(0, |_| QUIET_NS);
+        let stable_ns = if self.upper.story.has_resources() { RESOURCES_STABLE_NS } else { STABLE_NS };
+        self.calm = Some(Progress::new(self.now_ns, stable_ns + quiet_ns));
+        self.note(|| "calm".to_owned());
+        self.mend();
+    }
+}

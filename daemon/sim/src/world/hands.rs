@@ -1,0 +1,318 @@
+//! Agents and fence devices: what they really do, and what they say of it. They are processes of their own, and go on when the
+//! daemon that has begun them dies.
+
+use ringbeat_core::failover::{Act, Ended, Input, Key};
+use ringbeat_core::fencing::Answer;
+use ringbeat_core::node::controller::{DeviceAction, DeviceOrder, InheritedAddress};
+use ringbeat_core::node::messages::{AddressAction, AddressOrder};
+use ringbeat_core::node::supervisor::{self, WatchdogAction};
+use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_core::policy::plan::Task;
+
+use crate::world::machine::{Armed, Gate};
+use crate::world::plan::{Fault, MS};
+use crate::world::promises;
+use crate::world::resources::Happening;
+use crate::world::story::Odds;
+use crate::world::threads::Job;
+use crate::world::{Event, World};
+
+/// A machine that is off boots by itself after so long: somebody looks after it.
+const OFF_NS: u64 = 20_000 * MS;
+
+/// What becomes of an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Well,
+    Fails,
+    /// It took too long, and was ended.
+    Hangs,
+    /// It says that it is done, and has done nothing.
+    Lies,
+}
+
+impl World {
+    fn fate(&mut self, odds: Odds) -> Fate {
+        if self.calm.is_some() {
+            return Fate::Well;
+        }
+        let (fails, hangs, lies) =
+            (self.dice.permille(odds.fails), self.dice.permille(odds.hangs), self.dice.permille(odds.lies));
+        match (fails, hangs, lies) {
+            (true, ..) => Fate::Fails,
+            (_, true, _) => Fate::Hangs,
+            (.., true) => Fate::Lies,
+            _ => Fate::Well,
+        }
+    }
+
+    /// An agent begins with something.
+    pub(crate) fn act(&mut self, slot: u8, act: Act) {
+        let session = self.nodes[usize::from(slot)].session;
+        self.wrong.extend(promises::fence_before_start::broken(self, slot, &act));
+        self.upper.number += 1;
+        let number = self.upper.number;
+        self.upper.machines[usize::from(slot)].begin(&act, number);
+        if let Task::Monitor(_) = act.task {
+            let id = act.id;
+            return self.after(50 * MS, Event::Above(Happening::Looks { slot, session, id }));
+        }
+        self.note(|| format!("{slot} begins to {} {}", act.task, act.key.resource));
+        self.upper.met.acts += 1;
+        self.moment(slot);
+        self.count_doubles();
+        self.look_at_all(slot);
+        let fate = self.fate(self.upper.story.agents);
+        let wait_ns = match fate {
+            Fate::Hangs => 1000 * MS + self.dice.within(0, 100 * MS),
+            _ if act.resource.kind == Some(Kind::Address) => self.dice.within(MS / 10, 2 * MS),
+            _ => self.dice.within(MS / 10, self.upper.story.agents_ms * MS),
+        };
+        let boot = self.upper.machines[usize::from(slot)].boot;
+        let act = Box::new(act);
+        self.after(wait_ns, Event::Above(Happening::Acted { slot, boot, session, number, act, fate }));
+    }
+
+    pub(crate) fn agent_ends(&mut self, event: Happening) {
+        match event {
+            Happening::Acted { slot, session, number, act, fate, .. } => {
+                let machine = &mut self.upper.machines[usize::from(slot)];
+                // Whatever a daemon before this one has left in the middle is ended first.
+                if !machine.is_last(&act.key, number) {
+                    return;
+                }
+                let mut is_well = fate == Fate::Well;
+                if act.task == Task::MigrateTo {
+                    is_well &= self.migrates(slot, &act);
+                } else if act.task == Task::MigrateFrom {
+                    is_well &= machine.agents.running.contains_key(&act.key);
+                }
+                let ended = self.upper.machines[usize::from(slot)].agents.end(&act, is_well);
+                let is_address = act.resource.kind == Some(Kind::Address);
+                if is_address && act.task == Task::Start && fate != Fate::Well {
+                    // It is shut off, and taken off again.
+                    self.upper.machines[usize::from(slot)].end(&act.key);
+                }
+                self.count_doubles();
+                self.look_at_all(slot);
+                self.moment(slot);
+                if self.is_present(slot, session) {
+                    if matches!(act.task, Task::Start | Task::Probe) {
+                        self.wants_promotion(slot, &act.key, ended);
+                    }
+                    self.tell_failover(slot, Job::Ended { id: act.id, ended });
+                }
+            }
+            Happening::Switched { slot, session, order, act, target, fate, .. } => {
+                let answer = self.switched(target, act, fate);
+                self.moment(slot);
+                self.note(|| format!("the device of {slot}: {act:?} {target}: {answer:?}, it {fate:?}"));
+                if self.is_present(slot, session) {
+                    self.tell_failover(slot, Job::Device { id: order, answer });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Something arrives on another machine, if there is one: whatever is said of it.
+    fn migrates(&mut self, slot: u8, act: &Act) -> bool {
+        let Some(target) = act.target.filter(|target| self.nodes[usize::from(*target)].is_up) else {
+            return false;
+        };
+        let moved = self.upper.machines[usize::from(slot)].hand_over(&act.key);
+        if let Some(moved) = moved {
+            self.upper.met.migrated += 1;
+            self.upper.machines[usize::from(target)].take_over(&act.key, moved);
+        }
+        moved.is_some()
+    }
+
+    /// A monitor looks, until it is called off.
+    pub(crate) fn monitor(&mut self, slot: u8, id: u64) {
+        let node = &self.nodes[usize::from(slot)];
+        let machine = &self.upper.machines[usize::from(slot)];
+        // A stop ends it, too.
+        let Some(key) =
+            machine.agents.monitors.get(&id).filter(|_| node.daemon.controller.actions().contains_key(&id))
+        else {
+            return;
+        };
+        let key = key.clone();
+        // What could not be taken off is tried again and again, and stays shut meanwhile.
+        if machine.gate(&key) == Gate::Shut {
+            self.upper.machines[usize::from(slot)].end(&key);
+            self.count_doubles();
+        }
+        let ended = self.upper.machines[usize::from(slot)].agents.look(&key);
+        self.wants_promotion(slot, &key, ended);
+        let node = &self.nodes[usize::from(slot)];
+        let (session, wait_ns) = (node.session, self.dice.within(150, 250) * MS);
+        self.after(wait_ns, Event::Above(Happening::Looks { slot, session, id }));
+        self.tell_failover(slot, Job::Ended { id, ended });
+    }
+
+    /// Agents say how much they want to be promoted whenever they look.
+    fn wants_promotion(&mut self, slot: u8, key: &Key, ended: Ended) {
+        if matches!(ended, Ended::Well | Ended::Promoted) && self.upper.cloned.contains(&key.resource) {
+            let (name, value) = (format!("master-{}", key.resource), Some("10".to_owned()));
+            self.tell_failover(slot, Job::Input(Input::Attribute { name, value }));
+        }
+    }
+
+    /// What a daemon before this one has left running is looked at, or ended.
+    pub(crate) fn look_at_left(&mut self, slot: u8, key: Key, is_over: bool) {
+        let machine = &mut self.upper.machines[usize::from(slot)];
+        if is_over {
+            machine.end(&key);
+        }
+        let ended = machine.agents.look(&key);
+        self.count_doubles();
+        self.tell_failover(
+            slot,
+            Job::Input(Input::Changed { key, ended, reason: "it was left running".to_owned() }),
+        );
+    }
+
+    /// Reports what a daemon before this one has left running. Addresses go on only in a graceful restart.
+    pub(crate) fn finds_left(&mut self, slot: u8, is_handover: bool) {
+        let (now_ns, machine) = (self.local_ns(slot), &mut self.upper.machines[usize::from(slot)]);
+        let (controller, addresses) =
+            (&mut self.nodes[usize::from(slot)].daemon.controller, machine.take_addresses());
+        for key in machine.left() {
+            let (definition, is_finished) = machine.starts.get(key).cloned().unzip();
+            controller.found(
+                key.clone(),
+                machine.gate(key) == Gate::Leased,
+                definition,
+                is_finished == Some(false),
+                now_ns,
+            );
+        }
+        let entries = machine.record.history.entries().iter().rev();
+        let history: Vec<Desired> = entries
+            .filter_map(|entry| self.upper.story.value(&entry.change.value))
+            .map(|it| Desired::clone(it))
+            .collect();
+        for (process, gate) in addresses.into_iter().filter(|_| is_handover) {
+            let mut resources = history.iter().flat_map(|it| &it.resources);
+            let Some(resource) = resources.find(|it| it.address() == process.address) else { continue };
+            let (address, interface) =
+                ringbeat_core::node::controller::place_of(resource).expect("an address");
+            if controller.inherit(
+                &InheritedAddress { address, interface, is_leased: gate == Gate::Leased },
+                &history,
+                now_ns,
+            ) {
+                machine.take_over(&Key::of(&resource.name), (process, gate));
+            }
+        }
+        self.count_doubles();
+    }
+
+    /// The supervisor has admitted an order for an address.
+    pub(crate) fn address_order(&mut self, slot: u8, order: &AddressOrder) {
+        if let Some(act) = self.daemon(slot).address_acts.remove(&order.id) {
+            self.act(slot, act);
+        } else if let AddressAction::Release { address } = order.action {
+            self.upper.machines[usize::from(slot)].withdraw(address.addr());
+            self.count_doubles();
+        }
+    }
+
+    pub(crate) fn watchdog(&mut self, slot: u8, action: WatchdogAction) {
+        let (fed_ns, machine) = (self.now_ns, &mut self.upper.machines[usize::from(slot)]);
+        match action {
+            WatchdogAction::Arm { .. } if self.calm.is_none() && self.upper.story.busy >> slot & 1 == 1 => {
+                self.supervise(slot, supervisor::Input::WatchdogArmed(None));
+            }
+            WatchdogAction::Arm { timeout_s, .. } => {
+                let (timeout_ns, boot) = (u64::from(timeout_s) * 1000 * MS, machine.boot);
+                machine.watchdog = Some(Armed { timeout_ns, fed_ns, is_open: true });
+                self.after(timeout_ns, Event::Above(Happening::Watchdog { slot, boot }));
+                self.supervise(slot, supervisor::Input::WatchdogArmed(Some(timeout_s)));
+            }
+            WatchdogAction::Feed => machine.watchdog.iter_mut().for_each(|armed| armed.fed_ns = fed_ns),
+            WatchdogAction::Disarm => machine.watchdog = None,
+        }
+    }
+
+    /// The hardware's part.
+    pub(crate) fn bites(&mut self, slot: u8, boot: u32) {
+        let machine = &self.upper.machines[usize::from(slot)];
+        let Some(armed) = machine.watchdog.filter(|_| machine.boot == boot) else { return };
+        let at_ns = armed.fed_ns + armed.timeout_ns;
+        if self.now_ns < at_ns {
+            return self.after(at_ns - self.now_ns, Event::Above(Happening::Watchdog { slot, boot }));
+        }
+        self.note(|| format!("{slot} is ended by its watchdog"));
+        self.upper.met.watched += 1;
+        let lasts_ns = self.dice.within(100, 1000) * MS;
+        self.befall(lasts_ns, Fault::Crash(slot));
+    }
+
+    /// A fence device is to do something.
+    pub(crate) fn switch(&mut self, slot: u8, order: &DeviceOrder) {
+        let (order, act, target) = (order.id, order.action, order.target);
+        let fate = self.fate(self.upper.story.devices);
+        let wait_ns = if fate == Fate::Hangs { 2000 * MS } else { self.dice.within(5, 300) * MS };
+        let (boot, session) =
+            (self.upper.machines[usize::from(slot)].boot, self.nodes[usize::from(slot)].session);
+        let happening = Happening::Switched { slot, boot, session, order, act, target, fate };
+        self.after(wait_ns, Event::Above(happening));
+    }
+
+    fn switched(&mut self, target: u8, act: DeviceAction, fate: Fate) -> Answer {
+        // One that took too long may have done its work.
+        let is_done = fate == Fate::Well || fate == Fate::Hangs && self.dice.permille(500);
+        match act {
+            DeviceAction::Status if fate != Fate::Well => return Answer::Failed,
+            DeviceAction::Status if self.nodes[usize::from(target)].is_up => return Answer::IsOn,
+            DeviceAction::Status => return Answer::IsOff,
+            DeviceAction::Off if is_done => self.befall(OFF_NS, Fault::Crash(target)),
+            DeviceAction::On | DeviceAction::OnAgain if is_done => {
+                let is_off = |fault: &&usize| self.plan.faults[**fault].2 == Fault::Crash(target);
+                if let Some(fault) = self.in_force.iter().find(is_off).copied() {
+                    let wait_ns = self.dice.within(100, 600) * MS;
+                    self.after(wait_ns, Event::End { fault });
+                }
+            }
+            _ => {}
+        }
+        if matches!(fate, Fate::Well | Fate::Lies) { Answer::Done } else { Answer::Failed }
+    }
+
+    /// Something that follows from others, and that nobody has planned. What was wrong with that node alone is over with it.
+    pub(crate) fn befall(&mut self, lasts_ns: u64, what: Fault) {
+        let (_, concerned) = what.kind();
+        let is_daemon =
+            |fault: Fault| !matches!(fault, Fault::DiskHangs(_) | Fault::DiskFails(_) | Fault::Slew(..));
+        let faults = &self.plan.faults;
+        self.in_force.retain(|fault| {
+            let other = faults[*fault].2;
+            concerned.is_none() || other.kind().1 != concerned || !is_daemon(other)
+        });
+        if let Some(slot) = concerned {
+            self.paused &= !(1 << slot);
+            self.frozen &= !(1 << slot);
+        }
+        self.plan.faults.push((0, lasts_ns, what));
+        self.strike(self.plan.faults.len() - 1);
+    }
+
+    /// Looks whether anything runs twice, heard or not: only then anybody has to look at gates.
+    pub(crate) fn count_doubles(&mut self) {
+        let mut seen = Vec::new();
+        let mut is_doubled = false;
+        for slot in 0..self.plan.nodes {
+            for (key, process) in self.lone(slot) {
+                let is_same = |(other, address): &(&Key, _)| {
+                    *other == key || process.address.is_some() && *address == process.address
+                };
+                is_doubled |= seen.iter().any(is_same);
+                seen.push((key, process.address));
+            }
+        }
+        self.upper.is_doubled = is_doubled;
+    }
+}

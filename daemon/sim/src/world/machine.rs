@@ -1,0 +1,186 @@
+//! What outlives a daemon: the processes of a machine, what keeps each from serving twice, its disk and its watchdog.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ringbeat_common::lease::{GATES, Words as _};
+use ringbeat_common::limits::SERVICE_GATE;
+use ringbeat_core::failover::{Act, Ended, Key, StartNote};
+use ringbeat_core::policy::desired::{Fence, Kind, Resource, Role};
+use ringbeat_core::policy::plan::Task;
+use ringbeat_core::state::Record;
+
+use crate::adversaries::failover::agents::{Agents, Process};
+use crate::world::World;
+
+/// What a process can be reached through.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gate {
+    /// That of services: open by the lease.
+    Leased,
+    /// That of an address which fencing keeps single: open as long as the daemon lives.
+    Daemon,
+    /// One that never opens.
+    Shut,
+    /// None.
+    Open,
+    /// None, and it may run as often as it likes.
+    Free,
+}
+
+/// A watchdog that is armed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Armed {
+    pub(crate) timeout_ns: u64,
+    pub(crate) fed_ns: u64,
+    /// A daemon has it open: the kernel feeds it when that one ends.
+    pub(crate) is_open: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Machine {
+    /// Rises with each boot.
+    pub(crate) boot: u32,
+    pub(crate) agents: Agents,
+    gates: BTreeMap<Key, Gate>,
+    /// The last action on each resource: whatever was under way before is ended by it.
+    last: BTreeMap<Key, u64>,
+    /// The cluster's state, and how often it was lost.
+    pub(crate) record: Record,
+    pub(crate) disk: u32,
+    /// How each was started, and whether a daemon has seen it run.
+    pub(crate) starts: BTreeMap<Key, (Arc<Resource>, bool)>,
+    pub(crate) watchdog: Option<Armed>,
+}
+
+impl Machine {
+    /// An agent begins; `number` is never used again.
+    pub(crate) fn begin(&mut self, act: &Act, number: u64) {
+        if !matches!(act.task, Task::Monitor(_)) {
+            self.last.insert(act.key.clone(), number);
+        }
+        let is_address = act.resource.kind == Some(Kind::Address);
+        if act.task == Task::Start {
+            let gate = match act.fence {
+                Fence::Lease => Gate::Leased,
+                Fence::Required if is_address => Gate::Daemon,
+                Fence::Required => Gate::Open,
+                Fence::None => Gate::Free,
+            };
+            self.gates.insert(act.key.clone(), gate);
+        } else if is_address && act.task == Task::Stop {
+            self.gates.insert(act.key.clone(), Gate::Shut);
+        } else if act.task == Task::Promote {
+            let gate = if act.fence == Fence::None { Gate::Free } else { Gate::Open };
+            self.gates.insert(act.key.clone(), gate);
+        }
+        // What comes alive is there already, or never will be.
+        if act.task != Task::MigrateFrom {
+            self.agents.begin(act, number);
+        }
+    }
+
+    /// Something goes from here to another machine, alive.
+    pub(crate) fn hand_over(&mut self, key: &Key) -> Option<(Process, Gate)> {
+        let gate = self.gate(key);
+        Some((self.agents.running.remove(key)?, gate))
+    }
+
+    pub(crate) fn take_over(&mut self, key: &Key, (process, gate): (Process, Gate)) {
+        self.agents.running.insert(key.clone(), process);
+        self.gates.insert(key.clone(), gate);
+    }
+
+    /// Takes all addresses off, whatever is under way with them; gives those that could be reached. Who goes on with one sees to it that
+    /// it is there.
+    pub(crate) fn take_addresses(&mut self) -> Vec<(Process, Gate)> {
+        let held = self.agents.running.iter().filter(|(_, process)| process.address.is_some());
+        let keys: Vec<Key> = held.map(|(key, _)| key.clone()).collect();
+        self.last.retain(|key, _| !keys.contains(key));
+        let taken = keys.iter().filter_map(|key| self.hand_over(key));
+        let reached = taken.filter(|(_, gate)| *gate != Gate::Shut);
+        reached.map(|(process, gate)| (Process { is_up: true, ..process }, gate)).collect()
+    }
+
+    /// Takes an address off whose start was called off.
+    pub(crate) fn withdraw(&mut self, address: std::net::IpAddr) {
+        for (key, _) in self.agents.running.extract_if(.., |_, process| process.address == Some(address)) {
+            self.last.remove(&key);
+        }
+    }
+
+    pub(crate) fn is_last(&self, key: &Key, number: u64) -> bool {
+        self.last.get(key) == Some(&number)
+    }
+
+    /// What a new daemon finds: resources with processes. Some agents start none.
+    pub(crate) fn left(&self) -> impl Iterator<Item = &Key> {
+        let has_processes = |key: &Key| key.resource.as_bytes().last().is_some_and(|last| last % 2 == 0);
+        let running = self.agents.running.iter();
+        let seen =
+            running.filter(move |(key, process)| process.is_own || has_processes(key)).map(|(key, _)| key);
+        let noted =
+            self.starts.iter().filter(|(_, (it, _))| it.kind != Some(Kind::Service)).map(|(key, _)| key);
+        seen.chain(noted).collect::<BTreeSet<_>>().into_iter()
+    }
+
+    /// An act begins, or has ended. On every other boot nothing is noted, as by an older build.
+    pub(crate) fn note_start(&mut self, act: &Act, ended: Option<Ended>) {
+        match StartNote::of(act, ended) {
+            _ if self.boot % 2 == 1 => {}
+            StartNote::Keep => {}
+            StartNote::Write { is_finished } => {
+                self.starts.insert(act.key.clone(), (Arc::clone(&act.resource), is_finished));
+            }
+            StartNote::Forget => drop(self.starts.remove(&act.key)),
+        }
+    }
+
+    /// It runs no more.
+    pub(crate) fn end(&mut self, key: &Key) {
+        self.agents.running.remove(key);
+    }
+
+    pub(crate) fn gate(&self, key: &Key) -> Gate {
+        self.gates.get(key).copied().unwrap_or(Gate::Open)
+    }
+
+    /// It is off: nothing runs, and the disk stays.
+    pub(crate) fn crash(&mut self) {
+        self.boot += 1;
+        self.starts.clear();
+        (self.agents, self.watchdog) = (Agents::default(), None);
+        self.gates.clear();
+        self.last.clear();
+    }
+}
+
+impl World {
+    /// Whether clients of something that runs on a node reach it there, or whatever it writes is written. A machine that stands
+    /// still may go on at any time.
+    pub(crate) fn serves(&self, slot: u8, key: &Key) -> bool {
+        let (node, machine) = (&self.nodes[usize::from(slot)], &self.upper.machines[usize::from(slot)]);
+        if !node.is_up || !machine.agents.running.contains_key(key) {
+            return false;
+        }
+        match machine.gate(key) {
+            Gate::Open | Gate::Free => true,
+            Gate::Shut => false,
+            Gate::Daemon => !node.kernel.is_gone(self.local_ns(slot)),
+            Gate::Leased => {
+                let is_ajar = node.kernel.table.load(GATES + 2 * SERVICE_GATE) != 0;
+                is_ajar && node.kernel.is_open(SERVICE_GATE as u8, self.local_ns(slot))
+            }
+        }
+    }
+
+    /// Those of a node's processes that must be nowhere else, and which address they hold: what is cloned counts as soon as it is
+    /// promoted.
+    pub(crate) fn lone(&self, slot: u8) -> impl Iterator<Item = (&Key, &Process)> {
+        let machine = &self.upper.machines[usize::from(slot)];
+        machine.agents.running.iter().filter(|(key, process)| {
+            let is_lone = !self.upper.cloned.contains(&key.resource) || process.role == Role::Promoted;
+            is_lone && machine.gate(key) != Gate::Free
+        })
+    }
+}

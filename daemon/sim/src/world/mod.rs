@@ -1,0 +1,412 @@
+//! One history: nodes with their clocks, kernels and disks, a network, programs and resources, and faults that heal.
+//!
+//! Each daemon is the three shipped machines, from the detector to the controller, by its node's own clock.
+
+mod deeds;
+mod faults;
+mod group_log;
+mod groups;
+mod hands;
+mod machine;
+pub(crate) mod node;
+pub(crate) mod plan;
+mod programs;
+mod promises;
+pub(crate) mod resources;
+mod service;
+mod store;
+pub(crate) mod story;
+mod threads;
+mod wires;
+
+use bytes::Bytes;
+use ringbeat_common::frame::Frame;
+use ringbeat_core::membership::choice::bits;
+use ringbeat_core::mutation::Mutation;
+use ringbeat_core::node::messages::ToSupervisor;
+use ringbeat_core::node::supervisor::Input;
+use ringbeat_core::srp;
+
+use self::group_log::GroupLog;
+use self::node::Node;
+use self::plan::{Fault, MS, Plan, US};
+use self::resources::{Happening, Upper};
+use self::service::Service;
+use self::story::Story;
+use self::threads::Thread;
+use self::wires::Wires;
+use crate::adversaries::state;
+use crate::invariants::progress::{Progress, Standing};
+use crate::invariants::{self, Broken, History, Log};
+use crate::queue::EventQueue;
+use crate::splitmix::SplitMix;
+use crate::table::Functions;
+
+/// The true time at which histories begin.
+pub(crate) const BEGIN_NS: u64 = 1000 * MS;
+/// Where some nodes never reach one another again, no view is announced for so long after that: longer than anybody waits
+/// before it thinks again, for a peer that says nothing or for a view that does not come.
+pub(crate) const QUIET_NS: u64 = 2500 * MS;
+/// Between two looks at whether it is so.
+const LOOK_NS: u64 = 5 * MS;
+
+/// What happens at a time.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// The probes of a node on a link.
+    Beat {
+        slot: u8,
+        link: u8,
+        boot: u32,
+    },
+    /// The timer of a kernel.
+    Tick {
+        slot: u8,
+        boot: u32,
+    },
+    /// A heartbeat or a handshake frame.
+    Frame {
+        to: u8,
+        frame: Box<Frame>,
+    },
+    /// `lives` are the incarnations of sender and receiver that its envelope names.
+    Message {
+        from: u8,
+        to: u8,
+        lives: (u64, u64),
+        bytes: Vec<u8>,
+    },
+    Ring {
+        from: u8,
+        session: u32,
+        to: u8,
+        bytes: Bytes,
+    },
+    RingAnswer {
+        slot: u8,
+        session: u32,
+        peer: u8,
+    },
+    Wake {
+        slot: u8,
+        session: u32,
+        thread: Thread,
+    },
+    Reserved {
+        slot: u8,
+        life: u32,
+        session: u32,
+        ceiling: u64,
+    },
+    /// The record of electorates is on disk: parted with one, or done with the change.
+    Recorded {
+        slot: u8,
+        session: u32,
+        is_done: bool,
+    },
+    /// The store has written.
+    Stored {
+        slot: u8,
+        session: u32,
+    },
+    Begin {
+        fault: usize,
+    },
+    End {
+        fault: usize,
+    },
+    Above(Happening),
+    /// A program does something.
+    Talk,
+    Look,
+}
+
+/// What was counted on the way.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) views: u64,
+    /// When one was announced last.
+    pub(crate) announced_ns: u64,
+    pub(crate) lost: u64,
+    pub(crate) view_messages: u64,
+    pub(crate) ring_frames: u64,
+    pub(crate) heartbeats: u64,
+    /// Addresses that another node served than before.
+    pub(crate) moved: u64,
+    pub(crate) met: [u64; Fault::KINDS],
+    /// From the last fault until all was well.
+    pub(crate) stable_ns: u64,
+    /// The longest that an address was not served though a quorum was well.
+    pub(crate) unserved_ns: u64,
+}
+
+/// The history.
+pub(crate) struct World {
+    pub(crate) plan: Plan,
+    pub(crate) mutation: Mutation,
+    pub(crate) functions: Functions,
+    pub(crate) dice: SplitMix,
+    pub(crate) now_ns: u64,
+    events: EventQueue<Event>,
+    pub(crate) sessions: u32,
+    pub(crate) nodes: Vec<Node>,
+    /// Faults in force.
+    pub(crate) in_force: Vec<usize>,
+    pub(crate) wires: Wires,
+    /// Daemons and machines that stand still.
+    pub(crate) paused: u64,
+    pub(crate) frozen: u64,
+    pub(crate) calm: Option<Progress>,
+    pub(crate) service: Service,
+    pub(crate) logs: Vec<Log>,
+    pub(crate) group_logs: Vec<GroupLog>,
+    pub(crate) counts: Counts,
+    pub(crate) wrong: Vec<Broken>,
+    pub(crate) trace: Vec<String>,
+    /// Resources, and what people do to them.
+    pub(crate) upper: Upper,
+}
+
+impl World {
+    pub(crate) fn new(
+        plan: Plan,
+        story: Story,
+        mutation: Mutation,
+        functions: Functions,
+        dice: SplitMix,
+    ) -> Self {
+        let mut world = Self {
+            mutation,
+            functions,
+            dice,
+            now_ns: BEGIN_NS,
+            events: EventQueue::new(),
+            sessions: 0,
+            nodes: Vec::new(),
+            in_force: Vec::new(),
+            wires: Wires::new(&plan, &[]),
+            paused: 0,
+            frozen: 0,
+            calm: None,
+            service: Service::new(&plan),
+            logs: Vec::new(),
+            group_logs: Vec::new(),
+            counts: Counts::default(),
+            wrong: Vec::new(),
+            trace: Vec::new(),
+            upper: Upper::new(story, &plan),
+            plan,
+        };
+        for slot in 0..world.plan.nodes {
+            world.first(slot);
+        }
+        for (fault, (at_ns, _, _)) in world.plan.faults.clone().into_iter().enumerate() {
+            world.after(at_ns, Event::Begin { fault });
+        }
+        world.after(MS, Event::Above(Happening::First));
+        world.after(MS, Event::Talk);
+        world.after(LOOK_NS, Event::Look);
+        world
+    }
+
+    /// Runs it to its end: until all is well again, or something is wrong.
+    pub(crate) fn run(&mut self) {
+        self.run_until(BEGIN_NS + self.plan.trouble_ns);
+        self.calm_down();
+        while self.wrong.is_empty() {
+            self.run_until(self.now_ns + LOOK_NS);
+            let (now_ns, apart) = (self.now_ns, self.apart());
+            let Some(calm) = &mut self.calm else { break };
+            match calm.look(now_ns, apart) {
+                Standing::OnTheWay => {}
+                Standing::Settled { took_ns } => {
+                    self.counts.stable_ns = if self.plan.lasting.is_some() { 0 } else { took_ns };
+                    break;
+                }
+                Standing::Broken(how) => self.wrong.push(("progress", how)),
+            }
+        }
+    }
+
+    /// What is broken in a history that has been run.
+    pub(crate) fn verdict(&mut self) -> Vec<Broken> {
+        let mut broken = std::mem::take(&mut self.wrong);
+        let has_ended = broken.iter().all(|(promise, _)| *promise == "progress");
+        broken.extend(invariants::broken(&History::new(&self.logs), has_ended));
+        broken.extend(groups::broken(self));
+        if broken.is_empty() {
+            self.upper.log.last = self.nodes[0].replica().committed().map(|entry| entry.version);
+        }
+        if self.upper.story.has_resources() {
+            broken.extend(state::invariants::broken(&self.upper.log));
+        }
+        broken
+    }
+
+    pub(crate) fn run_until(&mut self, end_ns: u64) {
+        while self.wrong.is_empty()
+            && self.events.next_ns() < end_ns
+            && let Some((at_ns, event)) = self.events.pop()
+        {
+            self.now_ns = self.now_ns.max(at_ns);
+            self.happen(event);
+        }
+        self.now_ns = self.now_ns.max(end_ns);
+    }
+
+    fn happen(&mut self, event: Event) {
+        let (slot, session) = match event {
+            Event::Above(happening) => return self.happens(happening),
+            Event::Talk => return self.talk(),
+            Event::Beat { slot, .. } | Event::Tick { slot, .. } | Event::Frame { to: slot, .. } => {
+                return self.in_kernel(slot, event);
+            }
+            Event::Begin { fault } => return self.begin(fault),
+            Event::End { fault } => return self.end(fault),
+            Event::Look => {
+                self.look_at_service();
+                return self.after(LOOK_NS, Event::Look);
+            }
+            Event::Message { to: slot, .. } | Event::Ring { to: slot, .. } | Event::Reserved { slot, .. } => {
+                (slot, None)
+            }
+            Event::RingAnswer { slot, session, .. }
+            | Event::Wake { slot, session, .. }
+            | Event::Recorded { slot, session, .. }
+            | Event::Stored { slot, session } => (slot, Some(session)),
+        };
+        let node = &self.nodes[usize::from(slot)];
+        if !self.is_present(slot, session.unwrap_or(node.session)) {
+            return;
+        }
+        let is_write =
+            matches!(event, Event::Reserved { .. } | Event::Recorded { .. } | Event::Stored { .. });
+        if let Some(wait_ns) =
+            self.stands_still(slot).then_some(MS).or_else(|| self.disk_waits(slot).filter(|_| is_write))
+        {
+            return self.after(wait_ns, event);
+        }
+        match event {
+            Event::Message { from, lives, bytes, .. }
+                if (node.daemon.supervisor.detector().incarnation(from), node.incarnation(slot))
+                    == (Some(lives.0), lives.1) =>
+            {
+                self.tell_main(slot, Input::Messages(vec![(from, lives.0, bytes)]));
+            }
+            // A session of its own each time that a daemon starts.
+            Event::Ring { from, session, bytes, .. } if self.nodes[usize::from(from)].session == session => {
+                self.ring_round(slot, Some(srp::Input::Frame { from, bytes }));
+            }
+            Event::RingAnswer { peer, .. } => {
+                self.tell_main(slot, Input::Message(ToSupervisor::RingAnswered(peer)))
+            }
+            Event::Wake { thread, .. } => self.wakes(slot, thread),
+            Event::Reserved { life, session, ceiling, .. } if life == node.disk.life => {
+                self.reserved(slot, session, ceiling)
+            }
+            Event::Recorded { is_done, .. } => self.recorded(slot, is_done),
+            Event::Stored { .. } => self.stored(slot),
+            _ => {}
+        }
+    }
+
+    /// What needs no daemon.
+    fn in_kernel(&mut self, slot: u8, event: Event) {
+        let node = &self.nodes[usize::from(slot)];
+        if !node.is_up
+            || matches!(event, Event::Beat { boot, .. } | Event::Tick { boot, .. } if boot != node.boot)
+        {
+            return;
+        }
+        if self.frozen >> slot & 1 == 1 {
+            return self.after(MS, event);
+        }
+        match event {
+            Event::Beat { link, boot, .. } => self.beat(slot, link, boot),
+            Event::Tick { boot, .. } => self.tick(slot, boot),
+            Event::Frame { frame, .. } => self.receive(slot, *frame),
+            _ => {}
+        }
+        if !self.nodes[usize::from(slot)].kernel.events.is_empty() {
+            self.wake(slot, Thread::Main);
+        }
+        self.look_at_gates(slot);
+    }
+
+    /// Whether a daemon still is the one that something is for.
+    pub(crate) fn is_present(&self, slot: u8, session: u32) -> bool {
+        let node = &self.nodes[usize::from(slot)];
+        node.is_alive && node.session == session
+    }
+
+    pub(crate) const fn stands_still(&self, slot: u8) -> bool {
+        (self.paused | self.frozen) >> slot & 1 == 1
+    }
+
+    /// What a node's clock reads now.
+    pub(crate) fn local_ns(&self, slot: u8) -> u64 {
+        self.nodes[usize::from(slot)].clock.at(self.now_ns)
+    }
+
+    /// How long a packet takes on a link; none if it is lost.
+    pub(crate) fn travels(&mut self, link: u8, from: u8, to: u8) -> Option<u64> {
+        if !self.wires.reaches(link, from, to) || self.dice.permille(self.plan.loss_permille) {
+            return None;
+        }
+        let late = self.dice.permille(self.plan.late_permille);
+        Some(if late { self.dice.within(0, 4 * MS) } else { self.dice.within(20 * US, 60 * US) })
+    }
+
+    /// Why all is not well.
+    pub(crate) fn apart(&self) -> Option<String> {
+        let all = (1u128 << self.plan.nodes) as u64;
+        let all = all.wrapping_sub(1);
+        let is_torn = self.plan.lasting.is_some();
+        for (slot, node) in self.nodes.iter().enumerate() {
+            let (view, installed) = (node.ring().view(), node.membership().installed().view);
+            let is_shared =
+                bits(view.members).all(|peer| self.nodes[usize::from(peer)].ring().view() == view);
+            let turns = node.ring().is_operational() && is_shared && view == installed;
+            if !turns || view.members != all && !is_torn {
+                let (state, epoch) = (node.ring().state(), node.ring().view().epoch);
+                return Some(format!("{slot} is {state} in {epoch}, has installed {installed:?}"));
+            }
+            if !node.is_alive || node.is_stopping() {
+                return Some(format!("{slot} is not back yet"));
+            }
+            if node.membership().underway().is_some() {
+                return Some(format!("{slot} is not done with the change of votes"));
+            }
+            if node.ring().backlog() > 0 {
+                return Some(format!("messages of {slot} have not come back"));
+            }
+        }
+        if let Some(missing) = self
+            .unanswered()
+            .or_else(|| self.upper.story.has_resources().then(|| promises::progress::missing(self))?)
+        {
+            return Some(missing);
+        }
+        let is_quorate = |node: &Node| self.plan.has_quorum(node.ring().view().members);
+        let served = if self.nodes.iter().any(is_quorate) { self.plan.resources } else { 0 };
+        if let Some(resource) = (0..served).find(|resource| self.holder(*resource).is_none()) {
+            return Some(format!("nobody serves address {resource}"));
+        }
+        let passed_ns = self.now_ns - self.counts.announced_ns;
+        (is_torn && passed_ns < QUIET_NS).then(|| format!("a view was announced {} ms ago", passed_ns / MS))
+    }
+
+    pub(crate) fn after(&mut self, wait_ns: u64, event: Event) {
+        self.events.push(self.now_ns + wait_ns, event);
+    }
+
+    pub(crate) fn note(&mut self, text: impl FnOnce() -> String) {
+        const TRACE_MAX: usize = 5000;
+        // The last ones say what went wrong.
+        if self.trace.len() == 2 * TRACE_MAX {
+            self.trace.drain(..TRACE_MAX);
+        }
+        let line = format!("{:>10.3} ms  {}", (self.now_ns - BEGIN_NS) as f64 / 1e6, text());
+        self.trace.push(line);
+    }
+}

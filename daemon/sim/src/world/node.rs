@@ -1,0 +1,368 @@
+//! A node: its clock, kernel and disk, and how a daemon starts on them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringbeat_common::lease::{self, PROMISE_QUARTERS};
+use ringbeat_common::maps::latch;
+use ringbeat_core::detector::{self, Damping, LinkTimes};
+use ringbeat_core::failover::{Act, Peer};
+use ringbeat_core::handshake;
+use ringbeat_core::keyring::Held;
+use ringbeat_core::membership::electorate::{Electorate, Record};
+use ringbeat_core::membership::joint::Outgoing;
+use ringbeat_core::membership::{self, Membership, NodeConfig, ResourceConfig, Timing};
+use ringbeat_core::node::controller::{self, Controller, Roster};
+use ringbeat_core::node::messages::ToReplication;
+use ringbeat_core::node::replication::Replication;
+use ringbeat_core::node::supervisor::{self, EarlierLeases, Input, Startup, Supervisor, WatchdogConfig};
+use ringbeat_core::quorum::Voters;
+use ringbeat_core::srp::{Params, Ring};
+use ringbeat_core::state::{self, Replica, StoreRole};
+
+use super::group_log::GroupLog;
+use super::plan::{MS, Plan};
+use super::programs::Programs;
+use super::threads::{Job, Thread};
+use super::{Event, World};
+use crate::clock::Skewed;
+use crate::invariants::Log;
+use crate::kernel::{Broken, Kernel};
+use crate::table::Call;
+
+/// Bytes of a packet's payload.
+pub(crate) const PAYLOAD: usize = 1380;
+/// A token is lost after so many deadlines. Like the times below it is short, so that histories are.
+const TOKEN_DEADLINES: u64 = 12;
+const DAMPING: Damping = Damping { min_ns: 10 * MS, max_ns: 20 * MS, memory_ns: 1000 * MS };
+const HELLO_NS: u64 = 20 * MS;
+const STALL_NS: u64 = 1000 * MS;
+const MUTE_NS: u64 = 2000 * MS;
+
+pub(crate) struct Node {
+    pub(crate) clock: Skewed,
+    pub(crate) kernel: Kernel,
+    /// Rises with each new plane. The timers of an earlier one are void.
+    pub(crate) boot: u32,
+    pub(crate) is_up: bool,
+    pub(crate) disk: Disk,
+    pub(crate) is_alive: bool,
+    /// Each daemon has its own.
+    pub(crate) session: u32,
+    pub(crate) daemon: Daemon,
+}
+
+/// The state directory, beside the store.
+#[derive(Clone)]
+pub(crate) struct Disk {
+    /// Epochs up to here may have been announced.
+    pub(crate) ceiling: u64,
+    /// The votes that the node has run with.
+    pub(crate) record: Record,
+    /// It has the next node configuration.
+    pub(crate) is_next: bool,
+    /// The counter of incarnations. A graceful restart keeps it.
+    pub(crate) life: u32,
+    pub(crate) absent: u64,
+}
+
+/// The shipped machines, and their mailboxes.
+pub(crate) struct Daemon {
+    pub(crate) supervisor: Supervisor,
+    pub(crate) replication: Replication,
+    pub(crate) controller: Controller,
+    pub(crate) inputs: VecDeque<Input>,
+    pub(crate) orders: VecDeque<ToReplication>,
+    pub(crate) jobs: VecDeque<Job>,
+    /// When each thread is to run next, in true time.
+    pub(crate) alarms_ns: [u64; 3],
+    /// The links on which each peer is heard.
+    pub(crate) edges: Vec<u8>,
+    /// The actions on addresses that are on their way to the main loop.
+    pub(crate) address_acts: BTreeMap<u64, Act>,
+    /// Epochs are on their way to its disk.
+    pub(crate) writes: u32,
+    /// The record that its store is writing.
+    pub(crate) writing: Option<state::Record>,
+    /// Names its proposals.
+    pub(crate) proposer: u64,
+    /// Its place in [`World::logs`] and [`World::group_logs`].
+    pub(crate) log: usize,
+    pub(crate) programs: Programs,
+}
+
+/// What a daemon finds when it starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// A note that nothing is promised.
+    Clean,
+    /// Nothing: something may be.
+    Nothing,
+    /// The table of a daemon that has died.
+    Pins,
+    /// A plane that goes on.
+    Handover,
+}
+
+impl Node {
+    pub(crate) fn incarnation(&self, slot: u8) -> u64 {
+        u64::from(self.disk.life) << 32 | u64::from(slot)
+    }
+
+    pub(crate) const fn membership(&self) -> &Membership {
+        self.daemon.supervisor.membership()
+    }
+
+    pub(crate) const fn ring(&self) -> &Ring {
+        self.daemon.replication.ring()
+    }
+
+    pub(crate) const fn replica(&self) -> &Replica {
+        self.daemon.replication.replica()
+    }
+
+    pub(crate) const fn is_stopping(&self) -> bool {
+        self.daemon.supervisor.is_stopping()
+    }
+}
+
+pub(crate) fn startup() -> Startup {
+    Startup {
+        keys: Held { used: 1, next: None, former: None },
+        store: StoreRole::default(),
+        armed_watchdog: None,
+        handover: None,
+    }
+}
+
+/// The node configuration that `record` ends with.
+pub(crate) fn supervisor_config(
+    plan: &Plan,
+    own: u8,
+    incarnation: u64,
+    record: &Record,
+    links: &[LinkTimes],
+) -> supervisor::Config {
+    let nodes = |electorate: &Electorate| {
+        electorate
+            .votes()
+            .iter()
+            .map(|(slot, votes)| NodeConfig { slot: *slot, votes: *votes, witness: false })
+            .collect()
+    };
+    let present = record.0.last().map(|(_, present)| present.clone()).unwrap_or_default();
+    let outgoing = record.outgoing().map(|(before, has_parted)| Outgoing {
+        config_version: before.config().into(),
+        nodes: nodes(before),
+        rule: plan.rule(),
+        has_parted,
+    });
+    let (peers, config_version): (Vec<u8>, u64) = ((0..plan.nodes).collect(), present.config().into());
+    let membership = membership::Config {
+        own,
+        incarnation,
+        config_version,
+        lease_us: (plan.deadline_ns() / 1000) as u32,
+        nodes: nodes(&present),
+        rule: if config_version == 1 { plan.rule() } else { plan.next_rule.clone() },
+        tracked: 0,
+        resources: vec![ResourceConfig { failback: plan.failback }; usize::from(plan.resources)],
+        interval_ns: plan.interval_ns,
+        timing: Timing::default(),
+        ceiling: 0,
+        announced_floor: 0,
+        front: 0,
+        mute_ns: MUTE_NS,
+        promised_ns: plan.deadline_ns() / 4 * PROMISE_QUARTERS,
+        quiet_until_ns: 0,
+        started_ns: 0,
+        standing: record.standing(),
+        outgoing,
+        adopted: None,
+    };
+    supervisor::Config {
+        detector: detector::Config {
+            own,
+            peers: peers.clone(),
+            links: links.to_vec(),
+            daemon_stall_ns: STALL_NS,
+            damping: DAMPING,
+        },
+        handshake: handshake::Config {
+            own,
+            incarnation,
+            cluster_id: 1,
+            config_version,
+            peers,
+            links: links.iter().map(|link| link.link).collect(),
+            merge_ns: HELLO_NS,
+        },
+        membership,
+        blip_timeout_ns: 0,
+        watchdog: WatchdogConfig {
+            is_pair: matches!(plan.votes[..], [one, other] if one == other),
+            ..WatchdogConfig::default()
+        },
+    }
+}
+
+impl World {
+    /// A machine that boots for the first time.
+    pub(crate) fn first(&mut self, slot: u8) {
+        let clock = Skewed::new(
+            self.now_ns,
+            1000 * MS + self.dice.within(0, 1 << 42),
+            self.plan.rate(&mut self.dice),
+        );
+        let disk = Disk { ceiling: 0, record: self.plan.first_record(), is_next: false, life: 1, absent: 0 };
+        let kernel = self.plane(slot, &disk, clock.at(self.now_ns));
+        let node = self.node(slot, clock, kernel, disk, Found::Clean);
+        self.nodes.push(node);
+        self.begins(slot, Found::Clean);
+    }
+
+    /// The next daemon of a node, which finds what the one before has left.
+    pub(crate) fn restart(&mut self, slot: u8, mut found: Found) {
+        let node = &self.nodes[usize::from(slot)];
+        let clock = if node.is_up {
+            node.clock.clone()
+        } else {
+            Skewed::new(self.now_ns, 1000 * MS, self.plan.rate(&mut self.dice))
+        };
+        let (now_ns, mut disk) = (clock.at(self.now_ns), node.disk.clone());
+        let is_late = now_ns + latch::ADOPT_LEAST_NS >= node.kernel.latch.handover_until_ns;
+        if found == Found::Handover && (is_late || !lease::can_go_on(&node.kernel)) {
+            found = Found::Pins;
+        }
+        disk.life += u32::from(found != Found::Handover);
+        let mut kernel = self.plane(slot, &disk, now_ns);
+        let node = &mut self.nodes[usize::from(slot)];
+        let boot = node.boot + u32::from(found != Found::Handover);
+        match found {
+            Found::Handover => std::mem::swap(&mut kernel, &mut node.kernel),
+            Found::Pins => {
+                std::mem::swap(&mut kernel.table, &mut node.kernel.table);
+                kernel.call(Call::Adopt);
+            }
+            Found::Clean | Found::Nothing => {}
+        }
+        self.nodes[usize::from(slot)] = Node { boot, ..self.node(slot, clock, kernel, disk, found) };
+        self.begins(slot, found);
+    }
+
+    fn plane(&self, slot: u8, disk: &Disk, now_ns: u64) -> Kernel {
+        let incarnation = u64::from(disk.life) << 32 | u64::from(slot);
+        let mut kernel = Kernel::new(
+            slot,
+            incarnation,
+            self.plan.nodes.into(),
+            &self.plan.link_times(),
+            now_ns,
+            Broken::Nothing,
+        );
+        kernel.functions = self.functions;
+        kernel
+    }
+
+    fn node(&mut self, slot: u8, clock: Skewed, mut kernel: Kernel, mut disk: Disk, found: Found) -> Node {
+        let (now_ns, deadline_ns) = (clock.at(self.now_ns), self.plan.deadline_ns());
+        kernel.now_ns = now_ns;
+        disk.record =
+            disk.record.start(&self.plan.electorate(disk.is_next)).expect("the one, or the next one");
+        let is_changing = disk.record.outgoing().is_some();
+        let (is_next, machine) = (disk.is_next && !is_changing, &self.upper.machines[usize::from(slot)]);
+        let voters = |is_next| Electorate::new(self.plan.electorate(is_next).votes().iter().copied());
+        let proposer = self.dice.next();
+        let replica = state::Config {
+            next: is_changing.then(|| (2, voters(true))),
+            ..state::Config::new(slot, proposer, voters(is_next))
+        };
+        let params = Params::usual(deadline_ns, TOKEN_DEADLINES * deadline_ns, PAYLOAD);
+        let replication = Replication::new(params, replica, machine.record.clone(), self.mutation);
+        let (store, story) = (replication.replica().role(), &self.upper.story);
+        let is_witness = story.witness == Some(slot);
+        disk.absent = if store.is_sole { disk.absent } else { 0 };
+        let controller = controller::Config {
+            own: slot,
+            roster: self.roster(is_next),
+            next: is_changing.then(|| (2, self.roster(true))),
+            actions_max: 4,
+            witness_entries_max: is_witness.then_some(story.witness_entries_max),
+            has_sysrq: false,
+            absent: disk.absent,
+        };
+        let has_table = matches!(found, Found::Pins | Found::Handover);
+        let earlier = EarlierLeases { has_table, is_clean: found == Found::Clean, longest_ns: deadline_ns };
+        let mut config = supervisor_config(
+            &self.plan,
+            slot,
+            kernel.node.incarnation,
+            &disk.record,
+            &self.plan.link_times(),
+        );
+        (config.membership.ceiling, config.membership.quiet_until_ns) =
+            (disk.ceiling, earlier.recover(&kernel, now_ns));
+        (config.watchdog.has_device, config.watchdog.is_witness) = (story.armed >> slot & 1 == 1, is_witness);
+        let armed_watchdog = machine.watchdog.map(|armed| ((armed.timeout_ns / (1000 * MS)) as u32, true));
+        let startup = Startup {
+            store,
+            armed_watchdog,
+            handover: (found == Found::Handover).then(|| kernel.adopt(now_ns)),
+            ..startup()
+        };
+        self.sessions += 1;
+        self.logs.push(Log::new(slot, self.sessions));
+        self.group_logs.push(GroupLog::new(slot));
+        let daemon = Daemon {
+            supervisor: Supervisor::new(config, startup, &mut kernel, self.mutation, now_ns),
+            replication,
+            controller: Controller::new(controller, self.mutation),
+            inputs: VecDeque::new(),
+            orders: VecDeque::new(),
+            jobs: VecDeque::new(),
+            alarms_ns: [u64::MAX; 3],
+            edges: vec![0; usize::from(self.plan.nodes)],
+            address_acts: BTreeMap::new(),
+            writes: 0,
+            writing: None,
+            proposer,
+            log: self.logs.len() - 1,
+            programs: Programs::default(),
+        };
+        Node { clock, kernel, boot: 0, is_up: true, disk, is_alive: true, session: self.sessions, daemon }
+    }
+
+    fn roster(&self, is_next: bool) -> Roster {
+        let (electorate, rule) = (
+            self.plan.electorate(is_next),
+            if is_next { self.plan.next_rule.clone() } else { self.plan.rule() },
+        );
+        let peer = |(slot, votes): &(u8, u8)| {
+            (
+                *slot,
+                Peer {
+                    name: format!("n{slot}"),
+                    votes: (*votes).into(),
+                    is_witness: self.upper.story.witness == Some(*slot),
+                },
+            )
+        };
+        let is_pair = rule.is_pair(&Voters::new(electorate.votes().iter().copied()));
+        Roster { peers: electorate.votes().iter().map(peer).collect(), is_pair, is_two_node: rule.two_node }
+    }
+
+    fn begins(&mut self, slot: u8, found: Found) {
+        let boot = self.nodes[usize::from(slot)].boot;
+        if found != Found::Handover {
+            self.after(MS, Event::Tick { slot, boot });
+            for link in 0..self.plan.links {
+                let phase_ns = self.dice.within(0, self.plan.interval_ns);
+                self.after(phase_ns, Event::Beat { slot, link, boot });
+            }
+        }
+        self.finds_left(slot, found == Found::Handover);
+        let resources = (1 << self.plan.resources) - 1;
+        self.supervise(slot, Input::Membership(membership::Input::Able { resources }));
+        self.wake(slot, Thread::Main);
+        self.wake(slot, Thread::Failover);
+    }
+}

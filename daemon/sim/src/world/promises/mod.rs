@@ -1,0 +1,6 @@
+//! What all of it together promises, a file for each. What the state promises is in `adversaries/state/invariants`, and what the
+//! ring does in `../../invariants`.
+
+pub(crate) mod fence_before_start;
+pub(crate) mod progress;
+pub(crate) mod single_active;

@@ -1,0 +1,211 @@
+//! The resources of a history: what is wanted, what really runs, and what was met.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringbeat_core::failover::Act;
+use ringbeat_core::membership::electorate::Electorate;
+use ringbeat_core::node::controller::DeviceAction;
+
+use super::hands::Fate;
+use super::machine::Machine;
+use super::plan::{MS, Plan};
+use super::story::{Deed, Story, Trap};
+use super::{Event, World, promises};
+use crate::adversaries::state::log::Log;
+
+/// What happens up here.
+#[derive(Clone, Debug)]
+pub(crate) enum Happening {
+    First,
+    Deed(usize),
+    /// Somebody applies a desired state.
+    Apply {
+        version: usize,
+    },
+    /// He has lost patience.
+    GivenUp {
+        slot: u8,
+        session: u32,
+        number: u64,
+    },
+    /// An action on a resource ends.
+    Acted {
+        slot: u8,
+        boot: u32,
+        session: u32,
+        number: u64,
+        act: Box<Act>,
+        fate: Fate,
+    },
+    /// A monitor looks.
+    Looks {
+        slot: u8,
+        session: u32,
+        id: u64,
+    },
+    /// A fence device has done something, or has not.
+    Switched {
+        slot: u8,
+        boot: u32,
+        session: u32,
+        order: u64,
+        act: DeviceAction,
+        target: u8,
+        fate: Fate,
+    },
+    /// The hardware looks whether it was fed.
+    Watchdog {
+        slot: u8,
+        boot: u32,
+    },
+}
+
+/// What was met.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Met {
+    pub(crate) acts: u64,
+    pub(crate) refused: u64,
+    pub(crate) fenced: u64,
+    pub(crate) watched: u64,
+    pub(crate) ended_itself: u64,
+    pub(crate) committed: u64,
+    pub(crate) opened: u64,
+    pub(crate) lost_stores: u64,
+    pub(crate) migrated: u64,
+    pub(crate) survived: u64,
+    pub(crate) deeds: [u64; Deed::KINDS],
+}
+
+impl Met {
+    const fn all(&mut self) -> [&mut u64; 10] {
+        let Self {
+            acts,
+            refused,
+            fenced,
+            watched,
+            ended_itself,
+            committed,
+            opened,
+            lost_stores,
+            migrated,
+            survived,
+            ..
+        } = self;
+        [acts, refused, fenced, watched, ended_itself, committed, opened, lost_stores, migrated, survived]
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        let mut other = *other;
+        self.all().into_iter().zip(other.all()).for_each(|(sum, more)| *sum += *more);
+        self.deeds.iter_mut().zip(other.deeds).for_each(|(sum, more)| *sum += more);
+    }
+
+    /// Whether everything was met.
+    pub(crate) fn has_all(&self) -> bool {
+        let mut all = *self;
+        all.all().into_iter().all(|met| *met > 0) && self.deeds.iter().all(|met| *met > 0)
+    }
+}
+
+/// The whole of it.
+pub(crate) struct Upper {
+    pub(crate) story: Story,
+    /// Resources of which several copies may run.
+    pub(crate) cloned: BTreeSet<String>,
+    pub(crate) machines: Vec<Machine>,
+    pub(crate) electorate: Electorate,
+    pub(crate) log: Log,
+    /// Somebody still wants to apply something.
+    pub(crate) wishes: u32,
+    /// Who waits for an answer: at which daemon, to which proposal, for which desired state.
+    pub(crate) asked: BTreeMap<(u8, u32, u64), usize>,
+    /// For actions.
+    pub(crate) number: u64,
+    /// How many things have happened.
+    moments: u64,
+    /// Something runs twice, heard or not.
+    pub(crate) is_doubled: bool,
+    pub(crate) met: Met,
+}
+
+impl Upper {
+    pub(crate) fn new(story: Story, plan: &Plan) -> Self {
+        let votes = plan.votes.iter().enumerate().map(|(slot, votes)| (slot as u8, *votes));
+        Self {
+            cloned: story.cloned().into_iter().map(str::to_owned).collect(),
+            machines: (0..plan.nodes).map(|_| Machine::default()).collect(),
+            electorate: Electorate::new(votes),
+            log: Log::default(),
+            wishes: 0,
+            asked: BTreeMap::new(),
+            number: 0,
+            moments: 0,
+            is_doubled: false,
+            met: Met::default(),
+            story,
+        }
+    }
+}
+
+impl World {
+    /// Something happens on a node; perhaps somebody has waited for that.
+    pub(crate) fn moment(&mut self, slot: u8) {
+        self.upper.moments += 1;
+        let moments = self.upper.moments;
+        let due: Vec<Trap> =
+            self.upper.story.traps.iter().filter(|(at, _)| *at == moments).map(|(_, trap)| *trap).collect();
+        for trap in due {
+            let lasts_ns =
+                if self.dice.permille(300) { self.dice.within(300, 3000) } else { self.dice.within(1, 300) };
+            self.plan.faults.push((0, lasts_ns * MS, trap.fault(slot)));
+            let (wait_ns, fault) = (self.dice.within(0, MS), self.plan.faults.len() - 1);
+            self.after(wait_ns, Event::Begin { fault });
+        }
+    }
+
+    /// Something runs or is open that was not before.
+    pub(crate) fn look_at_all(&mut self, slot: u8) {
+        if self.upper.is_doubled && self.wrong.is_empty() {
+            self.wrong.extend(promises::single_active::broken(self, slot));
+        }
+    }
+
+    pub(crate) fn happens(&mut self, event: Happening) {
+        let (slot, session, id) = match &event {
+            Happening::First => return self.first_of_all(),
+            Happening::Deed(number) => return self.deed(*number),
+            Happening::Apply { version } => return self.apply(*version),
+            Happening::GivenUp { slot, session, number } => return self.give_up(*slot, *session, *number),
+            Happening::Acted { slot, boot, .. } | Happening::Switched { slot, boot, .. } => {
+                if self.upper.machines[usize::from(*slot)].boot != *boot {
+                    return;
+                }
+                // Agents are processes of their own.
+                if self.frozen >> slot & 1 == 1 {
+                    return self.after(MS, Event::Above(event));
+                }
+                return self.agent_ends(event);
+            }
+            Happening::Watchdog { slot, boot } => return self.bites(*slot, *boot),
+            Happening::Looks { slot, session, id } => (*slot, *session, *id),
+        };
+        if self.is_present(slot, session) && self.stands_still(slot) {
+            self.after(MS, Event::Above(event));
+        } else if self.is_present(slot, session) {
+            self.monitor(slot, id);
+        }
+    }
+
+    /// What its disk was writing is there, or is not.
+    pub(crate) fn died(&mut self, slot: u8) {
+        if let Some(armed) = self.upper.machines[usize::from(slot)].watchdog.as_mut().filter(|it| it.is_open)
+        {
+            (armed.fed_ns, armed.is_open) = (self.now_ns, false);
+        }
+        self.upper.machines[usize::from(slot)].agents.monitors.clear();
+        let is_written = self.dice.permille(500);
+        if let Some(record) = self.daemon(slot).writing.take().filter(|_| is_written) {
+            self.write(slot, record);
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Heartbeats between kernels, the gates that their grants open, and what becomes of the addresses: at no instant are the gates of
+//! two nodes open for one; and while a quorum is well, each is served, by the same node without a lapse.
+
+use ringbeat_common::frame::{Frame, Kind};
+use ringbeat_common::lease::{self, Words as _};
+use ringbeat_core::membership::choice::bits;
+
+use crate::invariants::one_holder;
+use crate::world::node::Node;
+use crate::world::plan::{Fault, MS, Plan, US};
+use crate::world::{Event, World};
+use ringbeat_core::node::supervisor::Input;
+
+/// So long after the last change of who lives and who reaches whom a quorum that is well serves every address. Of that are
+/// 100 ms for which a node that starts waits for all others.
+const SERVED_NS: u64 = 200 * MS;
+/// So long after a node's ring port was blocked the others have a ring without it.
+const RING_NS: u64 = 2000 * MS;
+
+/// What is known of the addresses.
+pub(crate) struct Service {
+    /// Who served each of them last.
+    last: Vec<Option<u8>>,
+    /// When something went wrong or was mended last.
+    changed_ns: u64,
+    /// Since when each is served by whom; and how often leases had lapsed then.
+    steady: Vec<Option<(u8, u64)>>,
+}
+
+impl Service {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let resources = usize::from(plan.resources);
+        Self { last: vec![None; resources], changed_ns: 0, steady: vec![None; resources] }
+    }
+}
+
+impl World {
+    /// The probes of a link. They leave by a thread of the daemon, so while that does not run there are answers only.
+    pub(crate) fn beat(&mut self, slot: u8, link: u8, boot: u32) {
+        let (now_ns, node) = (self.local_ns(slot), &self.nodes[usize::from(slot)]);
+        let next_ns = node.clock.true_at(now_ns + self.plan.interval_ns);
+        if node.is_alive && !self.stands_still(slot) {
+            for peer in 0..self.plan.nodes {
+                if let Some(frame) = self.nodes[usize::from(slot)].kernel.probe(link.into(), peer, now_ns) {
+                    self.send_frame(slot, peer, frame);
+                }
+            }
+        }
+        self.after(next_ns - self.now_ns, Event::Beat { slot, link, boot });
+    }
+
+    pub(crate) fn tick(&mut self, slot: u8, boot: u32) {
+        let (now_ns, node) = (self.local_ns(slot), &mut self.nodes[usize::from(slot)]);
+        node.kernel.tick(now_ns);
+        let wait_ns = node.clock.true_at(node.kernel.next_ns).saturating_sub(self.now_ns).max(1);
+        self.after(wait_ns, Event::Tick { slot, boot });
+    }
+
+    pub(crate) fn receive(&mut self, slot: u8, frame: Frame) {
+        let now_ns = self.local_ns(slot);
+        if !matches!(Kind::from_u8(frame.kind()), Some(Kind::Probe | Kind::Answer)) {
+            self.tell_main(slot, Input::Handshake { link: frame.link(), frame });
+        } else if let Ok((_, Some(answer))) = self.nodes[usize::from(slot)].kernel.receive(&frame, now_ns) {
+            self.send_frame(slot, frame.sender(), answer);
+        }
+    }
+
+    pub(crate) fn send_frame(&mut self, from: u8, to: u8, frame: Frame) {
+        self.counts.heartbeats += 1;
+        // A hello to the own id looks for another machine with it.
+        let Some(wait_ns) = self.travels(frame.link(), from, to).filter(|_| from != to) else { return };
+        if self.dice.permille(self.plan.twice_permille) {
+            let again_ns = wait_ns + self.dice.within(US, 3 * MS);
+            self.after(again_ns, Event::Frame { to, frame: Box::new(frame) });
+        }
+        self.after(wait_ns, Event::Frame { to, frame: Box::new(frame) });
+    }
+
+    /// Whether a node's packets of a resource pass.
+    fn is_open(&self, slot: u8, resource: u8) -> bool {
+        let node = &self.nodes[usize::from(slot)];
+        // A gate that is not this node's own needs no clock.
+        node.is_up
+            && node.kernel.table.load(lease::GATES + 2 * usize::from(resource)) != 0
+            && node.kernel.is_open(resource, self.local_ns(slot))
+    }
+
+    /// Who serves a resource now.
+    pub(crate) fn holder(&self, resource: u8) -> Option<u8> {
+        (0..self.plan.nodes).find(|slot| self.is_open(*slot, resource))
+    }
+
+    /// A gate opens only by something that happens on its node. So two that are ever open together are so right after that.
+    pub(crate) fn look_at_gates(&mut self, slot: u8) {
+        for resource in 0..self.plan.resources {
+            if !self.is_open(slot, resource) {
+                continue;
+            }
+            let others =
+                (0..self.plan.nodes).filter(|other| *other != slot && self.is_open(*other, resource));
+            if let Some(how) = one_holder::broken(self.now_ns, resource, slot, others) {
+                self.note(|| how.clone());
+                self.wrong.push(("one_holder", how));
+            }
+            let last = self.service.last[usize::from(resource)].replace(slot);
+            if last != Some(slot) {
+                self.counts.moved += u64::from(last.is_some());
+                self.note(|| format!("{slot} serves {resource}"));
+            }
+        }
+        self.look_at_all(slot);
+    }
+
+    /// Something has changed that may cost a lease.
+    pub(crate) fn disturbed(&mut self) {
+        self.service.changed_ns = self.now_ns;
+        self.service.steady.fill(None);
+    }
+
+    /// A quorum of nodes that hear one another and nobody else, and are well.
+    fn has_quorum(&self) -> bool {
+        let is_disturbed = self.in_force.iter().any(|fault| {
+            let kind = self.plan.faults[*fault].2;
+            !matches!(kind, Fault::Kill(_) | Fault::Crash(_) | Fault::Parted(_) | Fault::RingOnly(..))
+        });
+        // A node that starts takes epochs above all that it had reserved, so the others have to write before they follow it.
+        if is_disturbed || self.nodes.iter().any(|node| node.is_alive && node.daemon.writes > 0) {
+            return false;
+        }
+        let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive;
+        let alive = (0..self.plan.nodes).filter(lives).fold(0u64, |set, slot| set | 1 << slot);
+        bits(alive).any(|slot| {
+            let hears = |one: u8| {
+                let reached = bits(alive)
+                    .filter(|other| *other == one || self.wires.between(self.plan.links, one, *other) != 0);
+                reached.fold(0u64, |set, other| set | 1 << other)
+            };
+            let group = hears(slot);
+            self.plan.has_quorum(group) && bits(group).all(|other| hears(other) == group)
+        })
+    }
+
+    /// One node cannot be reached on the ring's port, and nothing else is wrong: a majority of the others has a ring without it.
+    fn look_at_ring(&mut self) {
+        let blocked = self.in_force.iter().map(|fault| match self.plan.faults[*fault].2 {
+            Fault::RingOnly(from, to) => 1u64 << from | 1 << to,
+            _ => 0,
+        });
+        let Some(suspects) = blocked.reduce(|all, one| all & one) else { return };
+        let everybody = u64::MAX >> (64 - self.plan.nodes);
+        let is_due = self.now_ns - self.service.changed_ns >= RING_NS;
+        let turns =
+            |node: &Node| node.ring().is_operational() && self.plan.has_quorum(node.ring().view().members);
+        let is_possible =
+            suspects != 0 && bits(suspects).all(|slot| self.plan.has_quorum(everybody & !(1 << slot)));
+        if is_due && is_possible && !self.nodes.iter().any(turns) {
+            self.wrong.push(("ring_goes_on", "no majority has a ring".to_owned()));
+        }
+    }
+
+    /// Once nothing has changed for a while.
+    pub(crate) fn look_at_service(&mut self) {
+        self.look_at_ring();
+        if self.plan.resources == 0 || !self.has_quorum() {
+            return;
+        }
+        let passed_ns = self.now_ns - self.service.changed_ns.max(crate::world::BEGIN_NS);
+        for resource in 0..self.plan.resources {
+            let holder = self.holder(resource);
+            if holder.is_none() {
+                self.counts.unserved_ns = self.counts.unserved_ns.max(passed_ns);
+            }
+            if passed_ns < SERVED_NS {
+                continue;
+            }
+            let Some(holder) = holder else {
+                let how =
+                    format!("nobody serves address {resource}, {} ms after the last change", passed_ns / MS);
+                return self.wrong.push(("served", how));
+            };
+            // What is lost or late may be all that granted it.
+            if self.plan.loss_permille + self.plan.late_permille != 0 {
+                continue;
+            }
+            let lapses = self.nodes[usize::from(holder)].kernel.table.load(lease::LAPSES);
+            let before = *self.service.steady[usize::from(resource)].get_or_insert((holder, lapses));
+            if before != (holder, lapses) {
+                let how = format!(
+                    "address {resource} was served by (node, lapses) {before:?}, now {:?}",
+                    (holder, lapses)
+                );
+                return self.wrong.push(("kept", how));
+            }
+        }
+    }
+}

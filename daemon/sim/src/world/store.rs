@@ -1,0 +1,171 @@
+//! The disks of a node, and who asks for changes of the cluster configuration.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringbeat_core::membership;
+use ringbeat_core::node::messages::ToController;
+use ringbeat_core::node::supervisor::Input;
+use ringbeat_core::state::{Change, Entry, Origin, Outcome, Place, Record, Standing};
+
+use super::plan::{Fault, MS};
+use super::resources::Happening;
+use super::threads::Job;
+use super::{Event, World};
+use crate::adversaries::state::log::{Answer, Commit};
+
+/// Between two tries of a disk that refuses.
+const DISK_AGAIN_NS: u64 = 500 * MS;
+/// Whoever asks for a change waits no longer, and asks again after a while.
+const PATIENCE_NS: u64 = 4000 * MS;
+const AGAIN_NS: u64 = 200 * MS;
+
+impl World {
+    /// How long a write takes.
+    pub(crate) fn write_ns(&mut self) -> u64 {
+        let is_slow = self.dice.permille(self.plan.slow_permille);
+        self.dice.within(1, if is_slow { 300 } else { 10 }) * MS
+    }
+
+    /// After how long the disk of a node is to be tried again, if it does not write.
+    pub(crate) fn disk_waits(&self, slot: u8) -> Option<u64> {
+        self.in_force.iter().find_map(|fault| match self.plan.faults[*fault].2 {
+            Fault::DiskHangs(of) if of == slot => Some(MS),
+            Fault::DiskFails(of) if of == slot => Some(DISK_AGAIN_NS),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn reserved(&mut self, slot: u8, session: u32, ceiling: u64) {
+        let node = &mut self.nodes[usize::from(slot)];
+        node.disk.ceiling = node.disk.ceiling.max(ceiling);
+        // Of what a daemon before this one has wished for nobody waits.
+        node.daemon.writes -= u32::from(node.session == session);
+        self.disturbed();
+        self.tell_main(slot, Input::Membership(membership::Input::Reserved { ceiling }));
+    }
+
+    pub(crate) fn recorded(&mut self, slot: u8, is_done: bool) {
+        let record = &mut self.nodes[usize::from(slot)].disk.record;
+        if is_done {
+            record.confirm();
+        } else {
+            record.part();
+            self.tell_main(slot, Input::Membership(membership::Input::Parted));
+        }
+    }
+
+    pub(crate) fn store(&mut self, slot: u8, record: Record) {
+        self.upper.log.taken(slot, &record);
+        self.daemon(slot).writing = Some(record);
+        let (wait_ns, session) = (self.write_ns(), self.nodes[usize::from(slot)].session);
+        self.after(wait_ns, Event::Stored { slot, session });
+    }
+
+    pub(crate) fn stored(&mut self, slot: u8) {
+        let Some(record) = self.daemon(slot).writing.take() else { return };
+        self.write(slot, record);
+        let now_ns = self.local_ns(slot);
+        self.daemon(slot).replication.stored(now_ns);
+        self.ring_round(slot, None);
+    }
+
+    pub(crate) fn committed(&mut self, slot: u8, entry: Arc<Entry>) {
+        let (version, life) = (entry.version, self.nodes[usize::from(slot)].session.into());
+        let is_durable = self.upper.log.is_durable(&self.upper.electorate, version);
+        self.upper.log.commits.push(Commit { slot, life, version, is_durable });
+        self.note(|| format!("{slot} knows that {} is committed", name(version)));
+        self.tell_failover(slot, Job::Committed(entry));
+    }
+
+    pub(crate) fn write(&mut self, slot: u8, record: Record) {
+        let machine = &mut self.upper.machines[usize::from(slot)];
+        self.upper.log.written(slot, machine.disk, &record);
+        machine.record = record;
+    }
+
+    /// Somebody wants this desired state, and does not give up.
+    pub(crate) fn wish(&mut self, version: usize) {
+        self.upper.wishes += 1;
+        self.apply(version);
+    }
+
+    fn apply_again(&mut self, version: usize) {
+        self.after(AGAIN_NS, Event::Above(Happening::Apply { version }));
+    }
+
+    /// He applies it at a node that runs, over what is known there.
+    pub(crate) fn apply(&mut self, version: usize) {
+        if self.calm.is_some() && version + 1 != self.upper.story.desired.len() {
+            // What is wanted in the end has the last word.
+            self.upper.wishes -= 1;
+            return;
+        }
+        let slot = self.dice.index(self.nodes.len()) as u8;
+        let node = &self.nodes[usize::from(slot)];
+        if !node.is_alive || self.stands_still(slot) || node.replica().standing() != Standing::Settled {
+            return self.apply_again(version);
+        }
+        let session = node.session;
+        let from = node.replica().committed().map_or(Place::NONE, |entry| entry.version);
+        let change = Change {
+            from,
+            author: "somebody".to_owned(),
+            time_ms: self.now_ns / MS,
+            reason: String::new(),
+            value: Bytes::copy_from_slice(&(version as u32).to_le_bytes()),
+        };
+        let now_ns = self.local_ns(slot);
+        let Ok(number) = self.daemon(slot).replication.propose(&change, now_ns) else {
+            return self.apply_again(version);
+        };
+        self.note(|| format!("somebody applies the desired state {version} on {slot}, over {}", name(from)));
+        self.upper.asked.insert((slot, session, number), version);
+        self.after(PATIENCE_NS, Event::Above(Happening::GivenUp { slot, session, number }));
+        self.ring_round(slot, None);
+    }
+
+    pub(crate) fn give_up(&mut self, slot: u8, session: u32, number: u64) {
+        let Some(version) = self.upper.asked.remove(&(slot, session, number)) else { return };
+        if self.is_present(slot, session) {
+            self.daemon(slot).replication.withdraw(number);
+            self.wake(slot, super::Thread::Ring);
+        }
+        self.note(|| format!("{slot} has not answered whether {version} was applied"));
+        self.apply_again(version);
+    }
+
+    pub(crate) fn answered(&mut self, slot: u8, number: u64, outcome: Outcome) {
+        let session = self.nodes[usize::from(slot)].session;
+        let version = if let Outcome::Committed { version } = outcome { version } else { Place::NONE };
+        let is_durable = self.upper.log.is_durable(&self.upper.electorate, version);
+        let origin = Origin { slot, life: self.daemon(slot).proposer, number };
+        self.upper.log.answers.push(Answer { origin, outcome, is_durable });
+        self.moment(slot);
+        let Some(wanted) = self.upper.asked.remove(&(slot, session, number)) else { return };
+        self.note(|| format!("{slot} says of the desired state {wanted}: {outcome:?}"));
+        if version == Place::NONE {
+            return self.apply_again(wanted);
+        }
+        self.upper.met.committed += 1;
+        if self.upper.met.committed.is_multiple_of(2) {
+            // Somebody has replaced all of it.
+            self.tell_failover(slot, Job::Message(ToController::Renew));
+        }
+        self.upper.wishes -= 1;
+    }
+
+    /// Whether the state survives the loss of this node's store: the others have a majority that knows it.
+    pub(crate) fn may_lose(&self, slot: u8) -> bool {
+        let has_it = |other: &u8| {
+            let record = &self.upper.machines[usize::from(*other)].record;
+            *other != slot && record.has_vote && record.place != Place::NONE
+        };
+        let others = (0..self.plan.nodes).filter(has_it).fold(0, |set, other| set | 1 << other);
+        self.plan.has_quorum(others) && others.count_ones() + 1 == u32::from(self.plan.nodes)
+    }
+}
+
+pub(crate) fn name(version: Place) -> String {
+    format!("{}/{}.{}", version.view.epoch, version.view.proposer(), version.index)
+}

@@ -1,0 +1,451 @@
+//! The three threads of a daemon. Each wakes some time after a message, feeds its machine, and has the world carry out the outputs.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringbeat_common::maps::latch;
+use ringbeat_common::view::View;
+use ringbeat_core::failover::inspection::health_report;
+use ringbeat_core::failover::{self, Ended, Version};
+use ringbeat_core::fencing::Answer;
+use ringbeat_core::membership::{self, choice::bits};
+use ringbeat_core::node::controller::{self, StoreCondition};
+use ringbeat_core::node::messages::{AddressError, AddressState, ToController, ToReplication, ToSupervisor};
+use ringbeat_core::node::replication;
+use ringbeat_core::node::supervisor::{Input, Output, ROUND_NS, ViewEvent};
+use ringbeat_core::policy::desired::Kind;
+use ringbeat_core::policy::plan::Task;
+use ringbeat_core::srp;
+use ringbeat_core::state::Entry;
+use ringbeat_core::told::ToldKind;
+
+use super::group_log::GroupTold;
+use super::node::{Daemon, PAYLOAD};
+use super::plan::{Fault, MS, US};
+use super::{BEGIN_NS, Event, World};
+use crate::invariants::{Body, Told};
+
+/// What the wall clock shows at the beginning, in ns.
+const WALL_NS: u64 = 1_797_499_800 * 1000 * MS;
+/// The controller has a round at least so often.
+const CONTROLLER_ROUND_NS: u64 = 1000 * MS;
+/// A daemon that has fenced itself is started again after so long, at the most.
+const RESTART_MS: u64 = 600;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Thread {
+    Main,
+    Ring,
+    Failover,
+}
+
+/// What the failover thread is given.
+#[derive(Clone, Debug)]
+pub(crate) enum Job {
+    Message(ToController),
+    Committed(Arc<Entry>),
+    /// An input from an administrator or an agent.
+    Input(failover::Input),
+    /// An administrator confirms that a node is off.
+    Confirm(u8),
+    /// An action has a result.
+    Ended {
+        id: u64,
+        ended: Ended,
+    },
+    /// A fence device has answered.
+    Device {
+        id: u64,
+        answer: Answer,
+    },
+}
+
+fn name(view: &View) -> String {
+    format!("{}.{} {:b}", view.epoch, view.proposer(), view.members)
+}
+
+impl World {
+    pub(crate) fn daemon(&mut self, slot: u8) -> &mut Daemon {
+        &mut self.nodes[usize::from(slot)].daemon
+    }
+
+    pub(crate) fn tell_main(&mut self, slot: u8, input: Input) {
+        self.daemon(slot).inputs.push_back(input);
+        self.wake(slot, Thread::Main);
+    }
+
+    fn tell_ring(&mut self, slot: u8, message: ToReplication) {
+        self.daemon(slot).orders.push_back(message);
+        self.wake(slot, Thread::Ring);
+    }
+
+    pub(crate) fn tell_failover(&mut self, slot: u8, job: Job) {
+        self.daemon(slot).jobs.push_back(job);
+        self.wake(slot, Thread::Failover);
+    }
+
+    /// A thread has something to do; it takes a moment until it runs, and now and then a long one.
+    pub(crate) fn wake(&mut self, slot: u8, thread: Thread) {
+        let is_late = self.calm.is_none() && self.dice.permille(self.upper.story.late_permille);
+        // The main loop may wait for real-time threads above it; failover's has nothing to lose but time.
+        let most_ms = if thread == Thread::Failover { self.upper.story.late_ms } else { 40 };
+        let wait_ns =
+            if is_late { self.dice.within(1, most_ms) * MS } else { self.dice.within(5 * US, 60 * US) };
+        self.wake_at(slot, thread, self.now_ns + wait_ns);
+    }
+
+    fn wake_at(&mut self, slot: u8, thread: Thread, at_ns: u64) {
+        let node = &mut self.nodes[usize::from(slot)];
+        if at_ns < node.daemon.alarms_ns[thread as usize] {
+            node.daemon.alarms_ns[thread as usize] = at_ns;
+            self.events.push(at_ns, Event::Wake { slot, session: node.session, thread });
+        }
+    }
+
+    /// The same by the node's own clock.
+    fn set_timer(&mut self, slot: u8, thread: Thread, local_ns: u64) {
+        let at_ns = self.nodes[usize::from(slot)].clock.true_at(local_ns).max(self.now_ns + 1);
+        self.wake_at(slot, thread, at_ns);
+    }
+
+    pub(crate) fn wakes(&mut self, slot: u8, thread: Thread) {
+        if self.now_ns < self.nodes[usize::from(slot)].daemon.alarms_ns[thread as usize] {
+            return;
+        }
+        self.daemon(slot).alarms_ns[thread as usize] = u64::MAX;
+        match thread {
+            Thread::Main => self.main_round(slot),
+            Thread::Ring => self.ring_round(slot, None),
+            Thread::Failover => self.failover_round(slot),
+        }
+    }
+
+    pub(crate) fn main_round(&mut self, slot: u8) {
+        let (now_ns, node) = (self.local_ns(slot), &mut self.nodes[usize::from(slot)]);
+        node.kernel.latch.beat_ns = now_ns;
+        let mut inputs: Vec<Input> = node.kernel.events.drain(..).map(Input::Kernel).collect();
+        for input in node.daemon.inputs.drain(..) {
+            match (inputs.last_mut(), input) {
+                (Some(Input::Messages(all)), Input::Messages(more)) => all.extend(more),
+                (_, input) => inputs.push(input),
+            }
+        }
+        inputs.into_iter().chain([Input::Tick]).for_each(|input| self.supervise(slot, input));
+        let next_ns = self.daemon(slot).supervisor.next_timeout().unwrap_or(u64::MAX);
+        self.set_timer(slot, Thread::Main, next_ns.min(now_ns + ROUND_NS));
+    }
+
+    pub(crate) fn supervise(&mut self, slot: u8, input: Input) {
+        let (now_ns, node) = (self.local_ns(slot), &mut self.nodes[usize::from(slot)]);
+        node.kernel.now_ns = now_ns;
+        node.daemon.supervisor.handle(input, &mut node.kernel, now_ns);
+        while let Some(output) = self.daemon(slot).supervisor.poll_output() {
+            self.supervisor_says(slot, output);
+        }
+        self.look_at_gates(slot);
+    }
+
+    fn supervisor_says(&mut self, slot: u8, output: Output) {
+        match output {
+            Output::Transmit { target, frame, .. } => self.send_frame(slot, target, frame),
+            Output::Send { to, bytes } => bits(to).for_each(|to| self.send_message(slot, to, &bytes)),
+            Output::Membership(output) => self.persist(slot, &output),
+            Output::Edges(edges) => self.daemon(slot).edges = edges[..usize::from(self.plan.nodes)].to_vec(),
+            Output::Address(order) => self.address_order(slot, &order),
+            Output::Watchdog(action) => self.watchdog(slot, action),
+            Output::Told(told) if matches!(told.kind, ToldKind::LinkLate | ToldKind::LinkUp { .. }) => {}
+            Output::Told(told) => {
+                self.note(|| format!("{slot}: {} {:?}", told.kind.name(), told.slot));
+                // Lost and late heartbeats can add up to a false alarm.
+                if told.kind == ToldKind::PeerDown && self.plan.loss_permille + self.plan.late_permille != 0 {
+                    self.disturbed();
+                }
+            }
+            Output::Event { event, view, .. } => {
+                self.note(|| format!("{slot} in {}: {event:?}", name(&view)));
+                if let ViewEvent::Installed(_) = event {
+                    self.counts.views += 1;
+                    self.logs[self.nodes[usize::from(slot)].daemon.log].installed.push(view);
+                }
+            }
+            Output::Exit { is_graceful } => {
+                self.exits(slot, if is_graceful { latch::HANDED_OVER } else { latch::GONE })
+            }
+            Output::Replication(message) => {
+                if matches!(message, ToReplication::Freeze) {
+                    self.counts.announced_ns = self.now_ns;
+                }
+                self.tell_ring(slot, message);
+            }
+            Output::Controller(message) => {
+                self.upper.met.refused +=
+                    u64::from(matches!(message, ToController::MayBegin { may: false, .. }));
+                self.upper.met.opened += u64::from(matches!(
+                    message,
+                    ToController::Address { result: Ok(AddressState::Open(_)), .. }
+                ));
+                self.tell_failover(slot, Job::Message(message));
+            }
+            Output::Duplicate(_) => {
+                self.wrong.push(("duplicate", format!("{slot} stands aside for no other machine")))
+            }
+            Output::Accepted { .. } | Output::Gate { .. } | Output::AnnounceResources | Output::Stopping => {}
+        }
+    }
+
+    /// A message has an envelope for the incarnation that its sender knows. It travels on every link, and counts once.
+    fn send_message(&mut self, from: u8, to: u8, bytes: &[u8]) {
+        let node = &self.nodes[usize::from(from)];
+        let Some(lives) =
+            node.daemon.supervisor.detector().incarnation(to).map(|it| (node.incarnation(from), it))
+        else {
+            return;
+        };
+        self.counts.view_messages += u64::from(ringbeat_core::keyring::Held::from_bytes(bytes).is_none());
+        if let Some(wait_ns) = (0..self.plan.links).filter_map(|link| self.travels(link, from, to)).min() {
+            self.after(wait_ns, Event::Message { from, to, lives, bytes: bytes.to_vec() });
+        }
+    }
+
+    fn persist(&mut self, slot: u8, output: &membership::Output) {
+        let (wait_ns, node) = (self.write_ns(), &mut self.nodes[usize::from(slot)]);
+        let (life, session) = (node.disk.life, node.session);
+        match *output {
+            membership::Output::Reserve { ceiling } => {
+                node.daemon.writes += 1;
+                self.after(wait_ns, Event::Reserved { slot, life, session, ceiling });
+            }
+            membership::Output::Parted => {
+                self.after(wait_ns, Event::Recorded { slot, session, is_done: false })
+            }
+            membership::Output::Confirmed => {
+                self.after(wait_ns, Event::Recorded { slot, session, is_done: true })
+            }
+            membership::Output::ProbeRing { peers } => {
+                bits(peers).for_each(|peer| self.probe_ring(slot, peer))
+            }
+            // Leaving out a node that is alive waits for the promise to it, a quarter of a lease longer than the lease lasts.
+            membership::Output::RingReach { .. } => self.disturbed(),
+            _ => {}
+        }
+    }
+
+    fn probe_ring(&mut self, slot: u8, peer: u8) {
+        let is_open = self.wires.lets_ring(slot, peer) && self.wires.lets_ring(peer, slot);
+        let answers = is_open && self.nodes[usize::from(peer)].is_alive && !self.stands_still(peer);
+        let link = self.wires.between(self.plan.links, slot, peer).trailing_zeros() as u8;
+        if let Some(wait_ns) =
+            (answers && link < self.plan.links).then(|| self.travels(link, slot, peer)).flatten()
+        {
+            self.after(
+                2 * wait_ns,
+                Event::RingAnswer { slot, session: self.nodes[usize::from(slot)].session, peer },
+            );
+        }
+    }
+
+    /// Messages of other threads go before a frame.
+    pub(crate) fn ring_round(&mut self, slot: u8, frame: Option<srp::Input>) {
+        let (now_ns, wall_s) = (self.local_ns(slot), self.wall_ns() / (1000 * MS));
+        self.drain_ring(slot);
+        while let Some(message) = self.daemon(slot).orders.pop_front() {
+            self.daemon(slot).replication.receive(message, now_ns, wall_s);
+            self.drain_ring(slot);
+        }
+        frame.into_iter().for_each(|frame| self.daemon(slot).replication.handle(frame, now_ns));
+        self.drain_ring(slot);
+        if self.daemon(slot).replication.ring().next_timeout().is_some_and(|at_ns| at_ns <= now_ns) {
+            self.daemon(slot).replication.handle(srp::Input::Timeout, now_ns);
+            self.drain_ring(slot);
+        }
+        if let Some(role) = self.daemon(slot).replication.changed_role() {
+            self.tell_main(slot, Input::Message(role));
+        }
+        if let Some(at_ns) = self.daemon(slot).replication.ring().next_timeout() {
+            self.set_timer(slot, Thread::Ring, at_ns);
+        }
+    }
+
+    fn drain_ring(&mut self, slot: u8) {
+        while let Some(output) = self.daemon(slot).replication.poll_output() {
+            match output {
+                replication::Output::Send { to, bytes } => self.send_ring(slot, to, &bytes),
+                replication::Output::Flush | replication::Output::Pending(_) => {}
+                replication::Output::Group(output) => self.group_says(slot, output),
+                replication::Output::Store(record) => self.store(slot, record),
+                replication::Output::Committed(entry) => self.committed(slot, entry),
+                replication::Output::Answer { number, outcome } => self.answered(slot, number, outcome),
+                replication::Output::Supervisor(message) => {
+                    self.counts.lost += u64::from(matches!(message, ToSupervisor::RingLost(_)));
+                    self.tell_main(slot, Input::Message(message));
+                }
+                replication::Output::Controller(message) => self.delivered(slot, message),
+            }
+        }
+    }
+
+    /// The ring's invariants are checked on numbered messages that travel as health reports, which the controller never sees.
+    fn delivered(&mut self, slot: u8, message: ToController) {
+        let log = self.daemon(slot).log;
+        match &message {
+            ToController::Deliver { from, bytes } => {
+                if let Some(report) = health_report(bytes) {
+                    let body = Body::from_bytes(bytes.slice_ref(report)).map(|(body, _)| body);
+                    return self.logs[log].told.push(Told::Message { from: *from, body });
+                }
+            }
+            ToController::Transitional(members) => self.logs[log].told.push(Told::Transitional(*members)),
+            ToController::Regular { view, status, .. } => {
+                self.logs[log].told.push(Told::Regular(*view));
+                self.group_logs[log].told.push(GroupTold::Regular(*view));
+                self.upper.met.survived += u64::from(status.has_survivor);
+                self.moment(slot);
+            }
+            _ => {}
+        }
+        self.tell_failover(slot, Job::Message(message));
+    }
+
+    /// A frame goes by the lowest link on which its target is heard; by all if there is none.
+    fn send_ring(&mut self, from: u8, to: u64, bytes: &Bytes) {
+        // A commit token may be longer: the links cut it.
+        if bytes[0] == 1 && bytes.len() > PAYLOAD + 48 {
+            self.wrong.push(("frame", format!("{} bytes do not fit a frame", bytes.len())));
+        }
+        let session = self.nodes[usize::from(from)].session;
+        for to in bits(to) {
+            self.counts.ring_frames += 1;
+            let heard = self.nodes[usize::from(from)].daemon.edges[usize::from(to)];
+            let links = if heard == 0 { (1 << self.plan.links) - 1 } else { heard & heard.wrapping_neg() };
+            for link in bits(u64::from(links)) {
+                let Some(wait_ns) = self.travels(link, from, to).filter(|_| self.wires.lets_ring(from, to))
+                else {
+                    continue;
+                };
+                let frame = || Event::Ring { from, session, to, bytes: bytes.clone() };
+                if self.dice.permille(self.plan.twice_permille) {
+                    let again_ns = self.dice.within(0, 4 * MS);
+                    self.after(again_ns, frame());
+                }
+                self.after(wait_ns, frame());
+            }
+        }
+    }
+
+    const fn wall_ns(&self) -> u64 {
+        WALL_NS + self.now_ns - BEGIN_NS
+    }
+
+    fn failover_round(&mut self, slot: u8) {
+        let (now_ns, wall_ns) = (self.local_ns(slot), self.wall_ns());
+        self.daemon(slot).controller.set_clock(now_ns, wall_ns);
+        while self.drain_controller(slot)
+            && let Some(job) = self.daemon(slot).jobs.pop_front()
+        {
+            self.take_job(slot, job, now_ns);
+        }
+        self.daemon(slot).controller.tick(now_ns);
+        self.drain_controller(slot);
+        let next_ns = self.daemon(slot).controller.next_timeout().unwrap_or(u64::MAX);
+        self.set_timer(slot, Thread::Failover, next_ns.min(now_ns + CONTROLLER_ROUND_NS));
+    }
+
+    fn take_job(&mut self, slot: u8, job: Job, now_ns: u64) {
+        let Daemon { controller, replication, .. } = &mut self.nodes[usize::from(slot)].daemon;
+        let reason = "as the dice would have it".to_owned();
+        match job {
+            Job::Message(message) => controller.receive(message, now_ns),
+            Job::Input(input) => controller.handle(input, now_ns),
+            // The value is the number of a configuration: how one is read has its own tests. A witness reads none.
+            Job::Committed(entry) => {
+                let Some(value) = self.upper.story.value(&entry.change.value) else { return };
+                let version = Version { view: entry.version.view, index: entry.version.index };
+                controller.configure(
+                    version,
+                    &if controller.is_witness() { Arc::default() } else { Arc::clone(value) },
+                    now_ns,
+                );
+            }
+            Job::Confirm(target) => {
+                let replica = replication.replica();
+                let store = StoreCondition {
+                    standing: replica.standing(),
+                    role: replica.role(),
+                    has_joined: replica.record().lineage != 0,
+                };
+                if controller.confirm_off(target, store).is_ok() {
+                    controller.fence(target, reason, None, now_ns);
+                }
+            }
+            Job::Ended { id, ended } => match controller.actions().get(&id).map(|running| &running.act) {
+                Some(act) if act.resource.kind == Some(Kind::Address) => {
+                    let result = match ended {
+                        Ended::Well if act.task != Task::Stop => Ok(AddressState::Here),
+                        Ended::Well | Ended::Stopped => Ok(AddressState::Gone),
+                        _ => Err(AddressError::Failed(reason)),
+                    };
+                    controller.receive(ToController::Address { id, result }, now_ns);
+                }
+                _ => controller.action_ended(id, ended, reason, None, now_ns),
+            },
+            Job::Device { id, answer } => controller.device_answered(id, answer, &reason, now_ns),
+        }
+    }
+
+    /// Returns whether the daemon still lives.
+    fn drain_controller(&mut self, slot: u8) -> bool {
+        while self.nodes[usize::from(slot)].is_alive
+            && let Some(output) = self.daemon(slot).controller.poll_output()
+        {
+            let (now_ns, machine) = (self.local_ns(slot), &mut self.upper.machines[usize::from(slot)]);
+            match output {
+                controller::Output::Run { act, begin_by_ns: Some(by_ns) } if now_ns > by_ns => {
+                    self.daemon(slot).controller.retry(act.id, now_ns);
+                }
+                controller::Output::Run { act, .. } => {
+                    machine.note_start(&act, None);
+                    self.act(slot, act);
+                }
+                controller::Output::Ended { act, ended } => {
+                    machine.note_start(&act, Some(ended));
+                    self.note(|| format!("{slot} has done {} {}: {ended:?}", act.task, act.key.resource));
+                }
+                controller::Output::Device(order) => self.switch(slot, &order),
+                controller::Output::Forget(key) => drop(machine.starts.remove(&key)),
+                controller::Output::Adopt { key, definition } => {
+                    if definition.as_ref().is_none_or(|(resource, _)| resource.kind == Some(Kind::Service)) {
+                        self.look_at_left(slot, key, definition.is_none());
+                    }
+                }
+                controller::Output::Absent(slots) => self.nodes[usize::from(slot)].disk.absent = slots,
+                controller::Output::Told(told) => {
+                    self.upper.met.fenced +=
+                        u64::from(matches!(told, failover::Told::Fenced { is_dead: true, .. }));
+                    self.note(|| format!("{slot} {told:?}"));
+                }
+                controller::Output::Released => self.tell_main(slot, Input::Message(ToSupervisor::Released)),
+                controller::Output::SelfFence(reason) => {
+                    self.note(|| format!("{slot} fences itself: {reason}"));
+                    self.upper.met.ended_itself += 1;
+                    let lasts_ns = self.dice.within(20, RESTART_MS) * MS;
+                    self.befall(lasts_ns, Fault::Kill(slot));
+                }
+                controller::Output::Supervisor(message) => {
+                    let daemon = self.daemon(slot);
+                    if let ToSupervisor::Address(order) = &message {
+                        daemon.address_acts.extend(
+                            daemon.controller.actions().get(&order.id).map(|it| (order.id, it.act.clone())),
+                        );
+                    }
+                    self.tell_main(slot, Input::Message(message));
+                }
+                controller::Output::Replication(message) => self.tell_ring(slot, message),
+                // The configurations are written before the history begins; the adversary of failover persists what is remembered.
+                controller::Output::Remember(_)
+                | controller::Output::Cancel(_)
+                | controller::Output::AddressStarted { .. } => {}
+            }
+        }
+        self.nodes[usize::from(slot)].is_alive
+    }
+}
