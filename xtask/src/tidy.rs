@@ -5,6 +5,7 @@
 //!
 //! Deliberately not here: what rustfmt and clippy already check.
 
+mod cycles;
 mod lexer;
 mod rules;
 
@@ -16,7 +17,7 @@ use crate::sources::{self, Finding, Source};
 /// Checks every file of the project; false if something must change.
 pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
     let files = sources::list(workspace)?;
-    let findings: Vec<Finding> = files.iter().flat_map(check).collect();
+    let findings: Vec<Finding> = files.iter().flat_map(check).chain(cycles::check(&files)).collect();
     Ok(sources::report("tidy", files.len(), &findings))
 }
 
