@@ -395,7 +395,14 @@ fn revoke<W: Words>(words: &W, slot: usize) -> Promise {
     }
 }
 
-fn close<W: Words>(words: &W, gate: usize) {
+/// Gives the unused gate `to` the state of the gate `from`, so that an address can change its gate without a gap.
+pub fn copy_gate<W: Words>(words: &W, from: usize, to: usize) {
+    words.store(GATES + 2 * to + 1, words.load(GATES + 2 * from + 1));
+    words.store(GATES + 2 * to, words.load(GATES + 2 * from));
+}
+
+/// Closes one gate, and drops its carried lease.
+pub fn close<W: Words>(words: &W, gate: usize) {
     words.store(GATES + 2 * gate, 0);
     words.store(GATES + 2 * gate + 1, 0);
 }

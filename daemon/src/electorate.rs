@@ -17,10 +17,11 @@
 //! confirmed may be on disk later: until then it is found out anew.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use ringbeat_common::limits::NODES_MAX;
-use ringbeat_config::{Config, ConfigError};
+use ringbeat_config::{Config, ConfigError, Service};
 use ringbeat_core::limits::ELECTORATES_KEPT;
 use ringbeat_core::membership::electorate::{Electorate, Mark, Record, Standing, Tenure, Unsafe};
 use thiserror::Error;
@@ -32,6 +33,8 @@ use crate::reserve::Reserve;
 const HEAD: &str = "# The nodes and votes (id:votes) that this node has run with, the present ones last.\n";
 /// The line between them and the configuration in force.
 const CONFIGURATION: &str = "[configuration]\n";
+/// Precedes that line while the address list changes. Older releases refuse such a file; they would take one list for the other.
+const LIST_CHANGES: &str = "addresses change\n";
 const WORDS: [(&str, Tenure); 6] = [
     ("new", Tenure::New),
     ("again", Tenure::Again),
@@ -155,6 +158,27 @@ pub struct Kept {
     /// That one is known to have run with these nodes and votes, or with what they are to take the place of.
     goes_on: bool,
     is_change: bool,
+    /// The outgoing configuration has another address list.
+    changes_list: bool,
+    /// For [`Reserve::is_written`].
+    last_write: u64,
+}
+
+/// The position that each `[[address]]` of `before` has in `after`.
+pub fn address_positions(before: &Config, after: &Config) -> Vec<Option<u8>> {
+    let position = |old: &Service| {
+        (0..).zip(after.services()).find(|(_, new)| net_of(new) == net_of(old)).map(|(at, _)| at)
+    };
+    before.services().iter().map(position).collect()
+}
+
+fn net_of(service: &Service) -> (IpAddr, u8) {
+    (service.address(), service.prefix_len())
+}
+
+fn changes_list(outgoing: Option<&Config>, config: &Config) -> bool {
+    outgoing
+        .is_some_and(|before| !before.services().iter().map(net_of).eq(config.services().iter().map(net_of)))
 }
 
 /// How votes are counted by a configuration.
@@ -181,6 +205,9 @@ impl Kept {
         }
         // A daemon that was no witness may have left addresses, which a witness has nobody to take off.
         let hands_over = !config.own().witness() || copied.is_some_and(|copied| copied.own().witness());
+        // During a change, the gates of a running daemon may be those of either list.
+        let is_changing = found.outgoing().or(record.outgoing()).is_some();
+        let hands_over = hands_over && !(is_changing && changes_list(copied, config));
         let outgoing = match record.outgoing() {
             None => None,
             Some(_) => known.map_err(|source| ElectorateError::InForce {
@@ -188,6 +215,7 @@ impl Kept {
                 source: Box::new(source),
             })?,
         };
+        let changes_list = changes_list(outgoing.as_ref(), config);
         let in_force = if outgoing.is_some() { copy.clone() } else { None };
         let in_force = in_force.unwrap_or_else(|| text.to_owned());
         // A daemon that handed over had the one in force, or what was to take its place.
@@ -202,7 +230,54 @@ impl Kept {
         let is_alike = found.in_force().is_some_and(|before| before.counts_like(&next));
         let goes_on = hands_over && (former != 0 || is_alike);
         let is_change = record != found || copy.as_ref() != Some(&in_force);
-        Ok(Self { path, record, own: text.to_owned(), in_force, outgoing, before, goes_on, is_change })
+        Ok(Self {
+            path,
+            record,
+            own: text.to_owned(),
+            in_force,
+            outgoing,
+            before,
+            goes_on,
+            is_change,
+            changes_list,
+            last_write: 0,
+        })
+    }
+
+    /// The record after a reload from `running` to `config`, not written yet. Unlike a start, a reload also changes the lease length
+    /// and the addresses by joint quorum.
+    pub fn reloaded(&self, running: &Config, config: &Config, text: &str) -> Result<Self, ElectorateError> {
+        let (next, before) = (electorate_of(config), self.outgoing.as_ref().unwrap_or(running));
+        if self.record.is_change(&next) && config.cluster().version() < before.cluster().version() {
+            return Err(ElectorateError::Left);
+        }
+        let record = self.record.clone().start(&next).map_err(|error| refusal(error, &self.path))?;
+        let outgoing = record.outgoing().map(|_| before.clone());
+        Ok(Self {
+            path: self.path.clone(),
+            own: text.to_owned(),
+            in_force: if outgoing.is_some() { &self.in_force } else { text }.to_owned(),
+            changes_list: changes_list(outgoing.as_ref(), config),
+            record,
+            outgoing,
+            before: Vec::new(),
+            ..*self
+        })
+    }
+
+    /// Whether the change under way has another address list.
+    pub const fn changes_list(&self) -> bool {
+        self.changes_list
+    }
+
+    /// Has the record written in a while.
+    pub fn save(&mut self, reserve: &Reserve) {
+        self.last_write = reserve.write(self.path.clone(), self.text());
+    }
+
+    /// The number of the last [`Self::save`], for [`Reserve::is_written`].
+    pub const fn last_write(&self) -> u64 {
+        self.last_write
     }
 
     /// Whether this daemon could go on for one before it.
@@ -234,15 +309,16 @@ impl Kept {
     /// The present one is confirmed; the thread that writes has it on disk soon.
     pub fn confirm(&mut self, reserve: &Reserve) {
         self.record.confirm();
-        self.outgoing = None;
+        (self.outgoing, self.changes_list) = (None, false);
         self.in_force.clone_from(&self.own);
-        reserve.write(self.path.clone(), self.text());
+        self.save(reserve);
     }
 
     /// This node has parted with what was in force; gives the number for [`Reserve::is_written`].
     pub fn part(&mut self, reserve: &Reserve) -> u64 {
         self.record.part();
-        reserve.write(self.path.clone(), self.text())
+        self.save(reserve);
+        self.last_write
     }
 
     /// What the record says of the present one.
@@ -251,7 +327,10 @@ impl Kept {
     }
 
     fn text(&self) -> String {
-        text(&self.record) + CONFIGURATION + &self.in_force
+        text(&self.record)
+            + if self.changes_list { LIST_CHANGES } else { "" }
+            + CONFIGURATION
+            + &self.in_force
     }
 }
 
@@ -288,7 +367,11 @@ fn start(
             });
         }
     }
-    record.start(next).map_err(|error| match error {
+    record.start(next).map_err(|error| refusal(error, path))
+}
+
+fn refusal(error: Unsafe, path: &Path) -> ElectorateError {
+    match error {
         Unsafe::Stranded(slots) => {
             let ids: Vec<_> = slots.iter().map(|slot| (u32::from(*slot) + 1).to_string()).collect();
             let word = if ids.len() == 1 { "node" } else { "nodes" };
@@ -297,7 +380,7 @@ fn start(
         Unsafe::TooMany => ElectorateError::TooMany { path: path.to_owned() },
         Unsafe::Lasting => ElectorateError::Lasting,
         Unsafe::Left => ElectorateError::Left,
-    })
+    }
 }
 
 fn text(record: &Record) -> String {
@@ -329,7 +412,7 @@ fn read(path: &Path) -> Result<(Record, Option<String>), ElectorateError> {
         Some(at) => (&text[..at], Some(text[at + CONFIGURATION.len()..].to_owned())),
         None => (&text[..], None),
     };
-    let record = parse(lines).ok_or_else(|| {
+    let record = parse(lines.strip_suffix(LIST_CHANGES).unwrap_or(lines)).ok_or_else(|| {
         let found = text.chars().take(40).collect();
         ElectorateError::Spoiled { path: path.to_owned(), found }
     })?;
@@ -373,215 +456,4 @@ fn parse(text: &str) -> Option<Record> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use proptest::prelude::*;
-    use ringbeat_mailbox::Wake;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn what_is_written_is_read(
-            all in proptest::collection::vec(
-                (
-                    0..WORDS.len(),
-                    proptest::collection::btree_map(0u8..64, any::<u8>(), 1..64),
-                    any::<Option<(u64, u32)>>(),
-                    any::<u32>(),
-                ),
-                1..=ELECTORATES_KEPT,
-            ),
-        ) {
-            let entries = all.into_iter().map(|(tenure, votes, rule, config)| {
-                let rule = rule.map(|(digest, least)| Mark { digest, least });
-                (WORDS[tenure].1, Electorate::new(votes).marked(rule).of(config))
-            });
-            let record = Record(entries.collect());
-            prop_assert_eq!(parse(&text(&record)).map(|read| read.0), Some(record.0));
-        }
-
-        #[test]
-        fn no_text_makes_it_panic(
-            noise in "\\PC{0,60}",
-            lines in "((new|left|again) ?(config:[0-9a-f]{0,9} )?([0-9]{1,4}:[0-9]{0,4} ?){0,4}\n){0,9}",
-        ) {
-            let _ = (parse(&noise), parse(&lines));
-        }
-    }
-
-    /// A state folder, and configurations of so many nodes that keep their state there.
-    struct Disk(tempfile::TempDir);
-
-    impl Disk {
-        fn new() -> Self {
-            Self(tempfile::tempdir().expect("a folder"))
-        }
-
-        fn path(&self) -> PathBuf {
-            self.0.path().join("electorate")
-        }
-
-        /// The lines before the configuration.
-        fn lines(&self) -> Vec<String> {
-            let text = fs::read_to_string(self.path()).expect("there");
-            let (lines, _) = text.split_once(CONFIGURATION).expect("with a copy");
-            let words = |line: &str| {
-                line.split(' ').filter(|word| !word.starts_with("config:")).collect::<Vec<_>>().join(" ")
-            };
-            lines.lines().skip(1).map(words).collect()
-        }
-
-        fn text(&self, version: u32, nodes: u8, more: &str) -> String {
-            let state = self.0.path().display();
-            let mut text = format!(
-                "[cluster]\nname = \"lab\"\nversion = {version}\nnode = \"n1\"\nstate = \"{state}\"\n\
-                 [[link]]\nid = 0\ninterface = \"hb0\"\nnetwork = \"10.77.0.0/24\"\n"
-            );
-            for id in 1..=nodes {
-                text += &format!("[[node]]\nid = {id}\nname = \"n{id}\"\naddresses = [\"10.77.0.{id}\"]\n");
-            }
-            text + more
-        }
-
-        fn open(&self, text: &str) -> Result<Kept, ElectorateError> {
-            let config = Config::parse(text, "ringbeat.toml", None).expect("a configuration");
-            Kept::open(&config, text, None)
-        }
-
-        fn reserve(&self) -> (Reserve, Wake) {
-            let wake = Wake::new().expect("an eventfd");
-            (Reserve::open(self.0.path(), 5, wake.clone()).expect("good"), wake)
-        }
-
-        /// Runs with it once, until it is confirmed.
-        fn run(&self, text: &str) {
-            let mut kept = self.open(text).expect("good");
-            kept.write().expect("written");
-            let (reserve, wake) = self.reserve();
-            kept.confirm(&reserve);
-            wake.wait(std::time::Duration::from_secs(60));
-        }
-    }
-
-    const ADDRESS: &str = "[[address]]\naddress = \"10.78.0.100/24\"\ninterface = \"svc0\"\n";
-
-    #[test]
-    fn what_was_run_is_found_again() {
-        let disk = Disk::new();
-        let three = disk.text(1, 3, "");
-        let kept = disk.open(&three).expect("new");
-        assert!(!kept.goes_on() && kept.standing().sole);
-        kept.write().expect("written");
-        assert_eq!(disk.lines(), ["new 1:1 2:1 3:1"]);
-        disk.run(&three);
-        assert_eq!(disk.lines(), ["confirmed 1:1 2:1 3:1"]);
-        let again = disk.open(&three).expect("again");
-        assert!(again.goes_on() && again.before().is_empty() && again.standing().confirmed);
-    }
-
-    #[test]
-    fn what_was_before_is_in_force_until_the_change_is_done() {
-        let disk = Disk::new();
-        let (three, four) = (disk.text(1, 3, ""), disk.text(2, 4, ""));
-        disk.run(&three);
-        let mut kept = disk.open(&four).expect("a change");
-        let (before, has_parted) = kept.outgoing().expect("under way");
-        assert_eq!((before.nodes().len(), before.cluster().version(), has_parted), (3, 1, false));
-        let own = electorate_of(before).config();
-        assert!(kept.goes_on() && kept.before() == [own]);
-        kept.write().expect("written");
-        assert_eq!(disk.lines(), ["confirmed 1:1 2:1 3:1", "next 1:1 2:1 3:1 4:1"]);
-        assert!(disk.open(&three).expect("taken back").outgoing().is_none());
-        let (reserve, wake) = disk.reserve();
-        let number = kept.part(&reserve);
-        wake.wait(std::time::Duration::from_secs(60));
-        assert!(reserve.is_written(number));
-        let refused =
-            [disk.text(3, 5, ""), three.clone(), disk.text(3, 4, ADDRESS)].map(|text| disk.open(&text));
-        assert!(refused.iter().all(|opened| matches!(opened, Err(ElectorateError::Lasting))), "{refused:?}");
-        let kept = disk.open(&four).expect("a restart in the middle");
-        assert_eq!(
-            kept.outgoing().map(|(before, has_parted)| (before.nodes().len(), has_parted)),
-            Some((3, true))
-        );
-        disk.run(&four);
-        assert_eq!(disk.lines(), ["left 1:1 2:1 3:1", "confirmed 1:1 2:1 3:1 4:1"]);
-        assert!(matches!(disk.open(&three), Err(ElectorateError::Left)));
-        assert!(disk.open(&disk.text(3, 3, "")).expect("another version of it").outgoing().is_some());
-    }
-
-    #[test]
-    fn what_is_no_matter_of_votes_changes_by_itself() {
-        let disk = Disk::new();
-        disk.run(&disk.text(1, 3, ""));
-        let kept = disk.open(&disk.text(2, 3, ADDRESS)).expect("an address");
-        assert!(kept.outgoing().is_none() && kept.standing().confirmed && kept.before().is_empty());
-        assert!(matches!(disk.open(&disk.text(2, 4, ADDRESS)), Err(ElectorateError::Mixed)));
-        // All else can go the same way as votes.
-        assert!(disk.open(&disk.text(2, 3, "")).expect("a version").outgoing().is_some());
-    }
-
-    #[test]
-    fn a_copy_that_counts_otherwise_is_not_gone_by() {
-        let disk = Disk::new();
-        disk.run(&disk.text(1, 3, ""));
-        let four = disk.text(2, 4, "");
-        disk.open(&four).expect("a change").write().expect("written");
-        let text = fs::read_to_string(disk.path()).expect("there");
-        fs::write(disk.path(), text.replacen("id = 1\nname", "id = 1\nvotes = 9\nname", 1)).expect("written");
-        assert!(matches!(disk.open(&four), Err(ElectorateError::Torn { .. })));
-    }
-
-    /// It has nobody who takes off the addresses that were handed over.
-    #[test]
-    fn a_new_witness_goes_on_for_nobody() {
-        let disk = Disk::new();
-        let witness = |version| disk.text(version, 3, "").replacen("id = 1\n", "id = 1\nwitness = true\n", 1);
-        disk.run(&disk.text(1, 3, ""));
-        let kept = disk.open(&witness(2)).expect("a change");
-        assert!(kept.outgoing().is_some() && kept.before().is_empty() && !kept.goes_on());
-        disk.run(&witness(2));
-        assert_eq!(disk.open(&witness(3)).expect("a version").before().len(), 1);
-    }
-
-    #[test]
-    fn an_older_build_left_no_copy() {
-        let disk = Disk::new();
-        fs::write(disk.path(), "confirmed 1:1 2:1 3:1\n").expect("written");
-        assert!(matches!(disk.open(&disk.text(2, 4, "")), Err(ElectorateError::Unknown { .. })));
-        let kept = disk.open(&disk.text(1, 3, "")).expect("as it was");
-        assert!(kept.outgoing().is_none() && kept.standing().confirmed);
-        kept.write().expect("written");
-        assert!(disk.open(&disk.text(2, 4, "")).expect("a change").outgoing().is_some());
-    }
-
-    #[test]
-    fn a_spoiled_file_is_refused_and_kept() {
-        let disk = Disk::new();
-        let nine = "left 1:1\n".repeat(9);
-        for spoiled in [
-            "",
-            "\n",
-            "new\n",
-            "new 1:1",
-            "old 1:1\n",
-            "new 0:1\n",
-            "new 65:1\n",
-            "new 2:1 1:1\n",
-            "new 1:256\n",
-            "new 1:1 rule:5\n",
-            "new 1:1 rule:g:1\n",
-            "new 1:1 rule:5:1 2:1\n",
-            "new config:0 1:1\n",
-            "new 1:1 config:7\n",
-            &nine,
-        ] {
-            fs::write(disk.path(), spoiled).expect("written");
-            let opened = disk.open(&disk.text(1, 3, ""));
-            assert!(matches!(opened, Err(ElectorateError::Spoiled { .. })), "{spoiled:?}");
-            assert_eq!(fs::read_to_string(disk.path()).expect("kept"), spoiled);
-        }
-    }
-}
+mod tests;

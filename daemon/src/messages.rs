@@ -66,6 +66,8 @@ pub struct Reload {
     pub config: Config,
     /// The text of the file.
     pub text: String,
+    /// It is only checked.
+    pub dry_run: bool,
     /// Whether it was applied. After an error nothing has changed.
     pub reply: oneshot::Sender<Result<(), String>>,
 }

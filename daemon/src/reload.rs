@@ -13,7 +13,6 @@ use ringbeat_corosync::channel::{Update, UpdateSender};
 use ringbeat_mailbox::Sender;
 use tokio::sync::{Notify, oneshot};
 
-use crate::electorate::Kept;
 use crate::frontend::events::EventHub;
 use crate::messages::{MainMessage, Reload};
 use crate::state::validation::ProposalValidator;
@@ -50,7 +49,7 @@ impl Reloader {
     pub(crate) async fn reload(self: Arc<Self>, dry_run: bool) -> Result<ReloadReport, ErrorReply> {
         let work = move || {
             let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-            if dry_run { self.plan().map(|(plan, _)| self.report(&plan, true)) } else { self.run() }
+            if dry_run { self.check() } else { self.run() }
         };
         let result = tokio::task::spawn_blocking(work).await;
         result.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?
@@ -83,11 +82,24 @@ impl Reloader {
         let refused = |error: &dyn std::fmt::Display| invalid(format!("{}: {error}", self.path.display()));
         let running = self.running.load();
         let plan = running.plan_reload(&file).map_err(|error| refused(&error))?;
-        if running.differs_in_protocol(&plan.config) {
-            Kept::open(&plan.config, &text, source::hostname().as_deref())
-                .map_err(|error| refused(&error))?;
-        }
         Ok((plan, text))
+    }
+
+    fn check(&self) -> Result<ReloadReport, ErrorReply> {
+        let (plan, text) = self.plan()?;
+        self.ask_main_loop(&plan.config, &text, true)?;
+        Ok(self.report(&plan, true))
+    }
+
+    fn ask_main_loop(&self, config: &Config, text: &str, dry_run: bool) -> Result<(), ErrorReply> {
+        if !self.running.load().differs_in_protocol(config) {
+            return Ok(());
+        }
+        let (reply, answer) = oneshot::channel();
+        let reload = Reload { config: config.clone(), text: text.to_owned(), dry_run, reply };
+        self.main.send(MainMessage::Reload(Box::new(reload)));
+        let answer = answer.blocking_recv().unwrap_or_else(|_| Err("the daemon is stopping".to_owned()));
+        answer.map_err(|why| ErrorReply::new(code::WRONG_STATE, why))
     }
 
     fn apply(&self) -> Result<ReloadReport, ErrorReply> {
@@ -97,13 +109,7 @@ impl Reloader {
         let config = plan.config;
         // Corosync's clients need the id of a new node before it is a member.
         self.tell_corosync(|| Update::Reloading(Box::new(config.clone())));
-        if running.differs_in_protocol(&config) {
-            let (reply, answer) = oneshot::channel();
-            let reload = Reload { config: config.clone(), text: text.clone(), reply };
-            self.main.send(MainMessage::Reload(Box::new(reload)));
-            let answer = answer.blocking_recv().unwrap_or_else(|_| Err("the daemon is stopping".to_owned()));
-            answer.map_err(|why| ErrorReply::new(code::WRONG_STATE, why))?;
-        }
+        self.ask_main_loop(&config, &text, false)?;
         if running.logging() != config.logging() {
             report.warnings.extend(logging::configure(config.logging()));
         }

@@ -60,6 +60,7 @@ pub struct Reserved {
 /// What the thread is to write.
 enum Wish {
     Ceiling(u64),
+    Lease(u64),
     File { path: PathBuf, text: String },
 }
 
@@ -91,18 +92,20 @@ impl Reserve {
         let counted = Arc::clone(&written);
         let failed = path.clone();
         let run = move || {
+            let mut on_disk = Reserved { lease_ns, ..found };
             while let Some(first) = wishes.blocking_recv() {
-                let (mut ceiling, mut files) = (0, Vec::new());
+                let (mut next, mut files) = (on_disk, Vec::new());
                 for wish in std::iter::once(first).chain(std::iter::from_fn(|| wishes.take())) {
                     match wish {
-                        Wish::Ceiling(wish) => ceiling = wish.max(ceiling),
+                        Wish::Ceiling(wish) => next.ceiling = wish.max(next.ceiling),
+                        Wish::Lease(wish) => next.lease_ns = wish.max(next.lease_ns),
                         Wish::File { path, text } => files.push((path, text)),
                     }
                 }
                 // Epochs first: a view may wait for them.
-                if ceiling != 0 {
-                    persist(&path, &text(Reserved { ceiling, lease_ns }));
-                    told.store(ceiling, Ordering::Release);
+                if std::mem::replace(&mut on_disk, next) != next {
+                    persist(&path, &text(next));
+                    told.store(next.ceiling, Ordering::Release);
                 }
                 for (path, text) in files {
                     persist(&path, &text);
@@ -125,6 +128,11 @@ impl Reserve {
     pub fn want(&self, ceiling: u64) {
         // The thread lives as long as the process.
         self.wanted.send(Wish::Ceiling(ceiling));
+    }
+
+    /// Records a lease length if it is the longest so far. It is durable before any later [`Self::write`] is.
+    pub fn want_lease(&self, lease_ns: u64) {
+        self.wanted.send(Wish::Lease(lease_ns));
     }
 
     /// Has another file of the state folder written, whole, in a while; gives a number for [`Self::is_written`].

@@ -74,6 +74,11 @@ impl KeptStanding {
         Ok(Self { path, is_wanted, kept })
     }
 
+    /// A reload has brought another rule.
+    pub fn add_rule(&mut self, rule: &Rule) {
+        self.is_wanted |= *rule != Rule::default();
+    }
+
     /// The most votes that were ever expected here; 0 if that is not known.
     pub const fn most(&self) -> u32 {
         self.kept.most

@@ -54,7 +54,11 @@ impl Config {
             ..file.corosync.as_ref().unwrap_or(running).clone()
         });
         let config = Self {
-            cluster: Cluster { version: file.cluster.version, ..self.cluster.clone() },
+            cluster: Cluster {
+                version: file.cluster.version,
+                daemon_stall_ms: file.cluster.daemon_stall_ms,
+                ..self.cluster.clone()
+            },
             ring: RingConfig {
                 link_ports: file.ring.link_ports,
                 totem: file.ring.totem,

@@ -40,6 +40,7 @@ use ringbeat_config::Config;
 use ringbeat_core::node::controller::InheritedAddress;
 use ringbeat_mailbox::Sender;
 
+pub(crate) use self::roster::roster_of;
 pub(crate) use self::starts::Starts;
 use self::worker::Worker;
 use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, StateDoor};

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError};
 use ringbeat_common::lease;
-use ringbeat_common::limits::GATES_MAX;
+use ringbeat_common::limits::{GATES_MAX, SHUT_GATE};
 use ringbeat_common::maps::{AddressKey, Desired, GateLog, Latch, LeaseTable, Node, ipv4_key, latch};
 
 use super::attach::InterfaceProgram;
@@ -206,6 +206,23 @@ impl KernelGates {
         }
         self.own_addresses = wanted;
         self.name_octets();
+        Ok(())
+    }
+
+    /// Puts an address of the configuration file behind another gate, or blocks it until [`Self::forget`].
+    pub fn set_gate(&mut self, address: IpAddr, gate: Option<u8>) -> Result<(), LoadError> {
+        // A program that misses the entry while it is replaced finds this one, and drops the packet.
+        self.point(address, Desired::new(SHUT_GATE, 0, 0))?;
+        let key = key_of(address);
+        match gate {
+            Some(gate) => self.addresses.insert(key, u64::from(gate), 0).map_err(map_error("ADDRESSES"))?,
+            None if self.own_addresses.contains(&key) => {
+                self.addresses.remove(&key).map_err(map_error("ADDRESSES"))?
+            }
+            None => {}
+        }
+        self.own_addresses.retain(|own| *own != key);
+        self.own_addresses.extend(gate.map(|_| key));
         Ok(())
     }
 

@@ -215,7 +215,12 @@ impl Worker {
                     self.corosync.set_paths(&paths);
                     self.links.set_paths(&paths, now_ns);
                 }
-                RingMessage::Links(config) => self.links.reconfigure(*config, now_ns),
+                RingMessage::Links(config) => {
+                    let (totem, others) = (*config.ring().totem(), config.nodes().len() - 1);
+                    self.links.reconfigure(*config, now_ns);
+                    let payload = Params::payload_in(self.links.ceiling());
+                    self.machine.set_params(super::params(&totem, payload, others));
+                }
                 RingMessage::Apart => {
                     self.clients.stand_apart();
                     self.corosync.update(|| Update::Excluded);

@@ -5,14 +5,13 @@ use std::path::PathBuf;
 use ringbeat_config::{Config, Totem};
 use ringbeat_core::limits::CONFIRM_WAIT_NS;
 use ringbeat_core::membership::joint::Outgoing;
-use ringbeat_core::membership::{self, NodeConfig, ResourceConfig, Timing};
-use ringbeat_core::node::supervisor::{self, WatchdogConfig};
+use ringbeat_core::membership::{self, NodeConfig, ResourceConfig, Timing, ViewTerms};
+use ringbeat_core::node::supervisor::{self, PreviousConfig, WatchdogConfig};
 use ringbeat_core::{detector, handshake};
 
 use super::NodeInfo;
-use super::kernel::KernelPort;
 use crate::agreed::{config_id, digest_of};
-use crate::electorate::Kept;
+use crate::electorate::{Kept, address_positions};
 use crate::reserve::Reserve;
 use crate::standing::KeptStanding;
 
@@ -40,6 +39,8 @@ pub(super) struct PendingWrites {
     pub(super) ceiling: u64,
     /// The number of the write that says that this node has left the outgoing voters.
     pub(super) parting: Option<u64>,
+    /// The number of the write that ends a change of the address list. A graceful restart waits for it.
+    pub(super) new_list: u64,
 }
 
 impl PendingWrites {
@@ -55,22 +56,13 @@ impl PendingWrites {
 
 impl StateFiles {
     /// The supervisor's configuration, by the node configuration and these files.
-    pub(super) fn supervisor_config(
-        &self,
-        info: &NodeInfo,
-        kernel: &KernelPort,
-        cluster_id: u64,
-    ) -> supervisor::Config {
-        let (config, incarnation, config_version) =
-            (&info.config, info.incarnation, kernel.identity.config_version);
+    pub(super) fn supervisor_config(&self, info: &NodeInfo, cluster_id: u64) -> supervisor::Config {
+        let (config, incarnation, config_version) = (&info.config, info.incarnation, config_id(&info.config));
         let (own, totem) = (config.own().slot(), config.ring().totem());
         let peers: Vec<u8> = config.nodes().iter().map(|node| node.slot()).collect();
         let stall_ns = ns(config.cluster().daemon_stall_ms());
-        let times = kernel.links.iter().map(|link| detector::LinkTimes {
-            link: link.id,
-            interval_ns: link.interval_ns,
-            deadline_ns: link.deadline_ns,
-        });
+        let times = link_times(config);
+        let mute_ns = |config: &Config| stall_ns.max(config.timeout_ns()) + MUTE_BEYOND_STALL_NS;
         let outgoing = self.electorate.outgoing();
         let mut standing = self.electorate.standing();
         // A list that is never quorate need not wait for all its nodes. Without a view, Pacemaker is slow to shut down.
@@ -83,17 +75,13 @@ impl StateFiles {
             nodes: nodes_of(config),
             rule: config.quorum().clone(),
             tracked: self.standing.most(),
-            resources: config
-                .services()
-                .iter()
-                .map(|it| ResourceConfig { failback: it.failback() })
-                .collect(),
-            interval_ns: kernel.links.iter().map(|link| link.interval_ns).max().unwrap_or(0),
+            resources: resources_of(config),
+            interval_ns: times.iter().map(|link| link.interval_ns).max().unwrap_or(0),
             timing: timing(totem),
             ceiling: self.reserve.durable(),
             announced_floor: 0,
             front: 0,
-            mute_ns: stall_ns.max(config.timeout_ns()) + MUTE_BEYOND_STALL_NS,
+            mute_ns: mute_ns(config),
             promised_ns: CONFIRM_WAIT_NS,
             quiet_until_ns: self.quiet_until_ns,
             started_ns: 0,
@@ -110,7 +98,7 @@ impl StateFiles {
             detector: detector::Config {
                 own,
                 peers: peers.clone(),
-                links: times.collect(),
+                links: times.clone(),
                 daemon_stall_ns: stall_ns,
                 damping: detector::Damping::default(),
             },
@@ -120,7 +108,7 @@ impl StateFiles {
                 cluster_id,
                 config_version,
                 peers,
-                links: kernel.links.iter().map(|link| link.id).collect(),
+                links: times.iter().map(|times| times.link).collect(),
                 merge_ns: ns(totem.merge_ms),
             },
             membership,
@@ -131,12 +119,35 @@ impl StateFiles {
                 is_pair: config.is_even_pair(),
                 was_pair: outgoing.is_some_and(|(before, _)| before.is_even_pair()),
             },
+            previous: outgoing.map(|(before, _)| PreviousConfig {
+                terms: ViewTerms {
+                    lease_us: before.lease_us(),
+                    resources: resources_of(before),
+                    positions: address_positions(before, config),
+                },
+                links: link_times(before),
+                blip_timeout_ns: before.blip_timeout_ns(),
+                mute_ns: mute_ns(before),
+            }),
         }
     }
 }
 
 fn ns(ms: u32) -> u64 {
     u64::from(ms) * 1_000_000
+}
+
+fn link_times(config: &Config) -> Vec<detector::LinkTimes> {
+    let times = |link: &ringbeat_config::Link| detector::LinkTimes {
+        link: link.id(),
+        interval_ns: link.interval_ns(),
+        deadline_ns: link.kernel_deadline_ns(),
+    };
+    config.links().iter().map(times).collect()
+}
+
+fn resources_of(config: &Config) -> Vec<ResourceConfig> {
+    config.services().iter().map(|it| ResourceConfig { failback: it.failback() }).collect()
 }
 
 fn nodes_of(config: &Config) -> Vec<NodeConfig> {

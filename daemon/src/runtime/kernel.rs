@@ -6,9 +6,11 @@ use ringbeat_common::event::Event;
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, cell};
 use ringbeat_common::watch::state;
+use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::supervisor::Kernel;
 
+use super::address_table::AddressTable;
 use crate::plane::link_set::LinkSet;
 use crate::plane::load::chain;
 use crate::plane::probe::Book;
@@ -30,13 +32,23 @@ pub struct KernelPort {
     targets: u64,
     /// The state words as the detector knows them.
     known: Vec<u64>,
+    pub(super) addresses: AddressTable,
 }
 
 impl KernelPort {
     /// The plane is still closed.
     pub fn new(plane: Plane, identity: Identity, set: Arc<LinkSet>, book: Arc<Book>) -> Self {
         let links = set.links().iter().map(|link| link.plane()).collect();
-        Self { plane, identity, links, book, set, targets: 0, known: vec![0; SLOTS_MAX] }
+        Self {
+            plane,
+            identity,
+            links,
+            book,
+            set,
+            targets: 0,
+            known: vec![0; SLOTS_MAX],
+            addresses: AddressTable::default(),
+        }
     }
 
     /// Changes a link's probe interval and its deadline (as `Link::kernel_deadline_ns`).
@@ -189,5 +201,13 @@ impl Kernel for KernelPort {
 
     fn open_gate_log(&mut self, gate: usize) {
         self.plane.open_gate_log(gate);
+    }
+
+    fn set_timing(&mut self, times: &LinkTimes) {
+        Self::set_timing(self, times.link, times.interval_ns, times.deadline_ns);
+    }
+
+    fn set_gates(&mut self, gates: &[Option<u8>]) -> bool {
+        self.addresses.set_gates(gates, &mut self.plane)
     }
 }

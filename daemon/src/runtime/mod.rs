@@ -4,6 +4,7 @@
 //! blocks on a disk, a client or a peer. Its beat, which every frame carries to the peers, is the first thing of each
 //! round, so a loop that hangs anywhere is told by the kernel as stalled.
 
+mod address_table;
 mod events;
 mod files;
 mod floating;
@@ -11,6 +12,7 @@ mod kernel;
 mod keys;
 mod links;
 mod quorum;
+mod reload;
 mod report;
 mod restart;
 mod test_requests;
@@ -35,6 +37,7 @@ use ringbeat_core::node::supervisor::{Handover, Input, Output, ROUND_NS, Startup
 use ringbeat_mailbox::Mailbox;
 use rustix::event::{PollFd, PollFlags, poll};
 
+use self::address_table::AddressTable;
 use self::events::{EventWriter, record};
 use self::files::PendingWrites;
 pub use self::files::StateFiles;
@@ -122,6 +125,7 @@ pub struct Runtime {
     floating: FloatingIps,
     files: StateFiles,
     writes: PendingWrites,
+    reloading: Option<reload::PendingReload>,
     events: EventWriter,
     watchdog: WatchdogDevice,
     carrier: Option<Subscription>,
@@ -171,18 +175,20 @@ impl Runtime {
         let watchdog = WatchdogDevice::new(config);
         let store = threads.ring.state().now().role;
         let startup = Startup { keys: keys.held(), store, armed_watchdog: watchdog.left_armed(), handover };
-        let settings = files.supervisor_config(&info, &kernel, keys.used.cluster_id);
+        let settings = files.supervisor_config(&info, keys.used.cluster_id);
+        kernel.addresses = AddressTable::new(config.services());
         let carrier = Subscription::new(GROUP_LINK).inspect_err(
             |error| tracing::warn!(%error, "cannot subscribe to carrier changes; polling instead"),
         );
         let mut runtime = Self {
-            writes: PendingWrites { ceiling: settings.membership.ceiling, parting: None },
+            writes: PendingWrites { ceiling: settings.membership.ceiling, ..PendingWrites::default() },
             supervisor: Supervisor::new(settings, startup, &mut kernel, Mutation::None, now_ns),
             links: Links::new(network, own, incarnation, &keys),
             floating: FloatingIps {
                 configured: ConfiguredAddresses::new(config.services(), adopted),
                 resources: ResourceAddresses::default(),
             },
+            reloading: None,
             carrier: carrier.ok(),
             downcheck: Downcheck::new(config.ring().totem().downcheck_ms),
             now_ns,
@@ -202,6 +208,7 @@ impl Runtime {
             events,
             watchdog,
         };
+        runtime.follow_addresses();
         runtime.follow_links();
         runtime.with_addresses(|floating, cx| floating.resources.take_over(kept, cx));
         runtime.check_addresses();
@@ -270,6 +277,7 @@ impl Runtime {
         while let Some(input) = self.writes.poll(&self.files.reserve) {
             self.feed(Input::Membership(input));
         }
+        self.continue_reload();
         if self.downcheck.is_due(self.carrier.as_ref().is_some_and(Subscription::drain), self.now_ns) {
             self.look_at_carriers();
             self.check_addresses();
@@ -365,9 +373,7 @@ impl Runtime {
                     actions.configure(options);
                 }
             }
-            MainMessage::Reload(reload) => {
-                let _ = reload.reply.send(Err("this change needs a restart of ringbeatd".to_owned()));
-            }
+            MainMessage::Reload(reload) => self.reload(*reload),
         }
     }
 
@@ -448,6 +454,7 @@ impl Runtime {
         let mut cx = Context {
             holder: &mut self.holder,
             plane: &mut self.kernel.plane,
+            listed: &self.kernel.addresses,
             events: &mut self.events,
             supervisor: &self.supervisor,
             config: &self.info.config,

@@ -76,7 +76,12 @@ impl Runtime {
         } else {
             tracing::info!("all nodes have been seen with these nodes and votes; quorum is now possible");
         }
+        let changes_list = self.files.electorate.changes_list();
         self.files.electorate.confirm(&self.files.reserve);
+        if changes_list {
+            self.writes.new_list = self.files.electorate.last_write();
+        }
+        self.follow_addresses();
     }
 
     /// A change of nodes, votes or rule has gone a step further.

@@ -14,7 +14,7 @@ use ringbeat_control::{
     Request, RingReport, Stats, Status, ViewReport, Votes, code, incarnation_text,
 };
 use ringbeat_core::detector;
-use ringbeat_core::membership::{NOBODY, choice::bits};
+use ringbeat_core::membership::choice::bits;
 use ringbeat_core::protocol::Versions;
 use ringbeat_core::quorum::Takeover;
 
@@ -288,7 +288,7 @@ fn lease(runtime: &Runtime) -> LeaseReport {
     let margin_us = (until_ns.cast_signed() - now_ns.cast_signed()) / 1000;
     LeaseReport {
         valid: alone || now_ns < until_ns,
-        length_us: runtime.info.config.lease_us(),
+        length_us: runtime.supervisor.membership().lease_us(),
         margin_us: (until_ns != 0 && !alone).then_some(margin_us),
         lapses,
         lapse_max_us,
@@ -299,15 +299,12 @@ fn lease(runtime: &Runtime) -> LeaseReport {
 }
 
 fn addresses(runtime: &Runtime) -> Vec<AddressReport> {
-    let owners = &runtime.supervisor.membership().installed().owners;
     let services = runtime.floating.configured.all.iter().zip(runtime.supervisor.gates());
     let one = |(index, (address, gate)): (usize, (&ConfiguredAddress, &Gate))| AddressReport {
         index: index as u8,
         address: address.service.to_string(),
         interface: address.interface.clone(),
-        holder: Some(owners[index])
-            .filter(|owner| *owner != NOBODY)
-            .map(|owner| runtime.events.name_of(owner)),
+        holder: runtime.supervisor.membership().owner_of(index).map(|owner| runtime.events.name_of(owner)),
         here: match (gate.owned, gate.open) {
             (true, true) => "open",
             (true, false) => "waiting",
@@ -322,7 +319,7 @@ fn addresses(runtime: &Runtime) -> Vec<AddressReport> {
 
 fn gates(runtime: &Runtime) -> Vec<GateStats> {
     let one = |(index, gate): (usize, &Gate)| {
-        let log = runtime.kernel.plane.gate_log(index);
+        let log = runtime.kernel.plane.gate_log(runtime.supervisor.kernel_gate(index).unwrap_or(index));
         GateStats {
             index: index as u8,
             passed: log.passed,

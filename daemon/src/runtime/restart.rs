@@ -28,6 +28,9 @@ impl Runtime {
             "heartbeats use plain sockets, which stop with the daemon; use a normal restart"
         } else if self.info.pins.is_none() {
             "the BPF programs are not pinned, so they stop with the daemon; use a normal restart"
+        } else if !self.supervisor.may_hand_over() || !self.files.reserve.is_written(self.writes.new_list) {
+            "the [[address]] entries are being changed; wait until `ringbeat quorum` shows no change, or use a \
+             normal restart"
         } else if self.lacks_votes_for_state() {
             "too few nodes are online for the restarted daemon to load the cluster configuration; start the \
              others or, with two nodes, power off the other one and run `ringbeat fence NODE --confirm`"

@@ -23,6 +23,7 @@
 mod book;
 mod edge;
 mod peer;
+mod reload;
 #[cfg(test)]
 mod tests;
 

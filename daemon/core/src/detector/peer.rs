@@ -117,6 +117,31 @@ impl Peer {
         self.give_heard(book);
     }
 
+    /// The links have changed; `before` has the former position of each, or none for a new one.
+    pub(super) fn change_links(
+        &mut self,
+        before: &[Option<usize>],
+        now_ns: u64,
+        links: &[OwnLink],
+        book: &mut Book,
+    ) {
+        let (slot, was_heard, edges) = (self.slot, self.is_heard(), std::mem::take(&mut self.edges));
+        let due: Vec<_> = (0..edges.len()).map(|at| book.timers.due(Timer::Edge { slot, at })).collect();
+        (0..edges.len()).for_each(|at| book.timers.cancel(Timer::Edge { slot, at }));
+        for (at, old) in before.iter().enumerate() {
+            self.edges.push(old.map(|old| edges[old].clone()).unwrap_or_default());
+            if old.is_none() && self.incarnation != 0 {
+                self.edges[at].begin_life(false);
+            }
+            old.and_then(|old| due[old]).inspect(|due_ns| book.timers.set(Timer::Edge { slot, at }, *due_ns));
+        }
+        if was_heard && !self.is_heard() {
+            self.begin_blip(now_ns, now_ns, book);
+        }
+        self.watch_silence(now_ns, links, book);
+        self.give_heard(book);
+    }
+
     /// An event of the kernel about the edge `at`.
     pub(super) fn cell(&mut self, at: usize, event: &Event, links: &[OwnLink], book: &mut Book) {
         let is_of_this_life = if event.by_timer == 0 {

@@ -361,3 +361,30 @@ fn causes_names_and_sequence_numbers() {
     assert_eq!(told[0].evidence.heard_ns, 4);
     assert_eq!(bench.states()[1].name(), "stalled");
 }
+
+#[test]
+fn a_reload_keeps_the_state_and_timers_of_what_stays() {
+    let mut bench = Bench::up();
+    bench.late(1, 1, 200 * MS);
+    bench.late(1, 2, 200 * MS);
+    let link = |link| LinkTimes { link, interval_ns: 5 * MS, deadline_ns: 20 * MS };
+    let (daemon_stall_ns, damping) = (1000 * MS, Damping::default());
+    let mut config = Config {
+        own: 0,
+        peers: vec![1, 3],
+        links: vec![link(1), link(2), link(0)],
+        daemon_stall_ns,
+        damping,
+    };
+    bench.detector.reconfigure(&config, 205 * MS);
+    assert_eq!((bench.detector.poll_output(), bench.detector.heard()), (None, 0b11));
+    assert_eq!(bench.due(), (220 * MS, vec!["link_down 1 1".to_owned()]));
+    assert!(bench.frame(1, 2, HEARD, 230 * MS).is_empty(), "a removed peer");
+    config.links.pop();
+    bench.detector.reconfigure(&config, 300 * MS);
+    assert_eq!(
+        bench.due(),
+        (320 * MS, vec!["-1".to_owned(), "peer_down 1 1".to_owned()]),
+        "its last link has gone"
+    );
+}

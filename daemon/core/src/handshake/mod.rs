@@ -196,6 +196,21 @@ impl Handshake {
         }
     }
 
+    /// Follows a reload. Peers that stay keep their accepted incarnations, and new ones are greeted at once.
+    pub fn reconfigure(&mut self, config: &Config, now_ns: u64) {
+        let Self { config, peers, .. } = Self::new(config);
+        self.config = config;
+        for ((slot, known), new) in (0..).zip(&mut self.peers).zip(peers) {
+            if known.is_some() != new.is_some() {
+                *known = new;
+                self.timers.cancel(Timer::Hello(slot));
+                if known.is_some() && self.is_started && self.duplicate.is_none() {
+                    self.timers.set(Timer::Hello(slot), now_ns);
+                }
+            }
+        }
+    }
+
     /// Takes one input.
     pub fn handle(&mut self, input: Input, now_ns: u64) {
         let own = self.config.own;

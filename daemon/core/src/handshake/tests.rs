@@ -282,3 +282,18 @@ fn strays_change_nothing() {
     poor.handle(Input::Nonces(vec![0, 0]), MS);
     assert_eq!(outputs(&mut poor), []);
 }
+
+#[test]
+fn a_reload_greets_new_peers_and_keeps_accepted_ones() {
+    let (mut one, mut other) = (machine(0, 7 << 32), machine(1, 3 << 32));
+    agree(&mut one, &mut other, MS);
+    one.reconfigure(
+        &Config { peers: vec![0, 1, 3], links: vec![2], config_version: 2, ..config(0, 7 << 32) },
+        MS,
+    );
+    assert_eq!(one.peer_view(1).incarnation, Some(3 << 32));
+    let sent = timeout(&mut one, 1000 * MS);
+    let hellos: Vec<_> =
+        frames(&sent, Kind::Hello, 3).iter().map(|it| (it.link(), it.config_version())).collect();
+    assert_eq!((hellos, frames(&sent, Kind::Hello, 2).len()), (vec![(2, 2)], 0));
+}

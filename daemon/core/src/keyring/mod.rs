@@ -125,6 +125,12 @@ impl Keyring {
         Self { peers, held, said: vec![None; NODES_MAX], say_at_ns: 0, outputs: VecDeque::new() }
     }
 
+    /// Follows a reload. A new peer is told the keys when it is accepted.
+    pub fn set_peers(&mut self, peers: u64) {
+        bits(self.peers & !peers).for_each(|slot| self.said[usize::from(slot)] = None);
+        self.peers = peers;
+    }
+
     /// Takes one input.
     pub fn handle(&mut self, input: Input, now_ns: u64) {
         match input {

@@ -167,11 +167,12 @@ impl Membership {
         if !self.may_own(members) {
             return owners;
         }
-        for (resource, config) in self.config.resources.iter().enumerate().take(GATES_MAX) {
+        for (resource, config) in self.resources().iter().enumerate().take(GATES_MAX) {
             let rows = || bits(members).filter_map(|slot| self.row(slot));
-            let able = |row: &&Row| row.able >> resource & 1 != 0 && self.witnesses >> row.slot & 1 == 0;
+            let has = |row: &Row, set: u64| self.translate(row.config, set) >> resource & 1 != 0;
+            let able = |row: &&Row| has(row, row.able) && self.witnesses >> row.slot & 1 == 0;
             let lowest = rows().find(able);
-            let holders = rows().filter(able).filter(|row| row.holds >> resource & 1 != 0);
+            let holders = rows().filter(able).filter(|row| has(row, row.holds));
             let holder = holders.max_by_key(|row| row.installed);
             let owner = if config.failback { lowest } else { holder.or(lowest) };
             owners[resource] = owner.map_or(NOBODY, |row| row.slot);
@@ -215,7 +216,7 @@ impl Membership {
         for slot in bits(announcement.view.members) {
             self.announced_lives[usize::from(slot)] = self.lives[usize::from(slot)];
         }
-        let owned = announcement.owned_by(self.config.own);
+        let owned = self.owned(&announcement);
         self.outputs.push_back(Output::Announce { view: announcement.view, owned });
         let floor = announcement.view.epoch.saturating_add(1);
         self.change(|row| row.floor = floor);
@@ -245,7 +246,7 @@ impl Membership {
         if self.ballot(&view).has_quorum(view.members) {
             self.front = view.epoch;
         }
-        let owned = self.installed.owned_by(self.config.own);
+        let owned = self.owned(&self.installed);
         self.quorum.handle(quorum::Input::View { epoch: view.epoch, members: view.members }, now_ns);
         let standing = self.quorum.own().standing;
         self.change_quietly(|row| {

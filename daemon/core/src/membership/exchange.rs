@@ -110,7 +110,7 @@ impl Membership {
                 front: self.announced_front,
                 rows: std::iter::once(self.own_row()).chain(part.copied()).collect(),
             };
-            let bytes = message.to_bytes(self.config.resources.len());
+            let bytes = message.to_bytes(self.owner_count());
             self.outputs.push_back(Output::Send { to, bytes });
         }
     }

@@ -314,6 +314,7 @@ impl Membership {
         self.choice_is_old = true;
         let after = change.ids[2];
         self.change(|row| (row.config, row.incoming) = (after, 0));
+        self.switch_terms();
         let own = self.own_row().electorate();
         let others: Vec<_> = self.rows.iter().flatten().copied().collect();
         for row in others.iter().filter(|row| row.slot != self.config.own && row.electorate() == own) {

@@ -31,6 +31,7 @@ pub mod joint;
 mod lost;
 pub mod message;
 mod peers;
+mod reload;
 mod ring_check;
 pub mod row;
 mod rows;
@@ -51,6 +52,7 @@ use self::joint::Change;
 use self::lost::LostRing;
 pub use self::message::{Announcement, NOBODY, Owners};
 use self::peers::{Burst, Peer};
+pub use self::reload::{ReloadError, ViewTerms};
 use self::ring_check::RingCheck;
 use self::row::Row;
 use self::rows::Rows;
@@ -303,6 +305,8 @@ pub struct Membership {
     confirmation: Confirmation,
     /// Until it is done, the electorate before it is in force.
     underway: Option<Change>,
+    /// Of the outgoing configuration. They outlast the change, to translate its last views and rows.
+    terms: Option<ViewTerms>,
     mutation: Mutation,
     outputs: VecDeque<Output>,
 }
@@ -316,6 +320,11 @@ impl Membership {
     /// A machine without one of its clauses, for the tests of the tests.
     #[doc(hidden)]
     pub fn mutated(config: Config, mutation: Mutation) -> Self {
+        Self::with_terms(config, None, mutation)
+    }
+
+    /// A machine that starts during a change; `terms` are those of `config.outgoing`.
+    pub fn with_terms(config: Config, terms: Option<ViewTerms>, mutation: Mutation) -> Self {
         let votes = || config.nodes.iter().map(|node| (node.slot, node.votes));
         let (incoming, electorate) = (Voters::new(votes()), Electorate::new(votes()).under(&config.rule));
         let version = config.config_version as u32;
@@ -337,7 +346,7 @@ impl Membership {
             number: config.started_ns.max(1),
             heard: 1 << config.own,
             config: change.as_ref().map_or(version, Change::config),
-            lease_us: config.lease_us,
+            lease_us: terms.as_ref().map_or(config.lease_us, |terms| terms.lease_us),
             floor: if mutation == Mutation::CeilingForgotten {
                 1
             } else {
@@ -392,6 +401,7 @@ impl Membership {
             survivor: Survivor::default(),
             confirmation,
             underway: change,
+            terms,
             quorum,
             mutation,
             outputs: VecDeque::new(),

@@ -25,7 +25,7 @@ pub(super) struct RingCheck {
     /// When each peer's check began.
     began_ns: [u64; NODES_MAX],
     /// No peer is unreachable before its check has lasted this long.
-    blip_timeout_ns: u64,
+    pub(super) blip_timeout_ns: u64,
     due_ns: u64,
     unreachable: u64,
 }

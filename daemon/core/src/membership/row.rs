@@ -107,12 +107,14 @@ impl Row {
     /// Whether it could be in one view with another: both stand by the same configuration, or one could go over to the other's.
     pub fn fits(&self, other: &Self) -> bool {
         let is_alike = self.config == other.config && self.electorate() == other.electorate();
-        self.lease_us == other.lease_us && (is_alike || self.leads_to(other) || other.leads_to(self))
+        is_alike && self.lease_us == other.lease_us || self.leads_to(other) || other.leads_to(self)
     }
 
     fn leads_to(&self, other: &Self) -> bool {
         let next = self.incoming();
-        next != 0 && [next, joint_id(self.config, next)].contains(&other.config)
+        // The lease length changes at the end of a change.
+        let is_joint = || other.config == joint_id(self.config, next) && self.lease_us == other.lease_us;
+        next != 0 && (other.config == next || is_joint())
     }
 
     /// Whether the choice is the same with it as with another of its slot.

@@ -7,6 +7,7 @@ mod joint;
 mod lives;
 mod mute;
 mod quorums;
+mod reload;
 mod rings;
 mod storm;
 mod survivors;

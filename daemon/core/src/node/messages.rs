@@ -9,7 +9,9 @@ use ringbeat_common::limits::DESIRED_MAX;
 use ringbeat_common::view::View;
 use thiserror::Error;
 
+use super::controller::Roster;
 use crate::failover::Beginning;
+use crate::membership::electorate::Electorate;
 use crate::state::StoreRole;
 
 /// A message for the supervisor.
@@ -64,6 +66,8 @@ pub enum ToReplication {
     Fenced { slot: u8, view: View },
     /// Messages for all members, each with whether it needs safe delivery.
     Submit(Vec<(Bytes, bool)>),
+    /// After a reload: the voters from the first view with this configuration id on; none if the change was taken back.
+    NextVoters(Option<(u32, Electorate)>),
 }
 
 /// A message for the controller.
@@ -90,6 +94,8 @@ pub enum ToController {
     Renew,
     /// This node is shutting down.
     Leaving,
+    /// After a reload: the nodes from the first view with this configuration id on; none if the change was taken back.
+    NextRoster(Option<(u32, Roster)>),
 }
 
 /// How this node stood when it installed a view.

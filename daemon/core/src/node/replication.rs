@@ -120,6 +120,7 @@ impl Replication {
             }
             ToReplication::Fenced { slot, view } => self.update_replica(state::Input::Fenced { slot, view }),
             ToReplication::Submit(messages) => self.waiting.extend(messages),
+            ToReplication::NextVoters(next) => self.replica.set_next(next),
         }
     }
 
@@ -127,6 +128,11 @@ impl Replication {
     pub fn handle(&mut self, input: srp::Input, now_ns: u64) {
         self.now_ns = now_ns;
         self.ring.handle(input, now_ns);
+    }
+
+    /// Sets the ring's parameters after a reload. They count from the next view on.
+    pub const fn set_params(&mut self, params: Params) {
+        self.ring.set_params(params);
     }
 
     /// Sends a message that [`Self::groups_mut`] has made.

@@ -239,6 +239,11 @@ impl Ring {
         }
     }
 
+    /// Sets the parameters of the next ring that forms. The payload stays, because it follows the paths.
+    pub const fn set_params(&mut self, params: Params) {
+        self.given = Params { payload: self.given.payload, ..params };
+    }
+
     /// Takes a message to be sent to all, itself included; `safe` is delivered only once all members have it. Gives the
     /// message back where there is no room for it: then try again once something has been delivered.
     pub fn submit(&mut self, bytes: Bytes, safe: bool, now_ns: u64) -> Result<(), Bytes> {

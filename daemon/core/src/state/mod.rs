@@ -378,6 +378,11 @@ impl Replica {
         Ok(number)
     }
 
+    /// Sets [`Config::next`] after a reload.
+    pub fn set_next(&mut self, next: Option<(u32, Electorate)>) {
+        self.next = next;
+    }
+
     /// Gives a proposal up; there will be no answer. Whether it will certainly not come about.
     pub fn withdraw(&mut self, number: u64) -> bool {
         let is_certain = self.proposals.withdraw(number);

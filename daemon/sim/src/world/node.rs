@@ -202,6 +202,7 @@ pub(crate) fn supervisor_config(
             is_pair: matches!(plan.votes[..], [one, other] if one == other),
             ..WatchdogConfig::default()
         },
+        previous: None,
     }
 }
 

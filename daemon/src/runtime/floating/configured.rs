@@ -2,19 +2,23 @@
 //!
 //! An address is put on its interface again when that comes back. It goes to another node when it cannot be put there.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
+use ringbeat_common::limits::ADDRESSES_MAX;
 use ringbeat_config::Service;
 use ringbeat_control::Event;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::messages::AddressError;
 use ringbeat_core::node::supervisor::GateChange;
 
-use super::Context;
+use super::{AddressHolder, Context};
 use crate::address::Done;
 use crate::address::wire::mac_text;
 use crate::carrier;
+use crate::runtime::KernelPort;
 use crate::sys::clock::boot_ns;
-use crate::sys::socket::interface_name;
+use crate::sys::socket::{interface_index, interface_name};
 
 /// Why a witness holds none.
 const WITNESS: &str = "a witness holds no floating IPs";
@@ -23,6 +27,14 @@ const WITNESS: &str = "a witness holds no floating IPs";
 const BAR_NS: u64 = 10_000_000_000;
 /// The longest.
 const BAR_MAX_NS: u64 = 8 * BAR_NS;
+
+/// The address thread knows the entries of the start by their positions, and later ones by numbers from here on.
+const FIRST_ADDED: usize = usize::MAX / 2;
+
+/// Whether a number of the address thread is that of an `[[address]]`.
+pub(super) const fn is_configured(number: usize) -> bool {
+    number < ADDRESSES_MAX || number >= FIRST_ADDED
+}
 
 /// Until when an address is left to others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,12 +82,26 @@ pub(in crate::runtime) struct ConfiguredAddress {
     /// The interface that its gate is attached to, as of the last check; 0 for none.
     ifindex: u32,
     bar: Bar,
+    /// How the address thread knows it.
+    number: usize,
+    /// A reload has added it, and the gate thread has yet to gate all interfaces.
+    is_new: bool,
 }
 
 impl ConfiguredAddress {
-    pub(in crate::runtime) fn new(service: Service) -> Self {
+    fn new(number: usize, service: Service) -> Self {
         let (interface, bar) = (String::new(), Bar::default());
-        Self { service, interface, conflict: None, error: None, is_held: false, ifindex: 0, bar }
+        Self {
+            service,
+            interface,
+            conflict: None,
+            error: None,
+            is_held: false,
+            ifindex: 0,
+            bar,
+            number,
+            is_new: false,
+        }
     }
 
     /// Why it cannot be held, or is not although this node owns it.
@@ -100,7 +126,7 @@ impl ConfiguredAddress {
         let had = (self.ifindex, self.error.is_none());
         (self.ifindex, self.error) = (*found.as_ref().unwrap_or(&self.ifindex), found.err());
         if is_owned && self.error.is_none() && had != (self.ifindex, true) {
-            self.hold(gate, cx);
+            self.hold(cx);
         }
         self.error.is_none()
     }
@@ -116,11 +142,13 @@ impl ConfiguredAddress {
         if cx.config.own().witness() {
             return Err(fail(WITNESS));
         }
-        let ifindex = match cx.holder.gate(interface, true, cx.supervisor.gates()[gate].owned, cx.plane) {
-            Ok(ifindex) => ifindex.unwrap_or_default(),
-            Err(AddressError::Ungated(why)) => return Err(fail(&why)),
-            Err(error) => return Err(error.to_string()),
-        };
+        let ifindex =
+            match cx.holder.gate(interface, !self.is_new, cx.supervisor.gates()[gate].owned, cx.plane) {
+                Ok(ifindex) => ifindex.ok_or_else(|| fail("its gates are being attached"))?,
+                Err(AddressError::Ungated(why)) => return Err(fail(&why)),
+                Err(error) => return Err(error.to_string()),
+            };
+        self.is_new = false;
         if ifindex != self.ifindex {
             // Another interface is another chance.
             self.bar = Bar::default();
@@ -134,10 +162,19 @@ impl ConfiguredAddress {
     }
 
     /// Adds it to the interface that its gate is attached to. Without one, that is left to the next check.
-    fn hold(&mut self, gate: usize, cx: &Context<'_>) {
+    fn hold(&mut self, cx: &Context<'_>) {
         self.is_held = false;
         if let Some(actions) = cx.holder.actions().filter(|_| self.ifindex != 0) {
-            actions.hold(gate, self.ifindex);
+            actions.hold(self.number, self.ifindex);
+        }
+    }
+}
+
+impl AddressHolder {
+    /// Leaves an interface that an entry named to the gate thread, which gates it again if it is recreated.
+    fn keep_gated(&mut self, interface: &str) {
+        if let Some(others) = self.others.as_mut().filter(|_| self.own.remove(interface)) {
+            others.whole(interface, interface_index(interface).unwrap_or(0));
         }
     }
 }
@@ -156,11 +193,78 @@ pub(in crate::runtime) struct ConfiguredAddresses {
     able: Option<u64>,
     /// This daemon has taken over in a graceful restart.
     is_adopted: bool,
+    /// Entries that a reload has removed: their numbers until they are off the interfaces, and their addresses.
+    removed: Vec<(Option<usize>, IpAddr)>,
+    /// The last number that was given to the address thread.
+    last_number: usize,
 }
 
 impl ConfiguredAddresses {
     pub(in crate::runtime) fn new(services: &[Service], is_adopted: bool) -> Self {
-        Self { all: services.iter().cloned().map(ConfiguredAddress::new).collect(), able: None, is_adopted }
+        let all =
+            services.iter().enumerate().map(|(at, it)| ConfiguredAddress::new(at, it.clone())).collect();
+        Self { all, able: None, is_adopted, removed: Vec::new(), last_number: FIRST_ADDED }
+    }
+
+    /// Switches to another list, after the supervisor has closed the gates of removed entries. Those that stay are not touched.
+    pub(in crate::runtime) fn follow(&mut self, services: &[Service], holder: &mut AddressHolder) {
+        let mut before = std::mem::take(&mut self.all);
+        for service in services {
+            let net = |it: &Service| (it.address(), it.prefix_len());
+            let known = before.extract_if(.., |known| net(&known.service) == net(service)).next();
+            let mut address = known.unwrap_or_else(|| ConfiguredAddress {
+                is_new: true,
+                ..ConfiguredAddress::new(self.enter(service, holder), service.clone())
+            });
+            if address.service.interface() != service.interface() {
+                // The next check adds it to the new interface.
+                holder.actions().inspect(|actions| actions.release(address.number));
+                (address.ifindex, address.is_held) = (0, false);
+                holder.keep_gated(&address.interface);
+            }
+            address.service = service.clone();
+            self.all.push(address);
+        }
+        for address in before {
+            // Under a new number, because news of an earlier release may be on its way.
+            let number = self.enter(&address.service, holder);
+            if let Some(actions) = holder.actions() {
+                actions.release(address.number);
+                actions.forget(address.number);
+                actions.release(number);
+                self.removed.push((Some(number), address.service.address()));
+            }
+            holder.keep_gated(&address.interface);
+        }
+        self.able = None;
+    }
+
+    fn enter(&mut self, service: &Service, holder: &AddressHolder) -> usize {
+        self.last_number += 1;
+        if let (Some(actions), Ok(net)) =
+            (holder.actions(), IpNet::new(service.address(), service.prefix_len()))
+        {
+            actions.take(self.last_number, net, service.interface().unwrap_or("its interface"));
+        }
+        self.last_number
+    }
+
+    /// Unblocks removed addresses that are on no interface any more, so that the host may use them.
+    pub(in crate::runtime) fn forget_removed(
+        &mut self,
+        kernel: &mut KernelPort,
+        is_resource: impl Fn(IpAddr) -> bool,
+    ) {
+        let is_gone = |(number, address): &mut (Option<usize>, IpAddr)| {
+            number.is_none() && !kernel.addresses.has(*address)
+        };
+        let gone = self.removed.extract_if(.., is_gone).map(|(_, address)| address);
+        gone.filter(|address| !is_resource(*address)).for_each(|address| kernel.plane.forget(address));
+    }
+
+    /// Whether the list has changed since the last check.
+    pub(in crate::runtime) const fn is_unchecked(&self) -> bool {
+        self.able.is_none()
     }
 
     /// Checks interfaces and gates, and returns the addresses that this node can hold if they have changed.
@@ -180,25 +284,40 @@ impl ConfiguredAddresses {
     ) {
         let Some(address) = self.all.get_mut(gate) else { return };
         match change {
-            GateChange::Assigned => address.hold(gate, cx),
+            GateChange::Assigned => address.hold(cx),
             GateChange::Opened => {
-                cx.holder.actions().filter(|_| address.is_held).inspect(|actions| actions.announce(gate));
+                cx.holder
+                    .actions()
+                    .filter(|_| address.is_held)
+                    .inspect(|actions| actions.announce(address.number));
                 cx.tell(Event::GateOpened, &address.service, stamp_ns);
             }
             GateChange::Closed => {
-                let log = cx.plane.gate_log(gate);
+                let log = cx.plane.gate_log(cx.supervisor.kernel_gate(gate).unwrap_or(gate));
                 let event =
                     Event::GateClosed { first_pass_ns: log.first_pass_ns, last_pass_ns: log.last_pass_ns };
                 cx.tell(event, &address.service, stamp_ns);
             }
             GateChange::Revoked => {
                 (address.is_held, address.conflict) = (false, None);
-                cx.holder.actions().inspect(|actions| actions.release(gate));
+                cx.holder.actions().inspect(|actions| actions.release(address.number));
             }
         }
     }
 
-    pub(super) fn take_done(&mut self, gate: usize, done: Done, cx: &mut Context<'_>) {
+    pub(super) fn take_done(&mut self, number: usize, done: Done, cx: &mut Context<'_>) {
+        if let Some((pending, address)) = self.removed.iter_mut().find(|(it, _)| *it == Some(number)) {
+            match done {
+                Done::Released { .. } => {
+                    *pending = None;
+                    cx.holder.actions().inspect(|actions| actions.forget(number));
+                }
+                Done::Stuck { why, .. } => cx.tell(Event::AddressStuck { reason: why }, address, boot_ns()),
+                _ => {}
+            }
+            return;
+        }
+        let Some(gate) = self.all.iter().position(|address| address.number == number) else { return };
         let (Some(address), Some(state)) = (self.all.get_mut(gate), cx.supervisor.gates().get(gate)) else {
             return;
         };
@@ -209,7 +328,7 @@ impl ConfiguredAddresses {
                 let is_known =
                     std::mem::replace(&mut address.is_held, true) || self.is_adopted && state.opened_ns == 0;
                 if state.open && (was_taken_away || !is_known) {
-                    cx.holder.actions().inspect(|actions| actions.announce(gate));
+                    cx.holder.actions().inspect(|actions| actions.announce(number));
                 }
                 (Event::AddressAdded { was_removed: was_taken_away }, stamp_ns)
             }

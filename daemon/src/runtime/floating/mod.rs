@@ -8,15 +8,16 @@ mod shut;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_common::limits::ADDRESSES_MAX;
-use ringbeat_config::Config;
+use ringbeat_config::{Config, Service};
 use ringbeat_control::Event;
 use ringbeat_core::node::messages::AddressError;
 use ringbeat_core::node::supervisor::Supervisor;
 
+use self::configured::is_configured;
 pub(super) use self::configured::{ConfiguredAddress, ConfiguredAddresses};
 pub(super) use self::resources::ResourceAddresses;
 pub use self::resources::inherited;
+use super::address_table::AddressTable;
 use super::events::EventWriter;
 use super::links::Links;
 use crate::address::{Actions, Done};
@@ -112,6 +113,7 @@ impl AddressHolder {
 pub(super) struct Context<'a> {
     pub(super) holder: &'a mut AddressHolder,
     pub(super) plane: &'a mut Plane,
+    pub(super) listed: &'a AddressTable,
     pub(super) events: &'a mut EventWriter,
     pub(super) supervisor: &'a Supervisor,
     pub(super) config: &'a Config,
@@ -133,18 +135,42 @@ pub(super) struct FloatingIps {
 }
 
 impl FloatingIps {
+    /// See [`ConfiguredAddresses::forget_removed`].
+    pub(super) fn forget_removed(&mut self, kernel: &mut super::KernelPort) {
+        self.configured.forget_removed(kernel, |address| self.resources.has(address));
+    }
+
+    /// Refuses a new `[[address]]` that is in use here. A change waits for every node, so one refusal stops it.
+    pub(super) fn check_new(&self, config: &Config, holder: &AddressHolder) -> Result<(), String> {
+        let is_known = |address| self.configured.all.iter().any(|known| known.service.address() == address);
+        let new = config.services().iter().map(Service::address).filter(|address| !is_known(*address));
+        for address in new.filter(|_| !config.own().witness()) {
+            if self.resources.has(address) {
+                return Err(format!(
+                    "[[address]] {address} is active here as a resource; remove the resource first"
+                ));
+            }
+            holder
+                .interfaces
+                .check_free(address)
+                .map_err(|why| format!("{why}; choose another [[address]]"))?;
+        }
+        Ok(())
+    }
+
     /// Takes the news of the address thread. Returns whether the `[[address]]` entries have to be checked again.
     pub(super) fn take_done(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_failed = false;
         while let Some(done) = cx.holder.actions.as_mut().and_then(Actions::take_done) {
-            has_failed |= matches!(done, Done::Failed { index: ..ADDRESSES_MAX, .. } | Done::Over);
+            has_failed |=
+                matches!(done, Done::Failed { index, .. } if is_configured(index)) || done == Done::Over;
             match done {
                 Done::Held { index, .. }
                 | Done::Released { index, .. }
                 | Done::Failed { index, .. }
                 | Done::Stuck { index, .. }
                 | Done::Conflict { index, .. } => {
-                    if index < ADDRESSES_MAX {
+                    if is_configured(index) {
                         self.configured.take_done(index, done, cx);
                     } else {
                         self.resources.take_done(index, done, cx);

@@ -416,6 +416,11 @@ impl ResourceAddresses {
         }
     }
 
+    /// Whether this node holds the address, or is adding or removing it.
+    pub(super) fn has(&self, address: IpAddr) -> bool {
+        self.held.contains_key(&address)
+    }
+
     /// The address conflicts.
     pub(in crate::runtime) fn warnings(&self) -> impl Iterator<Item = String> {
         self.held.iter().filter_map(|(address, held)| {
@@ -428,7 +433,7 @@ impl ResourceAddresses {
 
 /// What an address is in the node configuration, if it is there.
 fn configured_as(address: IpAddr, cx: &Context<'_>) -> Option<&'static str> {
-    if cx.config.services().iter().any(|service| service.address() == address) {
+    if cx.listed.has(address) || cx.config.services().iter().any(|service| service.address() == address) {
         return Some("an [[address]] of the node configuration");
     }
     let is_listed = cx.config.nodes().iter().any(|node| node.addresses().contains(&NodeAddress::Ip(address)));

@@ -23,6 +23,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "reload/links", needs: ALL, timeout: LONG, run: links },
     Test { name: "reload/profile", needs: ALL, timeout: LONG, run: profile },
     Test { name: "reload/addresses", needs: ALL, timeout: LONG, run: addresses },
+    Test { name: "reload/interrupted", needs: ALL, timeout: LONG, run: interrupted },
 ];
 
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
@@ -31,6 +32,7 @@ const SILENCE_MS: u64 = 20;
 const SERVICE: &str =
     "[[resource]]\nname = 'idle'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
 const WATCHED: &str = "10.78.0.100/24";
+const OTHER: &str = "10.78.0.101/24";
 
 /// What the tests vary in ringbeat.toml.
 struct Settings {
@@ -202,8 +204,8 @@ fn profile(ctx: &mut Ctx) -> Result<()> {
 }
 
 fn addresses(ctx: &mut Ctx) -> Result<()> {
-    const OTHER: &str = "10.78.0.101/24";
     let mut cluster = Serving::start(ctx, 3)?;
+    cluster.watch.tenures.span = 2;
     let answers = |cluster: &Serving| super::address::answers(&cluster.lab.client(), "10.78.0.101");
     ctx.step("an address is added before the one that is held");
     cluster.write(|settings| settings.addresses.insert(0, OTHER))?;
@@ -214,6 +216,44 @@ fn addresses(ctx: &mut Ctx) -> Result<()> {
     cluster.reload("- address.10.78.0.101/24")?;
     wait("the removed address is silent", || Ok(!answers(&cluster)?))?;
     cluster.finish()
+}
+
+/// A daemon crashes in the middle of a change of addresses and lease length, and goes on with it.
+fn interrupted(ctx: &mut Ctx) -> Result<()> {
+    let mut cluster = Serving::start(ctx, 3)?;
+    cluster.watch.tenures.span = 2;
+    ctx.step("a member cannot be removed");
+    cluster.write(|settings| settings.nodes = 2)?;
+    ensure!(ringbeat(&cluster.lab.node("n1")?, "reload --check", 1)?.contains("stop ringbeatd on n3"));
+    ctx.step("n2 crashes when it is ready");
+    cluster.write(|it| (it.nodes, it.profile, it.addresses) = (3, "wan", vec![OTHER, WATCHED]))?;
+    let (n1, n2) = (cluster.lab.node("n1")?, cluster.lab.node("n2")?);
+    ringbeat(&n2, "reload", 0)?;
+    ensure!(hand_over(&n2).is_err(), "a graceful restart between two address lists");
+    n2.kill()?;
+    wait("n2 is out", || Ok(client(&n1)?.quorum()?.total_votes == 2))?;
+    cluster.watch.start(&cluster.lab, "n2")?;
+    wait("n2 is back", || Ok(client(&n2)?.quorum()?.total_votes == 3))?;
+    let said = status(&n2)?;
+    ensure!(said.addresses.len() == 1 && said.lease.length_us == status(&n1)?.lease.length_us, "{said:?}");
+    ctx.step("the others follow");
+    for name in ["n1", "n3"] {
+        ringbeat(&cluster.lab.node(name)?, "reload", 0)?;
+    }
+    is_done(&cluster.lab, &NAMES[..3], 3)?;
+    let holds_both = |node: &Node<'_>| -> Result<bool> {
+        Ok(status(node)?.addresses.iter().filter(|it| it.here == "open").count() == 2)
+    };
+    wait("n1 holds both addresses", || holds_both(&n1))?;
+    cluster.is_undisturbed()?;
+    ctx.step("both addresses fail over to n2");
+    wait("n2 could hold them", || Ok(status(&n2)?.addresses.iter().all(|it| it.error.is_none())))?;
+    n1.kill()?;
+    wait("n2 holds both addresses", || holds_both(&n2))?;
+    for address in ["10.78.0.100", "10.78.0.101"] {
+        wait("the address answers", || super::address::answers(&cluster.lab.client(), address))?;
+    }
+    cluster.watch.judge(cluster.lab)
 }
 
 /// Bad files, keys that need a restart, SIGHUP and the log.

@@ -81,6 +81,25 @@ impl World {
         electorate: &Electorate,
         change: impl Fn(&mut Config),
     ) -> Result<(), Unsafe> {
+        let configure = self.record(slot, electorate)?;
+        self.life += 1;
+        self.cluster.mutation = self.mutation;
+        self.cluster.boot(slot, 0, self.life, self.life * 5000, |config| {
+            configure(config);
+            config.resources = vec![ResourceConfig { failback: false }];
+            change(config);
+        });
+        self.cluster.give(slot, Input::Able { resources: 1 });
+        self.look();
+        Ok(())
+    }
+
+    /// Enters an electorate into a node's record, and returns what that means for its configuration.
+    pub(super) fn record(
+        &mut self,
+        slot: u8,
+        electorate: &Electorate,
+    ) -> Result<impl Fn(&mut Config) + use<>, Unsafe> {
         let disk = self.disks.remove(&slot).unwrap_or_default();
         let started = disk.clone().start(electorate);
         self.disks.insert(slot, started.clone().unwrap_or(disk));
@@ -93,17 +112,11 @@ impl World {
             let (nodes, rule) = (nodes(before), Rule::default());
             Outgoing { config_version: config.into(), nodes, rule, has_parted }
         });
-        self.life += 1;
-        self.cluster.mutation = self.mutation;
-        self.cluster.boot(slot, 0, self.life, self.life * 5000, |config| {
-            (config.nodes, config.standing) = (nodes(electorate), record.standing());
+        let electorate = electorate.clone();
+        Ok(move |config: &mut Config| {
+            (config.nodes, config.standing) = (nodes(&electorate), record.standing());
             (config.config_version, config.outgoing) = (after.into(), outgoing.clone());
-            config.resources = vec![ResourceConfig { failback: false }];
-            change(config);
-        });
-        self.cluster.give(slot, Input::Able { resources: 1 });
-        self.look();
-        Ok(())
+        })
     }
 
     pub(super) fn look(&mut self) {

@@ -20,7 +20,8 @@ pub struct Roster {
 }
 
 impl Roster {
-    pub(super) fn names(&self) -> BTreeMap<u8, String> {
+    /// The names, by slot.
+    pub fn names(&self) -> BTreeMap<u8, String> {
         self.peers.iter().map(|(slot, peer)| (*slot, peer.name.clone())).collect()
     }
 }

@@ -7,6 +7,7 @@ mod actions;
 mod addresses;
 mod devices;
 mod interface;
+mod roster;
 mod survival;
 mod unfencing;
 
@@ -165,6 +166,7 @@ impl Controller {
                 }
             }
             ToController::Watchdog(is_armed) => self.give(Input::Watchdog { is_armed }),
+            ToController::NextRoster(next) => self.config.next = next,
             ToController::Renew => self.give(Input::Renew),
             ToController::Leaving => {
                 self.busy_until_ns = Some(0);
@@ -348,13 +350,7 @@ impl Controller {
 
     fn enter(&mut self, view: View, status: ViewStatus, protocol: u8) {
         (self.view, self.is_apart) = (view, false);
-        if let Some((_, roster)) = self.config.next.take_if(|(id, _)| view.config() == *id) {
-            self.names = roster.names();
-            self.devices.set_nodes(self.names.clone());
-            let nodes = Input::Nodes { peers: roster.peers.clone(), is_pair: roster.is_pair };
-            self.config.roster = roster;
-            self.give(nodes);
-        }
+        self.switch_roster(view);
         // A node is struck from the absent ones before this one reports in a view with it, and so before it can start anything.
         let absent = self.survival.absent;
         self.survival.enter(view, status.has_survivor, protocol);
@@ -617,10 +613,6 @@ impl Controller {
         {
             self.outputs.push_back(Output::Absent(self.survival.absent));
         }
-    }
-
-    fn latest_roster(&self) -> &Roster {
-        self.config.next.as_ref().map_or(&self.config.roster, |(_, roster)| roster)
     }
 
     const fn wall_ms(&self) -> u64 {

@@ -4,12 +4,15 @@ use std::collections::VecDeque;
 
 use ringbeat_common::event::Event as KernelEvent;
 use ringbeat_common::lease::{self, Ballot, Installation, PROMISE_QUARTERS, Words};
-use ringbeat_common::limits::{LEASE_MAX_NS, SERVICE_GATE};
+use ringbeat_common::limits::{ADDRESSES_MAX, LEASE_MAX_NS, SERVICE_GATE};
 use ringbeat_common::view::View;
 
 use super::interface::{GateChange, Kernel, Output, ViewEvent};
 use crate::failover::has_lease;
 use crate::membership::choice::bits;
+
+/// The time between two changes of the kernel's address table, in ns. A BPF program that has read the table has ended by then.
+const STEP_NS: u64 = 20_000_000;
 
 /// What a starting daemon knows of the leases that earlier daemons granted.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +59,14 @@ pub struct Gate {
 #[derive(Debug, Default)]
 pub(super) struct Gates {
     pub(super) all: Vec<Gate>,
+    /// The kernel's gate of each. It is the position, except for a moment after the list has changed.
+    pub(super) kernel_gates: Vec<Option<u8>>,
+    /// When the next address moves towards the gate of its position.
+    pub(super) step_at_ns: Option<u64>,
+    /// The kernel's table may have other addresses behind gates that look free.
+    has_stale_entries: bool,
+    /// Addresses that the installed view has assigned to this node before they had a gate.
+    ungated: u64,
     /// This node grants no lease before.
     not_before_ns: u64,
     /// When this node's own votes begin to be a lease.
@@ -81,7 +92,82 @@ fn until_ns(table: &impl Words) -> u64 {
 
 impl Gates {
     pub(super) fn new(count: usize) -> Self {
-        Self { all: vec![Gate::default(); count], ..Self::default() }
+        let kernel_gates = (0..count as u8).map(Some).collect();
+        Self { all: vec![Gate::default(); count], kernel_gates, ..Self::default() }
+    }
+
+    /// Switches to another list; `sources` has the former position of each address. Those that stay keep their gates for now.
+    pub(super) fn change_list(
+        &mut self,
+        sources: &[Option<usize>],
+        kernel: &impl Kernel,
+        out: &mut VecDeque<Output>,
+    ) {
+        let removed = !sources.iter().flatten().fold(0, |set, old| set | 1 << old);
+        bits(self.in_kernel(removed)).for_each(|gate| lease::close(kernel, gate.into()));
+        self.revoke(removed, kernel.now_ns(), out);
+        self.all = sources.iter().map(|old| old.map(|old| self.all[old]).unwrap_or_default()).collect();
+        self.kernel_gates = sources.iter().map(|old| self.kernel_gates[(*old)?]).collect();
+        self.ungated = 0;
+        (self.has_stale_entries, self.step_at_ns) = (true, Some(kernel.now_ns() + STEP_NS));
+    }
+
+    /// Gives new addresses the gates of their positions, and moves one other address. A gate is reused a step after it was freed.
+    pub(super) fn step(&mut self, kernel: &mut impl Kernel) {
+        if self.step_at_ns.take_if(|at_ns| *at_ns <= kernel.now_ns()).is_none() {
+            return;
+        }
+        if self.has_stale_entries {
+            self.has_stale_entries = !kernel.set_gates(&self.kernel_gates);
+        } else {
+            let (next, moved) = self.next_gates();
+            if next == self.kernel_gates {
+                return;
+            }
+            if let Some((from, to)) = moved {
+                kernel.open_gate_log(to);
+                lease::copy_gate(kernel, from, to);
+            }
+            let is_set = kernel.set_gates(&next);
+            moved.inspect(|(from, to)| lease::close(kernel, if is_set { *from } else { *to }));
+            if is_set {
+                self.kernel_gates = next;
+            }
+            self.has_stale_entries = !is_set;
+        }
+        self.step_at_ns = Some(kernel.now_ns() + STEP_NS);
+    }
+
+    /// The gates after the next step, and the gates between which an address moves in it.
+    fn next_gates(&self) -> (Vec<Option<u8>>, Option<(usize, usize)>) {
+        let (used, count) = (self.in_kernel(u64::MAX), self.all.len());
+        let is_free = |gate: u8| used >> gate & 1 == 0;
+        let gates = || (0u8..).zip(self.kernel_gates.iter().copied());
+        let mut next: Vec<_> = gates().map(|(at, gate)| gate.or(is_free(at).then_some(at))).collect();
+        let misplaced = || gates().filter_map(|(at, gate)| Some((at, gate.filter(|gate| *gate != at)?)));
+        // Addresses that have swapped places need a spare gate.
+        let spare = Some(count as u8).filter(|_| next == self.kernel_gates && count < ADDRESSES_MAX);
+        let home = misplaced().find(|(at, _)| is_free(*at)).map(|(at, from)| (at, from, at));
+        let moved = home.or_else(|| misplaced().next().zip(spare).map(|((at, from), to)| (at, from, to)));
+        moved.inspect(|(at, _, to)| next[usize::from(*at)] = Some(*to));
+        (next, moved.map(|(_, from, to)| (from.into(), to.into())))
+    }
+
+    /// Whether each address has the gate of its position.
+    pub(super) fn is_in_order(&self) -> bool {
+        self.step_at_ns.is_none() && (0..).zip(&self.kernel_gates).all(|(at, gate)| *gate == Some(at))
+    }
+
+    /// The addresses that this node can serve, as far as gates go.
+    pub(super) fn usable(&self) -> u64 {
+        let missing = self.kernel_gates.iter().enumerate().filter(|(_, gate)| gate.is_none());
+        !missing.fold(self.ungated, |set, (at, _)| set | 1 << at)
+    }
+
+    /// The kernel's gates of the addresses at these positions.
+    fn in_kernel(&self, positions: u64) -> u64 {
+        let gates = bits(positions).filter_map(|at| *self.kernel_gates.get(usize::from(at))?);
+        gates.fold(0, |set, gate| set | 1 << gate)
     }
 
     /// Goes on with the gates of the previous daemon.
@@ -104,7 +190,7 @@ impl Gates {
         kernel: &mut impl Kernel,
         out: &mut VecDeque<Output>,
     ) {
-        self.not_before_ns = kernel.announce(&view, owned);
+        self.not_before_ns = kernel.announce(&view, self.in_kernel(owned));
         let stamp_ns = kernel.now_ns();
         self.revoke(!owned, stamp_ns, out);
         let event = ViewEvent::Announced(self.not_before_ns.saturating_sub(stamp_ns));
@@ -118,11 +204,18 @@ impl Gates {
         kernel: &mut impl Kernel,
         out: &mut VecDeque<Output>,
     ) {
+        // An address without a gate is reported as one that this node cannot hold, so the next view takes it away.
+        self.ungated = 0;
+        self.ungated = owned & !self.usable();
+        let (positions, owned) = (owned & !self.ungated, self.in_kernel(owned));
         // Once more, because a promise may have ended since the announcement. None has grown.
         let not_before_ns = kernel.announce(&view, owned);
         let is_new = |gate: &usize| self.all.get(*gate).is_some_and(|gate| !gate.owned);
-        let gained: Vec<usize> = bits(owned).map(usize::from).filter(is_new).collect();
-        gained.iter().for_each(|gate| kernel.open_gate_log(*gate));
+        let gained: Vec<usize> = bits(positions).map(usize::from).filter(is_new).collect();
+        gained
+            .iter()
+            .filter_map(|at| self.kernel_gates[*at])
+            .for_each(|gate| kernel.open_gate_log(gate.into()));
         let now_ns = kernel.now_ns();
         kernel.install(&Installation { view, not_before_ns, own, ballot, owned, keeps, now_ns });
         (self.not_before_ns, self.alone_at_ns) = (not_before_ns, alone_from_ns(kernel));
@@ -213,3 +306,6 @@ impl Gates {
         self.revoke(u64::MAX, kernel.now_ns(), out);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,6 +6,7 @@ use ringbeat_common::lease::{self, Installation, Whole, Words};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 
+use super::reload::PreviousConfig;
 use super::watchdog::{WatchdogAction, WatchdogConfig};
 use crate::keyring::Held;
 use crate::node::messages::{AddressOrder, ToController, ToReplication, ToSupervisor};
@@ -35,6 +36,13 @@ pub trait Kernel: Words + Sized {
     fn close(&mut self);
     /// Begins a new log of the packets that pass a gate.
     fn open_gate_log(&mut self, _gate: usize) {}
+    /// Sets a link's probe interval and deadline.
+    fn set_timing(&mut self, _times: &detector::LinkTimes) {}
+    /// Puts the address at each position of the list in force behind this gate. An address without one, and each that has left the
+    /// list, passes no packets. Returns whether that worked.
+    fn set_gates(&mut self, _gates: &[Option<u8>]) -> bool {
+        true
+    }
 
     /// See [`lease::announce`].
     fn announce(&mut self, view: &View, owned: u64) -> u64 {
@@ -59,6 +67,8 @@ pub struct Config {
     pub blip_timeout_ns: u64,
     /// Whether there is a watchdog.
     pub watchdog: WatchdogConfig,
+    /// The rest of `membership.outgoing`. Without it, the lease length and the addresses must be the same.
+    pub previous: Option<PreviousConfig>,
 }
 
 /// What a daemon finds when it starts.
@@ -127,7 +137,8 @@ pub enum Output {
     Transmit { link: u8, target: u8, broadcast: bool, frame: Frame },
     /// Sends a message to these slots, on every link.
     Send { to: u64, bytes: Vec<u8> },
-    /// An output that needs no other step: something to persist, a probe of the ring's port, or a warning.
+    /// An output that needs no other step: something to persist, a probe of the ring's port, or a warning. From `Confirmed`
+    /// on, addresses have their positions in the new list.
     Membership(membership::Output),
     /// A peer's incarnation was accepted.
     Accepted { slot: u8, incarnation: u64 },

@@ -6,6 +6,7 @@
 mod admission;
 mod gates;
 mod interface;
+mod reload;
 mod shutdown;
 mod watchdog;
 
@@ -20,6 +21,7 @@ use self::admission::Admission;
 use self::gates::Gates;
 pub use self::gates::{EarlierLeases, Gate};
 pub use self::interface::{Config, GateChange, Handover, Input, Kernel, Output, Startup, ViewEvent};
+pub use self::reload::PreviousConfig;
 use self::shutdown::Shutdown;
 use self::watchdog::{Conditions, Watchdog};
 pub use self::watchdog::{WatchdogAction, WatchdogConfig};
@@ -53,6 +55,12 @@ pub struct Supervisor {
     to_renew: Option<(View, bool)>,
     /// The incarnation of another machine with this node's id.
     duplicate: Option<u64>,
+    /// The addresses that this node can hold: as the thread has said, and as membership was told.
+    able: (u64, u64),
+    /// The configuration id of the last view whose ring has formed.
+    ring_config: u32,
+    /// When the links take the timing of a new configuration.
+    interim_until_ns: Option<u64>,
     mutation: Mutation,
     outputs: VecDeque<Output>,
 }
@@ -72,7 +80,7 @@ struct Reported {
 impl Supervisor {
     /// Starts on an open plane, after [`EarlierLeases::recover`].
     pub fn new(
-        config: Config,
+        mut config: Config,
         startup: Startup,
         kernel: &mut impl Kernel,
         mutation: Mutation,
@@ -82,7 +90,14 @@ impl Supervisor {
         let mut detector =
             Detector::mutated(&config.detector, mutation).with_blip_timeout(config.blip_timeout_ns);
         let mut handshake = Handshake::mutated(&config.handshake, mutation);
+        let is_done = startup.handover.is_some()
+            && lease::installed(kernel).config() == config.membership.config_version as u32;
+        config.previous.take_if(|_| is_done);
         let mut gates = Gates::new(config.membership.resources.len());
+        if let Some(terms) = config.other_list() {
+            // The kernel has the configured list, behind closed gates. The outgoing one replaces it until the change is done.
+            gates.change_list(&vec![None; terms.resources.len()], kernel, &mut VecDeque::new());
+        }
         let adopted = startup.handover.map(|Handover { peers, cells, standing }| {
             for (slot, incarnation) in peers {
                 handshake.handle(handshake::Input::Adopted { slot, incarnation }, now_ns);
@@ -121,10 +136,16 @@ impl Supervisor {
             },
             to_renew: None,
             duplicate: None,
+            able: (0, 0),
+            ring_config: 0,
+            interim_until_ns: None,
             config,
             mutation,
             outputs: VecDeque::new(),
         };
+        if supervisor.config.previous.is_some() {
+            supervisor.apply_timing(kernel);
+        }
         // First, or a sole survivor would give up its view in a graceful restart.
         supervisor.update_views(membership::Input::Store(startup.store), kernel, now_ns);
         for (slot, incarnation) in supervisor.accepted() {
@@ -159,11 +180,15 @@ impl Supervisor {
             }
             Input::Messages(messages) => self.take_messages(messages, kernel, now_ns),
             Input::Message(message) => self.receive(message, kernel, now_ns),
+            Input::Membership(membership::Input::Able { resources }) => {
+                self.set_able(resources, kernel, now_ns)
+            }
             Input::Membership(input) => self.update_views(input, kernel, now_ns),
             Input::Keys(held) => self.update_keys(keyring::Input::Held(held), now_ns),
             Input::Deferred(order) => self.admission.parked.push(order),
             Input::WatchdogArmed(timeout_s) => self.watchdog.armed(timeout_s, now_ns),
             Input::WatchdogStuck(timeout_s) => self.watchdog.stuck(timeout_s),
+            Input::HandOver(_) if !self.may_hand_over() => {}
             Input::HandOver(until_ns) => {
                 self.shutdown.handover_until_ns = until_ns;
                 kernel.hand_over(until_ns);
@@ -185,11 +210,16 @@ impl Supervisor {
     pub fn next_timeout(&self) -> Option<u64> {
         let machines =
             [self.detector.next_timeout(), self.handshake.next_timeout(), self.membership.next_timeout()];
-        machines.into_iter().chain([self.gates.alone_at_ns, self.shutdown.exit_at_ns]).flatten().min()
+        machines
+            .into_iter()
+            .chain([self.gates.alone_at_ns, self.gates.step_at_ns, self.shutdown.exit_at_ns])
+            .flatten()
+            .min()
     }
 
     fn tick(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
         let is_due = |at_ns: Option<u64>| at_ns.is_some_and(|at_ns| at_ns <= now_ns);
+        self.continue_change(kernel, now_ns);
         self.renew_view(kernel, now_ns);
         if is_due(self.detector.next_timeout()) {
             self.detector.handle(detector::Input::Timeout, now_ns);
@@ -237,7 +267,10 @@ impl Supervisor {
 
     fn receive(&mut self, message: ToSupervisor, kernel: &mut impl Kernel, now_ns: u64) {
         match message {
-            ToSupervisor::RingFormed { view, stamp_ns } => self.event(ViewEvent::RingFormed, view, stamp_ns),
+            ToSupervisor::RingFormed { view, stamp_ns } => {
+                self.ring_config = view.config();
+                self.event(ViewEvent::RingFormed, view, stamp_ns);
+            }
             ToSupervisor::RingLost(view) => {
                 self.event(ViewEvent::RingLost, view, kernel.now_ns());
                 self.to_renew = Some((view, true)).filter(|_| self.mutation != Mutation::RingKeptWhenLost);
@@ -409,6 +442,10 @@ impl Supervisor {
 
     fn update_views(&mut self, input: membership::Input, kernel: &mut impl Kernel, now_ns: u64) {
         self.membership.handle(input, now_ns);
+        self.drain_views(kernel);
+    }
+
+    fn drain_views(&mut self, kernel: &mut impl Kernel) {
         while let Some(output) = self.membership.poll_output() {
             match output {
                 membership::Output::Announce { view, owned } => {
@@ -427,6 +464,10 @@ impl Supervisor {
                 }
                 membership::Output::Recovered { view } => {
                     self.outputs.push_back(Output::Replication(ToReplication::Recover(view)));
+                }
+                membership::Output::Confirmed => {
+                    self.switch_list(kernel);
+                    self.outputs.push_back(Output::Membership(membership::Output::Confirmed));
                 }
                 output => self.outputs.push_back(Output::Membership(output)),
             }
@@ -496,6 +537,7 @@ impl Supervisor {
     fn leave(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
         self.gates.release(kernel, &mut self.outputs);
         let membership::Config { interval_ns, lease_us, .. } = self.config.membership;
+        let lease_us = self.config.previous.as_ref().map_or(0, |it| it.terms.lease_us).max(lease_us);
         self.shutdown.leave(interval_ns, u64::from(lease_us) * 1000, kernel.now_ns());
         tracing::info!("leaving the cluster");
         self.say(kernel);
@@ -576,5 +618,6 @@ fn membership_of(
         adopted: adopted.filter(|adopted| adopted.installed.view.is_some()),
         ..config.membership.clone()
     };
-    Membership::mutated(membership, mutation).with_blip_timeout(config.blip_timeout_ns)
+    let terms = config.previous.as_ref().map(|previous| previous.terms.clone());
+    Membership::with_terms(membership, terms, mutation).with_blip_timeout(config.blip_timeout_ns)
 }

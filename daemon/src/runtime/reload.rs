@@ -1,0 +1,135 @@
+//! Applies a new node configuration: check it, make its record durable, then switch links, supervisor and ring in one round.
+
+use ringbeat_config::{Config, Node};
+use ringbeat_core::state::Standing;
+
+use super::Runtime;
+use crate::agreed::{config_id, digest_of};
+use crate::electorate::Kept;
+use crate::failover::roster_of;
+use crate::messages::{Reload, RingMessage};
+use crate::stop;
+
+/// A reload that waits for the disk.
+pub(super) struct PendingReload {
+    reload: Reload,
+    record: Kept,
+    /// The last write of the running record when this one was made from it.
+    base: u64,
+}
+
+impl Runtime {
+    /// Begins a reload. It is answered once it is applied or refused.
+    pub(super) fn reload(&mut self, reload: Reload) {
+        let prepared = self.check_reload(&reload.config).and_then(|()| {
+            let record = self.files.electorate.reloaded(&self.info.config, &reload.config, &reload.text);
+            record.map_err(|error| error.to_string())
+        });
+        match prepared {
+            Ok(_) if reload.dry_run => drop(reload.reply.send(Ok(()))),
+            Ok(mut record) => {
+                self.files.reserve.want_lease(u64::from(reload.config.lease_us()) * 1000);
+                record.save(&self.files.reserve);
+                self.reloading =
+                    Some(PendingReload { reload, record, base: self.files.electorate.last_write() });
+            }
+            // Whoever asked may be gone.
+            Err(why) => drop(reload.reply.send(Err(why))),
+        }
+    }
+
+    /// Goes on with a reload whose record has become durable, and with a changed address list.
+    pub(super) fn continue_reload(&mut self) {
+        self.floating.forget_removed(&mut self.kernel);
+        if self.floating.configured.is_unchecked() {
+            self.check_addresses();
+        }
+        let is_durable =
+            |pending: &mut PendingReload| self.files.reserve.is_written(pending.record.last_write());
+        let Some(PendingReload { reload, record, base }) = self.reloading.take_if(is_durable) else { return };
+        if base != self.files.electorate.last_write() {
+            // A change has advanced meanwhile, and its record has replaced this one on disk.
+            return self.reload(reload);
+        }
+        let result = self.apply(reload.config, record);
+        if result.is_err() {
+            self.files.electorate.save(&self.files.reserve);
+        }
+        let _ = reload.reply.send(result);
+    }
+
+    fn check_reload(&self, config: &Config) -> Result<(), String> {
+        let (running, id) = (&self.info.config, digest_of(config_id(config)));
+        if self.reloading.is_some() {
+            return Err("another reload is waiting for the disk; check the state directory".to_owned());
+        }
+        let own = |config: &Config| (config.own().slot(), config.own().witness());
+        if own(config) != own(running) {
+            return Err(
+                "this node's id and witness flag cannot change in a reload; restart ringbeatd".to_owned()
+            );
+        }
+        self.supervisor.check_reload(id.into(), self.now_ns).map_err(|error| error.to_string())?;
+        self.links.check(running, config, &self.kernel)?;
+        if id == digest_of(config_id(running)) {
+            // All members must take a new name in the same view.
+            let is_renamed = roster_of(config).names() != roster_of(running).names();
+            return if is_renamed { Err(format!("a node has a new name; {RAISE}")) } else { Ok(()) };
+        }
+        if config.quorum().provisional || running.quorum().provisional {
+            return Err("the node list is not confirmed, so it cannot change in a reload; restart ringbeatd"
+                .to_owned());
+        }
+        self.check_nodes(config)?;
+        self.floating.check_new(config, &self.holder)
+    }
+
+    fn check_nodes(&self, config: &Config) -> Result<(), String> {
+        // This node would stop hearing it, and the others would keep it rather than this node.
+        let kept = config.nodes().iter().map(Node::slot).fold(0u64, |set, slot| set | 1 << slot);
+        let removed = self.supervisor.membership().installed().view.members & !kept;
+        if removed != 0 {
+            let names = self.events.names_of(removed).join(", ");
+            return Err(format!(
+                "cannot remove a cluster member: stop ringbeatd on {names}, and reload again"
+            ));
+        }
+        // Until then, the nodes that have the cluster configuration could all be voted out.
+        let is_unsettled =
+            matches!(self.threads.ring.state().now().standing, Standing::Founding | Standing::Short(_));
+        let begins_change = self.supervisor.membership().underway().is_none();
+        if is_unsettled && begins_change && config.voters() != self.info.config.voters() {
+            let text = "cannot change nodes or votes until the cluster configuration is settled; see `ringbeat doctor`";
+            return Err(text.to_owned());
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, config: Config, record: Kept) -> Result<(), String> {
+        self.check_reload(&config)?;
+        self.links.reconfigure(&config, &mut self.kernel)?;
+        stop::extend_watchdog(config.cluster().daemon_stall_ms());
+        self.events.learn_names(&config);
+        self.files.standing.add_rule(config.quorum());
+        self.threads.ring.send(RingMessage::Links(Box::new(config.clone())));
+        (self.info.config, self.files.electorate) = (config, record);
+        let settings = self.files.supervisor_config(&self.info, self.keys.used.cluster_id);
+        let roster = roster_of(&self.info.config);
+        // It was checked above, in this round.
+        let result = self.supervisor.reconfigure(settings, roster, &mut self.kernel, self.now_ns);
+        self.carry_out();
+        self.follow_addresses();
+        self.follow_links();
+        self.look_at_carriers();
+        result.map_err(|error| error.to_string())
+    }
+
+    /// Switches to the `[[address]]` entries in force.
+    pub(super) fn follow_addresses(&mut self) {
+        let in_force = self.files.electorate.outgoing().map_or(&self.info.config, |(before, _)| before);
+        self.kernel.addresses.set_list(in_force.services());
+        self.floating.configured.follow(in_force.services(), &mut self.holder);
+    }
+}
+
+const RAISE: &str = "raise `version` in [cluster] with it (`config_version` in a corosync.conf)";
