@@ -53,9 +53,11 @@ impl KernelPort {
 
     /// Changes a link's probe interval and its deadline (as `Link::kernel_deadline_ns`).
     pub(super) fn set_timing(&mut self, link: u8, interval_ns: u64, deadline_ns: u64) {
-        for own in self.links.iter_mut().filter(|own| own.id == link) {
-            (own.interval_ns, own.deadline_ns) = (interval_ns, deadline_ns);
+        let Some(own) = self.links.iter_mut().find(|own| own.id == link) else { return };
+        if (own.interval_ns, own.deadline_ns) == (interval_ns, deadline_ns) {
+            return;
         }
+        (own.interval_ns, own.deadline_ns) = (interval_ns, deadline_ns);
         self.plane.reconfigure(&self.links, self.identity.config_version);
         self.set.set_timing(link, interval_ns, deadline_ns);
     }

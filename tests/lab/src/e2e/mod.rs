@@ -49,6 +49,7 @@ mod programs;
 mod promotion;
 mod quorum;
 mod reload;
+mod reload_links;
 mod ring_links;
 mod rings;
 mod services;
@@ -202,6 +203,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         changes::TESTS,
         reload::TESTS,
         node_commands::TESTS,
+        reload_links::TESTS,
         discovery::TESTS,
         witness::TESTS,
         state::TESTS,
