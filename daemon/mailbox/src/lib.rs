@@ -6,6 +6,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use tokio::sync::mpsc;
 pub use tokio::sync::mpsc::error::TrySendError;
+use tokio::task::unconstrained;
 
 /// The bound for messages that must not be lost. It is far above any burst, so only a receiver that hangs reaches it.
 /// Memory is taken as messages arrive.
@@ -103,7 +105,8 @@ pub struct Mailbox<T> {
 impl<T> Mailbox<T> {
     /// The next message. One that is being sent right now is left for the wake-up that follows it.
     pub fn take(&mut self) -> Option<T> {
-        match self.queue.poll_recv(&mut Context::from_waker(Waker::noop())) {
+        // Inside a runtime, tokio would report an empty queue once the task has used its budget.
+        match pin!(unconstrained(self.queue.recv())).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(message) => message,
             Poll::Pending => None,
         }
@@ -139,6 +142,14 @@ impl<T> Mailbox<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_takes_all_that_waits() {
+        let (sender, mut mailbox) = mailbox(1000, None);
+        (0..1000).for_each(|number| sender.send(number));
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        assert_eq!(runtime.block_on(async { std::iter::from_fn(|| mailbox.take()).count() }), 1000);
+    }
 
     #[test]
     fn a_message_wakes_its_receiver() {
