@@ -10,6 +10,7 @@ mod clock;
 mod cluster;
 mod invariants;
 mod kernel;
+mod node_rules;
 mod queue;
 mod runner;
 mod splitmix;
