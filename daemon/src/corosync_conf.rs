@@ -61,6 +61,7 @@ pub(crate) fn link(conf: Option<&Path>, control: &Path) {
     let Some(path) = conf else { return };
     if let Err(error) = std::path::absolute(path).and_then(|path| symlink(path, &link)) {
         tracing::warn!(
+            target: "ringbeatd::start",
             "cannot create {}: {error}; run `ringbeat` with --config {}",
             link.display(),
             path.display()

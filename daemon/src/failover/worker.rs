@@ -159,7 +159,7 @@ impl Worker {
             courtesy.look(now_ns);
             self.controller.set_clock(now_ns, wall_ns());
             self.inbox.wake.clear();
-            // What is committed is among the messages by now, and they come first.
+            // Messages come first: they usually bring the commit that these outcomes report.
             let committed = self.ledger.poll(&self.state, now_ns);
             while let Some(message) = self.inbox.mailbox.take() {
                 if matches!(message, FailoverMessage::End) {

@@ -1,4 +1,4 @@
-//! The lease's table as memory, in whichever plane it is, and the steps that the daemon takes on it.
+//! The lease's table as memory, in whichever plane it is, and the steps that startup and tests take on it.
 //!
 //! The rule itself is `ringbeat_common::lease`; here it gets its words, and status its figures.
 
@@ -88,44 +88,9 @@ impl LeaseCells<'_> {
         self.load(lease::GATES + 2 * SERVICE_GATE) != 0
     }
 
-    /// See [`lease::admits`].
-    pub fn admits(&self, view: &View) -> bool {
-        lease::admits::<Whole, _>(self, view, boot_ns())
-    }
-
-    /// See [`lease::front`].
-    pub fn front(&self) -> u64 {
-        lease::front(self)
-    }
-
-    /// See [`lease::shorten_wait`].
-    pub fn shorten_wait(&self) -> u64 {
-        lease::shorten_wait(self)
-    }
-
     /// Closes all gates and serves nobody; promises stay.
     pub fn adopt_closed(&self) {
         lease::adopt_closed(self);
-    }
-
-    /// What was promised is not known, and may last until then: for this daemon and, should it die, for the next.
-    pub fn adopt_unknown(&self, until_ns: u64) {
-        lease::adopt_unknown(self, until_ns);
-    }
-
-    /// See [`lease::replace`].
-    pub fn replace(&self, slot: u8) {
-        lease::replace::<Whole, _>(self, slot);
-    }
-
-    /// Whether the table that was found tells all that may have been promised before.
-    pub fn knows(&self) -> bool {
-        self.load(lease::KNOWS) == 1
-    }
-
-    /// From here on it does.
-    pub fn set_knows(&self) {
-        self.store(lease::KNOWS, 1);
     }
 
     /// See [`lease::can_go_on`].
@@ -159,19 +124,9 @@ impl LeaseCells<'_> {
         lease::until_us(self).max(self.load(lease::CARRIED_MAX_US)) * 1000
     }
 
-    /// See [`lease::owned`].
-    pub fn owned(&self) -> u64 {
-        lease::owned(self)
-    }
-
     /// The installed view.
     pub fn installed(&self) -> View {
         lease::installed(self)
-    }
-
-    /// The view announced last.
-    pub fn announced(&self) -> View {
-        lease::announced(self)
     }
 
     /// How often the lease has run out and come back, for how long at the most, and when the last time was over, both

@@ -112,6 +112,7 @@ impl Worker {
             if !self.take_orders(now_ns) {
                 return;
             }
+            let now_ns = boot_ns();
             self.state.look(&mut self.machine, now_ns);
             self.carry_out();
             self.take_frames(now_ns);
@@ -201,7 +202,7 @@ impl Worker {
         while let Some(message) = self.inbox.mailbox.take() {
             match message {
                 RingMessage::Node(message) => {
-                    self.machine.receive(message, now_ns, wall_ns() / 1_000_000_000)
+                    self.machine.receive(message, boot_ns(), wall_ns() / 1_000_000_000)
                 }
                 RingMessage::Accepted { slot, incarnation } => {
                     self.opener.accept(slot, incarnation);

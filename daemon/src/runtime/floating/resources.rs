@@ -400,7 +400,7 @@ impl ResourceAddresses {
                 if !held.is_leased || lease.serves() && has_lease(&lease, boot_ns()) =>
             {
                 let mac = mac_text(mac);
-                tracing::warn!(%address, mac, "address conflict: another host uses a floating IP");
+                tracing::warn!(target: "ringbeatd::address", %address, mac, "address conflict: another host uses a floating IP");
                 held.conflict = Some((mac.clone(), boot_ns()));
                 cx.tell(Event::AddressConflict { mac }, &address, boot_ns());
             }
