@@ -35,6 +35,8 @@ pub(crate) enum Broken {
     Freshness,
     /// Any sequence number will do.
     Sequence,
+    /// An address keeps its gate when the list changes.
+    AddressTable,
 }
 
 /// A peer on a link.
@@ -55,10 +57,14 @@ pub(crate) struct Kernel {
     pub(crate) credit: Credit,
     pub(crate) next_ns: u64,
     pub(crate) events: Vec<Event>,
-    links: Vec<LinkTimes>,
+    pub(crate) links: Vec<LinkTimes>,
+    /// The addresses in force, by position.
+    pub(crate) list: Vec<u8>,
+    /// Each address that has a gate, with that gate.
+    pub(crate) gates: Vec<(u8, u8)>,
     cells: Vec<Vec<Cell>>,
     grid_ns: u64,
-    broken: Broken,
+    pub(crate) broken: Broken,
     /// The peers that get probes.
     aimed: u64,
     /// What the last event of the lease said.
@@ -104,6 +110,8 @@ impl Kernel {
             next_ns: now_ns + TICK_MIN_NS,
             events: Vec::new(),
             links: links.to_vec(),
+            list: Vec::new(),
+            gates: Vec::new(),
             cells: cells.collect(),
             grid_ns: now_ns + TICK_MIN_NS,
             broken,
@@ -352,6 +360,27 @@ impl supervisor::Kernel for Kernel {
             let cell = &mut cells[usize::from(slot)];
             cell.slot = Slot::accepting(incarnation);
             (cell.watch.heard_ns, cell.watch.unanswered_ns, cell.watch.state) = (0, 0, state::WATCHED);
+        }
+        true
+    }
+
+    fn set_timing(&mut self, times: &LinkTimes) {
+        self.links[usize::from(times.link)] = *times;
+        for Cell { watch, .. } in &mut self.cells[usize::from(times.link)] {
+            (watch.interval_ns, watch.deadline_ns) = (times.interval_ns as u32, times.deadline_ns as u32);
+        }
+        self.node.deadline_max_ns = self.links.iter().map(|link| link.deadline_ns).max().unwrap_or(0);
+        self.node.interval_min_ns = self.links.iter().map(|link| link.interval_ns).min().unwrap_or(0);
+    }
+
+    fn set_gates(&mut self, gates: &[Option<u8>]) -> bool {
+        if self.broken != Broken::AddressTable {
+            self.gates = self
+                .list
+                .iter()
+                .zip(gates)
+                .filter_map(|(address, gate)| Some((*address, (*gate)?)))
+                .collect();
         }
         true
     }

@@ -1,10 +1,11 @@
 //! Short histories without resources: views, the lease of `[[address]]` entries, the ring and process groups.
 //!
 //! `RINGBEAT_NODES=64` makes clusters of so many nodes. After `RINGBEAT_LASTING=1000` of a thousand histories the network stays
-//! torn, and in `RINGBEAT_CHANGES=1000` of a thousand votes change.
+//! torn, and in `RINGBEAT_CHANGES=1000` of a thousand votes change by restarts. `RINGBEAT_RELOADS` is the share of reloads in the rest.
 
 mod found;
 mod mutants;
+mod reloads;
 mod scale;
 
 use ringbeat_core::mutation::Mutation;
@@ -23,6 +24,8 @@ const HISTORIES: u64 = 3000;
 const LASTING_PERMILLE: u64 = 50;
 /// Of a thousand histories, those in which votes change.
 const CHANGES_PERMILLE: u64 = 200;
+/// Of a thousand other histories, those in which all nodes reload.
+const RELOADS_PERMILLE: u64 = 300;
 
 /// What a series has met.
 #[derive(Debug, Default)]
@@ -95,6 +98,8 @@ fn plan_of(seed: u64) -> (Plan, SplitMix) {
     // Where some never hear one another again, a change may never begin.
     if lasting.is_none() && turns.permille(permille) {
         plan.change_votes(&mut turns);
+    } else if lasting.is_none() && turns.permille(setting("RINGBEAT_RELOADS").unwrap_or(RELOADS_PERMILLE)) {
+        plan.reload(&mut turns);
     }
     (plan, dice)
 }
@@ -108,8 +113,8 @@ fn shrink(seed: u64, promise: &str) -> String {
     let simpler: [fn(&mut Plan); 10] = [
         |plan| plan.lasting = None,
         |plan| {
-            plan.next = None;
-            plan.faults.retain(|(_, _, what)| !matches!(what, Fault::Configure(_)));
+            (plan.next, plan.reloaded) = (None, None);
+            plan.faults.retain(|(_, _, what)| !matches!(what, Fault::Configure(_) | Fault::Reload(_)));
         },
         |plan| plan.loss_permille = 0,
         |plan| plan.late_permille = 0,

@@ -35,7 +35,7 @@ fn moving(plan: &mut Plan) {
     (plan.votes, plan.drift, plan.slow_permille) = (vec![1; 3], 110_000, 0);
     (plan.loss_permille, plan.late_permille, plan.talk_ns) = (0, 200, 20 * MS);
     plan.faults = (0..5).map(|at| ((40 + 70 * at) * MS, 30 * MS, Fault::Parted(0b001))).collect();
-    (plan.trouble_ns, plan.lasting) = (400 * MS, None);
+    (plan.trouble_ns, plan.lasting, plan.next, plan.reloaded) = (400 * MS, None, None, None);
 }
 
 /// Three nodes, and nothing goes wrong.
@@ -49,7 +49,7 @@ fn calm(plan: &mut Plan) {
 fn firewalled(plan: &mut Plan) {
     calm(plan);
     plan.faults = [0, 1].map(|from| (200 * MS, 2600 * MS, Fault::RingOnly(from, 2))).to_vec();
-    (plan.trouble_ns, plan.next) = (2900 * MS, None);
+    plan.trouble_ns = 2900 * MS;
 }
 
 /// The same of two nodes, of which neither can do without the other.

@@ -18,6 +18,8 @@ use crate::world::story::{self, Story};
 const HISTORIES: u64 = 500;
 /// One history in so many is about live migrations, which are rare in the others.
 const GUESTS: u64 = 5;
+/// Of a thousand histories, those with a reload.
+const RELOADS_PERMILLE: u64 = 200;
 
 /// What a series has met.
 #[derive(Debug, Default)]
@@ -72,11 +74,25 @@ impl Seed {
         };
         Self { plan, story, dice }
     }
+
+    /// In some histories all nodes reload another lease length.
+    fn with_reloads(number: u64) -> Self {
+        let (mut seed, mut dice) = (Self::new(number), SplitMix::new(number));
+        let plan = &mut seed.plan;
+        if dice.permille(RELOADS_PERMILLE) {
+            (plan.next, plan.next_rule) = (Some(plan.votes.clone()), plan.rule());
+            plan.reloaded = Some(([5, 10, 20][dice.index(3)] * MS, Vec::new()));
+            let trouble_ns = plan.trouble_ns;
+            plan.faults
+                .extend((0..plan.nodes).map(|slot| (dice.within(0, trouble_ns), MS, Fault::Reload(slot))));
+        }
+        seed
+    }
 }
 
 /// The same history with as little as it takes to break the same promise.
 fn shrink(number: u64, promise: &str) -> String {
-    let mut best = Seed::new(number);
+    let mut best = Seed::with_reloads(number);
     let run = |seed: &Seed| history(seed, Mutation::None, &mut Tally::default());
     let fails = |seed: &Seed| run(seed).0.iter().any(|(name, _)| *name == promise);
     shrink_list(&mut best, |seed| &mut seed.plan.faults, fails);
@@ -100,7 +116,7 @@ fn shrink(number: u64, promise: &str) -> String {
 #[test]
 fn the_stack_keeps_its_promises() {
     let mut tally = Tally::default();
-    sweep(HISTORIES, |number| history(&Seed::new(number), Mutation::None, &mut tally), shrink);
+    sweep(HISTORIES, |number| history(&Seed::with_reloads(number), Mutation::None, &mut tally), shrink);
     println!("{tally:?}");
     assert!(tally.histories < HISTORIES || tally.met.has_all(), "not all was met");
 }

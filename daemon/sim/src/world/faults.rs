@@ -44,6 +44,7 @@ impl World {
                 self.upper.machines[usize::from(slot)].crash();
                 self.count_doubles();
             }
+            Fault::Reload(slot) => self.reload(slot),
             Fault::Pause(slot) => self.paused |= 1 << slot,
             Fault::Freeze(slot) => self.frozen |= 1 << slot,
             Fault::Replace(slot) | Fault::Configure(slot) => {
@@ -139,7 +140,9 @@ impl World {
         for slot in 0..self.plan.nodes {
             let node = &mut self.nodes[usize::from(slot)];
             // Who missed it gets it now.
-            if self.plan.next.is_some()
+            if self.plan.reloaded.is_some() {
+                self.reload(slot);
+            } else if self.plan.next.is_some()
                 && !std::mem::replace(&mut node.disk.is_next, true)
                 && !node.is_stopping()
             {

@@ -12,6 +12,7 @@ pub(crate) mod node;
 pub(crate) mod plan;
 mod programs;
 mod promises;
+mod reload;
 pub(crate) mod resources;
 mod service;
 mod store;
@@ -114,6 +115,9 @@ pub(crate) enum Event {
     },
     End {
         fault: usize,
+    },
+    Reload {
+        slot: u8,
     },
     Above(Happening),
     /// A program does something.
@@ -257,6 +261,7 @@ impl World {
     fn happen(&mut self, event: Event) {
         let (slot, session) = match event {
             Event::Above(happening) => return self.happens(happening),
+            Event::Reload { slot } => return self.reload(slot),
             Event::Talk => return self.talk(),
             Event::Beat { slot, .. } | Event::Tick { slot, .. } | Event::Frame { to: slot, .. } => {
                 return self.in_kernel(slot, event);
@@ -374,7 +379,7 @@ impl World {
             if !node.is_alive || node.is_stopping() {
                 return Some(format!("{slot} is not back yet"));
             }
-            if node.membership().underway().is_some() {
+            if node.membership().underway().is_some() || node.disk.is_next != self.plan.next.is_some() {
                 return Some(format!("{slot} is not done with the change of votes"));
             }
             if node.ring().backlog() > 0 {
@@ -388,8 +393,8 @@ impl World {
             return Some(missing);
         }
         let is_quorate = |node: &Node| self.plan.has_quorum(node.ring().view().members);
-        let served = if self.nodes.iter().any(is_quorate) { self.plan.resources } else { 0 };
-        if let Some(resource) = (0..served).find(|resource| self.holder(*resource).is_none()) {
+        let served = if self.nodes.iter().any(is_quorate) { self.plan.addresses(true) } else { Vec::new() };
+        if let Some(resource) = served.into_iter().find(|resource| self.holder(*resource).is_none()) {
             return Some(format!("nobody serves address {resource}"));
         }
         let passed_ns = self.now_ns - self.counts.announced_ns;

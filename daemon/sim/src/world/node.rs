@@ -4,17 +4,19 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringbeat_common::lease::{self, PROMISE_QUARTERS};
 use ringbeat_common::maps::latch;
-use ringbeat_core::detector::{self, Damping, LinkTimes};
+use ringbeat_core::detector::{self, Damping};
 use ringbeat_core::failover::{Act, Peer};
 use ringbeat_core::handshake;
 use ringbeat_core::keyring::Held;
 use ringbeat_core::membership::electorate::{Electorate, Record};
 use ringbeat_core::membership::joint::Outgoing;
-use ringbeat_core::membership::{self, Membership, NodeConfig, ResourceConfig, Timing};
+use ringbeat_core::membership::{self, Membership, NodeConfig, ResourceConfig, Timing, ViewTerms};
 use ringbeat_core::node::controller::{self, Controller, Roster};
 use ringbeat_core::node::messages::ToReplication;
 use ringbeat_core::node::replication::Replication;
-use ringbeat_core::node::supervisor::{self, EarlierLeases, Input, Startup, Supervisor, WatchdogConfig};
+use ringbeat_core::node::supervisor::{
+    self, EarlierLeases, Input, PreviousConfig, Startup, Supervisor, WatchdogConfig,
+};
 use ringbeat_core::quorum::Voters;
 use ringbeat_core::srp::{Params, Ring};
 use ringbeat_core::state::{self, Replica, StoreRole};
@@ -140,7 +142,6 @@ pub(crate) fn supervisor_config(
     own: u8,
     incarnation: u64,
     record: &Record,
-    links: &[LinkTimes],
 ) -> supervisor::Config {
     let nodes = |electorate: &Electorate| {
         electorate
@@ -157,22 +158,36 @@ pub(crate) fn supervisor_config(
         has_parted,
     });
     let (peers, config_version): (Vec<u8>, u64) = ((0..plan.nodes).collect(), present.config().into());
+    let is_next = config_version == 2;
+    let (links, addresses) = (plan.link_times(is_next), plan.addresses(is_next));
+    let resources = |count: usize| vec![ResourceConfig { failback: plan.failback }; count];
+    let position = |old: u8| addresses.iter().position(|new| *new == old).map(|at| at as u8);
+    let previous = outgoing.is_some().then(|| PreviousConfig {
+        terms: ViewTerms {
+            lease_us: (plan.deadline_ns(false) / 1000) as u32,
+            resources: resources(plan.resources.into()),
+            positions: (0..plan.resources).map(position).collect(),
+        },
+        links: plan.link_times(false),
+        blip_timeout_ns: 0,
+        mute_ns: MUTE_NS,
+    });
     let membership = membership::Config {
         own,
         incarnation,
         config_version,
-        lease_us: (plan.deadline_ns() / 1000) as u32,
+        lease_us: (plan.deadline_ns(is_next) / 1000) as u32,
         nodes: nodes(&present),
         rule: if config_version == 1 { plan.rule() } else { plan.next_rule.clone() },
         tracked: 0,
-        resources: vec![ResourceConfig { failback: plan.failback }; usize::from(plan.resources)],
-        interval_ns: plan.interval_ns,
+        resources: resources(addresses.len()),
+        interval_ns: plan.interval_of(is_next),
         timing: Timing::default(),
         ceiling: 0,
         announced_floor: 0,
         front: 0,
         mute_ns: MUTE_NS,
-        promised_ns: plan.deadline_ns() / 4 * PROMISE_QUARTERS,
+        promised_ns: plan.deadline_ns(false).max(plan.deadline_ns(true)) / 4 * PROMISE_QUARTERS,
         quiet_until_ns: 0,
         started_ns: 0,
         standing: record.standing(),
@@ -183,7 +198,7 @@ pub(crate) fn supervisor_config(
         detector: detector::Config {
             own,
             peers: peers.clone(),
-            links: links.to_vec(),
+            links: links.clone(),
             daemon_stall_ns: STALL_NS,
             damping: DAMPING,
         },
@@ -202,7 +217,7 @@ pub(crate) fn supervisor_config(
             is_pair: matches!(plan.votes[..], [one, other] if one == other),
             ..WatchdogConfig::default()
         },
-        previous: None,
+        previous,
     }
 }
 
@@ -231,7 +246,10 @@ impl World {
         };
         let (now_ns, mut disk) = (clock.at(self.now_ns), node.disk.clone());
         let is_late = now_ns + latch::ADOPT_LEAST_NS >= node.kernel.latch.handover_until_ns;
-        if found == Found::Handover && (is_late || !lease::can_go_on(&node.kernel)) {
+        // While the list changes, the gates may be those of either list.
+        let changes_list =
+            disk.record.outgoing().is_some() && self.plan.addresses(true) != self.plan.addresses(false);
+        if found == Found::Handover && (is_late || changes_list || !lease::can_go_on(&node.kernel)) {
             found = Found::Pins;
         }
         disk.life += u32::from(found != Found::Handover);
@@ -256,16 +274,18 @@ impl World {
             slot,
             incarnation,
             self.plan.nodes.into(),
-            &self.plan.link_times(),
+            &self.plan.link_times(disk.is_next),
             now_ns,
             Broken::Nothing,
         );
         kernel.functions = self.functions;
+        kernel.gates = self.plan.addresses(disk.is_next).into_iter().zip(0..).collect();
         kernel
     }
 
     fn node(&mut self, slot: u8, clock: Skewed, mut kernel: Kernel, mut disk: Disk, found: Found) -> Node {
-        let (now_ns, deadline_ns) = (clock.at(self.now_ns), self.plan.deadline_ns());
+        let (now_ns, deadline_ns) =
+            (clock.at(self.now_ns), self.plan.deadline_ns(false).max(self.plan.deadline_ns(disk.is_next)));
         kernel.now_ns = now_ns;
         disk.record =
             disk.record.start(&self.plan.electorate(disk.is_next)).expect("the one, or the next one");
@@ -293,13 +313,7 @@ impl World {
         };
         let has_table = matches!(found, Found::Pins | Found::Handover);
         let earlier = EarlierLeases { has_table, is_clean: found == Found::Clean, longest_ns: deadline_ns };
-        let mut config = supervisor_config(
-            &self.plan,
-            slot,
-            kernel.node.incarnation,
-            &disk.record,
-            &self.plan.link_times(),
-        );
+        let mut config = supervisor_config(&self.plan, slot, kernel.node.incarnation, &disk.record);
         (config.membership.ceiling, config.membership.quiet_until_ns) =
             (disk.ceiling, earlier.recover(&kernel, now_ns));
         (config.watchdog.has_device, config.watchdog.is_witness) = (story.armed >> slot & 1 == 1, is_witness);
@@ -332,7 +346,7 @@ impl World {
         Node { clock, kernel, boot: 0, is_up: true, disk, is_alive: true, session: self.sessions, daemon }
     }
 
-    fn roster(&self, is_next: bool) -> Roster {
+    pub(super) fn roster(&self, is_next: bool) -> Roster {
         let (electorate, rule) = (
             self.plan.electorate(is_next),
             if is_next { self.plan.next_rule.clone() } else { self.plan.rule() },
@@ -361,9 +375,9 @@ impl World {
             }
         }
         self.finds_left(slot, found == Found::Handover);
-        let resources = (1 << self.plan.resources) - 1;
-        self.supervise(slot, Input::Membership(membership::Input::Able { resources }));
-        self.wake(slot, Thread::Main);
+        let disk = &self.nodes[usize::from(slot)].disk;
+        self.use_addresses(slot, disk.is_next && disk.record.outgoing().is_none());
+        self.main_round(slot);
         self.wake(slot, Thread::Failover);
     }
 }

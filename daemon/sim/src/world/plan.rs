@@ -49,10 +49,12 @@ pub(crate) enum Fault {
     Slew(u8, u64),
     /// As replaced, and the next daemon has the next configuration.
     Configure(u8),
+    /// The running daemon takes the next configuration.
+    Reload(u8),
 }
 
 impl Fault {
-    pub(crate) const KINDS: usize = 15;
+    pub(crate) const KINDS: usize = 16;
 
     /// Its number, and whom it is about alone.
     pub(crate) const fn kind(self) -> (usize, Option<u8>) {
@@ -72,6 +74,7 @@ impl Fault {
             Self::Leave(slot) => (12, Some(slot)),
             Self::Slew(slot, _) => (13, Some(slot)),
             Self::Configure(slot) => (14, Some(slot)),
+            Self::Reload(_) => (15, None),
         }
     }
 
@@ -128,6 +131,8 @@ pub(crate) struct Plan {
     pub(crate) next: Option<Vec<u8>>,
     /// The rule that comes with them.
     pub(crate) next_rule: Rule,
+    /// The interval and the addresses of the next configuration, if it is reloaded. The first has the addresses `0..resources`.
+    pub(crate) reloaded: Option<(u64, Vec<u8>)>,
 }
 
 impl Plan {
@@ -178,6 +183,7 @@ impl Plan {
             lasting: None,
             next: None,
             next_rule: Rule::default(),
+            reloaded: None,
         }
     }
 
@@ -213,15 +219,52 @@ impl Plan {
         self.next = Some(next);
     }
 
-    /// Silence for so long is late; a lease is as long.
-    pub(crate) const fn deadline_ns(&self) -> u64 {
-        COUNT * self.interval_ns
+    /// Each node reloads at a time of its own: other votes, another lease length, another list of addresses, or several of these.
+    pub(crate) fn reload(&mut self, dice: &mut SplitMix) {
+        self.change_votes(dice);
+        for (_, _, fault) in &mut self.faults {
+            if let Fault::Configure(slot) = *fault {
+                *fault = Fault::Reload(slot);
+            }
+        }
+        if dice.permille(500) {
+            (self.next, self.next_rule) = (Some(self.votes.clone()), self.rule());
+        }
+        let interval_ns = if self.nodes > 16 { self.interval_ns } else { [1, 2, 4][dice.index(3)] * MS };
+        let mut addresses = self.addresses(false);
+        if dice.permille(600) {
+            addresses = (0..=self.resources).filter(|_| dice.permille(750)).collect();
+            (1..addresses.len()).for_each(|at| addresses.swap(at, dice.index(at + 1)));
+        }
+        self.reloaded = Some((interval_ns, addresses));
     }
 
-    pub(crate) fn link_times(&self) -> Vec<LinkTimes> {
-        (0..self.links)
-            .map(|link| LinkTimes { link, interval_ns: self.interval_ns, deadline_ns: self.deadline_ns() })
-            .collect()
+    /// The list of the first configuration, or of the next one.
+    pub(crate) fn addresses(&self, is_next: bool) -> Vec<u8> {
+        self.reloaded
+            .as_ref()
+            .filter(|_| is_next)
+            .map_or_else(|| (0..self.resources).collect(), |(_, list)| list.clone())
+    }
+
+    /// Those that are in both lists.
+    pub(crate) fn kept_addresses(&self) -> impl Iterator<Item = u8> + use<> {
+        let count = self.resources;
+        self.addresses(true).into_iter().filter(move |address| *address < count)
+    }
+
+    pub(crate) fn interval_of(&self, is_next: bool) -> u64 {
+        self.reloaded.as_ref().filter(|_| is_next).map_or(self.interval_ns, |(interval_ns, _)| *interval_ns)
+    }
+
+    /// Silence for so long is late; a lease is as long.
+    pub(crate) fn deadline_ns(&self, is_next: bool) -> u64 {
+        COUNT * self.interval_of(is_next)
+    }
+
+    pub(crate) fn link_times(&self, is_next: bool) -> Vec<LinkTimes> {
+        let (interval_ns, deadline_ns) = (self.interval_of(is_next), self.deadline_ns(is_next));
+        (0..self.links).map(|link| LinkTimes { link, interval_ns, deadline_ns }).collect()
     }
 
     /// The voters of the first configuration, or of the next one.

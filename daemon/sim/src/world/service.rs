@@ -29,7 +29,7 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn new(plan: &Plan) -> Self {
-        let resources = usize::from(plan.resources);
+        let resources = usize::from(plan.resources) + 1;
         Self { last: vec![None; resources], changed_ns: 0, steady: vec![None; resources] }
     }
 }
@@ -38,7 +38,7 @@ impl World {
     /// The probes of a link. They leave by a thread of the daemon, so while that does not run there are answers only.
     pub(crate) fn beat(&mut self, slot: u8, link: u8, boot: u32) {
         let (now_ns, node) = (self.local_ns(slot), &self.nodes[usize::from(slot)]);
-        let next_ns = node.clock.true_at(now_ns + self.plan.interval_ns);
+        let next_ns = node.clock.true_at(now_ns + node.kernel.links[usize::from(link)].interval_ns);
         if node.is_alive && !self.stands_still(slot) {
             for peer in 0..self.plan.nodes {
                 if let Some(frame) = self.nodes[usize::from(slot)].kernel.probe(link.into(), peer, now_ns) {
@@ -79,10 +79,13 @@ impl World {
     /// Whether a node's packets of a resource pass.
     fn is_open(&self, slot: u8, resource: u8) -> bool {
         let node = &self.nodes[usize::from(slot)];
+        let Some((_, gate)) = node.kernel.gates.iter().find(|(address, _)| *address == resource) else {
+            return false;
+        };
         // A gate that is not this node's own needs no clock.
         node.is_up
-            && node.kernel.table.load(lease::GATES + 2 * usize::from(resource)) != 0
-            && node.kernel.is_open(resource, self.local_ns(slot))
+            && node.kernel.table.load(lease::GATES + 2 * usize::from(*gate)) != 0
+            && node.kernel.is_open(*gate, self.local_ns(slot))
     }
 
     /// Who serves a resource now.
@@ -92,7 +95,8 @@ impl World {
 
     /// A gate opens only by something that happens on its node. So two that are ever open together are so right after that.
     pub(crate) fn look_at_gates(&mut self, slot: u8) {
-        for resource in 0..self.plan.resources {
+        // A reload may add one.
+        for resource in 0..=self.plan.resources {
             if !self.is_open(slot, resource) {
                 continue;
             }
@@ -165,7 +169,7 @@ impl World {
             return;
         }
         let passed_ns = self.now_ns - self.service.changed_ns.max(crate::world::BEGIN_NS);
-        for resource in 0..self.plan.resources {
+        for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
             if holder.is_none() {
                 self.counts.unserved_ns = self.counts.unserved_ns.max(passed_ns);

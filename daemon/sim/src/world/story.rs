@@ -266,6 +266,7 @@ pub(crate) fn plan(dice: &mut SplitMix) -> Plan {
         two_node: nodes == 2 && dice.permille(600),
         next: None,
         next_rule: Rule::default(),
+        reloaded: None,
         lasting: None,
     }
 }

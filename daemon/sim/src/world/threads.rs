@@ -219,6 +219,8 @@ impl World {
                 self.after(wait_ns, Event::Recorded { slot, session, is_done: false })
             }
             membership::Output::Confirmed => {
+                let is_next = node.disk.is_next;
+                self.use_addresses(slot, is_next);
                 self.after(wait_ns, Event::Recorded { slot, session, is_done: true })
             }
             membership::Output::ProbeRing { peers } => {

@@ -134,12 +134,13 @@ impl Machine {
         let mut kernel = Kernel::new(self.slot, incarnation, plan.nodes, &plan.links, now_ns, plan.broken);
         let cluster = Cluster {
             nodes: plan.nodes as u8,
+            links: plan.links.len() as u8,
             votes: vec![1; plan.nodes],
             interval_ns: plan.links[0].interval_ns,
             ..Cluster::default()
         };
-        let mut config =
-            supervisor_config(&cluster, self.slot, incarnation, &cluster.first_record(), &plan.links);
+        let mut config = supervisor_config(&cluster, self.slot, incarnation, &cluster.first_record());
+        config.detector.links.clone_from(&plan.links);
         (config.detector.daemon_stall_ns, config.detector.damping, config.handshake.merge_ns) =
             (STALL_NS, DAMPING, HELLO_INTERVAL_NS);
         let supervisor = Supervisor::new(config, startup(), &mut kernel, plan.mutation, now_ns);

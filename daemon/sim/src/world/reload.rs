@@ -1,0 +1,40 @@
+//! A running daemon takes the next node configuration.
+
+use ringbeat_core::membership;
+use ringbeat_core::node::supervisor::Input;
+
+use super::node::supervisor_config;
+use super::plan::MS;
+use super::threads::Thread;
+use super::{Event, World};
+
+impl World {
+    /// An administrator repeats the command until it succeeds.
+    pub(crate) fn reload(&mut self, slot: u8) {
+        let (now_ns, node) = (self.local_ns(slot), &self.nodes[usize::from(slot)]);
+        if node.disk.is_next {
+            return;
+        }
+        let is_able = node.is_alive && !self.stands_still(slot) && self.disk_waits(slot).is_none();
+        if !is_able || node.daemon.supervisor.check_reload(2, now_ns).is_err() {
+            return self.after(10 * MS, Event::Reload { slot });
+        }
+        let (roster, node) = (self.roster(true), &mut self.nodes[usize::from(slot)]);
+        node.disk.record = node.disk.record.clone().start(&self.plan.electorate(true)).expect("the next one");
+        (node.disk.is_next, node.kernel.now_ns) = (true, now_ns);
+        let config = supervisor_config(&self.plan, slot, node.incarnation(slot), &node.disk.record);
+        node.daemon.supervisor.reconfigure(config, roster, &mut node.kernel, now_ns).expect("it was checked");
+        self.note(|| format!("{slot} has reloaded"));
+        self.disturbed();
+        self.supervise(slot, Input::Tick);
+        self.wake(slot, Thread::Main);
+    }
+
+    /// The addresses of a configuration come into force on a node, which can hold them all.
+    pub(crate) fn use_addresses(&mut self, slot: u8, is_next: bool) {
+        let list = self.plan.addresses(is_next);
+        let able = membership::Input::Able { resources: (1 << list.len()) - 1 };
+        self.nodes[usize::from(slot)].kernel.list = list;
+        self.tell_main(slot, Input::Membership(able));
+    }
+}
