@@ -104,7 +104,7 @@ mod tests {
             ..change.clone()
         });
         let never = QuorumChange { can_begin: false, ..change };
-        let lines: Vec<_> = all.iter().chain([&never]).map(progress).collect();
+        let lines: Vec<_> = all.iter().chain([&never]).map(change_progress).collect();
         assert_golden("quorum_change.txt", &(lines.join("\n") + "\n"));
     }
 }
