@@ -88,7 +88,7 @@ pub(crate) fn run(
         if was_signalled {
             stop.requester()();
         }
-        service.worker().stop_by(Box::new(stop.requester()));
+        service.worker().attach(Box::new(stop.requester()), stop.reload_trigger());
     })?;
     if was_signalled || signals.take() || !service.worker().has_asked_to_restart() {
         return Ok(Ending::Exit);

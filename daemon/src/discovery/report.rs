@@ -68,7 +68,7 @@ fn own_warning(worker: &Worker, machine: &Discovery) -> Option<String> {
     is_pending
         .then(|| {
             format!(
-                "the node list has changed to {} (version {}); run `ringbeat reload` on this node",
+                "the node list has changed to {} (version {}); if this warning stays, `ringbeat reload` shows why",
                 kept.names(),
                 kept.version
             )

@@ -1,11 +1,13 @@
-//! The discovery thread: moves packets, persists lists, and asks for the restarts of a daemon without quorum.
+//! The discovery thread: moves packets, persists lists, and asks the daemon to reload or restart with them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringbeat_config::KeyFiles;
 use ringbeat_core::discovery::{Announcement, Discovery, DiscoveryKey, NodeList, NodeRecord};
 use ringbeat_import::corosync::{CorosyncConf, DiscoveryRequest, LocalHost};
 use rustix::event::{PollFd, PollFlags, poll};
+use tokio::sync::Notify;
 
 use super::sockets::{self, RingSocket};
 use super::{PROVISIONAL, Service, fill, report, store};
@@ -18,6 +20,8 @@ use crate::sys::clock::{boot_ns, timespec};
 const TICK_NS: u64 = 100_000_000;
 /// Between two readings of the addresses and the key files.
 const REFRESH_NS: u64 = 1_000_000_000;
+/// The pause between two attempts to reload grows to about an hour.
+const RELOAD_DOUBLINGS_MAX: u32 = 12;
 /// Packets taken from a socket in one round; with the pause after a round, this bounds the cost of a flood.
 const BATCH: usize = 256;
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
@@ -37,6 +41,9 @@ pub(super) struct Worker {
     pub(super) list_fault: Option<String>,
     stop: Option<Box<dyn Fn() + Send>>,
     has_asked_to_restart: bool,
+    reload: Option<Arc<Notify>>,
+    /// The version of the list to reload, the attempts so far, and the time of the next one.
+    reloading: (u32, u32, u64),
 }
 
 impl Worker {
@@ -58,6 +65,8 @@ impl Worker {
             list_fault: None,
             stop: None,
             has_asked_to_restart: false,
+            reload: None,
+            reloading: (0, 0, 0),
         };
         match own {
             // A member starts even if a network is down.
@@ -131,8 +140,9 @@ impl Worker {
         Ok(())
     }
 
-    pub(super) fn stop_by(&mut self, stop: Box<dyn Fn() + Send>) {
-        self.stop = Some(stop);
+    /// The daemon has started.
+    pub(super) fn attach(&mut self, stop: Box<dyn Fn() + Send>, reload: Arc<Notify>) {
+        (self.stop, self.reload) = (Some(stop), Some(reload));
     }
 
     pub(super) const fn has_asked_to_restart(&self) -> bool {
@@ -217,7 +227,25 @@ impl Worker {
             self.has_asked_to_restart = true;
             self.stop.take().into_iter().for_each(|stop| stop());
         }
+        self.reload_changed_list(now_ns);
         Some(packet?.seal(*self.keys.first()?))
+    }
+
+    /// A reload is refused while the previous change completes, so it is repeated, each time after twice the pause.
+    fn reload_changed_list(&mut self, now_ns: u64) {
+        let (Some(machine), Some(reload), None) = (&self.machine, &self.reload, PROVISIONAL.get()) else {
+            return;
+        };
+        let Some(list) = machine.membership().filter(|list| machine.running() != Some(*list)) else { return };
+        let (version, attempts, due_ns) = &mut self.reloading;
+        if std::mem::replace(version, list.version) != list.version {
+            (*attempts, *due_ns) = (0, now_ns);
+        }
+        if now_ns >= *due_ns {
+            *attempts += 1;
+            *due_ns = now_ns + (REFRESH_NS << (*attempts).min(RELOAD_DOUBLINGS_MAX));
+            reload.notify_one();
+        }
     }
 
     /// A member of a confirmed list is never restarted: it may run resources.

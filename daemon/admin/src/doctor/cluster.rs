@@ -68,7 +68,7 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> Finding {
             Some(theirs) if theirs != snapshot.status.config_version => (
                 Health::Bad,
                 format!("runs version {theirs} of ringbeat.toml, and this node runs version {}", snapshot.status.config_version),
-                "copy the same file to all nodes, and restart their daemons".to_owned(),
+                "copy the same file to all nodes, and run `ringbeat reload` on each".to_owned(),
             ),
             _ => (
                 Health::Bad,

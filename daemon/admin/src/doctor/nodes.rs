@@ -53,8 +53,7 @@ fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) ->
         grouped.into_iter().map(on_nodes).partition(|it| it.check == SETTINGS);
     if settings.len() > 1 {
         let found: Vec<String> = settings.into_iter().map(|it| it.found).collect();
-        let advice =
-            "finish the upgrade, or copy the same ringbeat.toml to all nodes and restart their daemons";
+        let advice = "finish the upgrade, or copy the same ringbeat.toml to all nodes and run `ringbeat reload` on each";
         findings.push(Finding::new(
             SETTINGS,
             Health::Warning,

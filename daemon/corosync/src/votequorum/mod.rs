@@ -95,7 +95,7 @@ impl VotequorumService {
             }
             SET_EXPECTED | SET_VOTES => {
                 tracing::warn!(
-                    "refused to change votes at run time: edit the configuration, or, if the absent nodes are off, \
+                    "refused to change votes: edit and reload the configuration, or, if the absent nodes are off, \
                      run `ringbeat fence NODE --confirm --reason TEXT` for each"
                 );
                 Err(CsError::NotSupported)

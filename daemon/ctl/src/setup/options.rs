@@ -48,14 +48,14 @@ pub(crate) enum ClusterVerb {
     },
     /// Add a waiting node to a confirmed node list.
     ///
-    /// Afterwards restart ringbeatd on the old nodes, one at a time.
+    /// For a corosync.conf that lists no nodes. All nodes then reload by themselves.
     Add {
         /// The node's name, as `ringbeat cluster nodes` shows it.
         node: String,
     },
     /// Remove a stopped node from a confirmed node list.
     ///
-    /// Afterwards restart ringbeatd on the other nodes, one at a time.
+    /// For a corosync.conf that lists no nodes. All nodes then reload by themselves.
     Remove {
         /// The node's name.
         node: String,

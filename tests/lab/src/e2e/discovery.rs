@@ -106,11 +106,6 @@ fn flat(text: &str) -> String {
     text.split_whitespace().filter(|word| *word != "│").collect::<Vec<_>>().join(" ")
 }
 
-fn restart(lab: &Lab, name: &str) -> Result<()> {
-    lab.node(name)?.stop(TIMEOUT)?;
-    start(lab, &[name])
-}
-
 fn confirm(ctx: &mut Ctx) -> Result<()> {
     let lab = lab(ctx, 3, "")?;
     let (n1, n2, n3) = (lab.node("n1")?, lab.node("n2")?, lab.node("n3")?);
@@ -168,15 +163,12 @@ fn changes(ctx: &mut Ctx) -> Result<()> {
     ensure!(n1.daemon_state()? == ProcessState::Dead);
     start(&lab, &["n1"])?;
 
-    ctx.step("it is added");
+    ctx.step("it is added, and no daemon restarts");
+    let incarnation = status(&n3)?.incarnation;
     is_refused(&n2, "cluster add n9", "no node named n9")?;
     succeeds(&n2, "cluster add n1")?;
-    for name in ["n2", "n3", "n4"] {
-        prints(&lab.node(name)?, "status", "run `ringbeat reload`")?;
-        restart(&lab, name)?;
-        wait_for(TIMEOUT, "quorum", || Ok(status(&lab.node(name)?)?.quorate))?;
-    }
     together(&lab, &["n2", "n3", "n4", "n1"], true)?;
+    ensure!(status(&n3)?.incarnation == incarnation, "n3 has restarted");
 
     ctx.step("a node loses its disk, and returns under its id");
     lab.crash("n3")?;
@@ -191,11 +183,6 @@ fn changes(ctx: &mut Ctx) -> Result<()> {
     is_refused(&n1, "cluster remove n4", "n4 is running")?;
     n4.stop(TIMEOUT)?;
     succeeds(&n1, "cluster remove n4")?;
-    for name in ["n1", "n2", "n3"] {
-        prints(&lab.node(name)?, "status", "run `ringbeat reload`")?;
-        restart(&lab, name)?;
-        wait_for(TIMEOUT, "quorum", || Ok(status(&lab.node(name)?)?.quorate))?;
-    }
     wait_for(TIMEOUT, "three voters", || {
         let quorum = client(&n2)?.quorum()?;
         Ok(quorum.quorate && quorum.change.is_none() && quorum.expected_votes == 3)

@@ -28,7 +28,8 @@ pub(super) fn journal(cluster: &mut TestCluster) -> Result<()> {
 pub(super) fn sighup(cluster: &mut TestCluster) -> Result<()> {
     let pids = cluster.daemon_pids()?;
     cluster.run(1, &format!("kill -HUP {}", pids[0]))?;
-    cluster.wait_until(|cluster| cluster.run(1, &format!("journalctl _PID={} | grep SIGHUP", pids[0])))?;
+    cluster.wait_until(|cluster| cluster.run(1, &format!("journalctl _PID={} | grep reloaded", pids[0])))?;
+    cluster.run(1, "systemctl reload ringbeatd")?;
     cluster.wait_for_members()?;
     ensure!(cluster.daemon_pids()? == pids, "a daemon was restarted");
     Ok(())

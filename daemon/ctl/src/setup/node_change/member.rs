@@ -52,7 +52,7 @@ impl Member {
     pub(super) fn survey(mut shell: NodeShell) -> Result<Self, SetupError> {
         let target = shell.target.clone();
         let pending: ReloadReport = ask(&mut shell, "reload --check").map_err(|mut error| {
-            error.help = format!("ringbeatd must run on {target}, in a release that has `ringbeat reload`");
+            error.help = format!("`ringbeat reload --check` must succeed on {target}; an older release lacks that command");
             error
         })?;
         if pending.file != CONFIG_PATH {

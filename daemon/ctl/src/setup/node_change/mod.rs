@@ -66,6 +66,8 @@ struct NodeChange {
     key: Vec<u8>,
     next: Config,
     needs_reload: bool,
+    /// The changes that an interrupted run has written to this node's file.
+    pending: Vec<ChangedKey>,
 }
 
 pub(crate) fn run(output: Output, verb: &NodeChangeVerb) -> Result<Exit, Failure> {
@@ -161,7 +163,7 @@ impl NodeChange {
             plan::check_alike(&next, &config).map(|()| (member, text))
         }))?;
         let members = [(own, text)].into_iter().chain(others).collect();
-        Ok(Self { output, members, newcomers, leavers, key, next, needs_reload })
+        Ok(Self { output, members, newcomers, leavers, key, next, needs_reload, pending: pending.applied })
     }
 
     fn plan(&self) -> ChangePlan {
@@ -182,7 +184,7 @@ impl NodeChange {
         let steps = steps.into_iter().filter(|(_, nodes)| !nodes.is_empty());
         ChangePlan {
             cluster: self.next.cluster().name().to_owned(),
-            changes: changes.collect(),
+            changes: self.pending.iter().cloned().chain(changes).collect(),
             steps: steps.map(|(step, nodes)| format!("{step} on {}", nodes.join(", "))).collect(),
             notes: plan::notes(&self.next),
             config: text.clone(),

@@ -3,6 +3,7 @@
 mod faults;
 mod groups;
 mod qdevice;
+mod reload;
 mod tools;
 
 use std::time::Duration;
@@ -30,6 +31,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "libraries/beside_corosync", needs: ALL, timeout: TIMEOUT, run: faults::beside_corosync },
     Test { name: "libraries/tools", needs: ALL, timeout: TIMEOUT, run: tools::tell_the_truth },
     Test { name: "libraries/shutdown_and_kill", needs: ALL, timeout: TIMEOUT, run: tools::shutdown_and_kill },
+    Test { name: "libraries/reload", needs: ALL, timeout: TIMEOUT, run: reload::adds_and_removes_a_node },
     Test { name: "libraries/qdevice", needs: ALL, timeout: TIMEOUT, run: qdevice::decides_a_split },
 ];
 
