@@ -1,9 +1,10 @@
 //! A node that is in the cluster already, reached through its shell and its own `ringbeat` command.
 
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use ringbeat_config::{CONFIG_PATH, Config};
-use ringbeat_control::{QuorumReport, ReloadReport};
+use ringbeat_control::{QuorumReport, ReloadReport, code};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -15,6 +16,8 @@ use super::super::verify::query;
 
 /// As `TimeoutStopSec` of the unit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(31 * 60);
+/// For a daemon to finish the previous change, or to learn that a node has left.
+const RELOAD_RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// A row of `ringbeat node`.
 #[derive(Deserialize)]
@@ -40,11 +43,14 @@ pub(super) struct Member {
 
 /// The answer of a `ringbeat` subcommand, or its error.
 pub(super) fn ask<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Result<T, SetupError> {
-    query(shell, verb)?.map_err(|output| {
-        let json = serde_json::from_str::<serde_json::Value>(&output).unwrap_or_default();
-        let message = json["error"]["message"].as_str().unwrap_or(&output);
-        shell.error(&format!("run `ringbeat {verb}`")).quoting(message)
-    })
+    query(shell, verb)?.map_err(|output| failure(shell, verb, &output))
+}
+
+fn failure(shell: &NodeShell, verb: &str, output: &str) -> SetupError {
+    let json = serde_json::from_str::<serde_json::Value>(output).unwrap_or_default();
+    shell
+        .error(&format!("run `ringbeat {verb}`"))
+        .quoting(json["error"]["message"].as_str().unwrap_or(output))
 }
 
 impl Member {
@@ -52,7 +58,9 @@ impl Member {
     pub(super) fn survey(mut shell: NodeShell) -> Result<Self, SetupError> {
         let target = shell.target.clone();
         let pending: ReloadReport = ask(&mut shell, "reload --check").map_err(|mut error| {
-            error.help = format!("`ringbeat reload --check` must succeed on {target}; an older release lacks that command");
+            error.help = format!(
+                "`ringbeat reload --check` must succeed on {target}; an older release lacks that command"
+            );
             error
         })?;
         if pending.file != CONFIG_PATH {
@@ -82,6 +90,19 @@ impl Member {
 
     pub(super) fn write(&mut self, text: &str) -> Result<(), SetupError> {
         files::write(&mut self.shell, CONFIG_PATH, text.as_bytes(), WriteMode::Replace)
+    }
+
+    /// Reloads the daemon, or only checks that it could. A refusal for the daemon's state may pass, and is tried again.
+    pub(super) fn reload(&mut self, check: bool) -> Result<(), SetupError> {
+        let verb = if check { "reload --check" } else { "reload" };
+        let deadline = Instant::now() + RELOAD_RETRY_TIME;
+        loop {
+            let Err(output) = query::<ReloadReport>(&mut self.shell, verb)? else { return Ok(()) };
+            if !output.contains(code::WRONG_STATE) || Instant::now() >= deadline {
+                return Err(failure(&self.shell, verb, &output));
+            }
+            thread::sleep(super::POLL_INTERVAL);
+        }
     }
 
     /// The state of the configuration store, unless it accepts changes.

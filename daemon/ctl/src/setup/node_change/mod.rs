@@ -213,8 +213,7 @@ impl NodeChange {
         let mut changed: Vec<_> =
             self.members.iter_mut().filter(|(member, text)| member.text != *text).collect();
         changed.iter_mut().try_for_each(|(member, text)| member.write(text))?;
-        let checks =
-            changed.iter_mut().map(|(member, _)| ask::<ReloadReport>(&mut member.shell, "reload --check"));
+        let checks = changed.iter_mut().map(|(member, _)| member.reload(true));
         if let Err(error) = SetupError::collect(checks) {
             changed.iter_mut().rev().try_for_each(|(member, _)| member.write(&member.text.clone()))?;
             return Err(error);
@@ -237,7 +236,7 @@ impl NodeChange {
         }
         for (member, _) in self.members.iter_mut().filter(|_| self.needs_reload) {
             self.output.narrate(|_| format!("Reloading {}\n", member.name));
-            ask::<ReloadReport>(&mut member.shell, "reload")?;
+            member.reload(false)?;
         }
         Ok(())
     }
