@@ -81,7 +81,15 @@ impl Reloader {
         let (file, text) = source::read_again(&self.path).map_err(|refusal| invalid(refusal.message))?;
         let refused = |error: &dyn std::fmt::Display| invalid(format!("{}: {error}", self.path.display()));
         let running = self.running.load();
-        let plan = running.plan_reload(&file).map_err(|error| refused(&error))?;
+        let mut plan = running.plan_reload(&file).map_err(|error| refused(&error))?;
+        if source::has_new_inline_key(&self.path) {
+            let hidden = || Some("(hidden)".to_owned());
+            plan.needs_restart.push(KeyChange {
+                key: "totem.key".to_owned(),
+                before: hidden(),
+                after: hidden(),
+            });
+        }
         Ok((plan, text))
     }
 

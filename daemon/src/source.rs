@@ -31,6 +31,14 @@ pub(crate) fn read_again(path: &Path) -> Result<(Config, String), Refusal> {
     Ok((loaded.config, loaded.text))
 }
 
+/// Whether a corosync.conf has a `totem.key` that no start has written to the key file yet.
+pub(crate) fn has_new_inline_key(path: &Path) -> bool {
+    let conf = corosync_conf(path).ok().flatten();
+    conf.as_ref()
+        .and_then(CorosyncConf::inline_key)
+        .is_some_and(|(key, file)| !fs::read(file).is_ok_and(|it| it == *key))
+}
+
 /// The file as TOML text, if it can be read.
 pub(crate) fn text(path: &Path) -> Option<String> {
     match corosync_conf(path).ok()? {

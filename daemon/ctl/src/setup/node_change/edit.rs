@@ -1,7 +1,7 @@
 //! Changes the node list in the text of a ringbeat.toml, and keeps its comments. Pure, and a second edit changes nothing.
 
 use ringbeat_config::{Config, Link};
-use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, TableLike, Value, value};
+use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, RawString, Table, TableLike, Value, value};
 
 use super::super::addresses::NodeAddress;
 
@@ -29,6 +29,7 @@ impl NodeListEdit {
     pub(super) fn apply(&self, text: &str, config: &Config, version: u64) -> Result<String, String> {
         let mut file: DocumentMut =
             text.parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
+        self.keep_comments(&mut file);
         let nodes = file.remove("node").and_then(|nodes| nodes.into_array_of_tables().ok());
         let mut nodes = nodes.ok_or("its nodes are not [[node]] tables")?;
         nodes.retain(|table| !self.remove.iter().any(|id| has_id(table, *id)));
@@ -49,6 +50,31 @@ impl NodeListEdit {
             set(cluster, "version", i64::try_from(version).unwrap_or(i64::MAX).into());
         }
         Ok(file.to_string())
+    }
+
+    /// The comments above a header also end the table before it, so those of a removed node move to the next header.
+    fn keep_comments(&self, file: &mut DocumentMut) {
+        let mut tables: Vec<(bool, &mut Table)> = Vec::new();
+        for (key, item) in file.iter_mut() {
+            let is_removed = |table: &Table| key == "node" && self.remove.iter().any(|id| has_id(table, *id));
+            match item {
+                Item::Table(table) if !table.is_implicit() => tables.push((false, table)),
+                Item::ArrayOfTables(list) => tables.extend(list.iter_mut().map(|it| (is_removed(it), it))),
+                _ => {}
+            }
+        }
+        tables.sort_by_key(|(_, table)| table.position());
+        let mut carried = String::new();
+        for (is_removed, table) in tables {
+            let prefix = table.decor().prefix().and_then(RawString::as_str).unwrap_or_default().to_owned();
+            if is_removed && prefix.contains('#') {
+                carried += &prefix;
+            } else if !is_removed && !carried.is_empty() {
+                table.decor_mut().set_prefix(std::mem::take(&mut carried) + &prefix);
+            }
+        }
+        let trailing = carried + file.trailing().as_str().unwrap_or_default();
+        file.set_trailing(trailing);
     }
 
     /// Votes that were expected of nodes still to come are used up by the new nodes.
@@ -155,6 +181,15 @@ mod tests {
         let wanted = Config::example().replace("version = 1 ", "version = 2 ");
         let wanted = wanted.replace("id = 3\nname = \"n3\"", "id = 4\nname = \"n4\"").replace(".3\"", ".4\"");
         assert_eq!(text, wanted);
+    }
+
+    #[test]
+    fn a_removal_loses_no_comment() {
+        for remove in [&[2][..], &[2, 3]] {
+            let text = edited(Config::example(), remove, &[]);
+            let lost = Config::example().lines().find(|line| line.starts_with('#') && !text.contains(line));
+            assert_eq!(lost, None);
+        }
     }
 
     #[test]

@@ -30,6 +30,7 @@ pub(super) struct NodeRow {
 #[derive(Deserialize)]
 struct StoreState {
     standing: String,
+    value: Option<String>,
 }
 
 /// A node that stays.
@@ -86,6 +87,21 @@ impl Member {
         let config = Config::parse(&text, CONFIG_PATH, Some(hostname.trim()))
             .map_err(|error| shell.error(&format!("read {CONFIG_PATH}")).quoting(&error.to_string()))?;
         Ok(Self { name: config.own().name().to_owned(), shell, text, config })
+    }
+
+    /// Refuses to go on if the file was edited since the survey.
+    pub(super) fn check_unchanged(&mut self) -> Result<(), SetupError> {
+        if files::read(&mut self.shell, CONFIG_PATH)?.as_deref() == Some(self.text.as_bytes()) {
+            return Ok(());
+        }
+        let message = format!("{}: {CONFIG_PATH} was edited while this command ran", self.name);
+        Err(SetupError::new(ErrorKind::Refused, message, "check the file, and run the same command again"))
+    }
+
+    pub(super) fn has_fence_devices(&mut self) -> Result<bool, SetupError> {
+        let store: StoreState = ask(&mut self.shell, "config show")?;
+        let desired = crate::desired::parse_stored(&store.value.unwrap_or_default());
+        Ok(desired.is_ok_and(|desired| !desired.fence_devices.is_empty()))
     }
 
     pub(super) fn write(&mut self, text: &str) -> Result<(), SetupError> {

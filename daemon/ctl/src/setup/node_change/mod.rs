@@ -36,6 +36,8 @@ use crate::output::Output;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// For the news of a clean shutdown to reach this node.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
+const FENCING_NOTE: &str = "fence devices are not changed: give each new machine its own, and remove or correct those of \
+    a replaced one, which would power off the wrong machine";
 
 /// The result, as `-o json` prints it.
 #[derive(Serialize)]
@@ -73,16 +75,16 @@ struct NodeChange {
 pub(crate) fn run(output: Output, verb: &NodeChangeVerb) -> Result<Exit, Failure> {
     let request = verb.request().map_err(usage)?;
     let mut change = NodeChange::prepare(output, &request)?;
-    let plan = change.plan();
+    let mut plan = change.plan();
+    if !change.newcomers.is_empty() && change.members[0].0.has_fence_devices()? {
+        plan.notes.push(FENCING_NOTE);
+    }
     output.narrate(|_| plan.render());
     if !request.common.check {
         if !request.common.yes {
             confirm(output)?;
         }
-        change.stop_leavers()?;
-        change.write_files()?;
-        change.start_and_reload()?;
-        change.wait(request.common.wait.0)?;
+        change.carry_out(request.common.wait.0)?;
     }
     let nodes = change.next.nodes().iter().map(|node| node.name().to_owned()).collect();
     let report = ChangeReport { outcome: if request.common.check { "planned" } else { "done" }, nodes, plan };
@@ -191,10 +193,36 @@ impl NodeChange {
         }
     }
 
-    fn stop_leavers(&mut self) -> Result<(), SetupError> {
+    fn carry_out(&mut self, timeout: Duration) -> Result<(), SetupError> {
+        self.check_unchanged()?;
+        let mut stopped = Vec::new();
+        let result = self.stop_leavers(&mut stopped).and_then(|()| {
+            self.write_files()?;
+            self.start_and_reload()?;
+            self.wait(timeout)
+        });
+        result.map_err(|mut error| {
+            if !stopped.is_empty() {
+                error.help.push_str(&format!(
+                    "\n        ringbeatd is stopped and disabled on {}. To keep such a node instead, put it back into \
+                     ringbeat.toml where it is missing, and reload there; on the node, rename ringbeat.toml.removed \
+                     back, and run `systemctl enable --now ringbeatd`",
+                    stopped.join(", ")
+                ));
+            }
+            error
+        })
+    }
+
+    fn check_unchanged(&mut self) -> Result<(), SetupError> {
+        SetupError::collect(self.members.iter_mut().map(|(member, _)| member.check_unchanged())).map(drop)
+    }
+
+    fn stop_leavers(&mut self, stopped: &mut Vec<String>) -> Result<(), SetupError> {
         for (name, shell) in &mut self.leavers {
             self.output.narrate(|_| format!("Stopping {name}\n"));
             member::stop(shell)?;
+            stopped.push(name.clone());
             let deadline = Instant::now() + DEPARTURE_TIMEOUT;
             while let Err(error) = check_leaver(&mut self.members[0].0, name, false) {
                 if Instant::now() >= deadline {
@@ -209,6 +237,7 @@ impl NodeChange {
 
     /// Writes the members' files, and takes them back if a daemon would refuse its own.
     fn write_files(&mut self) -> Result<(), SetupError> {
+        self.check_unchanged()?;
         self.output.narrate(|_| "Writing files\n".to_owned());
         let mut changed: Vec<_> =
             self.members.iter_mut().filter(|(member, text)| member.text != *text).collect();

@@ -163,7 +163,7 @@ pub(super) fn edited(
     Ok((text, next))
 }
 
-/// Refuses a change for which the joint quorum would never begin.
+/// Refuses a change that would cost the quorum, or for which the joint quorum would never begin.
 pub(super) fn check_votes(quorum: &QuorumReport, next: &Config) -> Result<(), SetupError> {
     if !quorum.quorate {
         let help = "bring the absent nodes back, or see `ringbeat cluster recover --help`";
@@ -173,13 +173,26 @@ pub(super) fn check_votes(quorum: &QuorumReport, next: &Config) -> Result<(), Se
         quorum.nodes.iter().filter_map(|old| Some((old, next.nodes().iter().find(|it| it.id() == old.id)?)));
     let (before, after) = staying
         .fold((0, 0), |(before, after), (old, new)| (before + old.votes, after + u32::from(new.votes())));
-    if before * 2 > quorum.nodes.iter().map(|node| node.votes).sum() && after * 2 > next.voters().all() {
-        return Ok(());
+    if before * 2 <= quorum.nodes.iter().map(|node| node.votes).sum() || after * 2 <= next.voters().all() {
+        return Err(refusal(
+            "the nodes that stay must have a majority of the votes before and after the change",
+            "change fewer nodes at a time. If only one node stays, first give it `votes = 2` and run `ringbeat \
+             reload` on all nodes",
+        ));
     }
-    Err(refusal(
-        "the nodes that stay must have a majority of the votes before and after the change",
-        "change fewer nodes at a time. If only one node stays, first give it `votes = 2` and run `ringbeat reload` on all nodes",
-    ))
+    // `expected_votes` can ask for more than a majority of the nodes.
+    let leaving =
+        quorum.nodes.iter().filter(|old| old.member && next.nodes().iter().all(|it| it.id() != old.id));
+    let meanwhile = quorum.total_votes.saturating_sub(leaving.map(|node| node.votes).sum());
+    let finally = next.voters().all() + next.quorum().device.map_or(0, |device| device.votes);
+    let needed = next.quorum().expected(&next.voters()) / 2 + 1;
+    match [(meanwhile, quorum.quorum), (finally, needed)].into_iter().find(|(votes, needed)| votes < needed) {
+        Some((votes, needed)) => Err(refusal(
+            format!("the cluster would lose its quorum: it needs {needed} votes, and would have {votes}"),
+            "first lower expected_votes in [quorum], and run `ringbeat reload` on all nodes",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a member whose new file would not share a view with this node's.
@@ -208,5 +221,29 @@ pub(super) fn notes(next: &Config) -> Vec<&'static str> {
             vec!["an even number of voters tolerates no more failures than one voter fewer"]
         }
         _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringbeat_control::QuorumNode;
+
+    use super::*;
+
+    #[test]
+    fn a_removal_must_leave_the_expected_quorum() {
+        let parse = |text: &str| Config::parse(text, "test", Some("n1")).unwrap();
+        let remove_third = |expected: u32| {
+            let text =
+                Config::example().replace("[quorum]\n", &format!("[quorum]\nexpected_votes = {expected}\n"));
+            let edit = NodeListEdit { remove: vec![3], add: Vec::new() };
+            let node = |id| QuorumNode { id, votes: 1, member: true, ..QuorumNode::default() };
+            let (nodes, quorum) = ((1..=3).map(node).collect(), expected / 2 + 1);
+            let report =
+                QuorumReport { quorate: true, total_votes: 3, quorum, nodes, ..QuorumReport::default() };
+            check_votes(&report, &edited(&edit, &text, &parse(&text), 2).unwrap().1)
+        };
+        assert!(remove_third(3).is_ok());
+        assert!(remove_third(5).unwrap_err().to_string().contains("needs 3 votes, and would have 2"));
     }
 }
