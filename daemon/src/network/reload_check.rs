@@ -1,6 +1,8 @@
 //! Refuses a reload that would cut this node off from a peer, because the cluster would then fence a healthy node.
 
-use ringbeat_config::Config;
+use std::cmp::Reverse;
+
+use ringbeat_config::{Config, LinkMode, Node};
 
 use super::interfaces::Interfaces;
 
@@ -16,9 +18,20 @@ pub fn check_reload(
 ) -> Result<(), String> {
     for node in new.nodes().iter().filter(|node| node.id() != new.own().id()) {
         let heard = heard_on(node.slot());
+        let broken = |index| interruption(running, index, new, node, interfaces);
+        if heard != 0 && running.ring().link_mode() == LinkMode::None {
+            let (index, id) = ring_link(running);
+            let moves = || (ring_link(new).1 != id).then(|| format!("link {id} is no longer the best"));
+            if let Some(why) = broken(index).or_else(moves) {
+                return Err(format!(
+                    "with ring.link_mode = \"none\" the ring has only one link to {}, and {why}. Make this change \
+                     with the cluster stopped, or first restart the nodes with another link mode",
+                    node.name()
+                ));
+            }
+        }
         let used = running.links().iter().enumerate().filter(|(_, link)| heard >> link.id() & 1 == 1);
-        let breaks: Option<Vec<String>> =
-            used.map(|(index, _)| interruption(running, index, new, interfaces)).collect();
+        let breaks: Option<Vec<String>> = used.map(|(index, _)| broken(index)).collect();
         if let Some(breaks) = breaks.filter(|breaks| !breaks.is_empty()) {
             return Err(format!(
                 "this node would lose its last working link to {}: {}. Add another link on all nodes first, and \
@@ -31,8 +44,21 @@ pub fn check_reload(
     Ok(())
 }
 
-/// Why the running link at `index` stops working with the new configuration, if it does.
-fn interruption(running: &Config, index: usize, new: &Config, interfaces: &Interfaces) -> Option<String> {
+/// Position and id of the link that the ring prefers.
+fn ring_link(config: &Config) -> (usize, u8) {
+    let best =
+        config.links().iter().enumerate().min_by_key(|(_, link)| (Reverse(link.priority()), link.id()));
+    best.map_or((0, 0), |(index, link)| (index, link.id()))
+}
+
+/// Why the running link at `index` stops reaching `peer` with the new configuration, if it does.
+fn interruption(
+    running: &Config,
+    index: usize,
+    new: &Config,
+    peer: &Node,
+    interfaces: &Interfaces,
+) -> Option<String> {
     let before = &running.links()[index];
     let id = before.id();
     let Some((at, after)) = new.links().iter().enumerate().find(|(_, link)| link.id() == id) else {
@@ -41,19 +67,14 @@ fn interruption(running: &Config, index: usize, new: &Config, interfaces: &Inter
     if (before.port(), running.ring().port_on(id)) != (after.port(), new.ring().port_on(id)) {
         return Some(format!("link {id} changes its port"));
     }
-    let (old, own) = (running.own().address_on(index), new.own().address_on(at));
-    if own != old
-        && let Some(own) = own.ip()
-    {
-        let holders = |address| interfaces.holders(address).map(|(it, _)| it.ifindex).collect::<Vec<_>>();
-        if holders(own).is_empty() {
-            return Some(format!("no interface has {own}, the new address on link {id}"));
-        }
-        let stays = |old| holders(old).is_empty() || holders(old).iter().any(|it| holders(own).contains(it));
-        if old.ip().is_some_and(|old| old.is_ipv4() != own.is_ipv4() || !stays(old)) {
-            return Some(format!("link {id} moves to another interface or IP version"));
+    // The ring's socket is bound to one address, so the two ends miss each other until both have reloaded.
+    for node in [new.own(), peer] {
+        let old = running.nodes().iter().find(|old| old.id() == node.id());
+        if old.is_some_and(|old| old.address_on(index) != node.address_on(at)) {
+            return Some(format!("the address of {} on link {id} changes", node.name()));
         }
     }
+    let own = new.own().address_on(at);
     let name = after.interface().filter(|name| before.interface() != Some(name))?;
     let is_same = own.ip().is_none_or(|own| interfaces.holders(own).any(|(it, _)| it.name == name));
     let exists = interfaces.all.iter().any(|it| it.name == name);
@@ -65,45 +86,56 @@ mod tests {
     use super::super::interfaces::Interface;
     use super::*;
 
-    /// Each link is its id, further keys, and the last byte of this node's address.
-    fn config(links: &[(u8, &str, u8)]) -> Config {
-        let mut text = "[cluster]\nname = \"t\"\n".to_owned();
+    /// Each link is its id, further keys, and the last bytes of the addresses of n1 and n2.
+    type TestLink = (u8, &'static str, [u8; 2]);
+    const FIRST: TestLink = (0, "", [1, 2]);
+    const SECOND: TestLink = (1, "", [1, 2]);
+
+    fn config(mode: &str, links: &[TestLink]) -> Config {
+        let mut text = format!("[cluster]\nname = \"t\"\n[ring]\nlink_mode = \"{mode}\"\n");
         for (id, keys, _) in links {
             text += &format!("[[link]]\nid = {id}\n{keys}\n");
         }
         for node in 1..=2 {
-            let address =
-                |(id, _, own): &(u8, &str, u8)| format!("10.0.{id}.{}", if node == 1 { *own } else { 2 });
-            let addresses: Vec<String> = links.iter().map(address).collect();
+            let addresses: Vec<String> =
+                links.iter().map(|(id, _, hosts)| format!("10.0.{id}.{}", hosts[node - 1])).collect();
             text += &format!("[[node]]\nid = {node}\nname = \"n{node}\"\naddresses = {addresses:?}\n");
         }
         Config::parse(&text, "t.toml", Some("n1")).expect("a good file")
     }
 
-    #[test]
-    fn a_peer_keeps_one_link_on_which_it_is_heard() {
-        let interface =
-            |ifindex, name: &str| Interface { ifindex, name: name.to_owned(), ..Interface::default() };
-        let addresses = [("10.0.0.1/24", 2), ("10.0.0.9/24", 2), ("10.0.1.1/24", 3), ("10.0.0.7/32", 3)];
+    fn check(mode: &str, new: &[TestLink], heard: u8) -> Result<(), String> {
         let interfaces = Interfaces {
-            all: vec![interface(2, "eth0"), interface(3, "eth1")],
-            addresses: addresses.map(|(net, ifindex)| (net.parse().expect("a network"), ifindex)).to_vec(),
+            all: vec![Interface { ifindex: 2, name: "eth0".to_owned(), ..Interface::default() }],
+            addresses: vec![("10.0.0.1/24".parse().expect("a network"), 2)],
             ..Interfaces::default()
         };
-        let running = config(&[(0, "", 1), (1, "", 1)]);
-        let check = |new, heard| check_reload(&running, &config(new), &interfaces, |_| heard);
+        check_reload(&config(mode, &[FIRST, SECOND]), &config(mode, new), &interfaces, |_| heard)
+    }
+
+    #[test]
+    fn a_peer_keeps_one_link_on_which_it_is_heard() {
         let breaking: [(&[_], _); 5] = [
-            (&[(1, "", 1)], "link 0 is removed"),
-            (&[(0, "port = 7000", 1), (1, "", 1)], "link 0 changes its port"),
-            (&[(0, "", 8), (1, "", 1)], "no interface has 10.0.0.8"),
-            (&[(0, "", 7), (1, "", 1)], "link 0 moves to another interface"),
-            (&[(0, "interface = \"eht0\"", 1), (1, "", 1)], "link 0 moves to the interface eht0"),
+            (&[SECOND], "link 0 is removed"),
+            (&[(0, "port = 7000", [1, 2]), SECOND], "link 0 changes its port"),
+            (&[(0, "", [9, 2]), SECOND], "the address of n1 on link 0 changes"),
+            (&[(0, "", [1, 9]), SECOND], "the address of n2 on link 0 changes"),
+            (&[(0, "interface = \"eht0\"", [1, 2]), SECOND], "link 0 moves to the interface eht0"),
         ];
         for (new, why) in breaking {
-            let refusal = check(new, 0b01).expect_err(why);
+            let refusal = check("passive", new, 0b01).expect_err(why);
             assert!(refusal.contains(why) && refusal.contains("to n2"), "{refusal}");
-            assert_eq!((check(new, 0b11), check(new, 0)), (Ok(()), Ok(())), "{why}");
+            assert_eq!((check("passive", new, 0b11), check("passive", new, 0)), (Ok(()), Ok(())), "{why}");
+            assert!(check("none", new, 0b11).expect_err(why).contains(why));
         }
-        assert_eq!(check(&[(0, "interface = \"eth0\"", 9)], 0b01), Ok(()));
+        assert_eq!(check("passive", &[(0, "interface = \"eth0\"", [1, 2])], 0b01), Ok(()));
+    }
+
+    #[test]
+    fn a_ring_with_one_link_stays_on_it() {
+        let better = [FIRST, (1, "priority = 9", [1, 2])];
+        assert!(check("none", &better, 0b11).expect_err("the ring moves").contains("no longer the best"));
+        assert_eq!((check("none", &better, 0), check("passive", &better, 0b11)), (Ok(()), Ok(())));
+        assert_eq!(check("none", &[FIRST], 0b11), Ok(()));
     }
 }

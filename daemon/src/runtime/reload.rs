@@ -5,6 +5,7 @@ use ringbeat_core::state::Standing;
 
 use super::Runtime;
 use crate::agreed::{config_id, digest_of};
+use crate::carrier::Downcheck;
 use crate::electorate::Kept;
 use crate::failover::roster_of;
 use crate::messages::{Reload, RingMessage};
@@ -109,6 +110,7 @@ impl Runtime {
         self.check_reload(&config)?;
         self.links.reconfigure(&config, &mut self.kernel)?;
         stop::extend_watchdog(config.cluster().daemon_stall_ms());
+        self.downcheck = Downcheck::new(config.ring().totem().downcheck_ms);
         self.events.learn_names(&config);
         self.files.standing.add_rule(config.quorum());
         self.threads.ring.send(RingMessage::Links(Box::new(config.clone())));

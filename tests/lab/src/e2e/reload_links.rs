@@ -15,7 +15,7 @@ use super::{
     state::shell,
     views::configure,
 };
-use crate::{Cut, Lab, LabSpec, Node};
+use crate::{Cut, Lab, LabSpec, Node, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "reload/links_on_xdp", needs: ALL, timeout: LONG, run: |ctx| come_and_go(ctx, "generic") },
@@ -135,25 +135,40 @@ fn come_and_go(ctx: &mut Ctx, datapath: &str) -> Result<()> {
     lab.down()
 }
 
-/// The only link's addresses change while it carries the cluster.
+/// A node's address changes on the link that carries the ring.
 fn addresses(ctx: &mut Ctx) -> Result<()> {
     let lab = start(ctx, "generic")?;
     let n2 = lab.node("n2")?;
-    let moved = file("generic", &[STEADY]).replace("10.77.0.2", "10.77.0.22");
-    ctx.step("an address that no interface has is refused");
-    configure(&n2, |_| moved.clone())?;
-    let refusal = ringbeat(&n2, "reload", 1)?;
-    ensure!(refusal.contains("no interface has 10.77.0.22"), "{refusal}");
-    configure(&n2, |_| file("generic", &[STEADY]))?;
+    ctx.step("not on the only link");
+    for node in [&lab.node("n1")?, &n2] {
+        configure(node, |text| text.replace("10.77.0.2", "10.77.0.22"))?;
+        let refusal = ringbeat(node, "reload", 1)?;
+        ensure!(refusal.contains("the address of n2 on link 0 changes"), "{refusal}");
+    }
+    let two = file("generic", &[STEADY, SECOND]);
+    reload(&lab, &two)?;
+    is_answered(&lab, 1, 2)?;
 
-    ctx.step("n2 gets another address");
+    ctx.step("n2 gets another address, which the others learn late");
+    let moved = two.replace("10.77.0.2", "10.77.0.22");
     shell(&n2, "echo 1 > /proc/sys/net/ipv4/conf/hb0/promote_secondaries")?;
     shell(&n2, "ip address add 10.77.0.22/24 dev hb0")?;
-    reload(&lab, &moved)?;
+    configure(&n2, |_| moved.clone())?;
+    ringbeat(&n2, "reload", 0)?;
     wait("n2 uses it", || Ok(link(&n2, 0)?.address == "10.77.0.22"))?;
+    // A change needs the ring, which has to find the other link.
+    apply(
+        &n2,
+        "[[resource]]\nname = 'idle'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n",
+    )?;
+    is_done(&lab, &NAMES, 3)?;
+    for name in ["n1", "n3"] {
+        configure(&lab.node(name)?, |_| moved.clone())?;
+        ringbeat(&lab.node(name)?, "reload", 0)?;
+    }
     quiet();
     shell(&n2, "ip address del 10.77.0.2/24 dev hb0")?;
-    is_answered(&lab, 0, 1)?;
+    is_answered(&lab, 0, 2)?;
 
     ctx.step("its address becomes a host name, which resolves late");
     for node in lab.nodes() {
@@ -166,12 +181,14 @@ fn addresses(ctx: &mut Ctx) -> Result<()> {
         Ok(status(node)?.warnings.iter().any(|it| it.contains("beat2.test has not been resolved")))
     };
     lab.nodes().try_for_each(|node| wait("the name is missed", || warns(&node)))?;
-    is_answered(&lab, 0, 1)?;
+    is_answered(&lab, 0, 2)?;
     for node in lab.nodes() {
         fs::write(node.etc().join("hosts"), "10.77.0.22 beat2.test\n")?;
         wait("the name is resolved", || Ok(!warns(&node)?))?;
     }
-    is_answered(&lab, 0, 1)?;
+    is_answered(&lab, 0, 2)?;
     has_no_gap(&lab)?;
+    let events = client(&n2)?.events(None, None)?;
+    ensure!(!events.iter().any(|it| it.kind == "quorum_lost"), "n2 has lost quorum");
     lab.down()
 }
