@@ -145,7 +145,7 @@ fn addresses(ctx: &mut Ctx) -> Result<()> {
         let refusal = ringbeat(node, "reload", 1)?;
         ensure!(refusal.contains("the address of n2 on link 0 changes"), "{refusal}");
     }
-    let two = file("generic", &[STEADY, SECOND]);
+    let two = file("generic", &[STEADY, SECOND]) + "[ring]\ntoken_ms = 2000\n";
     reload(&lab, &two)?;
     is_answered(&lab, 1, 2)?;
 
@@ -153,10 +153,14 @@ fn addresses(ctx: &mut Ctx) -> Result<()> {
     let moved = two.replace("10.77.0.2", "10.77.0.22");
     shell(&n2, "echo 1 > /proc/sys/net/ipv4/conf/hb0/promote_secondaries")?;
     shell(&n2, "ip address add 10.77.0.22/24 dev hb0")?;
+    let epoch = status(&n2)?.ring.epoch;
     configure(&n2, |_| moved.clone())?;
     ringbeat(&n2, "reload", 0)?;
     wait("n2 uses it", || Ok(link(&n2, 0)?.address == "10.77.0.22"))?;
-    // A change needs the ring, which has to find the other link.
+    wait("the ring has lost its token, and found the other link", || {
+        let ring = status(&n2)?.ring;
+        Ok(ring.epoch > epoch && ring.state == "operational")
+    })?;
     apply(
         &n2,
         "[[resource]]\nname = 'idle'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n",
