@@ -20,6 +20,7 @@ use crate::{Cut, Lab, LabSpec, Node, bench::failover::services::apply};
 pub(super) const TESTS: &[Test] = &[
     Test { name: "reload/file", needs: ALL, timeout: LONG, run: file },
     Test { name: "reload/nodes", needs: ALL, timeout: LONG, run: nodes },
+    Test { name: "reload/votes", needs: ALL, timeout: LONG, run: votes },
     Test { name: "reload/links", needs: ALL, timeout: LONG, run: links },
     Test { name: "reload/profile", needs: ALL, timeout: LONG, run: profile },
     Test { name: "reload/addresses", needs: ALL, timeout: LONG, run: addresses },
@@ -164,6 +165,47 @@ fn nodes(ctx: &mut Ctx) -> Result<()> {
     cluster.write(|settings| settings.nodes = 3)?;
     cluster.reload("- node.n5")?;
     cluster.finish()
+}
+
+/// Votes and the quorum rule change, and a change that has not begun is taken back.
+fn votes(ctx: &mut Ctx) -> Result<()> {
+    let mut cluster = Serving::start(ctx, 3)?;
+    let reload = |lab: &Lab, names: &[&str], text: &str| -> Result<()> {
+        for name in names {
+            let node = lab.node(name)?;
+            configure(&node, |_| text.to_owned())?;
+            ringbeat(&node, "reload", 0)?;
+        }
+        Ok(())
+    };
+    let first = cluster.settings.text();
+    cluster.settings.version = 2;
+    let heavy = cluster.settings.text().replace("name = \"n2\"", "name = \"n2\"\nvotes = 2");
+    ctx.step("n1 takes a change back");
+    reload(&cluster.lab, &["n1"], &heavy)?;
+    ensure!(client(&cluster.lab.node("n1")?)?.quorum()?.change.is_some());
+    reload(&cluster.lab, &["n1"], &first)?;
+    is_done(&cluster.lab, &NAMES[..3], 3)?;
+    ctx.step("n2 gets a second vote");
+    reload(&cluster.lab, &NAMES[..3], &heavy)?;
+    is_done(&cluster.lab, &NAMES[..3], 4)?;
+    // `two_node` restarts the service, because its default protection changes from the lease to fencing.
+    cluster.is_undisturbed()?;
+    ctx.step("n3 leaves, and the rest is a two-node cluster");
+    let is_settled = |lab: &Lab| Ok(client(&lab.node("n1")?)?.state(None)?.standing == "settled");
+    wait("the store is settled", || is_settled(&cluster.lab))?;
+    cluster.lab.node("n3")?.stop(PATIENCE)?;
+    (cluster.settings.version, cluster.settings.nodes) = (3, 2);
+    reload(&cluster.lab, &NAMES[..2], &(cluster.settings.text() + "\n[quorum]\ntwo_node = true\n"))?;
+    is_done(&cluster.lab, &NAMES[..2], 2)?;
+    wait("the store is settled", || is_settled(&cluster.lab))?;
+    let said = client(&cluster.lab.node("n1")?)?.quorum()?;
+    ensure!(said.quorum == 1, "{said:?}");
+    ctx.step("n2 goes on alone");
+    cluster.lab.node("n1")?.stop(PATIENCE)?;
+    let n2 = cluster.lab.node("n2")?;
+    wait("n2 has the address", || Ok(status(&n2)?.addresses.iter().all(|it| it.here == "open")))?;
+    cluster.watch.judge(cluster.lab)
 }
 
 fn links(ctx: &mut Ctx) -> Result<()> {
