@@ -98,8 +98,8 @@ impl Runtime {
         // Until then, the nodes that have the cluster configuration could all be voted out.
         let is_unsettled =
             matches!(self.threads.ring.state().now().standing, Standing::Founding | Standing::Short(_));
-        let begins_change = self.supervisor.membership().underway().is_none();
-        if is_unsettled && begins_change && config.voters() != self.info.config.voters() {
+        let in_force = self.files.electorate.outgoing().map_or(&self.info.config, |(before, _)| before);
+        if is_unsettled && ![in_force.voters(), self.info.config.voters()].contains(&config.voters()) {
             let text = "cannot change nodes or votes until the cluster configuration is settled; see `ringbeat doctor`";
             return Err(text.to_owned());
         }

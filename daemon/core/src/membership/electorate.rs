@@ -344,7 +344,8 @@ impl Membership {
         state.sole = state.sole & !(1 << row.slot) | u64::from(row.is_sole()) << row.slot;
         state.said[usize::from(row.slot)] = lives;
         // A change has a version that none had before, so nobody can mean an older time.
-        if row.is_confirmed() && (!state.standing.again || self.underway.is_some()) {
+        if row.is_confirmed() && (!state.standing.again || self.underway.is_some()) && !self.stays_ready(row)
+        {
             self.confirm(now_ns);
         }
     }

@@ -37,7 +37,7 @@ use ringbeat_common::view::View;
 
 use super::choice::bits;
 use super::electorate::Electorate;
-use super::{Membership, NodeConfig, Output};
+use super::{Membership, NodeConfig, Output, Row};
 use crate::mutation::Mutation;
 use crate::quorum::{self, Quorum, Rule, Said, Standing, Voters};
 
@@ -225,6 +225,17 @@ impl Membership {
             && installed.members == self.choice
             && bits(self.choice).all(|slot| self.row(slot).is_some_and(|row| row.installed == installed));
         announced.config() == joint || is_quiet && self.is_quorate() && self.awaited(change) == 0
+    }
+
+    /// Whether a peer that runs the incoming configuration is no reason to follow it yet. With the same voters it may only have
+    /// started with the new file, and this node would leave better company that has not reloaded.
+    pub(super) fn stays_ready(&self, peer: &Row) -> bool {
+        self.underway.as_ref().is_some_and(|change| {
+            change.stage == Stage::Ready
+                && peer.electorate() == self.own_row().electorate()
+                && self.choice >> peer.slot & 1 == 0
+                && self.choice & self.awaited(change) != 0
+        })
     }
 
     /// Nodes of the incoming electorate that are not heard to run it.

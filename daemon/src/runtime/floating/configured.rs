@@ -84,7 +84,7 @@ pub(in crate::runtime) struct ConfiguredAddress {
     bar: Bar,
     /// How the address thread knows it.
     number: usize,
-    /// A reload has added it, and the gate thread has yet to gate all interfaces.
+    /// A reload has added it or changed its interface, and the gate thread has yet to attach the gates.
     is_new: bool,
 }
 
@@ -219,8 +219,8 @@ impl ConfiguredAddresses {
             if address.service.interface() != service.interface() {
                 // The next check adds it to the new interface.
                 holder.actions().inspect(|actions| actions.release(address.number));
-                (address.ifindex, address.is_held) = (0, false);
-                holder.keep_gated(&address.interface);
+                (address.ifindex, address.is_held, address.is_new) = (0, false, true);
+                holder.keep_gated(address.service.interface().unwrap_or(&address.interface));
             }
             address.service = service.clone();
             self.all.push(address);
@@ -234,7 +234,7 @@ impl ConfiguredAddresses {
                 actions.release(number);
                 self.removed.push((Some(number), address.service.address()));
             }
-            holder.keep_gated(&address.interface);
+            holder.keep_gated(address.service.interface().unwrap_or(&address.interface));
         }
         self.able = None;
     }

@@ -143,3 +143,22 @@ fn a_partition_at_any_moment_leaves_one_quorum_and_the_change_ends() {
         assert!(world.is_whole(&five), "{alone} after {after_ms} ms: {:?}", world.cluster.views());
     }
 }
+
+/// Without the judge: a start with the same voters needs no joint stage.
+#[test]
+fn a_ready_node_does_not_leave_a_member_for_one_that_started_with_the_new_file() {
+    let next = named(ones(0..3), 2);
+    let mut world = World::of(&ones(0..3));
+    world.reload(0, &next).expect("a change");
+    world.stop(1);
+    world.run(100);
+    world.start_with(1, &next, |it| (it.outgoing, it.standing.confirmed) = (None, true)).expect("a start");
+    world.run(2000);
+    assert_eq!(world.cluster.views(), [0b101, 0b010, 0b101]);
+    let mut config = world.cluster.machines[&2].config.clone();
+    world.record(2, &next).expect("a change")(&mut config);
+    world.cluster.machines.get_mut(&2).expect("there").reconfigure(config, None, world.cluster.now_ns);
+    world.cluster.drain(2);
+    world.cluster.run(2000);
+    assert!(world.is_whole(&next), "{:?}", world.cluster.views());
+}
