@@ -1,7 +1,7 @@
 //! What the three machines of a node send one another. Messages from one sender arrive in order.
 
+use core::net::IpAddr;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use bytes::Bytes;
 use ipnet::IpNet;
