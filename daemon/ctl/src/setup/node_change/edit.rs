@@ -40,7 +40,9 @@ impl NodeListEdit {
             if count > 2 && config.quorum().two_node {
                 quorum.remove("two_node");
             }
-            if let Some(expected) = config.quorum().expected_votes {
+            // The parser drops a value that is the default. With allow_downscale it is a lower limit, and stays.
+            if quorum.contains_key("expected_votes") && !config.quorum().allow_downscale {
+                let expected = config.quorum().expected(&config.voters());
                 set(quorum, "expected_votes", self.expected_votes(expected, config).into());
             }
         }
@@ -201,7 +203,7 @@ mod tests {
             [(3, &[][..], &[4][..], 4), (5, &[], &[4], 5), (3, &[3], &[], 2)]
         {
             let text = with(Config::example(), &format!("expected_votes = {expected}"));
-            assert_eq!(parse(&edited(&text, remove, add)).quorum().expected_votes, Some(wanted));
+            assert!(edited(&text, remove, add).contains(&format!("\nexpected_votes = {wanted}\n")));
         }
     }
 

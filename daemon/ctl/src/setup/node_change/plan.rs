@@ -244,6 +244,6 @@ mod tests {
             check_votes(&report, &edited(&edit, &text, &parse(&text), 2).unwrap().1)
         };
         assert!(remove_third(3).is_ok());
-        assert!(remove_third(5).unwrap_err().to_string().contains("needs 3 votes, and would have 2"));
+        assert!(remove_third(4).unwrap_err().to_string().contains("needs 3 votes, and would have 2"));
     }
 }
