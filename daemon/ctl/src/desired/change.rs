@@ -18,7 +18,7 @@ use ringbeat_admin::outlook::{Outlook, removed_running};
 use ringbeat_admin::span::Span;
 use ringbeat_admin::warnings::warnings;
 use ringbeat_control::text::printable;
-use ringbeat_control::{ClientError, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code};
+use ringbeat_control::{Client, ClientError, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
@@ -379,7 +379,7 @@ pub(crate) fn wait(
         };
         let is_idle = is_carried_out && matches!(report.standing.as_str(), "idle" | "empty");
         // The plan follows the last result, so that takes one more round.
-        let has_pending_tracks = is_idle && has_pending_tracks(cluster, &report)?;
+        let has_pending_tracks = is_idle && has_pending_tracks(&mut client, &report)?;
         let is_idle =
             is_idle && !std::mem::replace(&mut had_pending_tracks, has_pending_tracks) && !has_pending_tracks;
         if is_idle || Instant::now() >= end {
@@ -392,9 +392,9 @@ pub(crate) fn wait(
     }
 }
 
-fn has_pending_tracks(cluster: &Cluster<'_>, report: &FailoverReport) -> Result<bool, Failure> {
+fn has_pending_tracks(client: &mut Client, report: &FailoverReport) -> Result<bool, Failure> {
     let Some(status) = status_of(report)? else { return Ok(false) };
-    let Ok(desired) = parse_stored(&current(cluster.socket)?.0) else { return Ok(false) };
+    let Ok(desired) = parse_stored(&super::current_of(client)?.0) else { return Ok(false) };
     Ok(desired.tracks.iter().any(|track| status.nodes.iter().any(|node| track.is_pending_on(node))))
 }
 

@@ -115,7 +115,11 @@ pub(crate) fn history(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
 /// The last version, and what it says; nothing before there is one. Until a majority has confirmed one it is the newest on this node's
 /// disk: a change that is made from an outdated version is refused.
 pub(crate) fn current(socket: &Path) -> Result<(String, Option<String>), Failure> {
-    let mut client = Client::connect(socket)?;
+    current_of(&mut Client::connect(socket)?)
+}
+
+/// The same on a connection that is open.
+fn current_of(client: &mut Client) -> Result<(String, Option<String>), Failure> {
     let mut report = client.state(None)?;
     if let Some(version) = unconfirmed_version(&report) {
         report = client.state(Some(version))?;
