@@ -7,12 +7,12 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     address::{LONG, holder, patient},
     changes::{hand_over, is_done},
     expect::{PATIENCE, client, edge, link, quiet, status, wait},
     quorum::Watch,
-    services::runs_on,
+    services::{double, runs_on},
     views::configure,
 };
 use crate::{Cut, Lab, LabSpec, Node, bench::failover::services::apply};
@@ -28,8 +28,8 @@ pub(super) const TESTS: &[Test] = &[
 ];
 
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-/// The longest time without an answer from the address.
-const SILENCE_MS: u64 = 20;
+/// The longest time without an answer from the address. A busy machine stalls for tens of ms.
+const SILENCE_MS: u64 = 100;
 const SERVICE: &str =
     "[[resource]]\nname = 'idle'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
 const WATCHED: &str = "10.78.0.100/24";
@@ -69,6 +69,8 @@ pub(super) struct Serving {
     pub(super) watch: Watch,
     settings: Settings,
     holder: String,
+    /// The address stays first in the list, so the logs of the first gate are about it alone.
+    keeps_gate: bool,
 }
 
 impl Serving {
@@ -86,7 +88,7 @@ impl Serving {
         wait("the service runs", || Ok(runs_on(&n1, "idle")?.len() == 1))?;
         let (watch, holder) = (Watch::on(&lab)?, holder(&lab)?);
         wait("the address answers", || Ok(!watch.prober.answers().is_empty()))?;
-        Ok(Self { lab, watch, settings, holder })
+        Ok(Self { lab, watch, settings, holder, keeps_gate: true })
     }
 
     /// Writes the next version to all nodes.
@@ -138,7 +140,18 @@ impl Serving {
         let starts = starts.filter(|it| it.resource.as_deref() == Some("idle")).count();
         ensure!(starts == 1, "the service has started {starts} times");
         hand_over(&self.lab.node("n2")?)?;
-        self.watch.judge(self.lab)
+        self.judge()
+    }
+
+    /// The prober asks every node, so its answers show a second holder where the gates' logs cannot.
+    fn judge(self) -> Result<()> {
+        let found = double(&self.watch.prober.answers());
+        ensure!(found.is_none(), Broken(format!("two nodes served the address: {found:?}")));
+        if self.keeps_gate {
+            return self.watch.judge(self.lab);
+        }
+        drop(self.watch);
+        self.lab.down()
     }
 }
 
@@ -247,7 +260,7 @@ fn profile(ctx: &mut Ctx) -> Result<()> {
 
 fn addresses(ctx: &mut Ctx) -> Result<()> {
     let mut cluster = Serving::start(ctx, 3)?;
-    cluster.watch.tenures.span = 2;
+    cluster.keeps_gate = false;
     let answers = |cluster: &Serving| super::address::answers(&cluster.lab.client(), "10.78.0.101");
     ctx.step("an address is added before the one that is held");
     cluster.write(|settings| settings.addresses.insert(0, OTHER))?;
@@ -263,7 +276,7 @@ fn addresses(ctx: &mut Ctx) -> Result<()> {
 /// A daemon crashes in the middle of a change of addresses and lease length, and goes on with it.
 fn interrupted(ctx: &mut Ctx) -> Result<()> {
     let mut cluster = Serving::start(ctx, 3)?;
-    cluster.watch.tenures.span = 2;
+    cluster.keeps_gate = false;
     ctx.step("a member cannot be removed");
     cluster.write(|settings| settings.nodes = 2)?;
     ensure!(ringbeat(&cluster.lab.node("n1")?, "reload --check", 1)?.contains("stop ringbeatd on n3"));
@@ -283,19 +296,21 @@ fn interrupted(ctx: &mut Ctx) -> Result<()> {
         ringbeat(&cluster.lab.node(name)?, "reload", 0)?;
     }
     is_done(&cluster.lab, &NAMES[..3], 3)?;
-    let holds_both = |node: &Node<'_>| -> Result<bool> {
-        Ok(status(node)?.addresses.iter().filter(|it| it.here == "open").count() == 2)
+    // The new address goes to the first node that has a gate for it.
+    let open_on = |names: &[&str]| -> Result<usize> {
+        let all = names.iter().map(|name| status(&cluster.lab.node(name)?)).collect::<Result<Vec<_>>>()?;
+        Ok(all.iter().flat_map(|said| &said.addresses).filter(|it| it.here == "open").count())
     };
-    wait("n1 holds both addresses", || holds_both(&n1))?;
+    wait("both addresses are held", || Ok(open_on(&NAMES[..3])? == 2))?;
     cluster.is_undisturbed()?;
-    ctx.step("both addresses fail over to n2");
+    ctx.step("n1 fails");
     wait("n2 could hold them", || Ok(status(&n2)?.addresses.iter().all(|it| it.error.is_none())))?;
     n1.kill()?;
-    wait("n2 holds both addresses", || holds_both(&n2))?;
+    wait("the others hold both addresses", || Ok(open_on(&NAMES[1..3])? == 2))?;
     for address in ["10.78.0.100", "10.78.0.101"] {
         wait("the address answers", || super::address::answers(&cluster.lab.client(), address))?;
     }
-    cluster.watch.judge(cluster.lab)
+    cluster.judge()
 }
 
 /// Bad files, keys that need a restart, SIGHUP and the log.

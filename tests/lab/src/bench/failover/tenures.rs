@@ -42,8 +42,6 @@ impl Verdict {
 /// The gates of one number on all nodes of a lab.
 pub(crate) struct Tenures {
     gate: usize,
-    /// So many gates from that one on are judged as one, where an address changes its gate.
-    pub(crate) span: usize,
     skewed: bool,
     /// By the number of their map: a node that boots has another one.
     logs: RefCell<BTreeMap<u32, Log>>,
@@ -59,7 +57,7 @@ struct Log {
 impl Tenures {
     /// Of the gates of this number.
     pub(crate) fn watch(gate: usize, skewed: bool) -> Self {
-        Self { gate, span: 1, skewed, logs: RefCell::default() }
+        Self { gate, skewed, logs: RefCell::default() }
     }
 
     /// Takes up the logs that are pinned now, beside those that are known.
@@ -107,13 +105,12 @@ impl Tenures {
         let mut all = Vec::new();
         for Log { node, gates, forgotten_ns } in self.logs.borrow().values() {
             let true_ns = |ns: &u64| if self.skewed { clock_of(*node).true_ns(*ns) } else { *ns };
-            let tenures = (self.gate..self.gate + self.span).map(|gate| gates.tenures(gate, *forgotten_ns));
-            let tenures = tenures.collect::<Option<Vec<_>>>().with_context(|| {
+            let tenures = gates.tenures(self.gate, *forgotten_ns).with_context(|| {
                 format!(
                     "node {node} has had {TENURES_MAX} tenures or more in one run, and forgotten the first"
                 )
             })?;
-            all.extend(tenures.iter().flatten().map(|passes| Tenure {
+            all.extend(tenures.iter().map(|passes| Tenure {
                 node: *node,
                 first_ns: true_ns(passes.start()),
                 last_ns: true_ns(passes.end()),
