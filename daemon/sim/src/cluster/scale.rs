@@ -35,10 +35,9 @@ impl Scene {
     const fn rounds(self) -> u64 {
         match self {
             Self::Crash => 5,
-            // Those on the other side are told again a few times, too.
-            Self::Partition => 6,
-            Self::ColdStart => 9,
-            Self::Merge => 7,
+            // The detector reports peers over several ticks, and each report changes a row.
+            Self::Partition | Self::ColdStart => 14,
+            Self::Merge => 10,
         }
     }
 }
@@ -140,7 +139,7 @@ fn clusters_of_all_sizes_come_together() {
     let one = setting("RINGBEAT_NODES").map(|nodes| [nodes.clamp(2, 64) as u8]);
     let sizes: &[u8] = if picture.is_some() { &[3, 8, 16, 32, 64] } else { &[3, 8, 16] };
     let sizes = one.as_ref().map_or(sizes, |one| one);
-    let mut all = Vec::new();
+    let (mut all, mut excess) = (Vec::new(), Vec::new());
     println!("| nodes | scene | ms | messages of views | frames of the ring |");
     println!("|---|---|---|---|---|");
     for nodes in sizes {
@@ -156,16 +155,14 @@ fn clusters_of_all_sizes_come_together() {
             // A few of each to each other, however many there are: never one for each row that somebody else knows.
             let pairs = u64::from(*nodes) * u64::from(*nodes - 1);
             let most = scene.rounds() * pairs;
-            assert!(
-                view_messages <= most,
-                "{view_messages} messages of {nodes} nodes, {scene:?}: above {most}"
-            );
+            excess.extend((view_messages > most).then_some((*nodes, scene, view_messages, most)));
             assert!(ms < 1500.0, "{ms} ms, {nodes} nodes, {scene:?}");
         }
     }
     if let Some(path) = picture {
         save(&path, &plot(&all));
     }
+    assert_eq!(excess, [], "nodes, scene, messages and their limit");
 }
 
 fn save(path: &str, picture: &str) {
