@@ -31,6 +31,7 @@ mod repeat;
 mod run;
 mod script;
 mod service;
+pub mod sock_diag;
 mod sys;
 mod teller;
 mod tools;

@@ -1,0 +1,118 @@
+//! Lists and destroys the kernel's TCP sockets (sock_diag(7)). Two requests of a fixed form need no crate.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use rustix::net::netlink::SOCK_DIAG;
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
+
+/// Requests of linux/sock_diag.h.
+const BY_FAMILY: u16 = 20;
+const DESTROY: u16 = 21;
+/// The states in which the peer may be waiting: `ESTABLISHED`, `FIN_WAIT1`, `FIN_WAIT2`, `CLOSE_WAIT`, `LAST_ACK`, `CLOSING`.
+const CONNECTED: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
+/// Bytes of `nlmsghdr`, `inet_diag_sockid` and `inet_diag_msg`.
+const HEAD: usize = 16;
+const ID: usize = 48;
+pub(crate) const MESSAGE: usize = 72;
+/// The largest datagram that the kernel makes of a dump.
+const DATAGRAM_BYTES: usize = 32 * 1024;
+
+/// A socket: its family, and what the kernel knows it by.
+pub(crate) type Socket = (u8, [u8; ID]);
+
+/// Calls `take` with the local and the remote end of each TCP connection. IPv4 connections of dual-stack sockets have IPv4
+/// addresses.
+///
+/// # Errors
+/// The kernel lacks `CONFIG_INET_DIAG`.
+pub fn tcp_connections(mut take: impl FnMut(SocketAddr, SocketAddr)) -> io::Result<()> {
+    dump(CONNECTED, |message| {
+        if let Some((local, remote)) = endpoint(message, 4, 8).zip(endpoint(message, 6, 24)) {
+            take(local, remote);
+        }
+    })
+}
+
+fn endpoint(message: &[u8], port_at: usize, address_at: usize) -> Option<SocketAddr> {
+    let address = match i32::from(*message.first()?) {
+        libc::AF_INET => IpAddr::from(field::<4>(message, address_at)?),
+        _ => IpAddr::from(field::<16>(message, address_at)?).to_canonical(),
+    };
+    Some(SocketAddr::new(address, u16::from_be_bytes(field(message, port_at)?)))
+}
+
+/// Calls `take` with the `inet_diag_msg` of each socket in one of the `states`, a bit for each.
+pub(crate) fn dump(states: u32, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+    [libc::AF_INET as u8, libc::AF_INET6 as u8]
+        .into_iter()
+        .try_for_each(|family| ask(BY_FAMILY, libc::NLM_F_DUMP, states, (family, [0; ID]), &mut take))
+}
+
+/// Aborts a connection.
+pub(crate) fn destroy(socket: Socket) -> io::Result<()> {
+    ask(DESTROY, libc::NLM_F_ACK, u32::MAX, socket, |_| {})
+}
+
+/// One `inet_diag_req_v2`; `take` gets each `inet_diag_msg` of the answer. The kernel answers within the calls.
+fn ask(
+    kind: u16,
+    flags: i32,
+    states: u32,
+    (family, id): Socket,
+    mut take: impl FnMut(&[u8]),
+) -> io::Result<()> {
+    let line = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?;
+    let body = [&[family, libc::IPPROTO_TCP as u8, 0, 0][..], &states.to_ne_bytes(), &id].concat();
+    let (length, flags) = ((HEAD + body.len()) as u32, (libc::NLM_F_REQUEST | flags) as u16);
+    let request =
+        [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], &body].concat();
+    send(&line, &request, SendFlags::empty())?;
+    let mut datagram = vec![0; DATAGRAM_BYTES];
+    loop {
+        let (length, _) = recv(&line, &mut datagram[..], RecvFlags::DONTWAIT)?;
+        let mut rest = &datagram[..length];
+        while let Some((kind, body)) = next_message(&mut rest) {
+            if kind != BY_FAMILY {
+                // The end of a dump and an acknowledgement both begin with their error.
+                let error = field(body, 0).map_or(0, i32::from_ne_bytes);
+                return if error == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(-error)) };
+            }
+            take(body);
+        }
+    }
+}
+
+fn next_message<'a>(rest: &mut &'a [u8]) -> Option<(u16, &'a [u8])> {
+    let length = u32::from_ne_bytes(field(rest, 0)?) as usize;
+    let message = (u16::from_ne_bytes(field(rest, 4)?), rest.get(HEAD..length)?);
+    *rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+    Some(message)
+}
+
+pub(crate) fn field<const BYTES: usize>(bytes: &[u8], at: usize) -> Option<[u8; BYTES]> {
+    bytes.get(at..)?.first_chunk().copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn connections_are_listed_with_their_plain_addresses() {
+        for (listen, connect) in
+            [("127.0.0.1", "127.0.0.1"), ("::1", "::1"), ("::ffff:127.0.0.1", "127.0.0.1")]
+        {
+            let listener = TcpListener::bind((listen, 0)).expect("a port");
+            let port = listener.local_addr().expect("its address").port();
+            let client = TcpStream::connect((connect, port)).expect("a connection");
+            let _accepted = listener.accept().expect("the other end");
+            let (server, mut found) = (client.peer_addr().expect("the server"), Vec::new());
+            tcp_connections(|local, remote| found.extend((local == server).then_some(remote)))
+                .expect("a dump");
+            assert_eq!(found, [client.local_addr().expect("the client")], "{listen}");
+        }
+    }
+}
