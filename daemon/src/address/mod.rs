@@ -11,6 +11,7 @@ mod lines;
 mod notes;
 mod place;
 mod promotion;
+mod reset;
 mod routes;
 mod sweep;
 pub mod wire;
@@ -18,6 +19,7 @@ mod worker;
 
 use std::io;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
@@ -26,6 +28,7 @@ use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use thiserror::Error;
 
 use self::place::Place;
+use self::reset::ResetHandle;
 pub use self::routes::AddressOptions;
 use self::worker::Worker;
 use crate::network::InterfaceTable;
@@ -39,6 +42,7 @@ enum Order {
     Take { index: usize, address: IpNet, interface: String },
     Forget(usize),
     Configure(AddressOptions),
+    ReportTo(ResetHandle),
     Hold { index: usize, ifindex: u32, announced: bool },
     Announce(usize),
     AnnounceAll,
@@ -142,6 +146,12 @@ impl Actions {
             }
         })?;
         Ok(Self { orders, done })
+    }
+
+    /// Starts the thread for `reset_connections`, which inherits the caller's scheduling. `cpg_socket` is this daemon's.
+    pub fn start_resets(&self, cpg_socket: PathBuf) -> io::Result<()> {
+        self.order(Order::ReportTo(ResetHandle::start(cpg_socket)?));
+        Ok(())
     }
 
     /// There is one more address, by a number that no other has or has had.

@@ -115,6 +115,11 @@ impl Place {
         }
     }
 
+    /// Whether it has been announced, or is about to be.
+    pub(super) const fn is_announced(&self) -> bool {
+        self.announced_from.is_some()
+    }
+
     /// When something is to be done for it.
     pub(super) fn due(&self) -> Option<Instant> {
         self.announcement_due().into_iter().chain(self.try_at).min()

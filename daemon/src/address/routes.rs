@@ -18,12 +18,14 @@ use crate::sys::socket::interface_index;
 /// `ip route` shows it as `proto 114`. Addresses are marked with the same number.
 const PROTOCOL: u8 = 0x72;
 
-/// The labels and routes of a cluster configuration, by address.
+/// The optional parameters of the `address` resources of a cluster configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressOptions {
     labels: BTreeMap<IpAddr, String>,
     /// Each route with its text.
     routes: BTreeMap<IpAddr, Vec<(Route, String)>>,
+    /// The addresses with `reset_connections`.
+    pub(super) resetting: BTreeSet<IpAddr>,
 }
 
 impl AddressOptions {
@@ -35,6 +37,9 @@ impl AddressOptions {
             let Some(address) = resource.address() else { continue };
             if let Some(label) = resource.parameters.get("label").and_then(|label| label.text()) {
                 options.labels.insert(address, label.to_owned());
+            }
+            if resource.parameters.get("reset_connections").and_then(|it| it.text()) == Some("true") {
+                options.resetting.insert(address);
             }
             if let Some(routes) = resource.parameters.get("routes") {
                 let parsed = routes.list().iter().filter_map(|text| Some((text.parse().ok()?, text.clone())));

@@ -111,8 +111,11 @@ fn ethernet(to: [u8; 6], from: [u8; 6], kind: u16) -> Vec<u8> {
 /// Over the message and the pseudo-header (RFC 4443, section 2.3).
 fn checksum(from: Ipv6Addr, to: Ipv6Addr, message: &[u8]) -> u16 {
     let pseudo = [0, 0, 0, message.len() as u8, 0, 0, 0, ICMPV6];
-    let octets = from.octets().into_iter().chain(to.octets()).chain(pseudo).chain(message.iter().copied());
-    let octets: Vec<u8> = octets.collect();
+    internet_checksum(&[&from.octets()[..], &to.octets(), &pseudo, message].concat())
+}
+
+/// RFC 1071.
+pub(super) fn internet_checksum(octets: &[u8]) -> u16 {
     let mut sum: u32 =
         octets.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(*pair.get(1).unwrap_or(&0))).sum();
     while sum >> 16 != 0 {

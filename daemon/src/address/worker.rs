@@ -13,6 +13,7 @@ use super::lines::Lines;
 use super::notes::{LinkChanges, Notes};
 use super::place::{Place, Wish};
 use super::promotion::{ahead_of_host, remove_alone};
+use super::reset::ResetHandle;
 use super::routes::RouteKeeper;
 use super::sweep::Sweep;
 use super::wire::Claim;
@@ -43,6 +44,7 @@ pub(super) struct Worker<'teller> {
     places: BTreeMap<usize, Place>,
     lines: Lines,
     routes: RouteKeeper,
+    resets: ResetHandle,
     interfaces: InterfaceTable,
     /// A dump of all addresses, made at most once each time that the thread wakes: many may be taken over at once.
     dump: Option<Vec<Found>>,
@@ -61,6 +63,7 @@ impl<'teller> Worker<'teller> {
             places,
             lines: Lines::default(),
             routes: RouteKeeper::default(),
+            resets: ResetHandle::default(),
             interfaces,
             dump: None,
             teller,
@@ -141,8 +144,16 @@ impl<'teller> Worker<'teller> {
             Order::Take { index, address, interface } => {
                 self.places.insert(index, Place::new(address, &interface));
             }
-            Order::Forget(index) => drop(self.places.remove(&index)),
+            Order::Forget(index) => {
+                self.report_release(index);
+                self.places.remove(&index);
+            }
+            Order::ReportTo(resets) => self.resets = resets,
             Order::Configure(options) => {
+                // After a graceful restart, the configuration may come later than the announcements that the reset thread waits for.
+                let added = self.resets.configure(&options.resetting);
+                let missed = self.places.values_mut().filter(|it| added.contains(&it.address.addr()));
+                missed.filter(|it| it.is_announced()).for_each(|it| it.announce_from(Instant::now()));
                 self.routes.configure(options);
                 self.remove_unwanted_routes(netlink);
             }
@@ -152,7 +163,10 @@ impl<'teller> Worker<'teller> {
                     self.announce(index);
                 }
             }
-            Order::Release(index) => self.wish(index, Wish::Gone),
+            Order::Release(index) => {
+                self.report_release(index);
+                self.wish(index, Wish::Gone);
+            }
             Order::Announce(index) => self.announce(index),
             Order::AnnounceAll => {
                 let now = Instant::now();
@@ -180,6 +194,12 @@ impl<'teller> Worker<'teller> {
     fn remove_unwanted_routes(&mut self, netlink: &mut Netlink) {
         let held = self.places.values().filter(|place| matches!(place.wish, Wish::Held(_)));
         self.routes.remove_unwanted(held.map(|place| place.address.addr()), netlink);
+    }
+
+    fn report_release(&self, index: usize) {
+        if let Some(place) = self.places.get(&index).filter(|place| place.is_announced()) {
+            self.resets.released(place.address.addr());
+        }
     }
 
     fn wish(&mut self, index: usize, wish: Wish) {
@@ -271,9 +291,16 @@ impl<'teller> Worker<'teller> {
         let count = self.places.len();
         let Some(place) = self.places.get_mut(&index) else { return };
         let Some(announcement) = place.take_announcement(Instant::now(), index, count) else { return };
-        let Some(ifindex) = place.held_on().filter(|ifindex| *ifindex != LOOPBACK) else { return };
+        let Some(ifindex) = place.held_on() else { return };
         let address = place.address.addr();
+        if ifindex == LOOPBACK {
+            return self.resets.announced(address, ifindex);
+        }
         let mut sent = self.lines.announce(address, ifindex);
+        // A closed gate fails the send with ENOBUFS.
+        if sent.is_ok() {
+            self.resets.announced(address, ifindex);
+        }
         if sent.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock) {
             // Of many addresses, the last ones would miss every round.
             place.resend_at = Some(Instant::now() + RESEND);

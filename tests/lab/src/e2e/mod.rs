@@ -50,6 +50,7 @@ mod promotion;
 mod quorum;
 mod reload;
 mod reload_links;
+mod resets;
 mod ring_links;
 mod rings;
 mod services;
@@ -195,6 +196,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         address::TESTS,
         strangers::TESTS,
         floating::TESTS,
+        resets::TESTS,
         rings::TESTS,
         ring_links::TESTS,
         groups::TESTS,

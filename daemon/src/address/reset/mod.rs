@@ -1,0 +1,82 @@
+//! `reset_connections`: the new holder of a floating IP resets the TCP connections of the previous one.
+//!
+//! The holder lists the connections to the address and replicates the list in a process group. After a takeover, the new holder
+//! sends each listed client a tickle ACK. The client answers with an ACK that has the right sequence numbers, and the new
+//! holder's kernel, which has no such connection, answers that with a reset.
+//!
+//! Tickle ACKs only follow an announcement that has passed the gate. The client's answer then finds the new holder, and no
+//! neighbour lookup starts behind a closed gate, where it would stall that neighbour for a second.
+//!
+//! The thread has normal scheduling, and no other thread waits for it.
+
+mod group;
+mod list;
+mod message;
+mod tickle;
+mod worker;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
+
+/// What the address thread reports.
+#[derive(Debug)]
+enum Notice {
+    /// The addresses with `reset_connections`.
+    Configured(BTreeSet<IpAddr>),
+    /// An announcement has passed the gate.
+    Announced { address: IpAddr, ifindex: u32, at: Instant },
+    /// This node no longer holds the address.
+    Released(IpAddr),
+}
+
+/// The address thread's end of the reset thread. The default one has no thread.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ResetHandle {
+    notices: Option<Sender<Notice>>,
+    addresses: BTreeSet<IpAddr>,
+}
+
+impl ResetHandle {
+    /// Starts the thread, which sleeps until an address has the option, and ends with the handle.
+    pub(super) fn start(cpg_socket: PathBuf) -> io::Result<Self> {
+        let (notices, inbox) = mailbox(LOSSLESS, None);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let run = move || runtime.block_on(worker::ResetWorker::new(cpg_socket).run(inbox));
+        std::thread::Builder::new().name("ringbeat-reset".to_owned()).spawn(run)?;
+        Ok(Self { notices: Some(notices), addresses: BTreeSet::new() })
+    }
+
+    /// Sets the addresses that have the option, and returns the new ones.
+    pub(super) fn configure(&mut self, addresses: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        let added = addresses - &self.addresses;
+        if self.addresses != *addresses {
+            self.addresses.clone_from(addresses);
+            self.send(Notice::Configured(addresses.clone()));
+        }
+        added
+    }
+
+    pub(super) fn announced(&self, address: IpAddr, ifindex: u32) {
+        if self.addresses.contains(&address) {
+            self.send(Notice::Announced { address, ifindex, at: Instant::now() });
+        }
+    }
+
+    pub(super) fn released(&self, address: IpAddr) {
+        if self.addresses.contains(&address) {
+            self.send(Notice::Released(address));
+        }
+    }
+
+    fn send(&self, notice: Notice) {
+        if let Some(notices) = &self.notices {
+            // A reset thread that hangs is no reason to end the daemon.
+            let _ = notices.try_send(notice);
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! The reset thread's loop: scans the connections of held addresses, publishes the changes, and sends tickle ACKs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use ringbeat_agents::sock_diag::tcp_connections;
+use ringbeat_mailbox::Mailbox;
+use tokio::time::sleep_until;
+
+use super::Notice;
+use super::group::{GroupEvent, ListGroup};
+use super::list::{ConnectionList, limit_for};
+use super::message::{Connection, ListUpdate, Operation};
+use super::tickle::{TickleSocket, lacks_local_route};
+use crate::sys::realtime::thread_cpu_ns;
+
+/// Between two periodic scans, at least.
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval is at least this multiple of a scan's CPU time, so scans take at most 5 % of a core.
+const SCAN_COST_FACTOR: u32 = 20;
+/// Tickle ACKs may follow an announcement for this long. In a planned move, the last changes of the list arrive after it.
+const ANNOUNCEMENT_VALID: Duration = Duration::from_millis(250);
+/// Between two checks for the local route of a new address.
+const ROUTE_POLL: Duration = Duration::from_millis(1);
+/// Between two warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// An address with `reset_connections`.
+#[derive(Default)]
+struct TrackedAddress {
+    list: ConnectionList,
+    /// The interface and the time of the last announcement, while this node holds the address.
+    announced: Option<(u32, Instant)>,
+    /// This node has given up the address, and has not made its last scan yet.
+    is_leaving: bool,
+    /// An announcement or an update has come, so tickle ACKs may be due.
+    may_tickle: bool,
+    /// The other node that changed the list last; none if this node did.
+    author: Option<u8>,
+    /// The whole list is to be sent.
+    needs_repeat: bool,
+}
+
+impl TrackedAddress {
+    const fn is_scanned(&self) -> bool {
+        self.announced.is_some() || self.is_leaving
+    }
+
+    /// Whether this node sends the list to new members. Without a holder, the last author does, or else the lowest node.
+    fn is_responsible(&self, own: u8, earlier: &[u8]) -> bool {
+        let stand_in = |author| !earlier.contains(&author) && earlier.iter().min() == Some(&own);
+        self.announced.is_some() || self.author.is_none_or(stand_in)
+    }
+}
+
+/// What the thread works on.
+pub(super) struct ResetWorker {
+    addresses: BTreeMap<IpAddr, TrackedAddress>,
+    group: ListGroup,
+    scan_at: Instant,
+    warned_at: Option<Instant>,
+}
+
+impl ResetWorker {
+    pub(super) fn new(cpg_socket: PathBuf) -> Self {
+        let group = ListGroup::new(cpg_socket);
+        Self { addresses: BTreeMap::new(), group, scan_at: Instant::now(), warned_at: None }
+    }
+
+    /// Runs until the address thread has ended.
+    pub(super) async fn run(mut self, mut notices: Mailbox<Notice>) {
+        loop {
+            let due = self.due();
+            tokio::select! {
+                biased;
+                notice = notices.recv() => match notice {
+                    Some(notice) => self.take_notice(notice),
+                    None => return,
+                },
+                event = self.group.next(), if !self.addresses.is_empty() => {
+                    event.into_iter().for_each(|event| self.take_event(event));
+                }
+                () = sleep_until(due.unwrap_or(self.scan_at).into()), if due.is_some() => {}
+            }
+            // Addresses that move together share one scan.
+            while let Some(notice) = notices.take() {
+                self.take_notice(notice);
+            }
+            self.work();
+        }
+    }
+
+    fn due(&self) -> Option<Instant> {
+        let retry = self.addresses.values().any(|it| it.may_tickle).then(|| Instant::now() + ROUTE_POLL);
+        retry.or(self.scans_periodically().then_some(self.scan_at))
+    }
+
+    /// Scans pause while earlier changes wait for the ring, which bounds the backlog.
+    fn scans_periodically(&self) -> bool {
+        !self.group.has_backlog() && self.addresses.values().any(TrackedAddress::is_scanned)
+    }
+
+    fn take_notice(&mut self, notice: Notice) {
+        match notice {
+            Notice::Configured(addresses) => self.configure(&addresses),
+            Notice::Announced { address, ifindex, at } => {
+                if let Some(tracked) = self.addresses.get_mut(&address) {
+                    if std::mem::take(&mut tracked.is_leaving) {
+                        tracked.list.release();
+                    }
+                    (tracked.announced, tracked.may_tickle) = (Some((ifindex, at)), true);
+                }
+            }
+            Notice::Released(address) => {
+                if let Some(tracked) = self.addresses.get_mut(&address) {
+                    tracked.is_leaving |= tracked.announced.take().is_some();
+                }
+            }
+        }
+    }
+
+    fn configure(&mut self, addresses: &BTreeSet<IpAddr>) {
+        // Updates of a new address may have come before the configuration did.
+        self.group.leave();
+        self.addresses.retain(|address, _| addresses.contains(address));
+        for address in addresses {
+            self.addresses.entry(*address).or_default().list.limit = limit_for(addresses.len());
+        }
+    }
+
+    fn take_event(&mut self, event: GroupEvent) {
+        match event {
+            GroupEvent::Update { node, update: ListUpdate { operation, address, connections } } => {
+                let Some(tracked) = self.addresses.get_mut(&address) else { return };
+                tracked.list.apply(operation, &connections);
+                (tracked.author, tracked.may_tickle) = (Some(node), true);
+                tracing::debug!(%address, node, connections = tracked.list.len(), "connection list updated");
+            }
+            GroupEvent::Joined { own, earlier } => {
+                for tracked in self.addresses.values_mut() {
+                    tracked.needs_repeat |= tracked.is_responsible(own, &earlier);
+                }
+            }
+        }
+    }
+
+    fn work(&mut self) {
+        let now = Instant::now();
+        let tickled = self.ready_for_tickles(now);
+        let is_periodic = now >= self.scan_at && self.scans_periodically();
+        let is_leaving = self.addresses.values().any(|it| it.is_leaving);
+        // Without a scan, this node cannot tell its own connections from those to reset.
+        if (is_periodic || is_leaving || !tickled.is_empty()) && self.scan(now) {
+            tickled.into_iter().for_each(|(address, ifindex)| self.tickle(address, ifindex, now));
+        }
+        let has_backlog = self.group.has_backlog();
+        for (address, tracked) in &mut self.addresses {
+            if std::mem::take(&mut tracked.is_leaving) {
+                tracked.list.release();
+            }
+            if !has_backlog && std::mem::take(&mut tracked.needs_repeat) {
+                // Replacing drops the stale entries of a node that was away, but only the holder's list is complete.
+                let operation = if tracked.announced.is_some() { Operation::Replace } else { Operation::Add };
+                self.group.send(&ListUpdate::split(operation, *address, &tracked.list.connections()));
+            }
+        }
+    }
+
+    /// The addresses whose tickle ACKs are due and can be answered, each with its interface.
+    fn ready_for_tickles(&mut self, now: Instant) -> Vec<(IpAddr, u32)> {
+        let mut ready = Vec::new();
+        for (address, tracked) in &mut self.addresses {
+            if std::mem::take(&mut tracked.may_tickle)
+                && let Some((ifindex, at)) = tracked.announced
+                && now < at + ANNOUNCEMENT_VALID
+                && tracked.list.needs_tickles(now)
+            {
+                tracked.may_tickle = lacks_local_route(*address, ifindex);
+                ready.extend((!tracked.may_tickle).then_some((*address, ifindex)));
+            }
+        }
+        ready
+    }
+
+    /// Compares the lists of held addresses with the kernel's sockets, and publishes the changes. Returns whether that succeeded.
+    fn scan(&mut self, now: Instant) -> bool {
+        let cpu_before_ns = thread_cpu_ns();
+        self.addresses.values_mut().filter(|it| it.is_scanned()).for_each(|it| it.list.begin_scan(now));
+        let mut added: BTreeMap<IpAddr, Vec<Connection>> = BTreeMap::new();
+        let result = tcp_connections(|local, remote| {
+            let Some(tracked) = self.addresses.get_mut(&local.ip()) else { return };
+            let connection =
+                Connection { client_port: remote.port(), client: remote.ip(), port: local.port() };
+            // The node's own connections to the address have that address at both ends.
+            if tracked.is_scanned() && remote.ip() != local.ip() && tracked.list.found(connection) {
+                added.entry(local.ip()).or_default().push(connection);
+            }
+        });
+        for (address, tracked) in self.addresses.iter_mut().filter(|(_, it)| it.is_scanned()) {
+            let removed = if tracked.is_leaving { Vec::new() } else { tracked.list.expire(now) };
+            let added = added.remove(address).unwrap_or_default();
+            for (operation, connections) in [(Operation::Remove, &removed), (Operation::Add, &added)] {
+                self.group.send(&ListUpdate::split(operation, *address, connections));
+                tracked.author = tracked.author.filter(|_| connections.is_empty());
+            }
+            if tracked.list.has_overflowed && removed.is_empty() && may_warn(&mut self.warned_at) {
+                let limit = tracked.list.limit;
+                tracing::warn!(%address, limit, "too many TCP connections: a failover will not reset those beyond the limit");
+            }
+        }
+        let cost = Duration::from_nanos(thread_cpu_ns() - cpu_before_ns);
+        self.scan_at = now + SCAN_INTERVAL.max(cost * SCAN_COST_FACTOR);
+        if let Err(error) = &result
+            && may_warn(&mut self.warned_at)
+        {
+            tracing::warn!(%error, "cannot list TCP connections for reset_connections; load the kernel module tcp_diag");
+        }
+        result.is_ok()
+    }
+
+    fn tickle(&mut self, address: IpAddr, ifindex: u32, now: Instant) {
+        let Some(tracked) = self.addresses.get_mut(&address) else { return };
+        let due = tracked.list.take_tickles(now);
+        let result = TickleSocket::open(address, ifindex).and_then(|socket| {
+            // An unreachable client must not keep the others waiting.
+            due.iter().map(|(connection, _)| socket.send(*connection)).fold(Ok(()), Result::and)
+        });
+        let connections = due.iter().filter(|(_, is_first)| *is_first).count();
+        if connections > 0 {
+            tracing::info!(%address, connections, "resetting the TCP connections of the previous holder");
+        }
+        if let Err(error) = result
+            && may_warn(&mut self.warned_at)
+        {
+            tracing::warn!(%address, %error, "cannot reset a TCP connection; check the routes and firewall rules for the floating IP");
+        }
+    }
+}
+
+fn may_warn(warned_at: &mut Option<Instant>) -> bool {
+    warned_at.take_if(|at| at.elapsed() >= WARNING_INTERVAL);
+    let is_due = warned_at.is_none();
+    warned_at.get_or_insert_with(Instant::now);
+    is_due
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_node_sends_the_list_to_a_new_member() {
+        let responsible = |author: u8, earlier: &[u8]| -> Vec<u8> {
+            let tracked = |own| TrackedAddress {
+                author: Some(author).filter(|it| *it != own),
+                ..TrackedAddress::default()
+            };
+            earlier.iter().copied().filter(|own| tracked(*own).is_responsible(*own, earlier)).collect()
+        };
+        assert_eq!(responsible(3, &[2, 3, 4]), [3]);
+        assert_eq!(responsible(1, &[2, 3, 4]), [2], "the author has gone");
+        let holder = TrackedAddress {
+            author: Some(3),
+            announced: Some((1, Instant::now())),
+            ..TrackedAddress::default()
+        };
+        assert!(holder.is_responsible(4, &[2, 3, 4]));
+    }
+}
