@@ -26,6 +26,7 @@ use crate::{
     boottime_ns, remove,
 };
 
+mod clients;
 mod shop;
 
 const PATIENCE: Duration = Duration::from_secs(20);

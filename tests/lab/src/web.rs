@@ -16,12 +16,14 @@ use crate::Lab;
 pub(crate) const DIE: &str = "/die";
 /// And to hear which process it is.
 pub(crate) const PROCESS: &str = "/process";
+/// And to get no answer, on a connection that stays open.
+pub(crate) const HOLD: &str = "/hold";
 /// A client that says nothing for so long is let go.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The address of the shop, and its port.
 pub(crate) const ADDRESS: &str = "10.78.0.77";
-const PORT: u16 = 8080;
+pub(crate) const PORT: u16 = 8080;
 /// A client waits no longer for an answer.
 const MUTE: Duration = Duration::from_millis(200);
 
@@ -81,20 +83,25 @@ pub(crate) fn request(path: &str) -> Result<Option<String>> {
 pub fn serve(address: SocketAddr) -> Result<()> {
     let node = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let listener = TcpListener::bind(address)?;
+    let mut held = Vec::new();
     for stream in listener.incoming().flatten() {
         // One after the other: each takes microseconds, and a bad client a second at the most.
-        let _ = answer(&stream, &node);
+        let _ = answer(&stream, &node, &mut held);
     }
     Ok(())
 }
 
-fn answer(mut stream: &TcpStream, node: &str) -> Result<()> {
+fn answer(mut stream: &TcpStream, node: &str, held: &mut Vec<TcpStream>) -> Result<()> {
     stream.set_read_timeout(Some(PATIENCE))?;
     let mut lines = BufReader::new(stream).lines();
     let first = lines.next().transpose()?.unwrap_or_default();
     while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
     let body = match first.split(' ').nth(1) {
         Some(DIE) => std::process::abort(),
+        Some(HOLD) => {
+            held.push(stream.try_clone()?);
+            return Ok(());
+        }
         Some(PROCESS) => format!("{}\n", std::process::id()),
         _ => format!("{node}\n"),
     };

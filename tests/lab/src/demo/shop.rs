@@ -1,31 +1,33 @@
 //! A real service: a web server behind an address, which the cluster runs through the death of its process, of its node, and
-//! a partition. A client asks it a thousand times a second.
+//! a partition. One client connects a thousand times a second, and another is blocked in a read.
 
 use std::{
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::{self, JoinHandle},
+    io::ErrorKind,
+    thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
-use super::{PATIENCE, TELLING, all_up, client};
+use super::{
+    PATIENCE, TELLING, all_up, client,
+    clients::{Attempt, BlockedClient, SteadyClient},
+};
 use crate::{
     Cut, Lab, StartOptions,
     bench::failover::services::apply,
     boottime_ns,
-    web::{DIE, ask, request, shop},
+    web::{DIE, ask, shop},
 };
 
-/// Between two questions of the client.
-const EVERY: Duration = Duration::from_millis(1);
+/// The blocked client's connection has reached the other nodes' lists by then.
+const REPLICATION: Duration = Duration::from_millis(400);
+/// An attempt that takes longer has waited for a retransmission.
+const RETRANSMISSION_NS: u64 = 200_000_000;
 
 /// Starts the service, and shows what becomes of it.
 pub(super) fn show(lab: &Lab, story: &mut Vec<String>) -> Result<()> {
-    let desired = shop()?;
+    let desired = shop()?.replacen(r#""svc0""#, r#""svc0", reset_connections = true"#, 1);
     println!("\nThe cluster configuration (ringbeat config apply):\n");
     desired.lines().for_each(|line| println!("  {line}"));
     let asked_ns = boottime_ns();
@@ -34,17 +36,21 @@ pub(super) fn show(lab: &Lab, story: &mut Vec<String>) -> Result<()> {
     let ms = (boottime_ns() - asked_ns) as f64 / 1e6;
     println!("\n  {held} answers http://10.78.0.77:8080/, {ms:.0} ms after the change was applied.");
 
-    happens(lab, story, "the web server's process dies", |lab, _| {
+    happens(lab, story, "the web server's process dies", true, |lab, _| {
         ask(lab, DIE)?;
         Ok(boottime_ns())
     })?;
-    let held = happens(lab, story, "the web server's node loses power", Lab::crash)?;
+    let held = happens(lab, story, "the web server's node loses power", false, Lab::crash)?;
     lab.boot(&held)?;
     lab.node(&held)?.start(&StartOptions::default())?;
     all_up(lab)?;
-    happens(lab, story, "its node is cut off from the other nodes, but not from the client", |lab, held| {
-        lab.cut(&Cut::node(held))
-    })?;
+    happens(
+        lab,
+        story,
+        "its node is cut off from the other nodes, but not from the client",
+        false,
+        |lab, held| lab.cut(&Cut::node(held)),
+    )?;
     lab.heal(None)?;
     all_up(lab)?;
     println!("  Links restored; the service does not move back: {} answers.", answered(lab)?);
@@ -62,32 +68,36 @@ fn answered(lab: &Lab) -> Result<String> {
     }
 }
 
-/// Lets it happen to who serves, and prints what follows; gives who served before.
+/// Strikes the serving node, prints the timeline, and returns that node. A service that `stays` is restarted in place.
 fn happens(
     lab: &Lab,
     story: &mut Vec<String>,
     title: &str,
+    stays: bool,
     strike: impl FnOnce(&Lab, &str) -> Result<u64>,
 ) -> Result<String> {
     let held = answered(lab)?;
     println!("\n== {title} ({held})");
-    let asking = Asking::start(lab)?;
-    thread::sleep(Duration::from_millis(50));
+    let blocked = BlockedClient::start(lab)?;
+    let mut steady = SteadyClient::start(lab)?;
+    thread::sleep(REPLICATION);
     let fault_ns = strike(lab, &held)?;
     let end = Instant::now() + TELLING;
-    let (last_ns, first) = loop {
-        if let Some(found) = asking.gap(fault_ns) {
-            break found;
-        }
-        ensure!(Instant::now() < end, "the service does not answer again within {TELLING:?}");
-        thread::sleep(Duration::from_millis(2));
-    };
-    drop(asking);
-    let (first_ns, next) = first;
+    while first_answer(&steady.attempts(), &held, fault_ns, stays).is_none() && Instant::now() < end {
+        thread::sleep(Duration::from_millis(20));
+    }
+    steady.finish();
+    let attempts = steady.attempts();
+    let (first_ns, next) = first_answer(&attempts, &held, fault_ns, stays)
+        .with_context(|| format!("the service does not answer again within {TELLING:?}"))?;
+    let earlier = attempts.iter().filter(|it| it.result.is_ok() && it.ended_ns < first_ns);
+    let last_ns = earlier.map(|it| it.ended_ns).max().context("no answer before the fault")?;
+    let (ended_ns, how) = blocked.end()?;
     let mut moments = vec![
         (fault_ns, "the fault".to_owned()),
         (last_ns, format!("{held}: last answer to the client")),
-        (first_ns, format!("{next}: answers the client")),
+        (ended_ns, format!("the client that is blocked in a read: connection {how}")),
+        (first_ns, format!("{next}: answers a new connection")),
     ];
     let kinds = [
         "peer_down",
@@ -98,7 +108,7 @@ fn happens(
         "service_restarted",
         "resource_started",
     ];
-    for event in client(&lab.node(&next)?)?.events(None, None)? {
+    for event in client(&lab.node(next)?)?.events(None, None)? {
         if (fault_ns.min(last_ns)..=first_ns).contains(&event.stamp_ns)
             && kinds.contains(&event.kind.as_str())
         {
@@ -110,58 +120,29 @@ fn happens(
     for (at_ns, text) in moments {
         println!("  {:>9.3} ms  {text}", (at_ns as f64 - fault_ns as f64) / 1e6);
     }
+    let refused = attempts.iter().filter(|it| it.result == Err(ErrorKind::ConnectionRefused)).count();
+    let lost: Vec<_> = attempts.iter().filter(|it| it.ended_ns - it.started_ns > RETRANSMISSION_NS).collect();
+    println!("  {refused} connections were refused at once while the web server started.");
+    if let Some(last_ns) = lost.iter().map(|it| it.started_ns).max() {
+        println!(
+            "  {} were lost on the way to {held}, the last at {:.1} ms, and waited for the client's own retransmission.",
+            lost.len(),
+            (last_ns as f64 - fault_ns as f64) / 1e6
+        );
+    }
     let ms = first_ns.saturating_sub(fault_ns) as f64 / 1e6;
     story.push(format!("{ms:>7.1} ms  {title} ({held}): answered by {next}"));
     Ok(held)
 }
 
-/// An answer, and when it was there.
-type Answer = (u64, String);
-
-/// All that was asked, each with what came of it.
-type Answers = Mutex<Vec<(u64, Option<String>)>>;
-
-/// Asks until it is dropped.
-struct Asking {
-    stop: Arc<AtomicBool>,
-    answers: Arc<Answers>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Asking {
-    fn start(lab: &Lab) -> Result<Self> {
-        let stop = Arc::new(AtomicBool::new(false));
-        let answers = Arc::<Answers>::default();
-        let (ends, into) = (Arc::clone(&stop), Arc::clone(&answers));
-        // A thread stays in the network that it is started in.
-        let thread = lab.client().in_network(move || {
-            thread::spawn(move || {
-                while !ends.load(Ordering::Relaxed) {
-                    let answer = request("/").unwrap_or_default();
-                    into.lock().unwrap_or_else(PoisonError::into_inner).push((boottime_ns(), answer));
-                    thread::sleep(EVERY);
-                }
-            })
-        })?;
-        Ok(Self { stop, answers, thread: Some(thread) })
-    }
-
-    /// The last answer before the service was gone, and the first after it; none as long as it is.
-    fn gap(&self, fault_ns: u64) -> Option<(u64, Answer)> {
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = answers.iter().take_while(|(at_ns, _)| *at_ns <= fault_ns).last()?.1.clone();
-        // It is gone when it does not answer, or when another one does.
-        let after = answers.iter().position(|(at_ns, answer)| *at_ns > fault_ns && *answer != before);
-        let (last, rest) = answers.split_at(after?);
-        let last_ns = last.iter().rev().find(|(_, answer)| answer.is_some())?.0;
-        let first = rest.iter().find_map(|(at_ns, answer)| Some((*at_ns, answer.clone()?)))?;
-        Some((last_ns, first))
-    }
-}
-
-impl Drop for Asking {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        let _ = self.thread.take().map(JoinHandle::join);
-    }
+/// When the service answered again, and from which node.
+fn first_answer<'a>(
+    attempts: &'a [Attempt],
+    held: &str,
+    fault_ns: u64,
+    stays: bool,
+) -> Option<(u64, &'a str)> {
+    let answers = attempts.iter().filter_map(|it| Some((it, it.result.as_deref().ok()?)));
+    let new = answers.filter(|(it, node)| if stays { it.started_ns > fault_ns } else { *node != held });
+    new.map(|(it, node)| (it.ended_ns, node)).min()
 }
