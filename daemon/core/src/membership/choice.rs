@@ -74,6 +74,11 @@ impl Known<'_> {
         let votes = self.voters.of(group);
         let quorate = self.rule.prefers(self.voters, group, votes);
         let kept = (group & holders).count_ones();
+        // A weaker view is that of the nodes which the choice leaves over. If it broke the tie, each choice would cause the other.
+        let latest_votes = self.voters.of(latest);
+        let counts =
+            self.rule.prefers(self.voters, latest, latest_votes) || !quorate && latest_votes >= votes;
+        let latest = if counts { latest } else { 0 };
         // Slot 0 in the highest bit: of two sets, the one with the lowest slot that differs is greater.
         ((group & survivors != 0, quorate), votes, kept, (group & latest).count_ones(), group.reverse_bits())
     }

@@ -89,3 +89,30 @@ fn who_yielded_and_is_left_behind_thinks_again() {
     let (broken, trace) = history(plan, plan_of(5052).1, Without::nothing(), &mut Tally::default());
     assert!(broken.is_empty(), "{}\n{broken:#?}", trace.join("\n"));
 }
+
+/// Four nodes hear one another in a circle, and two pairs have a majority. The view of the two that were left over broke the tie
+/// for the other pair each time, so no majority ever formed.
+#[test]
+fn the_view_of_a_minority_breaks_no_tie() {
+    let faults = vec![
+        (39_572_178, 145 * MS, Fault::Leave(0)),
+        (80_904_750, 89 * MS, Fault::Link(0, 16_737_386_285_919_396_455)),
+        (12_176_542, 141 * MS, Fault::Kill(1)),
+    ];
+    let plan = Plan {
+        nodes: 4,
+        links: 1,
+        votes: vec![1, 3, 2, 3],
+        resources: 1,
+        interval_ns: 2 * MS,
+        drift: 74_086,
+        loss_permille: 32,
+        talk_ns: 100 * MS,
+        faults,
+        trouble_ns: 191 * MS,
+        lasting: Some(7_173_878_391_859_526_890),
+        ..Plan::default()
+    };
+    let (broken, trace) = history(plan, plan_of(12_948).1, Without::nothing(), &mut Tally::default());
+    assert!(broken.is_empty(), "{}\n{broken:#?}", trace.join("\n"));
+}
