@@ -119,7 +119,7 @@ pub fn needs_upgraded_nodes(before: &Desired, after: &Desired) -> bool {
 /// Parameters of built-in kinds that came after the first release.
 fn has_later_parameters(resource: &Resource) -> bool {
     let names: &[&str] = match resource.kind {
-        Some(Kind::Address) => &["label", "routes", "reset_connections"],
+        Some(Kind::Address) => &["label", "routes", "reset_connections", "hot_standby"],
         Some(Kind::Lsb) => &["arguments", "status_from_output"],
         _ => return false,
     };

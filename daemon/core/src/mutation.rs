@@ -215,4 +215,12 @@ pub enum Mutation {
     StartedBeforeWatchdog,
     /// A record counts as stored before it is durable.
     AnsweredBeforeDurable,
+    /// An address is moved before its successor has confirmed the end of the standby plan.
+    WithdrawalUnawaited,
+    /// A supervisor confirms the end of a standby plan, and keeps its starts.
+    WithdrawnPlanKept,
+    /// A prepared start that has begun is missing from the next report.
+    TakeoverUnreported,
+    /// A prepared start does not wait for a lease of the new view.
+    TakeoverUnadmitted,
 }

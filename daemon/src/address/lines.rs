@@ -81,6 +81,11 @@ impl Lines {
         Ok(())
     }
 
+    /// Opens the socket that announces on an interface. An error shows when it is used.
+    pub(super) fn prepare(&mut self, ifindex: u32) {
+        let _ = self.line(ifindex);
+    }
+
     /// The hardware address that this node announces with there.
     pub(super) fn mac(&self, ifindex: u32) -> Option<[u8; 6]> {
         self.0.get(&ifindex)?.voice.mac().ok()

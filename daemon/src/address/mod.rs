@@ -44,6 +44,8 @@ enum Order {
     Configure(AddressOptions),
     ReportTo(ResetHandle),
     Hold { index: usize, ifindex: u32, announced: bool },
+    Stage { index: usize, ifindex: u32 },
+    Activate(Vec<usize>),
     Announce(usize),
     AnnounceAll,
     Release(usize),
@@ -177,6 +179,16 @@ impl Actions {
     /// The same, and tells the neighbours in the same moment: its gate may be open.
     pub fn hold_announced(&self, index: usize, ifindex: u32) {
         self.order(Order::Hold { index, ifindex, announced: true });
+    }
+
+    /// Adds the address without routes or announcements, when nothing else is to be done. Only a failure is reported.
+    pub fn stage(&self, index: usize, ifindex: u32) {
+        self.order(Order::Stage { index, ifindex });
+    }
+
+    /// Holds addresses that were staged. Those that are on their interfaces are announced before any netlink call.
+    pub fn activate(&self, indices: Vec<usize>) {
+        self.order(Order::Activate(indices));
     }
 
     /// Tells the neighbours, now and some times more.

@@ -50,6 +50,8 @@ pub(super) struct Place {
     /// The name of the interface that it belongs on.
     pub(super) interface: String,
     pub(super) wish: Wish,
+    /// It is on its interface for a takeover to come: it has no routes, and is not announced.
+    pub(super) is_standby: bool,
     pub(super) held_since: Option<Instant>,
     /// The interface that this daemon has put it on. It is removed from there even if `ip address replace` has wiped its mark.
     pub(super) added_on: Option<u32>,
@@ -80,6 +82,7 @@ impl Place {
             address,
             interface: interface.to_owned(),
             wish: Wish::Nothing,
+            is_standby: false,
             held_since: None,
             added_on: None,
             is_unmarked: false,
@@ -99,7 +102,7 @@ impl Place {
 
     /// Another wish; what was done for the last one is forgotten.
     pub(super) fn wish(&mut self, wish: Wish) {
-        self.wish = wish;
+        (self.wish, self.is_standby) = (wish, false);
         (self.held_since, self.is_taken_away, self.strangers) = (None, false, 0);
         self.try_at = (wish != Wish::Nothing).then(Instant::now);
         self.why.clear();
@@ -110,7 +113,7 @@ impl Place {
 
     /// It is to be announced from now on, as long as it is wanted.
     pub(super) fn announce_from(&mut self, now: Instant) {
-        if matches!(self.wish, Wish::Held(_)) {
+        if matches!(self.wish, Wish::Held(_)) && !self.is_standby {
             (self.announced_from, self.said, self.resend_at) = (Some(now), 0, None);
         }
     }
@@ -189,7 +192,7 @@ impl Place {
 
     /// Another host claims the address. Whether to report that: if it does so often, or when it cannot be the former holder.
     pub(super) fn strange(&mut self, mac: [u8; 6], now: Instant) -> bool {
-        let Some(since) = self.held_since else { return false };
+        let Some(since) = self.held_since.filter(|_| !self.is_standby) else { return false };
         // A refresh must not become an answer to the claim.
         self.refresh_at = self.refresh_at.map(|at| at.max(now + REFRESH));
         self.strangers += 1;

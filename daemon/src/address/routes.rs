@@ -38,7 +38,7 @@ impl AddressOptions {
             if let Some(label) = resource.parameters.get("label").and_then(|label| label.text()) {
                 options.labels.insert(address, label.to_owned());
             }
-            if resource.parameters.get("reset_connections").and_then(|it| it.text()) == Some("true") {
+            if resource.flag("reset_connections") {
                 options.resetting.insert(address);
             }
             if let Some(routes) = resource.parameters.get("routes") {

@@ -1,6 +1,6 @@
 //! The thread's own loop: orders, what is due, and what the kernel and the neighbours say of the addresses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,6 +42,8 @@ const LOOK_LEAST: Duration = Duration::from_millis(10);
 pub(super) struct Worker<'teller> {
     /// By the numbers that the main loop knows them by.
     places: BTreeMap<usize, Place>,
+    /// Standby addresses that are still to be added.
+    staging: VecDeque<usize>,
     lines: Lines,
     routes: RouteKeeper,
     resets: ResetHandle,
@@ -61,6 +63,7 @@ impl<'teller> Worker<'teller> {
     ) -> Self {
         Self {
             places,
+            staging: VecDeque::new(),
             lines: Lines::default(),
             routes: RouteKeeper::default(),
             resets: ResetHandle::default(),
@@ -123,7 +126,40 @@ impl<'teller> Worker<'teller> {
                 self.work(netlink);
             }
             next = orders.take();
+            if next.is_none() && is_releasing && !self.staging.is_empty() {
+                self.work(netlink);
+            }
+            while next.is_none()
+                && let Some(index) = self.staging.pop_front()
+            {
+                self.add_standby(index, netlink);
+                next = orders.take();
+            }
         }
+    }
+
+    fn add_standby(&mut self, index: usize, netlink: &mut Netlink) {
+        let Some(place) = self.places.get_mut(&index).filter(|place| place.is_standby) else { return };
+        place.try_at = Some(Instant::now());
+        // Its socket is ready before the first announcement needs it.
+        if let Wish::Held(ifindex) = place.wish {
+            self.lines.prepare(ifindex);
+        }
+        self.work_on(index, netlink);
+    }
+
+    fn activate(&mut self, indices: &[usize], netlink: &mut Netlink) {
+        let now = Instant::now();
+        for index in indices {
+            let Some(place) = self.places.get_mut(index).filter(|place| place.is_standby) else { continue };
+            (place.is_standby, place.try_at) = (false, Some(now));
+            place.announce_from(now);
+            self.announce_if_due(*index);
+        }
+        // Those that were not added yet are silent until they are.
+        let is_added = |index: &usize| self.places.get(index).is_some_and(|place| place.held_since.is_some());
+        let (added, missing): (Vec<usize>, Vec<usize>) = indices.iter().copied().partition(is_added);
+        missing.into_iter().chain(added).for_each(|index| self.work_on(index, netlink));
     }
 
     fn sweep(&self, gone: BTreeSet<IpAddr>) -> Sweep {
@@ -167,6 +203,13 @@ impl<'teller> Worker<'teller> {
                 self.report_release(index);
                 self.wish(index, Wish::Gone);
             }
+            Order::Stage { index, ifindex } => {
+                let Some(place) = self.places.get_mut(&index) else { return };
+                place.wish(Wish::Held(ifindex));
+                (place.is_standby, place.try_at) = (true, None);
+                self.staging.push_back(index);
+            }
+            Order::Activate(indices) => self.activate(&indices, netlink),
             Order::Announce(index) => self.announce(index),
             Order::AnnounceAll => {
                 let now = Instant::now();
@@ -192,7 +235,8 @@ impl<'teller> Worker<'teller> {
     }
 
     fn remove_unwanted_routes(&mut self, netlink: &mut Netlink) {
-        let held = self.places.values().filter(|place| matches!(place.wish, Wish::Held(_)));
+        let held =
+            self.places.values().filter(|place| matches!(place.wish, Wish::Held(_)) && !place.is_standby);
         self.routes.remove_unwanted(held.map(|place| place.address.addr()), netlink);
     }
 
@@ -271,6 +315,9 @@ impl<'teller> Worker<'teller> {
                     let was_taken_away = std::mem::take(&mut place.is_taken_away);
                     let done = Done::Held { index, stamp_ns: boot_ns(), was_taken_away };
                     place.why.clear();
+                    if place.is_standby {
+                        return;
+                    }
                     // First of all: others wait for it.
                     self.announce_if_due(index);
                     self.listen(index);
@@ -320,6 +367,7 @@ impl<'teller> Worker<'teller> {
         let is_beside = |(other, place): (&usize, &Place)| {
             *other != index
                 && place.held_on() == Some(ifindex)
+                && !place.is_standby
                 && place.address.addr().is_ipv4() == address.is_ipv4()
         };
         let is_first = !self.places.iter().any(is_beside);
@@ -354,7 +402,7 @@ impl<'teller> Worker<'teller> {
         self.restore_marks(&there, netlink);
         self.yield_to_host(&there, netlink);
         // The kernel deletes routes without notice when their interface goes down.
-        for place in self.places.values().filter(|place| place.held_since.is_some()) {
+        for place in self.places.values().filter(|place| place.held_since.is_some() && !place.is_standby) {
             self.routes.add(place.address.addr(), netlink);
         }
         let there = there.iter().map(|found| (found.address, found.ifindex)).collect();

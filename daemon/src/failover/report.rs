@@ -187,7 +187,15 @@ impl Reporter<'_> {
             ErrorReply::new(code::INTERNAL, format!("cannot serialize the status: {error}"))
         };
         let status = status.map(|status| toml::to_string(&status)).transpose().map_err(unwritten)?;
-        Ok(FailoverReport { status, reloadable: self.controller.machine().reloadable(), ..report })
+        let machine = self.controller.machine();
+        let successors =
+            machine.successors().map(|(name, slot)| (name.to_owned(), self.controller.name(slot)));
+        Ok(FailoverReport {
+            status,
+            reloadable: machine.reloadable(),
+            successors: successors.collect(),
+            ..report
+        })
     }
 
     pub(super) fn sample(&self) -> FailoverSample {

@@ -1,7 +1,7 @@
 //! The links in use, as the main loop publishes them for the threads that send and read heartbeats.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 
@@ -14,12 +14,19 @@ pub struct LinkSet {
     links: ArcSwap<Vec<Arc<SharedLink>>>,
     peers: AtomicUsize,
     generation: AtomicU32,
+    /// When one beat is due beside the regular ones.
+    extra_ns: AtomicU64,
 }
 
 impl LinkSet {
     /// These links, each with so many peers.
     pub fn new(links: Vec<Arc<SharedLink>>, peers: usize) -> Self {
-        Self { links: ArcSwap::from_pointee(links), peers: peers.into(), generation: 0.into() }
+        Self {
+            links: ArcSwap::from_pointee(links),
+            peers: peers.into(),
+            generation: 0.into(),
+            extra_ns: u64::MAX.into(),
+        }
     }
 
     /// Replaces both.
@@ -35,6 +42,23 @@ impl LinkSet {
             link.set_timing(interval_ns, deadline_ns);
             self.announce();
         }
+    }
+
+    /// Asks for one more beat on all links, at this time. A thread that is just falling asleep sends it with its next beat.
+    pub fn probe_at(&self, at_ns: u64) {
+        self.extra_ns.store(at_ns, Ordering::Relaxed);
+        wake_sleepers(&self.generation);
+    }
+
+    /// Whether that beat is due. It counts as sent then.
+    pub fn take_extra(&self, now_ns: u64) -> bool {
+        let take = |at_ns| (at_ns <= now_ns).then_some(u64::MAX);
+        self.extra_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+    }
+
+    /// When it is due; the end of time if there is none.
+    pub fn extra_ns(&self) -> u64 {
+        self.extra_ns.load(Ordering::Relaxed)
     }
 
     /// The links, in the order of the configuration.

@@ -178,14 +178,18 @@ fn run(links: &LinkSet, relay: &FrameRelay, book: &Book, mut enter: impl FnMut(u
                 enter(new.0, new.1);
             }
         }
+        let is_extra = links.take_extra(boot_ns());
         for (link, pace) in &mut schedule.links {
-            if let Some(late_ns) = pace.due(boot_ns()) {
+            let late_ns = pace.due(boot_ns());
+            if let Some(late_ns) = late_ns {
                 link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
                 book.beat(link.id, late_ns, pace.skipped());
+            }
+            if late_ns.is_some() || is_extra {
                 beat(link, relay, book, &mut batch);
             }
         }
-        let next_ns = schedule.next_ns();
+        let next_ns = schedule.next_ns().min(links.extra_ns());
         let has_slept = next_ns > boot_ns();
         if has_slept {
             links.sleep_until(schedule.generation.unwrap_or_default(), next_ns);

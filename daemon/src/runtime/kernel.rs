@@ -205,6 +205,10 @@ impl Kernel for KernelPort {
         self.plane.open_gate_log(gate);
     }
 
+    fn probe_at(&mut self, at_ns: u64) {
+        self.set.probe_at(at_ns);
+    }
+
     fn set_timing(&mut self, times: &LinkTimes) {
         Self::set_timing(self, times.link, times.interval_ns, times.deadline_ns);
     }

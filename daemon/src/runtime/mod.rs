@@ -389,6 +389,7 @@ impl Runtime {
                 self.supervisor.handle(result, &mut self.kernel, self.now_ns);
             }
         }
+        self.floating.resources.flush(&self.holder);
         let quorum = self.supervisor.membership().quorum();
         self.files.standing.stand(quorum.own(), &self.files.reserve);
         if let Some(corosync) = &mut self.threads.corosync {
@@ -423,6 +424,9 @@ impl Runtime {
                 return self
                     .with_addresses(|floating, cx| floating.resources.order(order, cx))
                     .map(Input::Deferred);
+            }
+            Output::Stage(addresses) => {
+                self.with_addresses(|floating, cx| floating.resources.stage(addresses, cx))
             }
             Output::Watchdog(action) => return self.watchdog.carry_out(action, &mut self.events),
             Output::Told(told) => self.events.tell(&told, &self.kernel.links),

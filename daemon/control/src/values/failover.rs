@@ -34,6 +34,9 @@ pub struct FailoverReport {
     /// By node and running resource: the parameters that can change without a restart.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reloadable: BTreeMap<String, BTreeMap<String, Vec<String>>>,
+    /// By `address` resource: the node that has prepared its takeover.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub successors: BTreeMap<String, String>,
 }
 
 /// An operation on a resource that has failed.

@@ -17,7 +17,14 @@ impl Failover {
         if view != self.view && self.mutation != Mutation::OldOrdersObeyed {
             return;
         }
+        if !matches!(message, Message::Standby(_)) {
+            self.end_standby_plan();
+        }
         match message {
+            Message::Standby(plan) => self.take_standby_plan(from, plan),
+            Message::Withdraw => {}
+            Message::Withdrawn => self.disarm(from),
+            Message::TakenOver(starts) => self.tell_takeover(from, starts),
             Message::Report { is_last, facts } => {
                 for fact in &facts {
                     match *fact {

@@ -19,6 +19,9 @@ impl Failover {
         self.watch.configure(&value.cluster);
         let news = self.catalogue.as_ref().map_or(News::Fact, |last| last.news(&value));
         self.desk.hear(news);
+        if news != News::Nothing {
+            self.withdraw_starts();
+        }
         let catalogue = Catalogue::new(version, value, self.config.is_pair, self.protocol);
         for news in self.own.learn(&catalogue, &mut self.outputs) {
             self.tell_news(Some(news));
@@ -47,6 +50,7 @@ impl Failover {
         (version, value): (Version, Arc<Desired>),
         last: Option<(Version, Arc<Desired>)>,
     ) {
+        self.withdraw_starts();
         // A lost node may have armed its watchdog by it.
         self.watch.configure(&value.cluster);
         let known =

@@ -8,6 +8,7 @@ use ringbeat_common::view::View;
 
 use super::catalogue::Version;
 use super::record::{Ended, Key};
+use super::takeover::PreparedStart;
 use super::told::Told;
 use crate::policy::desired::{Desired, Failures, Fence, Memory, Moment, Resource, Role};
 use crate::policy::plan::Task;
@@ -231,6 +232,13 @@ pub enum Input {
         /// The moment.
         now: Moment,
     },
+    /// The answer to [`Output::Withdraw`]: none of the prepared starts has begun, and none will.
+    Withdrawn {
+        /// The view of their plan.
+        view: View,
+    },
+    /// These prepared starts have begun; each gets an [`Input::Outcome`]. It comes before the [`Input::Regular`] of their view.
+    TakenOver(Vec<PreparedStart>),
     /// `next_timeout()` has come.
     Timeout,
 }
@@ -303,6 +311,18 @@ pub enum Output {
     /// Once in each view with quorum, as soon as that is so.
     Open {
         /// The view.
+        view: View,
+    },
+    /// Starts that are to begin without an order if the next view lacks only their holder.
+    Prepare {
+        /// The present view.
+        view: View,
+        /// In their order. They replace all earlier ones.
+        starts: Vec<PreparedStart>,
+    },
+    /// The prepared starts are out of date; then [`Input::Withdrawn`], unless the view has ended.
+    Withdraw {
+        /// The present view.
         view: View,
     },
     /// To be written down with the desired state, as its [`Notes::memory`](crate::policy::desired::Notes::memory). Nothing waits

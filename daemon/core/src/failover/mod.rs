@@ -46,6 +46,7 @@
 //! | `beginning` | does the view of an order still stand? |
 //! | `migration` | what do both ends of a live migration have to know? |
 //! | `gate` | may what runs here be reached? |
+//! | `takeover` | who takes an address over without waiting for a plan? |
 //! | `absence` | how long has each node been unreachable? |
 //! | `watchdog` | which lost nodes have ended themselves? |
 //! | `memory` | what is to outlast all nodes? |
@@ -79,6 +80,7 @@ mod own;
 mod record;
 mod scores;
 mod start_note;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod told;
@@ -100,6 +102,7 @@ use self::own::Own;
 pub use self::record::{Ended, Key};
 use self::record::{action_of, higher};
 pub use self::start_note::StartNote;
+pub use self::takeover::PreparedStart;
 pub use self::told::Told;
 use self::transition::Desk;
 pub use self::watchdog::{WATCHDOG_FEEDS, is_watchdog_extended, watchdog_timeout_s};
@@ -127,6 +130,8 @@ enum Timer {
     Grace,
     /// What is to be remembered is written down.
     Remember,
+    /// The next step of the standby plan is due.
+    Standby,
 }
 
 /// One node's part in failover. See the module, and the crate for the driver's contract.
@@ -162,6 +167,7 @@ pub struct Failover {
     watch: watchdog::Watch,
     absences: absence::Absences,
     past: memory::Past,
+    takeovers: takeover::Takeovers,
     timers: crate::timers::Timers<Timer>,
     outputs: VecDeque<Output>,
 }
@@ -197,6 +203,7 @@ impl Failover {
             watch: watchdog::Watch::default(),
             absences: absence::Absences::default(),
             past: memory::Past::default(),
+            takeovers: takeover::Takeovers::default(),
             timers: crate::timers::Timers::new(),
             outputs: VecDeque::new(),
         };
@@ -207,8 +214,12 @@ impl Failover {
 
     /// Takes one input.
     pub fn handle(&mut self, input: Input, now_ns: u64) {
+        let Some(input) = self.takeovers.postpone(input) else { return };
         let now = self.moment(now_ns);
         match input {
+            Input::Withdrawn { view } if view == self.view => self.submit(&Message::Withdrawn),
+            Input::Withdrawn { .. } => {}
+            Input::TakenOver(starts) => self.taken_over(starts),
             Input::Speak { protocol } => self.speak(protocol),
             Input::Nodes { peers, is_pair } => self.enrol(peers, is_pair),
             Input::Regular { view, quorate } => self.begin(view, quorate, now_ns),
@@ -313,6 +324,9 @@ impl Failover {
             Input::Timeout => {
                 while let Some(timer) = self.timers.pop(now_ns) {
                     self.past.is_due |= timer == Timer::Remember;
+                    if timer == Timer::Standby {
+                        self.takeovers.set_due();
+                    }
                     if timer == Timer::Grace {
                         self.end_wait();
                     }
@@ -330,6 +344,9 @@ impl Failover {
             self.send_cleanups();
         }
         self.coordinate(now_ns);
+        for input in self.takeovers.take_postponed() {
+            self.handle(input, now_ns);
+        }
     }
 
     /// The next output, until there is none.
@@ -454,6 +471,10 @@ impl Failover {
         while let Some(part) = parts.next() {
             let is_last = parts.peek().is_none();
             self.submit(&Message::Report { is_last, facts: part.to_vec() });
+        }
+        let taken = self.takeovers.begin();
+        if !taken.is_empty() && self.protocol >= wire::STANDBY_PLANS {
+            self.submit(&Message::TakenOver(taken));
         }
         if self.own.is_disarming {
             self.submit_safe(&Message::Traits(self.own.traits.clone()));

@@ -24,6 +24,7 @@ mod cleanup;
 mod crash_loop;
 mod hard_error;
 mod left;
+mod prepared;
 mod reload;
 
 /// Attributes of a node that agents may set, and the bytes of one with its name.

@@ -14,6 +14,7 @@ mod pair;
 mod recovery;
 mod requests;
 mod single;
+mod takeover;
 mod unique;
 mod witness;
 
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringbeat_common::view::View;
 
-use super::{Act, Config, Ended, Failover, Input, Key, Output, Peer, Told, Version};
+use super::{Act, Config, Ended, Failover, Input, Key, Output, Peer, PreparedStart, Told, Version};
 use crate::policy::desired::{Desired, Memory, Moment, Resource, Role};
 use crate::policy::plan::Task;
 
@@ -49,6 +50,9 @@ struct Cluster {
     unwatched: Vec<u8>,
     opened: Vec<(u8, u64)>,
     told: Vec<Told>,
+    prepared: BTreeMap<u8, Vec<PreparedStart>>,
+    /// Supervisors that were asked to drop them, and have not answered.
+    withdrawing: Vec<(u8, View)>,
     /// What was to be written down, the last time.
     remembered: Option<Memory>,
     /// Messages that all members have to have first.
@@ -81,6 +85,8 @@ impl Cluster {
             unwatched: Vec::new(),
             opened: Vec::new(),
             told: Vec::new(),
+            prepared: BTreeMap::new(),
+            withdrawing: Vec::new(),
             remembered: None,
             safe: 0,
             now_ns: S,
@@ -157,6 +163,8 @@ impl Cluster {
                 Output::Renew { view } => self.renewed.push((slot, view.epoch)),
                 Output::Unwatched => self.unwatched.push(slot),
                 Output::Released => self.released.push(slot),
+                Output::Prepare { starts, .. } => drop(self.prepared.insert(slot, starts)),
+                Output::Withdraw { view } => self.withdrawing.push((slot, view)),
                 Output::Told(told) => self.told.push(told),
                 Output::Cancel { id } => self.acts.retain(|(of, act)| (*of, act.id) != (slot, id)),
             }

@@ -239,6 +239,11 @@ impl Desk {
         })
     }
 
+    /// Nothing is to be done, and nothing has changed since that was found.
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_stale && !self.is_outdated && self.sent.is_empty() && self.plan().is_some_and(Plan::is_idle)
+    }
+
     /// All steps are done.
     fn is_finished(&self) -> bool {
         let done = |item: &Item| item.progress == Progress::Done;
@@ -280,6 +285,7 @@ impl Failover {
             self.plan_anew(&catalogue, now_ns);
         }
         self.hand_out(&catalogue, false);
+        self.plan_takeovers(&catalogue, now_ns);
     }
 
     /// A new plan would not end where the current one does.
@@ -294,6 +300,7 @@ impl Failover {
         let Some(status) = self.status_by(catalogue, now_ns) else { return };
         let plan = crate::policy::plan(&catalogue.desired, &status);
         (self.desk.is_stale, self.desk.is_outdated) = (false, false);
+        self.takeovers.outdate();
         self.desk.rounds = if plan.is_idle() { 0 } else { self.desk.rounds + 1 };
         if let Some(late) = self.desk.rounds.checked_sub(PLANS_FREE) {
             let wait_ns = (AGAIN_NS.0 << late.min(16)).min(AGAIN_NS.1);
@@ -508,7 +515,8 @@ impl Failover {
             _ => false,
         };
         let is_notice = matches!(step.task, Task::NotifyBefore(_) | Task::NotifyAfter(_));
-        if is_early || !is_notice && !self.may_move(transition, &order, catalogue) {
+        let is_prepared = self.takeovers.blocks(&order) && self.mutation != Mutation::WithdrawalUnawaited;
+        if is_early || is_prepared || !is_notice && !self.may_move(transition, &order, catalogue) {
             return None;
         }
         if step.task == Task::MigrateTo {

@@ -19,6 +19,7 @@ use super::book::Traits;
 use super::catalogue::Version;
 use super::codec::{Wire, wire_struct};
 use super::record::{Key, Record};
+use super::takeover::StandbyPlan;
 use crate::policy::desired::{Action, Losses};
 use crate::policy::plan::Task;
 use crate::policy::status::Lock;
@@ -32,6 +33,9 @@ pub(super) const COPIES_SOUGHT: u8 = 3;
 pub(super) const STARVING: u8 = 3;
 /// From this one on members know the grace period, and report how long nodes have been unreachable.
 pub(super) const GRACE: u8 = 5;
+
+/// From this one on there are standby plans.
+pub(super) const STANDBY_PLANS: u8 = 6;
 
 /// From this one on records have hard errors.
 const HARD_ERRORS: u8 = 5;
@@ -166,6 +170,14 @@ pub(super) enum Message {
     Renew,
     /// Whoever has to hear that this was done to copies of a resource has been told, by orders before this.
     Heard { resource: String, action: Action },
+    /// From the coordinator: who takes over which address if its holder is lost.
+    Standby(StandbyPlan),
+    /// From the coordinator: the standby plan is out of date. Any other message ends it too.
+    Withdraw,
+    /// The sender will not act on the standby plan.
+    Withdrawn,
+    /// The sender has begun the prepared starts of these resources, whose holders had these slots.
+    TakenOver(Vec<(String, u8)>),
 }
 
 impl Wire for Fact {
@@ -301,6 +313,16 @@ impl Message {
                 terms.put(&mut bytes);
             }
             Self::Renew => bytes.put_u8(11),
+            Self::Standby(plan) => {
+                bytes.put_u8(12);
+                plan.put(&mut bytes);
+            }
+            Self::Withdraw => bytes.put_u8(13),
+            Self::Withdrawn => bytes.put_u8(14),
+            Self::TakenOver(starts) => {
+                bytes.put_u8(15);
+                starts.put(&mut bytes);
+            }
         }
         bytes.freeze()
     }
@@ -346,6 +368,10 @@ impl Message {
             9 => Self::Heard { resource: Wire::take(bytes)?, action: Wire::take(bytes)? },
             10 => Self::Terms(Key::take(bytes)?, Terms::take(bytes)?),
             11 => Self::Renew,
+            12 => Self::Standby(StandbyPlan::take(bytes)?),
+            13 => Self::Withdraw,
+            14 => Self::Withdrawn,
+            15 => Self::TakenOver(Vec::take(bytes)?),
             _ => return None,
         };
         bytes.is_empty().then_some((view, message))
@@ -357,6 +383,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::failover::takeover::Successor;
     use crate::policy::desired::{Moment, Role};
     use crate::policy::score::Score;
     use crate::policy::status::{Failed, HardError, Migration};
@@ -454,6 +481,14 @@ mod tests {
             Message::Attribute { slot: 1, name: "data".to_string(), value: Some("old".to_string()) },
             Message::Heard { resource: "db".to_string(), action: Action::Promote },
             Message::Renew,
+            Message::Standby(StandbyPlan {
+                deliveries: 9,
+                version,
+                successors: vec![Successor { resource: "ip".to_string(), holder: 0, slot: 2 }],
+            }),
+            Message::Withdraw,
+            Message::Withdrawn,
+            Message::TakenOver(vec![("ip".to_string(), 0)]),
         ]
     }
 
@@ -476,7 +511,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_panics(mut bytes in proptest::collection::vec(any::<u8>(), 27..200), kind in 0u8..12) {
+        fn nothing_panics(mut bytes in proptest::collection::vec(any::<u8>(), 27..200), kind in 0u8..16) {
             (bytes[0], bytes[1], bytes[26]) = (MARK, 1, kind);
             let _ = Message::from_bytes(1, bytes.into());
         }

@@ -10,7 +10,7 @@ use ringbeat_common::view::View;
 use thiserror::Error;
 
 use super::controller::Roster;
-use crate::failover::Beginning;
+use crate::failover::{Beginning, PreparedStart};
 use crate::membership::electorate::Electorate;
 use crate::state::StoreRole;
 
@@ -30,6 +30,10 @@ pub enum ToSupervisor {
     MayBegin { id: u64, beginning: Beginning },
     /// Opens the gate of resources, or acts on an address resource.
     Address(AddressOrder),
+    /// Starts that are to begin if the view after `view` lacks only their holder.
+    Prepare { view: View, starts: Vec<PreparedStart> },
+    /// The prepared starts of this view are out of date.
+    Withdraw(View),
     /// The members of this view are to agree on a new one.
     Renew(View),
     /// What the cluster configuration and the resources need of the watchdog.
@@ -88,6 +92,10 @@ pub enum ToController {
     Address { id: u64, result: Result<AddressState, AddressError> },
     /// An address is no longer on its interface, or the interface is down. It is retried until it is released.
     AddressLost { address: IpNet, why: String },
+    /// The answer to [`ToSupervisor::Withdraw`], if its view was still installed.
+    Withdrawn(View),
+    /// These prepared starts have begun. Each gets a [`ToController::Address`].
+    TakenOver(Vec<PreparedStart>),
     /// Whether other nodes may rely on this node's watchdog.
     Watchdog(bool),
     /// The whole cluster configuration was replaced, which ends the view.
@@ -145,6 +153,8 @@ pub enum AddressAction {
     Look { address: IpNet, interface: String },
     /// These are the configured addresses. The gates of those that this node has released stay closed.
     Know { addresses: BTreeSet<IpAddr> },
+    /// These addresses, and no others, stay on their interfaces behind the closed gate while another node holds them.
+    Standby { addresses: Vec<(IpNet, String)> },
 }
 
 /// The result of an [`AddressOrder`].

@@ -42,6 +42,9 @@ struct Answer<'a> {
     seen_from: String,
     /// Newest first.
     changes: Vec<Change>,
+    /// The node that has prepared the takeover of this floating IP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    successor: Option<String>,
 }
 
 pub(crate) fn run(cluster: &Cluster<'_>, options: &WhyOptions) -> Result<(), Failure> {
@@ -51,9 +54,12 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &WhyOptions) -> Result<(), Fai
     let own = own.map_or_else(|| cluster.own(), Ok)?;
     events.retain(|event| options.until.is_none_or(|until| time_of(event) <= until));
     let (name, count) = (options.name.as_str(), usize::from(options.changes) + EARLIER);
-    let mut answer = Answer { name, subject: "resource", seen_from: own, changes: Vec::new() };
+    let mut answer =
+        Answer { name, subject: "resource", seen_from: own, changes: Vec::new(), successor: None };
     if !options.node {
         answer.changes = resource_changes(&events, &resources_of(cluster, name), count);
+        // The events can be read while the daemon is down.
+        answer.successor = cluster.present().ok().and_then(|(mut report, _)| report.successors.remove(name));
     }
     if answer.changes.is_empty() {
         answer.changes = node_changes(&events, name, &answer.seen_from, count);
@@ -108,6 +114,9 @@ fn render(answer: &Answer<'_>, timelines: usize, screen: Screen) -> String {
     for change in earlier {
         let (summary, cause) = (printable(&change.summary), printable(&change.cause));
         let _ = writeln!(text, "  {}  {summary}; cause: {cause}", local_time(&change.time));
+    }
+    if let Some(successor) = &answer.successor {
+        let _ = writeln!(text, "{} has prepared the takeover of {name}.", printable(successor));
     }
     text + &format!("As recorded on {own}.\n")
 }

@@ -2,6 +2,7 @@
 
 mod mutants;
 mod survivors;
+mod takeovers;
 
 use ringbeat_core::mutation::Mutation;
 

@@ -52,6 +52,7 @@ impl World {
         self.wrong.extend(promises::fence_before_start::broken(self, slot, &act));
         self.upper.number += 1;
         let number = self.upper.number;
+        self.upper.plans.begun(&act, number);
         self.upper.machines[usize::from(slot)].begin(&act, number);
         if let Task::Monitor(_) = act.task {
             let id = act.id;

@@ -9,6 +9,7 @@ use ringbeat_core::node::controller::DeviceAction;
 use super::hands::Fate;
 use super::machine::Machine;
 use super::plan::{MS, Plan};
+use super::promises::fresh_plan::PlanLog;
 use super::story::{Deed, Story, Trap};
 use super::{Event, World, promises};
 use crate::adversaries::state::log::Log;
@@ -73,11 +74,12 @@ pub(crate) struct Met {
     pub(crate) lost_stores: u64,
     pub(crate) migrated: u64,
     pub(crate) survived: u64,
+    pub(crate) taken_over: u64,
     pub(crate) deeds: [u64; Deed::KINDS],
 }
 
 impl Met {
-    const fn all(&mut self) -> [&mut u64; 10] {
+    const fn all(&mut self) -> [&mut u64; 11] {
         let Self {
             acts,
             refused,
@@ -89,9 +91,22 @@ impl Met {
             lost_stores,
             migrated,
             survived,
+            taken_over,
             ..
         } = self;
-        [acts, refused, fenced, watched, ended_itself, committed, opened, lost_stores, migrated, survived]
+        [
+            acts,
+            refused,
+            fenced,
+            watched,
+            ended_itself,
+            committed,
+            opened,
+            lost_stores,
+            migrated,
+            survived,
+            taken_over,
+        ]
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
@@ -125,6 +140,7 @@ pub(crate) struct Upper {
     moments: u64,
     /// Something runs twice, heard or not.
     pub(crate) is_doubled: bool,
+    pub(crate) plans: PlanLog,
     pub(crate) met: Met,
 }
 
@@ -141,6 +157,7 @@ impl Upper {
             number: 0,
             moments: 0,
             is_doubled: false,
+            plans: PlanLog::default(),
             met: Met::default(),
             story,
         }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ringbeat_core::policy::desired::{
@@ -113,6 +114,8 @@ pub(crate) struct Story {
     pub(crate) late_permille: u64,
     /// By so much at the most, if it is failover's.
     pub(crate) late_ms: u64,
+    /// The controller of a node does not run at all in these times.
+    pub(crate) stalls: Vec<(u8, Range<u64>)>,
 }
 
 impl fmt::Debug for Story {
@@ -130,6 +133,7 @@ impl fmt::Debug for Story {
             busy,
             late_permille,
             late_ms,
+            stalls,
         } = self;
         writeln!(
             out,
@@ -140,7 +144,7 @@ impl fmt::Debug for Story {
             let text = toml::to_string(&**state).map_err(|_| fmt::Error)?;
             writeln!(out, "desired state {version}: {}", text.replace('\n', "; "))?;
         }
-        write!(out, "{deeds:?}, {traps:?}")
+        write!(out, "{deeds:?}, {traps:?}, stalls {stalls:?}")
     }
 }
 
@@ -189,6 +193,7 @@ impl Story {
             busy: if dice.permille(200) { dice.next() } else { 0 },
             late_permille: often(dice, 40),
             late_ms: if dice.permille(300) { 2000 } else { 40 },
+            stalls: Vec::new(),
             desired,
         }
     }

@@ -116,7 +116,13 @@ impl World {
         match thread {
             Thread::Main => self.main_round(slot),
             Thread::Ring => self.ring_round(slot, None),
-            Thread::Failover => self.failover_round(slot),
+            Thread::Failover => {
+                let mut stalls = self.upper.story.stalls.iter();
+                match stalls.find(|(of, times)| *of == slot && times.contains(&(self.now_ns - BEGIN_NS))) {
+                    Some((_, times)) => self.wake_at(slot, thread, BEGIN_NS + times.end),
+                    None => self.failover_round(slot),
+                }
+            }
         }
     }
 
@@ -184,12 +190,24 @@ impl World {
                     message,
                     ToController::Address { result: Ok(AddressState::Open(_)), .. }
                 ));
+                if let ToController::TakenOver(starts) = &message {
+                    self.upper.met.taken_over += starts.len() as u64;
+                    self.note(|| format!("{slot} begins {} prepared starts", starts.len()));
+                    self.wrong.extend(starts.iter().filter_map(|start| self.upper.plans.broken(slot, start)));
+                    let acts = starts.iter().map(|start| (start.act.id, start.act.clone()));
+                    self.daemon(slot).address_acts.extend(acts);
+                    self.moment(slot);
+                }
                 self.tell_failover(slot, Job::Message(message));
             }
             Output::Duplicate(_) => {
                 self.wrong.push(("duplicate", format!("{slot} stands aside for no other machine")))
             }
-            Output::Accepted { .. } | Output::Gate { .. } | Output::AnnounceResources | Output::Stopping => {}
+            Output::Accepted { .. }
+            | Output::Gate { .. }
+            | Output::AnnounceResources
+            | Output::Stage(_)
+            | Output::Stopping => {}
         }
     }
 
@@ -433,6 +451,9 @@ impl World {
                     self.befall(lasts_ns, Fault::Kill(slot));
                 }
                 controller::Output::Supervisor(message) => {
+                    if let ToSupervisor::Prepare { view, .. } = message {
+                        self.upper.plans.prepared(slot, view, self.upper.number);
+                    }
                     let daemon = self.daemon(slot);
                     if let ToSupervisor::Address(order) = &message {
                         daemon.address_acts.extend(

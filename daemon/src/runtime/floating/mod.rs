@@ -5,6 +5,7 @@
 mod configured;
 mod resources;
 mod shut;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 

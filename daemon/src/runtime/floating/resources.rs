@@ -20,7 +20,8 @@ use ringbeat_core::node::controller::InheritedAddress;
 use ringbeat_core::node::messages::{AddressAction, AddressError, AddressOrder, AddressState, ToController};
 
 use super::shut::Shut;
-use super::{Context, OVER};
+use super::standby::StandbySet;
+use super::{AddressHolder, Context, OVER};
 use crate::address::Done;
 use crate::address::wire::mac_text;
 use crate::carrier;
@@ -56,6 +57,8 @@ struct Held {
     follows_renames: bool,
     /// Its gate needs the lease.
     is_leased: bool,
+    /// It was added for a takeover, behind the gate that never opens, and has not been started.
+    is_standby: bool,
     /// Orders that wait for the end of the stage.
     waiting: Vec<u64>,
     /// Why it was reported as lost, if that is still so.
@@ -81,6 +84,11 @@ enum Progress {
 }
 
 impl Held {
+    /// Whether it is where an order wants it.
+    fn is_at(&self, address: IpNet, named: &str) -> bool {
+        self.address == address && (named.is_empty() || self.interface == named)
+    }
+
     fn settle(&mut self, result: &Result<AddressState, AddressError>, cx: &Context<'_>) {
         self.waiting
             .drain(..)
@@ -117,6 +125,9 @@ pub(in crate::runtime) struct ResourceAddresses {
     held: BTreeMap<IpAddr, Held>,
     /// In the kernel's table beside those.
     shut: Shut,
+    standby: StandbySet,
+    /// Standby addresses that were started in this round, by their numbers in the address thread.
+    activated: Vec<usize>,
     /// How many were ever entered.
     count: usize,
 }
@@ -139,6 +150,7 @@ impl ResourceAddresses {
             stage: Stage::Adding,
             follows_renames: false,
             is_leased: !desired.is_fenced(),
+            is_standby: false,
             waiting: Vec::new(),
             lost: None,
             conflict: None,
@@ -179,9 +191,18 @@ impl ResourceAddresses {
         let id = order.id;
         let progress = match &order.action {
             AddressAction::Hold { address, interface, is_leased } => {
+                self.standby.remove(address.addr());
                 self.hold(id, *address, interface, *is_leased, cx)
             }
-            AddressAction::Release { address } => self.release(id, address.addr(), cx),
+            AddressAction::Release { address } => {
+                self.standby.remove(address.addr());
+                self.release(id, address.addr(), cx)
+            }
+            AddressAction::Standby { addresses } => {
+                self.standby.set_hot(addresses.clone());
+                self.update_standby(cx);
+                Ok(Progress::Done(AddressState::Gone))
+            }
             AddressAction::Look { address, interface } => self.look(id, *address, interface, cx),
             AddressAction::Know { addresses } => {
                 self.shut
@@ -201,6 +222,84 @@ impl ResourceAddresses {
         };
         cx.failover.send(ToController::Address { id, result });
         None
+    }
+
+    /// Adds the addresses whose starts wait only for the lease.
+    pub(in crate::runtime) fn stage(&mut self, addresses: Vec<(IpNet, String)>, cx: &mut Context<'_>) {
+        self.standby.set_staged(addresses);
+        self.update_standby(cx);
+    }
+
+    /// Adds and removes standby addresses. One that cannot be added is left to its start, which reports why.
+    fn update_standby(&mut self, cx: &mut Context<'_>) {
+        let wanted = self.standby.all();
+        for held in self.held.values_mut().filter(|held| held.is_standby && held.stage != Stage::Removing) {
+            if !wanted.get(&held.address.addr()).is_some_and(|(address, named)| held.is_at(*address, named)) {
+                held.remove(AddressError::Superseded, cx);
+            }
+        }
+        // Many addresses share an interface, and each check of it is a system call.
+        let mut gated: BTreeMap<String, Option<u32>> = BTreeMap::new();
+        for (address, named) in wanted.into_values() {
+            if self.held.contains_key(&address.addr()) || self.held.len() >= DESIRED_MAX {
+                continue;
+            }
+            let Ok(interface) = self.check_place(address, &named, cx) else { continue };
+            let gate = |interface: &String| cx.holder.gate(interface, false, false, cx.plane).ok().flatten();
+            let ifindex = *gated.entry(interface.clone()).or_insert_with_key(gate);
+            let is_free = cx.holder.interfaces.check_free(address.addr()).is_ok();
+            let Some(ifindex) = ifindex.filter(|_| is_free) else { continue };
+            let desired = Desired::new(SHUT_GATE, address.prefix_len(), ifindex);
+            self.make_room(address.addr(), cx);
+            if cx.plane.point(address.addr(), desired).is_ok() {
+                let held = self.enter(address, &interface, desired, cx);
+                (held.is_standby, held.is_leased, held.follows_renames) = (true, false, named.is_empty());
+                cx.holder.actions().inspect(|actions| actions.stage(held.index, ifindex));
+            }
+        }
+    }
+
+    /// Starts a standby address: one change of the kernel's table. Returns whether it was one.
+    fn activate(
+        &mut self,
+        id: u64,
+        address: IpNet,
+        named: &str,
+        is_leased: bool,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let is_first = self.activated.is_empty() && !self.held.values().any(|held| held.is_leased);
+        let is_waiting = |held: &&mut Held| held.is_standby && held.stage != Stage::Removing;
+        let Some(held) = self.held.get_mut(&address.addr()).filter(is_waiting) else { return false };
+        if is_first {
+            cx.plane.open_gate_log(SERVICE_GATE);
+        }
+        let desired = Desired::new(SERVICE_GATE, address.prefix_len(), held.ifindex);
+        if !is_leased || !held.is_at(address, named) || cx.plane.point(address.addr(), desired).is_err() {
+            held.remove(AddressError::Superseded, cx);
+            return false;
+        }
+        (held.is_standby, held.is_leased, held.waiting) = (false, true, vec![id]);
+        self.activated.push(held.index);
+        true
+    }
+
+    /// Has the addresses announced that were activated, all in one order.
+    pub(in crate::runtime) fn flush(&mut self, holder: &AddressHolder) {
+        if let Some(actions) = holder.actions().filter(|_| !self.activated.is_empty()) {
+            actions.activate(std::mem::take(&mut self.activated));
+        }
+    }
+
+    /// The interface for an address, unless the address is no floating IP there.
+    fn check_place(&mut self, address: IpNet, named: &str, cx: &Context<'_>) -> Result<String, AddressError> {
+        let interface = self.interface_for(address, named, cx)?;
+        if let Some(why) = configured_as(address.addr(), cx).or_else(|| unusable(address)) {
+            return Err(AddressError::Unsuited { address, why });
+        }
+        carrier::check_prefix(address, &interface)
+            .map_err(|why| AddressError::Interface { interface: interface.clone(), why })?;
+        Ok(interface)
     }
 
     /// The interface that an order names. If it names none: the one that the address is on, or else the one in its network.
@@ -233,12 +332,10 @@ impl ResourceAddresses {
         is_leased: bool,
         cx: &mut Context<'_>,
     ) -> Result<Progress, AddressError> {
-        let interface = self.interface_for(address, named, cx)?;
-        if let Some(why) = configured_as(address.addr(), cx).or_else(|| unusable(address)) {
-            return Err(AddressError::Unsuited { address, why });
+        if self.activate(id, address, named, is_leased, cx) {
+            return Ok(Progress::Waiting);
         }
-        carrier::check_prefix(address, &interface)
-            .map_err(|why| AddressError::Interface { interface: interface.clone(), why })?;
+        let interface = self.check_place(address, named, cx)?;
         let is_full = self.held.len() >= DESIRED_MAX;
         match self.held.get_mut(&address.addr()) {
             None if is_full => return Err(AddressError::Full),
@@ -305,7 +402,9 @@ impl ResourceAddresses {
         let Ok(interface) = self.interface_for(address, named, cx) else {
             return Ok(Progress::Done(AddressState::Gone));
         };
-        let Some(held) = self.held.get_mut(&address.addr()).filter(|held| held.interface == interface) else {
+        let Some(held) =
+            self.held.get_mut(&address.addr()).filter(|held| held.interface == interface && !held.is_standby)
+        else {
             // So that the gates are there when it is to be held. An error is reported then.
             let _ = cx.holder.gate(&interface, false, false, cx.plane);
             return Ok(Progress::Done(AddressState::Gone));
@@ -335,7 +434,7 @@ impl ResourceAddresses {
         let Some(actions) = cx.holder.actions() else { return };
         self.held
             .values()
-            .filter(|held| held.stage != Stage::Removing)
+            .filter(|held| held.stage != Stage::Removing && !held.is_standby)
             .for_each(|held| actions.announce(held.index));
     }
 
@@ -346,7 +445,7 @@ impl ResourceAddresses {
             if let Some(name) = held.follows_renames.then(|| interface_name(held.ifindex)).flatten() {
                 held.interface = name;
             }
-            if held.stage != Stage::Present {
+            if held.stage != Stage::Present && !(held.is_standby && held.stage == Stage::Adding) {
                 continue;
             }
             let fault = |interface: &String| match cx.holder.gate(interface, false, true, cx.plane) {
@@ -356,10 +455,12 @@ impl ResourceAddresses {
                 _ => None,
             };
             match faults.entry(held.interface.clone()).or_insert_with_key(fault) {
+                Some(_) if held.is_standby => held.remove(AddressError::Superseded, cx),
                 Some(fault) => held.lose(fault.clone(), cx),
                 None => held.lost = None,
             }
         }
+        self.update_standby(cx);
     }
 
     pub(super) fn take_done(&mut self, index: usize, done: Done, cx: &mut Context<'_>) {
@@ -379,8 +480,14 @@ impl ResourceAddresses {
                 }
                 cx.holder.actions().inspect(|actions| actions.forget(index));
                 held.settle(&Ok(AddressState::Gone), cx);
-                self.held.remove(&address.addr());
-                cx.tell(Event::AddressRemoved, &address, stamp_ns);
+                if self.held.remove(&address.addr()).is_some_and(|held| !held.is_standby) {
+                    cx.tell(Event::AddressRemoved, &address, stamp_ns);
+                }
+            }
+            Done::Failed { why, .. } if held.is_standby && held.stage != Stage::Removing => {
+                tracing::warn!(%address, why, "cannot keep a floating IP on standby; a takeover will add it");
+                held.remove(AddressError::Superseded, cx);
+                self.standby.remove(address.addr());
             }
             // The controller looks for another node, so it must not appear here any more.
             Done::Failed { why, .. } if held.stage == Stage::Adding && !held.waiting.is_empty() => {
@@ -412,7 +519,9 @@ impl ResourceAddresses {
     pub(super) fn lose_all(&mut self, cx: &mut Context<'_>) {
         for held in self.held.values_mut() {
             held.settle(&Err(AddressError::Failed(OVER.to_owned())), cx);
-            held.lose(OVER.to_owned(), cx);
+            if !held.is_standby {
+                held.lose(OVER.to_owned(), cx);
+            }
         }
     }
 

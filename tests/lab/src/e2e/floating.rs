@@ -46,7 +46,8 @@ const FENCING: &str = "[[fence_device]]\nname = 'pdu'\nagent = '/bin/false'\n";
 /// Longer than the first series of announcements.
 const FIRST_SERIES: Duration = Duration::from_millis(3500);
 /// `answers` waits for an ICMP error, of which the kernel sends one a second.
-const NO_RATE_LIMIT: &str = "echo 0 | tee /proc/sys/net/ipv4/icmp_ratemask /proc/sys/net/ipv6/icmp/ratelimit";
+pub(super) const NO_RATE_LIMIT: &str =
+    "echo 0 | tee /proc/sys/net/ipv4/icmp_ratemask /proc/sys/net/ipv6/icmp/ratelimit";
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn bare(address: &str) -> &str {
@@ -63,12 +64,12 @@ fn prefers(name: &str, node: &str) -> String {
     format!("[[location]]\nname = '{name}-at'\nresource = '{name}'\nnode = '{node}'\nscore = 100\n")
 }
 
-fn output(node: &Node<'_>, line: &str) -> Result<String> {
+pub(super) fn output(node: &Node<'_>, line: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&node.output("sh", &["-c", line])?.stdout).into_owned())
 }
 
 /// How many of these a node has on an interface.
-fn count(node: &Node<'_>, addresses: &[&str]) -> Result<usize> {
+pub(super) fn count(node: &Node<'_>, addresses: &[&str]) -> Result<usize> {
     let there = output(node, "ip -o address")?;
     Ok(addresses.iter().filter(|address| there.contains(&format!(" {address} "))).count())
 }

@@ -60,6 +60,7 @@ mod stops;
 mod strangers;
 mod survivor;
 mod sysrq;
+mod takeover;
 mod transitions;
 mod truth;
 mod twins;
@@ -197,6 +198,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         strangers::TESTS,
         floating::TESTS,
         resets::TESTS,
+        takeover::TESTS,
         rings::TESTS,
         ring_links::TESTS,
         groups::TESTS,

@@ -1,11 +1,12 @@
 //! Translates between actions on address resources and the supervisor's orders.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use ringbeat_common::view::View;
 
-use crate::failover::{Act, Ended, Key, known_as};
+use crate::failover::{Act, Ended, Failover, Key, PreparedStart, known_as};
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState};
 use crate::policy::desired::{Desired, Fence, Kind, Resource};
 use crate::policy::plan::Task;
@@ -56,6 +57,31 @@ impl Addresses {
         };
         self.0.insert(address, act.key.clone());
         Ok(AddressOrder { id: act.id, view: act.view, action })
+    }
+}
+
+/// The addresses with `hot_standby` of which this node is the successor.
+#[derive(Debug, Default)]
+pub(super) struct HotStandby(Vec<Arc<Resource>>);
+
+impl HotStandby {
+    /// Follows a standby plan. Between two plans the addresses stay where they are.
+    pub(super) fn prepare(&mut self, starts: &[PreparedStart], view: View) -> Option<AddressOrder> {
+        let hot = starts.iter().map(|start| &start.act.resource).filter(|it| it.flag("hot_standby"));
+        let before = std::mem::replace(&mut self.0, hot.cloned().collect());
+        (!before.is_empty() || !self.0.is_empty()).then(|| self.order(view))
+    }
+
+    /// Drops those whose resource has changed.
+    pub(super) fn configure(&mut self, machine: &Failover, view: View) -> Option<AddressOrder> {
+        let count = self.0.len();
+        self.0.retain(|it| machine.definition(&it.name) == Some((Arc::clone(it), Fence::Lease)));
+        (self.0.len() != count).then(|| self.order(view))
+    }
+
+    fn order(&self, view: View) -> AddressOrder {
+        let addresses = self.0.iter().filter_map(|resource| place_of(resource).ok()).collect();
+        AddressOrder { id: UNAWAITED, view, action: AddressAction::Standby { addresses } }
     }
 }
 

@@ -10,6 +10,7 @@ mod interface;
 mod roster;
 mod survival;
 mod unfencing;
+mod watchdog;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use ringbeat_common::view::View;
 
 use self::actions::Actions;
 pub use self::actions::{RunningAction, brings_up, timeout_ms_of};
-use self::addresses::Addresses;
+use self::addresses::{Addresses, HotStandby};
 pub use self::addresses::{InheritedAddress, place_of};
 use self::devices::DeviceStep;
 pub use self::devices::{
@@ -29,9 +30,10 @@ pub use self::interface::{Config, Output, Roster};
 pub use self::survival::StoreCondition;
 use self::survival::Survival;
 use self::unfencing::Unfencing;
+use self::watchdog::WatchdogNeed;
 use super::messages::{
     AddressAction, AddressError, AddressOrder, AddressState, ToController, ToReplication, ToSupervisor,
-    ViewStatus, WatchdogDemand,
+    ViewStatus,
 };
 use crate::failover::{self, Act, Beginning, Ended, Failover, Input, Key, Told, Version};
 use crate::fencing::{Answer, Fate};
@@ -53,6 +55,7 @@ pub struct Controller {
     machine: Failover,
     actions: Actions,
     addresses: Addresses,
+    hot_standby: HotStandby,
     devices: FenceDevices,
     unfencing: Unfencing,
     survival: Survival,
@@ -63,10 +66,7 @@ pub struct Controller {
     desired: Option<Arc<Desired>>,
     /// Resources that the previous daemon left, until there is a cluster configuration.
     left: Vec<(Key, Option<Arc<Resource>>)>,
-    /// Every resource was probed once. Until then one that needs fencing may be running.
-    is_probed: bool,
-    /// As the supervisor knows it; none until there is a cluster configuration.
-    watchdog: Option<WatchdogDemand>,
+    watchdog: WatchdogNeed,
     /// During a shutdown: the last [`ToSupervisor::Busy`].
     busy_until_ns: Option<u64>,
     now_ns: u64,
@@ -90,6 +90,7 @@ impl Controller {
             ),
             actions: Actions::default(),
             addresses: Addresses::default(),
+            hot_standby: HotStandby::default(),
             devices: FenceDevices::new(names.clone()),
             unfencing: Unfencing::default(),
             survival: Survival::new(config.absent),
@@ -98,8 +99,7 @@ impl Controller {
             version: None,
             desired: None,
             left: Vec::new(),
-            is_probed: false,
-            watchdog: None,
+            watchdog: WatchdogNeed::default(),
             busy_until_ns: None,
             now_ns: 0,
             wall_ahead_ns: 0,
@@ -165,6 +165,14 @@ impl Controller {
                     self.give(Input::Changed { key, ended: Ended::Failed, reason: why });
                 }
             }
+            ToController::Withdrawn(view) => self.give(Input::Withdrawn { view }),
+            ToController::TakenOver(starts) => {
+                for act in starts.iter().map(|start| start.act.clone()) {
+                    self.addresses.0.extend(place_of(&act.resource).map(|(it, _)| (it, act.key.clone())));
+                    self.actions.running.insert(act.id, RunningAction { act, since_ns: now_ns, waits: true });
+                }
+                self.give(Input::TakenOver(starts));
+            }
             ToController::Watchdog(is_armed) => self.give(Input::Watchdog { is_armed }),
             ToController::NextRoster(next) => self.config.next = next,
             ToController::Renew => self.give(Input::Renew),
@@ -188,6 +196,8 @@ impl Controller {
         self.prepare(desired);
         self.desired = Some(Arc::clone(desired));
         self.give(Input::Desired { version, value: Arc::clone(desired) });
+        let standby = self.hot_standby.configure(&self.machine, self.view);
+        self.order_addresses(standby);
         self.adopt_left();
         self.survival.configure(&desired.cluster, self.latest_roster().is_two_node);
     }
@@ -205,7 +215,7 @@ impl Controller {
         if is_committed {
             self.prepare(&partial);
         } else {
-            self.demand_watchdog(partial.cluster.stonith_watchdog_timeout_ms);
+            self.update_watchdog(Some(partial.cluster.stonith_watchdog_timeout_ms));
         }
         if let Some((_, desired)) = &last {
             self.devices.fencer.configure(Arc::clone(desired));
@@ -375,8 +385,8 @@ impl Controller {
 
     fn give(&mut self, input: Input) {
         self.machine.handle(input, self.now_ns);
-        self.is_probed = self.is_probed || self.machine.is_searched();
-        self.update_watchdog();
+        self.watchdog.note_probes(&self.machine);
+        self.update_watchdog(None);
         while let Some(output) = self.machine.poll_output() {
             self.carry_out(output);
         }
@@ -416,6 +426,12 @@ impl Controller {
                     action: AddressAction::Open,
                 }]);
             }
+            failover::Output::Prepare { view, starts } => {
+                let standby = self.hot_standby.prepare(&starts, view);
+                self.order_addresses(standby);
+                Output::Supervisor(ToSupervisor::Prepare { view, starts })
+            }
+            failover::Output::Withdraw { view } => Output::Supervisor(ToSupervisor::Withdraw(view)),
             failover::Output::Remember(memory) => Output::Remember(memory),
             failover::Output::Renew { view } => Output::Supervisor(ToSupervisor::Renew(view)),
             failover::Output::Unwatched => Output::Supervisor(ToSupervisor::Unwatched),
@@ -441,7 +457,7 @@ impl Controller {
         };
         if needs_fencing && !is_held {
             self.actions.fenced.insert(act.key.clone());
-            self.update_watchdog();
+            self.update_watchdog(None);
         }
         let waits = asks || is_leased_address && act.task == Task::Start;
         self.actions.running.insert(id, RunningAction { act, since_ns: self.now_ns, waits });
@@ -504,13 +520,13 @@ impl Controller {
         if let Some(key) = key.filter(|key| !self.machine.may_run(key)) {
             self.actions.fenced.remove(&key);
             self.outputs.push_back(Output::Forget(key));
-            self.update_watchdog();
+            self.update_watchdog(None);
         }
     }
 
     fn prepare(&mut self, desired: &Desired) {
         self.order_addresses(addresses::prepare(desired, self.view));
-        self.demand_watchdog(desired.cluster.stonith_watchdog_timeout_ms);
+        self.update_watchdog(Some(desired.cluster.stonith_watchdog_timeout_ms));
     }
 
     fn adopt_left(&mut self) {
@@ -523,23 +539,13 @@ impl Controller {
             };
             self.outputs.push_back(Output::Adopt { key, definition });
         }
-        self.update_watchdog();
+        self.update_watchdog(None);
     }
 
-    fn update_watchdog(&mut self) {
-        if let Some(demand) = self.watchdog {
-            self.demand_watchdog(demand.timeout_ms);
-        }
-    }
-
-    fn demand_watchdog(&mut self, timeout_ms: u64) {
-        let is_known = self.is_probed && self.left.is_empty();
-        let needs_fencing = !is_known || !self.actions.fenced.is_empty() || self.machine.needs_fencing();
-        let demand =
-            WatchdogDemand { timeout_ms, extension_ms: self.machine.watchdog_extension_ms(), needs_fencing };
-        if self.watchdog.replace(demand) != Some(demand) {
-            self.outputs.push_back(Output::Supervisor(ToSupervisor::Watchdog(demand)));
-        }
+    fn update_watchdog(&mut self, timeout_ms: Option<u64>) {
+        let has_others = !self.left.is_empty() || !self.actions.fenced.is_empty();
+        let demand = self.watchdog.update(timeout_ms, has_others, &self.machine);
+        self.outputs.extend(demand.map(|demand| Output::Supervisor(ToSupervisor::Watchdog(demand))));
     }
 
     fn run_devices(&mut self) {

@@ -50,7 +50,9 @@ impl Admission {
                 out.extend(superseded.map(|parked| answer(parked.id, Err(AddressError::Superseded))));
                 out.push_back(Output::Address(order));
             }
-            AddressAction::Look { .. } | AddressAction::Know { .. } => out.push_back(Output::Address(order)),
+            AddressAction::Look { .. } | AddressAction::Know { .. } | AddressAction::Standby { .. } => {
+                out.push_back(Output::Address(order));
+            }
         }
     }
 

@@ -219,6 +219,7 @@ impl Gates {
         let now_ns = kernel.now_ns();
         kernel.install(&Installation { view, not_before_ns, own, ballot, owned, keeps, now_ns });
         (self.not_before_ns, self.alone_at_ns) = (not_before_ns, alone_from_ns(kernel));
+        kernel.probe_at(not_before_ns);
         for gate in gained {
             self.all[gate].owned = true;
             out.push_back(Output::Gate { gate, change: GateChange::Assigned, stamp_ns: now_ns });
@@ -226,10 +227,14 @@ impl Gates {
     }
 
     /// Shortens the wait for earlier promises, because a peer may have given its lease up.
-    pub(super) fn shorten_wait(&mut self, table: &impl Words, now_ns: u64) {
+    pub(super) fn shorten_wait(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
         if now_ns < self.not_before_ns {
-            self.not_before_ns = self.not_before_ns.min(lease::shorten_wait(table));
-            self.alone_at_ns = self.alone_at_ns.and_then(|_| alone_from_ns(table));
+            let not_before_ns = lease::shorten_wait(kernel);
+            if not_before_ns < self.not_before_ns {
+                self.not_before_ns = not_before_ns;
+                kernel.probe_at(not_before_ns);
+            }
+            self.alone_at_ns = self.alone_at_ns.and_then(|_| alone_from_ns(kernel));
         }
     }
 

@@ -1,5 +1,6 @@
 //! The supervisor's configuration, inputs and outputs, and the kernel memory that it works on.
 
+use ipnet::IpNet;
 use ringbeat_common::event::Event as KernelEvent;
 use ringbeat_common::frame::Frame;
 use ringbeat_common::lease::{self, Installation, Whole, Words};
@@ -36,6 +37,8 @@ pub trait Kernel: Words + Sized {
     fn close(&mut self);
     /// Begins a new log of the packets that pass a gate.
     fn open_gate_log(&mut self, _gate: usize) {}
+    /// Probes all peers once more, at this time. Grants travel in heartbeats, so a lease need not wait for the next one.
+    fn probe_at(&mut self, _at_ns: u64) {}
     /// Sets a link's probe interval and deadline.
     fn set_timing(&mut self, _times: &detector::LinkTimes) {}
     /// Puts the address at each position of the list in force behind this gate. An address without one, and each that has left the
@@ -152,6 +155,9 @@ pub enum Output {
     AnnounceResources,
     /// An admitted order, to be carried out before the next input.
     Address(AddressOrder),
+    /// Adds these addresses to their interfaces behind the closed gate, because their orders wait only for the lease. Those of
+    /// an earlier call that are not held by now are removed.
+    Stage(Vec<(IpNet, String)>),
     /// Operates the watchdog device. Its result, if it has one, is the next input.
     Watchdog(WatchdogAction),
     /// An event of the detector or the handshake.

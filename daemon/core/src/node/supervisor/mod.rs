@@ -8,6 +8,7 @@ mod gates;
 mod interface;
 mod reload;
 mod shutdown;
+mod takeover;
 mod watchdog;
 
 use std::collections::VecDeque;
@@ -23,6 +24,7 @@ pub use self::gates::{EarlierLeases, Gate};
 pub use self::interface::{Config, GateChange, Handover, Input, Kernel, Output, Startup, ViewEvent};
 pub use self::reload::PreviousConfig;
 use self::shutdown::Shutdown;
+use self::takeover::Takeover;
 use self::watchdog::{Conditions, Watchdog};
 pub use self::watchdog::{WatchdogAction, WatchdogConfig};
 use super::messages::{ToController, ToReplication, ToSupervisor, ViewStatus};
@@ -48,6 +50,7 @@ pub struct Supervisor {
     membership: Membership,
     gates: Gates,
     admission: Admission,
+    takeover: Takeover,
     watchdog: Watchdog,
     shutdown: Shutdown,
     reported: Reported,
@@ -124,6 +127,7 @@ impl Supervisor {
             membership: membership_of(&config, adopted, kernel, mutation, now_ns),
             gates,
             admission: Admission::default(),
+            takeover: Takeover::default(),
             watchdog: Watchdog::new(config.watchdog, startup.armed_watchdog, mutation),
             shutdown: Shutdown::default(),
             reported: Reported {
@@ -266,6 +270,7 @@ impl Supervisor {
     }
 
     fn receive(&mut self, message: ToSupervisor, kernel: &mut impl Kernel, now_ns: u64) {
+        let installed = self.membership.installed().view;
         match message {
             ToSupervisor::RingFormed { view, stamp_ns } => {
                 self.ring_config = view.config();
@@ -288,8 +293,11 @@ impl Supervisor {
             }
             ToSupervisor::MayBegin { id, beginning } => self.admission.beginnings.push((id, beginning)),
             ToSupervisor::Address(order) => {
-                let takes_part = self.duplicate.is_none() && self.shutdown.exit_at_ns.is_none();
-                self.admission.order(order, takes_part, &self.membership, kernel, &mut self.outputs);
+                self.admission.order(order, self.takes_part(), &self.membership, kernel, &mut self.outputs);
+            }
+            ToSupervisor::Prepare { view, starts } => self.takeover.prepare(view, starts, installed),
+            ToSupervisor::Withdraw(view) => {
+                self.outputs.extend(self.takeover.withdraw(view, installed, self.mutation));
             }
             ToSupervisor::Watchdog(demand) => self.watchdog.set_demand(demand),
             ToSupervisor::Starve => self.watchdog.starve(),
@@ -483,6 +491,15 @@ impl Supervisor {
             is_silent: !gates::serves(kernel),
             has_survivor: self.membership.survivor().is_some(),
         };
+        let has_majority = status.quorate == Some(true) && ballot.has_quorum(view.members);
+        // The gate has stayed open only if no member has been in a later view than that of the plan.
+        let may_take = has_majority && !status.is_silent && self.takes_part() && !self.is_stopping();
+        for order in self.takeover.install(view, may_take, &mut self.outputs) {
+            match self.mutation {
+                Mutation::TakeoverUnadmitted => self.outputs.push_back(Output::Address(order)),
+                _ => self.admission.parked.push(order),
+            }
+        }
         let before = std::mem::replace(&mut self.reported.members, view.members);
         self.event(ViewEvent::Installed(before), view, kernel.now_ns());
         self.outputs.push_back(Output::Replication(ToReplication::Form(view, status)));
@@ -542,6 +559,11 @@ impl Supervisor {
         tracing::info!("leaving the cluster");
         self.say(kernel);
         self.update_views(membership::Input::Leaving, kernel, now_ns);
+    }
+
+    /// Whether this node has not given up its gates for good.
+    const fn takes_part(&self) -> bool {
+        self.duplicate.is_none() && self.shutdown.exit_at_ns.is_none()
     }
 
     fn event(&mut self, event: ViewEvent, view: View, stamp_ns: u64) {

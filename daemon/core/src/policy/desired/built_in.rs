@@ -15,7 +15,7 @@ pub const NODE_ADDRESSES_MAX: usize = 1024;
 const _: () = assert!(super::RESOURCES_MAX <= ringbeat_common::limits::DESIRED_MAX);
 
 /// All that an address can be told.
-const ADDRESS: [&str; 5] = ["address", "interface", "label", "routes", "reset_connections"];
+const ADDRESS: [&str; 6] = ["address", "interface", "label", "routes", "reset_connections", "hot_standby"];
 /// All that a service can be told.
 pub const SERVICE_PARAMETERS: [&str; 16] = [
     "command",

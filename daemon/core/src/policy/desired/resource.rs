@@ -374,6 +374,11 @@ impl Resource {
         (prefix.parse::<u8>().ok()? <= longest).then_some(address)
     }
 
+    /// Whether a parameter is set to true.
+    pub fn flag(&self, name: &str) -> bool {
+        self.parameters.get(name).and_then(Value::text) == Some("true")
+    }
+
     /// This resource with what its template says and it does not; operations are added by action, interval and role.
     #[must_use]
     pub fn over(&self, template: &Self) -> Self {

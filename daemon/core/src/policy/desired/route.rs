@@ -154,7 +154,7 @@ fn parse<T: FromStr>(text: &str, expected: &str) -> Result<T, String> {
 }
 
 impl Check<'_> {
-    /// `label`, `routes` and `reset_connections` of an address, with the values of its template.
+    /// The optional parameters of an address, with the values of its template.
     pub(super) fn address_options(&mut self, place: &str, address: &Resource) {
         if let Some(label) = address.parameters.get("label") {
             if !label.text().is_some_and(|label| is_interface_name(label, true)) {
@@ -164,9 +164,10 @@ impl Check<'_> {
                 self.fault(place, "an IPv6 address cannot have a label", "remove `label`");
             }
         }
-        let resets = address.parameters.get("reset_connections");
-        if resets.is_some_and(|value| !matches!(value.text(), Some("true" | "false"))) {
-            self.fault(place, "`reset_connections` is not a boolean", "write true or false");
+        for name in ["reset_connections", "hot_standby"] {
+            if address.parameters.get(name).is_some_and(|it| !matches!(it.text(), Some("true" | "false"))) {
+                self.fault(place, format!("`{name}` is not a boolean"), "write true or false");
+            }
         }
         let routes = address.parameters.get("routes").map_or(&[][..], |routes| routes.list());
         if routes.len() > ROUTES_MAX {

@@ -600,7 +600,8 @@ impl World {
                 self.after(0, MS / 5, Event::Opens(slot, life, ring.unwrap_or(usize::MAX)));
             }
             // Views change all the time here.
-            Output::Unwatched | Output::Renew { .. } => {}
+            Output::Withdraw { view } => self.feed(slot, Input::Withdrawn { view }, None),
+            Output::Unwatched | Output::Renew { .. } | Output::Prepare { .. } => {}
             Output::Released => {
                 self.say(|| format!("{slot} leaves, boot {boot}"));
                 self.stop_daemon(slot);

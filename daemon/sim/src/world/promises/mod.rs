@@ -2,5 +2,6 @@
 //! ring does in `../../invariants`.
 
 pub(crate) mod fence_before_start;
+pub(crate) mod fresh_plan;
 pub(crate) mod progress;
 pub(crate) mod single_active;
