@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroUsize,
     thread,
     time::{Duration, Instant},
 };
@@ -45,6 +46,9 @@ pub struct DemoArgs {
     /// Keep the lab running afterwards, for `lab exec`
     #[arg(long)]
     keep: bool,
+    /// Crash the web server's node this many times, and report the median
+    #[arg(long, default_value = "1")]
+    crashes: NonZeroUsize,
 }
 
 /// Shows the whole story once.
@@ -54,7 +58,7 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     }
     let lab =
         Lab::up(LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() })?;
-    let shown = show(&lab);
+    let shown = show(&lab, args.crashes);
     if args.keep {
         println!(
             "\nthe lab is still running: cargo xtask lab --name {} exec n1 -- ringbeat status",
@@ -67,7 +71,7 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     shown
 }
 
-fn show(lab: &Lab) -> Result<()> {
+fn show(lab: &Lab, crashes: NonZeroUsize) -> Result<()> {
     let mut story = Vec::new();
     println!("Three nodes, two heartbeat links each, profile {}.\n", lab.spec().profile);
     lab.start_all()?;
@@ -137,7 +141,7 @@ fn show(lab: &Lab) -> Result<()> {
     all_up(lab)?;
     println!("  Rebooted; the floating IP does not move back.");
 
-    shop::show(lab, &mut story)?;
+    shop::show(lab, crashes, &mut story)?;
 
     println!("\nSummary, measured from each fault:");
     story.iter().for_each(|line| println!("  {line}"));

@@ -3,6 +3,7 @@
 
 use std::{
     io::ErrorKind,
+    num::NonZeroUsize,
     thread,
     time::{Duration, Instant},
 };
@@ -26,7 +27,7 @@ const REPLICATION: Duration = Duration::from_millis(400);
 const RETRANSMISSION_NS: u64 = 200_000_000;
 
 /// Starts the service, and shows what becomes of it.
-pub(super) fn show(lab: &Lab, story: &mut Vec<String>) -> Result<()> {
+pub(super) fn show(lab: &Lab, crashes: NonZeroUsize, story: &mut Vec<String>) -> Result<()> {
     let desired = shop()?.replacen(r#""svc0""#, r#""svc0", reset_connections = true"#, 1);
     println!("\nThe cluster configuration (ringbeat config apply):\n");
     desired.lines().for_each(|line| println!("  {line}"));
@@ -40,10 +41,19 @@ pub(super) fn show(lab: &Lab, story: &mut Vec<String>) -> Result<()> {
         ask(lab, DIE)?;
         Ok(boottime_ns())
     })?;
-    let held = happens(lab, story, "the web server's node loses power", false, Lab::crash)?;
-    lab.boot(&held)?;
-    lab.node(&held)?.start(&StartOptions::default())?;
-    all_up(lab)?;
+    let mut times = Vec::new();
+    for _ in 0..crashes.get() {
+        let (held, ms) = happens(lab, story, "the web server's node loses power", false, Lab::crash)?;
+        times.push(ms);
+        lab.boot(&held)?;
+        lab.node(&held)?.start(&StartOptions::default())?;
+        all_up(lab)?;
+    }
+    if crashes.get() > 1 {
+        times.sort_by(f64::total_cmp);
+        story
+            .push(format!("{:>7.1} ms  the median of these {crashes} crashes", times[(times.len() - 1) / 2]));
+    }
     happens(
         lab,
         story,
@@ -68,14 +78,14 @@ fn answered(lab: &Lab) -> Result<String> {
     }
 }
 
-/// Strikes the serving node, prints the timeline, and returns that node. A service that `stays` is restarted in place.
+/// Strikes the serving node, prints the timeline, and returns that node and the outage in ms. A service that `stays` is restarted in place.
 fn happens(
     lab: &Lab,
     story: &mut Vec<String>,
     title: &str,
     stays: bool,
     strike: impl FnOnce(&Lab, &str) -> Result<u64>,
-) -> Result<String> {
+) -> Result<(String, f64)> {
     let held = answered(lab)?;
     println!("\n== {title} ({held})");
     let blocked = BlockedClient::start(lab)?;
@@ -123,16 +133,15 @@ fn happens(
     let refused = attempts.iter().filter(|it| it.result == Err(ErrorKind::ConnectionRefused)).count();
     let lost: Vec<_> = attempts.iter().filter(|it| it.ended_ns - it.started_ns > RETRANSMISSION_NS).collect();
     println!("  {refused} connections were refused at once while the web server started.");
-    if let Some(last_ns) = lost.iter().map(|it| it.started_ns).max() {
-        println!(
-            "  {} were lost on the way to {held}, the last at {:.1} ms, and waited for the client's own retransmission.",
-            lost.len(),
-            (last_ns as f64 - fault_ns as f64) / 1e6
-        );
+    if let Some(last) = lost.iter().max_by_key(|it| it.started_ns) {
+        let at_ms = (last.started_ns as f64 - fault_ns as f64) / 1e6;
+        let waited_ms = (last.ended_ns - last.started_ns) / 1_000_000;
+        println!("  {} were lost on the way to {held}. The last began at {at_ms:.1} ms,", lost.len());
+        println!("  and waited {waited_ms} ms for the client's own retransmission or timeout.");
     }
     let ms = first_ns.saturating_sub(fault_ns) as f64 / 1e6;
     story.push(format!("{ms:>7.1} ms  {title} ({held}): answered by {next}"));
-    Ok(held)
+    Ok((held, ms))
 }
 
 /// When the service answered again, and from which node.

@@ -1,10 +1,10 @@
-//! `reset_connections`, as clients see it that are blocked in a read.
+//! TCP clients in a failover: `reset_connections` for those that are blocked in a read, and connections to a starting service.
 
 use std::{
     io::{ErrorKind, Read as _, Write as _},
-    net::{IpAddr, TcpListener, TcpStream},
+    net::{IpAddr, SocketAddr, TcpListener, TcpStream},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -14,15 +14,18 @@ use super::{
     ALL, Ctx, TIMEOUT, Test,
     address::{patient, whole},
     expect::{Ear, all_up, client, wait},
-    services::{is_at_rest, runs_on},
+    services::{holder, is_at_rest, runs_on},
     state::{command, shell},
 };
-use crate::{Lab, LabSpec, Node, PacketSocket, StartOptions, bench::failover::services::apply, boottime_ns};
+use crate::{
+    Lab, LabSpec, Node, PacketSocket, StartOptions, bench::failover::services::apply, boottime_ns, web,
+};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "resets/crash", needs: ALL, timeout: TIMEOUT, run: crash },
     Test { name: "resets/planned_move", needs: ALL, timeout: TIMEOUT, run: planned_move },
     Test { name: "resets/same_holder", needs: ALL, timeout: TIMEOUT, run: same_holder },
+    Test { name: "resets/slow_service", needs: ALL, timeout: TIMEOUT, run: slow_service },
 ];
 
 /// The client reaches the first two on its link, and the others from a network that the nodes route to.
@@ -36,6 +39,8 @@ const ROUTES_TO_CLIENT: &str =
 const PORT: u16 = 7000;
 /// From the takeover. It allows for a loaded machine, and is over before a client would answer a second tickle ACK.
 const RESET_MS_MAX: f64 = 450.0;
+/// Linux repeats a SYN after a second.
+const BEFORE_RETRANSMISSION: Duration = Duration::from_millis(900);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the first four tickle ACKs take.
 const WATCH: Duration = Duration::from_millis(1200);
@@ -84,7 +89,9 @@ fn cluster(ctx: &Ctx, banned: &[&str]) -> Result<Lab> {
 }
 
 fn holds(node: &Node<'_>) -> Result<()> {
-    wait(&format!("{} holds the addresses", node.name()), || Ok(runs_on(node, "ip4")? == [node.name()]))
+    wait(&format!("{} holds the addresses", node.name()), || {
+        Ok(runs_on(node, "ip4")?.iter().any(|it| it == node.name()))
+    })
 }
 
 /// Waits until the node has received a list of this length for each address.
@@ -132,14 +139,14 @@ impl Session {
     }
 }
 
-/// When the client first saw the address announced from the MAC address of node `id`.
-fn takeover_ns(wire: &PacketSocket, address: IpAddr, id: u8) -> Result<u64> {
+/// When the client first saw the address announced by a new holder. A node's MAC address ends with its id.
+fn takeover_ns(wire: &PacketSocket, address: IpAddr, is_new: impl Fn(u8) -> bool) -> Result<u64> {
     wire.set_patience(READ_TIMEOUT)?;
     loop {
         let mut buffer = [0; 256];
-        let frame = wire.recv(&mut buffer).with_context(|| format!("n{id} did not announce {address}"))?;
+        let frame = wire.recv(&mut buffer).with_context(|| format!("no new holder announced {address}"))?;
         let claim = arp_claim(frame).or_else(|| neighbour_claim(0.into(), frame.get(54..)?));
-        if claim.is_some_and(|claim| claim.address == address && claim.mac[5] == id) {
+        if claim.is_some_and(|claim| claim.address == address && is_new(claim.mac[5])) {
             return Ok(boottime_ns());
         }
     }
@@ -158,7 +165,7 @@ fn all_reset(
     let id = next.id()?;
     thread::scope(|scope| {
         let watches = groups.iter().zip(&wires).map(|(group, wire)| {
-            let takeover = scope.spawn(move || takeover_ns(wire, group[0].address, id));
+            let takeover = scope.spawn(move || takeover_ns(wire, group[0].address, |it| it == id));
             (group, takeover, scope.spawn(move || group.iter().try_fold(0, |_, it| it.reset_ns())))
         });
         let watches: Vec<_> = watches.collect();
@@ -225,7 +232,7 @@ fn same_holder(ctx: &mut Ctx) -> Result<()> {
     ctx.step("the holder's lease lapses");
     let mut ear = Ear::on(&n1)?;
     lab.partition(&[&["n1"], &["n2", "n3"]])?;
-    ear.hears("lease_lost")?;
+    ear.hears("lease_lost n1")?;
     lab.heal(None)?;
     whole(&lab)?;
     wait("the cluster is at rest", || is_at_rest(&n1))?;
@@ -251,5 +258,31 @@ fn same_holder(ctx: &mut Ctx) -> Result<()> {
     has_lists(&n3, &RESETTING, 1)?;
     apply(&n1, &configuration(&["n2"]))?;
     all_reset(ctx, &lab, &sessions, &n3, || n1.kill().map(drop))?;
+    lab.down()
+}
+
+/// An attempt that reaches the new holder before its service listens is refused, and does not wait for a retransmission.
+fn slow_service(ctx: &mut Ctx) -> Result<()> {
+    let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    all_up(&lab)?;
+    let slow = r#"command = ["/bin/sh", "-c", 'sleep 1; exec "$@"', "sh", "#;
+    apply(&lab.node("n1")?, &web::shop()?.replace("command = [", slow))?;
+    wait("the service answers", || Ok(web::ask(&lab, "/")?.is_some()))?;
+    let (held, _) = holder(&lab, "web")?;
+    let address = SocketAddr::new(web::ADDRESS.parse()?, web::PORT);
+    let wire = lab.client().packets("svc0")?;
+    lab.crash(&held)?;
+    let former = lab.node(&held)?.id()?;
+    takeover_ns(&wire, address.ip(), |id| id != former)?;
+    let (mut refused, end) = (0, Instant::now() + READ_TIMEOUT);
+    let connect = || TcpStream::connect_timeout(&address, BEFORE_RETRANSMISSION);
+    while let Err(error) = lab.client().in_network(connect)? {
+        ensure!(error.kind() == ErrorKind::ConnectionRefused, "after {refused} refusals: {error}");
+        ensure!(Instant::now() < end, "the service does not listen");
+        refused += 1;
+        thread::sleep(Duration::from_millis(1));
+    }
+    ctx.step(&format!("{refused} attempts were refused at once"));
+    ensure!(refused > 0, "no attempt came before the service");
     lab.down()
 }
