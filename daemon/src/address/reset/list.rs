@@ -108,6 +108,11 @@ impl ConnectionList {
         self.entries.extract_if(.., is_over).map(|(connection, _)| connection).collect()
     }
 
+    /// Whether a connection waits for its first tickle ACK.
+    pub(super) fn has_remote(&self) -> bool {
+        self.entries.values().any(|state| *state == State::Remote)
+    }
+
     pub(super) fn needs_tickles(&self, now: Instant) -> bool {
         self.entries.values().any(|state| state.needs_tickle(now))
     }

@@ -23,6 +23,9 @@ use std::time::Instant;
 
 use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
 
+/// Clients wait for this thread while the node starts services. Its work grows with the connections, which rules out real time.
+const NICE: i32 = -15;
+
 /// What the address thread reports.
 #[derive(Debug)]
 enum Notice {
@@ -46,7 +49,11 @@ impl ResetHandle {
     pub(super) fn start(cpg_socket: PathBuf) -> io::Result<Self> {
         let (notices, inbox) = mailbox(LOSSLESS, None);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let run = move || runtime.block_on(worker::ResetWorker::new(cpg_socket).run(inbox));
+        let run = move || {
+            // Without CAP_SYS_NICE, resets only come later under load.
+            let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICE);
+            runtime.block_on(worker::ResetWorker::new(cpg_socket).run(inbox));
+        };
         std::thread::Builder::new().name("ringbeat-reset".to_owned()).spawn(run)?;
         Ok(Self { notices: Some(notices), addresses: BTreeSet::new() })
     }

@@ -181,6 +181,10 @@ impl ResetWorker {
                 ready.extend((!tracked.may_tickle).then_some((*address, ifindex)));
             }
         }
+        // Repeats come last, and a short list does not wait for a long one.
+        ready.sort_by_cached_key(|(address, _)| {
+            self.addresses.get(address).map(|it| (!it.list.has_remote(), it.list.len()))
+        });
         ready
     }
 
