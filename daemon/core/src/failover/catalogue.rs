@@ -283,7 +283,11 @@ pub(super) fn digest_of(resource: &Resource, fence: Fence, without: &[String]) -
     let mut digest = Digest::default();
     digest.add(&[resource.kind.map_or(0, |kind| 1 + kind as u8)]);
     digest.add(resource.agent.as_deref().unwrap_or_default().as_bytes());
-    for (name, value) in resource.parameters.iter().filter(|(name, _)| !without.contains(name)) {
+    // It changes nothing on the holder.
+    let is_idle = |name: &str| resource.kind == Some(Kind::Address) && name == "hot_standby";
+    for (name, value) in
+        resource.parameters.iter().filter(|(name, _)| !without.contains(name) && !is_idle(name))
+    {
         digest.add(name.as_bytes());
         for text in value.list() {
             digest.add(text.as_bytes());

@@ -50,7 +50,7 @@ impl Failover {
         (version, value): (Version, Arc<Desired>),
         last: Option<(Version, Arc<Desired>)>,
     ) {
-        self.withdraw_starts();
+        self.drop_standby();
         // A lost node may have armed its watchdog by it.
         self.watch.configure(&value.cluster);
         let known =

@@ -476,6 +476,9 @@ impl Failover {
         if !taken.is_empty() && self.protocol >= wire::STANDBY_PLANS {
             self.submit(&Message::TakenOver(taken));
         }
+        if !quorate || self.protocol < wire::STANDBY_PLANS {
+            self.drop_standby();
+        }
         if self.own.is_disarming {
             self.submit_safe(&Message::Traits(self.own.traits.clone()));
         }

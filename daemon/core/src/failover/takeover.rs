@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::catalogue::{Catalogue, Version};
 use super::codec::wire_struct;
 use super::wire::{Message, Order, STANDBY_PLANS};
-use super::{Act, Failover, Input, Key, Output, Timer, Told};
+use super::{Act, Ended, Failover, Input, Key, Output, Timer, Told};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Fence, Kind, Role};
 use crate::policy::plan::{Step, Task};
@@ -22,8 +22,8 @@ use crate::policy::status::{NodeState, Status};
 const SUCCESSORS_MAX: usize = 1024;
 /// Planning begins when the cluster has been idle for so long, in ns.
 const QUIET_NS: u64 = 50_000_000;
-/// Between the plans for two holders, in ns, so that a real failure never waits for more than one of them.
-const PAUSE_NS: u64 = 1_000_000;
+/// The pause before each run of the policy, in ns for each resource. It is about ten times what a run takes, which bounds the load.
+const PAUSE_NS: u64 = 100_000;
 
 /// The node that takes an address over.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +118,10 @@ impl Takeovers {
 
     /// Keeps an input back if it is news of a start that is not reported yet.
     pub(super) fn postpone(&mut self, input: Input) -> Option<Input> {
+        if let Input::Outcome { id, ended: Ended::Cancelled, .. } = input {
+            // It has never passed a packet, and the former holder may be back.
+            self.begun.retain(|start| start.act.id != id);
+        }
         let is_early = self.begun.iter().any(|start| match &input {
             Input::Outcome { id, .. } => *id == start.act.id,
             Input::Changed { key, .. } => *key == start.act.key,
@@ -166,6 +170,12 @@ impl Failover {
         if std::mem::take(&mut self.takeovers.is_armed) {
             self.outputs.push_back(Output::Withdraw { view: self.view });
         }
+    }
+
+    /// No standby plan is to be expected, so the addresses of the last one need not stay ready.
+    pub(super) fn drop_standby(&mut self) {
+        self.withdraw_starts();
+        self.outputs.push_back(Output::Prepare { view: self.view, starts: Vec::new() });
     }
 
     /// A successor has confirmed the end of the plan.
@@ -243,7 +253,7 @@ impl Failover {
         } else if std::mem::take(&mut self.takeovers.draft.is_due) {
             self.extend_draft(catalogue, now_ns);
         } else if !self.timers.is_set(Timer::Standby) {
-            self.timers.set(Timer::Standby, now_ns + QUIET_NS);
+            self.timers.set(Timer::Standby, now_ns + QUIET_NS + pause_ns(catalogue));
         }
     }
 
@@ -263,7 +273,7 @@ impl Failover {
             draft.planned |= 1 << holder;
             draft.successors.extend(found);
             draft.successors.truncate(SUCCESSORS_MAX);
-            return self.timers.set(Timer::Standby, now_ns + PAUSE_NS);
+            return self.timers.set(Timer::Standby, now_ns + pause_ns(catalogue));
         }
         let successors = std::mem::take(&mut self.takeovers.draft).successors;
         self.takeovers.sent = Some(successors.iter().map(|it| it.resource.clone()).collect());
@@ -311,6 +321,10 @@ impl Failover {
         }
         found.into_values().collect()
     }
+}
+
+fn pause_ns(catalogue: &Catalogue) -> u64 {
+    PAUSE_NS * catalogue.desired.resources.len() as u64
 }
 
 impl Catalogue {

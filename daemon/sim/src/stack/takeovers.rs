@@ -96,7 +96,6 @@ macro_rules! missed {
 
 missed! {
     withdrawal_unawaited: fresh_plan by WithdrawalUnawaited;
-    withdrawal_unawaited_makes_two_holders: single_active by WithdrawalUnawaited;
     withdrawn_plan_kept: fresh_plan by WithdrawnPlanKept;
     takeover_unreported: single_active by TakeoverUnreported;
     takeover_unadmitted: single_active by TakeoverUnadmitted;

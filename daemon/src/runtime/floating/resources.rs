@@ -199,7 +199,7 @@ impl ResourceAddresses {
                 self.release(id, address.addr(), cx)
             }
             AddressAction::Standby { addresses } => {
-                self.standby.set_hot(addresses.clone());
+                self.standby.set_hot(addresses, &cx.holder.interfaces);
                 self.update_standby(cx);
                 Ok(Progress::Done(AddressState::Gone))
             }
@@ -275,7 +275,12 @@ impl ResourceAddresses {
             cx.plane.open_gate_log(SERVICE_GATE);
         }
         let desired = Desired::new(SERVICE_GATE, address.prefix_len(), held.ifindex);
-        if !is_leased || !held.is_at(address, named) || cx.plane.point(address.addr(), desired).is_err() {
+        let is_gated = cx.holder.others.as_ref().is_some_and(|others| others.last_fault().is_none());
+        if !is_leased
+            || !is_gated
+            || !held.is_at(address, named)
+            || cx.plane.point(address.addr(), desired).is_err()
+        {
             held.remove(AddressError::Superseded, cx);
             return false;
         }
@@ -440,12 +445,19 @@ impl ResourceAddresses {
 
     /// Checks that their interfaces are up, and still have their gates: classic tc filters can be deleted.
     pub(in crate::runtime) fn check(&mut self, cx: &mut Context<'_>) {
-        let mut faults = BTreeMap::new();
+        let (mut faults, mut gated) = (BTreeMap::new(), BTreeMap::new());
         for held in self.held.values_mut() {
             if let Some(name) = held.follows_renames.then(|| interface_name(held.ifindex)).flatten() {
                 held.interface = name;
             }
-            if held.stage != Stage::Present && !(held.is_standby && held.stage == Stage::Adding) {
+            // Unlike a held address, it does not stay where any gate is missing.
+            if held.is_standby && held.stage == Stage::Adding {
+                let is_gated = |interface: &String| cx.holder.gate(interface, false, false, cx.plane).is_ok();
+                if !*gated.entry(held.interface.clone()).or_insert_with_key(is_gated) {
+                    held.remove(AddressError::Superseded, cx);
+                }
+            }
+            if held.stage != Stage::Present {
                 continue;
             }
             let fault = |interface: &String| match cx.holder.gate(interface, false, true, cx.plane) {
@@ -455,7 +467,6 @@ impl ResourceAddresses {
                 _ => None,
             };
             match faults.entry(held.interface.clone()).or_insert_with_key(fault) {
-                Some(_) if held.is_standby => held.remove(AddressError::Superseded, cx),
                 Some(fault) => held.lose(fault.clone(), cx),
                 None => held.lost = None,
             }

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::network::InterfaceTable;
+
 type Places = BTreeMap<IpAddr, (IpNet, String)>;
 
 /// Which they are, each with the name of its interface.
@@ -14,6 +16,8 @@ pub(super) struct StandbySet {
     hot: Places,
     /// Those whose starts wait for the lease.
     staged: Places,
+    /// Those that were logged as unsuited for `hot_standby`.
+    refused: Places,
 }
 
 fn places(addresses: Vec<(IpNet, String)>) -> Places {
@@ -21,8 +25,18 @@ fn places(addresses: Vec<(IpNet, String)>) -> Places {
 }
 
 impl StandbySet {
-    pub(super) fn set_hot(&mut self, addresses: Vec<(IpNet, String)>) {
-        self.hot = places(addresses);
+    /// Leaves out an address in whose subnet the interface has no address of its own. It would become the source of the node's
+    /// traffic to that subnet, which its gate drops. On `lo`, a routing daemon would advertise it.
+    pub(super) fn set_hot(&mut self, addresses: &[(IpNet, String)], interfaces: &InterfaceTable) {
+        let is_beside_own = |(address, named): &(IpNet, String)| {
+            interfaces.choose(None, address.addr()).is_ok_and(|found| named.is_empty() || found == *named)
+        };
+        let (hot, refused): (Vec<_>, Vec<_>) = addresses.iter().cloned().partition(is_beside_own);
+        let before = std::mem::replace(&mut self.refused, places(refused));
+        for address in self.refused.keys().filter(|address| !before.contains_key(address)) {
+            tracing::warn!(%address, "hot_standby has no effect here: the interface has no address of its own in that subnet");
+        }
+        self.hot = places(hot);
     }
 
     pub(super) fn set_staged(&mut self, addresses: Vec<(IpNet, String)>) {

@@ -44,6 +44,19 @@ fn a_prepared_start_is_reported_logged_and_not_repeated() {
 }
 
 #[test]
+fn a_cancelled_takeover_leaves_the_address_with_its_holder() {
+    let mut cluster = idle(3, ADDRESS);
+    let starts = cluster.prepared[&1].clone();
+    let id = starts[0].act.id;
+    cluster.feed(1, Input::TakenOver(starts));
+    cluster.feed(1, Input::Outcome { id, ended: Ended::Cancelled, reason: String::new() });
+    cluster.told.clear();
+    cluster.view(0b111);
+    assert_eq!(cluster.tasks(), []);
+    assert!(!cluster.told.iter().any(|told| matches!(told, Told::Ordered { .. })), "{:?}", cluster.told);
+}
+
+#[test]
 fn an_address_moves_only_after_its_successor_has_given_the_plan_up() {
     let mut cluster = idle(3, ADDRESS);
     cluster.feed(0, Input::Leaving);
@@ -95,4 +108,5 @@ fn nothing_is_prepared_beside_an_older_release() {
     cluster.view(0b111);
     rest(&mut cluster);
     assert_eq!(successors(&cluster), []);
+    assert_eq!(cluster.prepared[&1], []);
 }
