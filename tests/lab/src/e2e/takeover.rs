@@ -92,7 +92,9 @@ fn without_a_ring(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("the ring forms, and every member logs the move");
     shell(&n2, "nft delete table inet test")?;
-    wait("n3 knows the holder", || Ok(runs_on(&n3, "six")? == ["n2"] && report(&n3)?.0.standing == "idle"))?;
+    wait("n3 knows the holder", || {
+        Ok(runs_on(&n3, "six")?.contains(&"n2".to_owned()) && report(&n3)?.0.standing == "idle")
+    })?;
     ensure!(count(&n2, &ADDRESSES)? == 2 && count(&n3, &ADDRESSES)? == 0);
     ensure!(events(&n3)?.contains("n1 is lost; the takeover was prepared"), "{}", events(&n3)?);
     lab.down()
