@@ -150,10 +150,10 @@ impl Display for Message<'_> {
                 write!(f, "quorum lost: {votes} of {expected} votes, {needed} needed")
             }
             Event::QuorumJoint { from, to } => {
-                write!(f, "began changing nodes or votes from version {from} to {to}")
+                write!(f, "began changing the node configuration from version {from} to {to}")
             }
             Event::QuorumChanged { from, to } => {
-                write!(f, "changed nodes or votes from version {from} to {to}")
+                write!(f, "changed the node configuration from version {from} to {to}")
             }
             Event::SoleSurvivor { warning } => f.write_str(warning),
             Event::LeaseGained => write!(f, "earlier leases are over; {node} holds its lease"),

@@ -171,9 +171,9 @@ events! {
     QuorumLost { rule: String, votes: u32, expected: u32, needed: u32 } = "quorum_lost", Info,
         "The membership has no quorum.", "Run `ringbeat quorum` to see which votes are missing.";
     QuorumJoint { from: u64, to: u64 } = "quorum_joint", Info,
-        "A change of nodes or votes began. Quorum needs a majority of both configurations.", "";
+        "A change of nodes, votes, lease length or addresses began. Quorum needs a majority of both configurations.", "";
     QuorumChanged { from: u64, to: u64 } = "quorum_changed", Info,
-        "The change of nodes or votes is complete.", "";
+        "The change of the node configuration is complete.", "";
     SoleSurvivor { warning: String } = "sole_survivor", Warning,
         "The cluster runs on one node's vote.", "Bring the absent nodes back.";
     LeaseGained = "lease_gained", Info,
