@@ -19,18 +19,30 @@ pub struct Journal {
     queue: Sender<Entry>,
     progress: Arc<LogProgress>,
     told: u64,
+    /// The events of the present round, each with its time by the wall clock.
+    pending: Vec<(EventRecord, u64)>,
 }
 
 impl Journal {
     pub(crate) const fn new(queue: Sender<Entry>, progress: Arc<LogProgress>) -> Self {
-        Self { queue, progress, told: 0 }
+        Self { queue, progress, told: 0, pending: Vec::new() }
     }
 
-    /// Records an event. Never blocks: a full queue loses the event, which shows as a gap in the numbers.
+    /// Numbers an event, and keeps it for [`Self::publish`]. Logging wakes two threads, for which a failover must not wait.
     pub fn tell(&mut self, mut record: EventRecord) {
         self.told += 1;
         record.seq = self.told;
-        let wall_ns = wall_ns();
+        self.pending.push((record, wall_ns()));
+    }
+
+    /// Logs the events of a round. Never blocks: a full queue loses an event, which shows as a gap in the numbers.
+    pub fn publish(&mut self) {
+        for (record, wall_ns) in std::mem::take(&mut self.pending) {
+            self.log(record, wall_ns);
+        }
+    }
+
+    fn log(&self, record: EventRecord, wall_ns: u64) {
         let (kind, message) = (record.details.kind(), record.message());
         let (node, link, view) = (record.node.as_deref(), record.link, record.view.as_deref());
         let (resource, address) = (record.resource.as_deref(), record.address.as_deref());
@@ -42,7 +54,8 @@ impl Journal {
     }
 
     /// Sets the alerts that later events run.
-    pub fn set_alerts(&self, alerts: Vec<Alert>) {
+    pub fn set_alerts(&mut self, alerts: Vec<Alert>) {
+        self.publish();
         if self.queue.try_send(Entry::Alerts(alerts)).is_err() {
             tracing::warn!(
                 "the event queue is full, so changed alerts take effect with the next configuration change"
@@ -56,7 +69,8 @@ impl Journal {
     }
 
     /// Gives the log a moment to take the last events, before the daemon exits.
-    pub fn flush(&self) {
+    pub fn flush(&mut self) {
+        self.publish();
         let start = Instant::now();
         while self.progress.last_seq() < self.told && start.elapsed() < FLUSH_TIMEOUT {
             std::thread::sleep(Duration::from_micros(200));

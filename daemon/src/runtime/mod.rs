@@ -212,6 +212,7 @@ impl Runtime {
         runtime.follow_links();
         runtime.with_addresses(|floating, cx| floating.resources.take_over(kept, cx));
         runtime.check_addresses();
+        runtime.events.journal.publish();
         let (node, said) =
             (runtime.info.config.own().name(), incarnation_text(incarnation).unwrap_or_default());
         tracing::info!(node, incarnation = %said, adopted, "heartbeats started");
@@ -229,6 +230,7 @@ impl Runtime {
         self.threads.pacemaker.service_is_up();
         stop::extend_watchdog(self.info.config.cluster().daemon_stall_ms());
         loop {
+            self.events.journal.publish();
             self.wait();
             self.now_ns = boot_ns();
             self.kernel.plane.beat(self.now_ns);
@@ -241,6 +243,7 @@ impl Runtime {
             if let Some(is_graceful) = self.exit {
                 return self.end(is_graceful);
             }
+            self.events.journal.publish();
             while let Some(Ask { request, keys, reply }) = self.threads.asks.take() {
                 // Whoever asked may be gone.
                 let _ = reply.send(report::answer(&mut self, request, keys));
