@@ -54,7 +54,7 @@ enum Verb {
     /// Three nodes, some faults, and how fast each was told (arguments go to the lab)
     #[command(disable_help_flag = true)]
     Demo(Passed),
-    /// Measure: `bench detect`, `failover`, `ring`, `soak`, `scale`, `calm` or `datapath` (arguments go to the lab)
+    /// Measure: `bench peers`, `detect`, `failover`, `ring`, `soak`, `scale`, `calm` or `datapath` (arguments go to the lab)
     #[command(disable_help_flag = true)]
     Bench(Passed),
     /// Run every test and print one closing line that counts
@@ -162,7 +162,9 @@ fn run(verb: Verb) -> Result<bool> {
 /// Hands over to the lab's binary; returns only if that cannot be started.
 fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
     setup::ensure(workspace)?;
-    if args.iter().any(|arg| ["--pacemaker", "pacemaker", "corosync", "cpg"].iter().any(|word| arg == word)) {
+    let needs_others = ["--pacemaker", "pacemaker", "corosync", "cpg", "libcpg"];
+    if args.iter().any(|arg| needs_others.iter().any(|word| arg == word) || verb == "bench" && arg == "peers")
+    {
         setup::ensure_testing(workspace)?;
     }
     process::build(workspace)?;

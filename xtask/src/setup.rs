@@ -7,6 +7,7 @@
 //! cargo-deny (`verify` says how to get it), and any change to the machine's configuration, other than disabling the servers that it installs.
 
 pub(crate) mod packaging;
+mod peers;
 mod promtool;
 
 use std::collections::BTreeSet;
@@ -18,6 +19,7 @@ use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 
 use self::packaging::{has_cargo_deb, install_cargo_deb};
+use self::peers::PEERS;
 use crate::process::{self, Workspace};
 
 /// The linker's version is pinned: 0.10.4 uses the LLVM 22 that the pinned rustc carries, 0.11 wants LLVM 23.
@@ -161,7 +163,7 @@ const fn library(name: &'static str) -> Thing {
 }
 
 /// Packages with the service that Debian may start when it installs them. No test needs the machine's own instance.
-const SERVICES: [(&str, &str); 10] = [
+const SERVICES: [(&str, &str); 12] = [
     ("mariadb-server", "mariadb"),
     ("nginx-light", "nginx"),
     ("postgresql", "postgresql"),
@@ -172,6 +174,8 @@ const SERVICES: [(&str, &str); 10] = [
     ("corosync-notifyd", "corosync-notifyd"),
     ("corosync-qdevice", "corosync-qdevice"),
     ("corosync-qnetd", "corosync-qnetd"),
+    ("keepalived", "keepalived"),
+    ("bird2", "bird"),
 ];
 
 /// What the fuzzer needs beside these: whoever does not fuzz does without it.
@@ -227,6 +231,7 @@ pub(crate) fn run(workspace: &Workspace, as_json: bool) -> Result<bool> {
     let mut outcomes = bring(workspace, &THINGS)?;
     outcomes.extend(bring(workspace, &AGENTS)?);
     outcomes.extend(bring(workspace, &CLUSTER_STACK)?);
+    outcomes.extend(bring(workspace, &PEERS)?);
     let complete = !outcomes.iter().any(|outcome| outcome.required && outcome.is_missing());
     if as_json {
         let value = serde_json::json!({ "complete": complete, "things": outcomes });
@@ -246,7 +251,8 @@ pub(crate) fn ensure(workspace: &Workspace) -> Result<()> {
 /// The same for what only tests need.
 pub(crate) fn ensure_testing(workspace: &Workspace) -> Result<()> {
     ensure_all(workspace, &AGENTS)?;
-    ensure_all(workspace, &CLUSTER_STACK)
+    ensure_all(workspace, &CLUSTER_STACK)?;
+    ensure_all(workspace, &PEERS)
 }
 
 /// The same for what only the fuzzer needs.
@@ -329,7 +335,7 @@ fn install_packages<'a>(workspace: &Workspace, missing: &[&'a Thing]) -> Vec<(&'
         return Vec::new();
     }
     let absent = absent_servers(workspace);
-    let result = apt_get(workspace, missing);
+    let result = peers::masked(workspace, &absent, || apt_get(workspace, missing));
     let still_absent = absent_servers(workspace);
     stop_services(workspace, absent.difference(&still_absent).copied().collect());
     let packages = Packages::ask(workspace, missing.iter().copied());
@@ -347,7 +353,7 @@ fn install_packages<'a>(workspace: &Workspace, missing: &[&'a Thing]) -> Vec<(&'
 
 /// The services whose packages are not installed. Some arrive as dependencies of other packages.
 fn absent_servers(workspace: &Workspace) -> BTreeSet<&'static str> {
-    let things = AGENTS.iter().chain(&CLUSTER_STACK);
+    let things = AGENTS.iter().chain(&CLUSTER_STACK).chain(&PEERS);
     let Packages::Dpkg(installed) = Packages::ask(workspace, things) else { return BTreeSet::new() };
     SERVICES
         .iter()
@@ -547,7 +553,10 @@ mod tests {
     #[test]
     fn every_service_belongs_to_a_package_of_the_table() {
         for (package, _) in SERVICES {
-            assert!(AGENTS.iter().chain(&CLUSTER_STACK).any(|thing| thing.name == package), "{package}");
+            assert!(
+                AGENTS.iter().chain(&CLUSTER_STACK).chain(&PEERS).any(|thing| thing.name == package),
+                "{package}"
+            );
         }
     }
 
@@ -568,7 +577,7 @@ mod tests {
 
     #[test]
     fn what_is_not_required_says_what_there_is_without_it() {
-        for thing in THINGS.iter().chain(&AGENTS).chain(&CLUSTER_STACK) {
+        for thing in THINGS.iter().chain(&AGENTS).chain(&CLUSTER_STACK).chain(&PEERS) {
             assert_eq!(thing.required, thing.without.is_empty(), "{}", thing.name);
         }
     }
