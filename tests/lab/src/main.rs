@@ -37,6 +37,9 @@ enum Command {
     /// A web server that says on which node it is
     #[command(hide = true)]
     Serve { address: std::net::SocketAddr },
+    /// A TCP server that answers each byte with the id of its node
+    #[command(hide = true)]
+    AnswerTcp { node: u8 },
     /// Starts a daemon inside a node
     #[command(hide = true)]
     NodeStart {
@@ -85,6 +88,7 @@ fn run() -> Result<ExitCode> {
             ringbeat_lab::bench::insist(&lab, address, &tapes).map(|()| ExitCode::SUCCESS)
         }
         Command::Serve { address } => ringbeat_lab::web::serve(address).map(|()| ExitCode::SUCCESS),
+        Command::AnswerTcp { node } => ringbeat_lab::bench::answer_tcp(node).map(|()| ExitCode::SUCCESS),
         Command::NodeStart { line } => ringbeat_lab::start_main(&line).map(|()| ExitCode::SUCCESS),
         Command::Parse { line } => Ok(parse(&line)),
         Command::E2eRun { test, lab } => Ok(ringbeat_lab::e2e::run_one(&test, &lab)),

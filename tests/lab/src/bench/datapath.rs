@@ -1,7 +1,7 @@
 //! What the datapath costs: nanoseconds for each kind of packet by test runs of the very program, the scan, and the CPU
 //! and memory of a cluster at rest.
 
-use std::{cell::Cell, collections::BTreeMap, fs, net::IpAddr, thread, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, net::IpAddr, thread, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind, flags};
@@ -336,14 +336,7 @@ fn rest(args: &BenchArgs, profile: &str, seconds: u64) -> Result<AtRest> {
     measured
 }
 
-/// For how long the threads of a node's daemon have run, in ns (proc_pid_schedstat: the first field of each).
+/// For how long the threads of a node's daemon have run, in ns.
 fn ran_ns(node: &Node<'_>) -> Result<u64> {
-    let daemon = node.daemon()?.context("no daemon")?;
-    let mut all_ns = 0;
-    for task in fs::read_dir(format!("/proc/{}/task", daemon.pid))? {
-        let text = fs::read_to_string(task?.path().join("schedstat"))?;
-        let first = text.split_whitespace().next().and_then(|word| word.parse::<u64>().ok());
-        all_ns += first.context("a schedstat without numbers")?;
-    }
-    Ok(all_ns)
+    Ok(node.daemon()?.context("no daemon")?.cpu_time_ns()?)
 }

@@ -33,36 +33,53 @@ pub(super) struct Comparison {
 
 /// Over all turns.
 #[derive(Debug, Serialize)]
-struct EngineResult {
+pub(super) struct EngineResult {
     /// One node sends, and the slower of the other two counts.
-    messages_per_s_1_kib: Quantiles,
-    messages_per_s_16_kib: Quantiles,
+    pub(super) messages_per_s_1_kib: Quantiles,
+    pub(super) messages_per_s_16_kib: Quantiles,
     /// From a message of 64 bytes to another node's answer.
-    round_trip_us: Quantiles,
+    pub(super) round_trip_us: Quantiles,
+}
+
+/// In the order of [`EngineResult`]'s fields.
+pub(super) type Samples = [Vec<f64>; 3];
+
+impl EngineResult {
+    pub(super) fn of(samples: Samples) -> Self {
+        let [messages_per_s_1_kib, messages_per_s_16_kib, round_trip_us] = samples.map(Quantiles::of);
+        Self { messages_per_s_1_kib, messages_per_s_16_kib, round_trip_us }
+    }
 }
 
 pub(super) fn run(args: &BenchArgs, turns: usize) -> Result<Comparison> {
-    let is_installed = pacemaker::is_installed() && library_clients::can_compile();
-    ensure!(is_installed, "Corosync or its headers are missing: `cargo xtask setup` installs them");
+    require_installed()?;
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
-    let mut samples: [[Vec<f64>; 3]; 2] = Default::default();
+    let mut samples: [Samples; 2] = Default::default();
     for _ in 0..turns {
         for (engine, samples) in [Engine::Ringbeat, Engine::Corosync].into_iter().zip(&mut samples) {
-            let corosync = Some(CorosyncSpec { engine, ..CorosyncSpec::default() });
-            let lab = Lab::up(LabSpec { name: args.name.clone(), corosync, ..LabSpec::default() })?;
-            let measured = turn(&lab, samples);
-            lab.down()?;
-            measured?;
+            turn(&args.name, engine, samples)?;
         }
     }
-    let [ringbeat, corosync] = samples.map(|samples| {
-        let [messages_per_s_1_kib, messages_per_s_16_kib, round_trip_us] = samples.map(Quantiles::of);
-        EngineResult { messages_per_s_1_kib, messages_per_s_16_kib, round_trip_us }
-    });
+    let [ringbeat, corosync] = samples.map(EngineResult::of);
     Ok(Comparison { turns, ringbeat, corosync, machine: machine.report()? })
 }
 
-fn turn(lab: &Lab, [short, long, round_trips]: &mut [Vec<f64>; 3]) -> Result<()> {
+pub(super) fn require_installed() -> Result<()> {
+    let is_installed = pacemaker::is_installed() && library_clients::can_compile();
+    ensure!(is_installed, "Corosync or its headers are missing: `cargo xtask setup` installs them");
+    Ok(())
+}
+
+/// Measures one engine once, in a lab of this name.
+pub(super) fn turn(name: &str, engine: Engine, samples: &mut Samples) -> Result<()> {
+    let corosync = Some(CorosyncSpec { engine, ..CorosyncSpec::default() });
+    let lab = Lab::up(LabSpec { name: name.to_owned(), corosync, ..LabSpec::default() })?;
+    let measured = measure(&lab, samples);
+    lab.down()?;
+    measured
+}
+
+fn measure(lab: &Lab, [short, long, round_trips]: &mut Samples) -> Result<()> {
     let program = SPEED.compile(lab)?;
     lab.start_all()?;
     let end = Instant::now() + pacemaker::TIMEOUT;

@@ -94,6 +94,23 @@ impl MachineReport {
     pub(super) const fn steal(&self) -> f64 {
         self.steal_pct
     }
+
+    /// Both periods as one: the stalls of both, and the worse of their conditions.
+    pub(super) fn merged(mut self, other: Self) -> Self {
+        self.longest.extend(other.longest);
+        self.longest.sort_by(|one, other| other.ms.total_cmp(&one.ms));
+        self.longest.truncate(STALLS_SHOWN);
+        Self {
+            warm: self.warm && other.warm,
+            busy_loops: self.busy_loops.max(other.busy_loops),
+            fifo_hogs: self.fifo_hogs.max(other.fifo_hogs),
+            loadavg: self.loadavg.max(other.loadavg),
+            steal_pct: self.steal_pct.max(other.steal_pct),
+            stalls: self.stalls + other.stalls,
+            stall_max_ms: self.stall_max_ms.max(other.stall_max_ms),
+            ..self
+        }
+    }
 }
 
 /// Threads that work or watch until this is dropped.
@@ -308,6 +325,13 @@ impl Ticks {
         let busy = self.all - (self.idle + self.steal) as f64;
         busy.max(0.0) * 100.0 * cores() as f64 / self.all
     }
+}
+
+/// The machine's busy time over the next period, in percent of a core.
+pub(super) fn busy_pct(period: Duration) -> Result<f64> {
+    let before = Ticks::read()?;
+    thread::sleep(period);
+    Ok(Ticks::read()?.since(before).busy_pct_of_core())
 }
 
 /// Sleeps a little, by a length that a counter varies, so that faults do not keep step with the beat.

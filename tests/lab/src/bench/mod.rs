@@ -4,14 +4,17 @@
 //! Deliberately not here: any judgement of times. The figures to reach stand in docs/reference/benchmarks.md.
 
 mod awake;
+mod bulk;
 pub(crate) mod calm;
 mod datapath;
 pub(crate) mod detect;
 pub(crate) mod failover;
 mod floor;
 mod libcpg;
+mod log_tail;
 pub(crate) mod machine;
 mod pacemaker;
+pub(crate) mod peers;
 pub(crate) mod prober;
 mod relay;
 mod ring;
@@ -23,6 +26,7 @@ mod subprocess;
 pub(crate) mod watch;
 
 pub use awake::keep_awake;
+pub use peers::answer_tcp;
 pub use prober::insist;
 
 use anyhow::{Context as _, Result};
@@ -151,6 +155,8 @@ enum Bench {
         #[arg(long, default_value_t = 100)]
         corosync_token: u32,
     },
+    /// Ringbeat, keepalived, Pacemaker and BIRD's BFD in turns: outages, false alarms, idle cost and ordered messages
+    Peers(peers::PeersArgs),
     /// The desired state: how long 64 KiB of it take until they are on the disks
     State {
         /// Changes
@@ -178,6 +184,26 @@ enum Bench {
         #[arg(long, default_value_t = 30)]
         runs: usize,
     },
+    /// The same for several sizes, one after the other: the cost by node count
+    Sizes {
+        /// Nodes of each cluster, separated by commas
+        #[arg(long, value_delimiter = ',', default_value = "4,8,16,32")]
+        nodes: Vec<u8>,
+        /// Heartbeat links of each node
+        #[arg(long, default_value_t = 1)]
+        links: u8,
+        /// The heartbeat interval in ms, in place of the profile's: all daemons share this machine's cores
+        #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u16).range(1..))]
+        interval: u16,
+        /// How long no fault is made in each cluster
+        #[arg(long, default_value_t = 60)]
+        seconds: u64,
+        /// Faults of each kind in each cluster
+        #[arg(long, default_value_t = 10)]
+        runs: usize,
+    },
+    /// Hundreds of addresses or services leave a crashed node at once
+    Bulk(bulk::BulkArgs),
     /// Nanoseconds for each packet, CPU and memory at rest
     Datapath {
         /// For how long the machine is watched at rest, for each profile
@@ -218,11 +244,16 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         Bench::Pacemaker { runs, token, corosync_token } => {
             print(args, &pacemaker::run(args, usize::from(*runs), *token, *corosync_token)?)
         }
+        Bench::Peers(options) => peers::run(args, options),
         Bench::State { runs } => print(args, &state::run(args, *runs)?),
         Bench::Soak { seconds } => print(args, &soak::run(args, *seconds)?),
         Bench::Scale { nodes, links, seconds, runs } => {
-            print(args, &scale::run(args, (*nodes, *links), *seconds, *runs)?)
+            print(args, &scale::run(args, (*nodes, *links), None, *seconds, *runs)?)
         }
+        Bench::Sizes { nodes, links, interval, seconds, runs } => {
+            print(args, &scale::sizes(args, (nodes, *links), *interval, *seconds, *runs)?)
+        }
+        Bench::Bulk(options) => print(args, &bulk::run(args, options)?),
         Bench::Datapath { seconds } => print(args, &datapath::run(args, *seconds)?),
     }
 }

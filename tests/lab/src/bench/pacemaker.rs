@@ -3,30 +3,19 @@
 //! The end is the moment at which the slower survivor's pacemaker-controld logs the node as lost. The log's own
 //! timestamps come from a coarse clock, so a thread waits for the line with inotify.
 
-use std::{
-    fs::{self, File},
-    io::{Read as _, Seek as _, SeekFrom},
-    os::fd::OwnedFd,
-    path::Path,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, fs, thread, time::Duration};
 
-use anyhow::{Result, anyhow, ensure};
-use rustix::{
-    event::{PollFd, PollFlags, Timespec, poll},
-    fs::inotify,
-};
+use anyhow::{Result, ensure};
 use serde::Serialize;
 
 use super::{
     BenchArgs, Quantiles,
+    log_tail::LogTail,
     machine::{Machine, MachineReport, drift},
 };
 use crate::{
-    COROSYNC_CONF, CorosyncSpec, Cut, Engine, Lab, LabSpec, Links, PACEMAKER_LOG, boottime_ns,
+    COROSYNC_CONF, CorosyncSpec, Cut, Engine, Lab, LabSpec, Links, PACEMAKER_LOG,
     pacemaker::{self, wait_idle},
-    sys::sched::enter_fifo,
 };
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -38,8 +27,6 @@ const TURN: usize = 5;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Pacemaker writes its CIB to disk after a join.
 const REST: Duration = Duration::from_millis(500);
-/// Above Pacemaker, and below the real-time threads of both engines.
-const WATCHER_PRIORITY: i32 = 1;
 
 /// The result.
 #[derive(Debug, Serialize)]
@@ -76,10 +63,7 @@ pub(super) fn run(
     let mut corosync = EngineResult { token_ms: corosync_token_ms, ..EngineResult::default() };
     for first in (0..runs).step_by(TURN) {
         for (engine, result) in [(Engine::Ringbeat, &mut ringbeat), (Engine::Corosync, &mut corosync)] {
-            // With its default of 4 retransmits, Corosync refuses a token timeout below 126 ms.
-            let retransmits = ("token_retransmits_before_loss_const", 3);
-            let totem = [("token", result.token_ms), ("token_coefficient", 0), retransmits];
-            let totem = totem.map(|(key, value)| (key.to_owned(), value.to_string())).into();
+            let totem = short_token(result.token_ms);
             let spec = CorosyncSpec { engine, pacemaker: true, totem, ..CorosyncSpec::default() };
             let lab =
                 Lab::up(LabSpec { name: args.name.clone(), corosync: Some(spec), ..LabSpec::default() })?;
@@ -121,8 +105,15 @@ fn turn(lab: &Lab, runs: std::ops::Range<usize>, result: &mut EngineResult) -> R
     Ok(())
 }
 
+/// The `totem` keys for this token timeout. Corosync also needs [`set_knet_pings`].
+pub(super) fn short_token(token_ms: u32) -> BTreeMap<String, String> {
+    // With its default of 4 retransmits, Corosync refuses a token timeout below 126 ms.
+    let totem = [("token", token_ms), ("token_coefficient", 0), ("token_retransmits_before_loss_const", 3)];
+    totem.map(|(key, value)| (key.to_owned(), value.to_string())).into()
+}
+
 /// Corosync derives knet's ping timeout from the token timeout. At 100 ms its healthy links then go down again and again.
-fn set_knet_pings(lab: &Lab) -> Result<()> {
+pub(super) fn set_knet_pings(lab: &Lab) -> Result<()> {
     let interface = |link| {
         format!("interface {{\nlinknumber: {link}\nknet_ping_interval: 200\nknet_ping_timeout: 1000\n}}\n")
     };
@@ -139,64 +130,23 @@ fn set_knet_pings(lab: &Lab) -> Result<()> {
 fn crash(lab: &Lab, run: usize) -> Result<Vec<f64>> {
     let tails = SURVIVORS.map(|name| LogTail::open(&lab.node(name)?.file(PACEMAKER_LOG)));
     let tails = tails.into_iter().collect::<Result<Vec<_>>>()?;
-    let delays = thread::scope(|scope| {
-        let watchers: Vec<_> = tails.into_iter().map(|tail| scope.spawn(|| tail.wait_for_loss())).collect();
-        drift(run);
-        let crash_ns = lab.cut(&Cut::node(VICTIM).links(Links::All))?;
-        // The survivors cannot tell this from a loss of power. Killing the node's processes now would take their CPU.
-        lab.node(VICTIM)?.freeze()?;
-        let mut delays = Vec::new();
-        for watcher in watchers {
-            let logged_ns = watcher.join().map_err(|_| anyhow!("a log watcher panicked"))??;
-            delays.extend(logged_ns.and_then(|ns| ns.checked_sub(crash_ns)).map(|ns| ns as f64 / 1e6));
-        }
-        anyhow::Ok(delays)
-    })?;
+    drift(run);
+    let crash_ns = lab.cut(&Cut::node(VICTIM).links(Links::All))?;
+    // The survivors cannot tell this from a loss of power. Killing the node's processes now would take their CPU.
+    lab.node(VICTIM)?.freeze()?;
+    let mut delays = Vec::new();
+    for tail in tails {
+        let logged_ns = tail.wait_for(TIMEOUT, |line| lost_node(line) == Some(VICTIM))?;
+        delays.extend(logged_ns.and_then(|ns| ns.checked_sub(crash_ns)).map(|ns| ns as f64 / 1e6));
+    }
     lab.turn_off(VICTIM)?;
     Ok(delays)
 }
 
 /// The node that pacemaker-controld reports as lost in this line of its log.
-fn lost_node(line: &str) -> Option<&str> {
+pub(super) fn lost_node(line: &str) -> Option<&str> {
     let (before, _) = line.split_once(" state is now lost")?;
     before.rsplit(' ').next().filter(|_| before.contains(" pacemaker-controld "))
-}
-
-/// The lines that are appended to a log from now on.
-struct LogTail {
-    file: File,
-    changes: OwnedFd,
-}
-
-impl LogTail {
-    fn open(path: &Path) -> Result<Self> {
-        let changes = inotify::init(inotify::CreateFlags::CLOEXEC)?;
-        inotify::add_watch(&changes, path, inotify::WatchFlags::MODIFY)?;
-        let mut file = File::open(path)?;
-        file.seek(SeekFrom::End(0))?;
-        Ok(Self { file, changes })
-    }
-
-    /// The time at which the victim's loss was read, unless that takes longer than [`TIMEOUT`].
-    fn wait_for_loss(mut self) -> Result<Option<u64>> {
-        // The line sets off work in all of Pacemaker's daemons, which must not delay its timestamp.
-        enter_fifo(WATCHER_PRIORITY)?;
-        let (end, mut text) = (Instant::now() + TIMEOUT, Vec::new());
-        while let Some(left) = end.checked_duration_since(Instant::now()) {
-            if poll(&mut [PollFd::new(&self.changes, PollFlags::IN)], Some(&Timespec::try_from(left)?))? == 0
-            {
-                break;
-            }
-            rustix::io::read(&self.changes, &mut [0; 4096])?;
-            self.file.read_to_end(&mut text)?;
-            let read_ns = boottime_ns();
-            if String::from_utf8_lossy(&text).lines().any(|line| lost_node(line) == Some(VICTIM)) {
-                return Ok(Some(read_ns));
-            }
-            text.drain(..text.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
-        }
-        Ok(None)
-    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,9 @@
 //! Requests (ICMP echo, RFC 792) go straight to each node's MAC address, so every node that would answer does, whatever
 //! the neighbours believe. Each carries its node and a number; the time of its sending is remembered here.
 
+pub(super) mod announcements;
 mod insistent;
+pub(super) mod ordinary;
 
 use std::{
     collections::HashSet,
@@ -340,16 +342,21 @@ pub(crate) fn echo(
 
 /// The node that answers, and when it was asked.
 fn answer(frame: &[u8], address: Ipv4Addr) -> Option<(u8, u64)> {
+    let (node, identifier, sent_ns) = echo_reply(frame, address)?;
+    (identifier == IDENTIFIER + u16::from(node)).then_some((node, sent_ns))
+}
+
+/// The node that sent an echo reply, by its MAC address, and the identifier and stamp of the request.
+fn echo_reply(frame: &[u8], address: Ipv4Addr) -> Option<(u8, u16, u64)> {
     let fixed: &[u8; REQUEST_BYTES] = frame.first_chunk()?;
     let is_reply = fixed[12..14] == [0x08, 0x00]
         && fixed[14] == 0x45
         && fixed[23] == 1
         && fixed[26..30] == address.octets()
         && fixed[HEADERS] == ECHO_REPLY;
-    let identifier = u16::from_be_bytes([fixed[HEADERS + 4], fixed[HEADERS + 5]]);
-    let node = u8::try_from(identifier.checked_sub(IDENTIFIER)?).ok()?;
+    let (node, identifier) = (fixed[11], u16::from_be_bytes([fixed[HEADERS + 4], fixed[HEADERS + 5]]));
     let sent = fixed[HEADERS + 8..].first_chunk::<8>()?;
-    (is_reply && fixed[6..12] == mac(SERVICE, node)).then_some((node, u64::from_be_bytes(*sent)))
+    (is_reply && fixed[6..12] == mac(SERVICE, node)).then_some((node, identifier, u64::from_be_bytes(*sent)))
 }
 
 /// The internet checksum (RFC 1071).

@@ -7,6 +7,7 @@ mod address;
 mod agent_environment;
 mod bench;
 mod bench_failover;
+mod bench_peers;
 mod beside_pacemaker;
 mod blips;
 mod changes;
@@ -246,6 +247,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         monitoring::TESTS,
         bench::TESTS,
         bench_failover::TESTS,
+        bench_peers::TESTS,
         docs::TESTS,
     ]
     .into_iter()

@@ -243,12 +243,17 @@ impl Node<'_> {
     /// Starts a program that stays in the foreground, as a child of the node's process 1. Its output goes to
     /// `log/NODE.NAME.log` in the lab's folder.
     pub fn start_program(&self, name: &str, line: &[&str]) -> Result<ProcessId> {
-        let log = self.lab.dir().join(format!("log/{}.{name}.log", self.name));
-        let log = OpenOptions::new().create(true).append(true).open(log)?;
+        let log = OpenOptions::new().create(true).append(true).open(self.program_log(name))?;
         let line: Vec<String> = line.iter().map(|&word| word.to_owned()).collect();
         let record = self.home().join(format!("program-{name}.json"));
         launch(self, &line, &[], log, |process| state::save(&record, &process))?;
         state::load(&record)
+    }
+
+    /// The output of [`Node::start_program`] under this name, over all starts.
+    #[must_use]
+    pub fn program_log(&self, name: &str) -> PathBuf {
+        self.lab.dir().join(format!("log/{}.{name}.log", self.name))
     }
 
     /// Starts pacemakerd.

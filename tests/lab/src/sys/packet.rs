@@ -10,7 +10,7 @@ use std::{
 use rustix::net::{
     AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType, recv, send,
     socket_with,
-    sockopt::{Timeout, set_socket_timeout},
+    sockopt::{Timeout, set_socket_recv_buffer_size_force, set_socket_timeout},
 };
 
 /// A packet socket on one interface.
@@ -77,6 +77,11 @@ impl PacketSocket {
     pub fn try_recv<'b>(&self, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
         let (length, _) = recv(&self.socket, &mut *buffer, RecvFlags::DONTWAIT).ok()?;
         Some(&buffer[..length])
+    }
+
+    /// Makes room for a burst of frames, beyond the machine's limit.
+    pub(crate) fn set_buffer_bytes(&self, bytes: usize) -> io::Result<()> {
+        Ok(set_socket_recv_buffer_size_force(self.socket.as_fd(), bytes)?)
     }
 
     /// How long [`PacketSocket::recv`] waits; at first, forever.

@@ -153,6 +153,30 @@ impl ProcessId {
         Err(io::Error::new(io::ErrorKind::NotFound, format!("no process {pid} in that namespace")))
     }
 
+    /// The name of its executable, cut to 15 bytes.
+    pub(crate) fn name(self) -> io::Result<String> {
+        Ok(fs::read_to_string(format!("/proc/{}/comm", self.pid))?.trim_end().to_owned())
+    }
+
+    /// For how long its present threads have run (proc_pid_schedstat: the first field of each).
+    pub(crate) fn cpu_time_ns(self) -> io::Result<u64> {
+        let mut all_ns = 0;
+        for task in fs::read_dir(format!("/proc/{}/task", self.pid))? {
+            let text = fs::read_to_string(task?.path().join("schedstat"))?;
+            let first = text.split_whitespace().next().and_then(|word| word.parse::<u64>().ok());
+            all_ns += first.ok_or_else(|| io::Error::other("a schedstat without numbers"))?;
+        }
+        Ok(all_ns)
+    }
+
+    /// A field of its smaps_rollup, such as `Rss`.
+    pub(crate) fn memory_kib(self, field: &str) -> io::Result<u64> {
+        let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", self.pid))?;
+        let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        let kib = value.and_then(|value| value.split_whitespace().next()?.parse().ok());
+        kib.ok_or_else(|| io::Error::other(format!("no {field} in smaps_rollup")))
+    }
+
     /// Whether any thread but the first is left.
     fn has_threads(self) -> bool {
         fs::read_dir(format!("/proc/{}/task", self.pid)).is_ok_and(|threads| threads.count() > 1)

@@ -183,6 +183,25 @@ pub(crate) fn run_desired_in(
     result
 }
 
+/// Waits until all nodes are in one view and idle, and one runs the resource `address`.
+pub(super) fn settle_desired(lab: &Lab) -> Result<()> {
+    desired(lab, Scenario::Crash, false)?.settle().map(drop)
+}
+
+/// Waits until the takeover of a resource is prepared. If it is not within a second, the unprepared one is measured.
+pub(super) fn wait_prepared(lab: &Lab, resource: &str) -> Result<()> {
+    let end = Instant::now() + Duration::from_secs(1);
+    for node in lab.nodes() {
+        let mut client = Client::connect(&node.socket()?)?;
+        while serde_json::to_value(client.failover()?)?["successors"][resource].is_null()
+            && Instant::now() < end
+        {
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+    Ok(())
+}
+
 fn desired_spec(spec: LabSpec) -> LabSpec {
     LabSpec { addresses: Vec::new(), ..spec }
 }

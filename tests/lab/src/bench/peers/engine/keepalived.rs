@@ -1,0 +1,101 @@
+//! keepalived with one VRRP version 3 instance on the service network. The settings follow keepalived.conf(5).
+
+use std::{fs, time::Duration};
+
+use anyhow::{Context as _, Result};
+
+use super::{Engine, FailureWatch, version_of, watch_log};
+use crate::{Lab, Node, bench::peers::wait_until, web};
+
+const PROGRAM: &str = "keepalived";
+/// A backup waits a further (256 - priority) / 256 of an advert interval. So the priorities are high, and far enough apart
+/// that two backups do not take over together.
+const PRIORITIES: [u8; 3] = [254, 240, 200];
+const BECOMES_MASTER: &str = "Entering MASTER STATE";
+
+pub(super) struct Keepalived {
+    pub(super) advert_ms: u32,
+    /// Missed adverts after which the master is down.
+    pub(super) adverts: u32,
+}
+
+impl Keepalived {
+    fn configuration(&self, priority: u8) -> String {
+        let (advert_s, adverts, address) = (f64::from(self.advert_ms) / 1000.0, self.adverts, web::ADDRESS);
+        // The default of vrrp_rlimit_rttime would kill the process during a stall of 10 ms. The lower_prio and higher_prio
+        // keys repair the clients' ARP caches at once if there have been two masters.
+        format!(
+            "global_defs {{
+    vrrp_version 3
+    vrrp_rt_priority 99
+    vrrp_rlimit_rttime 1000000
+    vrrp_no_swap
+    vrrp_garp_master_repeat 5
+    vrrp_garp_master_delay 1
+    vrrp_garp_lower_prio_repeat 5
+    vrrp_higher_prio_send_advert true
+}}
+vrrp_instance bench {{
+    state BACKUP
+    nopreempt
+    interface svc0
+    virtual_router_id 77
+    priority {priority}
+    advert_int {advert_s}
+    down_timer_adverts {adverts}
+    virtual_ipaddress {{
+        {address}/24
+    }}
+}}
+"
+        )
+    }
+}
+
+impl Engine for Keepalived {
+    fn label(&self) -> String {
+        format!("keepalived, {} ms × {}", self.advert_ms, self.adverts)
+    }
+
+    fn version(&self) -> Result<String> {
+        version_of(PROGRAM, "--version")
+    }
+
+    fn heartbeat(&self) -> Duration {
+        Duration::from_millis(self.advert_ms.into())
+    }
+
+    fn daemon(&self) -> &'static str {
+        PROGRAM
+    }
+
+    fn start_node(&self, _: &Lab, node: &Node<'_>) -> Result<()> {
+        let priority = PRIORITIES.get(usize::from(node.id()?) - 1).context("too many nodes")?;
+        let path = node.etc().join("keepalived.conf");
+        fs::write(&path, self.configuration(*priority))?;
+        let file = format!("--use-file={}", path.display());
+        let line = ["/usr/sbin/keepalived", "--dont-fork", "--vrrp", "--log-console", "--no-syslog", &file];
+        node.start_program(PROGRAM, &line).map(drop)
+    }
+
+    fn settle(&self, lab: &Lab) -> Result<()> {
+        wait_until("keepalived has one master and two backups", || {
+            let mut states = Vec::new();
+            for node in lab.nodes() {
+                states.extend(last_state(&fs::read_to_string(node.program_log(PROGRAM))?).map(str::to_owned));
+            }
+            states.sort();
+            Ok(states == ["BACKUP", "BACKUP", "MASTER"])
+        })
+    }
+
+    fn watch(&self, _: &Lab, node: &Node<'_>) -> Result<Box<dyn FailureWatch>> {
+        watch_log(node.program_log(PROGRAM), |line| line.contains(BECOMES_MASTER))
+    }
+}
+
+/// The state that the newest process has entered last.
+fn last_state(log: &str) -> Option<&str> {
+    let (_, newest) = log.rsplit_once("Starting Keepalived")?;
+    newest.rsplit_once(") Entering ")?.1.split(' ').next()
+}

@@ -1,0 +1,93 @@
+//! Ringbeat with one address resource, on two heartbeat links.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::Result;
+use ringbeat_config::Profile;
+use ringbeat_control::Client;
+
+use super::{Engine, FailureWatch, timers};
+use crate::{
+    Lab, LabSpec, Node, StartOptions,
+    bench::{
+        failover::{services::apply, settle_desired, wait_prepared},
+        peers::SETTLE_TIMEOUT,
+        watch::wait_for_peers,
+    },
+    web,
+};
+
+pub(super) struct Ringbeat(pub(super) Profile);
+
+impl Engine for Ringbeat {
+    fn label(&self) -> String {
+        format!("Ringbeat {}, {}", self.0.name(), timers(self.0))
+    }
+
+    fn version(&self) -> Result<String> {
+        Ok(format!("Ringbeat {}", env!("CARGO_PKG_VERSION")))
+    }
+
+    fn heartbeat(&self) -> Duration {
+        Duration::from_micros(self.0.interval_us().into())
+    }
+
+    fn daemon(&self) -> &'static str {
+        "ringbeatd"
+    }
+
+    fn spec(&self, plain: LabSpec) -> LabSpec {
+        LabSpec { profile: self.0.name().to_owned(), ..plain }
+    }
+
+    fn start_cluster(&self, lab: &Lab) -> Result<()> {
+        lab.start_all()?;
+        lab.nodes().try_for_each(|node| wait_for_peers(&node, "up", SETTLE_TIMEOUT))?;
+        // As with the other engines, the address does not fail back.
+        let configuration = format!(
+            r#"[cluster]
+stonith_enabled = false
+[defaults]
+resource_stickiness = 100
+[[resource]]
+name = "address"
+kind = "address"
+parameters = {{ address = "{}/24", interface = "svc0", reset_connections = true }}
+"#,
+            web::ADDRESS
+        );
+        apply(&lab.node("n1")?, &configuration).map(drop)
+    }
+
+    fn start_node(&self, _: &Lab, node: &Node<'_>) -> Result<()> {
+        node.start(&StartOptions::default())?;
+        node.wait_ready(SETTLE_TIMEOUT)
+    }
+
+    fn settle(&self, lab: &Lab) -> Result<()> {
+        settle_desired(lab)?;
+        wait_prepared(lab, "address")
+    }
+
+    fn watch(&self, _: &Lab, node: &Node<'_>) -> Result<Box<dyn FailureWatch>> {
+        let socket = node.socket()?;
+        let seen = Client::connect(&socket)?.stats()?.events_told;
+        Ok(Box::new(EventWatch { socket, seen }))
+    }
+}
+
+/// Events carry their own stamps, so they are fetched afterwards and cost a takeover nothing.
+struct EventWatch {
+    socket: PathBuf,
+    /// The number of the last event that was fetched.
+    seen: u64,
+}
+
+impl FailureWatch for EventWatch {
+    fn reports(&mut self) -> Result<Vec<u64>> {
+        let events = Client::connect(&self.socket)?.events(Some(self.seen), None)?;
+        self.seen = events.last().map_or(self.seen, |event| event.seq);
+        let is_failure = |kind: &str| matches!(kind, "peer_down" | "peer_gone" | "peer_failed");
+        Ok(events.iter().filter(|event| is_failure(&event.kind)).map(|event| event.told_ns).collect())
+    }
+}

@@ -1,0 +1,121 @@
+//! A cluster without faults: what it costs when idle, and which false alarms it raises on a stressed machine.
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::Result;
+use serde::Serialize;
+
+use super::{
+    engine::{EngineName, processes},
+    wait_until,
+};
+use crate::{
+    Lab,
+    bench::{
+        machine::{Machine, MachineReport, busy_pct},
+        prober::ordinary::{ABOVE_HOGS, PingClient},
+    },
+    boottime_ns, web,
+};
+
+/// For the work that follows a start, such as announcements and disk writes.
+const AFTER_START: Duration = Duration::from_secs(1);
+/// For daemons that the stress has starved to write their reports.
+const AFTER_STRESS: Duration = Duration::from_millis(300);
+/// Ringbeat keeps a bounded number of events.
+const POLL: Duration = Duration::from_millis(500);
+
+/// The cost of one node.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub(super) struct IdleCost {
+    /// The machine's busy time less its baseline, in percent of a core.
+    pub(super) cpu_pct: f64,
+    /// The time of the engine's threads alone, without interrupts and short-lived processes.
+    pub(super) threads_pct: f64,
+    /// Summed over the processes, so a shared page counts once for each.
+    pub(super) rss_mib: f64,
+    /// The same with shared pages divided among their users, which include the other nodes.
+    pub(super) pss_mib: f64,
+}
+
+/// The machine's busy time without a lab, once the kernel has removed the last one.
+pub(super) fn baseline_pct(period: Duration) -> Result<f64> {
+    thread::sleep(AFTER_START);
+    busy_pct(period)
+}
+
+pub(super) fn idle_cost(lab: &Lab, period: Duration, baseline_pct: f64) -> Result<IdleCost> {
+    thread::sleep(AFTER_START);
+    let mut all = Vec::new();
+    for node in lab.nodes() {
+        let timed = processes(&node)?.into_iter();
+        all.extend(timed.filter_map(|(process, _)| Some((process, process.cpu_time_ns().ok()?))));
+    }
+    let busy_pct = busy_pct(period)?;
+    let (mut ran_ns, mut rss_kib, mut pss_kib) = (0, 0, 0);
+    for (process, before_ns) in all.into_iter().filter(|(process, _)| process.is_alive()) {
+        ran_ns += process.cpu_time_ns()?.saturating_sub(before_ns);
+        rss_kib += process.memory_kib("Rss")?;
+        pss_kib += process.memory_kib("Pss")?;
+    }
+    let nodes = f64::from(lab.spec().nodes);
+    Ok(IdleCost {
+        cpu_pct: (busy_pct - baseline_pct).max(0.0) / nodes,
+        threads_pct: ran_ns as f64 * 100.0 / period.as_nanos() as f64 / nodes,
+        rss_mib: rss_kib as f64 / 1024.0 / nodes,
+        pss_mib: pss_kib as f64 / 1024.0 / nodes,
+    })
+}
+
+/// What happened under one kind of stress, over all turns.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub(super) struct FalseAlarms {
+    pub(super) seconds: f64,
+    /// Reports of any node that another has failed.
+    pub(super) reports: usize,
+    /// How often the client's answers changed to another node.
+    pub(super) moves: Option<usize>,
+    /// The longest time in which the address did not answer.
+    pub(super) unanswered_ms: Option<f64>,
+    pub(super) stall_max_ms: f64,
+}
+
+impl FalseAlarms {
+    /// Adds one period on the machine that `stress` starts, and leaves the cluster settled.
+    pub(super) fn measure(
+        &mut self,
+        lab: &Lab,
+        name: EngineName,
+        period: Duration,
+        stress: impl FnOnce() -> Result<Machine>,
+    ) -> Result<MachineReport> {
+        let engine = name.engine();
+        let ping = name.has_address().then(|| PingClient::start(lab, web::ADDRESS.parse()?, ABOVE_HOGS));
+        let ping = ping.transpose()?;
+        wait_until("the address answers", || Ok(ping.as_ref().is_none_or(|ping| ping.holder().is_some())))?;
+        let mut watches = lab.nodes().map(|node| engine.watch(lab, &node)).collect::<Result<Vec<_>>>()?;
+        let mut count = || watches.iter_mut().map(|watch| Ok(watch.reports()?.len())).sum::<Result<usize>>();
+        let since_ns = boottime_ns();
+        let (machine, start) = (stress()?, Instant::now());
+        while let Some(left) = period.checked_sub(start.elapsed()) {
+            thread::sleep(left.min(POLL));
+            self.reports += count()?;
+        }
+        let report = machine.report()?;
+        self.stall_max_ms = self.stall_max_ms.max(machine.stalled_ms(0, u64::MAX).unwrap_or_default());
+        drop(machine);
+        self.seconds += start.elapsed().as_secs_f64();
+        thread::sleep(AFTER_STRESS);
+        self.reports += count()?;
+        if let Some(log) = ping.map(PingClient::finish).transpose()? {
+            *self.moves.get_or_insert(0) += log.moves();
+            let longest_ms = self.unanswered_ms.get_or_insert(0.0);
+            *longest_ms = longest_ms.max(log.longest_unanswered_ns(since_ns) as f64 / 1e6);
+        }
+        engine.settle(lab)?;
+        Ok(report)
+    }
+}
