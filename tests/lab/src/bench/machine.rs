@@ -101,7 +101,7 @@ impl MachineReport {
         self.longest.sort_by(|one, other| other.ms.total_cmp(&one.ms));
         self.longest.truncate(STALLS_SHOWN);
         Self {
-            warm: self.warm && other.warm,
+            warm: self.warm || other.warm,
             busy_loops: self.busy_loops.max(other.busy_loops),
             fifo_hogs: self.fifo_hogs.max(other.fifo_hogs),
             loadavg: self.loadavg.max(other.loadavg),

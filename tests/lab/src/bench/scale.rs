@@ -114,6 +114,7 @@ fn measure(args: &BenchArgs, lab: &Lab, seconds: u64, runs: usize) -> Result<Sca
     drop(all);
     eprintln!("{} nodes in one ring after {formed_ms:.0} ms", names.len());
     let calm = calm::measure(args, lab, seconds)?;
+    eprintln!("{seconds} s without a fault are over");
     let cpu_pct_per_node = (busy_pct(idle)? - baseline_pct).max(0.0) / names.len() as f64;
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
     let (mut views, mut rings, mut rejoins) = (Vec::new(), Vec::new(), Vec::new());
@@ -133,6 +134,7 @@ fn measure(args: &BenchArgs, lab: &Lab, seconds: u64, runs: usize) -> Result<Sca
         rejoins.push(slowest(&watches, "ring_formed", back_ns, names.len())?);
         node.wait_ready(PATIENCE)?;
     }
+    eprintln!("{runs} daemons were killed and have rejoined");
     let takeovers = (0..runs.min(CRASHES_MAX)).map(|run| crash_holder(lab, run)).collect::<Result<_>>()?;
     let mut rss_kib = 0;
     for node in lab.nodes() {

@@ -406,6 +406,7 @@ fn benches(ctx: &mut Ctx) -> Result<()> {
         "state --runs 1",
         "pacemaker --runs 1 --token 500 --corosync-token 1000",
         "scale --nodes 4 --seconds 1 --runs 1",
+        "bulk --resource address --count 3 --runs 1 --profile lan",
     ] {
         ctx.step(line);
         let mut words: Vec<String> = ["bench", "--name", &name, "-o", "json"].map(str::to_owned).into();

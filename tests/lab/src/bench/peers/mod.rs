@@ -265,7 +265,8 @@ impl Session<'_> {
             (Measure::Hogs, 0, cores(), &mut result.under_hogs),
         ] {
             if options.has(measure) {
-                let stress = || Machine::start(warm, load, hogs);
+                // Hogs keep the cores awake. For a starved warming loop the kernel would suspend all real-time threads.
+                let stress = || Machine::start(warm && hogs == 0, load, hogs);
                 self.note(alarms.get_or_insert_default().measure(lab, name, options.period(), stress)?);
             }
         }

@@ -62,9 +62,11 @@ pub(super) fn idle_cost(lab: &Lab, period: Duration, baseline_pct: f64) -> Resul
         pss_kib += process.memory_kib("Pss")?;
     }
     let nodes = f64::from(lab.spec().nodes);
+    let threads_pct = ran_ns as f64 * 100.0 / period.as_nanos() as f64 / nodes;
     Ok(IdleCost {
-        cpu_pct: (busy_pct - baseline_pct).max(0.0) / nodes,
-        threads_pct: ran_ns as f64 * 100.0 / period.as_nanos() as f64 / nodes,
+        // Other work on the machine during the baseline must not make an engine look cheaper than its threads are.
+        cpu_pct: ((busy_pct - baseline_pct) / nodes).max(threads_pct),
+        threads_pct,
         rss_mib: rss_kib as f64 / 1024.0 / nodes,
         pss_mib: pss_kib as f64 / 1024.0 / nodes,
     })
