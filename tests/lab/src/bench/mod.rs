@@ -193,7 +193,7 @@ enum Bench {
         #[arg(long, default_value_t = 1)]
         links: u8,
         /// The heartbeat interval in ms, in place of the profile's: all daemons share this machine's cores
-        #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u16).range(1..))]
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
         interval: u16,
         /// How long no fault is made in each cluster
         #[arg(long, default_value_t = 60)]
