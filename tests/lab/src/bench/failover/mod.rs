@@ -193,9 +193,7 @@ pub(super) fn wait_prepared(lab: &Lab, resource: &str) -> Result<()> {
     let end = Instant::now() + Duration::from_secs(1);
     for node in lab.nodes() {
         let mut client = Client::connect(&node.socket()?)?;
-        while serde_json::to_value(client.failover()?)?["successors"][resource].is_null()
-            && Instant::now() < end
-        {
+        while !client.failover()?.successors.contains_key(resource) && Instant::now() < end {
             thread::sleep(Duration::from_millis(10));
         }
     }
