@@ -54,6 +54,8 @@ pub(crate) struct Lane {
     pub(crate) turn: Mutex<()>,
     /// Orders that wait for their turn or have it; monitors that repeat are none.
     ordered: watch::Sender<usize>,
+    /// Those of them that interrupt a running monitor.
+    interrupting: watch::Sender<usize>,
     keeper: RefCell<Option<Keeper>>,
     /// What follows the death of its service. It may change while that runs, and whoever has the turn has the keeper.
     care: watch::Sender<Care>,
@@ -63,10 +65,16 @@ pub(crate) struct Lane {
 }
 
 impl Lane {
-    /// Waits until something is ordered, or until nothing is.
-    pub(crate) async fn ordered(&self, is_ordered: bool) {
+    /// Waits until nothing is ordered.
+    pub(crate) async fn idle(&self) {
         // The sender lives as long as `self`.
-        let _ = self.ordered.subscribe().wait_for(|count| (*count > 0) == is_ordered).await;
+        let _ = self.ordered.subscribe().wait_for(|count| *count == 0).await;
+    }
+
+    /// Waits until an order is queued that must not wait for a running monitor.
+    pub(crate) async fn interrupted(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.interrupting.subscribe().wait_for(|count| *count > 0).await;
     }
 
     fn set_care(&self, care: Care) {
@@ -152,6 +160,9 @@ impl Desk {
         if order.action == Action::Stop {
             lane.repeating.borrow().values().for_each(|recall| recall.call());
         }
+        // Monitors of database agents change the database in several steps. As in Pacemaker, only a change of state cuts one short.
+        let interrupts = usize::from(!matches!(order.action, Action::Notify | Action::Monitor { .. }));
+        lane.interrupting.send_modify(|count| *count += interrupts);
         lane.ordered.send_modify(|count| *count += 1);
         tokio::task::spawn_local(async move {
             let outcome = tokio::select! {
@@ -159,6 +170,7 @@ impl Desk {
                 _turn = lane.turn.lock() => desk.carry_out(&lane, &order, recall.called()).await,
                 () = recall.called() => desk.cancelled(&order),
             };
+            lane.interrupting.send_modify(|count| *count -= interrupts);
             lane.ordered.send_modify(|count| *count -= 1);
             desk.open.borrow_mut().remove(&order.id);
             desk.teller.outcome(outcome);
@@ -204,6 +216,7 @@ impl Desk {
                 home: Rc::new(Home::new(resource, is_device, self.settings.cgroups.as_ref())),
                 turn: Mutex::new(()),
                 ordered: watch::Sender::new(0),
+                interrupting: watch::Sender::new(0),
                 keeper: RefCell::new(None),
                 care: watch::Sender::new(Care::default()),
                 is_new: Cell::new(true),

@@ -20,7 +20,7 @@ pub(crate) async fn repeat(desk: &Desk, lane: &Lane, order: Order, every: Every,
         tokio::select! {
             biased;
             () = recall.called() => break,
-            () = lane.ordered(false) => {}
+            () = lane.idle() => {}
         }
         // A look from inside this process disturbs no agent.
         let turn = if matches!(order.agent, Agent::Check(_)) {
@@ -35,7 +35,7 @@ pub(crate) async fn repeat(desk: &Desk, lane: &Lane, order: Order, every: Every,
         let disturbed = async {
             tokio::select! {
                 () = recall.called() => {}
-                () = lane.ordered(true) => {}
+                () = lane.interrupted() => {}
             }
         };
         let outcome = desk.carry_out(lane, &order, disturbed).await;

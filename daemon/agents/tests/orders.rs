@@ -249,6 +249,32 @@ fn one_resource_is_worked_on_by_one_at_a_time() {
     }
 }
 
+/// pgsql's monitor writes a setting and then reloads it. Killed in between, it never reloads, and replication stays asynchronous.
+#[test]
+fn only_a_change_of_state_interrupts_a_monitor() {
+    let Some(stand) = odd_stand() else { return };
+    let notes = stand.path("notes");
+    let read = || std::fs::read_to_string(&notes).unwrap_or_default();
+    let note = |action| with(odd(&stand, "a", action, "note"), "notes", &notes.to_string_lossy());
+    let every = Some(Every { interval: Duration::from_millis(1), failures: 1 });
+    stand.agents.order(Order { every, ..note(MONITOR) });
+    for action in [Action::Notify, MONITOR, Action::Notify] {
+        until("a monitor runs", || read().ends_with("monitor in\n"));
+        assert_eq!(stand.run(note(action)).code, Code::Success);
+    }
+    let notes = read();
+    let alternates = notes.lines().zip(["in", "out"].iter().cycle()).all(|(line, way)| line.ends_with(way));
+    assert!(alternates, "a monitor did not finish: {notes}");
+
+    let hung = stand.path("hung");
+    let monitor = with(odd(&stand, "b", MONITOR, "hang"), "pid_file", &hung.to_string_lossy());
+    stand.agents.order(Order { every, timeout: PATIENCE * 10, ..monitor });
+    until("the monitor hangs", || hung.exists());
+    let orders = [Action::Notify, Action::Stop].map(|it| with(odd(&stand, "b", it, "exit"), "code", "0"));
+    orders.iter().for_each(|order| stand.agents.order(order.clone()));
+    orders.iter().for_each(|order| assert_eq!(stand.outcome(order.id).code, Code::Success));
+}
+
 #[test]
 fn a_monitor_tells_what_changes() {
     let Some(stand) = odd_stand() else { return };
