@@ -163,6 +163,8 @@ fn blips(ctx: &Ctx, cluster: &Cluster, holder: &str) -> Result<()> {
         lab.heal(None)?;
         // Passes through the ring, and so returns only when that works again.
         cluster.run(holder, &format!("crm_attribute --name blip --update {}", isolated.len()))?;
+        // Two outages with no heartbeat between them count as one.
+        thread::sleep(outage / 2);
     }
     // A timer that the outages started would expire in this time.
     thread::sleep(Duration::from_millis(TOKEN_MS));
