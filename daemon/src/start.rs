@@ -163,9 +163,10 @@ pub fn start_with(
     relocked = relocked.and(witness::shed(&config));
     let mut ring = start_ring(&spec)?;
     let cpg_socket = ringbeat_client::socket_beside(config.cluster().control());
-    actions.as_ref().map_or(Ok(()), |actions| actions.start_resets(cpg_socket)).map_err(|error| {
-        Refusal::because(Exit::Failed, format!("cannot start the reset thread: {error}"))
-    })?;
+    actions
+        .as_ref()
+        .map_or(Ok(()), |actions| actions.start_resets(cpg_socket))
+        .map_err(|error| Refusal::because(Exit::Failed, format!("cannot start the reset thread: {error}")))?;
     let host = Host {
         interfaces: network.interfaces.clone(),
         support: support.clone(),

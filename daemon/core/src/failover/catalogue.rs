@@ -283,8 +283,10 @@ pub(super) fn digest_of(resource: &Resource, fence: Fence, without: &[String]) -
     let mut digest = Digest::default();
     digest.add(&[resource.kind.map_or(0, |kind| 1 + kind as u8)]);
     digest.add(resource.agent.as_deref().unwrap_or_default().as_bytes());
-    // It changes nothing on the holder.
-    let is_idle = |name: &str| resource.kind == Some(Kind::Address) && name == "hot_standby";
+    // These take effect while the address is held.
+    let is_idle = |name: &str| {
+        resource.kind == Some(Kind::Address) && matches!(name, "hot_standby" | "reset_connections")
+    };
     for (name, value) in
         resource.parameters.iter().filter(|(name, _)| !without.contains(name) && !is_idle(name))
     {

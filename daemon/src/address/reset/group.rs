@@ -13,6 +13,9 @@ use super::message::ListUpdate;
 const GROUP: &[u8] = b"ringbeat.connections";
 /// Between two attempts to join, and the timeout of each.
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
+/// Failures in a row after which a warning is logged, and after which it is repeated. Single ones are normal while the ring forms.
+const WARN_AFTER: u32 = 5;
+const WARN_EVERY: u32 = 60;
 /// A burst of messages ends once it has this size, and the next one waits for [`BURST_INTERVAL`]. That leaves the ring to failover.
 const BURST_BYTES: usize = 16 << 10;
 const BURST_INTERVAL: Duration = Duration::from_millis(10);
@@ -32,6 +35,8 @@ pub(super) struct ListGroup {
     join_at: Instant,
     outbox: VecDeque<Vec<u8>>,
     send_at: Instant,
+    /// Failures since the last join.
+    failures: u32,
 }
 
 impl ListGroup {
@@ -42,6 +47,7 @@ impl ListGroup {
             join_at: Instant::now(),
             outbox: VecDeque::new(),
             send_at: Instant::now(),
+            failures: 0,
         }
     }
 
@@ -65,7 +71,10 @@ impl ListGroup {
     /// Joins, sends or receives. None after a step that has no event. May be cancelled.
     pub(super) async fn next(&mut self) -> Option<GroupEvent> {
         self.step().await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot replicate connection lists; retrying");
+            self.failures = self.failures.wrapping_add(1);
+            if self.failures % WARN_EVERY == WARN_AFTER {
+                tracing::warn!(%error, "cannot replicate connection lists, so a failover will not reset TCP connections; retrying");
+            }
             self.leave();
             self.join_at += JOIN_INTERVAL;
             None
@@ -80,6 +89,9 @@ impl ListGroup {
                 client.join(GROUP).await.map(|()| client)
             };
             self.client = timeout(JOIN_INTERVAL, join).await.ok().transpose()?;
+            if self.client.is_some() {
+                self.failures = 0;
+            }
             return Ok(None);
         };
         let now = Instant::now();

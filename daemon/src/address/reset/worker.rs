@@ -24,6 +24,9 @@ const SCAN_COST_FACTOR: u32 = 20;
 const ANNOUNCEMENT_VALID: Duration = Duration::from_millis(250);
 /// Between two checks for the local route of a new address.
 const ROUTE_POLL: Duration = Duration::from_millis(1);
+/// Tickle ACKs leave in bursts, with [`BURST_PAUSE`] between them. Heartbeats may share the interface's queue.
+const BURST_TICKLES: usize = 512;
+const BURST_PAUSE: Duration = Duration::from_millis(1);
 /// Between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -228,8 +231,14 @@ impl ResetWorker {
         let Some(tracked) = self.addresses.get_mut(&address) else { return };
         let due = tracked.list.take_tickles(now);
         let result = TickleSocket::open(address, ifindex).and_then(|socket| {
+            let send = |(index, (connection, _)): (usize, &(Connection, bool))| {
+                if index > 0 && index % BURST_TICKLES == 0 {
+                    std::thread::sleep(BURST_PAUSE);
+                }
+                socket.send(*connection)
+            };
             // An unreachable client must not keep the others waiting.
-            due.iter().map(|(connection, _)| socket.send(*connection)).fold(Ok(()), Result::and)
+            due.iter().enumerate().map(send).fold(Ok(()), Result::and)
         });
         let connections = due.iter().filter(|(_, is_first)| *is_first).count();
         if connections > 0 {

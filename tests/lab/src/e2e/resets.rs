@@ -216,6 +216,16 @@ fn planned_move(ctx: &mut Ctx) -> Result<()> {
     sessions.extend(Session::open(&lab, &n1, &RESETTING[1..])?);
     all_reset(ctx, &lab, &sessions, &n2, || apply(&n1, &configuration(&["n1"])).map(drop))?;
 
+    ctx.step("setting the option restarts nothing, and covers existing connections");
+    holds(&n2)?;
+    let plain = Session::open(&lab, &n2, &[PLAIN])?.remove(0);
+    let (code, said) = command(&n1, &["resource", "set", "ip4", "reset_connections=true"])?;
+    ensure!(code == 0, "{said}");
+    has_lists(&lab.node("n3")?, &[PLAIN], 1)?;
+    wait("the cluster is at rest", || is_at_rest(&n2))?;
+    ensure!(!n2.log_tail(usize::MAX)?.contains("dispatched to n2: stop ip4"), "ip4 was restarted");
+    plain.works()?;
+
     ctx.step("a value that is not a boolean is refused");
     let (code, said) = command(&n1, &["resource", "set", "ip0", "reset_connections=always"])?;
     ensure!(code != 0 && said.contains("`reset_connections` is not a boolean"), "{code}: {said}");
