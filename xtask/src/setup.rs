@@ -402,7 +402,7 @@ fn apt_get(workspace: &Workspace, missing: &[&Thing]) -> Result<()> {
     let names = missing.iter().map(|thing| thing.name);
     process::with_progress(
         "apt-get install",
-        command().args(["install", "-y", "--no-install-recommends"]).args(names),
+        command().args(["install", "-y", "--no-install-recommends", "--no-remove"]).args(names),
     )
     .context("apt-get install failed")
 }

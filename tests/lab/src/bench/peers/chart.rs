@@ -56,7 +56,7 @@ pub(super) fn render(engines: &[EngineResult]) -> Option<String> {
     let mut svg = format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" role="img" viewBox="0 0 {width} {height}" width="{width}" height="{height}" font-family="Helvetica, Arial, sans-serif" font-size="13" fill="{TEXT}">
 <title>Median time from a node crash to detection, address takeover and TCP recovery, by engine</title>
-<text x="2" y="18" font-size="15"><tspan font-weight="bold">Time from a node crash.</tspan> Medians on a logarithmic scale; shorter is better.</text>
+<text x="2" y="18" font-size="15"><tspan font-weight="bold">Time from a node crash.</tspan> Medians on a logarithmic scale; shorter is better. Ringbeat runs with reset_connections.</text>
 "#,
         height = bottom + 24.0
     );

@@ -116,24 +116,41 @@ pub(super) trait Engine {
 
 /// One node's reports that another node has failed.
 pub(super) trait FailureWatch {
-    /// The boot-time stamps of the reports since the last call.
-    fn reports(&mut self) -> Result<Vec<u64>>;
+    /// The reports since the last call.
+    fn reports(&mut self) -> Result<Vec<FailureReport>>;
+}
+
+pub(super) struct FailureReport {
+    /// By the boot-time clock.
+    pub(super) at_ns: u64,
+    /// The id of the failed node. keepalived names none.
+    pub(super) node: Option<u8>,
+}
+
+impl FailureReport {
+    /// For a node whose name is `n` and its id.
+    fn named(at_ns: u64, name: &str) -> Self {
+        Self { at_ns, node: name.strip_prefix('n').and_then(|id| id.parse().ok()) }
+    }
 }
 
 /// Reports that are lines of a log.
 struct LogWatch<F> {
     tail: LogTail,
-    is_report: F,
+    parse: F,
 }
 
-fn watch_log(path: PathBuf, is_report: impl FnMut(&str) -> bool + 'static) -> Result<Box<dyn FailureWatch>> {
-    Ok(Box::new(LogWatch { tail: LogTail::open(&path)?, is_report }))
+fn watch_log(
+    path: PathBuf,
+    parse: impl FnMut(u64, &str) -> Option<FailureReport> + 'static,
+) -> Result<Box<dyn FailureWatch>> {
+    Ok(Box::new(LogWatch { tail: LogTail::open(&path)?, parse }))
 }
 
-impl<F: FnMut(&str) -> bool> FailureWatch for LogWatch<F> {
-    fn reports(&mut self) -> Result<Vec<u64>> {
+impl<F: FnMut(u64, &str) -> Option<FailureReport>> FailureWatch for LogWatch<F> {
+    fn reports(&mut self) -> Result<Vec<FailureReport>> {
         let lines = self.tail.drain()?.into_iter();
-        Ok(lines.filter(|(_, line)| (self.is_report)(line)).map(|(read_ns, _)| read_ns).collect())
+        Ok(lines.filter_map(|(read_ns, line)| (self.parse)(read_ns, &line)).collect())
     }
 }
 

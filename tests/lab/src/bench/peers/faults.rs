@@ -31,8 +31,10 @@ const SLOW_TIMEOUT: Duration = Duration::from_secs(30);
 /// For how long the blocked client may still be reset after the busy one has recovered.
 const RESET_WINDOW: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_millis(10);
-/// Attempts at a fault, if false alarms move the address just before it.
+/// Attempts at a fault, if a false alarm comes just before it.
 const ATTEMPTS: usize = 5;
+/// A report of the victim in this time before the fault is a false alarm that may not have ended.
+const FALSE_ALARM_WINDOW_NS: u64 = 300_000_000;
 /// The victim of an engine without an address.
 const DEFAULT_VICTIM: u8 = 2;
 /// The multiples of the golden ratio spread evenly over a heartbeat interval, however few they are.
@@ -62,6 +64,8 @@ pub(super) struct FaultSample {
     pub(super) reset_ms: Option<f64>,
     /// The machine's longest stall before the takeover.
     pub(super) stall_ms: Option<f64>,
+    /// Earlier attempts, discarded because of a false alarm.
+    pub(super) repeated: usize,
 }
 
 /// Makes one fault in a settled cluster. Returns the victim too, which needs a [`repair`].
@@ -73,14 +77,14 @@ pub(super) fn measure<'lab>(
     run: usize,
 ) -> Result<(Node<'lab>, FaultSample)> {
     let rest = REST + name.engine().heartbeat().mul_f64(((run as f64 + 1.0) * PHASE_STEP).fract());
-    for _ in 0..ATTEMPTS {
+    for repeated in 0..ATTEMPTS {
         match attempt(lab, name, machine, fault, rest)? {
-            (victim, Some(sample)) => return Ok((victim, sample)),
+            (victim, Some(sample)) => return Ok((victim, FaultSample { repeated, ..sample })),
             (victim, None) => repair(lab, name, &victim)?,
         }
     }
     bail!(
-        "the address moved without a fault in {ATTEMPTS} attempts: the machine stalls too long for these timers"
+        "a false alarm preceded the fault in {ATTEMPTS} attempts: the machine stalls too long for these timers"
     )
 }
 
@@ -95,7 +99,7 @@ pub(super) fn repair(lab: &Lab, name: EngineName, victim: &Node<'_>) -> Result<(
     name.engine().settle(lab)
 }
 
-/// Returns the victim, and no sample if it had lost the address before the fault.
+/// Returns the victim, and no sample if a false alarm preceded the fault.
 fn attempt<'lab>(
     lab: &'lab Lab,
     name: EngineName,
@@ -128,7 +132,11 @@ fn attempt<'lab>(
         sample.tcp_ms = tcp.recovered_ns().and_then(since);
         sample.reset_ms = tcp.reset_ns().and_then(since);
     }
-    sample.detection_ms = first_report(&mut watches, fault_ns, end)?.and_then(since);
+    let first_ns = first_report(&mut watches, id, fault_ns - FALSE_ALARM_WINDOW_NS, end)?;
+    if first_ns.is_some_and(|at_ns| at_ns < fault_ns) {
+        return Ok((victim, None));
+    }
+    sample.detection_ms = first_ns.and_then(since);
     let took_ms = sample.address_ms.or(sample.detection_ms).unwrap_or_default();
     sample.stall_ms = machine.stalled_ms(fault_ns, fault_ns + (took_ms * 1e6) as u64);
     Ok((victim, Some(sample)))
@@ -166,13 +174,19 @@ fn strike(lab: &Lab, victim: &Node<'_>, daemon: &str, fault: Fault, rest: Durati
     Ok(fault_ns)
 }
 
-fn first_report(watches: &mut [Box<dyn FailureWatch>], fault_ns: u64, end: Instant) -> Result<Option<u64>> {
+fn first_report(
+    watches: &mut [Box<dyn FailureWatch>],
+    victim: u8,
+    from_ns: u64,
+    end: Instant,
+) -> Result<Option<u64>> {
     loop {
         let mut reports = Vec::new();
         for watch in watches.iter_mut() {
             reports.extend(watch.reports()?);
         }
-        let first = reports.into_iter().filter(|at_ns| *at_ns >= fault_ns).min();
+        let of_victim = reports.into_iter().filter(|it| it.node.is_none_or(|node| node == victim));
+        let first = of_victim.map(|it| it.at_ns).filter(|at_ns| *at_ns >= from_ns).min();
         if first.is_some() || Instant::now() >= end {
             return Ok(first);
         }

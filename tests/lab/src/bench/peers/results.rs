@@ -61,6 +61,8 @@ pub(super) struct FaultSeries {
     pub(super) runs: usize,
     /// Runs without a detection, a takeover or a recovery of the busy TCP client.
     pub(super) missed: usize,
+    /// Attempts that were discarded because of a false alarm.
+    pub(super) repeated: usize,
     pub(super) detection_ms: Option<Quantiles>,
     pub(super) address_ms: Option<Quantiles>,
     pub(super) unanswered_ms: Option<Quantiles>,
@@ -77,6 +79,7 @@ impl FaultSeries {
     pub(super) fn add(&mut self, engine: EngineName, sample: FaultSample) {
         let has_recovered = !engine.has_address() || sample.address_ms.and(sample.tcp_ms).is_some();
         self.runs += 1;
+        self.repeated += sample.repeated;
         self.missed += usize::from(sample.detection_ms.is_none() || !has_recovered);
         self.resets += usize::from(sample.reset_ms.is_some());
         self.samples.push(sample);

@@ -17,8 +17,17 @@ pub(super) fn render(comparison: &Comparison) -> String {
         let row = |result: &EngineResult| Some([vec![result.label.clone()], cells(result)?].concat());
         comparison.engines.iter().filter_map(row).collect()
     };
-    let faults =
-        ["engine", "runs", "missed", "detection", "address", "unanswered", "busy TCP", "blocked TCP"];
+    let faults = [
+        "engine",
+        "runs",
+        "missed",
+        "repeated",
+        "detection",
+        "address",
+        "unanswered",
+        "busy TCP",
+        "blocked TCP",
+    ];
     let alarms = ["engine", "seconds", "false alarms", "moves", "longest outage, ms", "longest stall, ms"];
     let idle = rows(&|result| {
         result
@@ -71,7 +80,7 @@ fn fault_cells(series: &FaultSeries) -> Vec<String> {
         resets if resets == 0 || resets == series.runs => times(series.reset_ms),
         resets => format!("{} ({resets} runs)", times(series.reset_ms)),
     };
-    let counts = [series.runs, series.missed].map(|count| count.to_string());
+    let counts = [series.runs, series.missed, series.repeated].map(|count| count.to_string());
     let all = [series.detection_ms, series.address_ms, series.unanswered_ms, series.tcp_ms].map(times);
     counts.into_iter().chain(all).chain([blocked]).collect()
 }

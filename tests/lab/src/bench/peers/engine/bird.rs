@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, fmt::Write as _, fs, net::Ipv4Addr, time::Durat
 use anyhow::Result;
 use ringbeat_config::Profile;
 
-use super::{Engine, FailureWatch, timers, version_of, watch_log};
+use super::{Engine, FailureReport, FailureWatch, timers, version_of, watch_log};
 use crate::{Lab, Node, bench::peers::wait_until};
 
 const PROGRAM: &str = "bird";
@@ -71,7 +71,9 @@ protocol bfd {{
 
     fn watch(&self, lab: &Lab, node: &Node<'_>) -> Result<Box<dyn FailureWatch>> {
         let mut sessions = DownSessions { links: lab.spec().links.into(), down: BTreeSet::new() };
-        watch_log(node.program_log(PROGRAM), move |line| sessions.loses_node(line))
+        watch_log(node.program_log(PROGRAM), move |at_ns, line| {
+            Some(FailureReport { at_ns, node: Some(sessions.lost_node(line)?) })
+        })
     }
 }
 
@@ -82,21 +84,17 @@ struct DownSessions {
 }
 
 impl DownSessions {
-    /// Whether this line takes the last session of a node down. A node's addresses end in the same octet.
-    fn loses_node(&mut self, line: &str) -> bool {
-        let change =
-            line.split_once("Session to ").and_then(|(_, rest)| rest.split_once(" changed state from "));
-        let Some((Ok(neighbour), states)) =
-            change.map(|(address, states)| (address.parse::<Ipv4Addr>(), states))
-        else {
-            return false;
-        };
+    /// The node whose last session this line takes down. A node's addresses end in its id.
+    fn lost_node(&mut self, line: &str) -> Option<u8> {
+        let (address, states) = line.split_once("Session to ")?.1.split_once(" changed state from ")?;
+        let neighbour: Ipv4Addr = address.parse().ok()?;
         if states.ends_with(" to Up") {
             self.down.remove(&neighbour);
-            return false;
+            return None;
         }
-        let is_same_node = |other: &&Ipv4Addr| other.octets()[3] == neighbour.octets()[3];
-        self.down.insert(neighbour) && self.down.iter().filter(is_same_node).count() == self.links
+        let node = neighbour.octets()[3];
+        let is_new = self.down.insert(neighbour);
+        (is_new && self.down.iter().filter(|it| it.octets()[3] == node).count() == self.links).then_some(node)
     }
 }
 
@@ -108,7 +106,8 @@ mod tests {
     fn a_node_is_lost_with_its_last_session() {
         let mut sessions = DownSessions { links: 2, down: BTreeSet::new() };
         let mut change = |address: &str, states: &str| {
-            sessions.loses_node(&format!("bird: bfd1: Session to {address} changed state from {states}"))
+            sessions.lost_node(&format!("bird: bfd1: Session to {address} changed state from {states}"))
+                == Some(2)
         };
         assert!(!change("10.77.0.2", "Up to Down") && !change("10.77.1.3", "Up to Down"));
         assert!(!change("10.77.0.2", "Init to Up") && !change("10.77.1.2", "Up to Down"));

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use anyhow::{Context as _, Result};
 
-use super::{Engine, FailureWatch, version_of, watch_log};
+use super::{Engine, FailureReport, FailureWatch, version_of, watch_log};
 use crate::{Lab, Node, bench::peers::wait_until, web};
 
 const PROGRAM: &str = "keepalived";
@@ -90,7 +90,9 @@ impl Engine for Keepalived {
     }
 
     fn watch(&self, _: &Lab, node: &Node<'_>) -> Result<Box<dyn FailureWatch>> {
-        watch_log(node.program_log(PROGRAM), |line| line.contains(BECOMES_MASTER))
+        watch_log(node.program_log(PROGRAM), |at_ns, line| {
+            line.contains(BECOMES_MASTER).then_some(FailureReport { at_ns, node: None })
+        })
     }
 }
 

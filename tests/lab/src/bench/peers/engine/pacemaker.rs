@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{Engine, FailureWatch, version_of, watch_log};
+use super::{Engine, FailureReport, FailureWatch, version_of, watch_log};
 use crate::{
     CorosyncSpec, Lab, LabSpec, Node, PACEMAKER_LOG,
     bench::pacemaker::{lost_node, set_knet_pings, short_token},
@@ -75,6 +75,6 @@ impl Engine for Pacemaker {
     }
 
     fn watch(&self, _: &Lab, node: &Node<'_>) -> Result<Box<dyn FailureWatch>> {
-        watch_log(node.file(PACEMAKER_LOG), |line| lost_node(line).is_some())
+        watch_log(node.file(PACEMAKER_LOG), |at_ns, line| Some(FailureReport::named(at_ns, lost_node(line)?)))
     }
 }

@@ -6,7 +6,7 @@ use anyhow::Result;
 use ringbeat_config::Profile;
 use ringbeat_control::Client;
 
-use super::{Engine, FailureWatch, timers};
+use super::{Engine, FailureReport, FailureWatch, timers};
 use crate::{
     Lab, LabSpec, Node, StartOptions,
     bench::{
@@ -84,10 +84,11 @@ struct EventWatch {
 }
 
 impl FailureWatch for EventWatch {
-    fn reports(&mut self) -> Result<Vec<u64>> {
+    fn reports(&mut self) -> Result<Vec<FailureReport>> {
         let events = Client::connect(&self.socket)?.events(Some(self.seen), None)?;
         self.seen = events.last().map_or(self.seen, |event| event.seq);
         let is_failure = |kind: &str| matches!(kind, "peer_down" | "peer_gone" | "peer_failed");
-        Ok(events.iter().filter(|event| is_failure(&event.kind)).map(|event| event.told_ns).collect())
+        let failures = events.iter().filter(|event| is_failure(&event.kind));
+        Ok(failures.filter_map(|it| Some(FailureReport::named(it.told_ns, it.node.as_deref()?))).collect())
     }
 }
