@@ -165,6 +165,11 @@ impl Catalogue {
         self.resources.get(name).map(|entry| entry.fence)
     }
 
+    /// The same for all resources, sorted by name.
+    pub(super) fn fences(&self) -> impl Iterator<Item = (&str, Fence)> {
+        self.resources.iter().map(|(name, entry)| (name.as_str(), entry.fence))
+    }
+
     /// Addresses and services that fencing keeps single, though a lease could.
     pub(super) fn unleased(&self) -> impl Iterator<Item = &String> {
         let all = self.resources.iter();

@@ -160,8 +160,8 @@ impl Desk {
         let Some(transition) = &mut self.transition else { return false };
         let mut steps = transition.items.iter_mut().zip(&transition.plan.steps);
         let found = steps.find(|(item, step)| {
-            let same = item.slot == Some(slot) && item.key.as_ref() == key && step.task == task;
-            same && item.progress == Progress::Ordered
+            let is_open = item.progress == Progress::Ordered && item.slot == Some(slot);
+            is_open && step.task == task && item.key.as_ref() == key
         });
         found.map(|(item, _)| item.progress = Progress::Done).is_some()
     }

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringbeat_common::view::View;
 
 use super::catalogue::Catalogue;
+use super::record::Record;
 use super::wire::{Fact, GRACE, Message, STARVING};
 use super::{Failover, Key, Peer, Timer};
 use crate::mutation::Mutation;
@@ -139,17 +140,20 @@ impl Failover {
     /// action of another node, and a monitor may find what somebody has started by hand. Without a lease the watchdog must starve then.
     pub fn needs_fencing(&self) -> bool {
         let known = self.known();
-        let fence = |key: &Key| {
-            known.as_ref().and_then(|known| known.fence(&key.resource)).or_else(|| self.own.fence(key))
+        // This runs after every input. Both maps are sorted by name, so one pass replaces a lookup for each resource.
+        let mut configured = known.iter().flat_map(|known| known.fences()).peekable();
+        let needs = |(key, record): (&Key, &Record)| {
+            while configured.next_if(|(name, _)| *name < key.resource.as_str()).is_some() {}
+            let fence = configured.peek().filter(|(name, _)| *name == key.resource).map(|(_, fence)| *fence);
+            match fence.or_else(|| self.own.fence(key)) {
+                Some(Fence::Required) => true,
+                // What was started without a lease stays so, whatever is wanted by now.
+                Some(Fence::Lease) => record.is_unleased,
+                Some(Fence::None) | None => false,
+            }
         };
-        // What was started without a lease stays so, whatever is wanted by now.
-        let is_unleased = |key: &Key| self.own.records.get(key).is_some_and(|record| record.is_unleased);
-        let needs = |key: &Key| match fence(key) {
-            Some(Fence::Required) => true,
-            Some(Fence::Lease) => is_unleased(key),
-            Some(Fence::None) | None => false,
-        };
-        self.mutation != Mutation::GuestsUnwatched && self.running().any(needs)
+        let mut active = self.own.records.iter().filter(|(_, record)| record.is_active());
+        self.mutation != Mutation::GuestsUnwatched && active.any(needs)
     }
 
     /// A member that no device can turn off is fenced by its own watchdog. The others then wait for it as for any lost node.
