@@ -131,6 +131,12 @@ fn in_lab<T>(args: &BenchArgs, work: impl FnOnce(&Lab) -> Result<T>) -> Result<T
 fn move_addresses(lab: &Lab, count: u16, hot_standby: bool, run: usize) -> Result<f64> {
     let addresses: BTreeSet<_> =
         (1..=count).map(|number| Ipv4Addr::from(NETWORK.to_bits() + u32::from(number))).collect();
+    // hot_standby needs an address of the node's own in the subnet.
+    for node in lab.nodes() {
+        let own = format!("{}/16", Ipv4Addr::from(NETWORK.to_bits() + 0xff00 + u32::from(node.id()?)));
+        let output = node.output("ip", &["address", "add", &own, "dev", "svc0"])?;
+        ensure!(output.status.success(), "cannot add {own}: {}", String::from_utf8_lossy(&output.stderr));
+    }
     let standby = if hot_standby { ", hot_standby = true" } else { "" };
     let mut text = CLUSTER.to_owned();
     for (number, address) in addresses.iter().enumerate() {

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 
-use super::{PATIENCE, PRIORITY, answer, request};
+use super::{PATIENCE, answer, ordinary::ABOVE_HOGS, request};
 use crate::{Lab, PacketSocket, boottime_ns, sys::sched::enter_fifo};
 
 /// Room for the announcements of 1,024 addresses, several times over.
@@ -31,7 +31,8 @@ impl Announcements {
         socket.set_buffer_bytes(BUFFER_BYTES)?;
         let end = Instant::now() + timeout;
         Ok(Self(thread::spawn(move || {
-            enter_fifo(PRIORITY).context("cannot give the client real-time priority")?;
+            // Below the daemons, it would read the frames only after they have finished all their work.
+            enter_fifo(ABOVE_HOGS).context("cannot give the client real-time priority")?;
             let (mut holders, mut buffer) = (BTreeMap::new(), [0; 256]);
             while holders.len() < addresses.len() {
                 ensure!(
