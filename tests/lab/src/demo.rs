@@ -286,9 +286,7 @@ fn told_of(events: &[EventRecord], held: &str, next: &str, fault_ns: u64, first:
                 ("announced", format!("{next}: view {view}: stops renewing the leases of non-members"))
             }
             "install" => ("", format!("{next}: view installed, confirmed by all members")),
-            "address_added" => {
-                ("", format!("{next}: floating IP added to its interface; the gate is still closed"))
-            }
+            "address_added" => ("", format!("{next}: floating IP added to its interface")),
             "lease_gained" => ("", format!("{next}: a majority grants it the lease")),
             "gate_opened" => ("gate opened", format!("{next}: traffic passes")),
             _ => continue,
