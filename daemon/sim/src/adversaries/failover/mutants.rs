@@ -80,7 +80,9 @@ fn unwatched(plan: &mut Plan) {
 
 /// The holder of an address is cut off, and keeps it. Meanwhile it gets another name, and another holder.
 fn renamed(plan: &mut Plan) {
-    simple(plan, &[(1500, Fault::Parted(0b001, 900)), (1600, Fault::Change)]);
+    // If the others have already started it under the old name, that name alone keeps the gate shut.
+    let later_ms = 1 + plan.calm_ns / MS % 60;
+    simple(plan, &[(1500, Fault::Parted(0b001, 900)), (1500 + later_ms, Fault::Change)]);
     for (desired, name) in plan.desired.iter_mut().zip(["old", "new"]) {
         let desired = Arc::make_mut(desired);
         // Else it would be stopped before it can meet the others.
