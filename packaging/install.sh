@@ -26,7 +26,10 @@ install_files() {
     files | while read -r file; do
         case $file in ./bin/*) mode=0755 ;; *) mode=0644 ;; esac
         install -D -m "$mode" "usr/$file" "$prefix/$file"
-        case $file in *.service | *.service.conf) sed -i "s|/usr/bin/ringbeatd|$prefix/bin/ringbeatd|" "$prefix/$file" ;; esac
+        # Units and drop-ins name the package's paths. ringbeat-corosync finds its prefix by itself.
+        case $file in
+        */systemd/*) sed -E -i "s#/usr/(bin|lib|share|share/doc)/ringbeat#$prefix/\\1/ringbeat#g" "$prefix/$file" ;;
+        esac
     done
     mkdir -p /etc/ringbeat
     [ -e /etc/default/ringbeat ] || install -D -m 0644 etc/default/ringbeat /etc/default/ringbeat

@@ -36,6 +36,12 @@ const SKIPS_START: &str = r#"
     journalctl --sync
     journalctl --identifier ringbeatd --lines 1 | grep 'set START=yes'"#;
 
+/// Prints the lines of the tarball's installed units and drop-ins that name a path of the package.
+/// It fails if one of the directories is missing.
+const PACKAGE_PATHS: &str = r#"
+    units="/usr/local/lib/systemd/system /usr/local/share/ringbeat/systemd"
+    grep -rE '/usr/(bin|lib|share|share/doc)/ringbeat' $units || [ $? = 1 ]"#;
+
 /// Installs the package on guests that have no configuration, and checks that nothing starts.
 pub(super) fn install(cluster: &mut TestCluster) -> Result<()> {
     cluster.run_all("apt-get install -y ./ringbeat_*.deb; systemctl is-enabled ringbeatd")?;
@@ -88,11 +94,14 @@ pub(super) fn purge(cluster: &mut TestCluster) -> Result<()> {
     Ok(())
 }
 
-/// Installs the tarball on n1, runs a cluster of one node from it, and removes it.
+/// Installs the tarball on n1, runs and reloads a cluster of one node from it, and removes it.
 pub(super) fn tarball(cluster: &mut TestCluster) -> Result<()> {
     cluster.run(1, "tar -xf tarball.tar.gz; ringbeat-*/install.sh")?;
     let outcome = cluster.run(1, SKIPS_START).and_then(|_| {
+        let paths = cluster.run(1, PACKAGE_PATHS)?;
+        ensure!(paths.is_empty(), "units name paths outside /usr/local:\n{paths}");
         cluster.run(1, "ringbeat cluster setup single n1 --link 10.77.0.0/24 --timeout 2s")?;
+        cluster.run(1, "systemctl reload ringbeatd")?;
         cluster.run(1, "pgrep --full --exact /usr/local/bin/ringbeatd")
     });
     cluster.run(1, "ringbeat-*/install.sh remove; rm -rf /etc/ringbeat /etc/default/ringbeat /var/lib/ringbeat /run/ringbeat")?;
