@@ -17,6 +17,7 @@ use ringbeat_control::{Status, ViewReport};
 use super::{
     ALL, ALONE, Broken, Ctx, Test,
     expect::{Ear, all_up, status, wait},
+    forge::wait_or_broken,
 };
 use crate::{
     Cut, Lab, LabSpec, Node, ProcessState, StartOptions,
@@ -202,7 +203,7 @@ fn minority_holds_nothing(ctx: &mut Ctx) -> Result<()> {
             }))
         })?;
         let alone = status(&node)?;
-        ensure!(alone.addresses[0].here != "open" && !alone.lease.valid, "{alone:?}");
+        ensure!(alone.addresses[0].here != "open" && !alone.lease.valid, Broken(format!("{alone:?}")));
         for kind in ["lease_lost", "gate_closed", "install"] {
             let event = ear.hears(&format!("{kind} {held}"))?;
             let times = [cut_ns, event.stamp_ns, event.told_ns, boottime_ns()];
@@ -225,7 +226,7 @@ fn all_alone_hold_nothing(ctx: &mut Ctx) -> Result<()> {
     let lab = lab(ctx)?;
     for _ in 0..runs() {
         lab.partition(&[&["n1"], &["n2"], &["n3"]])?;
-        wait("nobody is quorate, and the address is on no interface", || {
+        wait_or_broken("nobody is quorate, and the address is on no interface", || {
             for node in lab.nodes() {
                 let status = status(&node)?;
                 if status.quorate || status.addresses[0].here != "closed" || is_there(&node)? {
@@ -344,10 +345,18 @@ fn other_interfaces(ctx: &mut Ctx) -> Result<()> {
             Ok(false)
         };
         wait("the holder answers on the heartbeat's interface, too", answers)?;
+        // A reply that is still queued must not count as one of the dead node.
+        let end = Instant::now() + Duration::from_millis(50);
+        while Instant::now() < end {
+            let _ = wire.recv(&mut [0; 256]);
+        }
         held.kill()?;
         wait("the daemon is dead", || Ok(held.daemon_state()? == ProcessState::Dead))?;
         for _ in 0..3 {
-            ensure!(!answers()?, "{} answers for the address on its heartbeat interface", held.name());
+            ensure!(
+                !answers()?,
+                Broken(format!("{} answers for the address on its heartbeat interface", held.name()))
+            );
         }
         held.start(&StartOptions::default())?;
         held.wait_ready(Duration::from_secs(10))?;
@@ -380,7 +389,10 @@ fn failed_start(ctx: &mut Ctx) -> Result<()> {
         node.start(&StartOptions { prefix, ..StartOptions::default() })?;
         wait("the start is refused", || Ok(node.daemon_state()? == ProcessState::Dead))?;
         let is_gated = !pinned_gates(&node)?.is_empty();
-        ensure!(is_gated || !is_there(&node)?, "round {round}: the address is left without a gate");
+        ensure!(
+            is_gated || !is_there(&node)?,
+            Broken(format!("round {round}: the address is left without a gate"))
+        );
         fs::write(&config, text)?;
         node.start(&StartOptions::default())?;
         node.wait_ready(Duration::from_secs(10))?;
@@ -403,7 +415,7 @@ fn stopped_gives_up(ctx: &mut Ctx) -> Result<()> {
         let held = holder(&lab)?;
         let node = lab.node(&held)?;
         node.stop(Duration::from_secs(5))?;
-        ensure!(!is_there(&node)?, "the address is left behind");
+        ensure!(!is_there(&node)?, Broken("the address is left behind".to_owned()));
         wait("another node serves the address", || {
             Ok(lab.nodes().any(|node| {
                 status(&node)

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
 use super::{
-    ALL, Ctx, SWEEP, Skip, Test,
+    ALL, Broken, Ctx, SWEEP, Skip, Test,
     expect::{client, wait_for},
     validation::command,
 };
@@ -87,7 +87,7 @@ fn wait_for_warning(node: &Node<'_>, part: &str, is_wanted: bool) -> Result<()> 
 /// A clean shutdown must have stopped Pacemaker's resource and all its daemons.
 fn stop_cleanly(node: &Node<'_>) -> Result<()> {
     node.stop(TIMEOUT)?;
-    ensure!(!slow_runs(node)?, "the daemon has left while Pacemaker's resource runs");
+    ensure!(!slow_runs(node)?, Broken("the daemon has left while Pacemaker's resource runs".to_owned()));
     let left = pids(node, "pacemaker.*")?;
     ensure!(left.is_empty(), "Pacemaker's processes {left:?} outlive the daemon");
     Ok(())
@@ -165,7 +165,7 @@ fn shutdown_during_start(ctx: &mut Ctx) -> Result<()> {
     let starting = node.start_program("starting", &["/run/pacemakerd"])?;
     wait_for(TIMEOUT, "the script runs", || Ok(fs::exists(node.root()?.join("run/started"))?))?;
     node.stop(TIMEOUT)?;
-    ensure!(!starting.is_alive(), "the daemon has left under a starting pacemakerd");
+    ensure!(!starting.is_alive(), Broken("the daemon has left under a starting pacemakerd".to_owned()));
     lab.down()
 }
 

@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Result, ensure};
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     address::LONG,
     expect::{status, wait},
     rings::{GROUP, joined, members, message, of},
@@ -54,9 +54,15 @@ fn ride_out(lab: &Lab, begin: impl Fn() -> Result<()>, end: impl Fn() -> Result<
     thread::sleep(BLIP);
     end()?;
     let ended = Instant::now();
-    ensure!(message(&mut one)?.1 == b"during");
+    ensure!(
+        message(&mut one)?.1 == b"during",
+        Broken("the message sent during the fault is not the next".to_owned())
+    );
     one.send(GROUP, b"after")?;
-    ensure!(message(&mut two)?.1 == b"during" && message(&mut two)?.1 == b"after");
+    ensure!(
+        message(&mut two)?.1 == b"during" && message(&mut two)?.1 == b"after",
+        Broken("the messages are out of order".to_owned())
+    );
     ensure!(ended.elapsed() < PROMPT, "messages flowed again after {:?}", ended.elapsed());
     // Until a timer that the blip left running would have expired.
     thread::sleep(TIMEOUT.saturating_sub(BLIP + ended.elapsed()) + Duration::from_millis(300));

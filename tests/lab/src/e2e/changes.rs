@@ -9,9 +9,10 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::QuorumReport;
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     address::{LONG, holder},
     expect::{PATIENCE, client, quiet, status, wait},
+    forge::wait_or_broken,
     quorum::Watch,
     services::{report, runs_on},
     views::configure,
@@ -100,15 +101,19 @@ fn nodes(ctx: &mut Ctx) -> Result<()> {
         hand_over(&lab.node(name)?)?;
         if at < 2 {
             quiet();
+            ensure!(
+                !status(&lab.node("n4")?)?.quorate,
+                Broken("a newcomer is quorate before all know of it".to_owned())
+            );
             let said = said(&lab, name)?;
             let change = said.change.context("no change is told")?;
             ensure!(said.quorate && change.stage == "ready", "{change:?}");
             ensure!(change.waits_for == OLD[at + 1..], "{change:?}");
-            ensure!(!status(&lab.node("n4")?)?.quorate, "a newcomer is quorate before all know of it");
         }
     }
     let all = ["n1", "n2", "n3", "n4"];
     is_done(&lab, &all, 4)?;
+    watch.one_holder()?;
     ensure!(holder(&lab)? == held, "the address has moved");
     ctx.step("and taken out");
     lab.node("n4")?.stop(PATIENCE)?;
@@ -119,6 +124,7 @@ fn nodes(ctx: &mut Ctx) -> Result<()> {
         hand_over(&lab.node(name)?)?;
     }
     is_done(&lab, &OLD, 3)?;
+    watch.one_holder()?;
     ensure!(holder(&lab)? == held, "the address has moved");
     let silent_ms = watch.prober.longest_unanswered_ns() / 1_000_000;
     ensure!(silent_ms <= SILENCE_MS, "nobody answered for {silent_ms} ms");
@@ -143,8 +149,12 @@ fn votes(ctx: &mut Ctx) -> Result<()> {
     hand_over(&lab.node("n3")?)?;
     lab.partition(&[&["n1", "n2"], &["n3"]])?;
     wait("the others have a quorum", || Ok(said(&lab, "n1")?.quorate && said(&lab, "n1")?.total_votes == 2))?;
+    wait_or_broken("n3 leaves the view of the others", || {
+        let said = said(&lab, "n3")?;
+        Ok(!said.quorate || said.view.is_some_and(|view| view.members == ["n3"]))
+    })?;
     quiet();
-    ensure!(!said(&lab, "n3")?.quorate, "two quorums: {:?}", said(&lab, "n3")?);
+    ensure!(!said(&lab, "n3")?.quorate, Broken(format!("two quorums: {:?}", said(&lab, "n3")?)));
     lab.heal(None)?;
     ctx.step("all of them");
     hand_over(&lab.node("n1")?)?;
@@ -154,9 +164,11 @@ fn votes(ctx: &mut Ctx) -> Result<()> {
     wait("the daemon is dead", || Ok(n2.daemon_state()? == ProcessState::Dead))?;
     n2.start(&StartOptions::default())?;
     is_done(&lab, &OLD, 5)?;
+    watch.one_holder()?;
     ensure!(held == "n2" || holder(&lab)? == held, "the address has moved from {held}");
     ctx.step("what counts now is the new rule");
     lab.partition(&[&["n1", "n2"], &["n3"]])?;
+    wait_or_broken("the light ones lose the quorum", || Ok(!said(&lab, "n1")?.quorate))?;
     wait("the heavy one has the quorum", || Ok(said(&lab, "n3")?.quorate && !said(&lab, "n1")?.quorate))?;
     lab.heal(None)?;
     is_done(&lab, &OLD, 5)?;
@@ -190,6 +202,7 @@ fn witness(ctx: &mut Ctx) -> Result<()> {
         hand_over(&lab.node(name)?)?;
     }
     is_done(&lab, &OLD, 3)?;
+    watch.one_holder()?;
     ensure!(holder(&lab)? == held, "the address has moved");
     let silent_ms = watch.prober.longest_unanswered_ns() / 1_000_000;
     ensure!(silent_ms <= SILENCE_MS, "nobody answered for {silent_ms} ms");

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use ringbeat_core::policy::status::Instance;
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     expect::{all_up, client, quiet, wait},
     services::{Agent, LONG, report},
     sheet::Sheet,
@@ -106,6 +106,7 @@ fn each_exit_code(ctx: &mut Ctx) -> Result<()> {
                 .nodes()
                 .filter(|node| lab.dir().join(format!("{name}.{}.up", node.name())).exists())
                 .count();
+            ensure!(up < 2, Broken(format!("{name} is up on {up} nodes")));
             ensure!(up == wanted.1, "{name} is really up on {up} nodes");
             let told = events.iter().filter(|event| {
                 event.kind == "resource_failed"

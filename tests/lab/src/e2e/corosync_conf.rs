@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Result, ensure};
 
 use super::{
-    ALL, Ctx, TIMEOUT, Test,
+    ALL, Broken, Ctx, TIMEOUT, Test,
     expect::{status, wait},
     rings::{GROUP, joined, members, message},
 };
@@ -77,7 +77,7 @@ fn version_3(ctx: &mut Ctx) -> Result<()> {
     let (mut one, mut two) = (joined(&n1)?, joined(&n2)?);
     members(&mut two, 2)?;
     two.send(GROUP, b"hello")?;
-    ensure!(message(&mut one)?.1 == b"hello");
+    ensure!(message(&mut one)?.1 == b"hello", Broken("the message is corrupted".to_owned()));
     ensure!(fs::read_to_string(n1.log_path())?.matches("totem.crypto_cipher").count() == 1);
 
     ctx.step("the command works without a ringbeat.toml");
@@ -130,7 +130,7 @@ fn nameless_members(ctx: &mut Ctx) -> Result<()> {
     succeeds(&n2, "ringbeat config check", "this is node 10.77.0.2")?;
     let report =
         succeeds(&n2, "cd /run && ringbeat report >/dev/null && tar xzOf ringbeat-*.tar.gz", "[[node]]")?;
-    ensure!(!report.contains("s3cret"), "the report holds the key");
+    ensure!(!report.contains("s3cret"), Broken("the report holds the key".to_owned()));
     Ok(())
 }
 

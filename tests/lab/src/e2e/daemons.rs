@@ -13,7 +13,7 @@ use ringbeat_control::{DaemonState, EventRecord};
 use rustix::process::Signal;
 
 use super::{
-    ALL, ALONE, Ctx, TIMEOUT, Test,
+    ALL, ALONE, Broken, Ctx, TIMEOUT, Test,
     expect::{
         Ears, PATIENCE, all_up, client, cluster, edge, is_called, is_of_views, lost, name, quiet, status,
         wait,
@@ -296,7 +296,7 @@ fn handover_not_taken_up(ctx: &mut Ctx) -> Result<()> {
     n2.start(&StartOptions::default())?;
     ears.hear(&["peer_restarted n2", "peer_up n2"])?;
     all_up(&lab)?;
-    ensure!(status(&n2)?.adopted.is_none(), "an overdue hand-over was taken up");
+    ensure!(status(&n2)?.adopted.is_none(), Broken("an overdue hand-over was taken up".to_owned()));
     lab.down()
 }
 
@@ -315,7 +315,7 @@ fn killed_in_a_handover(ctx: &mut Ctx) -> Result<()> {
     n2.start(&StartOptions::default())?;
     ears.hear(&["peer_restarted n2", "peer_up n2"])?;
     all_up(&lab)?;
-    ensure!(status(&n2)?.adopted.is_none(), "what a dead daemon left was taken over");
+    ensure!(status(&n2)?.adopted.is_none(), Broken("what a dead daemon left was taken over".to_owned()));
     lab.down()
 }
 

@@ -60,12 +60,19 @@ fn report(node: &Node<'_>) -> Result<DiscoveryReport> {
 
 /// Waits until exactly these nodes share a view.
 fn together(lab: &Lab, names: &[&str], quorate: bool) -> Result<()> {
-    wait_for(TIMEOUT, &format!("a view of {names:?}, quorate: {quorate}"), || {
+    let met = wait_for(TIMEOUT, &format!("a view of {names:?}, quorate: {quorate}"), || {
         let all = names.iter().map(|name| status(&lab.node(name)?)).collect::<Result<Vec<_>>>()?;
         Ok(all
             .iter()
             .all(|it| it.quorate == quorate && it.view.as_ref().is_some_and(|it| it.members == names)))
-    })
+    });
+    if met.is_err() && !quorate {
+        for name in names {
+            let said = status(&lab.node(name)?)?;
+            ensure!(!said.quorate, Broken(format!("{name} stays quorate: {said:?}")));
+        }
+    }
+    met
 }
 
 /// Runs `ringbeat`, and returns whether it succeeded and all that it printed.

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     expect::wait_for,
     history::{WEB, web_on_n1},
     services::LONG,
@@ -81,8 +81,7 @@ fn report(ctx: &mut Ctx) -> Result<()> {
         for secret in [secret.as_bytes(), &key[..16]] {
             ensure!(
                 !bytes.windows(secret.len()).any(|window| window == secret),
-                "{} has a secret",
-                path.display()
+                Broken(format!("{} has a secret", path.display()))
             );
         }
     }

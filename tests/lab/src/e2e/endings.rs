@@ -18,6 +18,7 @@ use super::{
     ALL, Broken, Ctx, Test,
     changes::{AWAY_MS, hand_over},
     expect::{all_up, quiet, status, wait},
+    forge::wait_or_broken,
     services::{LONG, answers, double, holder, is_at_rest, runs_on, stays},
     sheet::{Sheet, settled},
     views::{configure, restart},
@@ -91,7 +92,7 @@ fn is_fed(lab: &Lab, node: &str) -> Result<()> {
 }
 
 fn starves(lab: &Lab, node: &str) -> Result<()> {
-    wait("nobody feeds its watchdog", || {
+    wait_or_broken("nobody feeds its watchdog", || {
         let before = written(lab, node)?;
         quiet();
         Ok(written(lab, node)? == before)
@@ -144,8 +145,8 @@ fn ended_by_its_watchdog(ctx: &mut Ctx) -> Result<()> {
     lab.crash(&held)?;
     let next = on(&other)?.into_iter().find(|node| *node != held).context("it runs")?;
     lab.node(&next)?.stop(LONG)?;
-    ensure!(written(&lab, &next)?.ends_with(b"V"), "{next} has left its watchdog armed");
-    ensure!(!written(&lab, &held)?.contains(&b'V'), "{held} has disarmed its watchdog");
+    ensure!(written(&lab, &next)?.ends_with(b"V"), Broken(format!("{next} has left its watchdog armed")));
+    ensure!(!written(&lab, &held)?.contains(&b'V'), Broken(format!("{held} has disarmed its watchdog")));
     lab.down()
 }
 
@@ -205,7 +206,7 @@ fn handed_over(ctx: &mut Ctx) -> Result<()> {
     ensure!(sheet.lines()? == lines, "the disk was not left alone: {:#?}", sheet.lines()?);
     lab.cut(&Cut::node(&held))?;
     starves(&lab, &held)?;
-    ensure!(!written(&lab, &held)?.contains(&b'V'), "{held} has disarmed its watchdog");
+    ensure!(!written(&lab, &held)?.contains(&b'V'), Broken(format!("{held} has disarmed its watchdog")));
     lab.turn_off(&held)?;
     wait("the others count on it", || {
         Ok(runs_on(&lab.node(&other)?, "disk")?.iter().any(|node| *node != held))
@@ -229,7 +230,7 @@ fn of_an_idle_node(ctx: &mut Ctx) -> Result<()> {
     restart(&node)?;
     let before = written(&lab, &idle)?;
     quiet();
-    ensure!(written(&lab, &idle)? == before, "{idle} has touched its watchdog");
+    ensure!(written(&lab, &idle)? == before, Broken(format!("{idle} has touched its watchdog")));
     lab.heal(None)?;
     is_fed(&lab, &idle)?;
     lab.down()
@@ -249,7 +250,7 @@ fn without_a_state(ctx: &mut Ctx) -> Result<()> {
     all_up(&lab)?;
     is_fed(&lab, "n3")?;
     lab.node("n3")?.stop(LONG)?;
-    ensure!(written(&lab, "n3")?.ends_with(b"V"), "n3 has left its watchdog armed");
+    ensure!(written(&lab, "n3")?.ends_with(b"V"), Broken("n3 has left its watchdog armed".to_owned()));
     lab.down()
 }
 
@@ -281,7 +282,10 @@ fn starved_for_a_stop(ctx: &mut Ctx) -> Result<()> {
     sheet.fails(&held, "stop", true)?;
     apply(&lab.node(&other)?, &format!("{desired}[[node]]\nname = \"{held}\"\nstandby = true\n"))?;
     starves(&lab, &held)?;
-    ensure!(lab.node(&held)?.daemon_state()? != ProcessState::Dead, "its next daemon would feed it");
+    ensure!(
+        lab.node(&held)?.daemon_state()? != ProcessState::Dead,
+        Broken("its next daemon would feed it".to_owned())
+    );
     is_fed(&lab, &other)?;
     lab.turn_off(&held)?;
     sheet.write(&format!("{held} dies"))?;
@@ -301,16 +305,21 @@ fn ends_itself(ctx: &mut Ctx) -> Result<()> {
     let (node, prober) = (lab.node(&held)?, Prober::start(&lab, ADDRESS.parse::<Ipv4Addr>()?)?);
     wait("the client hears it", || Ok(!prober.answers().is_empty()))?;
     lab.cut(&Cut::node(&held))?;
-    wait("its daemon ends", || Ok(node.daemon_state()? == ProcessState::Dead))?;
+    wait_or_broken("its daemon ends", || Ok(node.daemon_state()? == ProcessState::Dead))?;
     let since_ns = boottime_ns();
-    wait("another one answers", || Ok(answers(&lab)?.is_some_and(|node| node != held)))?;
-    stays(&lab, &answers(&lab)?)?;
+    let stayed = wait("another one answers", || Ok(answers(&lab)?.is_some_and(|node| node != held)))
+        .and_then(|()| stays(&lab, &answers(&lab)?));
     for other in lab.nodes().filter(|node| node.name() != held) {
-        ensure!(other.daemon_state()? != ProcessState::Dead, "{} has ended, too", other.name());
+        ensure!(
+            other.daemon_state()? != ProcessState::Dead,
+            Broken(format!("{} has ended, too", other.name()))
+        );
     }
     let (told, id) = (prober.answers(), node.id()?);
     let late = told.iter().find(|answer| answer.node == id && answer.sent_ns > since_ns);
     ensure!(late.is_none(), Broken(format!("{held} served without a daemon: {late:?}")));
+    // `double` holds only for an address that has moved once.
+    stayed?;
     let double = double(&told);
     ensure!(double.is_none(), Broken(format!("two nodes served the address: {double:?}")));
     drop(prober);

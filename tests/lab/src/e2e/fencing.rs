@@ -273,8 +273,9 @@ fn next_try(ctx: &mut Ctx) -> Result<()> {
     let disk = Disk::up(ctx, &["work"], "")?;
     disk.fence.hold("n3")?;
     disk.lab.cut(&Cut::node("n3"))?;
-    wait("it is tried again", || Ok(disk.fence.asked()?.len() > 1))?;
+    let tried = wait("it is tried again", || Ok(disk.fence.asked()?.len() > 1));
     disk.sheet.one_started()?;
+    tried?;
     disk.fence.let_go("n3")?;
     disk.goes_elsewhere()?;
     disk.sheet.one_started()?;
@@ -309,7 +310,7 @@ fn by_hand(ctx: &mut Ctx) -> Result<()> {
     disk.goes_elsewhere()?;
     disk.sheet.one_started()?;
     quiet();
-    ensure!(!disk.fence.has_power("n3"), "it was turned on again");
+    ensure!(!disk.fence.has_power("n3"), Broken("it was turned on again".to_owned()));
     let on = fence("--on")?;
     ensure!(on.status.success() && disk.fence.has_power("n3"), "{on:?}");
     n3.start(&StartOptions::default())?;
@@ -330,12 +331,12 @@ fn back_within_the_delay(ctx: &mut Ctx) -> Result<()> {
     };
     goes_and_comes()?;
     wait("that is called off", || Ok(!is_pending()?))?;
-    ensure!(!disk.fence.wants("n3"), "it was fenced, though it was back");
+    ensure!(!disk.fence.wants("n3"), Broken("it was fenced, though it was back".to_owned()));
     wait("it runs on", || Ok(disk.runs_on()? == ["n3"]))?;
     goes_and_comes()?;
     disk.goes_elsewhere()?;
+    disk.sheet.one_started()?;
     let asked = disk.fence.asked()?;
     ensure!(asked.iter().filter(|it| *it == "work off").count() == 1, "not once: {asked:?}");
-    disk.sheet.one_started()?;
     disk.lab.down()
 }

@@ -14,7 +14,7 @@ use ringbeat_core::policy::desired::NODE_ADDRESSES_MAX;
 use ringbeatd::address::wire::{arp_claim, neighbour_claim};
 
 use super::{
-    ALL, ALONE, Ctx, Test,
+    ALL, ALONE, Broken, Ctx, Test,
     address::{answers, patient, whole},
     expect::{all_up, client, status, wait, wait_for},
     services::{LONG, is_at_rest, report, runs_on},
@@ -173,8 +173,7 @@ fn source_address(ctx: &mut Ctx) -> Result<()> {
     n1.stop(PATIENCE)?;
     ensure!(
         count(&n1, &FLOATING)? == 0 && count(&n1, &["10.78.0.1/24", "fd78::1/64"])? == 2,
-        "{}",
-        output(&n1, "ip address")?
+        Broken(output(&n1, "ip address")?)
     );
     ensure!(output(&n1, &format!("cat {settings}"))? == "0\n0\n", "promote_secondaries has stayed on");
     lab.down()
@@ -219,7 +218,7 @@ fn own_address_in_the_file(ctx: &mut Ctx) -> Result<()> {
     wait("the daemon refuses", || {
         Ok(n2.log_tail(20)?.contains("10.78.0.2 is this node's own address on svc0"))
     })?;
-    ensure!(count(&n2, &["10.78.0.2/24"])? == 1);
+    ensure!(count(&n2, &["10.78.0.2/24"])? == 1, Broken("n2 has lost its own address".to_owned()));
     all_answer(&lab, &["10.78.0.2"])?;
     lab.down()
 }
@@ -251,7 +250,7 @@ fn unmarked(ctx: &mut Ctx) -> Result<()> {
         all_answer(&lab, &FLOATING)?;
         wait("n1 holds all", || Ok(runs_on(&n1, "six")? == ["n1"] && count(&n1, &FLOATING)? == 4))?;
         n1.stop(PATIENCE)?;
-        ensure!(count(&n1, &FLOATING)? == 0, "left behind: {}", output(&n1, "ip address")?);
+        ensure!(count(&n1, &FLOATING)? == 0, Broken(format!("left behind: {}", output(&n1, "ip address")?)));
         n1.start(&StartOptions::default())?;
         all_up(&lab)?;
     }
@@ -292,7 +291,10 @@ fn loopback(ctx: &mut Ctx) -> Result<()> {
     kill(&n1)?;
     ensure!(count(&n1, &routed)? == 4);
     for address in routed {
-        ensure!(!answers(&lab.client(), bare(address))?, "{address} answers without a lease");
+        ensure!(
+            !answers(&lab.client(), bare(address))?,
+            Broken(format!("{address} answers without a lease"))
+        );
         let has_it = |node: &Node<'_>| node.name() != "n1" && count(node, &[address]).is_ok_and(|it| it == 1);
         wait("another node has it", || Ok(lab.nodes().any(|node| has_it(&node))))?;
         route_to(if has_it(&n2) { 2 } else { 3 })?;
@@ -328,10 +330,11 @@ fn refused_starts(ctx: &mut Ctx) -> Result<()> {
         Ok(failed == Some(7) && is_at_rest(&n1)?)
     })?;
     let seen = stops_and_fencing(&n1)?;
+    ensure!(!seen.iter().any(|event| event.contains("fenc")), Broken(format!("{seen:#?}")));
     ensure!(seen.is_empty(), "{seen:#?}");
     apply(&n1, FENCING)?;
     n2.stop(PATIENCE)?;
-    ensure!(count(&n2, &["10.78.0.2/24"])? == 1, "n2 has lost its own address");
+    ensure!(count(&n2, &["10.78.0.2/24"])? == 1, Broken("n2 has lost its own address".to_owned()));
     lab.down()
 }
 
@@ -384,14 +387,17 @@ fn full_node(ctx: &mut Ctx) -> Result<()> {
         shell(&lab.client(), "ip neighbour flush all")?;
     }
     let events = stops_and_fencing(&lab.node("n2")?)?;
-    ensure!(!events.iter().any(|event| event.contains("fenc")), "{events:#?}");
+    ensure!(!events.iter().any(|event| event.contains("fenc")), Broken(format!("{events:#?}")));
     kill(&n1)?;
     for address in there.iter().rev().step_by(200) {
-        ensure!(!answers(&lab.client(), bare(address))?, "{address} answers without a lease");
+        ensure!(
+            !answers(&lab.client(), bare(address))?,
+            Broken(format!("{address} answers without a lease"))
+        );
     }
     n1.start(&StartOptions::default())?;
     n1.wait_ready(PATIENCE)?;
     n1.stop(Duration::from_secs(60))?;
-    ensure!(held(&n1)?.is_empty(), "addresses are left behind");
+    ensure!(held(&n1)?.is_empty(), Broken("addresses are left behind".to_owned()));
     lab.down()
 }

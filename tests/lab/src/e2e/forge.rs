@@ -16,7 +16,10 @@ use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind, MAGIC};
 use ringbeatd::keys::{Derived, derive};
 use serde_json::{Value, json};
 
-use super::expect::is_of_views;
+use super::{
+    Broken,
+    expect::{is_of_views, wait},
+};
 use crate::{Lab, Node, PacketSocket, bench::prober::checksum, boottime_ns};
 
 /// A frame that was seen, and the packet around it.
@@ -175,6 +178,23 @@ pub(super) fn until(what: &str, mut check: impl FnMut() -> Result<bool>) -> Resu
         ensure!(Instant::now() < end, "not within {PATIENCE:?}: {what}");
         thread::sleep(Duration::from_millis(5));
     }
+    Ok(())
+}
+
+/// Waits for a state that safety depends on, such as the end of a minority's lease. No stall lasts as long as the
+/// timeout, so the error is [`Broken`] unless the state cannot be read.
+pub(super) fn wait_or_broken(what: &str, is: impl Fn() -> Result<bool>) -> Result<()> {
+    let Err(error) = wait(what, &is) else { return Ok(()) };
+    ensure!(is().unwrap_or(true), Broken(format!("{error:#}")));
+    Err(error)
+}
+
+/// Fails if a forged frame with a high sequence number was accepted: the real frames are then dropped as replayed.
+pub(super) fn none_shut_out(grown: &BTreeMap<String, u64>) -> Result<()> {
+    /// More than a stall can reorder.
+    const REPLAYED_MAX: u64 = 500;
+    let replayed = grown.get("replayed").copied().unwrap_or(0);
+    ensure!(replayed <= REPLAYED_MAX, Broken(format!("a forged frame was accepted: {grown:?}")));
     Ok(())
 }
 

@@ -42,6 +42,7 @@ fn blip_series(ctx: &mut Ctx) -> Result<()> {
     let report = blips(ctx.spec(), &Machine::start(false, 0, 0)?, 1, 12)?;
     ctx.step(&format!("{report:?}"));
     ensure!(report.double_answers == 0, Broken(format!("{:?}", report.wrong)));
+    ensure!(report.fencings == 0, Broken(format!("fenced within the grace period: {:#?}", report.wrong)));
     ensure!(report.wrong.is_empty(), "{:#?}", report.wrong);
     ensure!(report.port_blips > 2 && report.network_blips > 2, "both kinds occur");
     ensure!(report.answers_again_ms.p50 < 100.0, "the address is back late: {:?}", report.answers_again_ms);
@@ -90,7 +91,7 @@ fn watchdog_with_a_witness(ctx: &mut Ctx) -> Result<()> {
     for _ in 0..2 {
         let before = fed("n1")?;
         thread::sleep(Duration::from_secs(1));
-        ensure!(fed("n1")? > before, "n1 would have been reset within the grace period");
+        ensure!(fed("n1")? > before, Broken("n1 would have been reset within the grace period".to_owned()));
     }
     lab.heal(None)?;
     wait("n1 is back with the disk", || runs_on("n1"))?;

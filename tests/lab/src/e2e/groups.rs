@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_client::{Client, Code, Error, Event, Reason};
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     address::LONG,
     expect::{status, wait},
     rings::{GROUP, NODES, PATIENCE, joined, lab, left, members, message, of, turns},
@@ -88,7 +88,10 @@ fn flow_control(ctx: &mut Ctx) -> Result<()> {
                         break;
                     }
                     Event::Message { bytes, .. } => {
-                        ensure!(bytes[..4] == back.to_le_bytes(), "message {back} is not the next");
+                        ensure!(
+                            bytes[..4] == back.to_le_bytes(),
+                            Broken(format!("message {back} is not the next"))
+                        );
                         back += 1;
                     }
                     other => anyhow::bail!("{other:?}"),
@@ -105,7 +108,10 @@ fn flow_control(ctx: &mut Ctx) -> Result<()> {
         heard += 1;
     }
     while back < sent {
-        ensure!(message(&mut one)?.1[..4] == back.to_le_bytes(), "message {back} is not the next");
+        ensure!(
+            message(&mut one)?.1[..4] == back.to_le_bytes(),
+            Broken(format!("message {back} is not the next"))
+        );
         back += 1;
     }
     lab.down()
@@ -134,7 +140,10 @@ fn as_many_as_may_be(ctx: &mut Ctx) -> Result<()> {
     }
     let orders = clients.iter_mut().map(|client| (0..3).map(|_| message(client)).collect::<Result<Vec<_>>>());
     let orders = orders.collect::<Result<Vec<_>>>()?;
-    ensure!(orders.iter().all(|order| *order == orders[0]), "not all were told in one order");
+    ensure!(
+        orders.iter().all(|order| *order == orders[0]),
+        Broken("not all were told in one order".to_owned())
+    );
     // Where one leaves there is room for another.
     let gone = clients.pop().context("there are some")?.own();
     // That one is on the same node as the other, so that it knows.
@@ -164,7 +173,7 @@ fn parameters(ctx: &mut Ctx) -> Result<()> {
     let received = || Ok::<_, anyhow::Error>(status(&lab.node("n2")?)?.ring.frames_received);
     let before = received()?;
     one.send(GROUP, &[7; 100_000])?;
-    ensure!(message(&mut two)?.1.len() == 100_000);
+    ensure!(message(&mut two)?.1.len() == 100_000, Broken("the message has another length".to_owned()));
     wait("the packets are as small as they have to be", || Ok(received()? - before > 100_000 / 600))?;
     for name in NODES {
         wait("all turn by the same times", || {

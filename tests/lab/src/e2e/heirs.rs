@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     expect::{all_up, quiet, wait},
     services::{Agent, LONG, is_at_rest},
     sheet::{Sheet, settled},
@@ -64,7 +64,7 @@ fn start_cut_short(ctx: &mut Ctx) -> Result<()> {
     sheet.wait(0, "n3 begins start")?;
     restart(&lab.node("n3")?)?;
     wait("something follows", || Ok(web.exists() || sheet.lines()?.len() > 3))?;
-    ensure!(!web.exists(), "it runs without its disk");
+    ensure!(!web.exists(), Broken("it runs without its disk".to_owned()));
     sheet.let_go("start")?;
     runs(&lab, "web")?;
     sheet.one_started()?;

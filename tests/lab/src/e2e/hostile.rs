@@ -14,10 +14,10 @@ use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind};
 use serde_json::{Value, json};
 
 use super::{
-    ALL, ALONE, Ctx, TIMEOUT, Test,
+    ALL, ALONE, Broken, Ctx, TIMEOUT, Test,
     forge::{
-        Forger, PATIENCE, all_hear, ask, drops, grown, hears, incarnation, is_calm, is_calm_but, packet,
-        record, told, until,
+        Forger, PATIENCE, all_hear, ask, drops, grown, hears, incarnation, is_calm, is_calm_but,
+        none_shut_out, packet, record, told, until,
     },
 };
 use crate::{Lab, LabSpec, Node, PacketSocket, StartOptions, bench::prober::checksum};
@@ -60,19 +60,19 @@ fn another_key(ctx: &mut Ctx) -> Result<()> {
     fs::write(&key, bytes)?;
     fs::set_permissions(&key, fs::Permissions::from_mode(0o400))?;
     lab.start_all()?;
-    hears(&n1, 1)?;
-    hears(&n2, 1)?;
+    let heard = hears(&n1, 1).and_then(|()| hears(&n2, 1));
     let before = [drops(&n1, 0)?, drops(&n3, 0)?];
     thread::sleep(Duration::from_millis(700));
+    ensure!(ask(&n3, "status")?["peers_up"] == 0, Broken("n3 hears somebody with another key".to_owned()));
+    for node in [&n1, &n2] {
+        let of_n3 = told(node, &[])?.into_iter().filter(|event| event["node"] == "n3").count();
+        ensure!(of_n3 == 0, Broken(format!("{} tells of n3", node.name())));
+    }
+    heard?;
     for (node, before) in [&n1, &n3].into_iter().zip(&before) {
         let grown = grown(before, &drops(node, 0)?);
         ensure!(grown.get("foreign").is_some_and(|count| *count > 2), "{}: {grown:?}", node.name());
         ensure!(grown.len() == 1, "{}: {grown:?}", node.name());
-    }
-    ensure!(ask(&n3, "status")?["peers_up"] == 0, "n3 hears somebody with another key");
-    for node in [&n1, &n2] {
-        let of_n3 = told(node, &[])?.into_iter().filter(|event| event["node"] == "n3").count();
-        ensure!(of_n3 == 0, "{} tells of n3", node.name());
     }
     lab.down()
 }
@@ -96,9 +96,11 @@ fn forged_tag(ctx: &mut Ctx) -> Result<()> {
             wire.send(&packet(&n2, &n1, 0, &bent.to_bytes())?)?;
         }
     }
-    until("all forged frames are counted", || {
+    let counted = until("all forged frames are counted", || {
         Ok(grown(&before, &drops(&n1, 0)?).get("forged") == Some(&(SERIES * 2 * 5)))
-    })?;
+    });
+    none_shut_out(&grown(&before, &drops(&n1, 0)?))?;
+    counted?;
     thread::sleep(Duration::from_millis(100));
     let grown = grown(&before, &drops(&n1, 0)?);
     ensure!(grown.len() == 1, "{grown:?}");
@@ -136,12 +138,13 @@ fn each_reason(ctx: &mut Ctx) -> Result<()> {
         change(&mut frame);
         let frame = forger.sealed(frame);
         let before = drops(&n1, 0)?;
-        let ((), seen) = record(&answers, || {
+        let (counted, seen) = record(&answers, || {
             wire.send(&packet(&n2, &n1, 0, &frame.to_bytes())?)?;
-            until(reason, || Ok(grown(&before, &drops(&n1, 0)?).get(reason) == Some(&1)))
+            Ok(until(reason, || Ok(grown(&before, &drops(&n1, 0)?).get(reason) == Some(&1))))
         })?;
         let answered = seen.iter().filter(|(seen, _)| seen.returned() == good.stamp()).count();
-        ensure!(answered == 0, "{reason}: answered");
+        ensure!(answered == 0, Broken(format!("{reason}: answered")));
+        counted?;
         let grown = grown(&before, &drops(&n1, 0)?);
         ensure!(grown.len() == 1, "{reason}: {grown:?}");
     }
@@ -189,7 +192,7 @@ fn newer_version(ctx: &mut Ctx) -> Result<()> {
     };
     ensure!(taken(1)?, "a frame of version 2 that version 1 can read is not answered");
     let before = drops(&n1, 0)?;
-    ensure!(!taken(2)?, "a frame that wants version 2 is answered");
+    ensure!(!taken(2)?, Broken("a frame that wants version 2 is answered".to_owned()));
     let count = grown(&before, &drops(&n1, 0)?).get("version").copied().unwrap_or(0);
     ensure!(count > 0 && count <= TRIES as u64, "{count} of {TRIES} dropped for their version");
     is_calm(&lab)?;
@@ -278,12 +281,13 @@ fn replayed_capture(ctx: &mut Ctx) -> Result<()> {
         let found = peers.as_array().and_then(|peers| peers.iter().find(|one| one["name"] == peer));
         let shown = found.context("no such peer")?["incarnation"].as_str().unwrap_or_default().to_owned();
         let want = ringbeat_control::incarnation_text(want).unwrap_or_default();
-        ensure!(shown == want, "{peer} is {shown}, not {want}");
+        ensure!(shown == want, Broken(format!("{peer} is {shown}, not {want}")));
         Ok(())
     };
     ctx.step("at once");
-    replay("replayed")?;
+    let dropped = replay("replayed");
     same("n2", incarnation(&n2)?)?;
+    dropped?;
     is_calm(&lab)?;
 
     ctx.step("to another life of n1");
@@ -293,8 +297,9 @@ fn replayed_capture(ctx: &mut Ctx) -> Result<()> {
     n1.wait_ready(PATIENCE)?;
     all_hear(&lab)?;
     let events = told(&n1, &[])?.len();
-    replay("target_incarnation")?;
+    let dropped = replay("target_incarnation");
     same("n2", incarnation(&n2)?)?;
+    dropped?;
     ensure!(told(&n1, &[])?.len() == events, "told: {}", json!(told(&n1, &[])?));
 
     ctx.step("of a former life of n2");
@@ -303,8 +308,9 @@ fn replayed_capture(ctx: &mut Ctx) -> Result<()> {
     n2.wait_ready(PATIENCE)?;
     all_hear(&lab)?;
     let events = told(&n1, &[])?.len();
-    replay("incarnation")?;
+    let dropped = replay("incarnation");
     same("n2", incarnation(&n2)?)?;
+    dropped?;
     ensure!(told(&n1, &[])?.len() == events, "told: {}", json!(told(&n1, &[])?));
 
     ctx.step("to an n1 that hears nobody");
@@ -313,12 +319,11 @@ fn replayed_capture(ctx: &mut Ctx) -> Result<()> {
     }
     n1.start(&StartOptions::default())?;
     n1.wait_ready(PATIENCE)?;
-    for _ in 0..5 {
-        replay("incarnation")?;
-        thread::sleep(Duration::from_millis(100));
-    }
+    let dropped =
+        (0..5).try_for_each(|_| replay("incarnation").map(|()| thread::sleep(Duration::from_millis(100))));
     same("n2", 0)?;
-    ensure!(ask(&n1, "status")?["peers_up"] == 0, "n1 hears the dead");
+    ensure!(ask(&n1, "status")?["peers_up"] == 0, Broken("n1 hears the dead".to_owned()));
+    dropped?;
     let unproven = ask(&n1, "stats")?["extra"]["handshake_unproven"].as_u64();
     ensure!(unproven >= Some(proofs), "{unproven:?} unproven, {proofs} Welcomes and Confirms");
     is_calm_on(&n1)?;
@@ -449,7 +454,10 @@ fn twins(ctx: &Ctx, settle: impl FnOnce(&Lab, &Node<'_>, &Node<'_>, String) -> R
     };
     let before = [sent(&n2)?, sent(&n3)?];
     thread::sleep(Duration::from_millis(1500));
-    ensure!(before == [sent(&n2)?, sent(&n3)?], "one that stands aside still probes or answers");
+    ensure!(
+        before == [sent(&n2)?, sent(&n3)?],
+        Broken("one that stands aside still probes or answers".to_owned())
+    );
     for node in [&n2, &n3] {
         ensure!(ask(node, "status")?["state"] == "duplicate", "{} is back", node.name());
     }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::Status;
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     address::{ADDRESS, LONG, answers, holder, lab, pinned_gates, runs, whole},
     expect::{Ear, all_up, quiet, status, wait},
 };
@@ -81,7 +81,7 @@ fn starts_clean(ctx: &Ctx, change: impl Fn(&str) -> String) -> Result<()> {
     configure(&node, change)?;
     node.start(&StartOptions::default())?;
     node.wait_ready(Duration::from_secs(10))?;
-    ensure!(!is_anywhere(&node)?, "left behind:\n{}", all_addresses(&node)?);
+    ensure!(!is_anywhere(&node)?, Broken(format!("left behind:\n{}", all_addresses(&node)?)));
     lab.down()
 }
 
@@ -118,7 +118,7 @@ fn pins_cleared(ctx: &mut Ctx) -> Result<()> {
     node.start(&StartOptions { args, ..StartOptions::default() })?;
     wait("the pins are cleared", || Ok(node.daemon_state()? == ProcessState::Dead))?;
     ensure!(!node.pins()?.exists(), "pins are left: {}", node.log_tail(3)?);
-    ensure!(!is_anywhere(&node)?, "left behind, without a gate:\n{}", all_addresses(&node)?);
+    ensure!(!is_anywhere(&node)?, Broken(format!("left behind, without a gate:\n{}", all_addresses(&node)?)));
     lab.down()
 }
 
@@ -133,7 +133,10 @@ fn cannot_take_off(ctx: &mut Ctx) -> Result<()> {
         wait(&format!("{what}: refused"), || Ok(node.daemon_state()? == ProcessState::Dead))?;
         let said = node.log_tail(1)?;
         ensure!(is_anywhere(&node)?, "{what}: who took it off?");
-        ensure!(!pinned_gates(&node)?.is_empty(), "{what}: the address has lost its gate: {said}");
+        ensure!(
+            !pinned_gates(&node)?.is_empty(),
+            Broken(format!("{what}: the address has lost its gate: {said}"))
+        );
         ensure!(said.contains("10.78.0.100/24 on svc0"), "{what}: it says nothing of the address: {said}");
     }
     node.start(&StartOptions::default())?;
@@ -158,8 +161,9 @@ fn planned_restart(ctx: &mut Ctx) -> Result<()> {
     node.start(&StartOptions::default())?;
     node.wait_ready(Duration::from_secs(10))?;
     let after = status(&node)?;
-    ensure!(after.adopted.is_some() && is_open(&after), "{after:?}");
     let there = all_addresses(&node)?;
+    ensure!(there.contains("10.78.0.100/32"), Broken(format!("the host's address was removed: {there}")));
+    ensure!(after.adopted.is_some() && is_open(&after), "{after:?}");
     let held = there.lines().filter(|line| line.contains("10.78.0.100/")).collect::<Vec<_>>();
     ensure!(held.len() == 2 && held[1].contains("svc0"), "{there}");
     shell(&node, "ip addr del 10.78.0.100/32 dev lo")?;
@@ -171,9 +175,9 @@ fn planned_restart(ctx: &mut Ctx) -> Result<()> {
     configure(&node, |text| text[..text.rfind("[[address]]").unwrap_or(text.len())].to_owned())?;
     node.start(&StartOptions::default())?;
     node.wait_ready(Duration::from_secs(10))?;
-    ensure!(status(&node)?.adopted.is_none(), "gates of other addresses were taken over");
+    ensure!(status(&node)?.adopted.is_none(), Broken("gates of other addresses were taken over".to_owned()));
     let there = all_addresses(&node)?;
-    ensure!(!there.contains("10.78.0.101/"), "left behind, without a gate:\n{there}");
+    ensure!(!there.contains("10.78.0.101/"), Broken(format!("left behind, without a gate:\n{there}")));
     lab.down()
 }
 
@@ -389,7 +393,7 @@ fn no_ethernet(ctx: &mut Ctx) -> Result<()> {
         let address = status(&node)?.addresses[0].clone();
         let error = address.error.clone().with_context(|| format!("{address:?}"))?;
         ensure!(error.contains("not an Ethernet interface") && address.holder.is_none(), "{address:?}");
-        ensure!(!is_anywhere(&node)?, "{}", all_addresses(&node)?);
+        ensure!(!is_anywhere(&node)?, Broken(all_addresses(&node)?));
     }
     lab.down()
 }

@@ -11,6 +11,7 @@ use super::{
     ALL, Broken, Ctx, Test,
     address::{self, ADDRESS, runs},
     expect::{PATIENCE, all_up, cluster, link, status, wait},
+    forge::wait_or_broken,
     services::{LONG, answers, stays},
     state::{command, shell},
 };
@@ -140,7 +141,7 @@ fn deleted_filters_return(ctx: &mut Ctx) -> Result<()> {
     lab.node(&next)?.pause()?;
     lab.cut(&Cut::node(&next))?;
     other.stop(PATIENCE)?;
-    wait("the address is silent", || Ok(!address::answers(&lab.client(), ADDRESS)?))?;
+    wait_or_broken("the address is silent", || Ok(!address::answers(&lab.client(), ADDRESS)?))?;
     for interface in ["svc0", "hb0", "hb1"] {
         let left = filters(&other, interface)?;
         ensure!(!left.contains("ringbeat"), "a clean stop leaves filters on {interface}: {left}");

@@ -15,10 +15,10 @@ use ringbeat_common::frame::Kind;
 use ringbeat_control::{Client, KeysReport};
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     address::LONG,
     expect::{Ears, PATIENCE, all_up, client, quiet, status, wait},
-    forge::{Forger, drops, grown, packet, record, until},
+    forge::{Forger, drops, grown, none_shut_out, packet, record, until},
 };
 use crate::{Lab, LabSpec, Node, ProcessState, StartOptions, bench::calm::lapses_beside};
 
@@ -210,17 +210,27 @@ fn rolled_under_load(ctx: &Ctx, lab: &Lab) -> Result<()> {
     })?;
     let seconds = |name: &str| -> Result<u64> { Ok(status(&lab.node(name)?)?.uptime_ms / 1000) };
     ctx.step(&format!("rolled after {} s, {sent} forged frames", seconds("n1")?));
-    until("all forged frames are counted", || {
+    let outputs = running.into_iter().map(Child::wait_with_output).collect::<std::io::Result<Vec<_>>>()?;
+    for (name, output) in NODES.iter().zip(&outputs) {
+        let text = String::from_utf8_lossy(&output.stdout);
+        // An error may follow the report as a second value.
+        let report = serde_json::Deserializer::from_str(&text).into_iter::<serde_json::Value>().next();
+        if let Some(Ok(report)) = report {
+            ensure!(report["violations"].as_u64().unwrap_or(0) == 0, Broken(format!("{name}: {report}")));
+        }
+    }
+    let counted = until("all forged frames are counted", || {
         let grown = grown(&before, &drops(&n1, 0)?);
         let count = |reason| grown.get(reason).copied().unwrap_or(0);
         Ok(count("forged") + count("foreign") == sent && count("forged") > 0)
-    })?;
+    });
+    none_shut_out(&grown(&before, &drops(&n1, 0)?))?;
+    counted?;
     ensure!(
         grown(&before, &drops(&n1, 0)?).keys().all(|reason| ["forged", "foreign"].contains(&reason.as_str()))
     );
     refuses(lab, &old, &good)?;
-    for (name, child) in NODES.iter().zip(running) {
-        let output = child.wait_with_output()?;
+    for (name, output) in NODES.iter().zip(&outputs) {
         let text = String::from_utf8_lossy(&output.stdout);
         ensure!(output.status.success(), "{name}: {text}{}", String::from_utf8_lossy(&output.stderr));
         ctx.step(&format!("{name}: {}", text.split_whitespace().collect::<String>()));
@@ -248,11 +258,15 @@ fn refuses(lab: &Lab, old: &Forger, good: &ringbeat_common::frame::Frame) -> Res
         let mut frame = forger.frame(Kind::Probe, &n2, &n1, 0)?;
         frame.set_stamp(good.stamp());
         let before = drops(&n1, 0)?;
-        let ((), seen) = record(&answers, || {
+        let (counted, seen) = record(&answers, || {
             wire.send(&packet(&n2, &n1, 0, &forger.sealed(frame).to_bytes())?)?;
-            until(reason, || Ok(grown(&before, &drops(&n1, 0)?).get(reason) == Some(&1)))
+            Ok(until(reason, || Ok(grown(&before, &drops(&n1, 0)?).get(reason) == Some(&1))))
         })?;
-        ensure!(!seen.iter().any(|(seen, _)| seen.returned() == good.stamp()), "{reason}: answered");
+        ensure!(
+            !seen.iter().any(|(seen, _)| seen.returned() == good.stamp()),
+            Broken(format!("{reason}: answered"))
+        );
+        counted?;
     }
     Ok(())
 }
@@ -359,7 +373,7 @@ fn a_node_is_away(ctx: &mut Ctx) -> Result<()> {
     let alone = |what: &str| {
         quiet();
         let said = status(&n3)?;
-        ensure!(said.peers_up == 0 && !said.quorate, "{what}: {said:?}");
+        ensure!(said.peers_up == 0 && !said.quorate, Broken(format!("{what}: {said:?}")));
         ensure!(status(&n1)?.quorate && status(&n1)?.peers_up == 1, "{what}: {:?}", status(&n1)?);
         Ok(())
     };

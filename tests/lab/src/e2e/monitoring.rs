@@ -16,7 +16,7 @@ use super::fencing::Fence;
 use super::services::{Agent, LONG, is_at_rest, runs_on};
 use super::state::command;
 use super::views::{configure, restart};
-use super::{ALL, Ctx, Skip, Test};
+use super::{ALL, Broken, Ctx, Skip, Test};
 use crate::bench::failover::monitors::{connect_http, enable_http, http};
 use crate::bench::failover::services::apply;
 use crate::lab::program;
@@ -211,7 +211,7 @@ fn failures_and_fencing(ctx: &mut Ctx) -> Result<()> {
     )?;
     ensure!(
         !(metrics + &command(&n1, &["mon", "-1", "-o", "json"])?.1).contains(SECRET),
-        "the password is shown"
+        Broken("the password is shown".to_owned())
     );
     drop(fence);
     lab.down()

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::Mode;
 
 use super::{
-    ALL, Ctx, TIMEOUT, Test,
+    ALL, Broken, Ctx, TIMEOUT, Test,
     address::{self, ADDRESS, whole},
     expect::{PATIENCE, all_up, client, cluster, edge, link, status, wait, wait_for},
     services::{answers, is_at_rest},
@@ -268,7 +268,7 @@ fn own_address_outlasts_the_floating_ip(ctx: &mut Ctx) -> Result<()> {
     holder.stop(PATIENCE)?;
     let left =
         String::from_utf8_lossy(&holder.output("ip", &["address", "show", "svc0"])?.stdout).into_owned();
-    ensure!(left.contains(&own) && !left.contains(ADDRESS), "{left}");
+    ensure!(left.contains(&own) && !left.contains(ADDRESS), Broken(left));
     lab.down()
 }
 
@@ -376,7 +376,7 @@ fn one_node(ctx: &mut Ctx) -> Result<()> {
         status(&n1)?
     );
     n1.stop(PATIENCE)?;
-    ensure!(answers(&lab)?.is_none(), "it serves without a daemon");
+    ensure!(answers(&lab)?.is_none(), Broken("it serves without a daemon".to_owned()));
     n1.start(&StartOptions::default())?;
     wait("it serves again", || Ok(is_at_rest(&n1)? && answers(&lab)?.is_some()))?;
     lab.down()

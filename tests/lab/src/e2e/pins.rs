@@ -12,7 +12,7 @@ use ringbeat_common::maps::ABI;
 use serde_json::{Value, json};
 
 use super::{
-    ALL, Ctx, TIMEOUT, Test,
+    ALL, Broken, Ctx, TIMEOUT, Test,
     forge::{PATIENCE, all_hear, ask, hears, incarnation, is_calm, told, until},
 };
 use crate::{Lab, LabSpec, Node, ProcessState, StartOptions};
@@ -435,10 +435,12 @@ fn others_than_root(ctx: &mut Ctx) -> Result<()> {
     let mode = fs::metadata(n1.socket()?)?.permissions().mode() & 0o777;
     ensure!(mode == 0o600, "mode {mode:o}");
     let (code, said) = as_nobody()?;
+    ensure!(code != Some(0), Broken("an unprivileged user has access".to_owned()));
     ensure!(code == Some(1) && said.contains("permission denied on the control socket"), "{code:?}: {said}");
     ctx.step("by credentials, where the mode was opened");
     fs::set_permissions(n1.socket()?, fs::Permissions::from_mode(0o666))?;
     let (code, said) = as_nobody()?;
+    ensure!(code != Some(0), Broken("an unprivileged user has access".to_owned()));
     ensure!(code == Some(1) && said.contains("permission denied"), "{code:?}: {said}");
     ensure!(ask(&n1, "status")?["state"] == "running", "root is not answered");
     std::thread::sleep(Duration::from_millis(100));

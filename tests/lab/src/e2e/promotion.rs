@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     expect::{all_up, status, wait, wait_for},
     services::{WATCH, report},
     sheet::{Sheet, settled},
@@ -70,12 +70,15 @@ fn dies(ctx: &mut Ctx) -> Result<()> {
         lab.crash(&held)?;
         let next = promoted(&lab, &other, 2)?;
         let left: Vec<&str> = ["n1", "n2", "n3"].into_iter().filter(|node| *node != held).collect();
+        sheet.one_promoted()?;
         sheet.all_heard(from, &left, &next)?;
         ctx.step(&format!("{held}, then {next}"));
         lab.boot(&held)?;
         lab.node(&held)?.start(&StartOptions::default())?;
         all_up(&lab)?;
-        ensure!(promoted(&lab, &held, 3)? == next, "it moved back for nothing");
+        let last = promoted(&lab, &held, 3);
+        sheet.one_promoted()?;
+        ensure!(last? == next, "it moved back for nothing");
     }
     ctx.step(&format!("{:#?}", sheet.lines()?));
     sheet.one_promoted()?;
@@ -125,10 +128,13 @@ fn without_quorum(ctx: &mut Ctx) -> Result<()> {
             let is = |role: &Role| settled(&node, "db", *role).is_ok_and(|nodes| nodes == [held.clone()]);
             Ok([Role::Promoted, Role::Unpromoted].into_iter().find(is))
         };
-        wait(&format!("{policy}: it is {role:?} on {held}"), || {
+        let reached = wait(&format!("{policy}: it is {role:?} on {held}"), || {
             Ok(!status(&node)?.quorate && now()? == role)
-        })?;
+        });
         thread::sleep(WATCH);
+        let is_promoted = matches!(now(), Ok(Some(Role::Promoted)));
+        ensure!(!is_promoted || policy == "ignore", Broken(format!("{policy}: promoted without quorum")));
+        reached?;
         ensure!(now()? == role, "{policy}: it did not stay {role:?}");
         ctx.step(policy);
         for name in &others {

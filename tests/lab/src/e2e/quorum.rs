@@ -12,6 +12,7 @@ use super::{
     ALL, Broken, Ctx, Test,
     address::{LONG, holder},
     expect::{Ear, PATIENCE, all_up, client, quiet, status, wait},
+    forge::wait_or_broken,
     views::{all_quorate, configure, restart},
 };
 use crate::{
@@ -75,7 +76,7 @@ impl Watch {
 
     /// Waits until no node that runs has a lease or an open gate; from then on nobody answers for the address.
     fn nobody_serves(&self, lab: &Lab) -> Result<()> {
-        wait("no gate is open anywhere", || {
+        wait_or_broken("no gate is open anywhere", || {
             for node in lab.nodes().filter(|node| is_running(node)) {
                 let said = status(&node)?;
                 if said.lease.valid || said.addresses.iter().any(|address| address.here == "open") {
@@ -91,12 +92,17 @@ impl Watch {
         Ok(())
     }
 
+    /// The verdict of [`Self::judge`] so far. Call it before a check that a stall can fail.
+    pub(super) fn one_holder(&self) -> Result<()> {
+        let verdict = self.tenures.judge(&self.prober.answers())?;
+        ensure!(verdict.double() == 0, Broken(format!("two nodes served the address: {verdict:?}")));
+        Ok(())
+    }
+
     /// Never did two nodes serve it at once, and none past its gate.
     pub(super) fn judge(self, lab: Lab) -> Result<()> {
-        let answers = self.prober.answers();
-        ensure!(!answers.is_empty(), "nobody ever answered: this shows nothing");
-        let verdict = self.tenures.judge(&answers)?;
-        ensure!(verdict.double() == 0, Broken(format!("two nodes served the address: {verdict:?}")));
+        self.one_holder()?;
+        ensure!(!self.prober.answers().is_empty(), "nobody ever answered: this shows nothing");
         drop(self);
         lab.down()
     }
@@ -120,10 +126,15 @@ fn said(lab: &Lab, name: &str) -> Result<QuorumReport> {
 fn stand(lab: &Lab, names: &[&str], quorate: bool) -> Result<QuorumReport> {
     let word = if quorate { "quorate" } else { "not quorate" };
     for name in names {
-        wait(&format!("{name} is in a view of {names:?}, {word}"), || {
+        let stood = wait(&format!("{name} is in a view of {names:?}, {word}"), || {
             let said = said(lab, name)?;
             Ok(said.quorate == quorate && said.view.is_some_and(|view| view.members == names))
-        })?;
+        });
+        if stood.is_err() && !quorate {
+            let said = said(lab, name)?;
+            ensure!(!said.quorate, Broken(format!("{name} stays quorate: {said:?}")));
+        }
+        stood?;
     }
     said(lab, names[0])
 }
@@ -220,7 +231,7 @@ fn two_node(ctx: &mut Ctx) -> Result<()> {
 /// By what it has told, the node was in no view that was quorate.
 fn never_quorate(told: &[EventRecord]) -> Result<()> {
     let gained = told.iter().find(|event| event.kind == "quorum_gained");
-    ensure!(gained.is_none(), "quorate for a moment: {gained:?}");
+    ensure!(gained.is_none(), Broken(format!("quorate for a moment: {gained:?}")));
     Ok(())
 }
 

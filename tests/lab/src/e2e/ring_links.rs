@@ -158,7 +158,10 @@ fn priorities(ctx: &mut Ctx) -> Result<()> {
         lab.cut(&Cut::node("n2").link(1))?;
         if links == 2 {
             one.send(GROUP, b"on")?;
-            ensure!(message(&mut two)?.1 == b"on");
+            ensure!(
+                message(&mut two)?.1 == b"on",
+                Broken("the message after the cut is not the next".to_owned())
+            );
         } else {
             wait("a ring without its only link is lost", || Ok(status(&lab.node("n1")?)?.ring.lost > 0))?;
         }
@@ -197,9 +200,12 @@ fn casts(lab: &Lab, one: &mut Client, others: &mut [Client], ipv6: bool) -> Resu
     let (own, mut counts, mut buffer) = (lab.node("n1")?.mac(0)?, [0; 2], [0; 2048]);
     for number in 0..50u8 {
         one.send(GROUP, &[number; 100])?;
-        ensure!(message(one)?.1 == [number; 100], "the own message {number} is not the next");
+        ensure!(
+            message(one)?.1 == [number; 100],
+            Broken(format!("the own message {number} is not the next"))
+        );
         for other in &mut *others {
-            ensure!(message(other)?.1 == [number; 100], "message {number} is not the next");
+            ensure!(message(other)?.1 == [number; 100], Broken(format!("message {number} is not the next")));
         }
     }
     let magic = if ipv6 { 62..66 } else { 42..46 };

@@ -137,11 +137,14 @@ fn messages_to_all(ctx: &mut Ctx) -> Result<()> {
             for (round, (_, bytes)) in own.iter().enumerate() {
                 let is_whole = bytes.len() == sizes[round]
                     && bytes.iter().all(|byte| *byte == member.node ^ round as u8);
-                ensure!(is_whole, "message {round} of {member} has {} bytes", bytes.len());
+                ensure!(is_whole, Broken(format!("message {round} of {member} has {} bytes", bytes.len())));
             }
         }
     }
-    ensure!(told[0] == told[1] && told[1] == told[2], "the members were told in different orders");
+    ensure!(
+        told[0] == told[1] && told[1] == told[2],
+        Broken("the members were told in different orders".to_owned())
+    );
     let refused = clients[0].send(b"another", b"x").and_then(|()| clients[0].flush());
     refused?;
     let why = next(&mut clients[0], "a refusal", |event| match event {
@@ -190,7 +193,7 @@ fn last_words(ctx: &mut Ctx) -> Result<()> {
             let (from, bytes) = message(&mut watcher)?;
             ensure!(
                 from == member && bytes == number.to_le_bytes(),
-                "message {number} of {name} is not the next"
+                Broken(format!("message {number} of {name} is not the next"))
             );
         }
         ensure!(left(&mut watcher, member)? == Reason::ProcessDown);
@@ -263,7 +266,7 @@ fn nonsense(ctx: &mut Ctx) -> Result<()> {
     drop(halves);
     wait("all of them are let go", || Ok(status(&node)?.ring.programs == 1))?;
     watcher.send(GROUP, b"still here")?;
-    ensure!(message(&mut watcher)?.1 == b"still here");
+    ensure!(message(&mut watcher)?.1 == b"still here", Broken("the message is not the next".to_owned()));
     lab.down()
 }
 
@@ -280,7 +283,10 @@ fn node_dies(ctx: &mut Ctx) -> Result<()> {
         victim.kill()?;
         ensure!(left(&mut one, member)? == Reason::NodeDown && left(&mut three, member)? == Reason::NodeDown);
         one.send(GROUP, &[round])?;
-        ensure!(message(&mut three)?.1 == [round] && message(&mut one)?.1 == [round]);
+        ensure!(
+            message(&mut three)?.1 == [round] && message(&mut one)?.1 == [round],
+            Broken(format!("message {round} is not the next"))
+        );
         wait("the daemon is dead", || Ok(victim.daemon_state()? == crate::ProcessState::Dead))?;
         victim.start(&StartOptions::default())?;
         victim.wait_ready(PATIENCE)?;
@@ -309,7 +315,7 @@ fn planned_restart(ctx: &mut Ctx) -> Result<()> {
         let mut back = joined(&node)?;
         members(&mut watcher, 2)?;
         back.send(GROUP, b"back")?;
-        ensure!(message(&mut watcher)?.1 == b"back");
+        ensure!(message(&mut watcher)?.1 == b"back", Broken("the message is not the next".to_owned()));
         drop((watcher, back));
     }
     lab.down()
@@ -329,15 +335,24 @@ fn partition(ctx: &mut Ctx) -> Result<()> {
         members(&mut clients[2], 1)?;
         clients[2].send(GROUP, &[round, 3])?;
         clients[0].send(GROUP, &[round, 1])?;
-        ensure!(message(&mut clients[2])?.1 == [round, 3]);
-        ensure!(message(&mut clients[1])?.1 == [round, 1] && message(&mut clients[0])?.1 == [round, 1]);
+        ensure!(
+            message(&mut clients[2])?.1 == [round, 3],
+            Broken("n3 got another message than its own".to_owned())
+        );
+        ensure!(
+            message(&mut clients[1])?.1 == [round, 1] && message(&mut clients[0])?.1 == [round, 1],
+            Broken("n1 or n2 got another message than that of n1".to_owned())
+        );
         lab.heal(None)?;
         for client in &mut clients {
             members(client, 3)?;
         }
         clients[2].send(GROUP, &[round, 0])?;
         for client in &mut clients {
-            ensure!(message(client)?.1 == [round, 0], "a message of the partition came late");
+            ensure!(
+                message(client)?.1 == [round, 0],
+                Broken("a message of the partition came late".to_owned())
+            );
         }
     }
     lab.down()
@@ -389,9 +404,12 @@ fn sealed(ctx: &mut Ctx) -> Result<()> {
     {
         ring.extend((packet.get(42..46) == Some(b"RBR1")).then(|| packet.to_vec()));
     }
-    ensure!(ring.len() >= 20, "{} frames of the ring were seen", ring.len());
     let is_open = |bytes: &[u8]| bytes.windows(14).any(|window| window == &secret[..14]);
-    ensure!(!ring.iter().any(|packet| is_open(packet)), "a message can be read on the wire");
+    ensure!(
+        !ring.iter().any(|packet| is_open(packet)),
+        Broken("a message can be read on the wire".to_owned())
+    );
+    ensure!(ring.len() >= 20, "{} frames of the ring were seen", ring.len());
     for packet in ring.iter().rev().take(50) {
         wire.send(packet)?;
         let mut bent = packet.clone();
@@ -402,7 +420,10 @@ fn sealed(ctx: &mut Ctx) -> Result<()> {
         wire.send(&bent)?;
     }
     one.send(GROUP, b"and on")?;
-    ensure!(message(&mut two)?.1 == b"and on");
+    ensure!(
+        message(&mut two)?.1 == b"and on",
+        Broken("a replayed or altered frame was delivered".to_owned())
+    );
     lab.down()
 }
 

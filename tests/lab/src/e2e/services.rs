@@ -311,13 +311,14 @@ fn fenced_first(ctx: &mut Ctx) -> Result<()> {
     let (held, other) = holder(&lab, "disk")?;
     fence.hold(&held)?;
     lab.cut(&Cut::node(&held))?;
-    wait("the node is to be fenced", || Ok(fence.wants(&held)))?;
+    let requested = wait("the node is to be fenced", || Ok(fence.wants(&held)));
     let end = Instant::now() + WATCH;
     while Instant::now() < end {
         let waits = on(&other)?.iter().all(|node| *node == held);
         ensure!(waits, Broken("it was started before its node was off".to_owned()));
         thread::sleep(Duration::from_millis(10));
     }
+    requested?;
     fence.let_go(&held)?;
     wait("it runs elsewhere", || Ok(on(&other)?.iter().any(|node| *node != held)))?;
     let (report, _) = report(&lab.node(&other)?)?;
@@ -437,15 +438,19 @@ fn wrong_parameter(ctx: &mut Ctx) -> Result<()> {
         )
     };
     apply(&lab.node("n1")?, &desired("dev = \"/dev/sdb1\""))?;
-    wait("one node has tried, and OCF_ERR_CONFIGURED keeps the others from it", || {
+    let tried = wait("one node has tried, and OCF_ERR_CONFIGURED keeps the others from it", || {
         let (report, status) = report(&lab.node("n1")?)?;
         let failed = status.iter().flat_map(|status| &status.instances).filter(|it| it.start_failed).count();
         Ok(failed == 1 && report.standing == "idle")
-    })?;
+    });
     for node in lab.nodes() {
-        ensure!(node.daemon_state()? != ProcessState::Dead, "{} has ended itself", node.name());
-        ensure!(!fence.wants(node.name()), "{} is to be fenced", node.name());
+        ensure!(
+            node.daemon_state()? != ProcessState::Dead,
+            Broken(format!("{} has ended itself", node.name()))
+        );
+        ensure!(!fence.wants(node.name()), Broken(format!("{} is to be fenced", node.name())));
     }
+    tried?;
     apply(&lab.node("n1")?, &desired("device = \"/dev/sdb1\""))?;
     wait("it runs with the right one", || Ok(runs_on(&lab.node("n1")?, "disk")?.len() == 1))?;
     lab.down()

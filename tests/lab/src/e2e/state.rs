@@ -21,6 +21,7 @@ use super::{
     ALL, Broken, Ctx, Test,
     address::LONG,
     expect::{PATIENCE, all_up, client, status, wait},
+    forge::wait_or_broken,
     views::all_quorate,
 };
 use crate::{Cut, Lab, Node, ProcessState, StartOptions};
@@ -81,12 +82,21 @@ fn said(node: &Node<'_>) -> Result<StateReport> {
     Ok(client(node)?.state(None)?)
 }
 
+/// Whether two reports have the same configuration and history.
+fn is_same(one: &StateReport, other: &StateReport) -> bool {
+    one.version == other.version && one.value == other.value && one.changes == other.changes
+}
+
 /// Waits until all nodes tell the same, and gives it.
 fn agreed(lab: &Lab) -> Result<StateReport> {
     ready(lab)?;
     // When its disk has written is each node's own.
     let shared = |node| Ok(StateReport { durable_ns: None, ..said(&node)? });
     let all = || lab.nodes().map(shared).collect::<Result<Vec<_>>>();
+    wait_or_broken("all nodes have the same configuration", || {
+        let all = all()?;
+        Ok(all.iter().all(|said| is_same(said, &all[0])))
+    })?;
     wait("all nodes have the same state and history", || {
         let all = all()?;
         Ok(all.iter().all(|said| *said == all[0]))
@@ -145,14 +155,14 @@ fn applied_and_read(ctx: &mut Ctx) -> Result<()> {
     );
     let version = applied(&n1, &text(1), "first")?;
     wait("n3 has it", || Ok(said(&n3)?.version.as_ref() == Some(&version)))?;
-    ensure!(succeeds(&n3, &["config", "show"])? == text(1), "another text on n3");
+    ensure!(succeeds(&n3, &["config", "show"])? == text(1), Broken("another text on n3".to_owned()));
     ctx.step("what is only looked at, or refused, changes nothing");
     let (code, told) = apply(&n3, &text(2), &["--check"])?;
     ensure!(code == 0 && told.contains("~ cluster.batch_limit = 2  (was 1)"), "{code}: {told}");
     let (code, told) = apply(&n3, "[cluster]\nbatch_limits = 2\n", &[])?;
     ensure!(code == 4 && told.contains("line 2") && told.contains("batch_limits"), "{code}: {told}");
     let agreed = agreed(&lab)?;
-    ensure!(agreed.version == Some(version) && agreed.changes.len() == 1, "{agreed:?}");
+    ensure!(agreed.version == Some(version) && agreed.changes.len() == 1, Broken(format!("{agreed:?}")));
     lab.down()
 }
 
@@ -167,7 +177,7 @@ fn a_whole_text_ends_the_view(ctx: &mut Ctx) -> Result<()> {
         let now = view()?;
         Ok(now.epoch != before.epoch && now.members == before.members)
     })?;
-    ensure!(agreed(&lab)?.version == Some(version), "{:?}", agreed(&lab)?);
+    ensure!(agreed(&lab)?.version == Some(version), Broken(format!("{:?}", agreed(&lab)?)));
     let after = view()?;
     succeeds(&n2, &["node", "standby", "n3"])?;
     let agreed = agreed(&lab)?;
@@ -189,6 +199,7 @@ fn minority_is_refused(ctx: &mut Ctx) -> Result<()> {
     lab.cut(&Cut::node("n3"))?;
     wait("n3 is short of votes", || Ok(said(&n3)?.standing == "short of votes"))?;
     let (code, told) = apply(&n3, &text(3), &["--reason", "alone"])?;
+    ensure!(code != 0, Broken(format!("a minority has changed the state: {told}")));
     ensure!(code == 1, "exit code {code}: {told}");
     ensure!(
         told.contains("majority") && told.contains("short of votes") && told.contains("must be online"),
@@ -198,8 +209,8 @@ fn minority_is_refused(ctx: &mut Ctx) -> Result<()> {
     ensure!(said(&n3)?.value == Some(text(1)), "n3 cannot know: {:?}", said(&n3)?);
     lab.heal(None)?;
     let agreed = agreed(&lab)?;
-    ensure!(agreed.version == Some(version) && agreed.value == Some(text(2)), "{agreed:?}");
-    ensure!(reasons(&agreed) == ["together", "without n3"], "{agreed:?}");
+    ensure!(agreed.version == Some(version) && agreed.value == Some(text(2)), Broken(format!("{agreed:?}")));
+    ensure!(reasons(&agreed) == ["together", "without n3"], Broken(format!("{agreed:?}")));
     lab.down()
 }
 
@@ -212,12 +223,13 @@ fn parted_amid_a_change(ctx: &mut Ctx) -> Result<()> {
     agreed(&lab)?;
     lab.cut(&Cut::node("n3"))?;
     let (code, told) = apply(&n3, &text(3), &["--reason", "alone"])?;
+    ensure!(code != 0, Broken(format!("a minority has changed the state: {told}")));
     ensure!(code == 1 && told.contains("majority") && told.contains("timed out"), "{code}: {told}");
     lab.heal(None)?;
     let agreed = agreed(&lab)?;
     ensure!(
         agreed.value == Some(text(1)) && reasons(&agreed) == ["together"],
-        "it came after all: {agreed:?}"
+        Broken(format!("it came after all: {agreed:?}"))
     );
     applied(&n3, &text(3), "in company")?;
     lab.down()
@@ -239,7 +251,10 @@ fn history_and_rollback(ctx: &mut Ctx) -> Result<()> {
     ensure!(told.contains("~ cluster.batch_limit = 1  (was 2)") && told.contains("majority"), "{told}");
     let agreed = agreed(&lab)?;
     let back = format!("config rollback {first}");
-    ensure!(agreed.value == Some(text(1)) && reasons(&agreed) == ["first", "second", &back], "{agreed:?}");
+    ensure!(
+        agreed.value == Some(text(1)) && reasons(&agreed) == ["first", "second", &back],
+        Broken(format!("{agreed:?}"))
+    );
     ensure!(agreed.changes.iter().map(|change| change.node).eq([1, 2, 3]), "{agreed:?}");
     for node in &nodes {
         let table = succeeds(node, &["config", "history"])?;
@@ -247,7 +262,7 @@ fn history_and_rollback(ctx: &mut Ctx) -> Result<()> {
             |change: &ChangeReport| table.contains(&change.version) && table.contains(&change.reason);
         ensure!(agreed.changes.iter().all(is_there), "{table}");
         let second = succeeds(node, &["config", "show", &agreed.changes[1].version])?;
-        ensure!(second == text(2), "{second}");
+        ensure!(second == text(2), Broken(second));
     }
     let (code, told) = command(&nodes[0], &["config", "rollback", "9.9.9"])?;
     ensure!(code == 1 && told.contains("\"9.9.9\" is not in the history"), "{code}: {told}");
@@ -272,13 +287,16 @@ fn two_from_one_version(ctx: &mut Ctx) -> Result<()> {
         let [one, other] = told;
         let (won, lost) = match (one?, other?) {
             (Ok(won), Err(lost)) | (Err(lost), Ok(won)) => (won, lost.to_string()),
+            (Ok(one), Ok(other)) => {
+                return Err(Broken(format!("round {round}: both won: {one:?}, {other:?}")).into());
+            }
             both => return Err(anyhow!("round {round}: {both:?}")),
         };
         let last = format!("another version than the current one: {}", won.version);
         ensure!(lost.contains(&last), "round {round}: {won:?}, and {lost}");
         let agreed = agreed(&lab)?;
-        ensure!(agreed.version.as_ref() == Some(&won.version), "round {round}: {agreed:?}");
-        ensure!(agreed.changes.len() == round as usize + 1, "round {round}: {agreed:?}");
+        ensure!(agreed.version.as_ref() == Some(&won.version), Broken(format!("round {round}: {agreed:?}")));
+        ensure!(agreed.changes.len() == round as usize + 1, Broken(format!("round {round}: {agreed:?}")));
         version = Some(won.version);
     }
     lab.down()
@@ -345,7 +363,8 @@ fn run_with_deaths(ctx: &Ctx, lab: &Lab, run: usize, victims: &[&str]) -> Result
     })?;
     let agreed = agreed(lab)?;
     let after = agreed.value.clone().unwrap_or_default();
-    let added = after.strip_prefix(&before).context("what was there before is gone")?;
+    let added =
+        after.strip_prefix(&before).ok_or_else(|| Broken("what was there before is gone".to_owned()))?;
     let mut counts = BTreeMap::<&str, usize>::new();
     added.lines().for_each(|line| *counts.entry(line).or_default() += 1);
     let is_once = told.iter().all(|(line, _)| counts.get(line.as_str()) == Some(&1));
@@ -355,8 +374,13 @@ fn run_with_deaths(ctx: &Ctx, lab: &Lab, run: usize, victims: &[&str]) -> Result
         agreed.changes.iter().map(|change| (change.reason.as_str(), change.version.as_str())).collect();
     ensure!(there.len() == agreed.changes.len(), Broken(format!("there twice: {:?}", agreed.changes)));
     for (line, version) in &told {
-        let found = there.get(line.as_str()).context("a change of this run is not in the history")?;
-        ensure!(version.as_ref().is_none_or(|version| version == found), "{line}: {version:?}, now {found}");
+        let found = there
+            .get(line.as_str())
+            .ok_or_else(|| Broken("a change of this run is not in the history".to_owned()))?;
+        ensure!(
+            version.as_ref().is_none_or(|version| version == found),
+            Broken(format!("{line}: {version:?}, now {found}"))
+        );
     }
     Ok(())
 }
@@ -380,6 +404,7 @@ fn all_killed(ctx: &mut Ctx) -> Result<()> {
     lab.nodes().try_for_each(|node| node.kill().map(drop))?;
     lab.nodes().try_for_each(|node| start(&node))?;
     let after = agreed(&lab)?;
+    ensure!(is_same(&after, &before), Broken(format!("{after:?} was {before:?}")));
     ensure!(after == before, "{after:?} was {before:?}");
     lab.down()
 }
@@ -397,13 +422,14 @@ fn removed_store(ctx: &mut Ctx) -> Result<()> {
     fs::remove_file(n2.var().join("state.redb"))?;
     start(&n2)?;
     let after = agreed(&lab)?;
+    ensure!(is_same(&after, &before), Broken(format!("{after:?} was {before:?}")));
     ensure!(after == before, "{after:?} was {before:?}");
     kill(&n1)?;
     wait("the others are settled", || Ok([&n2, &n3].iter().all(|node| is_settled_pair(node))))?;
     applied(&n2, &text(9), "without n1")?;
     start(&n1)?;
     let agreed = agreed(&lab)?;
-    ensure!(agreed.value == Some(text(9)) && agreed.changes.len() == 4, "{agreed:?}");
+    ensure!(agreed.value == Some(text(9)) && agreed.changes.len() == 4, Broken(format!("{agreed:?}")));
     lab.down()
 }
 
@@ -455,7 +481,7 @@ fn disk_refuses(ctx: &mut Ctx) -> Result<()> {
     wait("the others are settled", || Ok([&n2, &n3].iter().all(|node| is_settled_pair(node))))?;
     add_text(&n3, &text(4))?;
     start(&n1)?;
-    ensure!(agreed(&lab)?.value == Some(text(4)), "{:?}", agreed(&lab)?);
+    ensure!(agreed(&lab)?.value == Some(text(4)), Broken(format!("{:?}", agreed(&lab)?)));
     ctx.step("read only: no daemon starts on it, and nothing is lost");
     n3.stop(PATIENCE)?;
     shell(&n3, &format!("mount -o remount,ro {FOLDER}"))?;
@@ -469,7 +495,7 @@ fn disk_refuses(ctx: &mut Ctx) -> Result<()> {
     ensure!(ended.status.code() == Some(1), "{ended:?}");
     shell(&n3, &format!("rm {FOLDER}/filler"))?;
     start(&n3)?;
-    ensure!(agreed(&lab)?.value == Some(text(4)), "{:?}", agreed(&lab)?);
+    ensure!(agreed(&lab)?.value == Some(text(4)), Broken(format!("{:?}", agreed(&lab)?)));
     lab.down()
 }
 
@@ -501,7 +527,7 @@ fn disk_breaks(ctx: &mut Ctx) -> Result<()> {
     n3.stop(PATIENCE)?;
     shell(&n3, &format!("umount {FOLDER} && {{ e2fsck -pf {image} || test $? -eq 1; }} && {mount}"))?;
     start(&n3)?;
-    ensure!(agreed(&lab)?.value == Some(text(2)), "{:?}", agreed(&lab)?);
+    ensure!(agreed(&lab)?.value == Some(text(2)), Broken(format!("{:?}", agreed(&lab)?)));
     lab.down()
 }
 

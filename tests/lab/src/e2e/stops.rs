@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     expect::{all_up, wait},
     fencing::Fence,
     services::{Agent, LONG, WATCH},
@@ -78,8 +78,9 @@ impl Disk {
 
     /// The fence device takes its time over what it is asked for, and then all that ran on the node ends.
     fn ends(&self, node: &str) -> Result<()> {
-        wait(&format!("{node} is to be fenced"), || Ok(self.fence.wants(node)))?;
+        let requested = wait(&format!("{node} is to be fenced"), || Ok(self.fence.wants(node)));
         self.waits()?;
+        requested?;
         self.fence.let_go(node)
     }
 
@@ -102,7 +103,7 @@ fn fail_and_end_the_node(ctx: &mut Ctx) -> Result<()> {
     disk.node("n2")?.start(&StartOptions::default())?;
     all_up(&disk.lab)?;
     disk.runs_on("n3")?;
-    ensure!(!disk.fence.wants("n2"), "it is to be fenced again");
+    ensure!(!disk.fence.wants("n2"), Broken("it is to be fenced again".to_owned()));
     disk.sheet.one_started()?;
     disk.lab.down()
 }
@@ -113,9 +114,11 @@ fn fail_without_a_device(ctx: &mut Ctx) -> Result<()> {
     disk.sheet.fails("n2", "stop", true)?;
     disk.send(false, "n3")?;
     disk.sheet.wait(0, "n2 ends stop 1")?;
-    wait("people are told", || Ok(disk.told()?.contains("no fence device is configured for n2")))?;
+    let reported =
+        wait("people are told", || Ok(disk.told()?.contains("no fence device is configured for n2")));
     ctx.step(&disk.told()?);
     disk.waits()?;
+    reported?;
     disk.sheet.fails("n2", "stop", false)?;
     let cleaned = disk.node("n3")?.output("ringbeat", &["resource", "cleanup", "disk"])?;
     ensure!(cleaned.status.success(), "{cleaned:?}");

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 use super::expect::{Ear, all_up, client, status, wait};
+use super::forge::wait_or_broken;
 use super::services::{LONG, WATCH, answers, double, stays};
 use super::views::{all_quorate, configure};
 use super::{ALL, Broken, Ctx, Test};
@@ -127,7 +128,7 @@ fn after_a_shutdown(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("together again, neither is the survivor");
     lab.cut(&Cut::node(holder.name()))?;
-    wait("the leases end", || Ok(!status(&holder)?.lease.valid && !status(&idle)?.lease.valid))?;
+    wait_or_broken("the leases end", || Ok(!status(&holder)?.lease.valid && !status(&idle)?.lease.valid))?;
     serves_nothing(&holder)?;
     serves_nothing(&idle)?;
     lab.down()
@@ -159,7 +160,7 @@ fn silent_peer(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, 2, "two_node = true", "")?;
     let (holder, idle) = roles(&lab)?;
     lab.crash(holder.name())?;
-    wait("the lease ends", || Ok(!status(&idle)?.lease.valid))?;
+    wait_or_broken("the lease ends", || Ok(!status(&idle)?.lease.valid))?;
     serves_nothing(&idle)?;
     let confirmed =
         idle.output("ringbeat", &["fence", holder.name(), "--confirm", "--yes", "--reason", "off"])?;
@@ -183,7 +184,7 @@ fn availability_first(ctx: &mut Ctx) -> Result<()> {
     let (holder, idle) = roles(&lab)?;
     lab.cut(&Cut::node(holder.name()).links(Links::All))?;
     serves_alone(&lab, &idle)?;
-    wait("the holder lets go", || Ok(!status(&holder)?.lease.valid))?;
+    wait_or_broken("the holder lets go", || Ok(!status(&holder)?.lease.valid))?;
     serves_nothing(&holder)?;
     rejoin(&lab)?;
 
@@ -257,7 +258,7 @@ fn last_of_three(ctx: &mut Ctx) -> Result<()> {
         Broken("n3's configuration won".to_owned())
     );
     lab.cut(&Cut::node("n1"))?;
-    wait("n1 needs a majority again", || Ok(!status(&n1)?.quorate))?;
+    wait_or_broken("n1 needs a majority again", || Ok(!status(&n1)?.quorate))?;
     serves_nothing(&n1)?;
     lab.down()
 }

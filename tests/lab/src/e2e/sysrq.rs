@@ -7,8 +7,9 @@ use std::fs;
 use anyhow::{Result, ensure};
 
 use super::{
-    ALL, Ctx, Test,
-    expect::{all_up, wait},
+    ALL, Broken, Ctx, Test,
+    expect::all_up,
+    forge::wait_or_broken,
     services::{LONG, holder},
     views::configure,
 };
@@ -39,10 +40,10 @@ fn who_ends_itself(ctx: &mut Ctx) -> Result<()> {
     let (held, _) = holder(&lab, "disk")?;
     ctx.step(&format!("{held} loses the others"));
     lab.cut(&Cut::node(&held))?;
-    wait("its daemon ends", || Ok(lab.node(&held)?.daemon_state()? == ProcessState::Dead))?;
-    wait("its machine is reset", || Ok(fs::read(trigger(&held))? == b"b"))?;
+    wait_or_broken("its daemon ends", || Ok(lab.node(&held)?.daemon_state()? == ProcessState::Dead))?;
+    wait_or_broken("its machine is reset", || Ok(fs::read(trigger(&held))? == b"b"))?;
     for node in lab.nodes().filter(|node| node.name() != held) {
-        ensure!(fs::read(trigger(node.name()))?.is_empty(), "{} is reset, too", node.name());
+        ensure!(fs::read(trigger(node.name()))?.is_empty(), Broken(format!("{} is reset, too", node.name())));
     }
     lab.down()
 }

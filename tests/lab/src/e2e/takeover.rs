@@ -7,7 +7,7 @@ use super::expect::{all_up, client, status, wait};
 use super::floating::{NO_RATE_LIMIT, count, output};
 use super::services::{LONG, is_at_rest, report, runs_on};
 use super::state::shell;
-use super::{ALL, Ctx, Test};
+use super::{ALL, Broken, Ctx, Test};
 use crate::bench::failover::services::apply;
 use crate::{Lab, LabSpec, Node, ProcessState, StartOptions};
 
@@ -121,7 +121,7 @@ fn hot_standby(ctx: &mut Ctx) -> Result<()> {
     let mac = output(&n2, "cat /sys/class/net/svc0/address")?;
     for address in ["10.78.0.101", "fd78::101"] {
         shell(&lab.client(), &format!("ip neighbour replace {address} lladdr {} dev svc0", mac.trim()))?;
-        ensure!(!answers(&lab.client(), address)?, "n2 answers for {address}");
+        ensure!(!answers(&lab.client(), address)?, Broken(format!("n2 answers for {address}")));
         shell(&lab.client(), &format!("ip neighbour delete {address} dev svc0"))?;
     }
     shell(&n1, "nft delete table inet test")?;

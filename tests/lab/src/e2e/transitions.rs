@@ -165,6 +165,7 @@ fn coordinator_killed(ctx: &mut Ctx) -> Result<()> {
         takes_over(&lab, next)?;
         sheet.let_go(action)?;
         wait(&format!("it runs on {node}"), || Ok(settled(&n3, "disk", Role::Started)? == [node]))?;
+        sheet.one_started()?;
         let (waits, lines): (Vec<String>, Vec<String>) =
             sheet.since(from)?.into_iter().partition(|line| line.contains(" waits "));
         let asked: BTreeSet<&String> = waits.iter().collect();
@@ -173,9 +174,9 @@ fn coordinator_killed(ctx: &mut Ctx) -> Result<()> {
         lab.node(leads)?.start(&StartOptions::default())?;
         all_up(&lab)?;
         wait("all are there, and nothing is left to do", || is_at_rest(&n3))?;
+        sheet.one_started()?;
         ensure!(sheet.since(from)?.len() == waits.len() + lines.len(), "it moved: {:#?}", sheet.since(from)?);
     }
-    sheet.one_started()?;
     lab.down()
 }
 
@@ -208,13 +209,14 @@ fn promoting(ctx: &Ctx) -> Result<(Lab, Sheet, Agent)> {
 fn all_know(lab: &Lab, sheet: &Sheet) -> Result<()> {
     let n3 = lab.node("n3")?;
     wait("n2 is promoted", || Ok(settled(&n3, "db", Role::Promoted)? == ["n2"]))?;
+    sheet.one_promoted()?;
     let lines = sheet.lines()?;
     for node in ["n2", "n3"] {
         let told = format!("{node} post-promote start [] stop [] promote [n2] demote [] ");
         let count = lines.iter().filter(|line| line.starts_with(&told)).count();
         ensure!(count == 1, "{node} was told {count} times that n2 is promoted: {lines:#?}");
     }
-    sheet.one_promoted()
+    Ok(())
 }
 
 fn killed_amid_a_promotion(ctx: &mut Ctx) -> Result<()> {
@@ -237,6 +239,7 @@ fn killed_amid_a_demotion(ctx: &Ctx, action: &str, reached: &[&str]) -> Result<(
     reached.iter().try_for_each(|line| sheet.wait(from, line))?;
     loses_coordinator(&lab, &sheet, action)?;
     wait("n3 is promoted", || Ok(settled(&n3, "db", Role::Promoted)? == ["n3"]))?;
+    sheet.one_promoted()?;
     let mut lines = sheet.since(from)?;
     let first = |start: &str| lines.iter().position(|line| line.starts_with(start));
     let told = ["n2 pre-demote ", "n3 pre-demote "].map(first);
@@ -253,7 +256,6 @@ fn killed_amid_a_demotion(ctx: &Ctx, action: &str, reached: &[&str]) -> Result<(
         "n3 ends promote 0",
     ];
     ensure!(lines == wanted, "{:#?}", sheet.since(from)?);
-    sheet.one_promoted()?;
     lab.down()
 }
 
@@ -282,12 +284,12 @@ fn amid_a_migration(ctx: &Ctx, node: &str, action: &str, happen: fn(&Lab) -> Res
         "n2 begins migrate_from source [n3] target [n2]",
         "n3 begins stop",
     ];
-    ensure!(begun == wanted, "it has not moved alive: {lines:#?}");
     sheet.one_started()?;
     // What the agent itself goes by.
     let is_there = |node: &Node<'_>| node.root().is_ok_and(|root| root.join("run/disk").exists());
     let found: Vec<String> = lab.nodes().filter(is_there).map(|node| node.name().to_owned()).collect();
     ensure!(found == ["n2"], Broken(format!("it runs on {found:?}: {lines:#?}")));
+    ensure!(begun == wanted, "it has not moved alive: {lines:#?}");
     lab.down()
 }
 
@@ -330,6 +332,7 @@ fn promoted_between_views(ctx: &mut Ctx) -> Result<()> {
     all_up(&lab)?;
     wait("all are there", || Ok(settled(&n1, "db", Role::Unpromoted)?.len() == 3))?;
     let lines = sheet.since(from)?;
+    sheet.one_promoted()?;
     ensure!(!lines.iter().any(|line| line.contains(" begins ")), "something was begun: {lines:#?}");
     lab.down()
 }
@@ -347,7 +350,9 @@ fn killed_amid_a_fencing(ctx: &mut Ctx) -> Result<()> {
     wait("it runs on n5", || Ok(settled(&n1, "disk", Role::Started)? == ["n5"]))?;
     fence.hold("n5")?;
     lab.crash("n5")?;
-    wait("n5 is to be fenced", || Ok(fence.wants("n5")))?;
+    let requested = wait("n5 is to be fenced", || Ok(fence.wants("n5")));
+    sheet.one_started()?;
+    requested?;
     for node in [&n1, &n2] {
         wait("all tell that n1 is at it", || {
             let mut told = report(node)?.0.fencings.into_iter();
@@ -357,17 +362,18 @@ fn killed_amid_a_fencing(ctx: &mut Ctx) -> Result<()> {
     ensure!(Client::connect(&n2.socket()?)?.turn_on("n5", "too early").is_err(), "it is turned on meanwhile");
     fence.hold("n5")?;
     n1.kill()?;
-    wait("another one has it fenced", || Ok(fence.wants("n5")))?;
-    ensure!(!fence.wants("n1"), "n1 is to be fenced, and has run nothing");
+    let requested = wait("another one has it fenced", || Ok(fence.wants("n5")));
     ensure!(
         sheet.lines()? == ["n5 begins start", "n5 ends start 0"],
         Broken(format!("it was started before its node was off: {:#?}", sheet.lines()?))
     );
+    requested?;
+    ensure!(!fence.wants("n1"), "n1 is to be fenced, and has run nothing");
     fence.let_go("n5")?;
     wait("it runs elsewhere", || Ok(settled(&n2, "disk", Role::Started)?.len() == 1))?;
     let on = settled(&n2, "disk", Role::Started)?.pop().context("it ran just before")?;
-    ensure!(on != "n5", "it runs on a node that is off");
     sheet.one_started()?;
+    ensure!(on != "n5", "it runs on a node that is off");
     lab.down()
 }
 

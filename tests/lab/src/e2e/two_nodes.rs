@@ -13,6 +13,7 @@ use super::{
     ALL, Broken, Ctx, Test,
     expect::{all_up, client, wait},
     fencing::Fence,
+    forge::wait_or_broken,
     services::{LONG, WATCH, answers, double, stays},
     views::{all_quorate, configure},
 };
@@ -125,8 +126,9 @@ fn crashed(ctx: &mut Ctx) -> Result<()> {
     let pair = Pair::up(ctx)?;
     let (held, other) = pair.roles()?;
     pair.lab.crash(&held)?;
-    wait("it is to be fenced", || Ok(pair.fence.wants(&held)))?;
+    let requested = wait("it is to be fenced", || Ok(pair.fence.wants(&held)));
     pair.nobody_serves()?;
+    requested?;
     pair.fence.let_go(&held)?;
     pair.serves(&other)?;
     pair.judge()?;
@@ -143,11 +145,12 @@ fn crashed(ctx: &mut Ctx) -> Result<()> {
     pair.fence.is_broken(&held)?;
     pair.lab.crash(&held)?;
     let node = pair.lab.node(&other)?;
-    wait("fencing has failed", || {
+    let failed = wait("fencing has failed", || {
         let events = client(&node)?.events(None, None)?;
         Ok(events.iter().any(|event| event.kind == "fencing_failed"))
-    })?;
+    });
     pair.nobody_serves()?;
+    failed?;
     let vouched = node.output("ringbeat", &vouch)?;
     ensure!(vouched.status.success(), "{vouched:?}");
     pair.serves(&other)?;
@@ -162,11 +165,15 @@ fn parted(ctx: &mut Ctx) -> Result<()> {
     for loser_held in [true, false] {
         ctx.step(if loser_held { "the holder loses" } else { "the holder wins" });
         let (held, other) = pair.roles()?;
-        pair.lab.cut(&Cut::node(&held))?;
-        wait("each wants the other one to be off", || {
+        let cut_ns = pair.lab.cut(&Cut::node(&held))?;
+        let stayed = wait("each wants the other one to be off", || {
             Ok(pair.fence.wants(&held) && pair.fence.wants(&other))
-        })?;
-        stays(&pair.lab, &Some(held.clone()))?;
+        })
+        .and_then(|()| stays(&pair.lab, &Some(held.clone())));
+        let (id, heard) = (pair.lab.node(&other)?.id()?, pair.prober.answers());
+        let early = heard.iter().find(|answer| answer.node == id && answer.sent_ns > cut_ns);
+        ensure!(early.is_none(), Broken(format!("{other} serves, and {held} is not off: {early:?}")));
+        stayed?;
         let (loser, winner) = if loser_held { (&held, &other) } else { (&other, &held) };
         pair.fence.let_go(loser)?;
         pair.serves(winner)?;
@@ -181,15 +188,17 @@ fn left_in_order(ctx: &mut Ctx) -> Result<()> {
     let pair = Pair::up(ctx)?;
     let (held, other) = pair.roles()?;
     pair.lab.node(&held)?.stop(LONG)?;
-    pair.serves(&other)?;
-    ensure!(!pair.fence.wants(&held), "it is fenced, though it has left");
+    let served = pair.serves(&other);
+    ensure!(!pair.fence.wants(&held), Broken("it is fenced, though it has left".to_owned()));
+    served?;
     let node = pair.lab.node(&other)?;
     wait("it can be changed", || Ok(node.output("ringbeat", &["node", "standby", &held])?.status.success()))?;
     ctx.step("the survivor restarts, and still fences no node");
     node.stop(LONG)?;
     node.start(&StartOptions::default())?;
-    pair.serves(&other)?;
+    let served = pair.serves(&other);
     ensure!(!pair.fence.wants(&held), Broken("a node that had shut down cleanly is fenced".to_owned()));
+    served?;
     pair.judge()?;
     pair.down()
 }
@@ -201,9 +210,13 @@ fn changed_alone(ctx: &mut Ctx) -> Result<()> {
     let node = pair.lab.node(&other)?;
     let standby = || node.output("ringbeat", &["node", "standby", &held]);
     pair.lab.crash(&held)?;
-    wait("it is to be fenced", || Ok(pair.fence.wants(&held)))?;
+    let requested = wait("it is to be fenced", || Ok(pair.fence.wants(&held)));
     let refused = standby()?;
-    ensure!(!refused.status.success(), "the other one may have changed it, too: {refused:?}");
+    ensure!(
+        !refused.status.success(),
+        Broken(format!("the other one may have changed it, too: {refused:?}"))
+    );
+    requested?;
     pair.fence.let_go(&held)?;
     pair.serves(&other)?;
     wait("it is changed", || Ok(standby()?.status.success()))?;
@@ -228,13 +241,14 @@ fn with_a_device(ctx: &mut Ctx) -> Result<()> {
     };
     pair.lab.crash(&other)?;
     wait("it is alone", || Ok(!client(&node)?.quorum()?.quorate))?;
-    stays(&pair.lab, &Some(held.clone()))?;
-    ensure!(!pair.fence.wants(&other), "it fences without a quorum");
+    let stayed = stays(&pair.lab, &Some(held.clone()));
+    ensure!(!pair.fence.wants(&other), Broken("it fences without a quorum".to_owned()));
+    stayed?;
     says("yes")?;
     wait("the other one is to be fenced", || Ok(pair.fence.wants(&other)))?;
     pair.fence.let_go(&other)?;
     stays(&pair.lab, &Some(held.clone()))?;
     says("no")?;
-    wait("it stops", || Ok(answers(&pair.lab)?.is_none()))?;
+    wait_or_broken("it stops", || Ok(answers(&pair.lab)?.is_none()))?;
     pair.down()
 }

@@ -9,9 +9,10 @@ use ringbeat_core::policy::desired::Role;
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
 use super::expect::{all_up, quiet, wait};
+use super::forge::wait_or_broken;
 use super::services::{Agent, LONG};
 use super::sheet::settled;
-use super::{ALL, Ctx, Test};
+use super::{ALL, Broken, Ctx, Test};
 use crate::bench::failover::services::apply;
 use crate::{Cut, Lab, LabSpec, ProcessState};
 
@@ -84,20 +85,24 @@ fn scsi_unfencing(ctx: &mut Ctx) -> Result<()> {
     lab.cut(&Cut::node("n3"))?;
     wait("it runs elsewhere", || Ok(runs_on()?.iter().any(|node| node != "n3")))?;
     quiet();
-    ensure!(has("mounted.a3") && !has("keys/a3"), "n3 has its key, or has not kept its stale mount");
+    ensure!(!has("keys/a3"), Broken("it runs elsewhere, and n3 has its key".to_owned()));
+    ensure!(has("mounted.a3"), "n3 has not kept its stale mount");
 
     fs::write(disk.join("busy.a3"), "")?;
     lab.heal(None)?;
     let n3 = lab.node("n3")?;
-    wait("n3 has asked the disk", || Ok(n3.log_tail(500)?.contains("fenced from its storage")))?;
-    ensure!(!has("keys/a3"), "n3 has registered with a stale mount");
+    let asked = wait("n3 has asked the disk", || Ok(n3.log_tail(500)?.contains("fenced from its storage")));
+    ensure!(!has("keys/a3"), Broken("n3 has registered with a stale mount".to_owned()));
+    asked?;
     fs::remove_file(disk.join("busy.a3"))?;
-    wait("it runs on n3 again", || Ok(runs_on()? == ["n3"] && has("keys/a3")))?;
-    ensure!(!has("denied"), "it was started on a node without a registration");
+    let returned = wait("it runs on n3 again", || Ok(runs_on()? == ["n3"] && has("keys/a3")));
+    ensure!(!has("denied"), Broken("it was started on a node without a registration".to_owned()));
+    returned?;
 
     // A member that is fenced has power and a network, so it must end its own daemon.
     let fenced = n1.output("ringbeat", &["fence", "n3", "--reason", "a test", "--yes", "--wait"])?;
-    ensure!(fenced.status.success() && !has("keys/a3"), "{fenced:?}");
-    wait("n3 has ended its daemon", || Ok(n3.daemon_state()? == ProcessState::Dead))?;
+    ensure!(fenced.status.success(), "{fenced:?}");
+    ensure!(!has("keys/a3"), Broken("n3 is reported as fenced, and has its key".to_owned()));
+    wait_or_broken("n3 has ended its daemon", || Ok(n3.daemon_state()? == ProcessState::Dead))?;
     lab.down()
 }

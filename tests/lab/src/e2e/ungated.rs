@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Broken, Ctx, Test,
     expect::{all_up, client, wait},
     pins::without_bpf,
     services::{LONG, answers, stays},
@@ -74,7 +74,7 @@ fn elsewhere(ctx: &Ctx, line: &str, options: &StartOptions, why: &str) -> Result
     lab.crash(&held)?;
     wait("the last one answers", || Ok(answers(&lab)?.is_some_and(|node| node != held)))?;
     let next = answers(&lab)?;
-    ensure!(next.as_deref() != Some("n1"), "n1 serves without a gate");
+    ensure!(next.as_deref() != Some("n1"), Broken("n1 serves without a gate".to_owned()));
     stays(&lab, &next)?;
     lab.down()
 }

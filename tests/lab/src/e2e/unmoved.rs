@@ -11,7 +11,7 @@ use ringbeat_control::EdgeState;
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, ALONE, Ctx, Test,
+    ALL, ALONE, Broken, Ctx, Test,
     daemons::Hogs,
     expect::{all_up, client, edge, quiet, status, wait},
     fencing::Fence,
@@ -111,14 +111,14 @@ impl Scene {
         quiet();
         let process = ask(lab, PROCESS)?.context("the service answers")?;
         let (lines, since) = (self.sheet.lines()?, client(&n3)?.stats()?.events_told);
-        deed()?;
-        all_up(lab)?;
-        stays(lab, &Some("n1".to_owned()))?;
+        let stayed = deed().and_then(|()| all_up(lab)).and_then(|()| stays(lab, &Some("n1".to_owned())));
+        for node in lab.nodes() {
+            ensure!(!self.fence.wants(node.name()), Broken(format!("{} is to be fenced", node.name())));
+        }
+        self.sheet.one_started()?;
+        stayed?;
         wait("the same process serves", || Ok(ask(lab, PROCESS)?.as_ref() == Some(&process)))?;
         ensure!(self.sheet.lines()? == lines, "the disk was not left alone: {:#?}", self.sheet.lines()?);
-        for node in lab.nodes() {
-            ensure!(!self.fence.wants(node.name()), "{} is to be fenced", node.name());
-        }
         let events = client(&n3)?.events(Some(since), None)?;
         let done = events.iter().find(|event| event.kind == "ordered" || event.resource.is_some());
         ensure!(done.is_none(), "something was done: {done:?}");
@@ -251,7 +251,10 @@ fn restored_disk(ctx: &mut Ctx) -> Result<()> {
     while_it_is_down(format!("cp -a {FOLDER} /run/backup"))?;
     scene.send("n1")?;
     scene.is_unmoved_by(|| while_it_is_down(format!("cp -a /run/backup/. {FOLDER}")))?;
-    ensure!(client(&n2)?.state(None)?.value == Some(scene.desired("n1")?), "n2 has another desired state");
+    ensure!(
+        client(&n2)?.state(None)?.value == Some(scene.desired("n1")?),
+        Broken("n2 has another desired state".to_owned())
+    );
     scene.lab.down()
 }
 

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    ALL, Ctx, TIMEOUT, Test,
+    ALL, Broken, Ctx, TIMEOUT, Test,
     expect::{Ear, all_up, quiet, status, wait},
 };
 use crate::{Lab, Node, ProcessState, StartOptions};
@@ -55,7 +55,7 @@ fn other_content(ctx: &mut Ctx) -> Result<()> {
     ensure!(text.contains("version 1") && text.contains("differ"), "{text}");
     all_up(&lab)?;
     quiet();
-    ensure!(!status(&n1)?.quorate, "{:?}", status(&n1)?);
+    ensure!(!status(&n1)?.quorate, Broken(format!("{:?}", status(&n1)?)));
     for name in ["n2", "n3"] {
         let said = status(&lab.node(name)?)?;
         ensure!(said.quorate && said.view.is_some_and(|view| view.members.len() == 2), "{name}");

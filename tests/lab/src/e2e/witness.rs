@@ -10,7 +10,7 @@ use ringbeat_core::policy::desired::RESOURCES_MAX;
 use ringbeat_core::policy::status::{NodeState, NodeStatus};
 
 use super::{
-    ALL, Ctx, SWEEP, Test,
+    ALL, Broken, Ctx, SWEEP, Test,
     address::LONG,
     expect::{PATIENCE, client, quiet, wait},
     services::{Agent, is_at_rest, report, runs_on},
@@ -87,7 +87,14 @@ fn small(ctx: &mut Ctx) -> Result<()> {
     let n2 = lab.node("n2")?;
     n2.start(&StartOptions::default())?;
     n2.wait_ready(PATIENCE)?;
-    wait("it has the last change", || Ok(client(&n2)?.state(None)?.value == Some(longest(8))))?;
+    let caught_up =
+        wait("it has the last change", || Ok(client(&n2)?.state(None)?.value == Some(longest(8))));
+    if caught_up.is_err() {
+        let state = client(&n2)?.state(None)?;
+        let is_lost = state.standing == "settled" && state.value != Some(longest(8));
+        ensure!(!is_lost, Broken(format!("an acknowledged change is lost: n2 has {:?}", state.version)));
+    }
+    caught_up?;
     is_small(ctx, &n3, "it has given a megabyte")?;
     lab.down()
 }

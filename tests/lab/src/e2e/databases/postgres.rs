@@ -103,8 +103,10 @@ impl Postgres {
             self.cluster.follow("Restart the whole cluster", nodes)?;
         }
         self.cluster.follow("With either agent", nodes)?;
-        ensure!(self.replicating()?[0] == nodes[0], "{} is no longer the primary", nodes[0]);
-        self.cluster.verify(&self.writer, "a restart of the cluster")
+        let [primary, ..] = self.replicating()?;
+        self.cluster.verify(&self.writer, "a restart of the cluster")?;
+        ensure!(primary == nodes[0], "{} is no longer the primary", nodes[0]);
+        Ok(())
     }
 
     /// Without the page's `wal_sender_timeout`, pgsql's primary would wait for a minute.

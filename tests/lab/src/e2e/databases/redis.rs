@@ -34,11 +34,13 @@ pub(super) fn fails_over(ctx: &mut Ctx) -> Result<()> {
     cluster.crash(primary)?;
     let nodes = cluster.roles(2)?;
     cluster.start_daemons(&[primary])?;
-    ensure!(cluster.roles(3)? == nodes, "the primary has moved again");
+    let after = cluster.roles(3)?;
     cluster.verify(&writer, "a crash of the primary")?;
+    ensure!(after == nodes, "the primary has moved again");
 
     cluster.follow("Switch over", nodes)?;
-    ensure!(cluster.roles(3)?[0] != nodes[0], "{} is still the primary", nodes[0]);
+    let [next, ..] = cluster.roles(3)?;
     cluster.verify(&writer, "a switch-over")?;
+    ensure!(next != nodes[0], "{} is still the primary", nodes[0]);
     cluster.finish(writer)
 }

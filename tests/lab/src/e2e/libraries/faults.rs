@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use super::{GroupMember, all_print, cluster, ensure_shm_is_empty, output, prepare, shows};
 use crate::{
     COROSYNC_CONF, Engine, Node, StartOptions,
-    e2e::{Ctx, expect::wait},
+    e2e::{Broken, Ctx, expect::wait},
     library_clients::{FAULTY, LineClient, MEMBER},
     pacemaker::run,
 };
@@ -129,6 +129,7 @@ pub(super) fn access(ctx: &mut Ctx) -> Result<()> {
     );
     for (uid, gid) in [(500, 500), (500, 0), (4242, 1)] {
         let text = as_user(uid, gid, "-g totem.cluster_name")?;
+        ensure!(!text.contains("= lab"), Broken(format!("uid {uid}, gid {gid} has access")));
         ensure!(text.contains("CS_ERR_ACCESS"), "uid {uid}, gid {gid}: {text}");
     }
     wait("the refusal is logged", || Ok(n1.log_tail(20)?.contains("uid 500 and gid 500 have no access")))?;
@@ -138,7 +139,7 @@ pub(super) fn access(ctx: &mut Ctx) -> Result<()> {
     run(&n1, "corosync-cmapctl -s uidgid.uid.500 u8 1")?;
     ensure!(may_read(500, 500)?, "the grant has no effect");
     run(&n1, "corosync-cmapctl -d uidgid.uid.500")?;
-    ensure!(!may_read(500, 500)?, "the grant outlives its key");
+    ensure!(!may_read(500, 500)?, Broken("the grant outlives its key".to_owned()));
     lab.down()
 }
 

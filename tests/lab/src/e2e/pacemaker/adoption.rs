@@ -57,13 +57,16 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     ctx.step(&format!("{holder} crashes, and the imported device fences it before the takeover"));
     cluster.fence.hold(&holder)?;
     cluster.lab.turn_off(&holder)?;
-    cluster.wait_fence_request(&holder)?;
+    let requested = cluster.wait_fence_request(&holder);
     ensure!(cluster.address_holders()?.is_empty(), Broken("the address moved before fencing".into()));
+    requested?;
     cluster.fence.let_go(&holder)?;
     let next = wait_running(&cluster, &without(&holder))?;
-    ensure!(cluster.address_holders()? == [next.clone()], "the address is not on {next}");
-    cluster.server_process(&next)?;
     cluster.ensure_not_fenced(&without(&holder))?;
+    let holders = cluster.address_holders()?;
+    ensure!(holders.len() < 2, Broken(format!("the address is on {holders:?}")));
+    ensure!(holders == [next.clone()], "the address is not on {next}");
+    cluster.server_process(&next)?;
     cluster.down()
 }
 

@@ -156,10 +156,13 @@ impl Cluster {
             promoted.len() == 1
                 && status.nodes_of("db", "Unpromoted").len() == instances - 1
                 && ["ip", "server"].iter().all(|id| status.nodes_of(id, "Started") == promoted)
-        })?;
+        });
+        self.ensure_not_fenced(online)?;
+        let status = status?;
+        let actual = self.address_holders()?;
+        ensure!(actual.len() < 2, Broken(format!("the address is on {actual:?}")));
         ensure!(status.failures.is_empty(), "failed actions: {:?}", status.failures);
         let holder = status.nodes_of("ip", "Started")[0];
-        let actual = self.address_holders()?;
         ensure!(actual == [holder], "Pacemaker has the address on {holder}, but it is on {actual:?}");
         Ok(holder.to_owned())
     }

@@ -46,7 +46,7 @@ fn faults_and_fencing(ctx: &mut Ctx) -> Result<()> {
     let target = without(&holder)[0];
     ctx.step(&format!("{target} is fenced by hand"));
     cluster.run(&holder, &format!("stonith_admin --fence {target}"))?;
-    ensure!(cluster.lab.node(target)?.is_crashed(), "{target} still runs");
+    ensure!(cluster.lab.node(target)?.is_crashed(), Broken(format!("{target} still runs")));
     ensure!(cluster.settled(&without(target))? == holder, "the group has left {holder}");
     cluster.ensure_not_fenced(&without(target))?;
     cluster.down()
@@ -84,11 +84,12 @@ fn fenced_before_takeover(
     let (survivors, actions) = (without(holder), cluster.actions()?);
     cluster.fence.hold(holder)?;
     fault()?;
-    cluster.wait_fence_request(holder)?;
+    let requested = cluster.wait_fence_request(holder);
     thread::sleep(Duration::from_millis(500));
     if cluster.actions()? != actions {
         return Err(Broken(format!("resources changed before fencing: {:?}", cluster.actions()?)).into());
     }
+    requested?;
     cluster.fence.let_go(holder)?;
     let next = cluster.settled(&survivors)?;
     cluster.power_on(holder)?;
@@ -102,7 +103,7 @@ fn one_by_one(ctx: &mut Ctx) -> Result<()> {
     let cluster = Cluster::stopped(ctx, engine_under_test()?)?;
     cluster.power_on("n1")?;
     let status = wait_status(&cluster.lab.node("n1")?, "n1 is its own DC", |status| status.online == ["n1"])?;
-    ensure!(!status.is_quorate && status.active.is_empty(), "one node of three: {status:?}");
+    ensure!(!status.is_quorate && status.active.is_empty(), Broken(format!("one node of three: {status:?}")));
     cluster.run("n1", "crm_attribute --name written-by --update first")?;
 
     ctx.step("n2 starts, and later n3");
@@ -140,7 +141,7 @@ fn without_fencing(ctx: &mut Ctx) -> Result<()> {
     // The signal of `systemctl restart ringbeatd`, which without Pacemaker begins a graceful restart.
     node.signal(Signal::INT)?;
     wait_for(TIMEOUT, "the daemon has ended", || Ok(node.daemon_state()? == ProcessState::Dead))?;
-    ensure!(node.pacemaker()?.is_none(), "Pacemaker has outlived the daemon");
+    ensure!(node.pacemaker()?.is_none(), Broken("Pacemaker has outlived the daemon".to_owned()));
     let third = cluster.settled(&without(&second))?;
     pacemaker::start(&node)?;
     ensure!(cluster.settled(&NODES)? == third, "the group has left {third}");

@@ -4,6 +4,7 @@ use anyhow::{Result, bail, ensure};
 use ringbeat_control::{ClientError, code};
 
 use super::{Ctx, client, command, lab, shell, succeeds, wait};
+use crate::e2e::Broken;
 
 pub(super) fn invalid_proposals(ctx: &mut Ctx) -> Result<()> {
     let lab = lab(ctx)?;
@@ -27,7 +28,10 @@ pub(super) fn invalid_proposals(ctx: &mut Ctx) -> Result<()> {
             }
         }
     }
-    ensure!(client.state(None)?.changes == before.changes, "a refused text is in the history");
+    ensure!(
+        client.state(None)?.changes == before.changes,
+        Broken("a refused text is in the history".to_owned())
+    );
     client.propose(before.version.as_deref(), "test", "", &"#".repeat(100_000))?;
     lab.down()
 }
