@@ -203,7 +203,8 @@ fn minority_holds_nothing(ctx: &mut Ctx) -> Result<()> {
             }))
         })?;
         let alone = status(&node)?;
-        ensure!(alone.addresses[0].here != "open" && !alone.lease.valid, Broken(format!("{alone:?}")));
+        ensure!(!alone.lease.valid, Broken(format!("the minority has a lease: {alone:?}")));
+        ensure!(alone.addresses[0].here != "open", "{alone:?}");
         for kind in ["lease_lost", "gate_closed", "install"] {
             let event = ear.hears(&format!("{kind} {held}"))?;
             let times = [cut_ns, event.stamp_ns, event.told_ns, boottime_ns()];
