@@ -112,7 +112,7 @@ pub(crate) fn configure(config: &LoggingConfig) -> Option<String> {
     let mut destinations = destinations.into_iter();
     SLOTS.iter().for_each(|slot| slot.set(destinations.next()));
     tracing::callsite::rebuild_interest_cache();
-    // The records of aya-log come through the crate `log`, which has a limit of its own.
+    // The records of aya come through the crate `log`, which has a limit of its own.
     log::set_max_level(LevelFilter::current().to_string().parse().unwrap_or(log::LevelFilter::Info));
     *writers() = Writers { _queues: queues, has_stderr };
     let (path, error) = file_error?;

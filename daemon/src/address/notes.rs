@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use rtnetlink::packet_core::NetlinkBuffer;
+use netlink_packet_core::NetlinkBuffer;
 use tokio::io::unix::AsyncFd;
 
 use crate::netlink::Subscription;

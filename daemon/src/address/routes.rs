@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ringbeat_core::policy::desired::{Desired, Kind, Route, RouteKind};
-use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_CREATE};
-use rtnetlink::packet_route::route::{
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE};
+use netlink_packet_route::route::{
     RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
-use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use ringbeat_core::policy::desired::{Desired, Kind, Route, RouteKind};
 
 use crate::netlink::{Netlink, NetlinkError};
 use crate::sys::socket::interface_index;

@@ -81,7 +81,7 @@ fn name_of(ifindex: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
+    use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 
     use super::*;
 

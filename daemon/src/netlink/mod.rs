@@ -6,21 +6,21 @@
 mod subscription;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use rtnetlink::AddressMessageBuilder;
-use rtnetlink::packet_core::{
+use ipnet::Ipv4Net;
+use netlink_packet_core::{
     DefaultNla, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_EXCL, NLM_F_REPLACE,
     NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NLMSG_NOOP, NetlinkBuffer, NetlinkMessage, NetlinkPayload,
 };
-use rtnetlink::packet_route::address::{
+use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, CacheInfo,
 };
-use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
-use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
+use netlink_packet_route::link::{LinkAttribute, LinkMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
@@ -172,24 +172,27 @@ impl Netlink {
         label: Option<&str>,
     ) -> Result<(), NetlinkError> {
         self.pace();
-        let mut message = match address {
+        let mut message = AddressMessage::default();
+        message.header.index = ifindex;
+        message.header.prefix_len = prefix_len;
+        message.attributes.extend([AddressAttribute::Address(address), AddressAttribute::Local(address)]);
+        match address {
             IpAddr::V4(address) => {
-                AddressMessageBuilder::<Ipv4Addr>::new().index(ifindex).address(address, prefix_len).build()
+                message.header.family = AddressFamily::Inet;
+                // Networks of one or two addresses have no broadcast address (RFC 3021).
+                let network = Ipv4Net::new(address, prefix_len).ok().filter(|_| prefix_len < 31);
+                message.attributes.extend(network.map(|it| AddressAttribute::Broadcast(it.broadcast())));
             }
-            IpAddr::V6(address) => {
-                let mut message = AddressMessageBuilder::<Ipv6Addr>::new()
-                    .index(ifindex)
-                    .address(address, prefix_len)
-                    .build();
+            IpAddr::V6(_) => {
+                message.header.family = AddressFamily::Inet6;
                 // Detection of duplicates takes a second, in which the address does not answer.
                 message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
                 // A deprecated address is not chosen as the source of new connections (RFC 6724, section 5, rule 3).
                 let mut lifetimes = CacheInfo::default();
                 (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, u32::MAX);
                 message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
-                message
             }
-        };
+        }
         message.attributes.push(AddressAttribute::Protocol(MARK));
         message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
         let flags = NLM_F_ACK | NLM_F_CREATE | if replaces { NLM_F_REPLACE } else { NLM_F_EXCL };
@@ -353,7 +356,7 @@ mod tests {
         let mut netlink = Netlink::open().expect("netlink");
         let found = netlink.addresses().expect("a dump");
         let lo = found.iter().find(|found| found.address.is_loopback()).expect("an address of lo");
-        assert_eq!((lo.address, lo.prefix_len), (IpAddr::V4(Ipv4Addr::LOCALHOST), 8));
+        assert_eq!((lo.address, lo.prefix_len), (IpAddr::from([127, 0, 0, 1]), 8));
         // ARPHRD_LOOPBACK.
         assert_eq!(netlink.kind(lo.ifindex).expect("lo"), 772);
     }

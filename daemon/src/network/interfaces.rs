@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use rtnetlink::packet_core::{NLM_F_DUMP, NlasIterator};
-use rtnetlink::packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_route::link::LinkMessage;
+use netlink_packet_core::{NLM_F_DUMP, NlasIterator};
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::link::LinkMessage;
 
 use crate::netlink::{Found, Netlink, NetlinkError};
 

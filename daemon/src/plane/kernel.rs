@@ -366,11 +366,6 @@ impl KernelPlane {
         event_of(&item)
     }
 
-    /// See [`Loaded::listen`].
-    pub fn listen(&mut self) {
-        self.gates.loaded.listen();
-    }
-
     /// See [`super::Plane::events_fd`].
     pub fn events_fd(&self) -> BorrowedFd<'_> {
         self.events.as_fd()

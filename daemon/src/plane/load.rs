@@ -16,7 +16,6 @@ use aya::programs::{
     RawTracePointRunOptions, SchedClassifier, TestRun, TestRunOptions, TestRunResult, Xdp,
 };
 use aya::{EbpfError, EbpfLoader};
-use aya_log::EbpfLogger;
 use ringbeat_agents::Former;
 use thiserror::Error;
 
@@ -144,8 +143,6 @@ pub struct Loaded {
     found_pins: bool,
     /// Links that are not pinned live as long as this.
     held: Vec<FdLink>,
-    /// What the programs of a debug build say; those of a release build say nothing.
-    said: Option<EbpfLogger<&'static dyn log::Log>>,
 }
 
 impl Loaded {
@@ -157,7 +154,7 @@ impl Loaded {
         if let Some((programs, kept)) = store.and_then(|store| store.find()) {
             tracing::debug!("reusing the BPF programs of the previous daemon");
             let refusals = Refusals::new();
-            return Ok(Self { programs, kept, refusals, found_pins, held: Vec::new(), said: None });
+            return Ok(Self { programs, kept, refusals, found_pins, held: Vec::new() });
         }
         // The programs look into no type of the kernel.
         let mut loader = without_files(EbpfLoader::new).unwrap_or_default();
@@ -173,12 +170,10 @@ impl Loaded {
             loader.override_global("CLOCK_OFFSET", &offset, true);
         }
         let mut ebpf = loader.load(object)?;
-        let said = EbpfLogger::init(&mut ebpf).ok();
         let refusals = programs::load(&mut ebpf)?;
-        // Programs of a debug build speak through a map that goes with their daemon.
-        let store = pins.filter(|_| said.is_none()).and_then(|pins| Store::new(pins, object, constants).ok());
+        let store = pins.and_then(|pins| Store::new(pins, object, constants).ok());
         let kept = store.map_or(Vec::new(), |store| store.keep(&mut ebpf));
-        Ok(Self { programs: Programs::Loaded(ebpf), kept, refusals, found_pins, held: Vec::new(), said })
+        Ok(Self { programs: Programs::Loaded(ebpf), kept, refusals, found_pins, held: Vec::new() })
     }
 
     /// Whether a former daemon had left its maps.
@@ -209,13 +204,6 @@ impl Loaded {
     /// Whether this is the pin of a program that is in use.
     pub fn has_kept(&self, pin: &str) -> bool {
         self.kept.iter().any(|kept| kept == pin)
-    }
-
-    /// Hands what the programs have said to the log.
-    pub fn listen(&mut self) {
-        if let Some(said) = &mut self.said {
-            said.flush();
-        }
     }
 
     /// Takes a map out of the object.

@@ -17,9 +17,9 @@
 
 use std::fmt::{self, Debug};
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use bytes::{Buf, Bytes, BytesMut};
 use hkdf::Hkdf;
+use ring::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use ringbeat_config::Cipher;
 use sha2::Sha256;

@@ -303,9 +303,6 @@ impl Runtime {
                 self.look_at_carriers();
             }
             self.links.check_answers(&self.kernel, &self.supervisor, self.now_ns);
-            if let Plane::Kernel(plane) = &mut self.kernel.plane {
-                plane.listen();
-            }
         }
     }
 
