@@ -37,7 +37,7 @@ const FULL_PAUSE: Duration = Duration::from_secs(3);
 ///  10  killed by `corosync-cfgtool -k`
 ///  64  invalid command line
 #[derive(Parser)]
-#[command(name = "ringbeatd", version, verbatim_doc_comment)]
+#[command(name = "ringbeatd", version = ringbeat_version::VERSION, verbatim_doc_comment)]
 struct Arguments {
     /// The node configuration file.
     #[arg(long, default_value = ringbeat_config::CONFIG_PATH)]

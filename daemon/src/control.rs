@@ -188,6 +188,15 @@ fn is_root(stream: &UnixStream) -> bool {
     stream.peer_cred().is_ok_and(|peer| peer.uid() == 0 || peer.uid() == own)
 }
 
+/// One JSON object. The client library reads it as two types, because a new field would break callers of the first.
+#[derive(serde::Serialize)]
+struct FailoverAnswer {
+    #[serde(flatten)]
+    report: ringbeat_control::FailoverReport,
+    #[serde(flatten)]
+    builds: ringbeat_control::BuildReport,
+}
+
 async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
     let mut lines = RequestLines::new();
     let mut chunk = vec![0; 8192];
@@ -248,9 +257,14 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
                 Ok(Request::Inspect { wanted }) => {
                     write(stream, &Response::from(door.failover.inspect(wanted).await)).await?;
                 }
+                Ok(Request::Failover) => {
+                    let (report, builds) =
+                        tokio::join!(door.failover.ask(Request::Failover), door.failover.builds());
+                    write(stream, &Response::from(report.map(|report| FailoverAnswer { report, builds })))
+                        .await?;
+                }
                 Ok(
-                    request @ (Request::Failover
-                    | Request::Cleanup { .. }
+                    request @ (Request::Cleanup { .. }
                     | Request::Fence { .. }
                     | Request::TurnOn { .. }
                     | Request::SetAttribute { .. }),

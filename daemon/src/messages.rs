@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::Config;
-use ringbeat_control::{ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
+use ringbeat_control::{BuildReport, ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, Question};
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
@@ -113,6 +113,8 @@ pub enum FailoverMessage {
     HandOver(u64),
     /// A request of the control socket.
     Asked { request: Request, reply: Reply<FailoverReport> },
+    /// The control socket asks for the build of each member.
+    Builds(oneshot::Sender<BuildReport>),
     /// The snapshot publisher asks for a copy of the current state.
     Sample(oneshot::Sender<FailoverSample>),
     /// Asks all nodes whether they could apply this cluster configuration.
@@ -156,6 +158,11 @@ impl FailoverDoor {
     /// Asks, and waits for the answer.
     pub async fn ask(&self, request: Request) -> Result<FailoverReport, ErrorReply> {
         self.call(|reply| FailoverMessage::Asked { request, reply }).await.unwrap_or_else(stopping)
+    }
+
+    /// The build of each member; empty if the daemon is stopping.
+    pub async fn builds(&self) -> BuildReport {
+        self.call(FailoverMessage::Builds).await.unwrap_or_default()
     }
 
     /// A copy of the current state; none if the daemon is stopping.

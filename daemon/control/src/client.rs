@@ -187,6 +187,11 @@ impl Client {
         self.ask(Request::Failover)
     }
 
+    /// The release and commit that each member runs.
+    pub fn builds(&mut self) -> Result<crate::BuildReport, ClientError> {
+        self.ask(Request::Failover)
+    }
+
     /// Forgets failures; see [`Request::Cleanup`].
     pub fn cleanup(
         &mut self,

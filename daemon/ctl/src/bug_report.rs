@@ -118,7 +118,7 @@ fn node_configuration(path: &Path) -> Result<String, String> {
 
 fn collect(cluster: &Cluster<'_>, with_logs: bool) -> Contents {
     let mut contents = Contents::default();
-    contents.add("version.txt", Ok(format!("ringbeat {}\n", env!("CARGO_PKG_VERSION"))));
+    contents.add("version.txt", Ok(format!("ringbeat {}\n", ringbeat_version::VERSION)));
     contents.add("ringbeat.toml", node_configuration(cluster.config));
     let configuration = cluster_configuration(cluster, &mut contents);
     contents.knows_secrets = configuration.is_ok();

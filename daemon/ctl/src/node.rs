@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use ringbeat_admin::edits;
 use ringbeat_admin::settings::Attribute;
+use ringbeat_control::BuildReport;
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::{NodeState, NodeStatus, Status};
 use serde::Serialize;
@@ -20,7 +21,7 @@ use crate::table::{Cell, Screen, Table, Tone};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
-    /// List nodes with their state and resource count (the default).
+    /// List nodes with their state, resource count and version (the default).
     List,
     /// Move all resources off a node, until `unstandby`.
     Standby(NodeCase),
@@ -75,6 +76,9 @@ struct NodeRow {
     /// Resources that run there.
     resources: usize,
     attributes: BTreeMap<String, String>,
+    /// The release of its daemon; none for an absent node and for releases before 0.3.0.
+    version: Option<String>,
+    commit: Option<String>,
 }
 
 /// Does what is asked for.
@@ -128,11 +132,12 @@ pub(crate) fn known(cluster: &Cluster<'_>, name: &str) -> Result<String, Failure
 
 fn list(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let (desired, (_, status)) = (cluster.desired()?, cluster.known_present()?);
-    cluster.output.value(nodes(&desired, &status).as_slice(), text)?;
+    let builds = cluster.client()?.builds()?;
+    cluster.output.value(nodes(&desired, &status, &builds).as_slice(), text)?;
     cluster.end_listing()
 }
 
-fn nodes(desired: &Desired, status: &Status) -> Vec<NodeRow> {
+fn nodes(desired: &Desired, status: &Status, builds: &BuildReport) -> Vec<NodeRow> {
     let row = |node: &NodeStatus| {
         let wanted = desired.nodes.iter().find(|wanted| wanted.name == node.name);
         let flags = [
@@ -147,6 +152,7 @@ fn nodes(desired: &Desired, status: &Status) -> Vec<NodeRow> {
             (node.leaving, "leaving"),
         ];
         let lasting = wanted.iter().flat_map(|wanted| &wanted.attributes);
+        let build = builds.builds.get(&node.name);
         NodeRow {
             name: node.name.clone(),
             state: match node.state {
@@ -162,14 +168,22 @@ fn nodes(desired: &Desired, status: &Status) -> Vec<NodeRow> {
                 .chain(&node.attributes)
                 .map(|(name, value)| (name.clone(), value.to_string()))
                 .collect(),
+            version: build.map(|build| build.version.clone()),
+            commit: build.map(|build| build.commit.clone()),
         }
     };
     status.nodes.iter().map(row).collect()
 }
 
 fn text(nodes: &[NodeRow], screen: Screen) -> String {
-    let mut table =
-        Table::new([Left("NODE"), Left("STATE"), Right("RESOURCES"), Left("FLAGS"), Left("ATTRIBUTES")]);
+    let mut table = Table::new([
+        Left("NODE"),
+        Left("STATE"),
+        Right("RESOURCES"),
+        Left("FLAGS"),
+        Left("ATTRIBUTES"),
+        Left("VERSION"),
+    ]);
     for node in nodes {
         let tone = match node.state {
             "online" if node.flags.is_empty() => Tone::Good,
@@ -178,12 +192,14 @@ fn text(nodes: &[NodeRow], screen: Screen) -> String {
         };
         let attributes: Vec<String> =
             node.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let build = node.version.as_ref().zip(node.commit.as_ref());
         table.push([
             Cell::from(&node.name),
             Cell::toned(node.state, tone),
             Cell::from(node.resources.to_string()),
             Cell::from(node.flags.join(",")),
             Cell::from(attributes.join(" ")),
+            Cell::from(build.map(|(version, commit)| format!("{version} ({commit})")).unwrap_or_default()),
         ]);
     }
     table.render(screen)

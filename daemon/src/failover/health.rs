@@ -1,13 +1,13 @@
-//! Health reports: each node sends the details of its failures and the results of its fence device tests to all members.
+//! Health reports: each node sends its build, the details of its failures and the results of its fence device tests to all members.
 //!
-//! They are for `ringbeat resources`, `explain` and `doctor` on any node; no decision depends on them. A report is JSON, is sent whole
+//! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node; no decision depends on them. A report is JSON, is sent whole
 //! when it changes and after each view change, and is not persisted.
 
 use std::collections::BTreeMap;
 
 use ringbeat_agents::{Agent, Code, Outcome, Report};
 use ringbeat_common::view::View;
-use ringbeat_control::{Event, FailedAction, FenceDeviceReport};
+use ringbeat_control::{BuildReport, Event, FailedAction, FenceDeviceReport, NodeBuild};
 use ringbeat_core::failover::inspection::{health_message, health_report};
 use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::policy::plan::Task;
@@ -35,6 +35,12 @@ const FAILURES_MAX: usize = 1024;
 struct NodeReport {
     failures: Vec<FailedAction>,
     devices: Vec<FenceDeviceReport>,
+    /// Releases before 0.3.0 neither send nor read it.
+    build: Option<NodeBuild>,
+}
+
+fn own_build() -> NodeBuild {
+    NodeBuild::new(ringbeat_version::RELEASE, ringbeat_version::COMMIT)
 }
 
 /// This node's part, and what all have reported.
@@ -51,6 +57,8 @@ pub(super) struct Health {
     /// By resource and slot.
     failures: BTreeMap<(String, u8), FailedAction>,
     devices: BTreeMap<u8, Vec<FenceDeviceReport>>,
+    /// With the view in which it was reported: in a later one, the node may run a release that reports none.
+    builds: BTreeMap<u8, (View, NodeBuild)>,
 }
 
 impl Health {
@@ -64,6 +72,14 @@ impl Health {
 
     pub(super) fn fence_devices(&self) -> Vec<FenceDeviceReport> {
         self.devices.values().flatten().cloned().collect()
+    }
+
+    pub(super) fn builds(&self, controller: &Controller) -> BuildReport {
+        let current = self.builds.iter().filter(|(_, (view, _))| *view == controller.view());
+        let mut report = BuildReport::default();
+        report.builds.extend(current.map(|(slot, (_, build))| (controller.name(*slot), build.clone())));
+        report.builds.insert(controller.name(controller.own()), own_build());
+        report
     }
 
     /// Takes what a service's supervisor reports.
@@ -112,8 +128,8 @@ impl Health {
         if now_ns < self.not_before_ns || !std::mem::take(&mut self.is_changed) {
             return None;
         }
-        let report = NodeReport { failures: self.own.latest().to_vec(), devices: self.monitor.reports() };
-        // An empty one is only needed to replace what this node, or its former daemon, has reported.
+        let (failures, devices) = (self.own.latest().to_vec(), self.monitor.reports());
+        let report = NodeReport { failures, devices, build: Some(own_build()) };
         let is_news = self.sent.as_ref() != Some(&report);
         let text = is_news.then(|| serde_json::to_vec(&report).ok()).flatten()?;
         (self.sent, self.not_before_ns) = (Some(report), now_ns + PAUSE_NS);
@@ -125,7 +141,7 @@ impl Health {
         let view = controller.view();
         if std::mem::replace(&mut self.assigned, (view, controller.version())).0 != view {
             self.expire(|slot| !view.has(slot));
-            self.sent = self.sent.take().filter(|sent| *sent == NodeReport::default());
+            self.sent = None;
             self.not_before_ns = now_ns + PAUSE_NS;
         }
         self.is_changed = true;
@@ -151,7 +167,8 @@ impl Health {
     ) -> bool {
         let Some(text) = health_report(message) else { return false };
         let report = (!controller.is_witness()).then(|| serde_json::from_slice::<NodeReport>(text).ok());
-        let Some(NodeReport { failures, mut devices }) = report.flatten() else { return true };
+        let Some(NodeReport { failures, mut devices, build }) = report.flatten() else { return true };
+        self.builds.extend(build.map(|build| (from, (controller.view(), build))));
         let (node, before) = (controller.name(from), self.devices.remove(&from).unwrap_or_default());
         self.expire(|slot| slot == from);
         for failure in failures {

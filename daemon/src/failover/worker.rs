@@ -257,6 +257,7 @@ impl Worker {
                     result => drop(reply.send(result.and_then(|_| self.reporter().report()))),
                 }
             }
+            FailoverMessage::Builds(reply) => drop(reply.send(self.health.builds(&self.controller))),
             FailoverMessage::Sample(reply) => drop(reply.send(self.reporter().sample())),
             FailoverMessage::Inspect { wanted, reply } => self.inspector.ask_all(&wanted, reply),
             FailoverMessage::Seen { question, findings } => {

@@ -1,5 +1,6 @@
 //! What is told. All times are in the unit that their names end with; numbers that are not known are absent, not 0.
 
+mod builds;
 mod discovery;
 mod events;
 mod failover;
@@ -14,6 +15,7 @@ mod stats;
 mod status;
 mod test_session;
 
+pub use builds::{BuildReport, NodeBuild};
 pub use discovery::{DiscoveredNodeReport, DiscoveryReport, DiscoveryStep};
 pub use events::{EventLogReport, EventRecord, Evidence, HandoverReport};
 pub use failover::{
