@@ -59,6 +59,30 @@ fn firewalled_pair(plan: &mut Plan) {
         (2, vec![1; 2], vec![(200 * MS, 2600 * MS, Fault::RingOnly(0, 1))]);
 }
 
+/// The last of three nodes gets a majority of the votes by a reload, and is cut off during the joint view. The other two crash
+/// before their disks record that view, and so return with the old votes, of which they have a majority.
+fn votes_interrupted(plan: &mut Plan) {
+    calm(plan);
+    (plan.next, plan.next_rule) = (Some(vec![1, 1, 3]), plan.rule());
+    plan.reloaded = Some((plan.interval_ns, vec![0]));
+    for slot in [0, 1] {
+        plan.faults.push((300 * MS, MS, Fault::Reload(slot)));
+        plan.faults.push((340 * MS, 100 * MS, Fault::DiskHangs(slot)));
+        plan.faults.push((420 * MS, 30 * MS, Fault::Crash(slot)));
+    }
+    plan.faults.extend([(350 * MS, MS, Fault::Reload(2)), (400 * MS, 700 * MS, Fault::Parted(0b100))]);
+    plan.trouble_ns = 1100 * MS;
+}
+
+#[test]
+fn an_interrupted_change_of_votes_leaves_one_holder() {
+    for seed in 0..20 {
+        let (mut plan, dice) = plan_of(seed);
+        votes_interrupted(&mut plan);
+        assert_eq!(history(plan, dice, Without::nothing(), &mut Tally::default()).0, [], "seed {seed}");
+    }
+}
+
 #[test]
 fn a_blocked_ring_port_costs_neither_the_ring_nor_the_lease() {
     for (seed, tune) in (0..10).flat_map(|seed| [firewalled, firewalled_pair].map(|tune| (seed, tune))) {
@@ -99,6 +123,8 @@ missed! {
     ceiling_forgotten: rising by CeilingForgotten;
     install_early: one_holder by InstallEarly in moving;
     sent_before_announce: one_holder by SentBeforeAnnounce in moving;
+    never_joint: one_holder by NeverJoint in votes_interrupted;
+    parted_early: one_holder by PartedEarly in votes_interrupted;
     ring_block_kept: ring_goes_on by RingBlockKept in firewalled;
     ring_splits_all: served by RingSplitsAll in firewalled_pair;
 }

@@ -119,7 +119,7 @@ fn no_two_nodes_ever_pass_for_one_resource() {
         }
         return;
     }
-    let (tally, failed) = run_all(whole(), 0..setting("RINGBEAT_SEEDS").unwrap_or(HISTORIES));
+    let (tally, failed) = run_all(whole(), crate::runner::seeds(HISTORIES));
     println!(
         "{} histories, {} with a takeover, {} word by word",
         tally.histories, tally.with_takeover, tally.interleaved
@@ -150,7 +150,7 @@ fn no_two_nodes_ever_pass_for_one_service() {
         }
         return;
     }
-    let (tally, failed) = run_all(series, 0..setting("RINGBEAT_SEEDS").unwrap_or(HISTORIES_WITH_SERVICES));
+    let (tally, failed) = run_all(series, crate::runner::seeds(HISTORIES_WITH_SERVICES));
     println!("{} histories, {:?}", tally.histories, tally.services);
     if let Some(seed) = failed {
         let again = series.history(seed, true, &mut Tally::new());
@@ -171,7 +171,7 @@ fn no_two_nodes_ever_pass_while_votes_change() {
         }
         return;
     }
-    let (tally, failed) = run_all(series, 0..setting("RINGBEAT_SEEDS").unwrap_or(HISTORIES_WITH_CHANGES));
+    let (tally, failed) = run_all(series, crate::runner::seeds(HISTORIES_WITH_CHANGES));
     println!("{} histories, views installed before, in and after: {:?}", tally.histories, tally.changed);
     if let Some(seed) = failed {
         let again = series.history(seed, true, &mut Tally::new());
