@@ -1,8 +1,6 @@
 //! A thread that is lent a real-time priority again and again has not run away.
 //!
-//! Alone in its file: the budget is the process's.
-
-mod common;
+//! In a process of its own: the budget is the process's.
 
 use std::sync::mpsc::channel;
 use std::thread;
@@ -16,6 +14,9 @@ const LOANS: usize = 15;
 
 #[test]
 fn loans_do_not_add_up() {
+    if !ringbeat_test_support::in_own_process() {
+        return;
+    }
     set_budget().expect("a budget");
     let ((order, ordered), (say, said)) = (channel::<()>(), channel());
     thread::spawn(move || {
@@ -31,7 +32,7 @@ fn loans_do_not_add_up() {
     });
     let lender = thread::spawn(move || {
         if let Err(error) = enter(2) {
-            return common::skipped(error);
+            return ringbeat_test_support::skipped(error);
         }
         for _ in 0..LOANS {
             order.send(()).expect("it waits");

@@ -3,8 +3,6 @@
 //!
 //! Needs root and a kernel with BPF. Without them it says so, and fails where CI demands the run.
 
-mod common;
-
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringbeat_common::drops::Drop;
@@ -41,7 +39,7 @@ fn plane() -> Option<(MutexGuard<'static, ()>, KernelPlane)> {
             Some((one, plane))
         }
         Err(why) => {
-            common::skipped(why);
+            ringbeat_test_support::skipped(why);
             None
         }
     }

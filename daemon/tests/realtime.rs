@@ -1,21 +1,22 @@
 //! A real-time thread that runs away loses its priority before it takes the core for long.
 //!
-//! Alone in its file: the budget is the process's.
-
-mod common;
-#[path = "common/policy.rs"]
-mod policy;
+//! In a process of its own: the budget is the process's.
 
 use std::time::{Duration, Instant};
 
 use ringbeatd::sys::realtime::{enter, is_over_budget, set_budget};
 
+use crate::policy;
+
 #[test]
 fn over_budget_is_back_to_normal() {
+    if !ringbeat_test_support::in_own_process() {
+        return;
+    }
     set_budget().expect("a budget");
     let ran_away = std::thread::spawn(|| {
         if let Err(error) = enter(1) {
-            return common::skipped(error);
+            return ringbeat_test_support::skipped(error);
         }
         assert_eq!((is_over_budget(), policy::policy().as_str()), (false, "1"), "SCHED_FIFO");
         let end = Instant::now() + Duration::from_secs(4);

@@ -4,8 +4,6 @@
 //! The daemon is a process of its own, this program again, in network and mount namespaces that the test makes. Needs
 //! root and a kernel with BPF.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::fs;
@@ -60,7 +58,7 @@ impl Ground {
     /// None where this machine cannot. `more` is added to the configuration.
     fn new(more: &str) -> Option<Self> {
         if ringbeat_ebpf_object::KERNEL.is_none() || !rustix::process::geteuid().is_root() {
-            common::skipped("needs root and kernel programs");
+            ringbeat_test_support::skipped("needs root and kernel programs");
             return None;
         }
         let folder = tempfile::tempdir().expect("a folder");
@@ -78,7 +76,7 @@ impl Ground {
         BufReader::new(holder.stdout.as_mut().expect("piped")).read_line(&mut line).expect("a line");
         if line != "ready\n" {
             let _ = holder.wait();
-            common::skipped("no namespaces with a BPF file system");
+            ringbeat_test_support::skipped("no namespaces with a BPF file system");
             return None;
         }
         static GROUNDS: AtomicU32 = AtomicU32::new(0);
@@ -143,7 +141,7 @@ impl Ground {
     fn daemon_that_knows(&self, address: &str) -> Daemon {
         let mut process = self
             .inside(std::env::current_exe().expect("a program"))
-            .args(["--exact", "the_daemon", "--nocapture"])
+            .args(["--exact", "services::the_daemon", "--nocapture"])
             .env(CONFIG, self.folder.path().join("ringbeat.toml"))
             .env(CLUSTER, &self.cluster)
             .env(KNOWN, address)

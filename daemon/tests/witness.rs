@@ -2,8 +2,6 @@
 //!
 //! The daemons are the real ones, in network and mount namespaces that the test makes. Needs root and a kernel with BPF.
 
-mod common;
-
 use std::fmt::Debug;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -20,7 +18,8 @@ use rustix::process::{Pid, Signal, kill_process};
 /// Nothing here takes longer, on a machine that has much else to do.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// What a witness may have in memory.
-const RSS_MAX_BYTES: u64 = 15_000_000;
+/// The code of a development build is twice as large; the end-to-end tests of `--full` measure the release build.
+const RSS_MAX_BYTES: u64 = if cfg!(debug_assertions) { 20_000_000 } else { 15_000_000 };
 /// Services that are described, and changes of all of them.
 const SERVICES: usize = 50;
 const CHANGES: usize = 20;
@@ -218,7 +217,7 @@ fn machines<const N: usize>() -> Option<[Machine; N]> {
     let machines: Vec<Machine> = (0..N).map_while(|_| Machine::new().filter(|_| can)).collect();
     let machines = machines.try_into().ok();
     if machines.is_none() {
-        common::skipped("needs root, kernel programs, and namespaces with a BPF file system");
+        ringbeat_test_support::skipped("needs root, kernel programs, and namespaces with a BPF file system");
     }
     machines
 }
@@ -380,7 +379,7 @@ fn nothing_runs_on_a_witness() {
     };
     let tree = match Tree::find("ringbeat-once-2") {
         Ok(tree) => tree,
-        Err(error) => return common::skipped(error),
+        Err(error) => return ringbeat_test_support::skipped(error),
     };
     // As a daemon that was no witness leaves it.
     let home = tree.path().join("free/web.resource");

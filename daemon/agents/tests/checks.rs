@@ -1,7 +1,5 @@
 //! Looks from inside the process, at real sockets.
 
-mod common;
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::ops::RangeInclusive;
@@ -10,7 +8,7 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use common::{MONITOR, Network, Stand, free_port, is_root, must, stand, stand_in};
+use crate::common::{MONITOR, Network, Stand, free_port, is_root, must, stand, stand_in};
 use ringbeat_agents::{Agent, Check, Code, Every, Outcome, Report};
 
 fn look(stand: &Stand, check: &Check) -> Outcome {

@@ -1,12 +1,10 @@
 //! Fence agents: Debian's own, and one that succeeds, fails, hangs and lies, under the machine that goes from level to level.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use common::{MONITOR, Stand, now_ns, skip, stand};
+use crate::common::{MONITOR, Stand, now_ns, skip, stand};
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome};
 use ringbeat_core::fencing::{Act, Answer, Device, End, Fate, Fencing, Input, Output};

@@ -34,7 +34,7 @@ fn required(agent: &Metadata, is_chosen: impl Fn(&Parameter) -> bool) -> BTreeMa
 #[test]
 fn all_of_debians_agents_are_accepted() {
     if !Path::new("/usr/sbin/fence_apc").exists() {
-        return eprintln!("skipped: /usr/sbin/fence_apc is missing");
+        return ringbeat_test_support::skipped("fence-agents is not installed");
     }
     let files = std::fs::read_dir("/usr/sbin").expect("/usr/sbin").flatten();
     let names = files.filter_map(|file| file.file_name().into_string().ok());

@@ -1,16 +1,13 @@
 //! Debian's agents, unchanged, against what they are made for: addresses, mounts, nginx and PostgreSQL.
 
-mod common;
-
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use common::{MONITOR, Network, Stand, free_port, is_root, must, skip, stand, stand_in};
+use crate::common::{MONITOR, Network, Stand, free_port, is_root, must, skip, stand, stand_in};
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Attribute, Code, Every, Order, Outcome, Report, Role, Scope};
 
@@ -48,7 +45,7 @@ fn has(kind: &str, others: &[&str]) -> bool {
     let agent = format!("{ROOT}/resource.d/heartbeat/{kind}");
     let missing =
         [agent.as_str()].into_iter().chain(others.iter().copied()).find(|path| !Path::new(path).exists());
-    missing.inspect(|path| skip(&format!("{path} is missing"))).is_none()
+    missing.inspect(|path| skip(format!("{path} is missing"))).is_none()
 }
 
 #[test]
@@ -143,20 +140,10 @@ fn ipaddr2_holds_an_address() {
 
 #[test]
 fn filesystem_mounts_where_nobody_else_sees_it() {
-    const INSIDE: &str = "RINGBEAT_TEST_INSIDE";
     if !has("Filesystem", &["/usr/bin/unshare", "/usr/sbin/modprobe"]) || !is_root() {
         return;
     }
-    if std::env::var_os(INSIDE).is_none() {
-        // Once more, alone, with mounts of its own: they go with that process.
-        let name = "filesystem_mounts_where_nobody_else_sees_it";
-        let own = std::env::current_exe().expect("a test");
-        let mut again = Command::new("unshare");
-        again.args(["--mount", "--propagation", "private"]).arg(own).args(["--exact", name, "--nocapture"]);
-        let output = again.env(INSIDE, "1").output().expect("it is there");
-        let said =
-            String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success() && said.contains("1 passed"), "{said}");
+    if !ringbeat_test_support::in_namespaces(&["--mount", "--propagation", "private"]) {
         return;
     }
     let Some(stand) = stand() else { return };
@@ -255,7 +242,7 @@ fn pgsql_answers_queries() {
     // A crash is found, and the next start mends it.
     let postmaster = fs::read_to_string(stand.path("db/data/postmaster.pid")).expect("it runs");
     must(&format!("kill -KILL {}", postmaster.lines().next().expect("its number")));
-    common::until("the monitor finds it", || pgsql.act(MONITOR).code == Code::NotRunning);
+    crate::common::until("the monitor finds it", || pgsql.act(MONITOR).code == Code::NotRunning);
     pgsql.expect(Action::Start, Code::Success);
     assert_eq!(ask(), "42\n");
     pgsql.expect(Action::Stop, Code::Success);

@@ -1,10 +1,8 @@
 //! What holds for every order, whatever its agent does: with an agent that hangs, floods, dies and leaves things behind.
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::{MONITOR, PATIENCE, Stand, count_processes, is_alive, now_ns, odd_stand, until};
+use crate::common::{MONITOR, PATIENCE, Stand, count_processes, is_alive, now_ns, odd_stand, until};
 use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Every, OUTPUT_MAX, Order, Report, Service};
 

@@ -1,11 +1,11 @@
 //! The built-in service: started behind its gate, found dead at once, started again in milliseconds, found again by the next daemon.
 
-mod common;
-
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use common::{MONITOR, Stand, count_processes, free_port, is_alive, now_ns, skip, stand, stand_with, until};
+use crate::common::{
+    MONITOR, Stand, count_processes, free_port, is_alive, now_ns, skip, stand, stand_with, until,
+};
 use ringbeat_agents::{Action, Agent, Backoff, Care, Check, Code, Exit, Limit, Order, Report, Service};
 use rustix::process::{Pid, Signal, kill_process};
 

@@ -1,15 +1,13 @@
 //! Units over D-Bus. One test plays systemd by its documented interface, on a real bus: there it can fail as it likes. The other one
 //! has a real systemd, which is the first process of namespaces of its own.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::{MONITOR, Stand, is_root, skip, stand, until};
+use crate::common::{MONITOR, Stand, is_root, skip, stand, until};
 use ringbeat_agents::{Action, Agent, Code, Order};
 use zbus::zvariant::{ObjectPath, OwnedObjectPath};
 use zbus::{connection, interface};

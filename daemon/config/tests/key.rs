@@ -1,8 +1,5 @@
 //! Key files on a real file system.
 
-#[path = "../../tests/common/mod.rs"]
-mod common;
-
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
@@ -73,7 +70,7 @@ fn what_the_kernel_refuses_is_told_with_its_reason() {
 fn a_file_of_another_user_is_refused() {
     if !rustix::process::geteuid().is_root() {
         // `check_rights` has its own test, which needs no root.
-        return common::skipped("chown needs root");
+        return ringbeat_test_support::skipped("chown needs root");
     }
     let dir = dir();
     let path = dir.path().join("authkey");

@@ -2,7 +2,6 @@
 //!
 //! The daemon is played, the planner is the real one: with each look at it the cluster has carried out one plan more.
 
-#[path = "desired/everyday.rs"]
 mod everyday;
 
 use std::fs;

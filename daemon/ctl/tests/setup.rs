@@ -1,6 +1,5 @@
 //! `ringbeat cluster setup`, run against stand-in nodes.
 
-#[path = "setup/nodes.rs"]
 mod nodes;
 
 use std::fs;

@@ -2,9 +2,6 @@
 //!
 //! Needs root, `unshare` and `mount`. Without them it says so, and fails where CI demands the run.
 
-#[path = "../../tests/common/mod.rs"]
-mod common;
-
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -15,33 +12,12 @@ use ringbeat_common::view::View;
 use ringbeat_core::state::{Change, Entry, Origin, Place, Record};
 use ringbeat_store::{Store, StoreError};
 
-/// Says that a process is the one in the namespace.
-const INSIDE: &str = "RINGBEAT_STORE_INSIDE";
 /// The most time for anything.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs the test of this name in a mount namespace of its own; true in there.
-fn inside(test: &str) -> bool {
-    if std::env::var_os(INSIDE).is_some() {
-        return true;
-    }
-    let program = std::env::current_exe().expect("a test is a program");
-    let ran = Command::new("unshare")
-        .args(["--mount", "--propagation", "private"])
-        .arg(program)
-        .args(["--exact", test, "--nocapture"])
-        .env(INSIDE, "1")
-        .output()
-        .expect("unshare runs (Debian: apt-get install util-linux)");
-    let said = format!("{}{}", String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
-    print!("{said}");
-    if said.contains("Operation not permitted") && !ran.status.success() {
-        common::skipped(said);
-    } else {
-        assert!(ran.status.success(), "{test}, in its namespace: {said}");
-        assert!(said.contains("1 passed"), "{test} is no test: {said}");
-    }
-    false
+/// Runs the calling test in a mount namespace of its own; true in there.
+fn inside() -> bool {
+    ringbeat_test_support::in_namespaces(&["--mount", "--propagation", "private"])
 }
 
 /// Mounts a file system in memory, or changes one that is there.
@@ -97,7 +73,7 @@ fn wait_out(store: &Store) {
 
 #[test]
 fn a_full_disk_is_told_and_waited_for() {
-    if !inside("a_full_disk_is_told_and_waited_for") {
+    if !inside() {
         return;
     }
     let folder = tempfile::tempdir().expect("a folder");
@@ -118,7 +94,7 @@ fn a_full_disk_is_told_and_waited_for() {
 
 #[test]
 fn a_disk_that_can_only_be_read_is_told_and_waited_for() {
-    if !inside("a_disk_that_can_only_be_read_is_told_and_waited_for") {
+    if !inside() {
         return;
     }
     let folder = tempfile::tempdir().expect("a folder");

@@ -15,7 +15,7 @@ use ringbeatd::plane::load::chain;
 use ringbeatd::sys::clock::boot_ns;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::{Gates, LONG_US};
+use super::{Gates, LONG_US};
 
 /// Tells a process that it is the child, and where its parent listens.
 const PARENT: &str = "RINGBEAT_GATES_PARENT";
@@ -114,7 +114,7 @@ impl Inside {
         own.set_read_timeout(Some(PATIENCE)).expect("set");
         let mut child = services
             .inside(std::env::current_exe().expect("a program"))
-            .args(["--exact", "cgroup::the_process_in_the_cgroup", "--nocapture"])
+            .args(["--exact", "gates::cgroup::the_process_in_the_cgroup", "--nocapture"])
             .env(PARENT, own.local_addr().expect("an address").to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -157,9 +157,9 @@ impl Drop for Inside {
 fn a_leased_service_passes_while_its_lease_lasts() {
     let Some(mut gates) = Gates::new() else { return };
     let (Some(leased), Some(other)) = (Cgroup::new("leased"), Cgroup::new("other")) else {
-        return crate::common::skipped("no cgroup v2");
+        return ringbeat_test_support::skipped("no cgroup v2");
     };
-    let Some(networks) = networks() else { return crate::common::skipped("no network namespaces") };
+    let Some(networks) = networks() else { return ringbeat_test_support::skipped("no network namespaces") };
     gates.loaded.attach_cgroup_gate(&leased.0, None).unwrap_or_else(|error| panic!("{}", chain(&error)));
     // Made after the gate was attached, as those of services are.
     let below = leased.0.join("below");

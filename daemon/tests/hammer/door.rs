@@ -5,8 +5,8 @@ use std::mem::offset_of;
 use ringbeat_common::maps::Node;
 use ringbeatd::sys::mapped::Mapped;
 
-use crate::frames::{own, peer, probe, run};
-use crate::{SEQ, Steps, Tally, WHOLE, dawdle, hammer, inside, mount, pinned, plane};
+use super::frames::{own, peer, probe, run};
+use super::{SEQ, Steps, Tally, WHOLE, dawdle, hammer, inside, mount, pinned, plane};
 
 /// One side sends frames to the own life; the other closes and opens. `early` tells the closing before it is done.
 fn open_and_close(early: bool) -> Tally {
@@ -63,14 +63,14 @@ fn open_and_close(early: bool) -> Tally {
 
 #[test]
 fn a_closed_plane_answers_nothing() {
-    if inside("door::a_closed_plane_answers_nothing") {
+    if inside() {
         open_and_close(false).assert_sound();
     }
 }
 
 #[test]
 fn mutation_a_plane_that_closes_late_is_noticed() {
-    if inside("door::mutation_a_plane_that_closes_late_is_noticed") {
+    if inside() {
         let tally = open_and_close(true);
         println!("{tally:?}");
         assert!(tally.count("a closed plane answered") > 0, "{tally:?}");

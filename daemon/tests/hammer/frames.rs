@@ -5,7 +5,7 @@ use ringbeatd::plane::KernelPlane;
 use ringbeatd::plane::load::{Loaded, chain};
 use ringbeatd::sys::clock::boot_ns;
 
-use crate::{KEY, pins, plane};
+use super::{KEY, pins, plane};
 
 /// Verdicts of the receiving program.
 const DROP: u32 = 1;

@@ -14,8 +14,8 @@ use ringbeatd::plane::lease::{LeaseCells, Votes};
 use ringbeatd::sys::clock::boot_ns;
 use ringbeatd::sys::mapped::Mapped;
 
-use crate::frames::{Sender, Way, own, peer};
-use crate::{PATIENCE, SEQ, Tally, dawdle, inside, mount, pinned, plane};
+use super::frames::{Sender, Way, own, peer};
+use super::{PATIENCE, SEQ, Tally, dawdle, inside, mount, pinned, plane};
 
 /// Revocations of one round; a test runs rounds until it has its coverage.
 const REVOCATIONS: u64 = 100_000;
@@ -75,7 +75,8 @@ fn revoke_grants(way: Way, slipping: bool) -> Tally {
 }
 
 fn is_covered(tally: &Tally) -> bool {
-    tally.steps >= 5 * REVOCATIONS && tally.runs > 100_000 && tally.covered > MET
+    let rounds = ringbeat_test_support::usual_or_full(1, 5);
+    tally.steps >= rounds * REVOCATIONS && tally.runs > rounds * 20_000 && tally.covered > rounds * MET / 5
 }
 
 fn one_round(way: Way, slipping: bool) -> Tally {
@@ -158,21 +159,21 @@ fn assert_none_slips(way: Way) {
 
 #[test]
 fn no_grant_of_an_answer_slips_past_a_revocation() {
-    if inside("grants::no_grant_of_an_answer_slips_past_a_revocation") {
+    if inside() {
         assert_none_slips(Way::Answer);
     }
 }
 
 #[test]
 fn no_grant_of_a_probe_slips_past_a_revocation() {
-    if inside("grants::no_grant_of_a_probe_slips_past_a_revocation") {
+    if inside() {
         assert_none_slips(Way::Probe);
     }
 }
 
 #[test]
 fn mutation_a_revocation_that_is_none_is_noticed() {
-    if inside("grants::mutation_a_revocation_that_is_none_is_noticed") {
+    if inside() {
         let tally = revoke_grants(Way::Answer, true);
         assert!(!tally.failures.is_empty(), "hardly hammered: {tally:?}");
     }
@@ -180,7 +181,7 @@ fn mutation_a_revocation_that_is_none_is_noticed() {
 
 #[test]
 fn mutation_a_revocation_that_is_none_is_noticed_by_probes() {
-    if inside("grants::mutation_a_revocation_that_is_none_is_noticed_by_probes") {
+    if inside() {
         let tally = revoke_grants(Way::Probe, true);
         assert!(!tally.failures.is_empty(), "hardly hammered: {tally:?}");
     }

@@ -3,8 +3,8 @@
 use ringbeat_common::frame::Frame;
 use ringbeatd::plane::{FrameKey, FrameKeys};
 
-use crate::frames::{answer_to, own, peer, probe};
-use crate::{SEQ, Steps, Tally, dawdle, hammer, inside, mount, plane};
+use super::frames::{answer_to, own, peer, probe};
+use super::{SEQ, Steps, Tally, dawdle, hammer, inside, mount, plane};
 
 const fn key(number: u64) -> FrameKey {
     FrameKey { cluster_id: 1000 + number, key: [number, !number] }
@@ -88,14 +88,14 @@ fn roll(gap: bool) -> Tally {
 
 #[test]
 fn a_roll_refuses_no_frame() {
-    if inside("keys::a_roll_refuses_no_frame") {
+    if inside() {
         roll(false).assert_sound();
     }
 }
 
 #[test]
 fn mutation_a_gap_between_two_keys_is_noticed() {
-    if inside("keys::mutation_a_gap_between_two_keys_is_noticed") {
+    if inside() {
         let tally = roll(true);
         println!("{tally:?}");
         assert!(tally.count("a frame under a key in force was refused") > 0, "{tally:?}");

@@ -13,9 +13,9 @@ use ringbeatd::plane::load::LoadError;
 use ringbeatd::sys::clock::boot_ns;
 use ringbeatd::sys::mapped::Mapped;
 
-use crate::frames::{Sender, Way, own, peer, probe, run};
-use crate::grants::Lease;
-use crate::{PATIENCE, SEQ, Steps, Tally, WHOLE, dawdle, hammer, inside, mount, pinned, plane};
+use super::frames::{Sender, Way, own, peer, probe, run};
+use super::grants::Lease;
+use super::{PATIENCE, SEQ, Steps, Tally, WHOLE, dawdle, hammer, inside, mount, pinned, plane};
 
 /// Which life the process to be killed is.
 const LIFE: &str = "RINGBEAT_HAMMER_LIFE";
@@ -98,16 +98,16 @@ fn die_and_register(early: bool) -> Tally {
 
 #[test]
 fn after_the_latch_every_frame_says_gone_and_none_grants() {
-    if inside("latch::after_the_latch_every_frame_says_gone_and_none_grants") {
+    if inside() {
         let tally = die_and_register(false);
         tally.assert_sound();
-        assert!(tally.grants > crate::COVERAGE, "hardly granted: {tally:?}");
+        assert!(tally.grants > super::COVERAGE, "hardly granted: {tally:?}");
     }
 }
 
 #[test]
 fn mutation_a_latch_that_is_set_late_is_noticed() {
-    if inside("latch::mutation_a_latch_that_is_set_late_is_noticed") {
+    if inside() {
         let tally = die_and_register(true);
         println!("{tally:?}");
         for kind in ["a dead daemon was alive", "a dead daemon granted", "a dead daemon promised"] {
@@ -127,7 +127,7 @@ struct Sent {
 /// Daemons of flesh and blood: a process opens the plane and is killed while packets run.
 #[test]
 fn after_a_kill_every_answer_says_gone_and_none_grants() {
-    if !inside("latch::after_a_kill_every_answer_says_gone_and_none_grants") {
+    if !inside() {
         return;
     }
     mount();
@@ -137,7 +137,7 @@ fn after_a_kill_every_answer_says_gone_and_none_grants() {
     let mut sequence = 0;
     for life in 1..=KILLS {
         let mut child = Command::new(std::env::current_exe().expect("a program"))
-            .args(["--exact", "latch::a_daemon_to_be_killed", "--nocapture"])
+            .args(["--exact", "hammer::latch::a_daemon_to_be_killed", "--nocapture"])
             .env(LIFE, life.to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -203,7 +203,7 @@ fn a_daemon_to_be_killed() {
 /// over go on as if its daemon lived.
 #[test]
 fn a_late_successor_is_not_registered() {
-    if !inside("latch::a_late_successor_is_not_registered") {
+    if !inside() {
         return;
     }
     mount();

@@ -7,8 +7,8 @@ use ringbeat_common::slot::Slot;
 use ringbeat_common::watch::state;
 use ringbeatd::sys::pod::Value;
 
-use crate::frames::{mixed, own, peer, probe, run, stamp};
-use crate::{SEQ, Steps, Tally, hammer, inside, mount, pinned, plane};
+use super::frames::{mixed, own, peer, probe, run, stamp};
+use super::{SEQ, Steps, Tally, hammer, inside, mount, pinned, plane};
 
 /// What is wrong with the slot while life `k` is accepted.
 fn wrong(slot: &Slot, k: u64) -> Option<String> {
@@ -99,14 +99,14 @@ fn switch_lives(how: Switch) -> Tally {
 
 #[test]
 fn an_accepted_life_is_the_only_one() {
-    if inside("lives::an_accepted_life_is_the_only_one") {
+    if inside() {
         switch_lives(Switch::Accept).assert_sound();
     }
 }
 
 #[test]
 fn mutation_a_slot_written_without_its_lock_is_noticed() {
-    if inside("lives::mutation_a_slot_written_without_its_lock_is_noticed") {
+    if inside() {
         let tally = switch_lives(Switch::Unlocked);
         println!("{tally:?}");
         assert!(tally.count("a slot is torn, or of another life") > 0, "{tally:?}");
@@ -115,7 +115,7 @@ fn mutation_a_slot_written_without_its_lock_is_noticed() {
 
 #[test]
 fn mutation_a_state_written_before_the_slot_is_noticed() {
-    if inside("lives::mutation_a_state_written_before_the_slot_is_noticed") {
+    if inside() {
         let tally = switch_lives(Switch::StateFirst);
         println!("{tally:?}");
         assert!(tally.count("a life that is not gone is") > 0, "{tally:?}");

@@ -444,9 +444,7 @@ mod tests {
     #[test]
     fn user_group_and_limits_are_the_programs_alone() {
         if !rustix::process::geteuid().is_root() {
-            assert!(std::env::var_os("CI").is_none_or(|value| value != "true"), "CI runs this as root");
-            eprintln!("skipped: only root can become somebody else");
-            return;
+            return ringbeat_test_support::skipped("needs root, to become another user");
         }
         let identity = Identity { user: 65534, group: 65533, groups: vec![65532] };
         let limits = vec![(libc::RLIMIT_NOFILE, 77)];

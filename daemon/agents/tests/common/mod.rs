@@ -1,5 +1,5 @@
 //! The agents' thread with a cgroup and folders of its own, which are gone when the test is.
-#![allow(dead_code, unreachable_pub, reason = "each test file takes what it needs")]
+#![allow(unreachable_pub, reason = "a module of tests")]
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -33,11 +33,7 @@ pub struct Stand {
     ocf_root: String,
 }
 
-/// Why a test is skipped; where CI=true it fails.
-pub fn skip(why: &str) {
-    assert!(std::env::var_os("CI").is_none_or(|value| value != "true"), "cannot run here: {why}");
-    eprintln!("skipped: {why}");
-}
+pub use ringbeat_test_support::skipped as skip;
 
 /// None where there is no cgroup v2 for us.
 pub fn stand() -> Option<Stand> {
@@ -55,7 +51,7 @@ pub fn stand_in(enter: impl FnOnce() + Send + 'static, ocf_root: &str) -> Option
     let tree = match Tree::find(&name) {
         Ok(tree) => tree,
         Err(error) => {
-            skip(&error.to_string());
+            skip(error);
             return None;
         }
     };

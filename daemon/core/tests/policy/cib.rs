@@ -1,6 +1,6 @@
 //! The same cluster in Pacemaker's words: a CIB for `crm_simulate`.
 //!
-//! Only what [`generate`](crate::generate) makes up is translated. Every resource that runs was found by a probe, so
+//! Only what [`generate`](super::generate) makes up is translated. Every resource that runs was found by a probe, so
 //! that no digest of parameters can say that it has to restart.
 
 use std::fmt::Write;

@@ -11,8 +11,8 @@ use ringbeat_core::policy::desired::{Desired, Role};
 use ringbeat_core::policy::status::Status;
 use ringbeat_core::policy::{Plan, explain, plan};
 
-use crate::cib::cib;
-use crate::generate::{Menu, cluster};
+use super::cib::cib;
+use super::generate::{Menu, cluster};
 
 /// Clusters of each menu.
 const CLUSTERS: u64 = 60;
@@ -53,10 +53,7 @@ fn menus() -> Vec<(&'static str, Menu)> {
 #[test]
 fn places_are_those_of_pacemaker() {
     if Command::new(PROGRAM).arg("--version").output().is_err() {
-        let hint = "crm_simulate is missing: install pacemaker-cli-utils";
-        assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "{hint}");
-        eprintln!("skipped: {hint}");
-        return;
+        return ringbeat_test_support::skipped("crm_simulate is missing: install pacemaker-cli-utils");
     }
     let only = std::env::var("SEED").ok();
     let known = include_str!("differences.txt");

@@ -7,7 +7,7 @@ use ringbeat_core::policy::desired::{
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::{Instance, NodeState, NodeStatus, Status};
 
-use crate::carry_out::{is_promotable, is_unique};
+use super::carry_out::{is_promotable, is_unique};
 
 /// Splitmix64 (Steele, Lea, Flood 2014).
 pub(crate) struct Dice(pub(crate) u64);
@@ -217,7 +217,7 @@ fn status(dice: &mut Dice, desired: &mut Desired, menu: Menu, nodes: &[String]) 
             }
             continue;
         }
-        let cloned = crate::carry_out::is_cloned(desired, &group[0]);
+        let cloned = super::carry_out::is_cloned(desired, &group[0]);
         let home = dice.pick(nodes).clone();
         let mut promoted = false;
         for node in nodes {

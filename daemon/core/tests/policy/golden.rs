@@ -12,7 +12,7 @@ use ringbeat_core::policy::status::Status;
 use ringbeat_core::policy::{explain, plan};
 use serde::Deserialize;
 
-use crate::carry_out::carry_out;
+use super::carry_out::carry_out;
 
 /// So many topics there are at the least: a folder that was not found must not look like a success.
 const CASES_MIN: usize = 150;

@@ -11,8 +11,8 @@ use ringbeat_core::policy::scene::beginning;
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::{NodeState, Status};
 
-use crate::carry_out::{apply, carry_out, is_cloned, is_unique};
-use crate::generate::{Dice, Menu, cluster};
+use super::carry_out::{apply, carry_out, is_cloned, is_unique};
+use super::generate::{Dice, Menu, cluster};
 
 const MENU: Menu = Menu {
     nodes: 5,

@@ -10,7 +10,7 @@ use ringbeat_core::policy::plan;
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::policy::status::{NodeState, NodeStatus, Status};
 
-use crate::carry_out::carry_out;
+use super::carry_out::carry_out;
 
 const RESOURCES: usize = 1000;
 const NODES: usize = 32;

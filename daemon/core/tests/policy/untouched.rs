@@ -7,8 +7,8 @@ use ringbeat_core::policy::plan;
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::policy::status::Status;
 
-use crate::carry_out::apply;
-use crate::generate::Dice;
+use super::carry_out::apply;
+use super::generate::Dice;
 
 const CLUSTERS: u64 = 20_000;
 

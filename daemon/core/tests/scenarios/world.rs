@@ -8,8 +8,8 @@ use ringbeat_common::view::View;
 use ringbeat_core::cpg::{self, Groups, Member, Name, Piece};
 use ringbeat_core::srp::{Input, Output, Params, Ring};
 
-use crate::frames::{self, kind, message, set};
-use crate::trace::{Told, Trace};
+use super::frames::{self, kind, message, set};
+use super::trace::{Told, Trace};
 
 const MS: u64 = 1_000_000;
 /// How long a frame takes.

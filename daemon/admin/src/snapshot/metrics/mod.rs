@@ -138,7 +138,7 @@ pub fn reference() -> String {
     format!(
         "# Metrics
 
-<!-- Generated from daemon/admin/src/snapshot/metrics. Update it with `BLESS=1 cargo test -p ringbeat-admin --test monitoring`. -->
+<!-- Generated from daemon/admin/src/snapshot/metrics. Update it with `BLESS=1 cargo test -p ringbeat-admin monitoring`. -->
 
 `ringbeat metrics` and `/metrics` return these in the Prometheus text format. See [monitoring](../how-to/monitoring.md) for
 the setup.

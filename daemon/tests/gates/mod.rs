@@ -3,8 +3,6 @@
 //! Needs root and a kernel with BPF. Without them it says so, and fails where CI demands the run.
 
 mod cgroup;
-#[path = "../common/mod.rs"]
-mod common;
 mod packets;
 mod races;
 
@@ -24,7 +22,7 @@ use ringbeatd::plane::load::{Loaded, chain};
 use ringbeatd::sys::clock::boot_ns;
 use ringbeatd::sys::mapped::Mapped;
 
-use crate::packets::*;
+use self::packets::*;
 
 const DROP: u32 = 2;
 /// On to the next program.
@@ -56,7 +54,7 @@ impl Gates {
         let mut loaded = match loaded {
             Ok(loaded) => loaded,
             Err(why) => {
-                common::skipped(why);
+                ringbeat_test_support::skipped(why);
                 return None;
             }
         };

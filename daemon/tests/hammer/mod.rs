@@ -8,8 +8,6 @@
 //!
 //! Needs root, `unshare` and `mount`. Without them it says so, and fails where CI demands the run.
 
-#[path = "../common/mod.rs"]
-mod common;
 mod door;
 mod frames;
 mod grants;
@@ -30,8 +28,6 @@ use ringbeatd::plane::{FrameKeys, Identity, KernelPlane, PlaneLink};
 
 const KEY: [u64; 2] = [0x1122, 0x3344];
 const BPFFS: &str = "/sys/fs/bpf";
-/// Says that a process is the one in the namespaces.
-const INSIDE: &str = "RINGBEAT_HAMMER_INSIDE";
 /// Packets of one test, at the least.
 const ROUNDS: u64 = 200_000;
 /// One opening in so many steps is done whole, by the daemon's own code.
@@ -42,33 +38,13 @@ const COVERAGE: u64 = 1000;
 const PATIENCE: Duration = Duration::from_secs(600);
 const SEQ: Ordering = Ordering::SeqCst;
 
-/// Runs the test of this name in namespaces of its own; true in there.
-fn inside(test: &str) -> bool {
-    if std::env::var_os(INSIDE).is_some() {
-        return true;
-    }
+/// Runs the calling test in namespaces of its own; true in there.
+fn inside() -> bool {
     if ringbeat_ebpf_object::KERNEL.is_none() {
-        common::skipped("no kernel programs in this build");
+        ringbeat_test_support::skipped("no kernel programs in this build");
         return false;
     }
-    let program = std::env::current_exe().expect("a test is a program");
-    let ran = Command::new("unshare")
-        .args(["--net", "--mount", "--propagation", "private"])
-        .arg(program)
-        .args(["--exact", test, "--nocapture"])
-        .env(INSIDE, "1")
-        .output()
-        .expect("unshare runs (Debian: apt-get install util-linux)");
-    let said = format!("{}{}", String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
-    print!("{said}");
-    if said.contains("Operation not permitted") && !ran.status.success() {
-        common::skipped(said);
-    } else {
-        assert!(ran.status.success(), "{test}, in its namespaces: {said}");
-        // A name that fits no test runs none, and that is a success too.
-        assert!(said.contains("1 passed"), "{test} is no test: {said}");
-    }
-    false
+    ringbeat_test_support::in_namespaces(&["--net", "--mount", "--propagation", "private"])
 }
 
 /// A bpffs of the test's own.

@@ -15,7 +15,7 @@
 //! set window_size 4     a parameter of the nodes that follow
 //! ```
 //!
-//! `BLESS=1 cargo test -p ringbeat-core --test scenarios` writes the traces anew; read the difference before you commit it.
+//! `BLESS=1 cargo test -p ringbeat-core scenarios` writes the traces anew; read the difference before you commit it.
 //! Deliberately not here: chance, which the simulators have, and views as they come about. The crate `datadriven` would do
 //! for reading such files; what is ours is the form that reads like a dialogue, and that is most of the work.
 
@@ -25,7 +25,7 @@ mod world;
 
 use std::path::{Path, PathBuf};
 
-use crate::world::World;
+use self::world::World;
 
 /// Runs a scenario: the text as it should be.
 fn play(text: &str) -> String {

@@ -1,0 +1,4 @@
+//! The administration library from outside.
+
+mod monitoring;
+mod spelling;

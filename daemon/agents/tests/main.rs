@@ -1,0 +1,11 @@
+//! Real agents, services and units.
+
+mod checks;
+mod common;
+mod fence;
+mod fence_metadata;
+mod ocf;
+mod orders;
+mod script;
+mod service;
+mod systemd;

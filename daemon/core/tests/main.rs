@@ -1,0 +1,4 @@
+//! The policy engine and the ring from outside.
+
+mod policy;
+mod scenarios;

@@ -1,0 +1,6 @@
+//! The command, against a mock daemon and mock nodes.
+
+mod command;
+mod desired;
+mod import;
+mod setup;

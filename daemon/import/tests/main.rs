@@ -1,0 +1,6 @@
+//! The converters, with other engines' files.
+
+mod cib;
+mod corosync;
+mod heartbeat;
+mod keepalived;
