@@ -44,7 +44,10 @@ static void on_message(cpg_handle_t handle, const struct cpg_name *group, uint32
     const uint8_t *bytes = message;
     uint8_t first = size ? bytes[0] : 0;
     for (size_t i = 0; i < size; i++)
-        CHECK(bytes[i] == (uint8_t)(first + i % 251));
+        if (bytes[i] != (uint8_t)(first + i % 251)) {
+            printf("corrupt message\n");
+            exit(1);
+        }
     digest = ((digest * 1000003 + nodeid) * 1000003 + size) * 1000003 + first;
     received++;
     if (!is_quiet || first == 0)

@@ -59,6 +59,9 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     let lab =
         Lab::up(LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() })?;
     let shown = show(&lab, args.crashes);
+    if cfg!(debug_assertions) {
+        println!("\nthis is a development build; `cargo xtask bench` measures the release build");
+    }
     if args.keep {
         println!(
             "\nthe lab is still running: cargo xtask lab --name {} exec n1 -- ringbeat status",

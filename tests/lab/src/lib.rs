@@ -35,6 +35,7 @@ mod pacemaker;
     reason = "system calls that rustix has no safe form of; each block says why it is sound"
 )]
 mod sys;
+mod violation;
 pub mod web;
 
 pub use lab::{

@@ -84,6 +84,10 @@ impl LineClient {
         let end = Instant::now() + TIMEOUT;
         while let Ok(line) = self.incoming.recv_timeout(end.saturating_duration_since(Instant::now())) {
             self.lines.push(line.clone());
+            ensure!(
+                line != "corrupt message",
+                crate::violation::Broken(format!("{} got a {line}", self.name))
+            );
             if line.contains(part) {
                 return Ok(line);
             }

@@ -23,7 +23,7 @@ const PROBE: &str = "ringbeatd --probe";
 /// The options of `kernel-load`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LoadOptions {
-    /// Directory with ringbeat and ringbeatd [default: a release build]
+    /// Directory with ringbeat and ringbeatd [default: the build that the tests use]
     #[arg(long, value_name = "DIR")]
     bin_dir: Option<PathBuf>,
     /// 6.1, 6.12 or the name of a Debian kernel package; may be repeated
@@ -35,7 +35,7 @@ pub(crate) struct LoadOptions {
 }
 
 pub(crate) fn run(cache: &CacheDirectory, target: &Path, options: &LoadOptions, report: &mut TestReport) {
-    let bin_dir = options.bin_dir.clone().unwrap_or_else(|| target.join("release"));
+    let bin_dir = options.bin_dir.clone().unwrap_or_else(|| target.join("debug"));
     let what = options.run.as_ref().map_or(PROBE.to_owned(), |script| script.display().to_string());
     for kernel in &options.kernel {
         let result = boot(cache, kernel, &bin_dir, options.run.as_deref());

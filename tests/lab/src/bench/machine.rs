@@ -52,7 +52,7 @@ pub(crate) struct Stall {
     /// When it ended, by the boot-time clock.
     pub(super) until_ns: u64,
     /// How long it was.
-    pub(super) ms: f64,
+    pub(crate) ms: f64,
     /// What stood still.
     pub(super) of: What,
     /// Where; none if it was all of them.

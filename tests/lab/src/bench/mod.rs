@@ -100,6 +100,9 @@ enum Bench {
         /// Keep ten `mon` connections and one scrape a second on every node, and report the daemons' memory
         #[arg(long)]
         monitored: bool,
+        /// With `--resource ocf`, wait out the default grace period instead of setting grace_period_ms = 0
+        #[arg(long)]
+        default_grace: bool,
     },
     /// Random outages of 5 ms to 2.5 s, of one node's ports or the whole network; fails on any fencing or needless restart
     Blips {
@@ -235,8 +238,8 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             let scenario = scenario.context("an address needs a --scenario")?;
             print(args, &failover::run_desired(args, scenario, *runs, *skew)?)
         }
-        Bench::Failover { resource, scenario, runs, skew, .. } => {
-            print(args, &failover::services::run(args, *resource, *scenario, *runs, *skew)?)
+        Bench::Failover { resource, scenario, runs, skew, default_grace, .. } => {
+            print(args, &failover::services::run(args, *resource, *scenario, *runs, *skew, *default_grace)?)
         }
         Bench::Calm { seconds } => print(args, &calm::run(args, *seconds)?),
         Bench::Ring { seconds, runs, cuts } => print(args, &ring::run(args, *seconds, *runs, *cuts)?),

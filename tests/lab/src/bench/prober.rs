@@ -113,11 +113,20 @@ impl Log {
 impl Prober {
     /// Asks all nodes of the lab for this address, when the daemons leave it a processor.
     pub(crate) fn start(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
+        Self::every(lab, address, EVERY_NS)
+    }
+
+    /// The same for the whole length of a test. The full rate takes a quarter of a core, so only `--full` has it.
+    pub(crate) fn watch(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
+        Self::every(lab, address, ringbeat_test_support::usual_or_full(5 * EVERY_NS, EVERY_NS))
+    }
+
+    fn every(lab: &Lab, address: Ipv4Addr, every_ns: u64) -> Result<Self> {
         let asker = Arc::new(Asker::new(lab, address)?);
         let (mut prober, hearer) = (Self::of(Log::default(), Arc::clone(&asker.stop)), Arc::clone(&asker));
         prober.spawn(move |log| {
             let _ = enter_fifo(PRIORITY);
-            asker.ask(clock_gettime(ClockId::Monotonic), EVERY_NS, |note| Log::fresh(log).note(note), || {});
+            asker.ask(clock_gettime(ClockId::Monotonic), every_ns, |note| Log::fresh(log).note(note), || {});
         });
         prober.spawn(move |log| {
             let _ = enter_fifo(PRIORITY);
@@ -178,6 +187,13 @@ impl Prober {
         let answered: HashSet<u64> = answers.iter().map(|answer| answer.sent_ns).collect();
         let asked = self.log().asked.clone();
         longest_unanswered_ns(asked.into_iter().filter(|sent_ns| *sent_ns <= newest_ns), &answered)
+    }
+
+    /// How many requests no node has answered, of those before the newest answer.
+    pub(crate) fn unanswered(&self) -> usize {
+        let answered: HashSet<u64> = self.answers().iter().map(|answer| answer.sent_ns).collect();
+        let newest_ns = answered.iter().max().copied().unwrap_or(u64::MAX);
+        self.log().asked.iter().filter(|sent_ns| **sent_ns < newest_ns && !answered.contains(sent_ns)).count()
     }
 
     /// When the last unanswered request was sent, of those before the newest answer; 0 if there is none. Without any answer, never.

@@ -18,7 +18,7 @@ use super::{
     BenchArgs,
     machine::{Machine, MachineReport},
 };
-use crate::{Cut, Direction, Lab, LabSpec, StartOptions};
+use crate::{Cut, Direction, Lab, LabSpec, StartOptions, violation::after_violations};
 
 /// How long a daemon may take to start, and a program to end.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -99,7 +99,8 @@ pub(crate) fn soak(lab: &Lab, time: Duration, rate: u32) -> Result<Found> {
     let (mut dice, mut shown) = (Dice(7), Instant::now());
     while Instant::now() < soak.end {
         let victim = &names[dice.below(names.len() as u64) as usize];
-        soak.strike(victim, &mut dice)?;
+        soak.strike(victim, &mut dice)
+            .map_err(|error| after_violations(soak.found.violations as usize, error))?;
         thread::sleep(Duration::from_millis(100 + dice.below(900)));
         if shown.elapsed() > PROGRESS {
             shown = Instant::now();
@@ -108,7 +109,7 @@ pub(crate) fn soak(lab: &Lab, time: Duration, rate: u32) -> Result<Found> {
         }
     }
     for name in &names {
-        soak.gather(name, false)?;
+        soak.gather(name, false).map_err(|error| after_violations(soak.found.violations as usize, error))?;
     }
     Ok(soak.found)
 }

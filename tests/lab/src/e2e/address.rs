@@ -1,6 +1,6 @@
 //! The service address: it moves, it stays, and never two nodes serve it.
 //!
-//! Each fault is made some times over in one lab, `RINGBEAT_RUNS` times if that is set. Whether two nodes ever served
+//! Each fault is made once, three times in one lab with `--full`, or `RINGBEAT_RUNS` times if that is set. Whether two nodes ever served
 //! the address is judged from the fault until all is mended, by a client that asks every node thousands of times a second
 //! and by the gates' own logs.
 
@@ -16,8 +16,7 @@ use ringbeat_control::{Status, ViewReport};
 
 use super::{
     ALL, ALONE, Broken, Ctx, Test,
-    expect::{Ear, all_up, status, wait},
-    forge::wait_or_broken,
+    expect::{Ear, all_up, status, wait, wait_or_broken},
 };
 use crate::{
     Cut, Lab, LabSpec, Node, ProcessState, StartOptions,
@@ -83,7 +82,10 @@ pub(super) const ADDRESS: &str = "10.78.0.100";
 
 /// How often a fault is made.
 pub(super) fn runs() -> usize {
-    std::env::var("RINGBEAT_RUNS").ok().and_then(|runs| runs.parse().ok()).unwrap_or(3)
+    std::env::var("RINGBEAT_RUNS")
+        .ok()
+        .and_then(|runs| runs.parse().ok())
+        .unwrap_or(ringbeat_test_support::usual_or_full(1, 3))
 }
 
 /// The address moves or stays as the fault asks for, and is never on two nodes.

@@ -11,8 +11,7 @@ use ringbeat_control::QuorumReport;
 use super::{
     ALL, Broken, Ctx, Test,
     address::{LONG, holder},
-    expect::{PATIENCE, client, quiet, status, wait},
-    forge::wait_or_broken,
+    expect::{PATIENCE, client, quiet, status, wait, wait_or_broken},
     quorum::Watch,
     services::{report, runs_on},
     views::configure,

@@ -15,8 +15,8 @@ use rustix::process::Signal;
 use super::{
     ALL, ALONE, Broken, Ctx, TIMEOUT, Test,
     expect::{
-        Ears, PATIENCE, all_up, client, cluster, edge, is_called, is_of_views, lost, name, quiet, status,
-        wait,
+        Ears, LAN_INTERVAL_MS, PATIENCE, all_up, client, cluster, edge, is_called, is_of_views, lost, name,
+        quiet, status, wait,
     },
 };
 use crate::{
@@ -262,7 +262,7 @@ fn planned_restart(ctx: &mut Ctx) -> Result<()> {
         let lost_after = losses()?;
         let is_lost = lost_after.iter().zip(&lost_before).any(|(after, before)| after > before);
         // A machine that stands still loses some by itself.
-        let excused = !machine.stalls().is_empty();
+        let excused = machine.stalls().iter().any(|stall| stall.ms >= LAN_INTERVAL_MS);
         ensure!(!is_lost || excused, "beats were lost: {lost_before:?}, then {lost_after:?}");
         let told = client(&n2)?.events(None, None)?;
         let accuses = |event: &&EventRecord| {

@@ -17,8 +17,7 @@ use ringbeat_core::policy::desired::Role;
 use super::{
     ALL, Broken, Ctx, Test,
     changes::{AWAY_MS, hand_over},
-    expect::{all_up, quiet, status, wait},
-    forge::wait_or_broken,
+    expect::{all_up, quiet, status, wait, wait_or_broken},
     services::{LONG, answers, double, holder, is_at_rest, runs_on, stays},
     sheet::{Sheet, settled},
     views::{configure, restart},
@@ -302,7 +301,7 @@ fn ends_itself(ctx: &mut Ctx) -> Result<()> {
     apply(&lab.node("n1")?, &shop()?.replacen("[cluster]\n", policy, 1))?;
     wait("the service answers", || Ok(answers(&lab)?.is_some()))?;
     let held = answers(&lab)?.context("somebody answers")?;
-    let (node, prober) = (lab.node(&held)?, Prober::start(&lab, ADDRESS.parse::<Ipv4Addr>()?)?);
+    let (node, prober) = (lab.node(&held)?, Prober::watch(&lab, ADDRESS.parse::<Ipv4Addr>()?)?);
     wait("the client hears it", || Ok(!prober.answers().is_empty()))?;
     lab.cut(&Cut::node(&held))?;
     wait_or_broken("its daemon ends", || Ok(node.daemon_state()? == ProcessState::Dead))?;

@@ -14,15 +14,17 @@ use anyhow::{Context, Result, bail, ensure};
 use ringbeat_control::{Client, EdgeReport, EdgeState, EventRecord, LinkReport, PeerReport, Status};
 use serde_json::json;
 
-use super::Ctx;
+use super::{Broken, Ctx};
 use crate::{Lab, LabSpec, Node, control::Line};
 
 /// How long anything that must happen may take.
 pub(super) const PATIENCE: Duration = Duration::from_secs(15);
 /// For how long nothing more may be told before the tellings are compared: many deadlines of `fast` and `lan`.
 const QUIET: Duration = Duration::from_millis(600);
+/// The heartbeat interval of profile `lan`. A shorter stall of the machine loses no heartbeat.
+pub(super) const LAN_INTERVAL_MS: f64 = 5.0;
 /// How often a state that must come is looked at.
-const LOOK: Duration = Duration::from_millis(5);
+const LOOK: Duration = Duration::from_millis(10);
 /// Samples of a counter that a probe on its way makes jump.
 const SAMPLES: usize = 20;
 
@@ -57,6 +59,7 @@ pub(super) fn wait_for(patience: Duration, what: &str, is: impl Fn() -> Result<b
     loop {
         match is() {
             Ok(true) => return Ok(()),
+            Err(error) if error.is::<Broken>() => return Err(error),
             Ok(false) if Instant::now() < end => {}
             Err(_) if Instant::now() < end => {}
             Ok(false) => bail!("not within {patience:?}: {what}"),
@@ -64,6 +67,14 @@ pub(super) fn wait_for(patience: Duration, what: &str, is: impl Fn() -> Result<b
         }
         thread::sleep(LOOK);
     }
+}
+
+/// Waits for a state that safety depends on, such as the end of a minority's lease. No stall lasts as long as the
+/// timeout, so the error is [`Broken`] unless the state cannot be read.
+pub(super) fn wait_or_broken(what: &str, is: impl Fn() -> Result<bool>) -> Result<()> {
+    let Err(error) = wait(what, &is) else { return Ok(()) };
+    ensure!(is().unwrap_or(true), Broken(format!("{error:#}")));
+    Err(error)
 }
 
 /// A connection to the node's daemon.

@@ -16,10 +16,7 @@ use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind, MAGIC};
 use ringbeatd::keys::{Derived, derive};
 use serde_json::{Value, json};
 
-use super::{
-    Broken,
-    expect::{is_of_views, wait},
-};
+use super::{Broken, expect::is_of_views};
 use crate::{Lab, Node, PacketSocket, bench::prober::checksum, boottime_ns};
 
 /// A frame that was seen, and the packet around it.
@@ -179,14 +176,6 @@ pub(super) fn until(what: &str, mut check: impl FnMut() -> Result<bool>) -> Resu
         thread::sleep(Duration::from_millis(5));
     }
     Ok(())
-}
-
-/// Waits for a state that safety depends on, such as the end of a minority's lease. No stall lasts as long as the
-/// timeout, so the error is [`Broken`] unless the state cannot be read.
-pub(super) fn wait_or_broken(what: &str, is: impl Fn() -> Result<bool>) -> Result<()> {
-    let Err(error) = wait(what, &is) else { return Ok(()) };
-    ensure!(is().unwrap_or(true), Broken(format!("{error:#}")));
-    Err(error)
 }
 
 /// Fails if a forged frame with a high sequence number was accepted: the real frames are then dropped as replayed.

@@ -42,7 +42,7 @@ const LOG_LINES: usize = 30;
 pub struct E2eArgs {
     /// Only tests whose name contains one of these
     filter: Vec<String>,
-    /// Also the long sweeps
+    /// Also the long sweeps and the earlier releases, and more repeats within the tests
     #[arg(long)]
     full: bool,
     /// Only list the tests
@@ -57,6 +57,9 @@ pub struct E2eArgs {
     /// Leave the labs of failed tests standing
     #[arg(long)]
     keep: bool,
+    /// Show the steps and measurements of tests that pass, too
+    #[arg(long)]
+    verbose: bool,
 }
 
 enum Verdict {
@@ -99,7 +102,7 @@ pub fn run(args: &E2eArgs) -> Result<ExitCode> {
     // Whoever repeats tests, or keeps their labs, looks for the failures.
     if args.repeat == 1 && !args.keep && tally.doubtful.len() <= UNSTEADY_MAX {
         for (number, test, reason) in std::mem::take(&mut tally.doubtful) {
-            if is_steady(number, test)? {
+            if is_steady(args, number, test)? {
                 tally.failed -= 1;
                 tally.passed += 1;
                 println!("unsteady {}: passed {SECOND_LOOKS} times by itself, after: {reason}", test.name);
@@ -121,11 +124,11 @@ struct Tally<'a> {
 }
 
 /// Whether a test that has failed passes each time when nothing runs beside it.
-fn is_steady(number: usize, test: &Test) -> Result<bool> {
+fn is_steady(args: &E2eArgs, number: usize, test: &Test) -> Result<bool> {
     for look in 1..=SECOND_LOOKS {
         let mut shown = String::new();
         let lab = format!("{PREFIX}.{}.{number}.{look}", std::process::id());
-        if let Verdict::Failed(reason) | Verdict::Broken(reason) = isolated(test, &lab, false, &mut shown)? {
+        if let Verdict::Failed(reason) | Verdict::Broken(reason) = isolated(args, test, &lab, &mut shown)? {
             println!("{shown}FAILED {} again: {reason}", test.name);
             return Ok(false);
         }
@@ -140,7 +143,7 @@ fn one<'a>(args: &E2eArgs, number: usize, test: &'a Test, tally: &Mutex<Tally<'a
     let lab = format!("{PREFIX}.{}.{number}", std::process::id());
     let verdict = match missing(test.needs) {
         Some(reason) => Verdict::Skipped(reason),
-        None => isolated(test, &lab, args.keep, &mut shown)?,
+        None => isolated(args, test, &lab, &mut shown)?,
     };
     let verdict = match verdict {
         Verdict::Skipped(reason) if env::var("CI").is_ok_and(|value| value == "true") => {
@@ -198,12 +201,13 @@ fn matches(args: &E2eArgs, test: &Test) -> bool {
 }
 
 /// Runs one test in a process of its own, and ends its labs; what is worth showing goes to `shown`.
-fn isolated(test: &Test, lab: &str, keep: bool, shown: &mut String) -> Result<Verdict> {
+fn isolated(args: &E2eArgs, test: &Test, lab: &str, shown: &mut String) -> Result<Verdict> {
     fs::create_dir_all(root())?;
     let said_path = root().join(format!(".{lab}.out.{}", std::process::id()));
     let said = File::create(&said_path).with_context(|| format!("cannot write {}", said_path.display()))?;
     let mut child = Command::new(program("ringbeat-lab")?)
         .args(["e2e-run", test.name, lab])
+        .envs(args.full.then_some((ringbeat_test_support::FULL, "1")))
         .stdin(Stdio::null())
         .stdout(said.try_clone()?)
         .stderr(said)
@@ -221,15 +225,23 @@ fn isolated(test: &Test, lab: &str, keep: bool, shown: &mut String) -> Result<Ve
         Some(status) if status.code().is_some() => Verdict::Failed(last),
         Some(status) => Verdict::Failed(format!("it died: {status}")),
     };
+    let own_labs: Vec<String> = labs()?.into_iter().filter(|name| belongs(name, lab)).collect();
+    // A daemon that has broken an assertion looks like any other daemon that does not answer.
+    let verdict = match verdict {
+        Verdict::Failed(reason) if own_labs.iter().any(|name| has_panicked(name)) => {
+            Verdict::Broken(format!("a daemon has panicked: {reason}"))
+        }
+        verdict => verdict,
+    };
     let failed = matches!(verdict, Verdict::Failed(_) | Verdict::Broken(_));
-    if failed {
+    if failed || args.verbose {
         said.lines().for_each(|line| _ = writeln!(shown, "  {line}"));
     }
-    for name in labs()?.into_iter().filter(|name| belongs(name, lab)) {
+    for name in own_labs {
         if failed {
             show_logs(&root().join(&name).join("log"), shown)?;
         }
-        if !(failed && keep) {
+        if !(failed && args.keep) {
             remove(&name)?;
         }
     }
@@ -243,7 +255,7 @@ fn wait(child: &mut Child, patience: Duration) -> Result<Option<ExitStatus>> {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
         }
-        thread::sleep(Duration::from_millis(5));
+        thread::sleep(Duration::from_millis(20));
     }
     child.kill()?;
     child.wait()?;
@@ -264,6 +276,12 @@ fn sweep() -> Result<()> {
         }
     }
     Ok(())
+}
+
+fn has_panicked(lab: &str) -> bool {
+    let logs = fs::read_dir(root().join(lab).join("log")).into_iter().flatten().flatten();
+    logs.filter_map(|log| fs::read(log.path()).ok())
+        .any(|text| String::from_utf8_lossy(&text).contains("panicked at"))
 }
 
 fn belongs(name: &str, lab: &str) -> bool {

@@ -10,8 +10,7 @@ use rustix::process::Signal;
 use super::{
     ALL, Broken, Ctx, Test,
     address::{self, ADDRESS, runs},
-    expect::{PATIENCE, all_up, cluster, link, status, wait},
-    forge::wait_or_broken,
+    expect::{PATIENCE, all_up, cluster, link, status, wait, wait_or_broken},
     services::{LONG, answers, stays},
     state::{command, shell},
 };

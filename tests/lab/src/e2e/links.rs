@@ -11,7 +11,8 @@ use ringbeat_control::{DaemonState, EdgeState, EventRecord, Mode};
 use super::{
     ALL, ALONE, Ctx, Skip, TIMEOUT, Test,
     expect::{
-        Ears, all_up, cluster, edge, is_called, is_of_views, link, lost, name, peer, quiet, status, wait,
+        Ears, LAN_INTERVAL_MS, all_up, cluster, edge, is_called, is_of_views, link, lost, name, peer, quiet,
+        status, wait,
     },
 };
 use crate::{
@@ -201,7 +202,7 @@ fn one_of_two_cut(ctx: &mut Ctx) -> Result<()> {
     let is_lost = after.iter().zip(&before).any(|(after, before)| after > before);
     // A machine that stands still loses some by itself.
     ensure!(
-        !is_lost || !machine.stalls().is_empty(),
+        !is_lost || machine.stalls().iter().any(|stall| stall.ms >= LAN_INTERVAL_MS),
         "beats were lost on the other link: {before:?}, then {after:?}"
     );
     lab.down()

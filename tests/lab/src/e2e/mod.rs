@@ -49,6 +49,7 @@ mod pins;
 mod programs;
 mod promotion;
 mod quorum;
+mod releases;
 mod reload;
 mod reload_links;
 mod resets;
@@ -81,7 +82,7 @@ use anyhow::Result;
 
 pub use frame::{E2eArgs, run, run_one};
 
-use crate::{Lab, LabSpec};
+use crate::{Lab, LabSpec, violation::Broken};
 
 /// How long a test may take unless it says otherwise.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -140,19 +141,6 @@ impl std::fmt::Display for Skip {
 }
 
 impl std::error::Error for Skip {}
-
-/// The error of a test that has seen a promise broken that nothing excuses: two holders, a message or a change lost, a
-/// start before its fencing. Everything else may have been the machine's fault, and gets a second look.
-#[derive(Debug)]
-pub struct Broken(pub String);
-
-impl std::fmt::Display for Broken {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "a promise is broken: {}", self.0)
-    }
-}
-
-impl std::error::Error for Broken {}
 
 impl Ctx {
     /// The usual lab of three nodes and two links, under the test's name.
@@ -234,6 +222,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         libraries::TESTS,
         pacemaker::TESTS,
         upgrade::TESTS,
+        releases::TESTS,
         transitions::TESTS,
         truth::TESTS,
         history::TESTS,

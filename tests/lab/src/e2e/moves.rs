@@ -66,7 +66,7 @@ impl Shop {
         let desired = format!("{desired}\n[defaults]\nresource_stickiness = 1\n");
         apply(&lab.node("n1")?, &desired)?;
         wait("the service answers", || Ok(answers(&lab)?.is_some()))?;
-        let prober = Prober::start(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
+        let prober = Prober::watch(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
         Ok(Self { lab, folder, desired, prober })
     }
 

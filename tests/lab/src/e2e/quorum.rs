@@ -11,8 +11,7 @@ use ringbeat_control::{EventRecord, QuorumReport};
 use super::{
     ALL, Broken, Ctx, Test,
     address::{LONG, holder},
-    expect::{Ear, PATIENCE, all_up, client, quiet, status, wait},
-    forge::wait_or_broken,
+    expect::{Ear, PATIENCE, all_up, client, quiet, status, wait, wait_or_broken},
     views::{all_quorate, configure, restart},
 };
 use crate::{
@@ -63,7 +62,7 @@ impl Watch {
     pub(super) fn on(lab: &Lab) -> Result<Self> {
         let tenures = Tenures::watch(0, false);
         tenures.refresh(lab)?;
-        Ok(Self { tenures, prober: Prober::start(lab, probed(lab)?)? })
+        Ok(Self { tenures, prober: Prober::watch(lab, probed(lab)?)? })
     }
 
     /// A node's daemon is started, and its gates are watched from then on.

@@ -28,8 +28,8 @@ pub(super) const TESTS: &[Test] = &[
 ];
 
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-/// The longest time without an answer from the address. A busy machine stalls for tens of ms.
-const SILENCE_MS: u64 = 100;
+/// The longest time without an answer from the address: less than a failover takes.
+const SILENCE_MS: u64 = 20;
 const SERVICE: &str =
     "[[resource]]\nname = 'idle'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
 const WATCHED: &str = "10.78.0.100/24";
@@ -113,7 +113,11 @@ impl Serving {
     }
 
     pub(super) fn is_undisturbed(&self) -> Result<()> {
+        if self.keeps_gate {
+            self.watch.one_holder()?;
+        }
         let silent_ms = self.watch.prober.longest_unanswered_ns() / 1_000_000;
+        println!("- silent for {silent_ms} ms at most");
         ensure!(silent_ms <= SILENCE_MS, "the address did not answer for {silent_ms} ms");
         let mut starts = 0;
         for name in &NAMES[..2] {

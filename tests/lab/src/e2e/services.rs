@@ -462,7 +462,7 @@ fn addresses_renamed(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
     all_up(&lab)?;
     let addresses: [Ipv4Addr; 2] = [ADDRESS.parse()?, SECOND.parse()?];
-    let probers = [Prober::start(&lab, addresses[0])?, Prober::start(&lab, addresses[1])?];
+    let probers = [Prober::watch(&lab, addresses[0])?, Prober::watch(&lab, addresses[1])?];
     let steps = [
         ("as they are at first", [("one", "n1"), ("two", "n2")]),
         ("renamed where it is", [("first", "n1"), ("two", "n2")]),

@@ -20,8 +20,7 @@ use ringbeat_control::{ChangeReport, ClientError, Committed, StateReport};
 use super::{
     ALL, Broken, Ctx, Test,
     address::LONG,
-    expect::{PATIENCE, all_up, client, status, wait},
-    forge::wait_or_broken,
+    expect::{PATIENCE, all_up, client, status, wait, wait_or_broken},
     views::all_quorate,
 };
 use crate::{Cut, Lab, Node, ProcessState, StartOptions};

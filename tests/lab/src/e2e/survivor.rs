@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::expect::{Ear, all_up, client, status, wait};
-use super::forge::wait_or_broken;
+use super::expect::{Ear, all_up, client, status, wait, wait_or_broken};
 use super::services::{LONG, WATCH, answers, double, stays};
 use super::views::{all_quorate, configure};
 use super::{ALL, Broken, Ctx, Test};
@@ -137,7 +136,7 @@ fn after_a_shutdown(ctx: &mut Ctx) -> Result<()> {
 /// Without `two_node`, too.
 fn after_a_daemon_crash(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, 2, "", "")?;
-    let prober = Prober::start(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
+    let prober = Prober::watch(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
     for _ in 0..2 {
         let (holder, idle) = roles(&lab)?;
         holder.kill()?;

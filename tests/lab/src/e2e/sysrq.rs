@@ -8,8 +8,7 @@ use anyhow::{Result, ensure};
 
 use super::{
     ALL, Broken, Ctx, Test,
-    expect::all_up,
-    forge::wait_or_broken,
+    expect::{all_up, wait_or_broken},
     services::{LONG, holder},
     views::configure,
 };

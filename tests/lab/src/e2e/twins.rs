@@ -31,7 +31,7 @@ fn twin_of_their_node(ctx: &mut Ctx) -> Result<()> {
     apply(&lab.node("n1")?, &format!("{}\n[defaults]\nresource_stickiness = 1\n", shop()?))?;
     wait("the service answers", || Ok(answers(&lab)?.is_some()))?;
     let held = answers(&lab)?.context("somebody answers")?;
-    let prober = Prober::start(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
+    let prober = Prober::watch(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
     wait("the client hears it", || Ok(!prober.answers().is_empty()))?;
 
     let holder = lab.node(&held)?;

@@ -11,9 +11,8 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{
     ALL, Broken, Ctx, Test,
-    expect::{all_up, client, wait},
+    expect::{all_up, client, wait, wait_or_broken},
     fencing::Fence,
-    forge::wait_or_broken,
     services::{LONG, WATCH, answers, double, stays},
     views::{all_quorate, configure},
 };
@@ -65,7 +64,7 @@ impl Pair {
             &format!("{desired}\n[[fence_device]]\nname = \"power\"\nagent = {agent:?}\n"),
         )?;
         wait("the service answers", || Ok(answers(&lab)?.is_some()))?;
-        let prober = Prober::start(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
+        let prober = Prober::watch(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
         Ok(Self { lab, fence, prober })
     }
 

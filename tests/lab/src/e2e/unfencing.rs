@@ -8,8 +8,7 @@ use anyhow::{Result, ensure};
 use ringbeat_core::policy::desired::Role;
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
-use super::expect::{all_up, quiet, wait};
-use super::forge::wait_or_broken;
+use super::expect::{all_up, quiet, wait, wait_or_broken};
 use super::services::{Agent, LONG};
 use super::sheet::settled;
 use super::{ALL, Broken, Ctx, Test};

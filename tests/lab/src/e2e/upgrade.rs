@@ -25,6 +25,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "upgrade/keeps_what_it_reaches", needs: ALL, timeout: LONG, run: keeps_what_it_reaches },
     Test { name: "upgrade/one_node_at_a_time", needs: ALL, timeout: LONG, run: one_at_a_time },
     Test { name: "upgrade/what_runs_stays", needs: ALL, timeout: LONG, run: what_runs_stays },
+    Test { name: "upgrade/builds_are_shown", needs: ALL, timeout: LONG, run: builds_are_shown },
     Test { name: "upgrade/too_far_apart", needs: ALL, timeout: LONG, run: too_far_apart },
     Test { name: "upgrade/state_of_a_later_build", needs: ALL, timeout: LONG, run: state_of_a_later_build },
 ];
@@ -74,7 +75,7 @@ parameters = {{ command = ["/bin/sleep", "100000"] }}
 fn one_at_a_time(ctx: &mut Ctx) -> Result<()> {
     let lab = of_build(ctx, (1, 1))?;
     let held = holder(&lab)?;
-    let prober = Prober::start(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
+    let prober = Prober::watch(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
     wait("it answers", || Ok(!prober.answers().is_empty()))?;
     let nodes: Vec<Node<'_>> = lab.nodes().collect();
     for (done, node) in nodes.iter().enumerate() {
@@ -118,7 +119,7 @@ fn what_runs_stays(ctx: &mut Ctx) -> Result<()> {
     let serving = || -> Result<Option<(String, String)>> { Ok(ask(&lab, "/")?.zip(ask(&lab, PROCESS)?)) };
     wait("the shop answers", || Ok(serving()?.is_some()))?;
     let before = serving()?.context("it answered just before")?;
-    let prober = Prober::start(&lab, web::ADDRESS.parse::<Ipv4Addr>()?)?;
+    let prober = Prober::watch(&lab, web::ADDRESS.parse::<Ipv4Addr>()?)?;
     // By then each disk has the desired state, by which the next daemon knows the address.
     quiet();
     for node in lab.nodes() {
@@ -162,8 +163,8 @@ fn too_far_apart(ctx: &mut Ctx) -> Result<()> {
             && says(&n3, "n1 supports protocol versions 1 to 2 and this node 3 to 4")?)
     })?;
     let [here, there] = [status(&n1)?, status(&n3)?];
+    ensure!(!there.quorate, Broken("n3 is quorate".to_owned()));
     ensure!(here.quorate && here.view.is_some_and(|view| view.members.len() == 2), "n1 and n2 do not go on");
-    ensure!(!there.quorate, "n3 is quorate");
     holder(&lab)?;
     n3.stop(PATIENCE)?;
     n3.start(&StartOptions { speaks: Some((2, 3)), ..StartOptions::default() })?;
@@ -238,5 +239,25 @@ fn keeps_what_it_reaches(ctx: &mut Ctx) -> Result<()> {
     quiet();
     let events = client(&n1)?.events(Some(since), None)?;
     ensure!(events.iter().all(|event| event.kind != "ordered"), "something was done: {events:#?}");
+    lab.down()
+}
+
+/// `--version` of both executables and `ringbeat node` name the same release and commit, and an absent node has none.
+fn builds_are_shown(ctx: &mut Ctx) -> Result<()> {
+    let lab = ctx.running(ctx.spec())?;
+    let n1 = lab.node("n1")?;
+    let printed = |program: &str, arg: &str| Ok(String::from_utf8(n1.output(program, &[arg])?.stdout)?);
+    let version: Result<String> = printed("ringbeatd", "--version");
+    let version = version?.trim().replace("ringbeatd ", "");
+    let commit =
+        version.strip_prefix(concat!(env!("CARGO_PKG_VERSION"), " (")).and_then(|it| it.strip_suffix(')'));
+    let is_commit =
+        |it: &str| it == "unknown" || it.len() == 8 && it.chars().all(|it| it.is_ascii_hexdigit());
+    ensure!(commit.is_some_and(is_commit), "no commit in {version:?}");
+    ensure!(printed("ringbeat", "--version")?.trim() == format!("ringbeat {version}"));
+    let shown_for = |count: usize| Ok(printed("ringbeat", "node")?.matches(&version).count() == count);
+    wait("all three builds are shown", || shown_for(3))?;
+    lab.node("n3")?.stop(PATIENCE)?;
+    wait("two builds are shown", || shown_for(2))?;
     lab.down()
 }

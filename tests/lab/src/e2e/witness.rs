@@ -27,8 +27,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "witness/refuses", needs: ALL, timeout: LONG, run: refuses },
 ];
 
-/// What it may have in memory.
-const RSS_MAX_BYTES: u64 = 15_000_000;
+/// What it may have in memory. The code of a development build is twice as large; `--full` tests the release build.
+const RSS_MAX_BYTES: u64 = if cfg!(debug_assertions) { 30_000_000 } else { 15_000_000 };
 const WEB: &str =
     "[[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
 const BROKEN: &str =

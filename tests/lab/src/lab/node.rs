@@ -60,6 +60,8 @@ pub struct StartOptions {
     pub clock: Option<SkewedClock>,
     /// The oldest and the newest version of messages that it speaks, if it plays another build.
     pub speaks: Option<(u8, u8)>,
+    /// The daemon of another release, in place of this build's.
+    pub executable: Option<PathBuf>,
 }
 
 /// A clock that runs wrong.
@@ -204,7 +206,8 @@ impl Node<'_> {
         let without = without.map(|features| ("RINGBEAT_LAB_WITHOUT".to_owned(), features));
         let plays = options.clock.is_some() || options.speaks.is_some() || is_watched || without.is_some();
         let name = if plays { PLAYING_DAEMON } else { DAEMON };
-        let daemon = state::program(name)?.to_string_lossy().into_owned();
+        let daemon = options.executable.clone().map_or_else(|| state::program(name), Ok)?;
+        let daemon = daemon.to_string_lossy().into_owned();
         let daemon = match self.engine()? {
             Some(Engine::Corosync) => vec!["corosync", "-f"],
             Some(Engine::Ringbeat) => vec![&daemon, "--corosync-conf", COROSYNC_CONF],

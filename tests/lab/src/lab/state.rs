@@ -121,7 +121,7 @@ pub(crate) fn bin_dir() -> Result<PathBuf> {
 pub(crate) fn program(name: &str) -> Result<PathBuf> {
     let path = bin_dir()?.join(name);
     if !path.exists() {
-        bail!("{} is not built: `cargo build --release` first", path.display());
+        bail!("{} is not built: start the lab with `cargo xtask`", path.display());
     }
     Ok(path)
 }

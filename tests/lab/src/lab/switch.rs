@@ -64,7 +64,9 @@ pub(super) fn attach(spec: &LabSpec, switch: ProcessId, slots: &[u8]) -> Result<
     fs::create_dir_all(&links).with_context(|| format!("cannot create {}", links.display()))?;
     spaces::within(switch, NETWORK, || -> Result<()> {
         // The first call makes the maps, a later one for a node that was booted finds them by their pins.
-        let mut ebpf = EbpfLoader::new()
+        // Parsing the kernel's types would take longer than all else here, and the programs need none.
+        let mut ebpf = ringbeatd::sys::blindfold::without_files(EbpfLoader::new)?
+            .btf(None)
             .map_pin_path(CUTS, pins.join(CUTS))
             .map_pin_path(PORTS, pins.join(PORTS))
             .load(object)

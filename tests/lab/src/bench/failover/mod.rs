@@ -31,7 +31,7 @@ use super::{
     prober::{Prober, probed},
     watch::wait_for_peers,
 };
-use crate::{Lab, LabSpec, Node, SkewedClock, StartOptions, boottime_ns, web};
+use crate::{Lab, LabSpec, Node, SkewedClock, StartOptions, boottime_ns, violation::after_violations, web};
 
 /// An address that nobody answers for so long is missed.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -260,15 +260,21 @@ impl Bench<'_> {
         let prober = start(self.lab, self.address)?;
         let tenures = Tenures::watch(if self.is_desired { SERVICE_GATE } else { 0 }, self.skewed);
         let mut all = Vec::new();
+        let failed = |all: &[Seen], error| {
+            let earlier: usize = all.iter().map(|seen| seen.verdict.double()).sum();
+            // Overlaps only: the log of a node that has just booted may not be known yet.
+            after_violations(earlier + tenures.judge(&[]).map_or(0, |verdict| verdict.double()), error)
+        };
         for run in 0..runs {
-            let holder = self.settle()?;
+            let holder = self.settle().map_err(|error| failed(&all, error))?;
             tenures.refresh(self.lab)?;
             drift(run);
             // In this order: no answer is to outlast its tenure.
             tenures.forget();
             prober.forget();
             thread::sleep(LOOK_ON);
-            all.push(self.one(&prober, &tenures, &holder)?);
+            let seen = self.one(&prober, &tenures, &holder).map_err(|error| failed(&all, error))?;
+            all.push(seen);
             ensure!(prober.is_alive(), "the client has died in run {run}");
         }
         Ok(Failover { asked_per_s: prober.asked_per_s(), ..self.result(&all, machine, load)? })

@@ -30,6 +30,7 @@ use crate::{
         watch::wait_for_peers,
     },
     boottime_ns,
+    violation::after_violations,
     web::DIE,
 };
 
@@ -80,11 +81,12 @@ pub(in crate::bench) fn run(
     scenario: Option<Scenario>,
     runs: usize,
     skewed: bool,
+    default_grace: bool,
 ) -> Result<super::monitors::Monitored<Services>> {
     let spec = LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() };
     let lab = Lab::up(spec)?;
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
-    let bench = Bench { lab: &lab, resource, scenario, skewed };
+    let bench = Bench { lab: &lab, resource, scenario, skewed, default_grace };
     let result = super::monitors::around(args.is_monitored(), &lab, || bench.measure(&machine, runs));
     lab.down()?;
     result
@@ -93,7 +95,7 @@ pub(in crate::bench) fn run(
 /// The same in a lab of the caller's, on a machine as it is, with wrong clocks.
 pub(crate) fn run_in(spec: LabSpec, resource: Resource, scenario: Scenario, runs: usize) -> Result<Services> {
     let lab = Lab::up(spec)?;
-    let bench = Bench { lab: &lab, resource, scenario: Some(scenario), skewed: true };
+    let bench = Bench { lab: &lab, resource, scenario: Some(scenario), skewed: true, default_grace: false };
     let result = bench.measure(&Machine::start(false, 0, 0)?, runs);
     lab.down()?;
     result
@@ -104,6 +106,7 @@ struct Bench<'a> {
     resource: Resource,
     scenario: Option<Scenario>,
     skewed: bool,
+    default_grace: bool,
 }
 
 impl Bench<'_> {
@@ -122,9 +125,10 @@ impl Bench<'_> {
                 // Started by a new order: a process that dies again and again is left down for longer each time.
                 version = apply(&self.lab.node("n1")?, &self.desired(run)?)?;
             }
-            let holder = self.settle(&version)?;
+            let failed = |error| after_violations(double, error);
+            let holder = self.settle(&version).map_err(failed)?;
             drift(run);
-            let seen = self.one(&holder, &version)?;
+            let seen = self.one(&holder, &version).map_err(failed)?;
             double += seen.double;
             match seen.back_ms {
                 Some(ms) => back.push(ms),
@@ -166,7 +170,8 @@ impl Bench<'_> {
             }
             Resource::Ocf => {
                 // The bench measures the cluster's own work, and not the wait before it.
-                let cluster = cluster.replacen("[cluster]\n", "[cluster]\ngrace_period_ms = 0\n", 1);
+                let grace = if self.default_grace { "" } else { "grace_period_ms = 0\n" };
+                let cluster = cluster.replacen("[cluster]\n", &format!("[cluster]\n{grace}"), 1);
                 format!("{cluster}name = {NAME:?}\nkind = \"ocf\"\nagent = \"heartbeat:Dummy\"\n")
             }
         })
@@ -196,7 +201,7 @@ impl Bench<'_> {
         // Events are stamped by the clock of whoever tells them.
         let clock = options(&witness, self.skewed)?.clock;
         let true_ns = |ns: u64| clock.map_or(ns, |clock| clock.true_ns(ns));
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + PATIENCE * if self.default_grace { 2 } else { 1 };
         let mut events: Vec<EventRecord>;
         let (back_ms, ordered_ms) = loop {
             events = Client::connect(&witness.socket()?)?.events(Some(before), None)?;

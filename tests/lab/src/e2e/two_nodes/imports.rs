@@ -140,7 +140,7 @@ pub(super) fn keepalived(ctx: &mut Ctx) -> Result<()> {
     ensure!(after == before, "{before:?} became {after:?}");
 
     ctx.step("the master is cut off from its peers, and no client hears both nodes");
-    let prober = Prober::start(lab, ADDRESS.parse()?)?;
+    let prober = Prober::watch(lab, ADDRESS.parse()?)?;
     wait("the address answers", || Ok(!prober.answers().is_empty()))?;
     lab.cut(&Cut::node("n1").links(Links::Service).peer("n2"))?;
     lab.cut(&Cut::node("n1").links(Links::Service).peer("n3"))?;
