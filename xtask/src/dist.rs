@@ -69,8 +69,8 @@ pub(crate) fn make(workspace: &Workspace, args: &DistArgs) -> Result<DistFiles> 
     let bin_dir = match &args.bin_dir {
         Some(dir) => std::path::absolute(dir)?,
         None => {
-            setup::ensure(workspace)?;
-            process::build(workspace)?;
+            crate::bpf::refresh(workspace)?;
+            process::build_shipped(workspace)?;
             workspace.target().join("release")
         }
     };

@@ -133,8 +133,7 @@ impl<'a> Fuzzer<'a> {
         command
             .args(["--features", "ringbeat-fuzz/libfuzzer"])
             .env("RUSTC_WORKSPACE_WRAPPER", env::current_exe().context("cannot find this program")?)
-            .env(COMPILES, "1")
-            .env("RINGBEAT_NO_BPF", "1");
+            .env(COMPILES, "1");
         process::with_progress("building the fuzzer", &mut command).context("the fuzzer does not build")?;
         let folder = workspace.target().join("fuzz");
         let fuzzer = Self {

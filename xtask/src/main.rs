@@ -6,9 +6,11 @@
 //!
 //! Deliberately not here: anything that opens a socket, a namespace or a kernel program.
 
+mod bpf;
 mod dist;
 mod fuzz;
 mod links;
+mod old_releases;
 mod process;
 mod setup;
 mod sim;
@@ -24,7 +26,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand, ValueEnum};
 
-use crate::process::Workspace;
+use crate::process::{Profile, Workspace};
 
 /// The project's own commands.
 #[derive(Debug, Parser)]
@@ -47,7 +49,12 @@ enum Verb {
         /// Accepted for habit's sake: the build is always a release build
         #[arg(long)]
         release: bool,
+        /// Build the earlier releases from git history instead, for the upgrade tests
+        #[arg(long)]
+        old_releases: bool,
     },
+    /// Compile the BPF programs into ebpf/object, after a change in ebpf/ or common/
+    Bpf,
     /// Real nodes on this machine: `lab up`, `lab kill n2`, `lab down`, … (arguments go to the lab)
     #[command(disable_help_flag = true)]
     Lab(Passed),
@@ -59,6 +66,9 @@ enum Verb {
     Bench(Passed),
     /// Run every test and print one closing line that counts
     Test(suite::TestArgs),
+    /// Run, list or repeat end-to-end tests (arguments go to the lab)
+    #[command(disable_help_flag = true)]
+    E2e(Passed),
     /// Simulate clusters and rings, a history for each seed, until one goes wrong
     Sim(sim::SimArgs),
     /// Look for inputs that make a way in panic or hang, until the time is over
@@ -116,22 +126,18 @@ fn run(verb: Verb) -> Result<bool> {
     let workspace = Workspace::find()?;
     match verb {
         Verb::Setup { output } => setup::run(&workspace, output == Output::Json),
-        Verb::Build { release: _ } => {
-            setup::ensure(&workspace)?;
-            process::build(&workspace).map(|()| true)
+        Verb::Build { old_releases: true, .. } => old_releases::build(&workspace).map(|()| true),
+        Verb::Build { .. } => {
+            bpf::refresh(&workspace)?;
+            process::build(&workspace, Profile::Release).map(|()| true)
         }
+        Verb::Bpf => bpf::write(&workspace).map(|()| true),
         Verb::Lab(passed) => lab(&workspace, "lab", &passed.args),
         Verb::Demo(passed) => lab(&workspace, "demo", &passed.args),
         Verb::Bench(passed) => lab(&workspace, "bench", &passed.args),
-        Verb::Test(args) => {
-            setup::ensure(&workspace)?;
-            setup::ensure_testing(&workspace)?;
-            suite::run(&workspace, &args)
-        }
-        Verb::Sim(args) => {
-            setup::ensure(&workspace)?;
-            sim::run(&workspace, &args)
-        }
+        Verb::E2e(passed) => lab(&workspace, "e2e", &passed.args),
+        Verb::Test(args) => suite::run(&workspace, &args),
+        Verb::Sim(args) => sim::run(&workspace, &args),
         Verb::Fuzz(args) => fuzz::run(&workspace, &args),
         Verb::Conformance(passed) => {
             // It runs where the user stands, because its first argument is a path.
@@ -146,11 +152,11 @@ fn run(verb: Verb) -> Result<bool> {
             Err(process::hand_over(&mut cargo))
         }
         Verb::Verify => {
-            setup::ensure(&workspace)?;
+            setup::ensure_linting(&workspace)?;
             verify::run(&workspace)
         }
         Verb::Fix => {
-            setup::ensure(&workspace)?;
+            setup::ensure_linting(&workspace)?;
             verify::fix(&workspace)
         }
         Verb::Tidy => tidy::run(&workspace),
@@ -163,12 +169,15 @@ fn run(verb: Verb) -> Result<bool> {
 fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
     setup::ensure(workspace)?;
     let needs_others = ["--pacemaker", "pacemaker", "corosync", "cpg", "libcpg"];
-    if args.iter().any(|arg| needs_others.iter().any(|word| arg == word) || verb == "bench" && arg == "peers")
-    {
+    let is_other =
+        |arg: &OsString| needs_others.iter().any(|word| arg == word) || verb == "bench" && arg == "peers";
+    if verb == "e2e" || args.iter().any(is_other) {
         setup::ensure_testing(workspace)?;
     }
-    process::build(workspace)?;
-    Err(process::hand_over(workspace.lab().arg(verb).args(args)))
+    bpf::refresh(workspace)?;
+    let profile = if verb == "bench" { Profile::Release } else { Profile::Dev };
+    process::build(workspace, profile)?;
+    Err(process::hand_over(workspace.lab(profile).arg(verb).args(args)))
 }
 
 #[cfg(test)]

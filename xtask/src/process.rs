@@ -18,14 +18,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-/// What `build` compiles: all that a lab starts.
-const BUILT: [&str; 3] = ["ringbeatd", "ringbeat", "ringbeat-lab"];
 /// How many of a child's last lines are kept, to show them if it fails.
 const TAIL_LINES_MAX: usize = 40;
 /// How long one line of progress may get on a terminal.
 const PROGRESS_CHARS_MAX: usize = 100;
 /// How often progress is told where lines cannot be rewritten.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(10);
+
+/// Which build of the executables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Profile {
+    /// With assertions, and quick to compile: for tests, the demo and the lab.
+    Dev,
+    /// As shipped: for packages and benchmarks.
+    Release,
+}
 
 /// Where the project and its build output lie.
 #[derive(Debug)]
@@ -67,6 +74,11 @@ impl Workspace {
     pub(crate) fn cargo(&self) -> Command {
         let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.current_dir(&self.root).env("PATH", search_path());
+        // `cargo run` has set these for xtask. A build script that watches them would run again after each plain `cargo build`.
+        let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+        for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
+            command.env_remove(name);
+        }
         if env::var_os("CARGO_TARGET_DIR").is_some_and(|dir| !dir.is_empty()) {
             command.env("CARGO_TARGET_DIR", &self.target);
         }
@@ -80,9 +92,15 @@ impl Workspace {
         command
     }
 
-    /// The lab's binary, as [`build`] leaves it. It runs where the user stands: its arguments may be paths.
-    pub(crate) fn lab(&self) -> Command {
-        let mut command = Command::new(self.target.join("release/ringbeat-lab"));
+    /// The lab's binary.
+    pub(crate) fn lab(&self, profile: Profile) -> Command {
+        self.built(profile, "ringbeat-lab")
+    }
+
+    /// An executable as [`build`] leaves it. It runs where the user stands: its arguments may be paths.
+    pub(crate) fn built(&self, profile: Profile, name: &str) -> Command {
+        let folder = if profile == Profile::Dev { "debug" } else { "release" };
+        let mut command = Command::new(self.target.join(folder).join(name));
         command.env("PATH", search_path());
         command
     }
@@ -127,13 +145,40 @@ pub(crate) fn hand_over(command: &mut Command) -> anyhow::Error {
     anyhow::Error::new(error).context(cannot_start(command))
 }
 
-/// Builds the daemon, the command and the lab. Cargo is heard only when it compiles, waits or fails.
-pub(crate) fn build(workspace: &Workspace) -> Result<()> {
+/// Whether this is a run of CI, in which nothing may be skipped or repaired.
+pub(crate) fn is_ci() -> bool {
+    env::var("CI").is_ok_and(|ci| ci == "true")
+}
+
+/// Puts the calling thread into SCHED_IDLE. The programs that it starts inherit that.
+pub(crate) fn make_thread_idle() -> Result<()> {
+    let own = std::fs::read_link("/proc/thread-self")?;
+    let id = own.file_name().context("no thread id")?;
+    with_progress("chrt", Command::new("chrt").args(["--idle", "--pid", "0"]).arg(id))
+}
+
+/// Builds the daemon, the command and the lab.
+pub(crate) fn build(workspace: &Workspace, profile: Profile) -> Result<()> {
+    let args = match profile {
+        // There are no examples. Asking for them gives the dependencies the features that they have in tests, so that
+        // nothing is compiled twice.
+        Profile::Dev => {
+            "--examples --bin ringbeatd --bin ringbeat --bin ringbeat-lab --bin ringbeatd-lab --bin ringbeat-vm"
+        }
+        Profile::Release => "--release -p ringbeatd -p ringbeat -p ringbeat-lab",
+    };
+    cargo_build(workspace, args)
+}
+
+/// Builds the daemon and the command as they are shipped.
+pub(crate) fn build_shipped(workspace: &Workspace) -> Result<()> {
+    cargo_build(workspace, "--release -p ringbeatd -p ringbeat")
+}
+
+/// Cargo is heard only when it compiles, waits or fails.
+fn cargo_build(workspace: &Workspace, args: &str) -> Result<()> {
     let mut command = workspace.cargo();
-    command.args(["build", "--locked", "--release"]);
-    for package in BUILT {
-        command.args(["-p", package]);
-    }
+    command.args(["build", "--locked"]).args(args.split(' '));
     if io::stderr().is_terminal() && env::var_os("NO_COLOR").is_none() {
         command.args(["--color", "always"]);
     }
@@ -178,17 +223,35 @@ fn is_lasting_warning(line: &str) -> bool {
 
 /// Runs a child, and shows its standard output line by line, each after `reader` had a look at it; a line
 /// for which it returns false is not shown.
-pub(crate) fn streamed(command: &mut Command, mut reader: impl FnMut(&str) -> bool) -> Result<ExitStatus> {
+pub(crate) fn streamed(command: &mut Command, reader: impl FnMut(&str) -> bool) -> Result<ExitStatus> {
     let mut child = command.stdout(Stdio::piped()).spawn().with_context(|| cannot_start(command))?;
     if let Some(stdout) = child.stdout.take() {
-        each_line(stdout, |line| {
-            if reader(&without_colour(&line)) {
-                // Nobody listens any more: the suite still runs to its end, and is counted.
-                let _ = writeln!(io::stdout(), "{line}");
-            }
-        });
+        show_lines(stdout, reader);
     }
     child.wait().context("cannot wait for a child")
+}
+
+/// The same with its standard error among the lines.
+pub(crate) fn streamed_with_errors(
+    mut command: Command,
+    reader: impl FnMut(&str) -> bool,
+) -> Result<ExitStatus> {
+    let (output, writer) = io::pipe()?;
+    command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+    let mut child = command.spawn().with_context(|| cannot_start(&command))?;
+    // The command holds the pipe's other end.
+    drop(command);
+    show_lines(output, reader);
+    child.wait().context("cannot wait for a child")
+}
+
+fn show_lines(from: impl Read, mut reader: impl FnMut(&str) -> bool) {
+    each_line(from, |line| {
+        if reader(&without_colour(&line)) {
+            // Nobody listens any more: the suite still runs to its end, and is counted.
+            let _ = writeln!(io::stdout(), "{line}");
+        }
+    });
 }
 
 /// Runs a child whose words matter only if it fails: meanwhile one line tells the seconds and its last words.

@@ -24,6 +24,8 @@ use crate::process::{self, Workspace};
 
 /// The linker's version is pinned: 0.10.4 uses the LLVM 22 that the pinned rustc carries, 0.11 wants LLVM 23.
 const BPF_LINKER_VERSION: &str = "0.10.4";
+/// A version that the pinned compiler builds. `.config/nextest.toml` names the oldest that works.
+const NEXTEST_VERSION: &str = "0.9.143";
 
 /// One thing that a machine needs.
 struct Thing {
@@ -44,6 +46,8 @@ enum Source {
     Rustup { file: &'static str },
     /// The linker for kernel programs, compiled from the crate registry.
     BpfLinker,
+    /// cargo-nextest, compiled from the crate registry.
+    Nextest,
     /// cargo-deb, compiled from the crate registry.
     CargoDeb,
     /// promtool, unpacked from a Debian package.
@@ -52,14 +56,17 @@ enum Source {
     Debian { program: &'static str },
 }
 
-const THINGS: [Thing; 7] = [
-    Thing {
-        name: "rust-src",
-        why: "the kernel programs compile Rust's `core` for the BPF target",
-        required: false,
-        without: "the daemon builds only with RINGBEAT_NO_BPF=1",
-        source: Source::Rustup { file: "lib/rustlib/src/rust/library/core/Cargo.toml" },
-    },
+const RUST_SRC: Thing = Thing {
+    name: "rust-src",
+    why: "the kernel programs compile Rust's `core` for the BPF target",
+    required: true,
+    without: "",
+    source: Source::Rustup { file: "lib/rustlib/src/rust/library/core/Cargo.toml" },
+};
+
+/// What the lints need.
+const LINTERS: [Thing; 3] = [
+    RUST_SRC,
     Thing {
         name: "rustfmt",
         why: "`verify` checks the format, `fix` repairs it",
@@ -74,13 +81,30 @@ const THINGS: [Thing; 7] = [
         without: "`verify` and `fix` fail",
         source: Source::Rustup { file: "bin/cargo-clippy" },
     },
+];
+
+/// What it takes to compile the kernel programs, after a change of their sources and for earlier releases.
+const BPF_TOOLS: [Thing; 2] = [
+    RUST_SRC,
     Thing {
         name: "bpf-linker",
-        why: "links the kernel programs (compiles for 3 to 6 minutes on two cores)",
-        required: false,
-        without: "the daemon builds only with RINGBEAT_NO_BPF=1",
+        why: "links the kernel programs",
+        required: true,
+        without: "",
         source: Source::BpfLinker,
     },
+];
+
+const NEXTEST: [Thing; 1] = [Thing {
+    name: "cargo-nextest",
+    why: "it runs the unit tests (compiles for minutes)",
+    required: true,
+    without: "",
+    source: Source::Nextest,
+}];
+
+/// What a lab needs.
+const THINGS: [Thing; 3] = [
     Thing {
         name: "iproute2",
         why: "tests and bench change interfaces and addresses of the lab's nodes with `ip`",
@@ -229,6 +253,8 @@ impl Outcome {
 /// The command itself: tells about everything. False if something that is required is missing.
 pub(crate) fn run(workspace: &Workspace, as_json: bool) -> Result<bool> {
     let mut outcomes = bring(workspace, &THINGS)?;
+    outcomes.extend(bring(workspace, &LINTERS)?);
+    outcomes.extend(bring(workspace, &NEXTEST)?);
     outcomes.extend(bring(workspace, &AGENTS)?);
     outcomes.extend(bring(workspace, &CLUSTER_STACK)?);
     outcomes.extend(bring(workspace, &PEERS)?);
@@ -246,6 +272,21 @@ pub(crate) fn run(workspace: &Workspace, as_json: bool) -> Result<bool> {
 /// on the standard error, because the standard output belongs to that command.
 pub(crate) fn ensure(workspace: &Workspace) -> Result<()> {
     ensure_all(workspace, &THINGS)
+}
+
+/// The same for the lints.
+pub(crate) fn ensure_linting(workspace: &Workspace) -> Result<()> {
+    ensure_all(workspace, &LINTERS)
+}
+
+/// The same for compiling the kernel programs.
+pub(crate) fn ensure_bpf(workspace: &Workspace) -> Result<()> {
+    ensure_all(workspace, &BPF_TOOLS)
+}
+
+/// The same for the runner of the unit tests.
+pub(crate) fn ensure_nextest(workspace: &Workspace) -> Result<()> {
+    ensure_all(workspace, &NEXTEST)
 }
 
 /// The same for what only tests need.
@@ -279,6 +320,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
     let is_there = |thing: &Thing| match thing.source {
         Source::Rustup { file } => has_file(toolchain.as_deref(), file),
         Source::BpfLinker => has_bpf_linker(workspace),
+        Source::Nextest => has_nextest(workspace),
         Source::CargoDeb => has_cargo_deb(workspace),
         Source::Promtool => promtool::is_there(workspace),
         Source::Debian { program } => packages.has(thing.name, program),
@@ -299,7 +341,12 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
             Source::Promtool => {
                 install(thing, promtool::installer(workspace), || promtool::is_there(workspace))
             }
-            _ => install(thing, cargo_install(workspace), || has_bpf_linker(workspace)),
+            Source::Nextest => {
+                install(thing, cargo_install(workspace, thing, NEXTEST_VERSION), || has_nextest(workspace))
+            }
+            _ => install(thing, cargo_install(workspace, thing, BPF_LINKER_VERSION), || {
+                has_bpf_linker(workspace)
+            }),
         };
         states.push((thing, state));
     }
@@ -422,7 +469,7 @@ fn channel_of(toml: &str) -> Option<String> {
 }
 
 /// The folder of the toolchain that compiles this.
-fn toolchain(workspace: &Workspace) -> Option<PathBuf> {
+pub(crate) fn toolchain(workspace: &Workspace) -> Option<PathBuf> {
     let sysroot = process::output_of(workspace.program("rustc").args(["--print", "sysroot"]))?;
     Some(PathBuf::from(sysroot.trim()))
 }
@@ -442,10 +489,15 @@ fn has_bpf_linker(workspace: &Workspace) -> bool {
     said.is_some_and(|said| said.split_whitespace().nth(1) == Some(BPF_LINKER_VERSION))
 }
 
-fn cargo_install(workspace: &Workspace) -> Command {
+fn has_nextest(workspace: &Workspace) -> bool {
+    process::output_of(workspace.cargo().args(["nextest", "--version"])).is_some()
+}
+
+fn cargo_install(workspace: &Workspace, thing: &Thing, version: &str) -> Command {
     let mut command = workspace.cargo();
     // `--force`: cargo's books may say that it is there when the program itself does not run.
-    command.args(["install", "bpf-linker", "--version", BPF_LINKER_VERSION, "--locked", "--force"]);
+    // `--debug`: optimising these tools takes longer than they ever run.
+    command.args(["install", thing.name, "--version", version, "--locked", "--force", "--debug"]);
     command
 }
 
@@ -577,7 +629,7 @@ mod tests {
 
     #[test]
     fn what_is_not_required_says_what_there_is_without_it() {
-        for thing in THINGS.iter().chain(&AGENTS).chain(&CLUSTER_STACK).chain(&PEERS) {
+        for thing in THINGS.iter().chain(&LINTERS).chain(&AGENTS).chain(&CLUSTER_STACK).chain(&PEERS) {
             assert_eq!(thing.required, thing.without.is_empty(), "{}", thing.name);
         }
     }

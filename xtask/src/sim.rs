@@ -11,7 +11,6 @@ use anyhow::{Result, ensure};
 use clap::ValueEnum as _;
 
 use crate::process::{self, Workspace};
-use crate::suite;
 
 /// Seeds where neither they nor a time are given.
 const USUAL: &str = "0..3000";
@@ -113,8 +112,7 @@ impl SimArgs {
 /// A simulator as `cargo xtask test` compiles it: overflows and broken assertions panic.
 fn simulator(workspace: &Workspace) -> Command {
     let mut command = workspace.cargo();
-    command.args(["test", "--locked", "--release"]);
-    suite::checked(&mut command).args(["-p", "ringbeat-sim", "--lib", "--"]);
+    command.args(["test", "--locked", "-p", "ringbeat-sim", "--lib", "--"]);
     command
 }
 

@@ -5,14 +5,12 @@
 //! Deliberately not here: tests (`cargo xtask test`), and anything that writes to the source tree, but for
 //! `fix`.
 
-use std::process::Command;
-
 use anyhow::Result;
 
 use crate::process::{self, Workspace};
-use crate::{links, tidy};
+use crate::{bpf, links, tidy};
 
-/// The kernel programs build for another target, by the build script of `ebpf/object`.
+/// The kernel programs build for another target, by `cargo xtask bpf`.
 const CRATES: [&str; 3] = ["--workspace", "--exclude", "ringbeat-ebpf"];
 
 /// How a gate was passed.
@@ -26,11 +24,10 @@ enum Passage {
 /// A gate by its name.
 type Gate = (&'static str, fn(&Workspace) -> Result<Passage>);
 
-const GATES: [Gate; 8] = [
+const GATES: [Gate; 7] = [
     ("fmt", fmt),
     ("clippy", clippy),
     ("kernel", kernel),
-    ("no-bpf", no_bpf),
     ("tidy", tidy),
     ("links", links),
     ("doc", doc),
@@ -79,37 +76,13 @@ fn fmt(workspace: &Workspace) -> Result<Passage> {
 }
 
 fn clippy(workspace: &Workspace) -> Result<Passage> {
-    process::shown(lints(workspace).args(["--", "-D", "warnings"])).map(passage)
-}
-
-fn lints(workspace: &Workspace) -> Command {
     let mut command = workspace.cargo();
-    command.arg("clippy").args(CRATES).args(["--locked", "--release", "--all-targets"]);
-    command
+    command.arg("clippy").args(CRATES).args(["--locked", "--all-targets", "--", "-D", "warnings"]);
+    process::shown(&mut command).map(passage)
 }
 
 fn kernel(workspace: &Workspace) -> Result<Passage> {
-    process::shown(kernel_clippy(workspace).args(["--", "-D", "warnings"])).map(passage)
-}
-
-/// Clippy over the kernel programs, for their own target and in a folder of their own.
-pub(crate) fn kernel_clippy(workspace: &Workspace) -> Command {
-    let mut command = workspace.cargo();
-    command
-        .args(["clippy", "--locked", "--release", "--package", "ringbeat-ebpf", "--bins"])
-        .args(["-Zbuild-std=core", "--target", "bpfel-unknown-none", "--target-dir"])
-        .arg(workspace.target().join("kernel-lints"))
-        // As in ebpf/object/build.rs; the fields of registers do not matter to a lint, so one machine is as good as another.
-        .env("RUSTC_BOOTSTRAP", "1")
-        .env("RUSTFLAGS", "-Ctarget-cpu=v3 --cfg=bpf_target_arch=\"x86_64\"");
-    command
-}
-
-/// The workspace as it is where the tools for kernel programs are missing.
-fn no_bpf(workspace: &Workspace) -> Result<Passage> {
-    let mut command = lints(workspace);
-    command.arg("--target-dir").arg(workspace.target().join("no-bpf")).args(["--", "-D", "warnings"]);
-    process::shown(command.env("RINGBEAT_NO_BPF", "1")).map(passage)
+    process::shown(bpf::cargo(workspace, "clippy").args(["--", "-D", "warnings"])).map(passage)
 }
 
 fn tidy(workspace: &Workspace) -> Result<Passage> {

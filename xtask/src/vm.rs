@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
 use crate::dist::{self, DistArgs};
-use crate::process::{self, Workspace};
-use crate::setup;
+use crate::process::{self, Profile, Workspace};
+use crate::{bpf, setup};
 
 /// Returns only if the tests cannot be started.
 pub(crate) fn run(workspace: &Workspace, args: &[OsString]) -> Result<bool> {
@@ -17,24 +17,29 @@ pub(crate) fn run(workspace: &Workspace, args: &[OsString]) -> Result<bool> {
 /// The command that runs the tests with these arguments. Its last line is `N passed, N failed`.
 pub(crate) fn command(workspace: &Workspace, args: &[OsString]) -> Result<Command> {
     let has = |word: &str| args.iter().any(|arg| arg.to_string_lossy().split('=').next() == Some(word));
-    let mut added: Vec<OsString> = vec!["--target-dir".into(), workspace.target().into()];
+    bpf::refresh(workspace)?;
+    process::build(workspace, Profile::Dev)?;
+    let mut command = built(workspace, args);
     if !["-h", "--help", "help"].into_iter().any(has) {
         setup::packaging::ensure_guest(workspace)?;
         if !has("kernel-load") {
             setup::packaging::ensure_debian_guest(workspace)?;
             if !has("--deb") {
                 let files = dist::make(workspace, &DistArgs { bin_dir: None, lintian: true })?;
-                added.extend(["--deb".into(), files.deb.into(), "--tarball".into(), files.tarball.into()]);
+                command.arg("--deb").arg(files.deb).arg("--tarball").arg(files.tarball);
             }
-        } else if !has("--bin-dir") {
-            setup::ensure(workspace)?;
-            process::build(workspace)?;
         }
     }
-    let mut command = workspace.cargo();
-    // Paths among the arguments are relative to the user's directory.
-    command.current_dir(std::env::current_dir().context("cannot read the current directory")?);
-    command.args(["run", "--locked", "--quiet", "--package", "ringbeat-vm", "--manifest-path"]);
-    command.arg(workspace.root().join("Cargo.toml")).arg("--").args(args).args(added);
     Ok(command)
+}
+
+/// `vm kernel-load`, where everything is installed and built.
+pub(crate) fn kernel_load(workspace: &Workspace) -> Command {
+    built(workspace, &["kernel-load".into()])
+}
+
+fn built(workspace: &Workspace, args: &[OsString]) -> Command {
+    let mut command = workspace.built(Profile::Dev, "ringbeat-vm");
+    command.args(args).arg("--target-dir").arg(workspace.target());
+    command
 }

@@ -1,4 +1,6 @@
-//! rustfmt and clippy on the files added since the first release. `cargo xtask verify` checks all files.
+//! tidy, the link check, and rustfmt and clippy on the files added since the first release.
+//!
+//! `cargo xtask verify` gives all files to rustfmt and clippy.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,32 +11,25 @@ use serde_json::Value;
 
 use super::report::Tally;
 use crate::process::{self, Workspace};
-use crate::{sources, verify};
+use crate::{bpf, links, sources, tidy};
 
 /// Files that this commit has are not checked.
 const FIRST_RELEASE: &str = "653cc45";
 
-/// Counts rustfmt and clippy as one test each.
+/// Counts each of the four as one test.
 pub(super) fn run(workspace: &Workspace) -> Result<Tally> {
     let new = new_files(workspace)?;
     let mut tally = Tally::of_one(rustfmt(workspace, &new)?);
+    tally.add(Tally::of_one(tidy::run(workspace)?));
+    tally.add(Tally::of_one(links::run(workspace)?));
     let mut clippy = workspace.cargo();
-    // The release profile, whose build scripts and macros the tests need anyway.
-    clippy.args([
-        "clippy",
-        "--locked",
-        "--release",
-        "--all-targets",
-        "--workspace",
-        "--exclude",
-        "ringbeat-ebpf",
-    ]);
+    clippy.args(["clippy", "--locked", "--all-targets", "--workspace", "--exclude", "ringbeat-ebpf"]);
     if !new.iter().any(|file| file.starts_with("benches/")) {
         clippy.args(["--exclude", "ringbeat-benches"]);
     }
     let mut is_clean = has_no_findings(&mut clippy, &new)?;
     if new.iter().any(|file| file.starts_with("ebpf/src/")) {
-        is_clean &= has_no_findings(&mut verify::kernel_clippy(workspace), &new)?;
+        is_clean &= has_no_findings(&mut bpf::cargo(workspace, "clippy"), &new)?;
     }
     tally.add(Tally::of_one(is_clean));
     Ok(tally)

@@ -1,14 +1,15 @@
 //! `cargo xtask test`: runs the suites, and ends with the line `N passed, N failed, N skipped`.
 //!
-//! The simulations need a processor and no timing; the other tests mostly wait. So the simulations run in the background,
-//! at the lowest priority, while the others take their turns. A suite that crashed or counted nothing has failed.
+//! The end-to-end tests mostly wait, and need a processor at once when they do not. So all that needs a processor and no
+//! timing runs beside them at idle priority. A suite that crashed or counted nothing has failed.
 
+mod budget;
 mod lint;
 mod report;
 mod unit;
 
-use std::env;
 use std::process::Command;
+use std::sync::OnceLock;
 use std::thread;
 use std::time::{Instant, SystemTime};
 
@@ -16,10 +17,9 @@ use anyhow::Result;
 use clap::ValueEnum;
 
 use self::report::{Report, Tally};
-pub(crate) use self::unit::checked;
-use self::unit::{Lane, UnitTests};
-use crate::process::{self, Workspace};
-use crate::sim;
+use self::unit::{Selection, UnitTests};
+use crate::process::{self, Profile, Workspace};
+use crate::{bpf, old_releases, setup, sim, vm};
 
 /// How long `--full` runs each simulator with new seeds.
 const SWEEP_MINUTES: u64 = 3;
@@ -27,7 +27,7 @@ const SWEEP_MINUTES: u64 = 3;
 /// A group of tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Suite {
-    /// rustfmt and clippy on the files added since the first release
+    /// tidy, links, and rustfmt and clippy on the files added since the first release
     Lint,
     /// Unit, simulation and documentation tests of every crate
     Unit,
@@ -43,7 +43,7 @@ pub(crate) struct TestArgs {
     /// Run one suite only
     #[arg(long, value_enum)]
     only: Option<Suite>,
-    /// Also: new random seeds, long simulations, a repeat of the end-to-end tests, and the virtual machines
+    /// Also: new seeds, long simulations, the end-to-end tests on the release build, upgrades, and the virtual machines
     #[arg(long, conflicts_with_all = ["only", "filter"])]
     full: bool,
     /// Run only the unit and end-to-end tests whose name contains this
@@ -61,44 +61,105 @@ impl TestArgs {
 pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<bool> {
     let started = Instant::now();
     let report = Report::default();
-    let filter = args.filter.as_deref();
-    if args.includes(Suite::Lint) {
-        report.phase("lint", || lint::run(workspace));
+    let needs_lab = args.includes(Suite::E2e) || args.includes(Suite::Kernel);
+    let is_ready = report.step(budget::SETUP, || prepare(workspace, args))
+        && (!needs_lab || report.step(budget::BUILD, || process::build(workspace, Profile::Dev)));
+    if is_ready {
+        usual_suites(workspace, args, &report);
     }
-    let mut tests = UnitTests::default();
-    if args.includes(Suite::Unit) {
-        report.step("build tests", || UnitTests::build(workspace).map(|built| tests = built));
+    report.elapsed(budget::USUAL, started.elapsed());
+    if is_ready && args.full {
+        long_suites(workspace, &report);
+        report.elapsed(budget::FULL, started.elapsed());
     }
-    let unit = |lane| tests.run(workspace, lane, filter, args.full, &report);
-    thread::scope(|scope| {
-        if args.includes(Suite::Unit) {
-            scope.spawn(|| report.phase("simulations", || unit(Lane::Background)));
-            report.phase("unit", || unit(Lane::Foreground));
-        }
-        // After the unit tests, whose build puts its own executables in the same place.
-        let needs_release = args.includes(Suite::E2e) || args.includes(Suite::Kernel);
-        if !(needs_release && report.step("build release", || process::build(workspace))) {
-            return;
-        }
-        if args.includes(Suite::E2e) {
-            report.phase("e2e", || counted(workspace.lab().arg("e2e").args(filter), &report));
-        }
-        if args.includes(Suite::Kernel) {
-            report.phase("kernel", || counted(xtask(workspace)?.args(["vm", "kernel-load"]), &report));
-        }
-    });
-    if args.full {
-        report.phase("sweeps", || sweeps(workspace));
-        report.phase("e2e again", || counted(workspace.lab().args(["e2e", "--full"]), &report));
-        report.phase("vm", || counted(xtask(workspace)?.arg("vm"), &report));
-    }
-    Ok(report.finish(started.elapsed(), env::var("CI").is_ok_and(|ci| ci == "true")))
+    Ok(report.finish(process::is_ci()))
 }
 
-fn xtask(workspace: &Workspace) -> Result<Command> {
-    let mut command = Command::new(env::current_exe()?);
-    command.current_dir(workspace.root());
-    Ok(command)
+/// Installs everything first, because two phases cannot run apt at once.
+fn prepare(workspace: &Workspace, args: &TestArgs) -> Result<()> {
+    setup::ensure(workspace)?;
+    if args.includes(Suite::Lint) {
+        setup::ensure_linting(workspace)?;
+    }
+    if args.includes(Suite::Unit) {
+        setup::ensure_nextest(workspace)?;
+    }
+    if args.includes(Suite::Unit) || args.includes(Suite::E2e) {
+        setup::ensure_testing(workspace)?;
+    }
+    if args.includes(Suite::Kernel) {
+        setup::packaging::ensure_guest(workspace)?;
+    }
+    bpf::refresh(workspace)
+}
+
+fn usual_suites(workspace: &Workspace, args: &TestArgs, report: &Report) {
+    let tests = UnitTests::new(workspace, args.filter.as_deref(), false);
+    let built = OnceLock::new();
+    let has_unit_tests = || {
+        args.includes(Suite::Unit)
+            && *built.get_or_init(|| report.step(budget::BUILD_TESTS, || tests.build()))
+    };
+    thread::scope(|scope| {
+        in_background(scope, || {
+            if has_unit_tests() {
+                report.phase(budget::SIMULATIONS, || tests.run(Selection::Simulations, report));
+            }
+        });
+        in_background(scope, || {
+            if has_unit_tests() {
+                report.phase(budget::EXAMPLES, || tests.run_examples());
+            }
+            if args.includes(Suite::Lint) {
+                report.phase(budget::LINT, || lint::run(workspace));
+            }
+        });
+        in_background(scope, || {
+            if args.includes(Suite::Kernel) {
+                report.phase(budget::KERNEL, || counted(&mut vm::kernel_load(workspace), report));
+            }
+        });
+        if args.includes(Suite::E2e) {
+            let mut lab = workspace.lab(Profile::Dev);
+            report.phase(budget::E2E, || counted(lab.arg("e2e").args(&args.filter), report));
+        }
+        if has_unit_tests() {
+            report.phase(budget::UNIT, || tests.run(Selection::Others, report));
+        }
+    });
+}
+
+fn long_suites(workspace: &Workspace, report: &Report) {
+    report.phase(budget::BPF, || bpf::reproduce(workspace).map(|()| Tally::of_one(true)));
+    report.step(budget::BUILD_OLD, || old_releases::build(workspace));
+    if !report.step(budget::BUILD_RELEASE, || process::build(workspace, Profile::Release)) {
+        return;
+    }
+    let tests = UnitTests::new(workspace, None, true);
+    thread::scope(|scope| {
+        in_background(scope, || {
+            report.phase(budget::SERIES, || tests.run(Selection::Simulations, report));
+        });
+        in_background(scope, || {
+            report.phase(budget::SWEEPS, || sweeps(workspace));
+        });
+        let mut lab = workspace.lab(Profile::Release);
+        report.phase(budget::E2E_RELEASE, || counted(lab.args(["e2e", "--full"]), report));
+        report.phase(budget::UNIT_FULL, || tests.run(Selection::Others, report));
+    });
+    report.phase(budget::VM, || counted(&mut vm::command(workspace, &[])?, report));
+}
+
+/// Runs `work`, and every program that it starts, at idle priority.
+fn in_background<'scope>(scope: &'scope thread::Scope<'scope, '_>, work: impl FnOnce() + Send + 'scope) {
+    scope.spawn(|| {
+        if let Err(error) = process::make_thread_idle() {
+            eprintln!(
+                "note: background work runs at normal priority, and may disturb timed tests: {error:#}"
+            );
+        }
+        work();
+    });
 }
 
 /// Runs a program that ends with a count of its own.
@@ -123,6 +184,8 @@ fn sweeps(workspace: &Workspace) -> Result<Tally> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use super::*;
 
     #[test]
@@ -134,5 +197,31 @@ mod tests {
         assert_eq!(chosen(None, None), [Suite::Lint, Suite::Unit, Suite::E2e, Suite::Kernel]);
         assert_eq!(chosen(None, Some("lease")), [Suite::Unit, Suite::E2e]);
         assert_eq!(chosen(Some(Suite::Lint), None), [Suite::Lint]);
+    }
+
+    /// `cargo test` lists the suites below as ignored, with the reason, and `cargo test -- --ignored` runs them.
+    fn passes(suite: Suite) {
+        static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+        let _turn = ONE_AT_A_TIME.lock();
+        let args = TestArgs { only: Some(suite), full: false, filter: None };
+        assert!(run(&Workspace::find().unwrap(), &args).unwrap());
+    }
+
+    #[test]
+    #[ignore = "needs root, and installs Debian packages; `cargo xtask test` runs all tests"]
+    fn end_to_end_suite() {
+        passes(Suite::E2e);
+    }
+
+    #[test]
+    #[ignore = "needs root, and downloads QEMU and a kernel; `cargo xtask test` runs all tests"]
+    fn kernel_suite() {
+        passes(Suite::Kernel);
+    }
+
+    #[test]
+    #[ignore = "needs rustfmt, clippy and rust-src; `cargo xtask test` runs all tests"]
+    fn lint_suite() {
+        passes(Suite::Lint);
     }
 }

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use super::budget::Phase;
+
 /// How many of the slowest tests the summary names.
 const SLOWEST: usize = 15;
 
@@ -89,7 +91,8 @@ struct Results {
 
 impl Report {
     /// Runs a suite. One that cannot be run counts as one failure.
-    pub(super) fn phase(&self, name: &str, run: impl FnOnce() -> Result<Tally>) -> Tally {
+    pub(super) fn phase(&self, phase: Phase, run: impl FnOnce() -> Result<Tally>) -> Tally {
+        let name = phase.name;
         println!("== {name}");
         let started = Instant::now();
         let tally = run().unwrap_or_else(|error| {
@@ -99,14 +102,19 @@ impl Report {
         });
         let count = if tally == Tally::default() { String::new() } else { format!("  {tally}") };
         let mut results = self.results();
-        results.phases.push(format!("{name:<14} {:>5} s{count}", started.elapsed().as_secs()));
+        results.phases.push(phase.timed(started.elapsed()) + &count);
         results.total.add(tally);
         tally
     }
 
     /// Runs a phase that has no tests; false if it failed.
-    pub(super) fn step(&self, name: &str, run: impl FnOnce() -> Result<()>) -> bool {
-        self.phase(name, || run().map(|()| Tally::default())).failed == 0
+    pub(super) fn step(&self, phase: Phase, run: impl FnOnce() -> Result<()>) -> bool {
+        self.phase(phase, || run().map(|()| Tally::default())).failed == 0
+    }
+
+    /// Adds the line of a sum of phases.
+    pub(super) fn elapsed(&self, phases: Phase, took: Duration) {
+        self.results().phases.push(phases.timed(took));
     }
 
     pub(super) fn took(&self, test: &str, seconds: f64) {
@@ -138,9 +146,9 @@ impl Report {
     }
 
     /// Prints the summary; true if the run is a success.
-    pub(super) fn finish(&self, took: Duration, in_ci: bool) -> bool {
+    pub(super) fn finish(&self, in_ci: bool) -> bool {
         let results = self.results();
-        print!("{}", results.summary(took, in_ci));
+        print!("{}", results.summary(in_ci));
         results.total.objections(in_ci).is_empty()
     }
 
@@ -150,14 +158,13 @@ impl Report {
 }
 
 impl Results {
-    fn summary(&self, took: Duration, in_ci: bool) -> String {
+    fn summary(&self, in_ci: bool) -> String {
         let mut slowest: Vec<_> = self.times.iter().collect();
         slowest.sort_by(|one, other| other.0.total_cmp(&one.0));
         let mut lines = vec!["== slowest tests".to_owned()];
         lines.extend(slowest.iter().take(SLOWEST).map(|(seconds, name)| format!("{seconds:>7.1} s  {name}")));
-        lines.push("== phases (simulations run beside the others)".to_owned());
+        lines.push("== phases and their budgets (several run at once)".to_owned());
         lines.extend(self.phases.iter().cloned());
-        lines.push(format!("{:<14} {:>5} s", "all", took.as_secs()));
         lines.extend(self.failed.iter().map(|name| format!("failed: {name}")));
         lines.extend(self.total.objections(in_ci));
         let names: String = self.flaky.iter().map(|name| format!(" {name}")).collect();
@@ -207,7 +214,7 @@ mod tests {
     #[test]
     fn a_test_that_passed_when_repeated_is_named_above_the_last_line() {
         let report = Report::default();
-        report.phase("e2e", || {
+        report.phase(crate::suite::budget::E2E, || {
             for line in
                 ["ok a/quick (0.5 s)", "ok a/slow (9.0 s)", "FAILED a/flaky: late", "unsteady a/flaky: .."]
             {
@@ -215,7 +222,7 @@ mod tests {
             }
             Ok(Tally { passed: 3, ..Tally::default() })
         });
-        let summary = report.results().summary(Duration::ZERO, true);
+        let summary = report.results().summary(true);
         assert!(summary.ends_with("passed only when repeated: 1 a/flaky\n3 passed, 0 failed, 0 skipped\n"));
         assert!(
             summary.contains("9.0 s  a/slow\n    0.5 s  a/quick") && !summary.contains("failed: "),

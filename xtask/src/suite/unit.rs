@@ -1,252 +1,165 @@
-//! The tests that cargo builds: compiles them, and runs their executables side by side.
+//! The tests that cargo builds. nextest runs them, with the settings in `.config/nextest.toml`.
 
-use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
-use std::thread;
-use std::time::Instant;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use serde_json::Value;
+use anyhow::{Result, ensure};
 
 use super::report::{Report, Tally};
 use crate::process::{self, Workspace};
 
-/// The project's crates with their optimisation level in tests, where assertions and overflow checks are on. Dependencies
-/// keep the release profile, so that tests and release share one build of them.
-const CHECKED: [(&str, u8); 14] = [
-    ("ringbeat-common", 3),
-    ("ringbeat-core", 3),
-    ("ringbeat-sim", 3),
-    ("ringbeatd", 1),
-    ("ringbeat-store", 1),
-    ("ringbeat-client", 1),
-    ("ringbeat-agents", 0),
-    ("ringbeat-config", 0),
-    ("ringbeat-control", 0),
-    ("ringbeat", 0),
-    ("ringbeat-fuzz", 0),
-    ("ringbeat-lab", 0),
-    ("ringbeat-vm", 0),
-    ("xtask", 0),
-];
-/// The kernel programs build for another target, and the benches are not tests.
-const PACKAGES: [&str; 5] = ["--workspace", "--exclude", "ringbeat-ebpf", "--exclude", "ringbeat-benches"];
 /// The packages of the pure machines and their simulations. No load changes their result.
-const PURE: [&str; 2] = ["daemon/core", "daemon/sim"];
-/// Tests that race two threads or take real-time priority. No other foreground test runs beside them.
-const EXCLUSIVE: [&str; 6] = ["hammer", "gates", "deadline", "realtime", "loans", "witness"];
-/// Executables that run at once in the foreground.
-const JOBS: usize = 2;
-/// How a test says that this machine cannot run it: see daemon/tests/common.
-const SKIPPED: &str = "skipped: ";
+const PURE: &str = "package(ringbeat-core) | package(ringbeat-sim)";
 /// The seed of the property tests, except under `--full`.
 const PROPERTY_SEED: &str = "1";
 
-/// Adds the options with which tests are compiled.
-pub(crate) fn checked(command: &mut Command) -> &mut Command {
-    for (package, level) in CHECKED {
-        for setting in [&format!("opt-level={level}"), "debug-assertions=true", "overflow-checks=true"] {
-            command.arg("--config").arg(format!("profile.release.package.{package}.{setting}"));
-        }
+/// One of the two runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Selection {
+    /// The tests that need a processor and no timing.
+    Simulations,
+    /// All others.
+    Others,
+}
+
+/// The compiled tests. They run without cargo, whose lock another phase may hold.
+pub(super) struct UnitTests<'a> {
+    workspace: &'a Workspace,
+    filter: Option<&'a str>,
+    /// With the long series, and new seeds for the property tests.
+    is_full: bool,
+}
+
+impl<'a> UnitTests<'a> {
+    pub(super) const fn new(workspace: &'a Workspace, filter: Option<&'a str>, is_full: bool) -> Self {
+        Self { workspace, filter, is_full }
     }
-    command
-}
 
-/// When a test executable runs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lane {
-    /// Beside all other suites, at the lowest priority.
-    Background,
-    /// In its turn.
-    Foreground,
-}
+    pub(super) fn build(&self) -> Result<()> {
+        fs::create_dir_all(self.file(""))?;
+        let list = "nextest list --locked --cargo-quiet --list-type binaries-only --message-format json";
+        let metadata = "metadata --locked --quiet --format-version 1 --filter-platform host-tuple";
+        for (args, name) in [(list, "binaries.json"), (metadata, "metadata.json")] {
+            let output = File::create(self.file(name))?;
+            let is_built = process::shown(self.workspace.cargo().args(args.split(' ')).stdout(output))?;
+            ensure!(is_built, "`cargo {args}` failed");
+        }
+        Ok(())
+    }
 
-struct TestExecutable {
-    /// The package's folder, relative to the workspace.
-    package: PathBuf,
-    name: String,
-    path: PathBuf,
-}
-
-/// The compiled tests.
-#[derive(Default)]
-pub(super) struct UnitTests(Vec<TestExecutable>);
-
-impl UnitTests {
-    pub(super) fn build(workspace: &Workspace) -> Result<Self> {
-        let mut command = cargo_test(workspace);
-        command.args(["--no-run", "--message-format", "json-render-diagnostics"]);
-        let mut executables = Vec::new();
-        let status = process::streamed(&mut command, |line| {
-            executables.extend(executable_of(workspace.root(), line));
+    pub(super) fn run(&self, selection: Selection, report: &Report) -> Result<Tally> {
+        let skip_log = self.file(&format!("{selection:?}.skipped"));
+        fs::write(&skip_log, "")?;
+        let mut command = self.nextest();
+        command.env("RINGBEAT_SKIP_LOG", &skip_log).args(match selection {
+            Selection::Simulations => {
+                ["-E".to_owned(), PURE.to_owned(), "--test-threads=2".to_owned()].to_vec()
+            }
+            Selection::Others => ["-E".to_owned(), format!("not ({PURE})")].to_vec(),
+        });
+        let mut count = None;
+        let status = process::streamed_with_errors(command, |line| {
+            count = summary_of(line).or(count);
+            match result_of(line) {
+                Some(("PASS" | "LEAK", seconds, name)) => report.took(name, seconds),
+                Some(("SLOW" | "Summary", ..)) => {}
+                Some((_, _, name)) => {
+                    report.failed(name);
+                    return true;
+                }
+                None => return true,
+            }
             false
         })?;
-        ensure!(status.success(), "the tests do not compile");
-        Ok(Self(executables))
-    }
-
-    pub(super) fn run(
-        &self,
-        workspace: &Workspace,
-        lane: Lane,
-        filter: Option<&str>,
-        new_seeds: bool,
-        report: &Report,
-    ) -> Result<Tally> {
-        let run = |test: &TestExecutable| {
-            let mut command = workspace.program("nice");
-            command.args(["-n", if lane == Lane::Background { "19" } else { "0" }]).arg(&test.path);
-            let folder = workspace.root().join(&test.package);
-            command.env("CARGO_MANIFEST_DIR", &folder).current_dir(folder);
-            // The test harness has no stable way to report times.
-            command.env("RUSTC_BOOTSTRAP", "1").args(["-Zunstable-options", "--report-time"]).args(filter);
-            if !new_seeds {
-                command.env("PROPTEST_RNG_SEED", PROPERTY_SEED);
-            }
-            run_one(&format!("{} {}", test.package.display(), test.name), command, Counts::Last, report)
-        };
-        let is_background = |test: &&TestExecutable| PURE.iter().any(|it| test.package == Path::new(it));
-        let (background, foreground): (Vec<_>, Vec<_>) = self.0.iter().partition(is_background);
-        if lane == Lane::Background {
-            return side_by_side(1, background, &run);
-        }
-        let (exclusive, shared): (Vec<_>, Vec<_>) =
-            foreground.into_iter().partition(|test| EXCLUSIVE.contains(&test.name.as_str()));
-        let mut tally = side_by_side(JOBS, shared, &run)?;
-        tally.add(side_by_side(1, exclusive, &run)?);
-        if !self.0.is_empty() {
-            let mut command = cargo_test(workspace);
-            command.args(["--doc", "--no-fail-fast"]).args(filter);
-            tally.add(run_one("documentation", command, Counts::All, report)?);
-        }
+        let mut tally = Tally::settled(count, status);
+        // To nextest, a test that this machine cannot run has passed.
+        let skipped = fs::read_to_string(skip_log)?;
+        print!("{skipped}");
+        tally.skipped = (skipped.lines().count() as u64).min(tally.passed);
+        tally.passed -= tally.skipped;
         Ok(tally)
     }
-}
 
-fn cargo_test(workspace: &Workspace) -> Command {
-    let mut command = workspace.cargo();
-    checked(command.args(["test", "--locked", "--release"]).args(PACKAGES));
-    command
-}
-
-/// The test executable that a line of cargo's JSON output announces.
-fn executable_of(root: &Path, line: &str) -> Option<TestExecutable> {
-    let message: Value = serde_json::from_str(line).ok()?;
-    let manifest =
-        Path::new(message["manifest_path"].as_str().filter(|_| message["profile"]["test"] == true)?);
-    let folder = manifest.parent()?;
-    Some(TestExecutable {
-        package: folder.strip_prefix(root).unwrap_or(folder).to_owned(),
-        name: message["target"]["name"].as_str()?.to_owned(),
-        path: message["executable"].as_str()?.into(),
-    })
-}
-
-fn side_by_side(
-    jobs: usize,
-    tests: Vec<&TestExecutable>,
-    run: &(impl Fn(&TestExecutable) -> Result<Tally> + Sync),
-) -> Result<Tally> {
-    let queue = Mutex::new(tests.into_iter());
-    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let work = || std::iter::from_fn(next).map(run).collect::<Result<Vec<Tally>>>();
-    thread::scope(|scope| {
-        let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
-        let mut total = Tally::default();
-        for worker in workers {
-            let tallies = worker.join().map_err(|_| anyhow!("a test runner panicked"))??;
-            tallies.into_iter().for_each(|tally| total.add(tally));
+    /// The examples in documentation comments, which nextest does not run.
+    pub(super) fn run_examples(&self) -> Result<Tally> {
+        let mut command = self.workspace.cargo();
+        command.args(["test", "--locked", "--quiet", "--doc", "--no-fail-fast"]).args(self.filter);
+        let (mut count, mut output) = (None::<Tally>, String::new());
+        let status = process::streamed_with_errors(command, |line| {
+            if let Some(counts) = line.strip_prefix("test result: ") {
+                count.get_or_insert_default().add(counts_of(counts));
+            }
+            output.extend([line, "\n"]);
+            false
+        })?;
+        if !status.success() {
+            print!("{output}");
         }
-        Ok(total)
-    })
-}
-
-/// Which `test result:` lines of an output count.
-#[derive(Clone, Copy)]
-enum Counts {
-    /// The executable's own. A failed test that ran itself in a namespace shows that run's line, too.
-    Last,
-    /// One for each crate.
-    All,
-}
-
-/// Runs one executable. Prints one line if it passes, and its whole output if not.
-fn run_one(name: &str, mut command: Command, counts: Counts, report: &Report) -> Result<Tally> {
-    let started = Instant::now();
-    let (mut reader, writer) = io::pipe()?;
-    command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-    let mut child = command.spawn().with_context(|| format!("cannot start the tests of {name}"))?;
-    // The command holds the pipe's other end.
-    drop(command);
-    let mut bytes = Vec::new();
-    reader.read_to_end(&mut bytes)?;
-    let (status, output) = (child.wait()?, String::from_utf8_lossy(&bytes));
-    for (test, seconds) in output.lines().filter_map(time_of) {
-        report.took(&format!("{name} {test}"), seconds);
+        Ok(Tally::settled(count, status))
     }
-    let tally = Tally::settled(count_of(&output, counts), status);
-    let is_clean = tally.failed + tally.skipped == 0;
-    let verdict = if tally.failed == 0 { "ok" } else { "FAILED" };
-    let shown = if is_clean { "" } else { &output };
-    println!("{shown}{verdict} {name}: {tally} ({:.1} s)", started.elapsed().as_secs_f64());
-    if tally.failed != 0 {
-        report.failed(name);
+
+    fn nextest(&self) -> Command {
+        let mut command = self.workspace.cargo();
+        command.args([
+            "nextest",
+            "run",
+            "--no-tests=pass",
+            "--status-level=pass",
+            "--final-status-level=none",
+        ]);
+        command.arg("--binaries-metadata").arg(self.file("binaries.json"));
+        command.arg("--cargo-metadata").arg(self.file("metadata.json")).args(self.filter);
+        // A failure must never be retried, whatever the environment says.
+        command.arg("--retries=0");
+        if self.is_full {
+            command.env("RINGBEAT_FULL", "1");
+        } else {
+            command.env("PROPTEST_RNG_SEED", PROPERTY_SEED);
+        }
+        command
     }
-    Ok(tally)
-}
 
-/// Reads `test a::b ... ok <1.500s>`.
-fn time_of(line: &str) -> Option<(&str, f64)> {
-    let (test, rest) = line.strip_prefix("test ")?.split_once(" ... ")?;
-    Some((test, rest.rsplit_once('<')?.1.strip_suffix("s>")?.parse().ok()?))
-}
-
-fn count_of(output: &str, counts: Counts) -> Option<Tally> {
-    let mut lines = output.lines().filter_map(result_of);
-    let mut tally = lines.next_back()?;
-    if matches!(counts, Counts::All) {
-        lines.for_each(|more| tally.add(more));
+    fn file(&self, name: &str) -> PathBuf {
+        self.workspace.target().join("suite").join(name)
     }
-    // To the harness, a test that gave up has passed.
-    let skips = (output.lines().filter(|line| line.starts_with(SKIPPED)).count() as u64).min(tally.passed);
-    tally.passed -= skips;
-    tally.skipped += skips;
-    Some(tally)
 }
 
-/// Reads `test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; ...`.
-fn result_of(line: &str) -> Option<Tally> {
-    let (_verdict, counts) = line.strip_prefix("test result: ")?.split_once(". ")?;
-    let count = |word: &str| counts.split("; ").find_map(|part| part.strip_suffix(word)?.parse().ok());
-    Some(Tally { passed: count(" passed")?, failed: count(" failed")?, skipped: count(" ignored")? })
+/// Reads `    PASS [   0.012s] ( 3/20) crate::binary test` as verdict, seconds and name.
+fn result_of(line: &str) -> Option<(&str, f64, &str)> {
+    let (verdict, rest) = line.trim_start().split_once(" [")?;
+    let (seconds, rest) = rest.split_once("s] ")?;
+    let name = rest.split_once(") ").map_or(rest, |(_, name)| name);
+    Some((verdict, seconds.trim_start_matches(['>', ' ']).parse().ok()?, name))
+}
+
+/// Reads `Summary [ 1.0s] 3 tests run: 2 passed (1 slow), 1 failed, 9 skipped`. Those were filtered out, and do not count.
+fn summary_of(line: &str) -> Option<Tally> {
+    line.trim_start().strip_prefix("Summary [")?.split_once(" run: ").map(|(_, counts)| counts_of(counts))
+}
+
+fn counts_of(text: &str) -> Tally {
+    let words: Vec<&str> = text.split([' ', ',', ';']).collect();
+    let count =
+        |word: &str| words.windows(2).find(|pair| pair[1] == word).and_then(|pair| pair[0].parse().ok());
+    Tally { passed: count("passed").unwrap_or(0), failed: count("failed").unwrap_or(0), skipped: 0 }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const INNER: &str = "test result: FAILED. 0 passed; 1 failed; 0 ignored; 0 measured; 15 filtered out\n";
-    const OUTER: &str = "test result: FAILED. 14 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out\n";
-
     #[test]
-    fn a_failure_in_a_namespace_is_counted_once() {
-        let output = format!("{INNER}{INNER}{OUTER}");
-        assert_eq!(count_of(&output, Counts::Last), Some(Tally { passed: 14, failed: 1, skipped: 1 }));
-        assert_eq!(count_of(&output, Counts::All).map(|tally| tally.failed), Some(3));
-        assert_eq!(count_of("test a::b ... ok\n", Counts::Last), None);
-    }
-
-    #[test]
-    fn a_test_that_gave_up_is_skipped() {
-        let output = format!("skipped: needs root\n{OUTER}");
-        assert_eq!(count_of(&output, Counts::Last), Some(Tally { passed: 13, failed: 1, skipped: 2 }));
-    }
-
-    #[test]
-    fn times_are_read() {
-        assert_eq!(time_of("test a::b ... ok <1.500s>"), Some(("a::b", 1.5)));
-        assert_eq!(time_of("test a::b ... ok"), None);
+    fn results_and_summaries_are_read() {
+        assert_eq!(result_of("   PASS [   1.500s] ( 3/20) a::b c::d"), Some(("PASS", 1.5, "a::b c::d")));
+        assert_eq!(result_of("   SLOW [> 60.000s] (────) a c"), Some(("SLOW", 60.0, "a c")));
+        assert_eq!(result_of("assertion failed: [1] == [2]"), None);
+        let summary = "  Summary [ 1.0s] 3 tests run: 2 passed (1 slow), 1 failed, 9 skipped";
+        assert_eq!(summary_of(summary), Some(Tally { passed: 2, failed: 1, skipped: 0 }));
+        assert_eq!(summary_of("test result: ok. 1 passed; 0 failed"), None);
+        assert_eq!(
+            counts_of("FAILED. 4 passed; 2 failed; 0 ignored"),
+            Tally { passed: 4, failed: 2, skipped: 0 }
+        );
     }
 }
