@@ -8,6 +8,7 @@
 mod cycles;
 mod lexer;
 mod rules;
+mod unlisted_tests;
 
 use anyhow::Result;
 
@@ -17,7 +18,8 @@ use crate::sources::{self, Finding, Source};
 /// Checks every file of the project; false if something must change.
 pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
     let files = sources::list(workspace)?;
-    let findings: Vec<Finding> = files.iter().flat_map(check).chain(cycles::check(&files)).collect();
+    let mut findings: Vec<Finding> = files.iter().flat_map(check).chain(cycles::check(&files)).collect();
+    findings.extend(unlisted_tests::check(&files));
     Ok(sources::report("tidy", files.len(), &findings))
 }
 
