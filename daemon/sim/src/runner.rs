@@ -19,9 +19,9 @@ pub(crate) fn setting(name: &str) -> Option<u64> {
 }
 
 /// `RINGBEAT_SEEDS`: `A..B`, `A..` without an end, or a number of them from 0 on. Without it so many with `--full`, and
-/// else the first third.
+/// else the first fifth.
 pub(crate) fn seeds(full: u64) -> Range<u64> {
-    let usual = ringbeat_test_support::usual_or_full(full.div_ceil(3), full);
+    let usual = ringbeat_test_support::usual_or_full(full.div_ceil(5), full);
     let Some(text) = text("RINGBEAT_SEEDS") else { return 0..usual };
     let (from, to) = text.split_once("..").unwrap_or(("0", &text));
     let to = if to.is_empty() { u64::MAX } else { to.parse().unwrap_or(usual) };

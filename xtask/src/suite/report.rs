@@ -128,7 +128,7 @@ impl Report {
     /// Takes note of `ok NAME (1.2 s)`, `FAILED NAME: ...` and `unsteady NAME: ...`.
     pub(super) fn read_lab_line(&self, line: &str) {
         let Some((verdict, rest)) = line.split_once(' ') else { return };
-        let name = rest.split([' ', ':']).next().unwrap_or_default();
+        let name = rest.trim_start().split([' ', ':']).next().unwrap_or_default();
         match verdict {
             "ok" => {
                 let seconds =

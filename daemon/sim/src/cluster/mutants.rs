@@ -74,11 +74,28 @@ fn votes_interrupted(plan: &mut Plan) {
     plan.trouble_ns = 1100 * MS;
 }
 
+/// The same, but the new majority is the address's holder. Its daemon stalls, so only its lease can close its gate.
+fn holder_gets_the_votes(plan: &mut Plan) {
+    votes_interrupted(plan);
+    plan.next = Some(vec![3, 1, 1]);
+    for (_, _, fault) in &mut plan.faults {
+        *fault = match *fault {
+            Fault::Reload(slot) => Fault::Reload(2 - slot),
+            Fault::DiskHangs(slot) => Fault::DiskHangs(2 - slot),
+            Fault::Crash(slot) => Fault::Crash(2 - slot),
+            _ => Fault::Parted(0b001),
+        };
+    }
+    plan.faults.push((399 * MS, 600 * MS, Fault::Pause(0)));
+}
+
 #[test]
 fn an_interrupted_change_of_votes_leaves_one_holder() {
-    for seed in 0..20 {
+    for (seed, tune) in
+        (0..10).flat_map(|seed| [votes_interrupted, holder_gets_the_votes].map(|tune| (seed, tune)))
+    {
         let (mut plan, dice) = plan_of(seed);
-        votes_interrupted(&mut plan);
+        tune(&mut plan);
         assert_eq!(history(plan, dice, Without::nothing(), &mut Tally::default()).0, [], "seed {seed}");
     }
 }
@@ -123,7 +140,7 @@ missed! {
     ceiling_forgotten: rising by CeilingForgotten;
     install_early: one_holder by InstallEarly in moving;
     sent_before_announce: one_holder by SentBeforeAnnounce in moving;
-    never_joint: one_holder by NeverJoint in votes_interrupted;
+    never_joint: one_holder by NeverJoint in holder_gets_the_votes;
     parted_early: one_holder by PartedEarly in votes_interrupted;
     ring_block_kept: ring_goes_on by RingBlockKept in firewalled;
     ring_splits_all: served by RingSplitsAll in firewalled_pair;

@@ -52,7 +52,7 @@ pub struct E2eArgs {
     #[arg(long, default_value_t = 1)]
     repeat: u32,
     /// So many tests beside one another; those that need the whole machine come last, one by one
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 3)]
     jobs: usize,
     /// Leave the labs of failed tests standing
     #[arg(long)]

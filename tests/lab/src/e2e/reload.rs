@@ -117,7 +117,7 @@ impl Serving {
             self.watch.one_holder()?;
         }
         let silent_ms = self.watch.prober.longest_unanswered_ns() / 1_000_000;
-        println!("- silent for {silent_ms} ms at most");
+        println!("- the longest silence so far is {silent_ms} ms");
         ensure!(silent_ms <= SILENCE_MS, "the address did not answer for {silent_ms} ms");
         let mut starts = 0;
         for name in &NAMES[..2] {

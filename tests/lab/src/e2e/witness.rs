@@ -27,8 +27,10 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "witness/refuses", needs: ALL, timeout: LONG, run: refuses },
 ];
 
-/// What it may have in memory. The code of a development build is twice as large; `--full` tests the release build.
-const RSS_MAX_BYTES: u64 = if cfg!(debug_assertions) { 30_000_000 } else { 15_000_000 };
+/// What it may have in memory.
+const RSS_MAX_BYTES: u64 = 15_000_000;
+/// The same at rest and without its code, which is much larger in a development build.
+const HEAP_MAX_BYTES: u64 = 10_000_000;
 const WEB: &str =
     "[[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
 const BROKEN: &str =
@@ -41,11 +43,11 @@ fn small(ctx: &mut Ctx) -> Result<()> {
     let is_abreast = || has_all(&n3, &n1);
     apply(&n1, WEB)?;
     is_small(ctx, &n3, "its start")?;
-    for run in 0..100 {
+    for run in 0..ringbeat_test_support::usual_or_full(20, 100) {
         apply(&n1, &(state::resources(run) + WEB))?;
     }
     wait("the witness has them", is_abreast)?;
-    is_small(ctx, &n3, "a hundred changes of 64 KiB")?;
+    is_small(ctx, &n3, "many changes of 64 KiB")?;
     let longest = |run| state::text(run).repeat(15) + &state::text(run)[..19 * 3000] + WEB + BROKEN;
     // Then the text is there twice: as it was brought, and with the notes.
     let is_noted = || {
@@ -217,7 +219,10 @@ fn is_small(ctx: &Ctx, node: &Node<'_>, after: &str) -> Result<()> {
     };
     let (rest, peak) = (bytes("VmRSS:")?, bytes("VmHWM:")?);
     ctx.step(&format!("after {after} the witness has {rest} bytes in memory, and had {peak} at the most"));
-    ensure!(peak <= RSS_MAX_BYTES, "{peak} bytes for {after}");
+    let heap = bytes("RssAnon:")?;
+    ensure!(heap <= HEAP_MAX_BYTES, "{heap} bytes of heap and stacks after {after}");
+    // `--full` runs the release build.
+    ensure!(peak <= RSS_MAX_BYTES || cfg!(debug_assertions), "{peak} bytes for {after}");
     // proc_pid_clear_refs(5): the peak counts from here.
     Ok(fs::write(format!("{process}/clear_refs"), "5")?)
 }

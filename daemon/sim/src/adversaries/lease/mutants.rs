@@ -252,7 +252,7 @@ fn missed(name: &str, series: &Series) {
 }
 
 fn redundant(name: &str, series: &Series) {
-    if let Some(seed) = objects(name, series, CALM)
+    if let Some(seed) = objects(name, series, crate::runner::seeds(CALM).end)
         && let Some((violation, trace)) = series.history(seed, true, &mut Tally::new())
     {
         panic!("{name}, seed {seed}: {violation}\n{}", trace.join("\n"));

@@ -202,7 +202,7 @@ missed! {
     stay_is_visit: safe_delivery by StayIsVisit from 35_200;
     ring_early: agreement by RingEarly from 0;
     nothing_given: agreement by NothingGiven from 0;
-    any_ring: within_view by AnyRing from 0;
+    any_ring: within_view by AnyRing from 700;
     flag_late: agreement by FlagLate from 0;
     rest_again: no_duplication by RestAgain from 0;
     together_guessed: transitional_sets by TogetherGuessed from 0;
