@@ -175,6 +175,8 @@ impl Worker {
             while let Some(report) = self.runner.agents.next() {
                 self.reported(report);
                 self.carry_out();
+                // An action that fails at once leads to the next, so this loop may not end soon either.
+                courtesy.look(boot_ns());
             }
             self.end_round();
             self.wait();

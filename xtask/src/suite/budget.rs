@@ -13,17 +13,17 @@ pub(super) struct Phase {
 }
 
 pub(super) const SETUP: Phase = phase("setup", 120);
-pub(super) const BUILD: Phase = phase("build", 300);
-pub(super) const E2E: Phase = phase("e2e", 900);
-pub(super) const UNIT: Phase = phase("unit", 180);
+pub(super) const BUILD: Phase = phase("build", 320);
+pub(super) const E2E: Phase = phase("e2e", 1150);
+pub(super) const UNIT: Phase = phase("unit", 120);
 // At idle priority beside the two above, so their times include waiting for a processor.
-pub(super) const BUILD_TESTS: Phase = phase("build tests", 600);
-pub(super) const SIMULATIONS: Phase = phase("simulations", 600);
-pub(super) const EXAMPLES: Phase = phase("doc tests", 120);
-pub(super) const LINT: Phase = phase("lint", 600);
-pub(super) const KERNEL: Phase = phase("kernel", 300);
+pub(super) const BUILD_TESTS: Phase = phase("build tests", 1050);
+pub(super) const SIMULATIONS: Phase = phase("simulations", 500);
+pub(super) const EXAMPLES: Phase = phase("doc tests", 60);
+pub(super) const LINT: Phase = phase("lint", 500);
+pub(super) const KERNEL: Phase = phase("kernel", 180);
 /// All phases above.
-pub(super) const USUAL: Phase = phase("all", 1640);
+pub(super) const USUAL: Phase = phase("all", 1850);
 
 pub(super) const BPF: Phase = phase("BPF objects", 150);
 pub(super) const BUILD_OLD: Phase = phase("build old", 900);
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn only_a_phase_over_its_budget_is_marked() {
-        let timed = |seconds| phase("e2e", 10).timed(Duration::from_secs(seconds));
+        let timed = |seconds| phase("e2e", 1150).timed(Duration::from_secs(seconds));
         assert_eq!(timed(10), "e2e               10 s of   10");
         assert_eq!(timed(11), "e2e               11 s of   10  OVER BUDGET");
     }

@@ -56,7 +56,7 @@ fn the_promises_are_kept() {
         }
     }
     println!("{histories} histories: {tally:?}, in {:.0} s", watch.passed().as_secs_f64());
-    assert!(histories < 1000 || tally.has_all(), "hardly a history: {tally:?}");
+    assert!(histories < HISTORIES || tally.has_all(), "hardly a history: {tally:?}");
 }
 
 /// Without a clause, some history must break just this promise; others may be broken, too.
