@@ -470,7 +470,7 @@ fn the_next_daemon_finds_it() {
 
 #[test]
 fn account_folder_limits_and_environment_are_its_own() {
-    let Some(stand) = stand() else { return };
+    let Some(stand) = stand().filter(|_| crate::common::is_root()) else { return };
     let mut service = shell("id -un; pwd; ulimit -n; echo $COLOUR; exec sleep 1000");
     service.user = Some("nobody".to_owned());
     service.directory = Some("/usr".into());

@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn only_a_phase_over_its_budget_is_marked() {
-        let timed = |seconds| phase("e2e", 1150).timed(Duration::from_secs(seconds));
+        let timed = |seconds| phase("e2e", 10).timed(Duration::from_secs(seconds));
         assert_eq!(timed(10), "e2e               10 s of   10");
         assert_eq!(timed(11), "e2e               11 s of   10  OVER BUDGET");
     }

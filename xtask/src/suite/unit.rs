@@ -104,7 +104,7 @@ impl<'a> UnitTests<'a> {
         command.args([
             "nextest",
             "run",
-            "--no-tests=pass",
+            if self.filter.is_some() { "--no-tests=pass" } else { "--no-tests=fail" },
             "--status-level=pass",
             "--final-status-level=none",
         ]);

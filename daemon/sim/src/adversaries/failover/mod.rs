@@ -1,7 +1,7 @@
 //! Failover in simulated clusters: an adversary chooses the views, agents fail and hang, machines die in the middle.
 //!
 //! Views and the order of messages are given as the ring promises them, so this is about the coordinator alone;
-//! `cluster` has the machines below it. `cargo xtask sim --only failover` runs this with many seeds; `RINGBEAT_SEED=123 cargo test --release
+//! `cluster` has the machines below it. `cargo xtask sim --only failover` runs this with many seeds; `RINGBEAT_SEED=123 cargo test
 //! -p ringbeat-sim failover::services_ -- --nocapture` runs one history of each kind and prints it.
 
 pub(crate) mod agents;

@@ -1,7 +1,7 @@
 //! The lease in simulated worlds: the functions of `ringbeat_common::lease` under skewed clocks, loss, delay, replays,
 //! cuts, pauses, kills and reboots, with arbitrary views. No two nodes may ever pass the gate of one resource.
 //!
-//! `RINGBEAT_SEED=123 cargo test --release -p ringbeat-sim no_two_nodes -- --nocapture` runs one history and prints
+//! `RINGBEAT_SEED=123 cargo test -p ringbeat-sim no_two_nodes -- --nocapture` runs one history and prints
 //! it; `RINGBEAT_SEEDS=1000000` runs more than usual. Each clause of the rule, left out, must be missed.
 
 mod adversary;

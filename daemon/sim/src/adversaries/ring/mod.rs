@@ -1,7 +1,7 @@
 //! The ordered ring in simulated worlds: loss, repetition, delay, cuts, pauses, crashes and restarts, under views as an
 //! adversary likes them. What extended virtual synchrony promises must hold in each; `crate::invariants` has a file for each promise.
 //!
-//! `RINGBEAT_SEED=123 cargo test --release -p ringbeat-sim ring::the_promises -- --nocapture` runs one history and prints it;
+//! `RINGBEAT_SEED=123 cargo test -p ringbeat-sim ring::the_promises -- --nocapture` runs one history and prints it;
 //! `RINGBEAT_SEEDS=0..100000` runs more than usual, `RINGBEAT_NODES=16` rings of so many nodes. Each clause of the machine, left out, must be missed.
 
 mod world;

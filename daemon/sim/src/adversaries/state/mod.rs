@@ -1,7 +1,7 @@
 //! The cluster's state in simulated worlds: views as an adversary likes them, crashes, restarts, disks that are slow
 //! or come back empty, fencing, and other electorates. `invariants` has a file for each promise.
 //!
-//! `RINGBEAT_SEED=123 cargo test --release -p ringbeat-sim state::the_promises -- --nocapture` runs one history and prints
+//! `RINGBEAT_SEED=123 cargo test -p ringbeat-sim state::the_promises -- --nocapture` runs one history and prints
 //! it; `RINGBEAT_SEEDS=0..100000` runs more than usual. Each clause of the machine, left out, must be missed.
 
 pub(crate) mod invariants;
