@@ -59,6 +59,12 @@ fn the_promises_are_kept() {
     assert!(histories < HISTORIES || tally.has_all(), "hardly a history: {tally:?}");
 }
 
+#[test]
+fn a_change_that_a_short_history_skips_is_not_reported_lost() {
+    let (broken, _) = history(1_798_484_114_061_661, Mutation::None, false, &mut Tally::default());
+    assert_eq!(broken, []);
+}
+
 /// Without a clause, some history must break just this promise; others may be broken, too.
 fn misses(promise: &str, mutation: Mutation) {
     let mut others = std::collections::BTreeSet::new();

@@ -395,6 +395,10 @@ impl World {
         let before = replica.record().place;
         replica.handle(input.clone());
         let place = replica.record().place;
+        if place != before {
+            // Not only at the next write: a node with a short history may write a later change first.
+            self.log.taken(slot, replica.record());
+        }
         if let Input::Deliver { bytes, .. } = input
             && place.view == before.view
             && place.index > before.index
