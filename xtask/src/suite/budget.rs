@@ -25,16 +25,16 @@ pub(super) const KERNEL: Phase = phase("kernel", 180);
 /// All phases above.
 pub(super) const USUAL: Phase = phase("all", 1850);
 
-pub(super) const BPF: Phase = phase("BPF objects", 150);
-pub(super) const BUILD_OLD: Phase = phase("build old", 900);
-pub(super) const BUILD_RELEASE: Phase = phase("build release", 600);
-pub(super) const SWEEPS: Phase = phase("sweeps", 1000);
-pub(super) const E2E_RELEASE: Phase = phase("e2e release", 2400);
-pub(super) const SERIES: Phase = phase("long series", 1800);
-pub(super) const UNIT_FULL: Phase = phase("long unit", 300);
-pub(super) const VM: Phase = phase("vm", 3600);
+pub(super) const BPF: Phase = phase("BPF objects", 80);
+pub(super) const BUILD_OLD: Phase = phase("build old", 1200);
+pub(super) const BUILD_RELEASE: Phase = phase("build release", 720);
+pub(super) const SWEEPS: Phase = phase("sweeps", 1650);
+pub(super) const E2E_RELEASE: Phase = phase("e2e release", 1950);
+pub(super) const SERIES: Phase = phase("long series", 1500);
+pub(super) const UNIT_FULL: Phase = phase("long unit", 120);
+pub(super) const VM: Phase = phase("vm", 4300);
 /// All phases.
-pub(super) const FULL: Phase = phase("all of --full", 9000);
+pub(super) const FULL: Phase = phase("all of --full", 10_000);
 
 const fn phase(name: &'static str, budget_s: u64) -> Phase {
     Phase { name, budget_s }
