@@ -45,7 +45,8 @@ pub struct Redactor {
     secrets: BTreeSet<String>,
 }
 
-fn is_secret_name(name: &str) -> bool {
+/// Whether a parameter or an option of this name is likely to hold a secret.
+pub fn is_secret_name(name: &str) -> bool {
     let name = name.to_lowercase();
     // Ringbeat's own words: who made a change, and the counters and events of keys and ring tokens.
     let is_own = matches!(name.as_str(), "author" | "keys" | "unknown_key" | "authkey")
@@ -79,7 +80,12 @@ impl Redactor {
             Value::Array(values) => {
                 let words: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
                 self.learn(&words.join(" "));
-                values.iter_mut().for_each(|value| self.hide(name, value, is_free_form, is_secret));
+                self.secrets.extend(secret_arguments(&words).map(str::to_owned));
+                // Of a check or a script, only the program is kept.
+                for (index, value) in values.iter_mut().enumerate() {
+                    let is_argument = name == "command" && index > 0 && value.as_str() != Some("{state}");
+                    self.hide(name, value, is_free_form || is_argument, is_secret);
+                }
             }
             _ if !is_free_form || value.is_bool() || !is_secret && HARMLESS.contains(&name) => {}
             _ => {
@@ -123,6 +129,22 @@ impl Redactor {
         }
         clean + &text[copied..]
     }
+}
+
+/// The values in `-a x`, `-p x`, `-px`, `-u user:x` and `Authorization: Bearer x`, as common clients take them.
+fn secret_arguments<'a>(words: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    let secrets = words.iter().zip(words.iter().skip(1)).filter_map(|(before, word)| match *before {
+        "-a" | "-p" | "-P" | "-w" => Some(*word),
+        "-u" | "--user" => Some(word.split_once(':')?.1),
+        _ => match word.split_once(':') {
+            Some((header, value)) if is_secret_name(header) && !header.contains('/') => {
+                value.rsplit(' ').next()
+            }
+            _ => word.strip_prefix("-p"),
+        },
+    });
+    // After `-p` a number is a port.
+    secrets.filter(|word| word.parse::<u16>().is_err() && !word.starts_with(['-', '/']))
 }
 
 /// The values in `password=x`, `--password x` and `scheme://user:x@host`, in ascending order.
@@ -182,6 +204,22 @@ mod tests {
         redactor.configuration("parameters = { auth = true, passive = \"false\" }");
         assert_eq!(redactor.text("true false https://example.org/hook/s3cr5"), "true false (hidden)");
         assert!(!redactor.configuration("password = s3cr6").contains("s3cr"));
+    }
+
+    #[test]
+    fn the_arguments_of_checks_and_scripts_are_hidden() {
+        let mut redactor = Redactor::default();
+        let hidden = redactor.configuration(
+            r#"[[track]]
+            command = ["/bin/redis-cli", "-p", "6379", "-a", "s3cr1", "-ps3cr2", "other-s3cr"]
+            [[notify]]
+            command = ["/bin/curl", "-u", "me:s3cr3", "-H", "Authorization: Bearer s3cr4", "{state}"]"#,
+        );
+        assert!(
+            !hidden.contains("s3cr") && hidden.contains("/bin/curl") && hidden.contains("{state}"),
+            "{hidden}"
+        );
+        assert_eq!(redactor.text("6379 s3cr1 s3cr2 s3cr3 s3cr4").replace(HIDDEN, "*"), "6379 * * * *");
     }
 
     #[test]

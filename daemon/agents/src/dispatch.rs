@@ -10,6 +10,8 @@ use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::agent::attributes::Slate;
+use crate::agent::secrets::Secrets;
+use crate::agent::systemd::UnitDeaths;
 use crate::agent::{self, Call, Refusal};
 use crate::home::Home;
 use crate::metadata::Metadata;
@@ -61,6 +63,8 @@ pub(crate) struct Lane {
     care: watch::Sender<Care>,
     /// Nothing was done yet in this daemon's life.
     is_new: Cell<bool>,
+    /// Of a systemd unit.
+    deaths: Cell<Option<UnitDeaths>>,
     repeating: RefCell<BTreeMap<u64, Rc<Recall>>>,
 }
 
@@ -220,6 +224,7 @@ impl Desk {
                 keeper: RefCell::new(None),
                 care: watch::Sender::new(Care::default()),
                 is_new: Cell::new(true),
+                deaths: Cell::new(None),
                 repeating: RefCell::default(),
             })
         });
@@ -255,7 +260,7 @@ impl Desk {
             Agent::Service(service) => self.serve(lane, order, service, recalled).await,
             Agent::Systemd(unit) => {
                 let bus = self.settings.bus.as_deref();
-                let done = agent::systemd::act(bus, unit, order.action, order.timeout);
+                let done = agent::systemd::act(bus, unit, order.action, order.timeout, &lane.deaths);
                 self.finish(order, done, recalled).await
             }
             Agent::Fence(_) if order.action == Action::OnAgain => {
@@ -315,7 +320,18 @@ impl Desk {
         let done = async {
             match order.action {
                 Action::Start => keeper.start(order.timeout).await,
-                Action::Stop => keeper.stop(order.timeout / 2).await,
+                Action::Stop => {
+                    let stopped = keeper.stop(order.timeout / 2).await;
+                    // With SIGKILL pending they never run again, and a start here fails until they have ended.
+                    if keeper.is_stuck() && order.accepts_hung && order.is_gated && self.ungated().is_none() {
+                        tracing::warn!(
+                            resource = order.resource,
+                            "some processes hang in the kernel after SIGKILL; the service counts as stopped"
+                        );
+                        return Ok(());
+                    }
+                    stopped
+                }
                 Action::ReloadAgent => keeper.reconfigure(service, order.is_gated),
                 Action::Monitor { .. } => match keeper.monitor(order.timeout).await {
                     (Code::Success, _) => Ok(()),
@@ -377,9 +393,11 @@ impl Desk {
             return self.cancelled(order);
         }
         let mut outcome = Outcome::of(order, (self.settings.clock)());
+        let secrets = Secrets::of(&order.parameters, self.settings.is_secret);
         let ran = match self.prepare(order) {
             // With its time, for the daemon before this one may have used the same numbers.
-            Ok(call) => {
+            Ok(mut call) => {
+                call.command.log.iter_mut().for_each(|log| log.secrets = secrets.clone());
                 match lane.home.room(&format!("{}-{}", order.id, outcome.started_ns), order.is_gated) {
                     Ok(cgroup) => Ok((run(&call.command, cgroup, order.timeout, recalled).await, call)),
                     Err(error) => Err((Code::Generic, error.to_string())),
@@ -411,7 +429,9 @@ impl Desk {
                 return outcome;
             }
         };
-        (outcome.output, outcome.errors) = (ended.output, ended.errors);
+        outcome.errors = secrets.hide(&ended.errors);
+        outcome.output =
+            if order.action == Action::MetaData { ended.output } else { secrets.hide(&ended.output) };
         if let End::Exit(Exit::Exited(status)) = ended.end {
             outcome.exit_status = Some(status);
         }

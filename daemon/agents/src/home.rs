@@ -99,6 +99,18 @@ impl Home {
         is_clear && timeout(KILL_PATIENCE, self.check.lock()).await.is_ok()
     }
 
+    /// Sends SIGKILL to all that runs of the resource, and does not wait.
+    pub(crate) fn kill(&self) {
+        for cgroup in self.places.iter().flat_map(Places::all).flat_map(|path| Cgroup::children(path)) {
+            let _ = cgroup.kill();
+        }
+    }
+
+    /// Whether no process of the resource is left.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.places.iter().flat_map(Places::all).any(|path| populated(path))
+    }
+
     /// Takes away what is empty.
     pub(crate) fn tidy(&self) {
         for path in self.places.iter().flat_map(Places::all) {

@@ -79,6 +79,8 @@ pub struct Settings {
     pub agents_state: PathBuf,
     /// `HA_SBIN_DIR`: `crm_attribute` and the like, which agents call, are written there; it is made.
     pub agents_tools: PathBuf,
+    /// Whether a parameter of this name is a secret. Its value is hidden in what agents write.
+    pub is_secret: fn(&str) -> bool,
 }
 
 /// The face of the thread that does it all.

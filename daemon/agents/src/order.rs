@@ -34,6 +34,8 @@ pub struct Order {
     /// It does not begin later than this, by [`Settings::clock`](crate::Settings::clock), and is [`Code::Cancelled`] then: while it has
     /// waited, or the process stood still, another node may have taken over.
     pub begin_by_ns: Option<u64>,
+    /// The stop of a gated service succeeds once all its processes have been sent SIGKILL, even if some hang in the kernel.
+    pub accepts_hung: bool,
 }
 
 impl Order {
@@ -50,6 +52,7 @@ impl Order {
             every: None,
             is_gated: false,
             begin_by_ns: None,
+            accepts_hung: false,
         }
     }
 }

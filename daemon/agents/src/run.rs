@@ -38,6 +38,7 @@ const FLOOD_PAUSE: Duration = Duration::from_millis(2);
 /// The label of a cgroup whose run has not ended.
 pub(crate) const AT_WORK: &str = "at work";
 const LEFT: &str = "left";
+const CAT: &str = "/bin/cat";
 /// Where agents and services find programs, whatever the daemon's own environment is.
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -201,6 +202,13 @@ async fn start(
     Ok((Process::start(program, cgroup, patience).await?, output, errors))
 }
 
+async fn start_discarding(pipe: OwnedFd) -> io::Result<Process> {
+    let null = || File::options().write(true).open("/dev/null").map(OwnedFd::from);
+    rustix::io::ioctl_fionbio(&pipe, false)?;
+    let command = Command { arguments: vec![CAT.to_owned()], ..Command::default() };
+    Process::start(command.program([pipe, null()?, null()?], None)?, None, KILL_PATIENCE).await
+}
+
 /// One of the streams that it writes.
 struct Stream {
     pipe: Receiver,
@@ -244,14 +252,19 @@ impl Stream {
         }
     }
 
-    /// Discards further output until every writer has closed the pipe.
+    /// Discards further output until every writer has closed the pipe. A process of its own does that, so that the writers
+    /// outlive this daemon.
     fn drain_in_background(&self) {
-        let pipe = self.pipe.as_fd().try_clone_to_owned().and_then(Receiver::from_owned_fd);
-        let Ok(mut pipe) = pipe else { return };
+        if rustix::io::read(&self.pipe, &mut [0; 1]) == Ok(0) {
+            return;
+        }
+        let Ok(pipe) = self.pipe.as_fd().try_clone_to_owned() else { return };
         tokio::task::spawn_local(async move {
-            let mut part = vec![0; PIPE_BYTES / 8];
-            while pipe.read(&mut part).await.is_ok_and(|length| length > 0) {
-                sleep(FLOOD_PAUSE).await;
+            match start_discarding(pipe).await {
+                Ok(process) => drop(process.ended().await),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot run {CAT}; a script's background program may get SIGPIPE")
+                }
             }
         });
     }

@@ -51,6 +51,15 @@ fn debians_agents_are_understood() {
     assert_eq!(stand.run(forged).code, Code::Configured, "a line break in a value is another option");
 }
 
+#[test]
+fn a_password_that_an_agent_echoes_is_hidden() {
+    let Some(stand) = stand() else { return };
+    // Without arguments, cat prints the options that it is given.
+    let outcome =
+        stand.run(order(&stand, Action::Off, "/bin/cat", &[("passwd", "s3cret"), ("plug", "node2")]));
+    assert_eq!(outcome.output, "action=off\npasswd=(hidden)\nplug=node2\n");
+}
+
 fn answer(act: Act, outcome: &Outcome) -> Answer {
     match (act, outcome.code) {
         (Act::Status, Code::Success) => Answer::IsOn,

@@ -66,6 +66,10 @@ pub(super) fn order_of(act: &Act, descriptions: &Descriptions) -> Result<Order, 
         every,
         is_gated: act.fence == Fence::Lease,
         begin_by_ns: None,
+        accepts_hung: !resource
+            .operations
+            .iter()
+            .any(|it| it.action == desired::Action::Stop && it.on_fail.is_some()),
     })
 }
 

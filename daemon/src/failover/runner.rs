@@ -51,6 +51,7 @@ impl ActionRunner {
             clock: boot_ns,
             actions_max,
             bus: None,
+            is_secret: ringbeat_admin::redact::is_secret_name,
             ocf_root: OCF_ROOT.into(),
             agents_state: super::agent_state::directory(config.cluster().control()),
             agents_tools: config.cluster().state().join("tools"),

@@ -2,6 +2,8 @@
 //!
 //! `ocf_log` writes there as long as `HA_LOGFACILITY` is unset. That needs no syslog socket, and the same lines explain a failure.
 
+use super::secrets::Secrets;
+
 /// At most this much of one run is logged.
 const RUN_BYTES_MAX: usize = 64 << 10;
 
@@ -12,11 +14,18 @@ pub(crate) struct AgentLog {
     action: &'static str,
     line: Vec<u8>,
     bytes: usize,
+    pub(crate) secrets: Secrets,
 }
 
 impl AgentLog {
     pub(crate) fn new(resource: &str, action: &'static str) -> Self {
-        Self { resource: resource.to_owned(), action, line: Vec::new(), bytes: 0 }
+        Self {
+            resource: resource.to_owned(),
+            action,
+            line: Vec::new(),
+            bytes: 0,
+            secrets: Secrets::default(),
+        }
     }
 
     pub(crate) fn write(&mut self, part: &[u8]) {
@@ -37,7 +46,7 @@ impl AgentLog {
 
     /// Logs the current line, even if it is incomplete.
     pub(crate) fn flush(&mut self) {
-        let line = String::from_utf8_lossy(&self.line).replace(char::is_control, " ");
+        let line = self.secrets.hide(&String::from_utf8_lossy(&self.line)).replace(char::is_control, " ");
         self.line.clear();
         let (resource, action, line) = (&self.resource, self.action, line.trim());
         if ["ERROR:", "CRIT:", "WARNING:"].iter().any(|level| line.contains(level)) {

@@ -5,6 +5,7 @@ pub(crate) mod fence;
 pub(crate) mod log;
 pub(crate) mod lsb;
 pub(crate) mod ocf;
+pub(crate) mod secrets;
 pub(crate) mod systemd;
 
 use crate::order::Code;

@@ -8,6 +8,7 @@
 //!
 //! Deliberately not here: signals of the bus, which would need a connection that lasts, and drop-ins for units.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
@@ -55,6 +56,30 @@ const NO_JOB: [&str; 4] = [
     "org.freedesktop.systemd1.LoadFailed",
 ];
 
+/// A unit that dies within this time of its start or of its last death has failed, even if systemd restarts it.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+
+/// How often a unit with `Restart=` has died, as far as that was seen.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UnitDeaths {
+    count: u32,
+    /// Its start or its last death; none if that was before this daemon.
+    last: Option<Instant>,
+}
+
+impl UnitDeaths {
+    /// What follows from the present count; none if the unit has failed. A single death is left to systemd.
+    fn after(self, count: u32, now: Instant) -> Option<Self> {
+        match count.saturating_sub(self.count) {
+            0 => Some(Self { count, ..self }),
+            1 if self.last.is_none_or(|last| now >= last + STABLE_AFTER) => {
+                Some(Self { count, last: Some(now) })
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Carries out one action. `bus` is the address of another bus than the system's. To be dropped when it takes longer than its
 /// `timeout`: systemd goes on with its job then.
 pub(crate) async fn act(
@@ -62,6 +87,7 @@ pub(crate) async fn act(
     unit: &str,
     action: Action,
     timeout: Duration,
+    deaths: &Cell<Option<UnitDeaths>>,
 ) -> Result<(), Refusal> {
     if bus.is_none() && !Path::new(BOOTED).exists() {
         return Err((Code::Installed, "systemd is not running on this node".to_owned()));
@@ -70,7 +96,7 @@ pub(crate) async fn act(
     let unit = if has_type { unit.to_owned() } else { format!("{unit}.service") };
     let (began, mut pause) = (Instant::now(), ASK_FIRST);
     loop {
-        match attempt(bus, &unit, action).await {
+        match attempt(bus, &unit, action, deaths).await {
             Err((Code::TimedOut, _)) if began.elapsed() + pause < timeout => sleep(pause).await,
             // What systemd does not know, it does not run.
             Err((Code::Installed, _)) if action == Action::Stop => return Ok(()),
@@ -81,7 +107,12 @@ pub(crate) async fn act(
 }
 
 /// One attempt; [`Code::TimedOut`]: nobody has answered.
-async fn attempt(bus: Option<&str>, unit: &str, action: Action) -> Result<(), Refusal> {
+async fn attempt(
+    bus: Option<&str>,
+    unit: &str,
+    action: Action,
+    deaths: &Cell<Option<UnitDeaths>>,
+) -> Result<(), Refusal> {
     let unreachable = |error| (Code::TimedOut, format!("cannot connect to systemd over D-Bus: {error}"));
     let systemd = Systemd::open(bus).await.map_err(unreachable)?;
     match action {
@@ -92,6 +123,23 @@ async fn attempt(bus: Option<&str>, unit: &str, action: Action) -> Result<(), Re
         action => {
             return Err((Code::Unimplemented, format!("a systemd unit does not support {}", action.name())));
         }
+    }
+    if action == Action::Stop {
+        deaths.set(None);
+    } else if let Some((restarts, is_waiting)) = systemd.restarts(unit).await {
+        let (count, now) = (restarts + u32::from(is_waiting), Instant::now());
+        let started = UnitDeaths { count: restarts, last: Some(now) };
+        let known = if action == Action::Start { Some(started) } else { deaths.get() };
+        let Some(next) = known.unwrap_or(UnitDeaths { count, last: None }).after(count, now) else {
+            // Its processes may be back, so it has to be stopped.
+            deaths.set(known.map(|known| UnitDeaths { count, ..known }));
+            let cause = systemd.failure_cause(unit).await.unwrap_or_default();
+            let why = format!(
+                "{unit} keeps failing{cause}, and systemd restarts it; see `systemctl status {unit}`"
+            );
+            return Err((Code::Generic, why));
+        };
+        deaths.set(Some(next));
     }
     let state = systemd.settled(unit).await?;
     match (action, state.as_str()) {
@@ -169,6 +217,14 @@ impl Systemd {
             }
             pause = (pause * 2).min(ASK_LAST);
         }
+    }
+
+    /// How often systemd has restarted a service, and whether it is waiting to do so again.
+    async fn restarts(&self, unit: &str) -> Option<(u32, bool)> {
+        let path: OwnedObjectPath = self.ask(ROOT, MANAGER, "LoadUnit", &unit).await.ok()?;
+        // In this order a restart between the two questions is not counted twice.
+        let count = self.get(&path, SERVICE, "NRestarts").await.ok()?;
+        Some((count, self.property(&path, "SubState").await.ok()? == "auto-restart"))
     }
 
     /// How a failed service has ended, as in ` (exit-code, status 3)`.
@@ -250,4 +306,20 @@ fn refusal(error: zbus::Error) -> Refusal {
         Code::Generic
     };
     (code, format!("systemd: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_death_of_a_stable_unit_is_left_to_systemd() {
+        let start = Instant::now();
+        let (started, later) = (UnitDeaths { count: 0, last: Some(start) }, start + STABLE_AFTER);
+        assert!(started.after(0, start).is_some() && started.after(1, start).is_none());
+        assert!(started.after(2, later).is_none());
+        let restarted = started.after(1, later).unwrap();
+        assert!(restarted.after(2, later + STABLE_AFTER / 2).is_none());
+        assert!(restarted.after(0, later).is_some(), "a manual restart resets the count");
+    }
 }

@@ -28,6 +28,8 @@ const READY_FIRST: Duration = Duration::from_millis(1);
 const READY_LAST: Duration = Duration::from_millis(50);
 /// What the first of them may take: it may ask a socket that nobody serves yet. Later ones have up to as long as while it runs.
 const READY_LOOK: Duration = Duration::from_millis(500);
+/// Between two looks whether processes that survived SIGKILL have ended.
+const STUCK_POLL: Duration = Duration::from_millis(500);
 /// So far away that it stays down until somebody orders a start.
 const NEVER: Duration = Duration::from_secs(1 << 30);
 
@@ -195,6 +197,11 @@ impl Keeper {
         }
     }
 
+    /// Whether processes have survived SIGKILL.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.answer.borrow().state == State::Stuck
+    }
+
     /// Wishes, and waits for an answer of this kind.
     async fn ask(&mut self, wish: Wish, is_answer: impl Fn(&State) -> bool) -> Result<State, (Code, String)> {
         let number = self.wish.borrow().0 + 1;
@@ -329,13 +336,16 @@ impl Task {
                     self.tell(State::Ending);
                     // What agents have left is the resource's, too: it may have been of another kind.
                     let is_down = self.end(process, patience).await && self.home.clear().await;
+                    if !is_down {
+                        self.home.kill();
+                    }
                     self.home.tidy();
                     if let Err(error) = self.home.orphans.end().await {
                         let hint = "use a kernel with CONFIG_INET_DIAG_DESTROY";
                         tracing::warn!(resource = self.resource, %error, hint, "cannot close the stopped service's connections");
                     }
                     self.tell(if is_down { State::Down } else { State::Stuck });
-                    self.wish.changed().await
+                    self.await_wish().await
                 }
                 (Wish::Watched, None) => tokio::select! {
                     biased;
@@ -390,6 +400,20 @@ impl Task {
                 return;
             }
         }
+    }
+
+    /// Waits for the next wish. Processes that hang in the kernel may end meanwhile.
+    async fn await_wish(&mut self) -> Result<(), watch::error::RecvError> {
+        while self.answer.borrow().state == State::Stuck {
+            if let Ok(changed) = timeout(STUCK_POLL, self.wish.changed()).await {
+                return changed;
+            }
+            if self.settings.cgroups.is_some() && self.home.is_empty() {
+                self.home.tidy();
+                self.tell(State::Down);
+            }
+        }
+        self.wish.changed().await
     }
 
     /// Takes over what a former daemon has started, if its main process still runs; else what is left of it is ended.
@@ -554,7 +578,9 @@ impl Task {
                     self.died(pid, Exit::Unanswering, wish);
                 } else {
                     self.tell(State::Stuck);
-                    self.give_up(stuck().1);
+                    self.start_at = Instant::now() + NEVER;
+                    // It cannot start here again, so it is to move.
+                    self.tell_change(Code::Installed, stuck().1);
                 }
             }
         }

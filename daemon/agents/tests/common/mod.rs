@@ -171,6 +171,7 @@ impl Stand {
 
 fn settings(tree: &Tree, folder: &Path, ocf_root: &str) -> Settings {
     Settings {
+        is_secret: |name| name.contains("pass"),
         cgroups: Some(tree.clone()),
         gate: Ok(()),
         clock: now_ns,
