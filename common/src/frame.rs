@@ -71,6 +71,8 @@ pub mod flags {
     pub const ANSWERS_TESTS: u8 = 1 << 5;
     /// On a test probe: the target is to stay silent.
     pub const TEST_FAULT: u8 = 1 << 6;
+    /// On a frame of the handshake: the sender has had quorum in this incarnation.
+    pub const ESTABLISHED: u8 = 1 << 7;
 }
 
 /// One frame. All numbers are little-endian on the wire; [`Frame::from_bytes`] and [`Frame::to_bytes`] convert.

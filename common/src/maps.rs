@@ -146,8 +146,19 @@ pub struct Desired(pub u64);
 
 /// Fencing keeps the address single, so it needs no lease. A build that knows nothing of this takes it for a leased one.
 const FENCED: u64 = 1 << 16;
+/// The address is on no interface of this node.
+const RELEASED: u64 = 1 << 17;
 
 impl Desired {
+    /// An address that another node may hold. Its packets are forwarded, but none may leave from this node itself.
+    pub const RELEASED: Self = Self(crate::limits::SHUT_GATE as u64 | RELEASED);
+
+    /// Whether it is on no interface of this node.
+    #[inline(always)]
+    pub const fn is_released(self) -> bool {
+        self.0 & RELEASED != 0
+    }
+
     /// Of these parts.
     #[inline(always)]
     pub const fn new(gate: usize, prefix_len: u8, ifindex: u32) -> Self {

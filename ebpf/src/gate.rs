@@ -60,12 +60,12 @@ pub(crate) fn passes_out(ctx: &TcContext) -> bool {
         return true;
     }
     let Some(source) = comes_from(ctx) else { return true };
-    if !passes(&source) {
+    if !passes(&source, is_forwarded(ctx)) {
         return false;
     }
     match advertises(ctx) {
         // Mostly it speaks for its own source, and is counted once.
-        Some(address) if address != source => passes(&address),
+        Some(address) if address != source => passes(&address, is_forwarded(ctx)),
         _ => true,
     }
 }
@@ -75,9 +75,14 @@ pub(crate) fn passes_out(ctx: &TcContext) -> bool {
 /// others, the address's present holder among them, is not.
 #[inline(always)]
 pub(crate) fn passes_local(ctx: &TcContext) -> bool {
+    is_forwarded(ctx) || passes_out(ctx)
+}
+
+/// Whether a leaving packet has come from another host.
+#[inline(always)]
+fn is_forwarded(ctx: &TcContext) -> bool {
     // SAFETY: the kernel keeps the context for the program's run.
-    let forwarded = unsafe { (*ctx.skb.skb).ingress_ifindex } != 0;
-    forwarded || passes_out(ctx)
+    unsafe { (*ctx.skb.skb).ingress_ifindex != 0 }
 }
 
 /// Whether a packet may come in.
@@ -88,7 +93,7 @@ pub(crate) fn passes_in(ctx: &TcContext) -> bool {
     }
     match spoken_to(ctx) {
         None => true,
-        Some(address) => passes(&address),
+        Some(address) => passes(&address, true),
     }
 }
 
@@ -123,7 +128,7 @@ fn is_foreign(ctx: &TcContext, ipv4: u32, ipv6: u32) -> bool {
 pub(crate) fn passes_cgroup(ctx: &SkBuffContext) -> bool {
     // SAFETY: the kernel keeps the context for the program's run.
     let ifindex = unsafe { (*ctx.skb.skb).ifindex };
-    ifindex == maps::LOOPBACK || passes_gate(SERVICE_GATE, clock::now_ns())
+    ifindex == maps::LOOPBACK || passes_gate(SERVICE_GATE, clock::now_ns(), None)
 }
 
 /// The address that a leaving packet is from; of ARP, the one that it speaks for.
@@ -181,9 +186,10 @@ fn read<T: Copy>(ctx: &TcContext, offset: u32) -> Option<T> {
     }
 }
 
-/// Whether a packet of this address may pass.
+/// Whether a packet of this address may pass. One that `is_received` from another host is only forwarded if this node does
+/// not have the address.
 #[inline(always)]
-fn passes(address: &AddressKey) -> bool {
+fn passes(address: &AddressKey, is_received: bool) -> bool {
     // The clock before the table: a run held up between the two passes by the gate that the address had, and is not to be
     // logged as one that passed later.
     let now_ns = clock::now_ns();
@@ -198,7 +204,7 @@ fn passes(address: &AddressKey) -> bool {
             None => return true,
         },
     };
-    passes_gate(gate, now_ns)
+    passes_gate(gate, now_ns, is_received.then_some(address))
 }
 
 /// Whether an address is one that needs no lease. Asked a second time, for the first place may have been given to another
@@ -230,7 +236,7 @@ fn is_alive(now_ns: u64) -> bool {
 /// once more. Whether it is the first is asked before the gate is: the daemon clears the log, then opens, so who finds
 /// it clear and the gate open passes by the new opening.
 #[inline(always)]
-fn passes_gate(gate: usize, now_ns: u64) -> bool {
+fn passes_gate(gate: usize, now_ns: u64, received_for: Option<&AddressKey>) -> bool {
     let log = maps::GATE_LOGS.get_ptr_mut((gate & (GATES_MAX - 1)) as u32);
     // SAFETY: a valid map value.
     let is_first = log.is_some_and(|log| unsafe { atomic::load(addr_of!((*log).first_pass_ns)) } == 0);
@@ -238,6 +244,9 @@ fn passes_gate(gate: usize, now_ns: u64) -> bool {
     let (Some(words), Some(latch)) = (maps::lease(), maps::latch()) else { return false };
     let open =
         !Latch::is_gone(latch.state, latch.handover_until_ns, now_ns) && lease::is_open(&words, gate, now_ns);
+    if !open && received_for.and_then(desired).is_some_and(Desired::is_released) {
+        return true;
+    }
     if let Some(log) = log {
         // SAFETY: a valid map value; all writes are atomic.
         unsafe {

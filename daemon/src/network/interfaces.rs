@@ -85,6 +85,13 @@ impl Interfaces {
         found.filter_map(|(net, ifindex)| Some((self.by_index(*ifindex)?, *net)))
     }
 
+    /// The host's own addresses on interfaces by which packets leave, each with the interface's name.
+    pub fn own_networks(&self) -> Vec<(IpNet, String)> {
+        let own = self.addresses.iter().filter(|(net, _)| self.unmarked.contains_key(&net.addr()));
+        let own = own.filter_map(|(net, ifindex)| Some((*net, self.by_index(*ifindex)?)));
+        own.filter(|(_, interface)| !interface.is_local).map(|(net, it)| (net, it.name.clone())).collect()
+    }
+
     /// The name of the interface for a floating IP that names none: the one with the smallest network that contains it.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use aya::maps::{HashMap, MapData, MapError};
-use ringbeat_common::limits::{DESIRED_FIRST_MAX, SERVICE_GATE};
+use ringbeat_common::limits::{DESIRED_FIRST_MAX, SERVICE_GATE, SHUT_GATE};
 use ringbeat_common::maps::{AddressKey, Desired};
 
 use super::gates::key_of;
@@ -68,6 +68,11 @@ impl DesiredAddresses {
         }
         self.there.remove(&key);
         Ok(())
+    }
+
+    /// Whether an address is behind the gate that never opens.
+    pub fn is_shut(&self, address: IpAddr) -> bool {
+        self.there.get(&key_of(address)).is_some_and(|it| it.gate() == SHUT_GATE && !it.is_fenced())
     }
 
     /// All keys.

@@ -5,7 +5,8 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use ringbeat_common::limits::ADDRESSES_MAX;
+use ringbeat_common::limits::{ADDRESSES_MAX, SHUT_GATE};
+use ringbeat_common::maps::Desired;
 use ringbeat_config::Service;
 use ringbeat_control::Event;
 use ringbeat_core::membership::choice::bits;
@@ -79,6 +80,8 @@ pub(in crate::runtime) struct ConfiguredAddress {
     error: Option<String>,
     /// It is on its interface.
     is_held: bool,
+    /// It is known to be on no interface, so its packets may be forwarded.
+    is_released: bool,
     /// The interface that its gate is attached to, as of the last check; 0 for none.
     ifindex: u32,
     bar: Bar,
@@ -97,6 +100,7 @@ impl ConfiguredAddress {
             conflict: None,
             error: None,
             is_held: false,
+            is_released: true,
             ifindex: 0,
             bar,
             number,
@@ -113,6 +117,7 @@ impl ConfiguredAddress {
     /// Returns whether this node can hold it.
     fn check(&mut self, gate: usize, cx: &mut Context<'_>, now_ns: u64) -> bool {
         let (is_owned, address) = (cx.supervisor.gates()[gate].owned, self.service.address());
+        self.set_released(self.is_released && !is_owned, cx);
         // An address that names no interface stays on the one that it was put on.
         let held_on = interface_name(self.ifindex).filter(|_| is_owned && self.service.interface().is_none());
         let interface = cx.holder.interfaces.choose(held_on.as_deref().or(self.service.interface()), address);
@@ -162,10 +167,21 @@ impl ConfiguredAddress {
     }
 
     /// Adds it to the interface that its gate is attached to. Without one, that is left to the next check.
-    fn hold(&mut self, cx: &Context<'_>) {
+    fn hold(&mut self, cx: &mut Context<'_>) {
         self.is_held = false;
+        self.set_released(false, cx);
         if let Some(actions) = cx.holder.actions().filter(|_| self.ifindex != 0) {
             actions.hold(self.number, self.ifindex);
+        }
+    }
+
+    fn set_released(&mut self, is_released: bool, cx: &mut Context<'_>) {
+        let was_released = std::mem::replace(&mut self.is_released, is_released);
+        if is_released && !cx.config.own().witness() {
+            // Without gates, or in a full table, the packets are handled as before.
+            let _ = cx.plane.point(self.service.address(), Desired::RELEASED);
+        } else if was_released && !is_released {
+            let _ = cx.plane.point(self.service.address(), Desired::new(SHUT_GATE, 0, 0));
         }
     }
 }
@@ -322,6 +338,9 @@ impl ConfiguredAddresses {
             return;
         };
         let now_ns = boot_ns();
+        if let Done::Held { .. } | Done::Released { .. } = done {
+            address.set_released(matches!(done, Done::Released { .. }) && !state.owned, cx);
+        }
         let (event, stamp_ns) = match done {
             Done::Held { stamp_ns, was_taken_away, .. } if state.owned => {
                 address.bar.end(now_ns);

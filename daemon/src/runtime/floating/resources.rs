@@ -163,8 +163,10 @@ impl ResourceAddresses {
         let (all, held) = (gates.desired().all(), gates.desired().held());
         for address in all.into_iter().filter(|address| held.iter().all(|(held, _)| held != address)) {
             // The node configuration may have it by now.
-            if configured_as(address, cx).is_some() || !self.shut.release(address) {
+            if configured_as(address, cx).is_some() {
                 cx.plane.forget(address);
+            } else {
+                self.set_released(address, cx);
             }
         }
         for (address, desired) in held {
@@ -179,6 +181,15 @@ impl ResourceAddresses {
             } else {
                 held.remove(AddressError::Superseded, cx);
             }
+        }
+    }
+
+    /// An address is on no interface any more.
+    fn set_released(&mut self, address: IpAddr, cx: &mut Context<'_>) {
+        if !self.shut.release(address) {
+            cx.plane.forget(address);
+        } else if let Err(why) = cx.plane.point(address, Desired::RELEASED) {
+            tracing::warn!(%address, why, "cannot update the gate table; packets of this floating IP are not forwarded");
         }
     }
 
@@ -199,7 +210,7 @@ impl ResourceAddresses {
                 self.release(id, address.addr(), cx)
             }
             AddressAction::Standby { addresses } => {
-                self.standby.set_hot(addresses, &cx.holder.interfaces);
+                self.standby.set_hot(addresses);
                 self.update_standby(cx);
                 Ok(Progress::Done(AddressState::Gone))
             }
@@ -232,7 +243,7 @@ impl ResourceAddresses {
 
     /// Adds and removes standby addresses. One that cannot be added is left to its start, which reports why.
     fn update_standby(&mut self, cx: &mut Context<'_>) {
-        let wanted = self.standby.all();
+        let wanted = self.standby.all(&cx.holder.interfaces);
         for held in self.held.values_mut().filter(|held| held.is_standby && held.stage != Stage::Removing) {
             if !wanted.get(&held.address.addr()).is_some_and(|(address, named)| held.is_at(*address, named)) {
                 held.remove(AddressError::Superseded, cx);
@@ -381,7 +392,7 @@ impl ResourceAddresses {
     fn make_room(&mut self, address: IpAddr, cx: &mut Context<'_>) {
         self.shut.hold(address);
         let others = self.held.keys().filter(|held| **held != address).count();
-        if others + self.shut.len() >= DESIRED_MAX
+        if others + self.shut.len() + cx.config.services().len() >= DESIRED_MAX
             && let Some(oldest) = self.shut.give_up()
         {
             cx.plane.forget(oldest);
@@ -486,11 +497,9 @@ impl ResourceAddresses {
                 cx.tell(Event::AddressAdded { was_removed: was_taken_away }, &address, stamp_ns);
             }
             Done::Released { stamp_ns, .. } if held.stage == Stage::Removing => {
-                if !self.shut.release(address.addr()) {
-                    cx.plane.forget(address.addr());
-                }
                 cx.holder.actions().inspect(|actions| actions.forget(index));
                 held.settle(&Ok(AddressState::Gone), cx);
+                self.set_released(address.addr(), cx);
                 if self.held.remove(&address.addr()).is_some_and(|held| !held.is_standby) {
                     cx.tell(Event::AddressRemoved, &address, stamp_ns);
                 }
@@ -510,7 +519,11 @@ impl ResourceAddresses {
                 held.lose(why, cx);
             }
             Done::Stuck { why, .. } => {
-                held.settle(&Err(AddressError::Failed(why.clone())), cx);
+                // Behind the gate that never opens it is as good as removed, and the removal is tried again.
+                let is_shut = cx.plane.gates().is_some_and(|gates| gates.desired().is_shut(address.addr()));
+                let result =
+                    if is_shut { Ok(AddressState::Gone) } else { Err(AddressError::Failed(why.clone())) };
+                held.settle(&result, cx);
                 cx.tell(Event::AddressStuck { reason: why }, &address, boot_ns());
             }
             // Behind a closed gate, that is the node which has taken the address over.
