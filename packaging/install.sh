@@ -37,6 +37,8 @@ install_files() {
     systemd try-restart 'ringbeatd-witness@*.service'
     if serves_corosync_clients; then
         echo "ringbeatd is not restarted, because that would stop Pacemaker. Restart it on one node at a time."
+    elif systemctl --quiet is-active ringbeatd.service 2>/dev/null && ! "$prefix/bin/ringbeatd" --check; then
+        echo "ringbeatd is not restarted, because the new daemon could not start. Fix that, then restart it."
     # With START=no nothing would follow the restart, and the peers would take this node for failed.
     elif (START=yes; . /etc/default/ringbeat; [ "$START" = yes ]); then
         systemd try-restart ringbeatd.service

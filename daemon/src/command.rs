@@ -56,6 +56,11 @@ struct Arguments {
     /// Test this kernel's features, print the result as JSON, and exit with 0 if all work, else 9.
     #[arg(long, conflicts_with_all = ["clear_pins", "witness"])]
     probe: bool,
+    /// Check the node configuration, the key and the state directory, and exit with the code that a start would give.
+    ///
+    /// A running daemon is not disturbed.
+    #[arg(long, conflicts_with_all = ["clear_pins", "probe"])]
+    check: bool,
     /// The daemon's own child process, which validates one proposal.
     #[arg(long, hide = true)]
     validate_proposal: bool,
@@ -77,6 +82,9 @@ pub fn run() -> ExitCode {
     realtime::prepare_heaps();
     ringbeat_agents::remember_limits();
     let path = arguments.corosync_conf.as_ref().unwrap_or(&arguments.config);
+    if arguments.check {
+        return check(path);
+    }
     // The one-off commands report to whoever runs them.
     let is_daemon = !arguments.probe && !arguments.clear_pins;
     let log = logging::start(&if is_daemon { source::logging(path) } else { LoggingConfig::default() });
@@ -124,6 +132,12 @@ pub fn run() -> ExitCode {
             ExitCode::from(refusal.exit as u8)
         }
     }
+}
+
+fn check(path: &Path) -> ExitCode {
+    let Err(refusal) = start::check(path) else { return ExitCode::SUCCESS };
+    let _ = writeln!(std::io::stderr(), "ringbeatd: {}", refusal.message);
+    ExitCode::from(refusal.exit as u8)
 }
 
 fn probe() -> ExitCode {

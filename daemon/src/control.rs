@@ -19,8 +19,9 @@ use ringbeat_mailbox::{Mailbox, Sender, TrySendError, Wake, mailbox};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{Semaphore, broadcast, oneshot};
+use tokio::sync::{broadcast, oneshot};
 
+use crate::connections::{CONNECTIONS_MAX, ConnectionSlot, Connections};
 use crate::frontend::events::{self, EventHub};
 use crate::frontend::snapshot::{self, SnapshotPublisher, SnapshotReader};
 use crate::keys::{KeySource, Keys};
@@ -29,10 +30,9 @@ use crate::plane::load::chain;
 use crate::reload::Reloader;
 use crate::state;
 use crate::state::validation::ProposalValidator;
+use crate::stop::SuccessorCheck;
 use crate::sys::listener::listen;
 
-/// Connections at a time.
-const CONNECTIONS_MAX: usize = 64;
 /// Requests that wait for the main loop.
 const QUEUE_MAX: usize = 64;
 /// A client that takes no byte for so long is let go.
@@ -88,15 +88,21 @@ pub struct Asks {
 pub struct AskSender(Sender<Ask>);
 
 impl AskSender {
-    /// Waits for the answer; none once the main loop has ended.
-    pub fn ask(&self, request: Request) -> Option<Reply> {
-        let (reply, answer) = oneshot::channel();
+    /// Waits for the answer as long as `is_worthwhile`; none once the main loop has ended.
+    pub fn ask(&self, request: Request, is_worthwhile: impl Fn() -> bool) -> Option<Reply> {
+        let pause = || is_worthwhile().then(|| std::thread::sleep(Duration::from_micros(200)));
+        let (reply, mut answer) = oneshot::channel();
         let mut ask = Ask { request, keys: None, reply };
         while let Err(TrySendError::Full(refused)) = self.0.try_send(ask) {
             ask = refused;
-            std::thread::sleep(Duration::from_millis(1));
+            pause()?;
         }
-        answer.blocking_recv().ok()
+        loop {
+            match answer.try_recv() {
+                Err(oneshot::error::TryRecvError::Empty) => pause()?,
+                result => return result.ok(),
+            }
+        }
     }
 }
 
@@ -108,6 +114,7 @@ struct Door {
     state: StateDoor,
     validator: ProposalValidator,
     reloader: Option<Arc<Reloader>>,
+    successor: SuccessorCheck,
     failover: FailoverDoor,
     snapshots: SnapshotReader,
 }
@@ -118,7 +125,7 @@ pub fn start(
     events: EventHub,
     keys: KeySource,
     state: StateDoor,
-    (validator, reloader): (ProposalValidator, Option<Reloader>),
+    (validator, reloader, successor): (ProposalValidator, Option<Reloader>, SuccessorCheck),
     failover: FailoverDoor,
     wake: &Wake,
 ) -> io::Result<Asks> {
@@ -128,8 +135,17 @@ pub fn start(
     let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
     let sender = AskSender(queue.clone());
     let reloader = reloader.map(Arc::new);
-    let door =
-        Door { queue, events, keys, state, validator, reloader, failover, snapshots: snapshots.clone() };
+    let door = Door {
+        queue,
+        events,
+        keys,
+        state,
+        validator,
+        reloader,
+        successor,
+        failover,
+        snapshots: snapshots.clone(),
+    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let sampled = door.clone();
     runtime.spawn(async move { publisher.run(readers, || sample(&sampled)).await });
@@ -154,7 +170,7 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
     // Whoever changed the files of keys before there was a socket has told nobody.
     let first = door.clone();
     tokio::spawn(async move { ask(&first, Request::TakeKeys { without: 0 }).await });
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let places = Connections::default();
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
             // Out of descriptors: let some go first.
@@ -162,24 +178,25 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
             continue;
         };
         let door = door.clone();
-        let place = Arc::clone(&places).try_acquire_owned();
+        let place = is_root(&stream).then(|| places.admit());
         tokio::spawn(async move {
             let refusal = match place {
-                Err(_) => ErrorReply::new(
-                    code::BUSY,
-                    format!("the limit of {CONNECTIONS_MAX} control connections is reached; try again later"),
-                ),
-                Ok(_place) if is_root(&stream) => {
-                    if let Err(error) = converse(&mut stream, &door).await {
+                Some(Some(place)) => {
+                    if let Err(error) = converse(&mut stream, &door, place).await {
                         tracing::debug!(%error, "a control client disconnected");
                     }
                     return;
                 }
-                Ok(_place) => ErrorReply::new(code::DENIED, "permission denied"),
+                Some(None) => too_many("control connections"),
+                None => ErrorReply::new(code::DENIED, "permission denied"),
             };
             let _ = write(&mut stream, &Response::<()>::Error(refusal)).await;
         });
     }
+}
+
+fn too_many(what: &str) -> ErrorReply {
+    ErrorReply::new(code::BUSY, format!("the limit of {CONNECTIONS_MAX} {what} is reached; try again later"))
 }
 
 /// Root, or whoever the daemon runs as.
@@ -197,7 +214,7 @@ struct FailoverAnswer {
     builds: ringbeat_control::BuildReport,
 }
 
-async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
+async fn converse(stream: &mut UnixStream, door: &Door, mut place: ConnectionSlot) -> io::Result<()> {
     let mut lines = RequestLines::new();
     let mut chunk = vec![0; 8192];
     loop {
@@ -210,6 +227,11 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
             };
             match request {
                 Err(error) => write(stream, &Response::<()>::Error(error)).await?,
+                Ok(Request::Events { follow: true, .. } | Request::Snapshot { follow: true })
+                    if !place.follow() =>
+                {
+                    return write(stream, &Response::<()>::Error(too_many("followers"))).await;
+                }
                 Ok(Request::Events { follow: true, since, limit }) => {
                     return follow(stream, door, since, limit).await;
                 }
@@ -272,7 +294,9 @@ async fn converse(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
                 Ok(request) => answer(stream, ask(door, request).await).await?,
             }
         }
-        let length = stream.read(&mut chunk).await?;
+        let Some(length) = place.idle(stream.read(&mut chunk)).await.transpose()? else {
+            return write(stream, &Response::<()>::Error(too_many("control connections"))).await;
+        };
         if length == 0 {
             return Ok(());
         }
@@ -284,6 +308,10 @@ async fn ask(door: &Door, request: Request) -> Reply {
     let (reply, answered) = oneshot::channel();
     let keys = match request {
         Request::TakeKeys { .. } => match read_keys(door).await {
+            Ok(keys) => Some(keys),
+            Err(error) => return Reply::Error(error),
+        },
+        Request::Handover { .. } => match check_successor(door).await {
             Ok(keys) => Some(keys),
             Err(error) => return Reply::Error(error),
         },
@@ -310,6 +338,15 @@ async fn discover(door: &Door, step: DiscoveryStep) -> Result<DiscoveryReport, E
     let answer =
         tokio::task::spawn_blocking(move || crate::discovery::answer(&step, quorum.as_deref())).await;
     answer.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?
+}
+
+/// The keys of the next daemon, if that could start.
+async fn check_successor(door: &Door) -> Result<Keys, ErrorReply> {
+    let check = Arc::clone(&door.successor);
+    let checked = tokio::task::spawn_blocking(move || check()).await;
+    let checked = checked.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?;
+    checked.map_err(|why| ErrorReply::new(code::WRONG_STATE, why))?;
+    read_keys(door).await
 }
 
 /// On a thread of its own: other clients do not wait for the disk.

@@ -6,6 +6,7 @@ use std::{io, thread};
 
 use ringbeat_config::Config;
 use ringbeat_control::{LinkReport, Request, RingReport};
+use ringbeat_core::node::messages::ToController;
 use ringbeat_core::quorum::Verdict;
 use ringbeat_corosync::channel::{QuorumVerdict, ServerEnd, Update, UpdateSender};
 use ringbeat_corosync::{Engine, ListenError, Listeners, Server, ServerSetup};
@@ -14,6 +15,7 @@ use tokio::sync::Notify;
 
 use crate::control::{AskSender, Reply};
 use crate::exit::{Exit, Refusal};
+use crate::messages::FailoverDoor;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::Courtesy;
 
@@ -21,6 +23,9 @@ use crate::sys::realtime::Courtesy;
 const PRIORITY: i32 = 55;
 /// Time for the log's thread to write why the daemon was killed.
 const LAST_WORDS: Duration = Duration::from_millis(50);
+
+/// After a lost token, peers probe a node's ring for at least so long before they leave it out, in ns.
+const RING_CHECK_NS: u64 = 400_000_000;
 
 /// Binds the sockets if the service is on. This comes before the links' ports, which a running corosync may hold too.
 pub fn listen(config: &Config) -> Result<Option<Listeners>, Refusal> {
@@ -42,18 +47,31 @@ impl CorosyncService {
         (config, outgoing): (&Config, Option<&Config>),
         listeners: Listeners,
         (ring, updates): (ServerEnd, UpdateSender),
-        asks: AskSender,
+        (asks, failover): (AskSender, FailoverDoor),
         reload: Arc<Notify>,
     ) -> io::Result<Self> {
         let setup = ServerSetup { config: config.clone(), outgoing: outgoing.cloned(), listeners, ring };
         let priority = config.cluster().realtime().then_some(PRIORITY);
+        let sender = updates.clone();
         thread::Builder::new().name("ringbeat-corosync".to_owned()).spawn(move || {
-            match Server::new(setup, DaemonEngine { asks, reload, courtesy: Courtesy::enter(priority) }) {
+            let engine =
+                DaemonEngine { asks, failover, reload, updates: sender, courtesy: Courtesy::enter(priority) };
+            match Server::new(setup, engine) {
                 Ok(server) => server.run(),
                 Err(error) => tracing::error!(%error, "cannot serve Corosync's clients"),
             }
         })?;
         Ok(Self { updates, verdict: None })
+    }
+
+    /// Renews the deadline of this node's quorum: seven eighths of the time after which peers drop a node whose thread stalls.
+    /// `beat_ns` is the time of the last heartbeat, if the view has other members.
+    pub fn renew(&self, config: &Config, now_ns: u64, beat_ns: Option<u64>) {
+        let stall_ns = u64::from(config.cluster().daemon_stall_ms()) * 1_000_000;
+        let ring_ns = u64::from(config.ring().totem().token_ms) * 1_000_000 + RING_CHECK_NS;
+        let early = |limit_ns: u64| limit_ns - limit_ns / 8;
+        let beats_ns = beat_ns.map_or(u64::MAX, |at_ns| at_ns + early(stall_ns.max(config.timeout_ns())));
+        self.updates.validity().renew(beats_ns.min(now_ns + early(stall_ns)), early(ring_ns));
     }
 
     /// Passes on the quorum of the view with this epoch, if it has changed.
@@ -68,17 +86,26 @@ impl CorosyncService {
 
 struct DaemonEngine {
     asks: AskSender,
+    failover: FailoverDoor,
     reload: Arc<Notify>,
+    updates: UpdateSender,
     courtesy: Courtesy,
+}
+
+impl DaemonEngine {
+    /// The server must not hang with the main loop, because it has to report the loss of quorum then.
+    fn ask(&self, request: Request) -> Option<Reply> {
+        self.asks.ask(request, || self.updates.validity().left().is_some())
+    }
 }
 
 impl Engine for DaemonEngine {
     fn links(&self) -> Vec<LinkReport> {
-        if let Some(Reply::Links(links)) = self.asks.ask(Request::Link) { links } else { Vec::new() }
+        if let Some(Reply::Links(links)) = self.ask(Request::Link) { links } else { Vec::new() }
     }
 
     fn ring(&self) -> RingReport {
-        if let Some(Reply::Status(status)) = self.asks.ask(Request::Status) {
+        if let Some(Reply::Status(status)) = self.ask(Request::Status) {
             status.ring
         } else {
             RingReport::default()
@@ -86,11 +113,15 @@ impl Engine for DaemonEngine {
     }
 
     fn device_vote(&self, epoch: u64, votes: bool) {
-        self.asks.ask(Request::QuorumDevice { epoch, votes });
+        self.ask(Request::QuorumDevice { epoch, votes });
     }
 
     fn reload(&self) {
         self.reload.notify_one();
+    }
+
+    fn renew_view(&self) {
+        self.failover.send(ToController::Renew);
     }
 
     fn shut_down(&self) {

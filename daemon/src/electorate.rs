@@ -181,6 +181,11 @@ fn changes_list(outgoing: Option<&Config>, config: &Config) -> bool {
         .is_some_and(|before| !before.services().iter().map(net_of).eq(config.services().iter().map(net_of)))
 }
 
+/// The node configuration that was last in force in this state directory, if it is known.
+pub fn saved_config(state: &Path, hostname: Option<&str>) -> Option<Config> {
+    Config::parse(&read(&state.join("electorate")).ok()?.1?, "the saved configuration", hostname).ok()
+}
+
 /// How votes are counted by a configuration.
 pub fn electorate_of(config: &Config) -> Electorate {
     let votes = config.nodes().iter().map(|node| (node.slot(), node.votes()));

@@ -1,9 +1,11 @@
 //! What the daemon's threads send one another: the messages of `ringbeat_core::node`, and those about I/O and requests.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
 use ringbeat_common::limits::NODES_MAX;
+use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::{BuildReport, ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
@@ -57,6 +59,10 @@ pub enum MainMessage {
     Reload(Box<Reload>),
     /// An [`Event::Reloaded`] or [`Event::ReloadFailed`].
     Reloaded(Event),
+    /// Replaces a file of the state directory, in the background.
+    Write { path: PathBuf, text: String },
+    /// Answers [`FailoverMessage::Drain`]: when the running actions time out, in ns; none once nothing is in progress.
+    BusyUntil(Option<u64>),
 }
 
 /// A validated node configuration for the running daemon.
@@ -123,8 +129,19 @@ pub enum FailoverMessage {
     Seen { question: Question, findings: Vec<Finding> },
     /// This node has checked itself for `doctor`.
     Checked { question: Question, findings: Vec<Finding> },
-    /// The main loop has ended.
-    End,
+    /// A graceful restart waits for the running actions and scripts.
+    Drain,
+    /// The main loop has ended, for a graceful restart or for good.
+    End(Option<PendingRestart>),
+}
+
+/// A graceful restart that waits for the failover thread to save its state.
+#[derive(Debug)]
+pub struct PendingRestart {
+    /// The next daemon has to start before this time, in ns.
+    pub until_ns: u64,
+    /// Dropping it ends the wait.
+    pub done: mpsc::Sender<()>,
 }
 
 /// The thread's state, copied without planning or encoding.
@@ -206,6 +223,8 @@ pub struct StateNow {
     pub role: StoreRole,
     /// The store has had this cluster's state, even if that was empty.
     pub has_joined: bool,
+    /// The last view that the store has taken, if it has a vote.
+    pub last_view: Option<View>,
 }
 
 /// Where other threads read the cluster configuration, and propose changes.
@@ -226,6 +245,7 @@ impl StateDoor {
             trouble: None,
             role: StoreRole::default(),
             has_joined: false,
+            last_view: None,
         };
         Self { ring: mailbox(1, None).0, now: Arc::new(Mutex::new(now)) }
     }

@@ -164,7 +164,7 @@ fn text(reserved: Reserved) -> String {
     format!("{} {}\n", reserved.ceiling, reserved.lease_ns)
 }
 
-fn read(path: &Path) -> Result<Option<Reserved>, ReserveError> {
+pub(crate) fn read(path: &Path) -> Result<Option<Reserved>, ReserveError> {
     let disk = |source| ReserveError::Disk { path: path.to_owned(), source };
     let Some(text) = StateFile::durable(path).read().map_err(disk)? else { return Ok(None) };
     let mut numbers = text.split_whitespace().map(str::parse::<u64>);

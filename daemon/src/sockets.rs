@@ -77,6 +77,7 @@ pub struct LinkSockets {
     everyone: Socket,
     peers: ArcSwap<Vec<Option<SocketAddr>>>,
     ifindex: u32,
+    address: IpAddr,
     port: u16,
     broadcast: SocketAddr,
 }
@@ -143,6 +144,7 @@ impl LinkSockets {
             everyone,
             peers: ArcSwap::default(),
             ifindex,
+            address: own.ip(),
             port,
             broadcast: scoped(broadcast(network), port, ifindex),
         };
@@ -169,6 +171,11 @@ impl LinkSockets {
         if **self.peers.load() != table {
             self.peers.store(Arc::new(table));
         }
+    }
+
+    /// Whether this is this node's address on the link.
+    pub fn is_own(&self, address: IpAddr) -> bool {
+        self.address == address
     }
 
     /// Where a peer is.

@@ -19,6 +19,7 @@ use ringbeat_mailbox::Wake;
 
 use self::plane::{ChosenPlane, PlaneSetup};
 use self::successor::SuccessorCheck;
+pub use self::successor::check;
 use crate::address::Actions;
 use crate::agreed;
 use crate::control;
@@ -26,7 +27,8 @@ use crate::corosync::{self, CorosyncService};
 use crate::discovery;
 use crate::electorate::Kept;
 use crate::exit::{Exit, Refusal};
-use crate::failover::{self, Homes, Host, Seat};
+use crate::failover::{self, Homes, Host, RestartFile, Seat};
+use crate::identity::{self, ClusterIdentity};
 use crate::incarnation;
 use crate::keys::{KeySource, Keys};
 use crate::messages::{FailoverDoor, inbox};
@@ -46,7 +48,7 @@ use crate::runtime::{AddressHolder, KernelPort, NodeInfo, Runtime, StateFiles, T
 use crate::scheduling;
 use crate::source::{self, cgroup_name, hostname, load};
 use crate::standing::KeptStanding;
-use crate::stop::Stop;
+use crate::stop::{self, Stop};
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::{self, FAILOVER_PRIORITY, LOOP_PRIORITY, RING_PRIORITY, STORE_PRIORITY};
 use crate::sys::sysrq::Sysrq;
@@ -54,15 +56,23 @@ use crate::witness;
 
 /// Starts everything.
 pub fn start(path: &Path) -> Result<Runtime, Refusal> {
-    start_with(path, |seat| {
+    start_daemon(path, successor::check_installed, |seat| {
         let enter = scheduling::enter_courteously(seat.config, FAILOVER_PRIORITY);
         failover::start(seat, enter)
     })
 }
 
-/// The same, with something else in the place of failover's thread.
+/// The same inside another executable, with something else in the place of failover's thread.
 pub fn start_with(
     path: &Path,
+    failover: impl FnOnce(Seat<'_>) -> io::Result<BTreeSet<IpAddr>>,
+) -> Result<Runtime, Refusal> {
+    start_daemon(path, |path| check(path).map_err(|refusal| refusal.message), failover)
+}
+
+fn start_daemon(
+    path: &Path,
+    check_start: fn(&Path) -> Result<(), String>,
     failover: impl FnOnce(Seat<'_>) -> io::Result<BTreeSet<IpAddr>>,
 ) -> Result<Runtime, Refusal> {
     let no_eventfd =
@@ -74,11 +84,17 @@ pub fn start_with(
     })?;
     let (config, files, text) = load(path)?;
     let config = discovery::restrict(config);
-    let running = Arc::new(ArcSwap::from_pointee(config.clone()));
-    let successor = SuccessorCheck { path: path.to_owned(), running: Arc::clone(&running) };
-    stop.check_restarts_by(Box::new(move || successor.run()));
     let sysrq = sysrq(&config)?;
     let locks = lock(&config)?;
+    let mut warnings: Vec<String> =
+        ClusterIdentity::of(&config, &files).set_former_aside()?.into_iter().collect();
+    // The conversion of a corosync.conf builds on the previous one, which has just been moved.
+    let is_converted = !warnings.is_empty() && config.corosync().is_some() && !discovery::is_provisional();
+    let (config, files, text) = if is_converted { load(path)? } else { (config, files, text) };
+    let running = Arc::new(ArcSwap::from_pointee(config.clone()));
+    let successor = SuccessorCheck { path: path.to_owned(), running: Arc::clone(&running), check_start };
+    let successor: stop::SuccessorCheck = Arc::new(move || successor.run());
+    stop.check_restarts_by(Arc::clone(&successor));
     let listeners = corosync::listen(&config)?;
     let own = config.own().slot();
     let keys = Keys::derive(&files, &discovery::key_salt(&config));
@@ -88,7 +104,6 @@ pub fn start_with(
     let network = watcher.network();
     let links: Vec<PlaneLink> = network.links.iter().map(|link| link.plane()).collect();
     let book = Arc::new(Book::default());
-    let mut warnings = Vec::new();
     witness::keep_little(&config);
     let granted = Arc::new(Mutex::new(scheduling::prepare(&config)));
     let lease_ns = u64::from(config.lease_us()) * 1000;
@@ -127,6 +142,9 @@ pub fn start_with(
         return Err(Refusal::because(Exit::Failed, text));
     }
     electorate.write().map_err(|error| Refusal::new(Exit::State, &error))?;
+    if !discovery::is_provisional() {
+        identity::record_keys(&config, &keys)?;
+    }
     source::publish(path, &config, &text)?;
     let others = others(&config, &plane, pins.as_ref(), &wake, &mut support);
     let homes = homes(&config, &mut plane, &mut support);
@@ -150,6 +168,7 @@ pub fn start_with(
     let (door, failover_inbox) = inbox().map_err(no_eventfd)?;
     let door = FailoverDoor(door);
     let in_force = electorate.outgoing().map(|(before, _)| before);
+    let saved = RestartFile::take(config.cluster().control(), incarnation);
     let spec = ring::Spec {
         config: &config,
         in_force,
@@ -157,6 +176,7 @@ pub fn start_with(
         keys: &keys,
         incarnation,
         ceiling: reserve.found().ceiling,
+        resumed: saved.store_role(),
         main: main.clone(),
         failover: door.clone(),
     };
@@ -180,6 +200,7 @@ pub fn start_with(
         state: ring.state().clone(),
         main: main.clone(),
         inherited,
+        saved,
         homes,
         host,
         sysrq,
@@ -209,7 +230,7 @@ pub fn start_with(
         trigger: stop.reload_trigger(),
         turn: Mutex::default(),
     };
-    let changes = (validator, Some(reloader));
+    let changes = (validator, Some(reloader), successor);
     let asks = control::start(socket, events, source, ring.state().clone(), changes, door.clone(), &wake)
         .map_err(|error| {
             Refusal::because(
@@ -223,7 +244,7 @@ pub fn start_with(
                 (&config, in_force),
                 listeners,
                 ends,
-                asks.sender.clone(),
+                (asks.sender.clone(), door.clone()),
                 stop.reload_trigger(),
             )
         })

@@ -231,6 +231,7 @@ mod tests {
             trouble: None,
             role: Default::default(),
             has_joined: true,
+            last_view: None,
         };
         let report = super::report(&now, None).expect("there is one");
         assert_eq!((report.version.as_deref(), report.value.as_deref()), (Some("7.1.2"), Some("a = 1")));
@@ -255,6 +256,7 @@ mod tests {
                 trouble: None,
                 role: Default::default(),
                 has_joined: true,
+                last_view: None,
             };
             super::report(&now, None).expect("a report").changes.len()
         };

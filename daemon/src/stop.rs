@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 
 /// Returns the cluster id of the next daemon's key, or why that daemon could not take over. It reads files.
-pub type SuccessorCheck = Box<dyn Fn() -> Result<u64, String> + Send + Sync>;
+pub type SuccessorCheck = Arc<dyn Fn() -> Result<u64, String> + Send + Sync>;
 
 /// Whether this daemon was asked to stop.
 pub struct Stop {
@@ -79,9 +79,12 @@ impl Stop {
                             continue;
                         }
                     };
-                    // The check reads files, so it runs here and not in the main loop.
-                    match (told.check.get().filter(|_| is_restart).map(|check| check()), told.restart.lock())
-                    {
+                    // The check waits for disks, so neither the main loop nor systemd's watchdog may wait for it.
+                    let checked = match told.check.get().filter(|_| is_restart).cloned() {
+                        Some(check) => tokio::task::spawn_blocking(move || check()).await.ok(),
+                        None => None,
+                    };
+                    match (checked, told.restart.lock()) {
                         (Some(checked), Ok(mut restart)) => *restart = Some(checked),
                         _ => told.request_stop(true),
                     }

@@ -42,6 +42,7 @@ fn node(folder: &Path, name: &str, port: u16) -> RingPlane {
         keys: &keys,
         incarnation,
         ceiling: 100,
+        resumed: Default::default(),
         main: inbox().expect("an eventfd").0,
         failover,
     };

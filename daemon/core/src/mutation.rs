@@ -223,4 +223,10 @@ pub enum Mutation {
     TakeoverUnreported,
     /// A prepared start does not wait for a lease of the new view.
     TakeoverUnadmitted,
+    /// The stored report of absent nodes counts although the store has been in a later view.
+    AbsenceTrusted,
+    /// A sole survivor gives up its role before its disk says so.
+    GivenUpInMemory,
+    /// A sole survivor counts only while it is heard.
+    SurvivorForgotten,
 }

@@ -23,8 +23,8 @@ impl Versions {
     /// What this build speaks. Version 2 tells how far live migrations have come. With 3 the digest of what was looked for counts
     /// numbered copies, and a member can be left to its watchdog. With 4 long changes of the state are packed.
     /// With 5 every member waits out the grace period before it counts a lost node as reset by its watchdog. With 6
-    /// the coordinator sends standby plans.
-    pub const OWN: Self = Self { oldest: 1, newest: 6 };
+    /// the coordinator sends standby plans. With 7 members report when an absent node may last have rejoined.
+    pub const OWN: Self = Self { oldest: 1, newest: 7 };
 
     /// Whether there is a version that both speak.
     pub const fn meet(self, other: Self) -> bool {

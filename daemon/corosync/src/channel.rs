@@ -5,13 +5,15 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use ringbeat_config::Config;
 use ringbeat_core::cpg::{Member, Name, Piece, Reason, Refused};
 use ringbeat_mailbox::{LOSSLESS, Sender, Wake};
+
+use crate::Validity;
 
 /// The server takes no more messages from clients while this much waits for the ring.
 const OUTBOUND_BYTES_MAX: usize = 512 << 10;
@@ -153,13 +155,15 @@ struct Shared {
     server_wake: Wake,
     outbound_bytes: AtomicUsize,
     inbound_bytes: AtomicUsize,
+    validity: Validity,
 }
 
-/// Creates both ends. The server signals `ring_wake` when it has queued something.
-pub fn open(ring_wake: Wake) -> io::Result<(RingEnd, ServerEnd)> {
+/// Creates both ends. The server signals `ring_wake` when it has queued something. `clock` gives the time in ns.
+pub fn open(ring_wake: Wake, clock: fn() -> u64) -> io::Result<(RingEnd, ServerEnd)> {
     let server_wake = Wake::new()?;
     let (outbound_bytes, inbound_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    let shared = Arc::new(Shared { mailbox: Mutex::default(), server_wake, outbound_bytes, inbound_bytes });
+    let (mailbox, validity) = (Mutex::default(), Validity::new(clock));
+    let shared = Arc::new(Shared { mailbox, server_wake, outbound_bytes, inbound_bytes, validity });
     let (update, updates) = ringbeat_mailbox::mailbox(LOSSLESS, Some(&shared.server_wake));
     let sender = UpdateSender { update, shared: Arc::clone(&shared) };
     let ring =
@@ -178,6 +182,11 @@ impl UpdateSender {
     /// Queues an update and wakes the server.
     pub fn send(&self, update: Update) {
         self.update.send(update);
+    }
+
+    /// The deadline of this node's quorum.
+    pub fn validity(&self) -> &Validity {
+        &self.shared.validity
     }
 }
 
@@ -231,8 +240,9 @@ impl RingEnd {
         self.batch.push(delivery);
     }
 
-    /// Wakes the server if there is news for it.
+    /// Wakes the server if there is news for it. To be called in each round.
     pub fn flush(&mut self) {
+        self.updates.validity().note_ring_round();
         let has_freed_room = std::mem::take(&mut self.has_freed_room);
         if !self.batch.is_empty() {
             self.updates.send(Update::Deliveries(std::mem::take(&mut self.batch)));
@@ -270,11 +280,21 @@ impl ServerEnd {
         updates
     }
 
-    /// Waits for the answer of the ring's thread, which ends only with the daemon.
+    pub(crate) fn validity(&self) -> &Validity {
+        &self.shared.validity
+    }
+
+    /// Waits for the answer of the ring's thread, unless the daemon has stalled.
     pub(crate) fn call<T>(&self, call: impl FnOnce(SyncSender<T>) -> Call) -> Option<T> {
         let (reply, answer) = sync_channel(1);
+        let mut left = self.validity().left()?;
         self.post(&mut Mailbox { calls: [call(reply)].into(), outbound: VecDeque::new() });
-        answer.recv().ok()
+        loop {
+            match answer.recv_timeout(left) {
+                Err(RecvTimeoutError::Timeout) => left = self.validity().left()?,
+                result => return result.ok(),
+            }
+        }
     }
 
     fn post(&self, items: &mut Mailbox) {

@@ -16,6 +16,7 @@ mod quorum;
 mod server;
 mod sync;
 mod sys;
+mod validity;
 mod votequorum;
 mod wire;
 
@@ -23,6 +24,7 @@ use ringbeat_control::{LinkReport, RingReport};
 
 pub use crate::ipc::{ListenError, Listeners};
 pub use crate::server::{Server, ServerSetup};
+pub use crate::validity::Validity;
 
 /// What the server needs from the daemon, apart from the ring.
 pub trait Engine {
@@ -34,6 +36,8 @@ pub trait Engine {
     fn device_vote(&self, epoch: u64, votes: bool);
     /// Begins a reload of the node configuration. The result comes as [`channel::Update::Reloaded`].
     fn reload(&self);
+    /// Asks the members to agree on a new view.
+    fn renew_view(&self);
     /// Begins a clean shutdown.
     fn shut_down(&self);
     /// Ends the daemon at once, as a crash would.

@@ -1,7 +1,7 @@
 //! The server's loop: updates from the daemon first, then the clients' requests, then all that is to be sent.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringbeat_config::Config;
 use ringbeat_control::text::printable;
@@ -21,6 +21,8 @@ use crate::wire::{Handled, Request, Violation};
 
 /// The longest sleep, and so the precision of all timeouts.
 const TICK: Duration = Duration::from_millis(250);
+/// Between two requests for a new view after a stall.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Requests of one client in one round.
 const REQUESTS_MAX: usize = 256;
 
@@ -51,6 +53,8 @@ pub struct Server<E> {
     votequorum: VotequorumService,
     /// The last client that got room in the ring. Each round starts behind it, so that no sender starves another.
     last_sender: ClientId,
+    /// When a new view was last asked for.
+    renewed: Option<Instant>,
 }
 
 impl<E: Engine> Server<E> {
@@ -67,6 +71,7 @@ impl<E: Engine> Server<E> {
             engine,
             clients,
             last_sender: 0,
+            renewed: None,
             ring: setup.ring,
             barrier: SyncBarrier::new(alone),
             cfg: CfgService::default(),
@@ -91,10 +96,28 @@ impl<E: Engine> Server<E> {
                 tracing::error!("no longer serving Corosync's clients: this node is not a cluster member");
                 return;
             }
+            self.check_validity();
             self.barrier.tick(self.clients.now);
             self.pass_on_notices();
             self.clients.readable(self.last_sender).into_iter().for_each(|id| self.serve(id));
             timeout = if self.end_round() { Duration::ZERO } else { TICK };
+            if !self.barrier.is_expired() {
+                timeout = timeout.min(self.ring.validity().left().unwrap_or_default());
+            }
+        }
+    }
+
+    fn check_validity(&mut self) {
+        let (is_expired, now) = (self.ring.validity().left().is_none(), self.clients.now);
+        if is_expired && !self.barrier.is_expired() {
+            tracing::error!(
+                "a thread of ringbeatd has stalled; Corosync's clients are told that quorum is lost"
+            );
+        }
+        self.barrier.set_expired(is_expired);
+        if self.barrier.needs_view() && self.renewed.is_none_or(|at| now >= at + RENEWAL_INTERVAL) {
+            self.renewed = Some(now);
+            self.engine.renew_view();
         }
     }
 

@@ -57,6 +57,10 @@ pub(crate) struct SyncBarrier {
     decisions: BTreeMap<u64, bool>,
     /// Since when the installed view has had no quorum.
     inquorate_since: Option<Instant>,
+    /// The daemon has stalled, so its peers may have dropped it.
+    is_expired: bool,
+    /// Views up to this epoch were installed before the end of a stall, and give no quorum.
+    expired_epoch: u64,
     /// As clients were last told.
     quorate: bool,
     notices: VecDeque<Notice>,
@@ -77,6 +81,8 @@ impl SyncBarrier {
             verdict: QuorumVerdict::default(),
             decisions: BTreeMap::new(),
             inquorate_since: None,
+            is_expired: false,
+            expired_epoch: 0,
             quorate: false,
             notices: VecDeque::new(),
             #[cfg(test)]
@@ -87,6 +93,28 @@ impl SyncBarrier {
     /// Whether clients should wait with new messages.
     pub(crate) const fn is_holding(&self) -> bool {
         self.is_holding
+    }
+
+    pub(crate) const fn is_expired(&self) -> bool {
+        self.is_expired
+    }
+
+    /// Sets whether the quorum's [deadline](crate::Validity) has passed.
+    pub(crate) fn set_expired(&mut self, is_expired: bool) {
+        self.is_expired = is_expired;
+        if is_expired {
+            self.expired_epoch = self.verdict.epoch;
+            self.change_quorum(false);
+        }
+    }
+
+    /// Whether only a new view can show that the peers still count this node.
+    pub(crate) fn needs_view(&self) -> bool {
+        !self.is_expired && self.verdict.quorate == Some(true) && !self.counts(self.verdict.epoch)
+    }
+
+    const fn counts(&self, epoch: u64) -> bool {
+        !self.is_expired && epoch > self.expired_epoch
     }
 
     pub(crate) fn deliver(&mut self, delivery: Delivery) {
@@ -153,7 +181,8 @@ impl SyncBarrier {
         if self.ignores_verdict && !self.is_changing {
             return self.verdict.quorate.or(Some(self.quorate));
         }
-        self.verdict.quorate.filter(|_| !self.is_changing && self.verdict.epoch == self.formed.epoch)
+        let quorate = self.verdict.quorate.map(|quorate| quorate && self.counts(self.verdict.epoch));
+        quorate.filter(|_| !self.is_changing && self.verdict.epoch == self.formed.epoch)
     }
 
     fn release(&mut self) {
@@ -163,12 +192,13 @@ impl SyncBarrier {
         if !quorate && self.decided().is_none() {
             self.change_quorum(false);
         }
-        for notice in self.held.drain(..) {
+        for notice in std::mem::take(&mut self.held) {
             let quorum = match notice {
                 Notice::Membership(it) if it.epoch == self.formed.epoch && !self.is_changing => Some(quorate),
                 // A view that ended before the quorum device answered has no notification.
                 Notice::Membership(it) => {
-                    self.decisions.get(&it.epoch).map(|was| *was && self.held_bytes <= HELD_BYTES_MAX)
+                    let counts = self.counts(it.epoch) && self.held_bytes <= HELD_BYTES_MAX;
+                    self.decisions.get(&it.epoch).map(|was| *was && counts)
                 }
                 _ => None,
             };
@@ -293,6 +323,20 @@ mod tests {
         assert_eq!(drain(&mut barrier), []);
         barrier.tick(now + RING_TIMEOUT);
         assert_eq!(drain(&mut barrier), [Notice::Quorum(false)]);
+    }
+
+    #[test]
+    fn after_a_stall_only_a_later_view_gives_quorum() {
+        let now = Instant::now();
+        let mut barrier = quorate_pair(now);
+        barrier.set_expired(true);
+        assert_eq!(drain(&mut barrier), [Notice::Quorum(false)]);
+        barrier.set_expired(false);
+        barrier.set_verdict(verdict(1, Some(true)), now);
+        assert_eq!((drain(&mut barrier), barrier.needs_view()), (Vec::new(), true));
+        barrier.set_verdict(verdict(2, Some(true)), now);
+        barrier.deliver(Delivery::Synced { epoch: 2, members: 3 });
+        assert_eq!((drain(&mut barrier).pop(), barrier.needs_view()), (Some(Notice::Quorum(true)), false));
     }
 
     #[test]

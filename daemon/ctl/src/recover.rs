@@ -59,6 +59,9 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &RecoverOptions) -> Result<Exi
     };
     let (members, declared_off) = (names(true), names(false));
     let standing = client.state(None)?.standing;
+    let is_running = |state: &str| ["up", "stalled", "failed", "handover"].contains(&state);
+    let heard =
+        client.peers()?.into_iter().find(|it| declared_off.contains(&it.name) && is_running(&it.state));
     drop(client);
     if standing != SHORT_OF_VOTES {
         return Err(Failure::Wish {
@@ -67,6 +70,15 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &RecoverOptions) -> Result<Exi
             ),
             help: "see `ringbeat status`; to declare one node off, use `ringbeat fence NODE --confirm`"
                 .to_owned(),
+        });
+    }
+    if let Some(peer) = heard {
+        return Err(Failure::Wish {
+            what: format!(
+                "nothing was changed: {} is not off, because its heartbeats are received",
+                peer.name
+            ),
+            help: "power it off, or find out why it does not join: `ringbeat doctor`".to_owned(),
         });
     }
     if !options.yes {

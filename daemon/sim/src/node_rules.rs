@@ -23,18 +23,11 @@ fn unknown_promises_are_awaited_for_the_longest_possible_lease() {
 fn a_gate_that_was_opened_in_another_view_is_ignored() {
     let peers = [(0, Peer { name: "n0".into(), votes: 1, is_witness: false })].into();
     let roster = Roster { peers, ..Roster::default() };
-    let config = Config {
-        own: 0,
-        roster,
-        next: None,
-        actions_max: 1,
-        witness_entries_max: None,
-        has_sysrq: false,
-        absent: 0,
-    };
+    let config =
+        Config { own: 0, roster, next: None, actions_max: 1, witness_entries_max: None, has_sysrq: false };
     let mut controller = Controller::new(config, Mutation::None);
     let view = |epoch| View::new(epoch, 0, 1, 5000, 1);
-    let status = ViewStatus { quorate: Some(true), is_silent: true, has_survivor: false };
+    let status = ViewStatus { quorate: Some(true), is_silent: true, ..ViewStatus::default() };
     controller.receive(ToController::Regular { view: view(4), status, protocol: 4 }, 0);
     let mut changes = |epoch| {
         let before = format!("{:?}", controller.machine());

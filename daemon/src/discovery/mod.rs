@@ -25,6 +25,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use self::worker::Worker;
 use crate::exit::{Exit, Refusal};
+use crate::identity::ClusterIdentity;
 use crate::stop::Stop;
 use crate::sys::realtime;
 use crate::{corosync_conf, persist};
@@ -71,7 +72,11 @@ pub(crate) fn run(
     let signals = Wake::new().and_then(Stop::listen).map_err(failed)?;
     let _lock = persist::lock_file(&request.state.join("discovery.lock"))?;
     // Writes a key that is in the file itself, and explains a missing one.
-    corosync_conf::keys(&conf)?;
+    let keys = corosync_conf::keys(&conf)?;
+    let lock = persist::lock_file(&request.state.join("lock"))?;
+    ClusterIdentity { state: &request.state, name: &request.cluster_name, keys: &keys, config: None }
+        .set_former_aside()?;
+    drop((lock, keys));
     let worker = Mutex::new(Worker::open(conf, request.clone())?);
     let service = SERVICE.get_or_init(|| Service { worker, warnings: ArcSwap::default() });
     let thread = std::thread::Builder::new().name("ringbeat-discovery".to_owned());

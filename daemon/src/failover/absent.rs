@@ -1,59 +1,60 @@
-//! The state file `absent`: the nodes that the sole survivor knows to run nothing, so that it does not fence them after its restart.
+//! The state file `absent`: the nodes that have shut down or were fenced, so that a restart does not lead to their fencing.
 //!
-//! One line for each node's id. A node is struck out, durably, before this node reports in a view with it. No resource starts in a
-//! view before all members have reported, so the file never names a node that runs one.
+//! It is one line of JSON. Release 0.2.0 wrote one node id on each line, and only on a sole survivor.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ringbeat_common::limits::NODES_MAX;
-use ringbeat_core::membership::choice::bits;
+use ringbeat_core::failover::{StoredAbsence, StoredReport};
+use serde::{Deserialize, Serialize};
 
+use crate::messages::{MainMessage, StateNow};
 use crate::persist::StateFile;
 
-/// The file, and the slots that it names.
-#[derive(Debug)]
-pub(super) struct AbsentNodes {
-    file: StateFile,
-    slots: u64,
+#[derive(Default, Serialize, Deserialize)]
+struct Content {
+    report: StoredReport,
 }
 
-impl AbsentNodes {
-    /// A line that cannot be read names no node.
-    pub(super) fn open(state: &Path) -> Self {
-        let file = StateFile::durable(state.join("absent"));
-        let text = file.text();
+/// The file.
+pub(super) struct AbsentFile(PathBuf);
+
+impl AbsentFile {
+    pub(super) fn new(state: &Path) -> Self {
+        Self(state.join("absent"))
+    }
+
+    /// What cannot be read names no node, which costs at most a fencing.
+    pub(super) fn read(&self, store: &StateNow) -> StoredAbsence {
+        let text = StateFile::durable(&self.0).text();
         let ids = text.lines().filter_map(|line| line.trim().parse::<usize>().ok());
-        let slots = ids.filter(|id| (1..=NODES_MAX).contains(id)).fold(0, |set, id| set | 1 << (id - 1));
-        Self { file, slots }
+        let ids = ids.filter(|id| store.role.is_sole && (1..=NODES_MAX).contains(id));
+        StoredAbsence {
+            store_view: store.last_view,
+            report: serde_json::from_str::<Content>(&text).unwrap_or_default().report,
+            off: ids.fold(0, |set, id| set | 1 << (id - 1)),
+        }
     }
 
-    pub(super) const fn slots(&self) -> u64 {
-        self.slots
-    }
-
-    pub(super) fn set(&mut self, slots: u64) {
-        if std::mem::replace(&mut self.slots, slots) == slots {
-            return;
-        }
-        let text: String = bits(slots).map(|slot| format!("{}\n", slot + 1)).collect();
-        if let Err(error) = self.file.write(&text) {
-            // On a full disk this still works, and costs no more than a fencing after the next restart.
-            self.file.remove();
-            tracing::warn!(%error, path = %self.file.path().display(), "cannot record the absent nodes");
-        }
+    /// The request to replace it.
+    pub(super) fn write(&self, report: StoredReport) -> MainMessage {
+        let text = serde_json::to_string(&Content { report }).unwrap_or_default() + "\n";
+        MainMessage::Write { path: self.0.clone(), text }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::messages::StateDoor;
 
     #[test]
-    fn only_valid_ids_are_read_back() {
-        let folder = tempfile::tempdir().expect("a folder");
-        AbsentNodes::open(folder.path()).set(1 << 63 | 0b10);
-        assert_eq!(AbsentNodes::open(folder.path()).slots(), 1 << 63 | 0b10);
-        std::fs::write(folder.path().join("absent"), "0\n3\n65\nn2\n").expect("written");
-        assert_eq!(AbsentNodes::open(folder.path()).slots(), 0b100);
+    fn the_list_of_release_0_2_0_counts_on_a_sole_survivor_only() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("absent"), "0\n3\n64\n65\nn2\n").unwrap();
+        let (file, mut store) = (AbsentFile::new(folder.path()), StateDoor::without_ring().now());
+        assert_eq!(file.read(&store).off, 0);
+        store.role.is_sole = true;
+        assert_eq!(file.read(&store).off, 1 << 63 | 0b100);
     }
 }

@@ -1,7 +1,7 @@
 //! What a node reaches and how well it is, across a planned restart of its daemon.
 //!
 //! The next daemon needs a moment to find that out again, and by the first plan its node would have lost what rules keep there. So it
-//! begins with what this one knew. Deliberately not here: other attributes. Agents set theirs anew, and some only if they find none.
+//! begins with what this one knew. The attributes of agents are in `saved`.
 
 use std::collections::BTreeMap;
 
@@ -19,11 +19,8 @@ pub(super) struct Bequest(pub(super) StateFile);
 impl Bequest {
     /// Leaves them for a daemon that starts until then, in ns. The file is beside the control socket, and goes with the machine's boot.
     pub(super) fn write(&self, until_ns: u64, controller: &Controller, scripts: &Scripts) {
-        let is_reach =
-            |name: &str| controller.desired().iter().flat_map(|it| &it.reaches).any(|it| it.name == name);
         let mut attributes = controller.machine().attributes().clone();
-        attributes
-            .retain(|name, _| name.starts_with("#health") || is_reach(name) || scripts.is_tracked(name));
+        attributes.retain(|name, _| is_of_check(name, controller, scripts));
         attributes.extend(scripts.saved());
         let text = toml::to_string(&attributes).unwrap_or_default();
         if let Err(error) = self.0.write(&format!("{until_ns}\n{text}")) {
@@ -46,4 +43,10 @@ impl Bequest {
             }
         }
     }
+}
+
+/// Whether a repeated check sets this attribute.
+pub(super) fn is_of_check(name: &str, controller: &Controller, scripts: &Scripts) -> bool {
+    let is_reach = controller.desired().iter().flat_map(|it| &it.reaches).any(|it| it.name == name);
+    name.starts_with("#health") || is_reach || scripts.is_tracked(name)
 }

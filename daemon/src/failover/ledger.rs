@@ -58,6 +58,11 @@ impl Ledger {
         self.wanted.is_empty() && self.memory.is_none()
     }
 
+    /// Whether nothing is left that could be committed now.
+    pub(super) fn is_idle(&self, state: &StateDoor) -> bool {
+        self.has_nothing_to_write() || is_held_up(state.now().standing)
+    }
+
     /// Keeps the end of an action back until what was written is committed. None: it does.
     pub(super) fn hold(&mut self, outcome: Outcome, state: &StateDoor, now_ns: u64) -> Option<Outcome> {
         if self.wanted.is_empty() || is_held_up(state.now().standing) {

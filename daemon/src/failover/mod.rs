@@ -24,6 +24,7 @@ mod report;
 mod retries;
 mod roster;
 mod runner;
+mod saved;
 mod scripts;
 mod starts;
 mod witness;
@@ -41,6 +42,7 @@ use ringbeat_core::node::controller::InheritedAddress;
 use ringbeat_mailbox::Sender;
 
 pub(crate) use self::roster::roster_of;
+pub use self::saved::RestartFile;
 pub(crate) use self::starts::Starts;
 use self::worker::Worker;
 use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, StateDoor};
@@ -84,6 +86,8 @@ pub struct Seat<'a> {
     pub main: Sender<MainMessage>,
     /// The addresses that a graceful restart has left.
     pub inherited: Vec<InheritedAddress>,
+    /// What the previous daemon has saved.
+    pub saved: RestartFile,
     /// Where resources run.
     pub homes: Homes,
     /// What this machine can do.

@@ -1,12 +1,13 @@
 //! Addresses that did not start here because their interface was down: once it is back, the node cleans up after them by itself.
 //!
 //! A start that has failed keeps a resource from its node until somebody cleans up. For a switch that was restarted that would be every
-//! node, and for good. Deliberately not here: starts that have failed for any other reason, and addresses whose failures somebody counts.
+//! node, and for good. Under a `migration_threshold` the failures stand, unless the outage has left the address without any node.
+//! Deliberately not here: starts that have failed for any other reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_agents::Care;
-use ringbeat_core::failover::{Act, Ended, Input, Key};
+use ringbeat_core::failover::{Act, Ended, Input, Key, on_death};
 use ringbeat_core::policy::desired::Kind;
 
 use super::orders::care_of;
@@ -19,6 +20,8 @@ use ringbeat_core::node::controller::place_of;
 const LOOK_NS: u64 = 100_000_000;
 /// For so long an interface has to be back, in ns: one that comes and goes takes nothing from a node that serves.
 const STEADY_NS: u64 = 500_000_000;
+/// An address that has run nowhere for so long has no node, and is not just moving, in ns.
+const STRANDED_NS: u64 = 500_000_000;
 /// Clean-ups in one look: each may cost the coordinator a plan and the disks a write.
 const CLEANUPS_PER_LOOK: usize = 8;
 
@@ -29,6 +32,8 @@ pub(super) struct Outages {
     otherwise: BTreeSet<Key>,
     /// The others, and since when their interface is back, in ns.
     awaited: BTreeMap<Key, Option<u64>>,
+    /// Those with a `migration_threshold`: since when they have run nowhere, in ns; 0 once that has lasted.
+    stranded: BTreeMap<Key, u64>,
     look_ns: u64,
 }
 
@@ -66,6 +71,17 @@ impl Outages {
         over
     }
 
+    /// Of the addresses with a threshold, each with whether it runs nowhere now: those that have always had a node.
+    fn not_stranded(&mut self, counted: &BTreeMap<Key, bool>, now_ns: u64) -> Vec<Key> {
+        let has_lasted = |since_ns: &u64| now_ns >= since_ns + STRANDED_NS;
+        self.stranded.retain(|key, since_ns| counted.get(key).is_some_and(|it| *it || *since_ns == 0));
+        for (key, _) in counted.iter().filter(|(_, runs_nowhere)| **runs_nowhere) {
+            let since_ns = self.stranded.entry(key.clone()).or_insert(now_ns);
+            *since_ns = if has_lasted(since_ns) { 0 } else { *since_ns };
+        }
+        counted.keys().filter(|key| self.stranded.get(key) != Some(&0)).cloned().collect()
+    }
+
     /// The start of an address has ended; `is_down`: the main loop has found its interface so.
     pub(super) fn note_outage(
         &mut self,
@@ -74,6 +90,10 @@ impl Outages {
         is_down: bool,
         interfaces: &InterfaceTable,
     ) {
+        if ended == Ended::Well {
+            self.otherwise.remove(&act.key);
+            return;
+        }
         // One that goes amid a start has that fail in other ways.
         let has_gone = || {
             place_of(&act.resource).is_ok_and(|(address, named)| {
@@ -81,7 +101,7 @@ impl Outages {
                 !interface.is_ok_and(|interface| carrier::fault(&interface).is_none())
             })
         };
-        self.start_ended(act.key.clone(), is_down || ended != Ended::Well && has_gone());
+        self.start_ended(act.key.clone(), is_down || has_gone());
     }
 
     /// To be called in each round.
@@ -89,19 +109,28 @@ impl Outages {
         if now_ns < self.look_ns {
             return;
         }
-        let mut states = BTreeMap::new();
-        let failed = controller.machine().failed_starts().filter_map(|key| {
-            let (resource, _) = controller.machine().definition(&key.resource)?;
-            let is_ours =
-                resource.kind == Some(Kind::Address) && matches!(care_of(&resource), Care::Restart(_));
-            let (address, named) = place_of(&resource).ok().filter(|_| is_ours)?;
-            let Ok(interface) = interfaces.choose(Some(&named), address.addr()) else {
-                return Some((key.clone(), false));
-            };
-            let is_up = states.entry(interface).or_insert_with_key(|name| carrier::fault(name).is_none());
-            Some((key.clone(), *is_up))
-        });
-        for Key { resource, .. } in self.look(failed.collect(), now_ns) {
+        let (machine, mut states) = (controller.machine(), BTreeMap::new());
+        let (mut failed, mut counted) = (BTreeMap::new(), BTreeMap::new());
+        let starts = machine.failed_starts().map(|key| (key, true));
+        for (key, is_start) in starts.chain(machine.failed_runs().map(|key| (key, false))) {
+            let Some((resource, _)) = machine.definition(&key.resource) else { continue };
+            let is_counted =
+                care_of(&resource) == Care::Tell && on_death(&resource).is_none_or(|it| it.on_fail.is_none());
+            let is_ours = is_counted || is_start && matches!(care_of(&resource), Care::Restart(_));
+            let place = place_of(&resource).ok().filter(|_| is_ours && resource.kind == Some(Kind::Address));
+            let Some((address, named)) = place else { continue };
+            let is_up = interfaces.choose(Some(&named), address.addr()).is_ok_and(|interface| {
+                *states.entry(interface).or_insert_with_key(|name| carrier::fault(name).is_none())
+            });
+            if is_start || !is_up || self.awaited.contains_key(key) {
+                failed.insert(key.clone(), is_up);
+                counted.extend(is_counted.then(|| (key.clone(), machine.runs_nowhere(key))));
+            }
+        }
+        for key in self.not_stranded(&counted, now_ns) {
+            failed.entry(key).and_modify(|is_up| *is_up = false);
+        }
+        for Key { resource, .. } in self.look(failed, now_ns) {
             tracing::info!(resource, "its interface is up: it may be started here again");
             controller
                 .handle(Input::Cleanup { resource: Some(resource), slot: Some(controller.own()) }, now_ns);
@@ -129,6 +158,17 @@ mod tests {
         assert_eq!(cleaned(&mut outages, "..#####.############"), [13, 19]);
         outages.look(BTreeMap::new(), 0);
         assert_eq!(outages.next_timeout(), None);
+    }
+
+    #[test]
+    fn under_a_threshold_only_an_outage_of_all_nodes_is_forgiven() {
+        for (nowhere, is_forgiven) in [("##..#.....", false), (".######...", true)] {
+            let (mut outages, mut standing) = (Outages::default(), Vec::new());
+            for (look, char) in (1..).zip(nowhere.chars()) {
+                standing = outages.not_stranded(&[(Key::of("ip"), char == '#')].into(), look * LOOK_NS);
+            }
+            assert_eq!(standing.is_empty(), is_forgiven, "{nowhere}");
+        }
     }
 
     #[test]

@@ -22,9 +22,9 @@ use ringbeat_mailbox::Sender;
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::Seat;
-use super::absent::AbsentNodes;
+use super::absent::AbsentFile;
 use super::config_events::config_events;
-use super::handover::Bequest;
+use super::handover::{Bequest, is_of_check};
 use super::health::Health;
 use super::inspect::Inspector;
 use super::ledger::Ledger;
@@ -36,6 +36,7 @@ use super::report::{self, Cleaning, Reporter};
 use super::retries::Retries;
 use super::roster::roster_of;
 use super::runner::{self, ActionRunner};
+use super::saved::RestartFile;
 use super::scripts::Scripts;
 use super::witness::{self, Shedding};
 use crate::address::AddressOptions;
@@ -48,6 +49,8 @@ use crate::sys::sysrq::Sysrq;
 
 /// The longest sleep, in ns: the calendar is looked at so often.
 const SLEEP_NS: u64 = 1_000_000_000;
+/// Interval of polling for the end of scripts before a graceful restart, in ns.
+const DRAIN_POLL_NS: u64 = 10_000_000;
 /// A daemon that has to end waits no longer for the reset of its machine, in ns: its gates close only then.
 const RESET_NS: u64 = 10_000_000;
 
@@ -70,7 +73,10 @@ pub(super) struct Worker {
     retries: Retries,
     reaches: Reaches,
     scripts: Scripts,
-    absent: AbsentNodes,
+    absent: AbsentFile,
+    saved: RestartFile,
+    /// A graceful restart waits until nothing is in progress.
+    is_draining: bool,
     bequest: Bequest,
     shedding: Shedding,
     sysrq: Option<Sysrq>,
@@ -79,12 +85,9 @@ pub(super) struct Worker {
 impl Worker {
     /// Also gives those of the inherited addresses that go on.
     pub(super) fn new(seat: Seat<'_>) -> io::Result<(Self, BTreeSet<IpAddr>)> {
-        let Seat { config, in_force, door, inbox, state, main, inherited, homes, host, sysrq } = seat;
+        let Seat { config, in_force, door, inbox, state, main, inherited, saved, homes, host, sysrq } = seat;
         let own = config.own();
         let actions_max = 2 * std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let mut absent = AbsentNodes::open(config.cluster().state());
-        let nodes = config.nodes().iter().fold(0, |set, node| set | 1 << node.slot());
-        absent.set(if state.now().role.is_sole { absent.slots() & nodes } else { 0 });
         let settings = controller::Config {
             own: own.slot(),
             roster: roster_of(in_force.unwrap_or(config)),
@@ -92,7 +95,6 @@ impl Worker {
             actions_max: actions_max as u32,
             witness_entries_max: own.witness().then_some(WITNESS_ENTRIES_MAX),
             has_sysrq: sysrq.is_some(),
-            absent: absent.slots(),
         };
         let cgroups = homes.cgroups.clone();
         let mut worker = Self {
@@ -111,15 +113,19 @@ impl Worker {
             retries: Retries::default(),
             reaches: Reaches::new(own.witness()),
             scripts: Scripts::new(door),
-            absent,
+            absent: AbsentFile::new(config.cluster().state()),
+            saved,
+            is_draining: false,
             bequest: Bequest(StateFile::volatile(config.cluster().control().with_extension("attributes"))),
             shedding: Shedding::default(),
             sysrq,
         };
+        worker.controller.recall_absent(worker.absent.read(&worker.state.now()));
         worker.recall();
         worker.bequest.take(&mut worker.controller, &mut worker.scripts);
         worker.runner.report_left(cgroups.as_ref(), &mut worker.controller);
         let kept = worker.inherit(&inherited);
+        worker.saved.restore(&mut worker.controller);
         Ok((worker, kept))
     }
 
@@ -162,8 +168,8 @@ impl Worker {
             // Messages come first: they usually bring the commit that these outcomes report.
             let committed = self.ledger.poll(&self.state, now_ns);
             while let Some(message) = self.inbox.mailbox.take() {
-                if matches!(message, FailoverMessage::End) {
-                    return;
+                if let FailoverMessage::End(restart) = message {
+                    return restart.iter().for_each(|restart| self.save(restart.until_ns));
                 }
                 self.take(message);
                 self.carry_out();
@@ -207,6 +213,28 @@ impl Worker {
         if self.scripts.notify(&self.controller, boot_ns()) {
             self.main.send(MainMessage::Node(ToSupervisor::Released));
         }
+        self.save_attributes();
+        if self.is_draining && self.controller.busy_until_ns().is_none() && self.is_idle() {
+            self.is_draining = false;
+            self.main.send(MainMessage::BusyUntil(None));
+        }
+    }
+
+    /// Whether no script is running, and nothing that agents have set waits for the disks.
+    fn is_idle(&self) -> bool {
+        self.scripts.is_idle() && self.ledger.is_idle(&self.state)
+    }
+
+    fn save_attributes(&mut self) {
+        let attributes = self.controller.machine().attributes().iter();
+        self.saved.update(attributes.filter(|(name, _)| !is_of_check(name, &self.controller, &self.scripts)));
+    }
+
+    /// Leaves this thread's state for a daemon that starts before `until_ns`.
+    fn save(&mut self, until_ns: u64) {
+        self.bequest.write(until_ns, &self.controller, &self.scripts);
+        self.save_attributes();
+        self.saved.save(&self.controller, self.state.now().role);
     }
 
     fn wait(&self) {
@@ -219,6 +247,7 @@ impl Worker {
             self.outages.next_timeout(),
             self.health.next_timeout(),
             self.shedding.at_ns,
+            self.is_draining.then_some(now_ns + DRAIN_POLL_NS),
             self.ledger.next_timeout(now_ns),
             self.cleanups.iter().map(|(cleaning, _)| cleaning.until_ns).min(),
             self.runner.next_timeout(),
@@ -252,6 +281,10 @@ impl Worker {
             FailoverMessage::HandOver(until_ns) => {
                 self.bequest.write(until_ns, &self.controller, &self.scripts)
             }
+            FailoverMessage::Drain => {
+                self.is_draining = true;
+                self.main.send(MainMessage::BusyUntil(Some(self.controller.busy_until_ns().unwrap_or(0))));
+            }
             FailoverMessage::Asked { request, reply } => {
                 match report::execute(request, &mut self.controller, &self.state) {
                     Ok(Some(cleaning)) => self.cleanups.push((cleaning, reply)),
@@ -269,7 +302,7 @@ impl Worker {
             FailoverMessage::Checked { question, findings } => {
                 self.inspector.inspect(inspection::Input::Looked { question, findings });
             }
-            FailoverMessage::End => {}
+            FailoverMessage::End(_) => {}
         }
     }
 
@@ -286,17 +319,16 @@ impl Worker {
                     .inspector
                     .inspect(inspection::Input::Deliver { from: *from, bytes: bytes.clone() });
             }
-            ToController::Regular { view, status, .. } => {
-                status.quorate.into_iter().for_each(|quorate| self.scripts.set_quorate(quorate));
+            ToController::Regular { view, .. } => {
                 self.inspector.inspect(inspection::Input::Regular { members: view.members });
             }
-            ToController::Quorum(quorate) => self.scripts.set_quorate(*quorate),
             _ => {}
         }
         if !matches!(message, ToController::MayBegin { .. } | ToController::Watchdog(_)) {
             self.runner.outdate();
         }
         self.controller.receive(message, boot_ns());
+        self.scripts.follow(&self.controller, boot_ns());
     }
 
     fn carry_out(&mut self) {
@@ -311,13 +343,16 @@ impl Worker {
                 }
                 Output::Forget(key) => self.runner.starts.forget(&key),
                 Output::Adopt { key, definition } => self.runner.adopt(key, definition),
-                Output::Absent(slots) => self.absent.set(slots),
+                Output::Absent(report) => self.main.send(self.absent.write(report)),
                 Output::Remember(memory) => self.ledger.remember(memory),
                 Output::Told(told) => {
                     let exit_code = self.health.note_told(&told, &self.controller);
                     self.main.send(MainMessage::Told { told, exit_code });
                 }
-                Output::Released => self.scripts.release(),
+                Output::Released => {
+                    self.saved.update_addresses(&self.controller);
+                    self.scripts.release();
+                }
                 Output::SelfFence(reason) => self.end(&reason),
                 Output::Supervisor(message) => self.main.send(MainMessage::Node(message)),
                 Output::Replication(message) => self.state.ring.send(RingMessage::Node(message)),
@@ -356,6 +391,7 @@ impl Worker {
         // A service that was left running is adopted first.
         self.carry_out();
         self.controller.machine().running().for_each(|key| self.runner.set_care(key, &self.controller));
+        self.saved.update_addresses(&self.controller);
     }
 
     fn misread(&mut self, version: Version, partial: Arc<Desired>, why: &str, is_committed: bool) {

@@ -3,9 +3,9 @@
 //! It has no authentication, so it serves only names, states and counters. It has a thread of its own, so that its clients cannot
 //! delay the control socket.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -21,12 +21,12 @@ use ringbeat_admin::snapshot::metrics;
 use ringbeat_control::{DaemonState, ErrorReply};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 
 use super::snapshot::SnapshotReader;
 
-/// Connections that are served at a time. More wait in the listen queue.
-const CONNECTIONS_MAX: usize = 16;
+/// Connections that are served at a time. A further one closes the oldest, so that idle ones delay nobody.
+const CONNECTIONS_MAX: usize = 64;
 const BACKLOG: i32 = 64;
 /// The request line and headers together. This is the smallest limit that hyper accepts.
 const HEADER_BYTES_MAX: usize = 8192;
@@ -64,8 +64,8 @@ async fn serve(listener: TcpListener, routes: Router) {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
     http.keep_alive(false).half_close(true);
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+    let mut open: VecDeque<JoinHandle<()>> = VecDeque::new();
+    loop {
         let Ok((stream, _)) = listener.accept().await else {
             // Probably out of descriptors.
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -73,11 +73,16 @@ async fn serve(listener: TcpListener, routes: Router) {
         };
         let connection =
             http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes.clone()));
-        tokio::spawn(async move {
+        open.retain(|task| !task.is_finished());
+        if open.len() >= CONNECTIONS_MAX {
+            open.pop_front().inspect(JoinHandle::abort);
+        }
+        open.push_back(tokio::spawn(async move {
             // Not logged: anyone on the network could fill the log.
             let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
-            drop(place);
-        });
+        }));
+        // A request that has arrived is read before further connections can close it.
+        tokio::task::yield_now().await;
     }
 }
 

@@ -15,8 +15,8 @@ const BURST_MAX: usize = 64;
 /// What a socket has for the main loop.
 #[derive(Debug)]
 pub enum Datagram {
-    /// A frame of the handshake.
-    Handshake(Frame),
+    /// A frame of the handshake, and whether it comes from this node's own address.
+    Handshake(Frame, bool),
     /// A sealed message, or anything else.
     Message(Vec<u8>),
 }
@@ -43,7 +43,7 @@ pub fn drain(
                         tracing::trace!(to = %from, %error, "cannot send a heartbeat reply");
                     }
                 }
-                Outcome::Handshake => keep(Datagram::Handshake(frame)),
+                Outcome::Handshake => keep(Datagram::Handshake(frame, sockets.is_own(from.ip()))),
                 Outcome::Taken | Outcome::Dropped => {}
             }
         }

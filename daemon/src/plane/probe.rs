@@ -98,6 +98,7 @@ pub struct Book {
     last_error: [AtomicI32; LINKS_MAX],
     skipped: [AtomicU64; LINKS_MAX],
     lateness: [Mutex<Histogram>; LINKS_MAX],
+    last_beat_ns: AtomicU64,
 }
 
 impl Default for Book {
@@ -108,6 +109,7 @@ impl Default for Book {
             last_error: [const { AtomicI32::new(0) }; LINKS_MAX],
             skipped: [const { AtomicU64::new(0) }; LINKS_MAX],
             lateness: [const { Mutex::new(Histogram::EMPTY) }; LINKS_MAX],
+            last_beat_ns: AtomicU64::new(0),
         }
     }
 }
@@ -122,6 +124,7 @@ impl Book {
     pub fn beat(&self, link: u8, late_ns: u64, skipped: u64) {
         let link = usize::from(link) % LINKS_MAX;
         self.skipped[link].fetch_add(skipped, Ordering::Relaxed);
+        self.last_beat_ns.store(boot_ns(), Ordering::Relaxed);
         // Held for the length of a copy by whoever shows it, and longer where that thread stands still: a beat waits for
         // nobody, and goes unrecorded.
         match self.lateness[link].try_lock() {
@@ -129,6 +132,11 @@ impl Book {
             Err(TryLockError::Poisoned(lateness)) => lateness.into_inner().record(late_ns),
             Err(TryLockError::WouldBlock) => {}
         }
+    }
+
+    /// When any link has last had a beat.
+    pub fn last_beat_ns(&self) -> u64 {
+        self.last_beat_ns.load(Ordering::Relaxed)
     }
 
     /// A probe that could not leave.

@@ -36,6 +36,11 @@ impl CorosyncGateway {
         self.view.members == 0
     }
 
+    /// The longest that the ring's thread may sleep, in ns: the service takes a long silence for a stall.
+    pub(super) const fn sleep_max_ns(&self) -> u64 {
+        if self.end.is_some() { 50_000_000 } else { u64::MAX }
+    }
+
     pub(super) fn has_outbound(&self) -> bool {
         self.end.as_ref().is_some_and(RingEnd::has_outbound)
     }
@@ -52,8 +57,9 @@ impl CorosyncGateway {
                 }
                 Call::Join(group, pid, reply) => {
                     let joined = groups.join(&group, pid);
-                    let _ = reply.try_send(joined.clone().map(drop));
-                    if let Ok(bytes) = joined {
+                    // The server has given up if this thread had stalled.
+                    let is_awaited = reply.try_send(joined.clone().map(drop)).is_ok();
+                    if let Some(bytes) = joined.ok().filter(|_| is_awaited) {
                         groups.asked_in(group.clone(), pid);
                         self.members.entry(group).or_default().insert(pid);
                         return Some(bytes);

@@ -95,6 +95,8 @@ pub struct Spec<'a> {
     pub incarnation: u64,
     /// Epochs up to here were reserved by daemons before this one.
     pub ceiling: u64,
+    /// The store's role before a graceful restart.
+    pub resumed: ringbeat_core::state::StoreRole,
     /// The main loop.
     pub main: Sender<MainMessage>,
     /// Who hears what is failover's.
@@ -140,7 +142,9 @@ impl RingPlane {
         let machine = Replication::new(params, replica, record, Mutation::None);
         let seat = StateSeat::new(store, &machine);
         let state = StateDoor { ring: sender, now: Arc::clone(&seat.now) };
-        let ends = config.corosync().map(|_| ringbeat_corosync::channel::open(inbox.wake.clone()));
+        let ends = config
+            .corosync()
+            .map(|_| ringbeat_corosync::channel::open(inbox.wake.clone(), crate::sys::clock::boot_ns));
         let (ring_end, server_end) = ends.transpose().map_err(RingError::Thread)?.unzip();
         let corosync = server_end.zip(ring_end.as_ref().map(|end| end.updates().clone()));
         let report = Arc::new(Mutex::new(RingReport {

@@ -144,7 +144,8 @@ impl Worker {
     /// Sleeps until there is something to do, and notes where. Whether it has slept at all.
     fn wait(&mut self) -> bool {
         let now_ns = boot_ns();
-        let mut until_ns = self.machine.ring().next_timeout().unwrap_or(u64::MAX).min(now_ns + SLEEP_NS);
+        let sleep_ns = SLEEP_NS.min(self.corosync.sleep_max_ns());
+        let mut until_ns = self.machine.ring().next_timeout().unwrap_or(u64::MAX).min(now_ns + sleep_ns);
         until_ns = until_ns.min(self.links.next_timeout());
         let (has_room, is_open) = (self.machine.has_room(), self.clients.is_open(now_ns));
         if self.has_corosync_room() && self.corosync.has_outbound() {

@@ -113,6 +113,7 @@ impl StateFiles {
             },
             membership,
             blip_timeout_ns: config.blip_timeout_ns(),
+            has_ungated_clients: config.corosync().is_some() && !config.quorum().two_node,
             watchdog: WatchdogConfig {
                 has_device: config.cluster().watchdog().is_some(),
                 is_witness: config.own().witness(),

@@ -33,6 +33,8 @@ impl Runtime {
         })?;
         self.links.rekey(&keys);
         self.threads.ring.send(RingMessage::Keys(Box::new(keys.clone())));
+        let (path, text) = crate::identity::key_file(&self.info.config, &keys);
+        self.files.reserve.write(path, text);
         self.keys = keys;
         let now_ns = boot_ns();
         let accepted: Vec<String> = held.all().skip(1).map(fingerprint).collect();

@@ -180,7 +180,7 @@ impl Links {
         }
         taken.extend(std::iter::from_fn(|| kernel.plane.queue().pop()));
         taken.retain(|(link, datagram)| match datagram {
-            Datagram::Handshake(frame) => is_for_handshake(&kernel.identity, *link, frame),
+            Datagram::Handshake(frame, _) => is_for_handshake(&kernel.identity, *link, frame),
             Datagram::Message(_) => true,
         });
         taken

@@ -12,6 +12,7 @@ mod kernel;
 mod keys;
 mod links;
 mod quorum;
+mod recovery;
 mod reload;
 mod report;
 mod restart;
@@ -45,6 +46,7 @@ pub use self::floating::{AddressHolder, inherited};
 use self::floating::{ConfiguredAddresses, Context, FloatingIps, ResourceAddresses};
 pub use self::kernel::KernelPort;
 use self::links::Links;
+use self::restart::RestartProgress;
 use self::watchdog::WatchdogDevice;
 use crate::carrier::Downcheck;
 use crate::control::Ask;
@@ -52,7 +54,7 @@ use crate::corosync::CorosyncService;
 use crate::exit::{Exit, Refusal};
 use crate::frontend::journal::Journal;
 use crate::keys::Keys;
-use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, RingMessage};
+use crate::messages::{FailoverDoor, Inbox, MainMessage, RingMessage};
 use crate::netlink::{GROUP_LINK, Subscription};
 use crate::network::Network;
 use crate::pacemaker::Pacemaker;
@@ -133,8 +135,7 @@ pub struct Runtime {
     /// When the round under way began.
     now_ns: u64,
     look_ns: u64,
-    /// When a graceful restart that a signal has asked for goes ahead.
-    restart_at_ns: Option<u64>,
+    restart: RestartProgress,
     /// The supervisor has said to exit, and whether that is for a graceful restart.
     exit: Option<bool>,
     /// When this daemon started.
@@ -174,7 +175,9 @@ impl Runtime {
         });
         let watchdog = WatchdogDevice::new(config);
         let store = threads.ring.state().now().role;
-        let startup = Startup { keys: keys.held(), store, armed_watchdog: watchdog.left_armed(), handover };
+        let recovery = recovery::read(config.cluster().state());
+        let startup =
+            Startup { keys: keys.held(), store, recovery, armed_watchdog: watchdog.left_armed(), handover };
         let settings = files.supervisor_config(&info, keys.used.cluster_id);
         kernel.addresses = AddressTable::new(config.services());
         let carrier = Subscription::new(GROUP_LINK).inspect_err(
@@ -193,7 +196,7 @@ impl Runtime {
             downcheck: Downcheck::new(config.ring().totem().downcheck_ms),
             now_ns,
             look_ns: 0,
-            restart_at_ns: None,
+            restart: RestartProgress::default(),
             exit: None,
             since_ns: now_ns,
             round_max_ns: 0,
@@ -240,6 +243,14 @@ impl Runtime {
                 self.feed(Input::Stop);
             }
             self.feed(Input::Tick);
+            if let Some(corosync) = &self.threads.corosync {
+                let has_peers = self.supervisor.membership().installed().view.members.count_ones() > 1;
+                corosync.renew(
+                    &self.info.config,
+                    self.now_ns,
+                    has_peers.then(|| self.kernel.book.last_beat_ns()),
+                );
+            }
             if let Some(is_graceful) = self.exit {
                 return self.end(is_graceful);
             }
@@ -254,7 +265,7 @@ impl Runtime {
 
     fn wait(&self) {
         let now_ns = boot_ns();
-        let timeouts = [self.supervisor.next_timeout(), self.restart_at_ns];
+        let timeouts = [self.supervisor.next_timeout(), self.restart.exit_at_ns];
         let until_ns = timeouts.into_iter().flatten().fold(now_ns + ROUND_NS, u64::min);
         let fds = [self.kernel.plane.events_fd(), self.threads.inbox.wake.as_fd()].into_iter();
         let fds =
@@ -347,7 +358,12 @@ impl Runtime {
         for (link, datagram) in self.links.receive(&self.kernel, self.now_ns) {
             match datagram {
                 Datagram::Message(bytes) => sealed.push((link, bytes)),
-                Datagram::Handshake(frame) => self.feed(Input::Handshake { link, frame }),
+                Datagram::Handshake(frame, is_from_own_address) => {
+                    if is_from_own_address {
+                        self.feed(Input::OwnAddress(frame.incarnation()));
+                    }
+                    self.feed(Input::Handshake { link, frame });
+                }
             }
         }
         let open =
@@ -374,6 +390,8 @@ impl Runtime {
                 }
             }
             MainMessage::Reload(reload) => self.reload(*reload),
+            MainMessage::Write { path, text } => drop(self.files.reserve.write(path, text)),
+            MainMessage::BusyUntil(until_ns) => self.restart.set_busy(until_ns),
         }
     }
 
@@ -491,7 +509,7 @@ impl Runtime {
         self.events.journal.flush();
         let socket = self.info.config.cluster().control();
         let _ = std::fs::remove_file(socket);
-        self.threads.failover.tell(FailoverMessage::End);
+        self.end_failover(is_graceful);
         if let (Plane::Kernel(plane), true) = (&self.kernel.plane, is_graceful) {
             tracing::info!("exiting for a graceful restart; resources keep running");
             plane.go();

@@ -20,6 +20,9 @@ impl Runtime {
         match output {
             Output::Reserve { ceiling } => self.files.reserve.want(ceiling),
             Output::Track { expected } => self.files.standing.track(expected, &self.files.reserve),
+            Output::Recovery(mark) => {
+                super::recovery::write(self.info.config.cluster().state(), mark, &self.files.reserve);
+            }
             Output::Confirmed => self.confirmed(self.now_ns),
             Output::Parted => {
                 self.tell_change(|from, to| Event::QuorumJoint { from, to }, self.now_ns);
@@ -67,6 +70,15 @@ impl Runtime {
                 "{name} continues as the sole survivor: nothing can fail over from it until {absent} can rejoin"
             )
         })
+    }
+
+    /// What to do about a sole survivor that keeps this node from having quorum.
+    pub fn awaited_warning(&self) -> Option<String> {
+        let name = self.events.name_of(self.supervisor.membership().survivor_outside()?);
+        Some(format!(
+            "no quorum without {name}, which is the sole survivor and may serve alone; bring it back or, if it is \
+             off for good, run `ringbeat cluster recover`"
+        ))
     }
 
     /// The electorate is confirmed: the first one of this cluster, or one that has taken the place of another.

@@ -53,7 +53,7 @@ pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>
         }
         Request::Snapshot { .. } => Reply::Sample(Box::new(sample(runtime))),
         Request::TestSession { step } => runtime.test_step(step).map_or_else(Reply::Error, Reply::Test),
-        Request::Handover { ms } => handover(runtime, ms),
+        Request::Handover { ms } => handover(runtime, ms, keys),
         Request::Quorum => Reply::Quorum(Box::new(runtime.quorum_report())),
         Request::QuorumDevice { epoch, votes } => {
             let said = runtime.device_said(epoch, votes);
@@ -109,7 +109,7 @@ fn sample(runtime: &Runtime) -> NodeSample {
     }
 }
 
-fn handover(runtime: &mut Runtime, ms: u32) -> Reply {
+fn handover(runtime: &mut Runtime, ms: u32, keys: Option<Keys>) -> Reply {
     let most = runtime.info.config.cluster().daemon_stall_ms();
     if ms == 0 || ms > most {
         let text = format!("{ms} ms is out of range: use 1 to {most} (daemon_stall_ms)");
@@ -121,7 +121,7 @@ fn handover(runtime: &mut Runtime, ms: u32) -> Reply {
             "the daemon is shutting down, and has already released its resources",
         ));
     }
-    if let Some(why) = runtime.restart_obstacle() {
+    if let Some(why) = runtime.restart_obstacle(keys.map(|keys| keys.used.cluster_id)) {
         return Reply::Error(ErrorReply::new(code::WRONG_STATE, why));
     }
     Reply::Handover(HandoverReport { ms, until_ns: runtime.hand_over(ms) })
@@ -183,6 +183,7 @@ fn status(runtime: &Runtime) -> Status {
     }
     warnings.extend(runtime.events.restart_warning());
     warnings.extend(runtime.survivor_warning());
+    warnings.extend(runtime.awaited_warning());
     warnings.extend(bits(membership.ring_unreachable()).map(|slot| runtime.ring_warning(slot)));
     let verdict = membership.quorum().verdict();
     let services = runtime.info.config.services().len();

@@ -47,8 +47,10 @@ impl WatchdogDevice {
                 } else {
                     self.configured.clone()
                 }?;
-                // Where it cannot be written the next daemon only goes without it.
-                let _ = self.mark.write(&format!("{timeout_s} {}", path.display()));
+                if let Err(error) = self.mark.write(&format!("{timeout_s} {}", path.display())) {
+                    // The next daemon arms and feeds a device that it needs, but would not disarm one that it does not.
+                    tracing::error!(%error, file = %self.mark.path().display(), "cannot record that the watchdog is armed; a restart of ringbeatd may reset this machine");
+                }
                 let device = path.display().to_string();
                 match Watchdog::arm(&path, timeout_s) {
                     Ok(armed) => {

@@ -2,21 +2,93 @@
 //!
 //! If it could not, this node would vanish with its resources running, and its peers would fence it.
 
-use std::path::PathBuf;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use ringbeat_config::Config;
 
 use super::{electorate, load, sysrq};
 use crate::agreed::{config_id, digest_of};
-use crate::exit::Refusal;
+use crate::exit::{Exit, Refusal};
+use crate::identity::ClusterIdentity;
 use crate::keys::Keys;
+use crate::persist::StateFile;
+use crate::reserve;
+use crate::standing::KeptStanding;
+
+/// The installed executable has so long for [`check`]. It is less than a control client waits.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+/// The unit's `EnvironmentFile`.
+const DEFAULTS: &str = "/etc/default/ringbeat";
+
+/// `ringbeatd --check`: what a start would refuse, as far as that shows without disturbing a running daemon.
+pub fn check(path: &Path) -> Result<(), Refusal> {
+    let (config, keys, text) = load(path)?;
+    sysrq(&config)?;
+    let state = config.cluster().state();
+    if !state.exists() || ClusterIdentity::of(&config, &keys).former().is_some() {
+        return Ok(());
+    }
+    reserve::read(&state.join("views")).map_err(|error| Refusal::new(Exit::State, &error))?;
+    electorate(&config, &text)?;
+    KeptStanding::open(state, [config.quorum()]).map_err(|error| Refusal::new(Exit::State, &error))?;
+    let probe = StateFile::durable(state.join(format!("check-{}", std::process::id())));
+    let written = probe.write("\n");
+    probe.remove();
+    written.map_err(|error| {
+        Refusal::because(Exit::State, format!("cannot write to {}: {error}", state.display()))
+    })
+}
+
+/// Has the executable that is installed now run [`check`]. An upgrade may have replaced the running one.
+pub(super) fn check_installed(path: &Path) -> Result<(), String> {
+    let running = std::env::current_exe().map_err(|error| format!("cannot find the executable: {error}"))?;
+    let program = running.to_string_lossy().trim_end_matches(" (deleted)").to_owned();
+    let failed = |error: std::io::Error| format!("cannot run {program}: {error}");
+    let mut command = Command::new(&program);
+    command.arg("--check").arg("--config").arg(path).env_remove("NOTIFY_SOCKET").env_remove("JOURNAL_STREAM");
+    let mut child =
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().map_err(failed)?;
+    let deadline = Instant::now() + CHECK_TIMEOUT;
+    let status = loop {
+        if let Some(status) = child.try_wait().map_err(failed)? {
+            break status;
+        }
+        if Instant::now() >= deadline {
+            let _ = child.kill();
+            // It ends only once its disk answers.
+            std::thread::spawn(move || child.wait());
+            return Err(format!("`{program} --check` has not ended in {CHECK_TIMEOUT:?}; check the disks"));
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    };
+    // Release 0.2.0 has no such option.
+    if status.success() || status.code() == Some(Exit::Usage as i32) {
+        return Ok(());
+    }
+    let mut said = String::new();
+    child.stderr.iter_mut().for_each(|output| drop(output.read_to_string(&mut said)));
+    let said = if said.trim().is_empty() { status.to_string() } else { said };
+    Err(format!("ringbeatd would refuse to start again: {}", said.trim().trim_start_matches("ringbeatd: ")))
+}
+
+/// Whether the unit's `ExecCondition` would keep the next daemon from starting.
+fn is_start_disabled(defaults: &str) -> bool {
+    let mut values =
+        defaults.lines().filter_map(|line| line.split_once('=')).filter(|(key, _)| key.trim() == "START");
+    values.next_back().is_some_and(|(_, value)| value.trim().trim_matches(['"', '\'']) != "yes")
+}
 
 /// The running daemon's configuration, and where the next one reads its own.
 pub(super) struct SuccessorCheck {
     pub(super) path: PathBuf,
     pub(super) running: Arc<ArcSwap<Config>>,
+    /// Runs [`check`].
+    pub(super) check_start: fn(&Path) -> Result<(), String>,
 }
 
 impl SuccessorCheck {
@@ -26,6 +98,9 @@ impl SuccessorCheck {
             |refusal: Refusal| format!("ringbeatd would refuse to start again: {}", refusal.message);
         let (next, keys, text) = load(&self.path).map_err(refused)?;
         sysrq(&next).map_err(refused)?;
+        if std::env::var_os("START").is_some() && is_start_disabled(&StateFile::volatile(DEFAULTS).text()) {
+            return Err(format!("no daemon would start again: set START=yes in {DEFAULTS}"));
+        }
         let running = self.running.load_full();
         let (old, new) = (running.cluster(), next.cluster());
         let changes = [
@@ -48,6 +123,19 @@ impl SuccessorCheck {
                 self.path.display()
             ));
         }
+        (self.check_start)(&self.path)?;
         Ok(Keys::derive(&keys, new.name()).used.cluster_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_start_setting_counts() {
+        let texts =
+            ["", "#START=no\n", "START=no\nSTART=\"yes\"\r\n", "START=yes\n START = no\n", "START=\n"];
+        assert_eq!(texts.map(is_start_disabled), [false, false, false, true, true]);
     }
 }

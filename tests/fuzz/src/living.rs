@@ -71,6 +71,7 @@ impl Living {
             keys: &keys,
             incarnation: 1,
             ceiling: 0,
+            resumed: Default::default(),
             main: inbox().expect("an eventfd").0,
             failover,
         };

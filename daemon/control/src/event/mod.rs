@@ -146,9 +146,9 @@ events! {
     PeerRestarted { previous: String } = "peer_restarted", Info,
         "The peer's daemon has a new incarnation.", "If the restart was not planned, read the peer's log.";
     DuplicateSelf = "duplicate_self", Warning,
-        "Another machine uses this node's id. Both leave the cluster.", "Stop the wrong machine and restart the right one.";
+        "Another machine uses this node's id. This node leaves the cluster.", "Stop the wrong machine and restart the right one.";
     DuplicatePeer { superseded: String } = "duplicate_peer", Warning,
-        "Two machines use the peer's id.", "Look for a cloned disk or image.";
+        "Two machines use one node's id.", "Look for a cloned disk or image.";
     IncarnationRolledBack { previous: String } = "incarnation_rolled_back", Warning,
         "The peer's incarnation counter went backwards. The peer is accepted.", "Check whether its disk was restored.";
     ConfigDiffers { version: u64, digest: u32 } = "config_differs", Info,

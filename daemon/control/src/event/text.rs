@@ -24,7 +24,7 @@ impl Event {
                     .to_owned()
             }
             Self::DuplicatePeer { superseded } => {
-                format!("two machines have this id; {superseded} came back")
+                format!("two machines have this id; {superseded} is ignored")
             }
             Self::ConfigDiffers { version, digest: 0 } => {
                 format!("it runs config version {version} in an older build, with which no view is shared")

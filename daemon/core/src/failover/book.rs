@@ -9,7 +9,8 @@
 //! * Who starts anew has forgotten. He may have been with an absent node in a view that nobody here remembers, so from
 //!   his first view on there is a *doubt* about every absent node. It ends when the node comes back, is fenced, or when
 //!   those who remember are so many that the others cannot have had a quorum. What is in doubt is never taken for
-//!   clean. A witness also forgets what is too much for it: see the file `bound`.
+//!   clean. A witness also forgets what is too much for it: see the file `bound`. The file `absent` says what a
+//!   restart keeps.
 //!
 //! Why that is enough: whatever needs fencing and a node was ordered to start was ordered in a view with quorum, and
 //! the order has reached all members of it before the node began. Any later view with quorum has one of those members:
@@ -22,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_common::view::View;
 
+use self::absent::Recalled;
 use self::bound::Forgotten;
 use super::calls::Calls;
 use super::catalogue::{Version, is_past};
@@ -33,6 +35,7 @@ use crate::policy::desired::{Action, Losses, Moment, Role};
 use crate::policy::plan::Task;
 use crate::policy::status::Lock;
 
+mod absent;
 mod bound;
 mod status;
 mod strays;
@@ -101,12 +104,13 @@ impl Node {
 
     /// Somebody may have forgotten something newer.
     pub(super) fn is_doubtful(&self) -> bool {
-        self.standing.doubt > self.standing.seen
+        self.standing.doubt > self.standing.seen && !self.has_ended()
     }
 
     /// What two members know of an absent node.
     fn join(&mut self, other: Self) {
         let doubt = self.standing.doubt.max(other.standing.doubt);
+        let rejoined = self.standing.rejoined.max(other.standing.rejoined);
         let (ours, theirs) = (self.standing.seen, other.standing.seen);
         if theirs > ours || theirs == ours && (self.is_blank() || other.is_clean() && !self.is_clean()) {
             *self = other;
@@ -121,7 +125,7 @@ impl Node {
                 }
             }
         }
-        self.standing.doubt = doubt;
+        (self.standing.doubt, self.standing.rejoined) = (doubt, rejoined);
     }
 }
 
@@ -159,6 +163,7 @@ pub(super) struct Book {
     /// The newest locks in them: when they were decided, and who has told.
     reported_locks: ((View, u8), Vec<Lock>),
     forgotten: Forgotten,
+    recalled: Recalled,
     mutation: Mutation,
 }
 
@@ -180,6 +185,7 @@ impl Book {
             reports: BTreeMap::new(),
             reported_locks: Default::default(),
             forgotten: Forgotten::default(),
+            recalled: Recalled::default(),
             mutation,
         }
     }
@@ -198,9 +204,10 @@ impl Book {
     /// A view begins. What is known stays as it is until all members have reported.
     pub(super) fn begin(&mut self, view: View) {
         if !self.view.is_some() && self.mutation != Mutation::DoubtForgotten {
-            for node in self.nodes.values_mut() {
-                node.standing.doubt = view;
-            }
+            self.doubt_absent(view);
+        }
+        for (_, node) in self.nodes.iter_mut().filter(|(slot, _)| view.has(**slot)) {
+            node.standing.rejoined = view;
         }
         self.view = view;
         self.expected = view.members;
@@ -268,6 +275,7 @@ impl Book {
                 self.versions.insert(*slot, node.standing.version);
                 (node.standing.seen, node.standing.doubt, node.standing.is_fenced) =
                     (self.view, View::NONE, false);
+                node.standing.rejoined = View::NONE;
                 continue;
             }
             let is_certain = is_certain(&reports, &self.votes, *slot);
@@ -436,9 +444,12 @@ impl Book {
 
     /// A node was fenced by another, or could not be; the fencing began in this view. Whether it counts: who has been
     /// in a later view came back, and it may be another life that runs now.
-    pub(super) fn fenced(&mut self, by: u8, slot: u8, began: View, is_dead: bool) -> bool {
+    ///
+    /// `may_run_on`: the fencing may have cut off only its storage, so its daemon can join later views.
+    pub(super) fn fenced(&mut self, by: u8, slot: u8, began: View, is_dead: bool, may_run_on: bool) -> bool {
         self.fencing.remove(&slot);
-        let standing = Standing { seen: began, is_fenced: true, ..Standing::default() };
+        let rejoined = if may_run_on { View { epoch: began.epoch + 1, ..View::NONE } } else { View::NONE };
+        let standing = Standing { seen: began, rejoined, is_fenced: true, ..Standing::default() };
         let dead = Node { standing, records: BTreeMap::new() };
         let is_back = self.view.has(slot) && began < self.view;
         if let Some(report) = self.reports.get_mut(&by).filter(|_| self.expected != 0) {
@@ -453,9 +464,9 @@ impl Book {
             *self.fence_failures.entry(slot).or_default() += 1;
         } else if !is_back && node.standing.seen <= began {
             self.fence_failures.remove(&slot);
-            let doubt = node.standing.doubt;
+            let (doubt, rejoined) = (node.standing.doubt, node.standing.rejoined.max(rejoined));
             *node = dead;
-            node.standing.doubt = doubt;
+            (node.standing.doubt, node.standing.rejoined) = (doubt, rejoined);
             return true;
         }
         false

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::book::News;
-use super::catalogue::{Catalogue, Shelf};
+use super::catalogue::Shelf;
 use super::transition::Desk;
 use super::wire::{self, Fact, Message, Order};
 use super::{Failover, Output, Told};
@@ -38,6 +38,7 @@ impl Failover {
                 let is_whole = self.book.report(from, is_last, facts);
                 self.desk.is_stale |= is_whole;
                 if is_whole {
+                    self.absent.is_outdated = true;
                     self.date_absences(now_ns);
                     self.remind_targets();
                     let told = self.book.nodes.get(&self.config.own).map(|own| &own.records);
@@ -95,7 +96,10 @@ impl Failover {
                     self.own.fenced.remove(&slot);
                 }
                 self.note_fencing((from, slot), is_dead, &reason, now_ns);
-                let counts = self.book.fenced(from, slot, began, is_dead);
+                let has_storage_fencing =
+                    self.known().is_some_and(|it| it.desired.fence_devices.iter().any(|it| it.unfence));
+                let counts = self.book.fenced(from, slot, began, is_dead, has_storage_fencing);
+                self.absent.is_outdated |= counts;
                 self.desk.fenced(slot, counts);
                 if is_dead {
                     self.faults.remove(&slot);
@@ -104,12 +108,7 @@ impl Failover {
                 }
                 self.outputs.push_back(Output::Told(Told::Fenced { slot, is_dead, reason }));
                 // Storage fencing leaves this node running, while the others take over all that it holds.
-                let has_storage_fencing =
-                    |it: &Catalogue| it.desired.fence_devices.iter().any(|it| it.unfence);
-                if counts
-                    && slot == self.config.own
-                    && self.known().is_some_and(|it| has_storage_fencing(&it))
-                {
+                if counts && slot == self.config.own && has_storage_fencing {
                     let reason = "another node has fenced this one from its storage".to_string();
                     self.outputs.push_back(Output::Fence { slot, is_preferred: false, reason });
                 }

@@ -22,6 +22,40 @@ impl Failover {
         }
     }
 
+    /// Whether this node has quorum, and its gate of services is not shut.
+    pub const fn is_serving(&self) -> bool {
+        self.quorate && !self.own.traits.is_silent
+    }
+
+    /// Whether the gate of services is shut, because other nodes may have gone on without this one.
+    pub const fn is_silent(&self) -> bool {
+        self.own.traits.is_silent
+    }
+
+    /// Whether another member has reported that it runs a resource that must be single.
+    pub fn runs_elsewhere(&self, key: &Key) -> bool {
+        let is_single =
+            self.catalogue.as_ref().is_some_and(|it| it.lone(&key.resource) == Some(Role::Started));
+        is_single && self.book.is_whole() && self.book.runners(key).any(|(slot, _)| slot != self.config.own)
+    }
+
+    /// Whether the members take a resource for running on this node.
+    pub fn is_reported_here(&self, key: &Key) -> bool {
+        self.book.runners(key).any(|(slot, _)| slot == self.config.own)
+    }
+
+    /// Whether all members have reported, and none runs or starts a resource.
+    pub fn runs_nowhere(&self, key: &Key) -> bool {
+        self.book.is_whole() && self.book.runners(key).next().is_none()
+    }
+
+    /// Whether another member holds an address that this node has reported, under any name.
+    pub fn is_held_elsewhere(&self, key: &Key) -> bool {
+        let mut addresses = self.own.records.get(key).into_iter().flat_map(|record| &record.addresses);
+        self.runs_elsewhere(key)
+            || self.book.is_whole() && addresses.any(|it| self.book.is_held_beside(self.config.own, *it))
+    }
+
     /// Something that runs here under the lease runs, or is being started, on another member too.
     fn is_doubled(&self) -> bool {
         let catalogue = self.catalogue.as_deref();

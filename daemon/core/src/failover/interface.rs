@@ -158,6 +158,8 @@ pub enum Input {
         /// That daemon has not seen its start succeed.
         is_unfinished: bool,
     },
+    /// An address that was reported as running is not here. That is no failure.
+    Abandoned(Key),
     /// An agent has set an attribute of this node, or taken it back.
     Attribute {
         /// Its name.

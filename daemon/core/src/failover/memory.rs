@@ -94,6 +94,7 @@ impl Failover {
         let mut status =
             self.book.status(catalogue, &self.config.peers, self.moment(now_ns), self.quorate)?;
         status.majority |= self.has_survivor;
+        self.block_ungated(&mut status, &catalogue.desired.cluster);
         let is_online =
             |name: &str| status.nodes.iter().any(|it| it.name == name && it.state == NodeState::Online);
         let (online, away): (Vec<_>, Vec<_>) =

@@ -48,8 +48,10 @@
 //! | `gate` | may what runs here be reached? |
 //! | `takeover` | who takes an address over without waiting for a plan? |
 //! | `absence` | how long has each node been unreachable? |
+//! | `ungated` | what may a sole survivor not take over? |
 //! | `watchdog` | which lost nodes have ended themselves? |
 //! | `memory` | what is to outlast all nodes? |
+//! | `restart` | what does the next daemon on this node get? |
 //! | `catalogue` | what does the desired state say of a resource? |
 //! | `desire` | what does this node make of a new desired state, or of one that it cannot read, as a new witness cannot? |
 //! | `meta` | what are agents told beside their parameters? |
@@ -78,6 +80,7 @@ mod meta;
 mod migration;
 mod own;
 mod record;
+mod restart;
 mod scores;
 mod start_note;
 mod takeover;
@@ -85,6 +88,7 @@ mod takeover;
 mod tests;
 mod told;
 mod transition;
+mod ungated;
 mod watchdog;
 mod wire;
 
@@ -101,6 +105,7 @@ pub use self::interface::{Act, Config, Input, Output, Peer};
 use self::own::Own;
 pub use self::record::{Ended, Key};
 use self::record::{action_of, higher};
+pub use self::restart::{SavedState, StoredAbsence, StoredReport};
 pub use self::start_note::StartNote;
 pub use self::takeover::PreparedStart;
 pub use self::told::Told;
@@ -166,6 +171,7 @@ pub struct Failover {
     is_open: bool,
     watch: watchdog::Watch,
     absences: absence::Absences,
+    absent: restart::AbsenceReport,
     past: memory::Past,
     takeovers: takeover::Takeovers,
     timers: crate::timers::Timers<Timer>,
@@ -202,6 +208,7 @@ impl Failover {
             is_open: false,
             watch: watchdog::Watch::default(),
             absences: absence::Absences::default(),
+            absent: restart::AbsenceReport::default(),
             past: memory::Past::default(),
             takeovers: takeover::Takeovers::default(),
             timers: crate::timers::Timers::new(),
@@ -267,6 +274,10 @@ impl Failover {
             }
             Input::Left { key, is_gated, definition, is_unfinished } => {
                 self.own.find_left(key, is_gated, definition, is_unfinished)
+            }
+            Input::Abandoned(key) => {
+                let news = self.own.abandon(key);
+                self.tell_news(news);
             }
             Input::Reloadable { agent, parameters } => {
                 for key in self.own.set_reloadable(agent, parameters) {
@@ -393,6 +404,12 @@ impl Failover {
     /// What is kept from this node because it did not start here, in this life or in one before.
     pub fn failed_starts(&self) -> impl Iterator<Item = &Key> {
         self.own.records.iter().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
+    }
+
+    /// What has failed on this node and does not run here, though no start has failed.
+    pub fn failed_runs(&self) -> impl Iterator<Item = &Key> {
+        let has_failed = |it: &record::Record| it.fail_count > 0 && !it.start_failed && !it.is_active();
+        self.own.records.iter().filter(move |(_, record)| has_failed(record)).map(|(key, _)| key)
     }
 
     /// All that this node does not know of by itself was looked for here since it started.

@@ -13,6 +13,7 @@ mod operations;
 mod pair;
 mod recovery;
 mod requests;
+mod restarts;
 mod single;
 mod takeover;
 mod unique;

@@ -3,7 +3,7 @@
 //! ```text
 //! byte 0   32        byte 1   the version that the ring speaks        bytes 2..26   the view that it is meant for
 //! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come, and where to;
-//!          from version 5 on also its hard error
+//!          from version 5 on also its hard error; from version 7 on, for each node in it, when it may have rejoined
 //! ```
 //! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](crate::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
@@ -36,6 +36,9 @@ pub(super) const GRACE: u8 = 5;
 
 /// From this one on there are standby plans.
 pub(super) const STANDBY_PLANS: u8 = 6;
+
+/// From this one on members report [`Standing::rejoined`].
+const REJOINS: u8 = 7;
 
 /// From this one on records have hard errors.
 const HARD_ERRORS: u8 = 5;
@@ -72,6 +75,8 @@ pub(super) struct Standing {
     pub(super) seen: View,
     /// Somebody may have forgotten what it did in views up to this one.
     pub(super) doubt: View,
+    /// The last view in which a new daemon on it may have received the cluster configuration.
+    pub(super) rejoined: View,
     /// It has been fenced since.
     pub(super) is_fenced: bool,
     /// The desired state that a member knew when the view began.
@@ -80,7 +85,7 @@ pub(super) struct Standing {
     pub(super) company: u64,
     pub(super) traits: Traits,
 }
-wire_struct!(Standing { seen, doubt, is_fenced, version, company, traits });
+wire_struct!(Standing { seen, doubt, is_fenced, version, company, traits } without { rejoined });
 
 /// Something that one node is to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -259,8 +264,10 @@ impl Message {
                 is_last.put(&mut bytes);
                 facts.put(&mut bytes);
                 for fact in facts {
-                    if let Fact::Record(_, _, record) = fact {
-                        put_additions(record, protocol, &mut bytes);
+                    match fact {
+                        Fact::Record(_, _, record) => put_additions(record, protocol, &mut bytes),
+                        Fact::Node(_, standing) if protocol >= REJOINS => standing.rejoined.put(&mut bytes),
+                        _ => {}
                     }
                 }
             }
@@ -338,8 +345,12 @@ impl Message {
             0 => {
                 let (is_last, mut facts) = (bool::take(bytes)?, Vec::take(bytes)?);
                 for fact in &mut facts {
-                    if let Fact::Record(_, _, record) = fact {
-                        take_additions(record, protocol, bytes)?;
+                    match fact {
+                        Fact::Record(_, _, record) => take_additions(record, protocol, bytes)?,
+                        Fact::Node(_, standing) => {
+                            standing.rejoined = if protocol >= REJOINS { View::take(bytes)? } else { view };
+                        }
+                        _ => {}
                     }
                 }
                 Self::Report { is_last, facts }
@@ -420,6 +431,7 @@ mod tests {
         let version = Version { view, index: 3 };
         let standing = Standing {
             seen: view,
+            rejoined: View::new(8, 0, 0b11, 5000, 1),
             is_fenced: true,
             version,
             company: 6,
@@ -496,7 +508,9 @@ mod tests {
     fn what_is_said_is_read_and_no_part_of_it_is() {
         let view = View::new(8, 0, 0b11, 5000, 1);
         let (sent, arrived) = (Some(Migration::Sent), Some(Migration::Arrived));
-        for (protocol, said, read) in [(1, sent, None), (2, sent, sent), (5, arrived, arrived)] {
+        for (protocol, said, read) in
+            [(1, sent, None), (2, sent, sent), (5, arrived, arrived), (7, sent, sent)]
+        {
             for (said, read) in samples(said).into_iter().zip(samples(read)) {
                 let bytes = said.to_bytes(protocol, view);
                 assert!(is_of_failover(&bytes));

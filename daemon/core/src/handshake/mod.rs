@@ -17,7 +17,8 @@
 //! lost Confirm heals by the next Hello. Accepting what is accepted already changes nothing.
 //!
 //! The own slot is asked for in the same way, by broadcast: whoever answers with the echo of the own nonce and another
-//! incarnation is a second machine with this slot, and both stop taking part.
+//! incarnation is a second machine with this slot. A node stops taking part then, unless it has had quorum or its twin has left
+//! already. Of two that have both had quorum and share an address one stops too, because peers cannot tell them apart.
 //!
 //! A peer's durable counter may go back (a disk was restored): the new life proved itself, so it is accepted, and
 //! told. What is not accepted is an incarnation that was superseded: two machines take turns, and the newer one stays.
@@ -30,7 +31,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use ringbeat_common::frame::{Frame, Kind};
+use ringbeat_common::frame::{Frame, Kind, flags};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 
 pub use self::peer::PeerView;
@@ -50,6 +51,8 @@ pub enum Input {
         /// The frame.
         frame: Frame,
     },
+    /// The next frame, of this incarnation with the own slot, comes from this node's own address.
+    OwnAddress(u64),
     /// Random numbers, as many as `nonces_wanted()`.
     Nonces(Vec<u64>),
     /// The kernel hears the peer: the detector's output.
@@ -153,6 +156,10 @@ pub struct Handshake {
     peers: Vec<Option<Peer>>,
     announced: usize,
     duplicate: Option<u64>,
+    /// This incarnation has had quorum.
+    is_established: bool,
+    /// The incarnation of a twin with this node's address.
+    shares_address: Option<u64>,
     pool: VecDeque<u64>,
     is_started: bool,
     timers: Timers<Timer>,
@@ -186,6 +193,8 @@ impl Handshake {
             peers,
             announced: 0,
             duplicate: None,
+            is_established: false,
+            shares_address: None,
             pool: VecDeque::new(),
             is_started: false,
             timers: Timers::new(),
@@ -216,6 +225,10 @@ impl Handshake {
         let own = self.config.own;
         match input {
             Input::Frame { link, frame } => self.frame(link, &frame, now_ns),
+            Input::OwnAddress(incarnation) if incarnation != self.config.incarnation => {
+                self.shares_address = Some(incarnation);
+            }
+            Input::OwnAddress(_) => {}
             Input::Nonces(nonces) => self.nonces(&nonces, now_ns),
             Input::Heard { slot } => self.heard(slot, true, now_ns),
             Input::Silent { slot } => self.heard(slot, false, now_ns),
@@ -253,6 +266,16 @@ impl Handshake {
     /// The incarnation of the other machine with the own slot, once it has proved itself.
     pub fn duplicate(&self) -> Option<u64> {
         self.duplicate
+    }
+
+    /// The incarnation of another machine with the own slot to which this one has not yielded.
+    pub fn twin(&self) -> Option<u64> {
+        self.peers.get(usize::from(self.config.own))?.as_ref()?.told_duplicate
+    }
+
+    /// This node has quorum. From now on it does not yield to another machine with its slot.
+    pub const fn establish(&mut self) {
+        self.is_established = true;
     }
 
     /// What has been counted.
@@ -398,21 +421,34 @@ impl Handshake {
         match kind {
             Kind::Hello => {
                 let is_mute = self.mutation == Mutation::DuplicateMute && self.duplicate.is_some();
-                if !is_mute && self.welcome(frame, now_ns) && self.duplicate.is_none() {
+                let is_new = self.duplicate.is_none() && self.twin() != Some(frame.incarnation());
+                if !is_mute && self.welcome(frame, now_ns) && is_new {
                     // Not to wait for the next announcement: the other one answers this.
                     self.hellos(self.config.own, now_ns);
                 }
             }
             Kind::Welcome => {
                 if self.duplicate.is_none() && self.proves(frame, now_ns) {
-                    self.duplicate = Some(frame.incarnation());
-                    self.timers = Timers::new();
-                    self.outputs.push_back(Output::DuplicateSelf { incarnation: frame.incarnation() });
+                    self.meet_twin(frame, now_ns);
                 }
             }
             Kind::Confirm | Kind::Probe | Kind::Answer | Kind::TestProbe | Kind::TestAnswer => {
                 self.counters.stray += 1
             }
+        }
+    }
+
+    /// Another machine has proved that it has the own slot.
+    fn meet_twin(&mut self, frame: &Frame, now_ns: u64) {
+        let (own, incarnation) = (self.config.own, frame.incarnation());
+        let is_equal = frame.flags() & flags::ESTABLISHED != 0 && self.shares_address == Some(incarnation);
+        if (!self.is_established || is_equal) && frame.flags() & flags::RELEASED == 0 {
+            self.duplicate = Some(incarnation);
+            self.timers = Timers::new();
+            self.outputs.push_back(Output::DuplicateSelf { incarnation });
+        } else if self.peer(own).is_some_and(|it| it.told_duplicate.replace(incarnation) != Some(incarnation))
+        {
+            self.tell(ToldKind::DuplicatePeer { superseded: incarnation }, own, now_ns);
         }
     }
 
@@ -492,6 +528,8 @@ impl Handshake {
         frame.set_sender(config.own);
         frame.set_target(target);
         frame.set_link(link);
+        let standing = if self.is_established { flags::ESTABLISHED } else { 0 };
+        frame.set_flags(if self.duplicate.is_some() { flags::RELEASED } else { standing });
         frame.set_incarnation(config.incarnation);
         frame.set_target_incarnation(target_incarnation);
         frame.set_stamp(nonces[0]);

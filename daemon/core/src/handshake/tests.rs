@@ -238,12 +238,42 @@ fn two_machines_with_one_slot_both_learn_of_it() {
     // It takes no part any more, but answers the other.
     let hello = frames(&answered, Kind::Hello, 1)[0];
     let welcome = frames(&give(&mut one, hello, 51 * MS), Kind::Welcome, 1)[0];
-    assert_eq!(give(&mut other, welcome, 52 * MS), [Output::DuplicateSelf { incarnation: 3 << 32 }]);
+    assert_eq!(told(&give(&mut other, welcome, 52 * MS)), [ToldKind::DuplicatePeer { superseded: 3 << 32 }]);
+    assert_eq!(other.duplicate(), None, "nobody yields to a machine that has left");
     let stranger = frames(&timeout(&mut machine(0, 9 << 32), 20 * MS), Kind::Hello, 1)[0];
     assert_eq!(give(&mut one, stranger, 60 * MS), []);
     one.handle(Input::Heard { slot: 0 }, 61 * MS);
     one.handle(Input::Silent { slot: 0 }, 62 * MS);
     assert_eq!(outputs(&mut one), []);
+}
+
+#[test]
+fn two_established_machines_with_one_slot_both_stay_and_fall_quiet() {
+    let mut twins = [machine(1, 3 << 32), machine(1, 4 << 32)];
+    twins.iter_mut().for_each(Handshake::establish);
+    let mut sent = frames(&timeout(&mut twins[0], 50 * MS), Kind::Hello, 1);
+    for turn in 1..8 {
+        let out: Vec<Output> = sent.iter().flat_map(|it| give(&mut twins[turn % 2], *it, 50 * MS)).collect();
+        sent = [frames(&out, Kind::Welcome, 1), frames(&out, Kind::Hello, 1)].concat();
+    }
+    assert_eq!(sent, []);
+    assert_eq!(twins.map(|it| (it.duplicate(), it.twin())), [(None, Some(4 << 32)), (None, Some(3 << 32))]);
+}
+
+#[test]
+fn at_its_own_address_an_established_machine_yields_only_to_another_one() {
+    for is_established in [false, true] {
+        let (mut one, mut other) = (machine(1, 3 << 32), machine(1, 4 << 32));
+        one.establish();
+        if is_established {
+            other.establish();
+        }
+        let hello = frames(&timeout(&mut one, 50 * MS), Kind::Hello, 1)[0];
+        let welcome = frames(&give(&mut other, hello, 50 * MS), Kind::Welcome, 1)[0];
+        one.handle(Input::OwnAddress(4 << 32), 51 * MS);
+        give(&mut one, welcome, 51 * MS);
+        assert_eq!(one.duplicate().is_some(), is_established);
+    }
 }
 
 #[test]

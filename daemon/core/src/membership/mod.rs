@@ -31,6 +31,7 @@ pub mod joint;
 mod lost;
 pub mod message;
 mod peers;
+mod recovery;
 mod reload;
 mod ring_check;
 pub mod row;
@@ -52,6 +53,7 @@ use self::joint::Change;
 use self::lost::LostRing;
 pub use self::message::{Announcement, NOBODY, Owners};
 use self::peers::{Burst, Peer};
+pub use self::recovery::RecoveryMark;
 pub use self::reload::{ReloadError, ViewTerms};
 use self::ring_check::RingCheck;
 use self::row::Row;
@@ -124,6 +126,8 @@ pub enum Input {
     },
     /// What this node's store may do without the others.
     Store(StoreRole),
+    /// The first input: the store's role, and the last [`Output::Recovery`] that was persisted.
+    Stored(StoreRole, RecoveryMark),
     /// Whether one of two nodes takes over from a peer that is only silent.
     AvailabilityFirst(bool),
     /// An administrator has confirmed that all other nodes are off.
@@ -200,6 +204,8 @@ pub enum Output {
         /// How many.
         expected: u32,
     },
+    /// What is known of the latest recovery has changed; to be kept on disk.
+    Recovery(RecoveryMark),
     /// A probe is to be sent to each of these on the ring's port.
     ProbeRing {
         /// A bit for each slot.
@@ -302,6 +308,7 @@ pub struct Membership {
     lost: LostRing,
     ring_check: RingCheck,
     survivor: Survivor,
+    recovery: RecoveryMark,
     confirmation: Confirmation,
     /// Until it is done, the electorate before it is in force.
     underway: Option<Change>,
@@ -399,6 +406,7 @@ impl Membership {
             lost: LostRing::default(),
             ring_check: RingCheck::NEW,
             survivor: Survivor::default(),
+            recovery: RecoveryMark::default(),
             confirmation,
             underway: change,
             terms,
@@ -469,6 +477,7 @@ impl Membership {
             Input::RingAnswered { slot } => self.ring_check.answered(slot),
             Input::Ended { slot, incarnation } => self.peer_ended(slot, incarnation),
             Input::Store(role) => self.survivor.store = role,
+            Input::Stored(role, recovery) => (self.survivor.store, self.recovery) = (role, recovery),
             Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
             Input::Recover { members } => self.recover(members),
             Input::Renew { view } => self.lost.renew(view),

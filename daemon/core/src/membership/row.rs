@@ -2,6 +2,7 @@
 
 use ringbeat_common::view::View;
 
+use super::RecoveryMark;
 use super::joint::joint_id;
 use crate::quorum::{Said, Standing};
 
@@ -9,7 +10,7 @@ use crate::quorum::{Said, Standing};
 pub const ROW_WORDS: usize = 13;
 /// The bit of [`Row::quorum`] that says that the node is a sole survivor. Builds before message version 5 pass over it.
 const SURVIVOR: u64 = 1 << 34;
-/// Above it stands the survivor's rank.
+/// Above it stands the survivor's rank, or in any other row the [`RecoveryMark`].
 const RANK_SHIFT: u32 = 35;
 
 /// What one life of a node says of itself. The highest number counts.
@@ -69,9 +70,15 @@ impl Row {
         self.quorum >> RANK_SHIFT
     }
 
+    /// The latest recovery that it knows of, unless it is a survivor itself.
+    pub(super) fn recovery(&self) -> Option<RecoveryMark> {
+        (!self.is_survivor()).then(|| RecoveryMark::from_word(self.quorum >> RANK_SHIFT))
+    }
+
     /// None: it is no survivor.
-    pub(super) fn set_survivor(&mut self, rank: Option<u64>) {
-        self.quorum = self.quorum & (SURVIVOR - 1) | rank.map_or(0, |rank| SURVIVOR | rank << RANK_SHIFT);
+    pub(super) fn set_survivor(&mut self, rank: Option<u64>, recovery: RecoveryMark) {
+        let upper = rank.map_or(recovery.to_word() << RANK_SHIFT, |rank| SURVIVOR | rank << RANK_SHIFT);
+        self.quorum = self.quorum & (SURVIVOR - 1) | upper;
     }
 
     /// The digest of its electorate.

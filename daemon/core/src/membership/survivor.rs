@@ -22,7 +22,7 @@ use crate::mutation::Mutation;
 use crate::state::StoreRole;
 
 /// A recovery skips this many epochs, so that its views and versions are later than any that the absent nodes know.
-const RECOVERY_EPOCHS: u64 = 1_000_000_000;
+pub(super) const RECOVERY_EPOCHS: u64 = 1_000_000_000;
 /// The unit of a recovery's time in a row, which has 29 bits for it.
 const RANK_SECONDS: u64 = 16;
 
@@ -49,12 +49,23 @@ impl Membership {
         self.survivor.installed
     }
 
+    /// The sole survivor that denies the installed view its quorum.
+    pub const fn survivor_outside(&self) -> Option<u8> {
+        self.survivor.outside
+    }
+
+    /// The nodes that this one hears, or that another member of the installed view says it hears.
+    pub fn heard_by_members(&self) -> u64 {
+        let members = bits(self.installed.view.members & self.hears).filter_map(|slot| self.row(slot));
+        members.fold(self.hears, |set, row| set | row.heard)
+    }
+
     /// Whether this node serves although its silent peer may do the same.
     pub const fn has_presumed_peer_down(&self) -> bool {
         self.survivor.has_presumed && self.survivor.installed.is_some()
     }
 
-    fn partner(&self) -> Option<u8> {
+    pub(super) fn partner(&self) -> Option<u8> {
         self.quorum.voters().partner_of(self.config.own)
     }
 
@@ -69,7 +80,8 @@ impl Membership {
     /// An administrator has confirmed that every node outside `members` is off.
     pub(super) fn recover(&mut self, members: u64) {
         let others = self.survivors() & members & !(1 << self.config.own);
-        if members == self.installed.view.members && others == 0 && !self.leaving {
+        let hears_absent = self.heard_by_members() & !members != 0;
+        if members == self.installed.view.members && others == 0 && !hears_absent && !self.leaving {
             let skipped = if self.mutation == Mutation::RecoveryInPlace { 1 } else { RECOVERY_EPOCHS };
             let epoch = self.free_epoch().saturating_add(skipped);
             self.survivor.recovery_epoch = Some(epoch);
@@ -91,9 +103,13 @@ impl Membership {
         let has_presumed = is_availability_first && !is_proven && partner.is_some_and(presumes);
         let stays = !self.is_outranked(rank);
         self.survivor.has_presumed = has_presumed && stays;
-        self.change(|row| row.set_survivor(((is_proven || has_presumed) && stays).then_some(rank)));
-        let heard = if self.mutation == Mutation::SurvivorUnheeded { 0 } else { self.hears };
-        self.quorum.set_survivors(self.survivors(), heard);
+        self.look_at_recovery(is_proven && stays);
+        let recovery = self.recovery;
+        self.change(|row| row.set_survivor(((is_proven || has_presumed) && stays).then_some(rank), recovery));
+        let awaited = self.awaited_survivor().map_or(0, |slot| 1 << slot);
+        let is_heeded = self.mutation != Mutation::SurvivorUnheeded;
+        let known = if is_heeded { self.survivors() & self.hears | awaited } else { 0 };
+        self.quorum.set_survivors(self.survivors(), known);
     }
 
     /// Whether a survivor of a higher rank is heard whose node configuration differs, so that no common view settles it.

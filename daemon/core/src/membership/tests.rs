@@ -159,6 +159,7 @@ impl Cluster {
                 | Output::Track { .. }
                 | Output::RingReach { .. }
                 | Output::Outlived { .. }
+                | Output::Recovery(_)
                 | Output::Recovered { .. } => {}
             }
         }

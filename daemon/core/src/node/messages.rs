@@ -100,6 +100,8 @@ pub enum ToController {
     Watchdog(bool),
     /// The whole cluster configuration was replaced, which ends the view.
     Renew,
+    /// The nodes whose daemon this node or another member hears.
+    Heard(u64),
     /// This node is shutting down.
     Leaving,
     /// After a reload: the nodes from the first view with this configuration id on; none if the change was taken back.
@@ -115,6 +117,8 @@ pub struct ViewStatus {
     pub is_silent: bool,
     /// The lease rests on a sole survivor.
     pub has_survivor: bool,
+    /// There is a sole survivor, and it is not a member.
+    pub has_survivor_outside: bool,
 }
 
 /// What the controller needs of the watchdog.

@@ -209,6 +209,7 @@ impl Replication {
                 self.outputs
                     .push_back(Output::Supervisor(ToSupervisor::RingFormed { view, stamp_ns: self.now_ns }));
                 self.groups.regular(view.members);
+                self.replica.set_outvoted(status.has_survivor_outside);
                 self.update_replica(state::Input::Regular { view, protocol });
             }
             srp::Output::Lost { view } => {

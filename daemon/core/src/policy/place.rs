@@ -218,6 +218,9 @@ impl Board<'_> {
         if self.units[unit].active.iter().any(|host| self.is_out_of_reach(*host)) {
             return self.finish(unit, None, Reason::OutOfReach, true);
         }
+        if present.is_none() && self.may_run_on_blocked(unit) {
+            return self.finish(unit, None, Reason::OutOfReach, true);
+        }
         if present.is_none() && stop.is_none() && self.may_run_on_pending(unit) {
             return self.finish(unit, None, Reason::Unprobed, true);
         }
@@ -278,8 +281,20 @@ impl Board<'_> {
         self.desired.cluster.enable_startup_probes && (0..self.hosts.len()).any(is_unknown)
     }
 
+    /// It has no gate, and nobody knows what runs on a node whose daemon has ended and that cannot be fenced.
+    pub(super) fn may_run_on_blocked(&self, unit: UnitId) -> bool {
+        let is_unknown = |host: HostId| {
+            let is_sought = self.units[unit].discovery[host] != Discovery::Never;
+            self.hosts[host].left_blocked
+                && !self.hosts[host].probed
+                && is_sought
+                && self.is_out_of_reach(host)
+        };
+        self.units[unit].fence == Fence::Required && (0..self.hosts.len()).any(is_unknown)
+    }
+
     /// It was lost and may run things, and cannot be fenced.
-    fn is_out_of_reach(&self, host: HostId) -> bool {
+    pub(super) fn is_out_of_reach(&self, host: HostId) -> bool {
         !self.is_here(host) && self.hosts[host].fence.is_none()
     }
 

@@ -63,7 +63,7 @@ impl Board<'_> {
         // Those that are left as they are have their places already, whatever their rank.
         order.sort_by_cached_key(|copy| self.singles(*copy).iter().all(|single| self.units[*single].managed));
         let mut promoted = vec![0; self.hosts.len()];
-        let mut count = 0;
+        let mut count = order.iter().filter(|copy| self.is_promoted_on_blocked(**copy)).count() as u32;
         for copy in order {
             let host = self.place_of(copy);
             let chosen = host.filter(|host| {
@@ -98,7 +98,16 @@ impl Board<'_> {
 
     fn may_promote(&self, copy: UnitId) -> bool {
         let frozen = !self.has_quorum() && self.desired.cluster.no_quorum_policy == NoQuorumPolicy::Freeze;
-        !frozen || self.role_of(copy) == Role::Promoted
+        let is_unsure = self.singles(copy).iter().any(|single| self.may_run_on_blocked(*single));
+        !frozen && !is_unsure || self.role_of(copy) == Role::Promoted
+    }
+
+    /// It has lost its place, and stays promoted on a node whose daemon has ended.
+    fn is_promoted_on_blocked(&self, copy: UnitId) -> bool {
+        let is_blocked = |host: &HostId| self.hosts[*host].left_blocked && self.is_out_of_reach(*host);
+        self.place_of(copy).is_none()
+            && self.role_of(copy) == Role::Promoted
+            && self.singles(copy).iter().any(|single| self.units[*single].active.iter().any(is_blocked))
     }
 
     /// How much speaks for promoting a copy where it was placed.

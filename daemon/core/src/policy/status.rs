@@ -82,7 +82,7 @@ pub struct NodeStatus {
     /// It is unclean only for what it was told to leave running when it left.
     #[serde(default, skip_serializing_if = "is_false")]
     pub released: bool,
-    /// It shut down without being released, after a stop had failed there. Its resources may still be running.
+    /// Its daemon has ended without stopping its resources: after a failed stop, or as the peer of a sole survivor.
     #[serde(default, skip_serializing_if = "is_false")]
     pub left_blocked: bool,
     /// How long it has been lost, or a member without quorum, in ms. None: it is neither, or every delay is over.

@@ -165,7 +165,7 @@ pub struct Quorum {
     incoming: Option<Voters>,
     /// Nodes whose vote alone counts as a majority.
     survivors: u64,
-    heard_survivors: u64,
+    known_survivors: u64,
     verdict: Verdict,
     mutation: Mutation,
     outputs: VecDeque<Output>,
@@ -194,7 +194,7 @@ impl Quorum {
             tracked,
             incoming: None,
             survivors: 0,
-            heard_survivors: 0,
+            known_survivors: 0,
             verdict: Verdict {
                 quorate: false,
                 why: Why::NoView,
@@ -225,18 +225,18 @@ impl Quorum {
         self.judge_anew();
     }
 
-    /// The vote of each of `survivors` counts as a majority from here on; `heard` are the nodes that this one hears.
-    pub fn set_survivors(&mut self, survivors: u64, heard: u64) {
-        let now = (survivors, survivors & heard);
-        if (self.survivors, self.heard_survivors) != now {
-            (self.survivors, self.heard_survivors) = now;
+    /// The vote of each of `survivors` counts as a majority from here on; `known` are those that may be serving.
+    pub fn set_survivors(&mut self, survivors: u64, known: u64) {
+        let now = (survivors, known);
+        if (self.survivors, self.known_survivors) != now {
+            (self.survivors, self.known_survivors) = now;
             self.judge_anew();
         }
     }
 
-    /// A sole survivor that is heard and is not among these. It serves, so they must not.
+    /// A sole survivor that is not among these. It may serve, so they must not.
     pub fn survivor_outside(&self, members: u64) -> Option<u8> {
-        bits(self.heard_survivors).next().filter(|_| self.survivors & members == 0)
+        bits(self.known_survivors & !members).next().filter(|_| self.survivors & members == 0)
     }
 
     /// The sole survivor that a view of these would rest on; none if they have a majority, or while votes change.

@@ -25,7 +25,7 @@ pub enum Why {
         /// That member.
         by: u8,
     },
-    /// A sole survivor is heard, and is not a member.
+    /// There is a sole survivor, and it is not a member.
     SurvivorOutside {
         /// That node.
         by: u8,

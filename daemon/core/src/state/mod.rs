@@ -151,12 +151,15 @@ pub struct Config {
     pub piece: usize,
     /// Bytes of changes that it remembers, [`STATE_HISTORY_BYTES_MAX`] at the most. Whoever gets the state from it gets no more.
     pub history_bytes: usize,
+    /// After a graceful restart: the previous daemon's role. It had the same incarnation, so this store is still current.
+    pub resumed: StoreRole,
 }
 
 impl Config {
     /// With pieces and a history of the usual length.
-    pub const fn new(own: u8, life: u64, electorate: Electorate) -> Self {
-        Self { own, life, electorate, next: None, piece: STATE_PIECE, history_bytes: STATE_HISTORY_BYTES_MAX }
+    pub fn new(own: u8, life: u64, electorate: Electorate) -> Self {
+        let (piece, history_bytes) = (STATE_PIECE, STATE_HISTORY_BYTES_MAX);
+        Self { own, life, electorate, next: None, piece, history_bytes, resumed: StoreRole::default() }
     }
 }
 
@@ -254,13 +257,13 @@ pub enum Standing {
 }
 
 /// What a store may do without the other nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct StoreRole {
     /// The [digest](Electorate::digest) of the nodes and votes in which this holds.
     pub electorate: u64,
     /// Of two nodes: the other one cannot have gone on without this one.
     pub is_current: bool,
-    /// It decides alone.
+    /// It decides alone, or would after a restart.
     pub is_sole: bool,
     /// When its state was last recovered, in seconds since 1970; 0 if never.
     pub recovered_s: u64,
@@ -288,6 +291,10 @@ pub struct Replica {
     /// What is being written, and whether there is more to write since.
     writing: Option<Mark>,
     is_dirty: bool,
+    /// The disk says that this store is sole, or will once the present write is durable.
+    is_sole_on_disk: bool,
+    /// A sole survivor outside the view may go on alone, so this store's vote does not count in it.
+    is_outvoted: bool,
     may_pack: bool,
     stay: Stay,
     /// Of two nodes: the other one cannot have gone on without this life.
@@ -314,14 +321,19 @@ impl Replica {
     #[doc(hidden)]
     pub fn mutated(config: Config, record: Record, mutation: Mutation) -> Self {
         let voters = Voters::new(config.electorate, config.own);
+        let is_resumed = config.resumed.is_current && config.resumed.electorate == voters.digest;
         Self {
             own: config.own,
-            is_abreast: record.is_sole && record.has_vote && record.electorate == voters.electorate,
+            is_abreast: (record.is_sole || is_resumed)
+                && record.has_vote
+                && record.electorate == voters.electorate,
             voters,
             next: config.next,
             piece: config.piece,
             history_bytes: config.history_bytes,
             mutation,
+            is_sole_on_disk: record.is_sole,
+            is_outvoted: false,
             record,
             writing: None,
             is_dirty: false,
@@ -383,6 +395,11 @@ impl Replica {
         self.next = next;
     }
 
+    /// Right before [`Input::Regular`]: whether there is a sole survivor outside that view.
+    pub const fn set_outvoted(&mut self, is_outvoted: bool) {
+        self.is_outvoted = is_outvoted;
+    }
+
     /// Gives a proposal up; there will be no answer. Whether it will certainly not come about.
     pub fn withdraw(&mut self, number: u64) -> bool {
         let is_certain = self.proposals.withdraw(number);
@@ -409,12 +426,18 @@ impl Replica {
     /// What this store may do without the other nodes.
     pub fn role(&self) -> StoreRole {
         let Record { is_sole, has_vote, ref electorate, .. } = self.record;
+        let is_sole = is_sole || self.is_sole_on_disk && self.mutation != Mutation::GivenUpInMemory;
         StoreRole {
             electorate: self.voters.digest,
             recovered_s: lineage::recovered_s(self.record.lineage),
             is_current: self.is_abreast && self.voters.other().is_some(),
             is_sole: is_sole && has_vote && *electorate == self.voters.electorate,
         }
+    }
+
+    /// The last view that this store has taken; none if it has no vote, for then it may have lost later ones.
+    pub fn last_view(&self) -> Option<View> {
+        self.record.has_vote.then_some(self.record.place.view)
     }
 
     /// Whether the disk may get changes [packed](Entry::packed): all voters were seen together with builds that read that, and no older one

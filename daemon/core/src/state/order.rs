@@ -89,6 +89,7 @@ impl Replica {
             let index = if self.stay.is_settled() { place.index } else { 0 };
             let mark = Mark { view, durable: Acknowledged { index, has_vote, is_sole } };
             self.writing = Some(mark);
+            self.is_sole_on_disk |= is_sole;
             self.outputs.push_back(Output::Store(self.told_record()));
             if self.mutation == Mutation::DiskUnawaited {
                 self.acknowledge(mark);
@@ -107,6 +108,7 @@ impl Replica {
 
     pub(super) fn stored(&mut self) {
         let Some(mark) = self.writing.take() else { return };
+        self.is_sole_on_disk = mark.durable.is_sole;
         self.acknowledge(mark);
         if self.is_dirty {
             self.write();

@@ -92,6 +92,7 @@ impl Replica {
     pub(super) fn tell(&mut self) {
         let Record { place, lineage, electorate, has_vote, is_sole, history } = self.told_record();
         let (version, life, is_abreast) = (history.version(), self.proposals.life(), self.is_abreast);
+        let has_vote = has_vote && !self.is_outvoted;
         let recovery_s = self.recovery_s.filter(|_| self.stay.protocol >= RECOVERY_PROTOCOL);
         let tell =
             Tell { place, version, lineage, life, electorate, has_vote, is_sole, is_abreast, recovery_s };
@@ -105,7 +106,10 @@ impl Replica {
         if !is_open || !is_recovery && !self.has_outlived() {
             return false;
         }
-        if is_recovery && !self.role().is_sole && self.mutation != Mutation::RecoveryInPlace {
+        if is_recovery
+            && !(self.record.is_sole && self.role().is_sole)
+            && self.mutation != Mutation::RecoveryInPlace
+        {
             self.recovery_s = Some(self.recovered.1);
         }
         self.record.electorate = self.voters.electorate.clone();

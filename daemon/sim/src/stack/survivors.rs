@@ -85,6 +85,17 @@ fn interrupted_return(number: u64) -> Seed {
     seed
 }
 
+/// The others return while the survivor's disk refuses every write. It is rebooted, and comes up behind a cut.
+fn failed_disk(number: u64) -> Seed {
+    let mut seed = last_of_three(number);
+    let faults =
+        [(4300, 1900, Fault::DiskFails(0)), (6000, 1000, Fault::Crash(0)), (6500, 2500, Fault::Parted(1))];
+    seed.plan.faults.extend(faults.map(|(at_ms, lasts_ms, fault)| (at_ms * MS, lasts_ms * MS, fault)));
+    seed.story.deeds.push((7500 * MS, Deed::Apply(0)));
+    seed.plan.trouble_ns = 9500 * MS;
+    seed
+}
+
 /// The promises that some history breaks.
 fn broken(seeds: fn(u64) -> Seed, histories: u64, mutation: Mutation) -> Vec<(u64, &'static str, String)> {
     let mut tally = Tally::default();
@@ -127,4 +138,13 @@ fn a_recovery_outlasts_the_return_of_the_others() {
     assert_eq!(broken(last_of_three, 20, Mutation::None), []);
     let broken = broken(last_of_three, 20, Mutation::RecoveryInPlace);
     assert!(broken.iter().any(|(_, promise, _)| *promise == "kept"), "{broken:?}");
+}
+
+#[test]
+fn the_others_wait_until_a_survivor_has_given_up_its_role_on_disk() {
+    assert_eq!(broken(failed_disk, 10, Mutation::None), []);
+    for mutation in [Mutation::GivenUpInMemory, Mutation::SurvivorForgotten] {
+        let broken = broken(failed_disk, 10, mutation);
+        assert!(broken.iter().any(|(_, promise, _)| *promise == "one_holder"), "{mutation:?}: {broken:?}");
+    }
 }

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use ringbeat_common::lease::{self, PROMISE_QUARTERS};
 use ringbeat_common::maps::latch;
 use ringbeat_core::detector::{self, Damping};
-use ringbeat_core::failover::{Act, Peer};
+use ringbeat_core::failover::{Act, Peer, SavedState, StoredAbsence, StoredReport};
 use ringbeat_core::handshake;
 use ringbeat_core::keyring::Held;
 use ringbeat_core::membership::electorate::{Electorate, Record};
 use ringbeat_core::membership::joint::Outgoing;
-use ringbeat_core::membership::{self, Membership, NodeConfig, ResourceConfig, Timing, ViewTerms};
+use ringbeat_core::membership::{
+    self, Membership, NodeConfig, RecoveryMark, ResourceConfig, Timing, ViewTerms,
+};
 use ringbeat_core::node::controller::{self, Controller, Roster};
 use ringbeat_core::node::messages::ToReplication;
 use ringbeat_core::node::replication::Replication;
@@ -64,7 +66,8 @@ pub(crate) struct Disk {
     pub(crate) is_next: bool,
     /// The counter of incarnations. A graceful restart keeps it.
     pub(crate) life: u32,
-    pub(crate) absent: u64,
+    pub(crate) absent: StoredReport,
+    pub(crate) recovery: RecoveryMark,
 }
 
 /// The shipped machines, and their mailboxes.
@@ -131,6 +134,7 @@ pub(crate) fn startup() -> Startup {
     Startup {
         keys: Held { used: 1, next: None, former: None },
         store: StoreRole::default(),
+        recovery: RecoveryMark::default(),
         armed_watchdog: None,
         handover: None,
     }
@@ -213,6 +217,7 @@ pub(crate) fn supervisor_config(
         },
         membership,
         blip_timeout_ns: 0,
+        has_ungated_clients: false,
         watchdog: WatchdogConfig {
             is_pair: matches!(plan.votes[..], [one, other] if one == other),
             ..WatchdogConfig::default()
@@ -229,11 +234,18 @@ impl World {
             1000 * MS + self.dice.within(0, 1 << 42),
             self.plan.rate(&mut self.dice),
         );
-        let disk = Disk { ceiling: 0, record: self.plan.first_record(), is_next: false, life: 1, absent: 0 };
+        let disk = Disk {
+            ceiling: 0,
+            record: self.plan.first_record(),
+            is_next: false,
+            life: 1,
+            absent: StoredReport::default(),
+            recovery: RecoveryMark::default(),
+        };
         let kernel = self.plane(slot, &disk, clock.at(self.now_ns));
         let node = self.node(slot, clock, kernel, disk, Found::Clean);
         self.nodes.push(node);
-        self.begins(slot, Found::Clean);
+        self.begins(slot, Found::Clean, None);
     }
 
     /// The next daemon of a node, which finds what the one before has left.
@@ -264,8 +276,9 @@ impl World {
             }
             Found::Clean | Found::Nothing => {}
         }
+        let saved = (found == Found::Handover).then(|| node.daemon.controller.machine().save());
         self.nodes[usize::from(slot)] = Node { boot, ..self.node(slot, clock, kernel, disk, found) };
-        self.begins(slot, found);
+        self.begins(slot, found, saved);
     }
 
     fn plane(&self, slot: u8, disk: &Disk, now_ns: u64) -> Kernel {
@@ -295,13 +308,16 @@ impl World {
         let proposer = self.dice.next();
         let replica = state::Config {
             next: is_changing.then(|| (2, voters(true))),
+            resumed: match found {
+                Found::Handover => self.nodes[usize::from(slot)].replica().role(),
+                _ => StoreRole::default(),
+            },
             ..state::Config::new(slot, proposer, voters(is_next))
         };
         let params = Params::usual(deadline_ns, TOKEN_DEADLINES * deadline_ns, PAYLOAD);
         let replication = Replication::new(params, replica, machine.record.clone(), self.mutation);
         let (store, story) = (replication.replica().role(), &self.upper.story);
         let is_witness = story.witness == Some(slot);
-        disk.absent = if store.is_sole { disk.absent } else { 0 };
         let controller = controller::Config {
             own: slot,
             roster: self.roster(is_next),
@@ -309,8 +325,10 @@ impl World {
             actions_max: 4,
             witness_entries_max: is_witness.then_some(story.witness_entries_max),
             has_sysrq: false,
-            absent: disk.absent,
         };
+        let mut controller = Controller::new(controller, self.mutation);
+        let store_view = replication.replica().last_view();
+        controller.recall_absent(StoredAbsence { store_view, report: disk.absent.clone(), off: 0 });
         let has_table = matches!(found, Found::Pins | Found::Handover);
         let earlier = EarlierLeases { has_table, is_clean: found == Found::Clean, longest_ns: deadline_ns };
         let mut config = supervisor_config(&self.plan, slot, kernel.node.incarnation, &disk.record);
@@ -320,6 +338,7 @@ impl World {
         let armed_watchdog = machine.watchdog.map(|armed| ((armed.timeout_ns / (1000 * MS)) as u32, true));
         let startup = Startup {
             store,
+            recovery: disk.recovery,
             armed_watchdog,
             handover: (found == Found::Handover).then(|| kernel.adopt(now_ns)),
             ..startup()
@@ -330,7 +349,7 @@ impl World {
         let daemon = Daemon {
             supervisor: Supervisor::new(config, startup, &mut kernel, self.mutation, now_ns),
             replication,
-            controller: Controller::new(controller, self.mutation),
+            controller,
             inputs: VecDeque::new(),
             orders: VecDeque::new(),
             jobs: VecDeque::new(),
@@ -365,7 +384,7 @@ impl World {
         Roster { peers: electorate.votes().iter().map(peer).collect(), is_pair, is_two_node: rule.two_node }
     }
 
-    fn begins(&mut self, slot: u8, found: Found) {
+    fn begins(&mut self, slot: u8, found: Found, saved: Option<SavedState>) {
         let boot = self.nodes[usize::from(slot)].boot;
         if found != Found::Handover {
             self.after(MS, Event::Tick { slot, boot });
@@ -375,6 +394,7 @@ impl World {
             }
         }
         self.finds_left(slot, found == Found::Handover);
+        saved.iter().for_each(|saved| self.daemon(slot).controller.restore(saved));
         let disk = &self.nodes[usize::from(slot)].disk;
         self.use_addresses(slot, disk.is_next && disk.record.outgoing().is_none());
         self.main_round(slot);

@@ -241,6 +241,9 @@ impl World {
                 self.use_addresses(slot, is_next);
                 self.after(wait_ns, Event::Recorded { slot, session, is_done: true })
             }
+            membership::Output::Recovery(mark) if self.disk_waits(slot).is_none() => {
+                self.nodes[usize::from(slot)].disk.recovery = mark;
+            }
             membership::Output::ProbeRing { peers } => {
                 bits(peers).for_each(|peer| self.probe_ring(slot, peer))
             }
@@ -437,7 +440,11 @@ impl World {
                         self.look_at_left(slot, key, definition.is_none());
                     }
                 }
-                controller::Output::Absent(slots) => self.nodes[usize::from(slot)].disk.absent = slots,
+                controller::Output::Absent(report) => {
+                    if self.disk_waits(slot).is_none() {
+                        self.nodes[usize::from(slot)].disk.absent = report;
+                    }
+                }
                 controller::Output::Told(told) => {
                     self.upper.met.fenced +=
                         u64::from(matches!(told, failover::Told::Fenced { is_dead: true, .. }));

@@ -5,6 +5,7 @@ mod state;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringbeat_core::failover::inspection::Finding;
 use ringbeat_core::failover::{Input, Key};
@@ -22,8 +23,8 @@ use crate::messages::FailoverDoor;
 use crate::sys::clock::{boot_ns, wall_ns};
 use ringbeat_core::node::controller::Controller;
 
-/// Quorum must be lost for so long before a holder counts as backup, in ns: a sole survivor regains it at once.
-const QUORUM_LOSS_NS: u64 = 500_000_000;
+/// A holder counts as backup once it has not served for so long, in ns: a sole survivor regains quorum at once.
+const OUTAGE_NS: u64 = 500_000_000;
 /// A clean shutdown waits so long for notify scripts, in ns.
 const STOP_WAIT_NS: u64 = 2_000_000_000;
 /// Interval of polling for their end, in ns.
@@ -47,6 +48,33 @@ struct Watched {
     scripts: Vec<NotifyScript>,
 }
 
+/// The last state for which the scripts of a resource were queued.
+struct Notified {
+    state: NotifyState,
+    /// Cleared when another state follows, or when another node may have been master since.
+    is_current: Arc<AtomicBool>,
+    /// Each batch of these scripts that has not ended holds a clone.
+    pending: Arc<()>,
+}
+
+impl Notified {
+    fn new(state: NotifyState, pending: Arc<()>) -> Self {
+        Self { state, is_current: Arc::new(AtomicBool::new(true)), pending }
+    }
+
+    fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Acquire)
+    }
+
+    fn outdate(&self) {
+        self.is_current.store(false, Ordering::Release);
+    }
+
+    fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.pending) == 1
+    }
+}
+
 /// This node's checks and notify scripts.
 pub(super) struct Scripts {
     door: FailoverDoor,
@@ -56,11 +84,8 @@ pub(super) struct Scripts {
     /// The configuration that `watched` was made from.
     desired: Arc<Desired>,
     watched: BTreeMap<String, Watched>,
-    /// The last state for which scripts were queued.
-    states: BTreeMap<String, NotifyState>,
-    /// Each batch of scripts that has not ended holds a clone.
-    pending: Arc<()>,
-    /// When quorum will have been lost for long enough, in ns.
+    states: BTreeMap<String, Notified>,
+    /// When this node will have been without quorum, or behind a shut gate, for long enough, in ns.
     backup_at_ns: Option<u64>,
     /// The node is released: the latest time at which the main loop is told, in ns.
     release_at_ns: Option<u64>,
@@ -76,14 +101,29 @@ impl Scripts {
             desired: Arc::default(),
             watched: BTreeMap::new(),
             states: BTreeMap::new(),
-            pending: Arc::default(),
             backup_at_ns: None,
             release_at_ns: None,
         }
     }
 
-    pub(super) fn set_quorate(&mut self, is_quorate: bool) {
-        self.backup_at_ns = (!is_quorate).then(|| self.backup_at_ns.unwrap_or(boot_ns() + QUORUM_LOSS_NS));
+    /// To be called after each message of the ring, because a gate can shut and open again within one round.
+    pub(super) fn follow(&mut self, controller: &Controller, now_ns: u64) {
+        let machine = controller.machine();
+        if !controller.view().is_some() {
+            return;
+        }
+        self.backup_at_ns = (!machine.is_serving()).then(|| self.backup_at_ns.unwrap_or(now_ns + OUTAGE_NS));
+        if machine.is_silent() || controller.is_availability_first() {
+            for (name, notified) in self.states.iter().filter(|(_, it)| it.state == NotifyState::Master) {
+                if machine.is_silent() || self.watched.get(name).is_some_and(|it| it.has_rival(controller)) {
+                    notified.outdate();
+                }
+            }
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.states.values().all(Notified::is_idle)
     }
 
     /// The node may exit once its scripts have ended.
@@ -100,16 +140,17 @@ impl Scripts {
         self.tracks.contains_key(attribute)
     }
 
-    /// The notify states, so that a graceful restart runs no script.
+    /// The notify states, so that a graceful restart runs no script that has ended.
     pub(super) fn saved(&self) -> impl Iterator<Item = (String, String)> {
-        self.states.iter().map(|(name, state)| (format!("{SAVED_STATE}{name}"), state.word().to_owned()))
+        let done = self.states.iter().filter(|(_, it)| it.is_idle() && it.is_current());
+        done.map(|(name, it)| (format!("{SAVED_STATE}{name}"), it.state.word().to_owned()))
     }
 
     /// Takes an entry of [`Self::saved`]. False if it is none.
     pub(super) fn restore(&mut self, key: &str, value: &str) -> bool {
         let Some(name) = key.strip_prefix(SAVED_STATE) else { return false };
         let state = NotifyState::ALL.into_iter().find(|state| state.word() == value);
-        self.states.extend(state.map(|state| (name.to_owned(), state)));
+        self.states.extend(state.map(|state| (name.to_owned(), Notified::new(state, Arc::default()))));
         true
     }
 
@@ -134,7 +175,10 @@ impl Scripts {
             entry.or_insert_with_key(|name| Watched::new(name, desired)).scripts.push(script.clone());
         }
         self.states.retain(|name, _| watched.contains_key(name));
-        (self.watched, self.desired) = (watched, Arc::clone(desired));
+        self.desired = Arc::clone(desired);
+        for (name, before) in std::mem::replace(&mut self.watched, watched) {
+            self.queue(&name, |script| !before.scripts.contains(script));
+        }
     }
 
     /// An attribute keeps its value through a change of its check, and through a graceful restart.
@@ -180,23 +224,45 @@ impl Scripts {
     /// To be called in each round: queues the scripts of states that have changed. Returns true once the node may exit.
     pub(super) fn notify(&mut self, controller: &Controller, now_ns: u64) -> bool {
         let changed = self.watched.iter().filter_map(|(name, watched)| {
-            let before = self.states.get(name).copied();
-            let state = self.observe(watched, controller, now_ns).next_state(before);
-            Some((name.clone(), state.filter(|_| state != before)?))
+            let (before, seen) = (self.states.get(name), self.observe(watched, controller, now_ns));
+            let state = seen.next_state(before.map(|it| it.state))?;
+            let is_due = |it: &Notified| {
+                it.state != state || !it.is_current() && seen.is_serving && !watched.has_rival(controller)
+            };
+            before.is_none_or(is_due).then(|| (name.clone(), state))
         });
         for (resource, state) in changed.collect::<Vec<_>>() {
             tracing::info!(resource, state = state.word(), "running notify scripts");
-            let scripts = self.watched[&resource].scripts.iter().filter(|it| it.on.contains(&state));
-            let scripts = scripts.map(|it| {
-                let words = it.command.iter().map(|word| word.replace(STATE_PLACEHOLDER, state.word()));
-                script_of(&words.collect::<Vec<_>>(), &it.user, &it.group, it.timeout_ms)
-            });
-            let batch = Batch { scripts: scripts.collect(), pending: Arc::clone(&self.pending) };
-            self.states.insert(resource.clone(), state);
-            self.send_job(Job::Notify { resource, batch });
+            let before = self.states.remove(&resource).inspect(Notified::outdate);
+            self.states.insert(
+                resource.clone(),
+                Notified::new(state, before.map(|it| it.pending).unwrap_or_default()),
+            );
+            self.queue(&resource, |_| true);
         }
-        let is_idle = Arc::strong_count(&self.pending) == 1;
+        let is_idle = self.is_idle();
         self.release_at_ns.take_if(|at_ns| is_idle || now_ns >= *at_ns).is_some()
+    }
+
+    /// Queues some of a resource's scripts with its current state.
+    fn queue(&mut self, resource: &str, is_wanted: impl Fn(&NotifyScript) -> bool) {
+        let (Some(watched), Some(notified)) = (self.watched.get(resource), self.states.get(resource)) else {
+            return;
+        };
+        let state = notified.state;
+        let scripts = watched.scripts.iter().filter(|it| it.on.contains(&state) && is_wanted(it));
+        let scripts = scripts.map(|it| {
+            let words = it.command.iter().map(|word| word.replace(STATE_PLACEHOLDER, state.word()));
+            script_of(&words.collect::<Vec<_>>(), &it.user, &it.group, it.timeout_ms)
+        });
+        let batch = Batch {
+            scripts: scripts.collect(),
+            is_master: (state == NotifyState::Master).then(|| Arc::clone(&notified.is_current)),
+            pending: Arc::clone(&notified.pending),
+        };
+        if !batch.scripts.is_empty() {
+            self.send_job(Job::Notify { resource: resource.to_owned(), batch });
+        }
     }
 
     fn observe(&self, watched: &Watched, controller: &Controller, now_ns: u64) -> Observation {
@@ -219,7 +285,8 @@ impl Scripts {
             is_banned: is_banned
                 || controller.machine().failed_starts().any(|key| watched.members.contains(key)),
             awaits_checks: self.tracks.keys().any(|name| !attributes.contains_key(name)),
-            has_lost_quorum: self.backup_at_ns.is_some_and(|at_ns| now_ns >= at_ns),
+            is_serving: controller.machine().is_serving(),
+            is_cut_off: self.backup_at_ns.is_some_and(|at_ns| now_ns >= at_ns),
             is_leaving: controller.is_leaving(),
         }
     }
@@ -240,6 +307,11 @@ impl Watched {
             bans: bans.map(|(index, _)| index).collect(),
             scripts: Vec::new(),
         }
+    }
+
+    /// Whether another node runs it too, as after a partition in which both have served.
+    fn has_rival(&self, controller: &Controller) -> bool {
+        self.members.iter().any(|key| controller.machine().runs_elsewhere(key))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringbeat_agents::Script;
@@ -29,6 +30,8 @@ pub(super) enum Job {
 /// The scripts for one state change.
 pub(super) struct Batch {
     pub(super) scripts: Vec<Script>,
+    /// For MASTER: whether that still holds. A late run would take the traffic from the next holder.
+    pub(super) is_master: Option<Arc<AtomicBool>>,
     pub(super) pending: Arc<()>,
 }
 
@@ -60,12 +63,16 @@ pub(super) fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
 }
 
 async fn notify(resource: String, mut batches: Mailbox<Batch>) {
-    while let Some(Batch { scripts, pending }) = batches.recv().await {
+    while let Some(Batch { scripts, is_master, pending }) = batches.recv().await {
         if batches.waiting() >= WAITING_MAX {
             tracing::warn!(resource, "the notify scripts are too slow; skipping a state change");
             continue;
         }
         for script in scripts {
+            if is_master.as_ref().is_some_and(|it| !it.load(Ordering::Acquire)) {
+                tracing::info!(resource, "skipping a notify script for MASTER: the state has changed since");
+                break;
+            }
             let path = script.path.clone();
             if let Err(error) = script.run().await {
                 tracing::warn!(resource, path, "the notify script failed: {error}");

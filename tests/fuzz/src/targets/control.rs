@@ -57,7 +57,9 @@ fn serve() -> Served {
     drop(unread.mailbox);
     let state = StateDoor::without_ring();
     let validator = (ProposalValidator::new(&config, &path.with_extension("toml"), None), None);
-    let asks = start(&path, events, keys, state, validator, failover, &wake).expect("a socket");
+    let successor: ringbeatd::stop::SuccessorCheck = std::sync::Arc::new(|| Ok(0));
+    let asks = start(&path, events, keys, state, (validator.0, validator.1, successor), failover, &wake)
+        .expect("a socket");
     std::thread::spawn(move || answer(asks));
     Served { path, _folder: folder }
 }

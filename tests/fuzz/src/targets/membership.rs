@@ -138,6 +138,7 @@ fn drain(node: &mut Membership, announced: &mut View, now_ns: u64) {
             | Output::RingReach { .. }
             | Output::Outlived { .. }
             | Output::Recovered { .. }
+            | Output::Recovery(_)
             | Output::Track { .. } => {}
         }
     }

@@ -51,7 +51,8 @@ impl Book {
         }
         if standing.traits.is_released {
             // It was not lost, and may have gone with something that was left alone there: this is a doubt, as after a new start.
-            return Standing { doubt: standing.doubt.max(standing.seen), ..Standing::default() };
+            let (doubt, rejoined) = (standing.doubt.max(standing.seen), standing.rejoined.max(standing.seen));
+            return Standing { doubt, rejoined, ..Standing::default() };
         }
         standing.traits.searched = BLANK;
         standing

@@ -42,6 +42,11 @@ impl CrashLoops {
         self.starts.insert(key.clone(), LastStart { at: now, early_failures, has_failed: false });
     }
 
+    /// The previous daemon had found a crash loop.
+    pub(in crate::failover) fn restore(&mut self, key: Key) {
+        self.starts.insert(key, LastStart { at: Moment(0), early_failures: 0, has_failed: true });
+    }
+
     /// A running resource has failed, found by the monitor with this interval or, with 0, reported by its supervisor. Whether that
     /// counts as a failed start.
     pub(super) fn failed(

@@ -41,6 +41,14 @@ impl Own {
         self.definitions.insert(key, definition);
     }
 
+    /// It was reported as running, and is not here. The news.
+    pub(in crate::failover) fn abandon(&mut self, key: Key) -> Option<Update> {
+        let record = self.records.get_mut(&key)?;
+        (record.role, record.addresses) = (Role::Stopped, Vec::new());
+        record.hold(self.quorate);
+        Some(Update { key, record: record.clone(), ended: None, reason: String::new() })
+    }
+
     /// What was left without a definition is known by what is configured now, and what nobody is going to probe is believed. The news.
     pub(in crate::failover) fn adopt(&mut self, catalogue: &Catalogue) -> Vec<Update> {
         let mut news = Vec::new();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::devices::DeviceOrder;
-use crate::failover::{Act, Ended, Key, Peer, Told};
+use crate::failover::{Act, Ended, Key, Peer, StoredReport, Told};
 use crate::node::messages::{ToReplication, ToSupervisor};
 use crate::policy::desired::{Fence, Memory, Resource};
 
@@ -41,8 +41,6 @@ pub struct Config {
     pub witness_entries_max: Option<usize>,
     /// This node can reset its machine at once, without waiting for the watchdog.
     pub has_sysrq: bool,
-    /// The last [`Output::Absent`], if the store has decided alone since. No other node can have run anything then.
-    pub absent: u64,
 }
 
 /// What the thread is to do.
@@ -63,8 +61,8 @@ pub enum Output {
     Forget(Key),
     /// Supervises a resource that the previous daemon left running. Without a definition, kills its processes.
     Adopt { key: Key, definition: Option<(Arc<Resource>, Fence)> },
-    /// Writes these absent nodes durably, before the next output.
-    Absent(u64),
+    /// Writes the report of absent nodes to the state directory. Nothing waits for it.
+    Absent(StoredReport),
     /// Persists fail counts and the fencing history in the cluster configuration.
     Remember(Box<Memory>),
     /// An event.

@@ -7,6 +7,8 @@ mod actions;
 mod addresses;
 mod devices;
 mod interface;
+mod restart;
+mod resumption;
 mod roster;
 mod survival;
 mod unfencing;
@@ -27,6 +29,8 @@ pub use self::devices::{
     DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, parameters_for,
 };
 pub use self::interface::{Config, Output, Roster};
+pub use self::resumption::UnmanagedAddress;
+use self::resumption::{Removals, Resumptions};
 pub use self::survival::StoreCondition;
 use self::survival::Survival;
 use self::unfencing::Unfencing;
@@ -56,6 +60,8 @@ pub struct Controller {
     actions: Actions,
     addresses: Addresses,
     hot_standby: HotStandby,
+    resumptions: Resumptions,
+    removals: Removals,
     devices: FenceDevices,
     unfencing: Unfencing,
     survival: Survival,
@@ -91,9 +97,11 @@ impl Controller {
             actions: Actions::default(),
             addresses: Addresses::default(),
             hot_standby: HotStandby::default(),
+            resumptions: Resumptions::default(),
+            removals: Removals::default(),
             devices: FenceDevices::new(names.clone()),
             unfencing: Unfencing::default(),
-            survival: Survival::new(config.absent),
+            survival: Survival::default(),
             view: View::NONE,
             is_apart: true,
             version: None,
@@ -108,37 +116,6 @@ impl Controller {
             names,
             config,
         }
-    }
-
-    /// Reports a resource that the previous daemon left running. This must precede the first view: a node that hears that nothing
-    /// runs here may start it elsewhere.
-    pub fn found(
-        &mut self,
-        key: Key,
-        is_gated: bool,
-        definition: Option<Arc<Resource>>,
-        is_unfinished: bool,
-        now_ns: u64,
-    ) {
-        self.left.push((key.clone(), definition.clone()));
-        self.handle(Input::Left { key, is_gated, definition, is_unfinished }, now_ns);
-    }
-
-    /// The same for an address. `history` has the configurations on disk, newest first. If this returns false, the address
-    /// must be removed.
-    pub fn inherit(&mut self, inherited: &InheritedAddress, history: &[Desired], now_ns: u64) -> bool {
-        let Some(resource) = inherited.resource(history) else {
-            tracing::info!(address = %inherited.address, "a floating IP kept over the restart matches no known resource, and is not adopted");
-            return false;
-        };
-        let (key, is_gated) = (Key { resource: resource.name.clone(), copy: None }, inherited.is_leased);
-        self.actions.fenced.extend((!is_gated).then(|| key.clone()));
-        self.addresses.0.insert(inherited.address, key.clone());
-        self.handle(
-            Input::Left { key, is_gated, definition: Some(Arc::new(resource)), is_unfinished: false },
-            now_ns,
-        );
-        true
     }
 
     /// Takes a message of another thread.
@@ -175,6 +152,7 @@ impl Controller {
             }
             ToController::Watchdog(is_armed) => self.give(Input::Watchdog { is_armed }),
             ToController::NextRoster(next) => self.config.next = next,
+            ToController::Heard(slots) => self.survival.heard = slots,
             ToController::Renew => self.give(Input::Renew),
             ToController::Leaving => {
                 self.busy_until_ns = Some(0);
@@ -291,6 +269,13 @@ impl Controller {
             ));
         }
         let nodes = self.names.keys().fold(0, |set, slot| set | 1 << slot);
+        if let Some(heard) = self.survival.contradiction(slot, nodes) {
+            let node = self.name(heard);
+            return Err(format!(
+                "{node} is not off: its heartbeats are received. Power it off, or find out why it does not join \
+                 (`ringbeat doctor`)"
+            ));
+        }
         let members = self.survival.confirm(slot, nodes, store)?;
         self.outputs.extend(members.map(|members| Output::Supervisor(ToSupervisor::Recover(members))));
         self.devices.fencer.vouch(slot, self.view);
@@ -339,6 +324,7 @@ impl Controller {
         // The first registration may just have stopped holding a fencing back.
         self.run_devices();
         self.update_survival();
+        self.run_resumptions();
         if let Some(reported_ns) = &mut self.busy_until_ns {
             let until_ns = self.actions.busy_until_ns();
             if std::mem::replace(reported_ns, until_ns) != until_ns {
@@ -361,10 +347,7 @@ impl Controller {
     fn enter(&mut self, view: View, status: ViewStatus, protocol: u8) {
         (self.view, self.is_apart) = (view, false);
         self.switch_roster(view);
-        // A node is struck from the absent ones before this one reports in a view with it, and so before it can start anything.
-        let absent = self.survival.absent;
-        self.survival.enter(view, status.has_survivor, protocol);
-        self.outputs.extend((self.survival.absent != absent).then_some(Output::Absent(self.survival.absent)));
+        self.survival.enter(view, protocol);
         // A recovery changes the view at once, and the fencing is then dispatched again.
         bits(self.survival.vouched).for_each(|slot| self.devices.fencer.vouch(slot, view));
         self.give(Input::Survivor(status.has_survivor));
@@ -376,10 +359,6 @@ impl Controller {
         self.give(Input::Regular { view, quorate: status.quorate == Some(true) });
         if status.quorate.is_none() {
             self.give(Input::Undecided);
-        }
-        for slot in bits(std::mem::take(&mut self.survival.recalled)) {
-            let reason = "it was down before this node restarted, and has not rejoined".to_owned();
-            self.give(Input::Fence { slot, reason });
         }
     }
 
@@ -435,7 +414,7 @@ impl Controller {
             failover::Output::Remember(memory) => Output::Remember(memory),
             failover::Output::Renew { view } => Output::Supervisor(ToSupervisor::Renew(view)),
             failover::Output::Unwatched => Output::Supervisor(ToSupervisor::Unwatched),
-            failover::Output::Released => Output::Released,
+            failover::Output::Released => return self.release(),
             // The resources of other nodes would crowd out a witness's own events.
             failover::Output::Told(told) if self.is_witness() && !matches!(told, Told::Fenced { .. }) => {
                 return;
@@ -473,6 +452,9 @@ impl Controller {
         if act.resource.kind != Some(Kind::Address) {
             return self.outputs.push_back(Output::Run { act: act.clone(), begin_by_ns });
         }
+        if self.resumptions.defers(id, &act.key, act.task) {
+            return;
+        }
         match self.addresses.order(act) {
             Ok(order) => self.order_addresses([order]),
             Err(why) => self.end(id, Ended::Unable, why, None),
@@ -490,6 +472,7 @@ impl Controller {
                 self.give(Input::Silent { is_silent: false })
             }
             addresses::OPEN | addresses::UNAWAITED => {}
+            _ if self.take_result(id, &result) => {}
             _ => {
                 let is_down = matches!(result, Err(AddressError::Down { .. }));
                 let (ended, reason) = addresses::ended_by(result);
@@ -527,19 +510,6 @@ impl Controller {
     fn prepare(&mut self, desired: &Desired) {
         self.order_addresses(addresses::prepare(desired, self.view));
         self.update_watchdog(Some(desired.cluster.stonith_watchdog_timeout_ms));
-    }
-
-    fn adopt_left(&mut self) {
-        for (key, former) in std::mem::take(&mut self.left) {
-            let definition = match (self.machine.definition(&key.resource), former) {
-                (Some((resource, fence)), former) => Some((former.unwrap_or(resource), fence)),
-                // An orphan like any other: the policy decides whether it is stopped.
-                (None, Some(_)) => continue,
-                (None, None) => None,
-            };
-            self.outputs.push_back(Output::Adopt { key, definition });
-        }
-        self.update_watchdog(None);
     }
 
     fn update_watchdog(&mut self, timeout_ms: Option<u64>) {
@@ -612,13 +582,7 @@ impl Controller {
     fn update_survival(&mut self) {
         let may = self.survival.changed_presumption();
         self.outputs.extend(may.map(|may| Output::Supervisor(ToSupervisor::AvailabilityFirst(may))));
-        let fences = self.desired.as_ref().is_some_and(|desired| desired.cluster.stonith_enabled);
-        if fences
-            && !self.is_apart
-            && self.survival.find_absent(&self.names, || self.machine.status(self.now_ns))
-        {
-            self.outputs.push_back(Output::Absent(self.survival.absent));
-        }
+        self.outputs.extend(self.machine.changed_absence().map(Output::Absent));
     }
 
     const fn wall_ms(&self) -> u64 {
@@ -688,6 +652,11 @@ impl Controller {
     /// Whether this node is shutting down.
     pub const fn is_leaving(&self) -> bool {
         self.busy_until_ns.is_some()
+    }
+
+    /// Whether this node and its peer may both serve during a partition.
+    pub const fn is_availability_first(&self) -> bool {
+        self.survival.is_availability_first
     }
 
     /// Whether the gateways have to be pinged.

@@ -2,12 +2,10 @@
 //!
 //! Membership decides whether it does go on.
 
-use std::collections::BTreeMap;
-
 use ringbeat_common::view::View;
 
+use crate::membership::choice::bits;
 use crate::policy::desired::Properties;
-use crate::policy::status::{NodeState, Status};
 use crate::state::{RECOVERY_PROTOCOL, Short, Standing, StoreRole};
 
 /// The condition of this node's configuration store.
@@ -23,7 +21,7 @@ pub struct StoreCondition {
 
 #[derive(Debug, Default)]
 pub(super) struct Survival {
-    is_availability_first: bool,
+    pub(super) is_availability_first: bool,
     pub(super) needs_gateway: bool,
     pub(super) has_gateway: bool,
     /// What the supervisor was last told.
@@ -33,19 +31,12 @@ pub(super) struct Survival {
     members: u64,
     /// Those of them whose fencing has not ended.
     pub(super) vouched: u64,
-    /// The nodes that the sole survivor knows to run nothing.
-    pub(super) absent: u64,
-    /// Those that the previous daemon knew of, and that have yet to be declared off.
-    pub(super) recalled: u64,
-    has_survivor: bool,
+    /// The nodes that a member hears.
+    pub(super) heard: u64,
     protocol: u8,
 }
 
 impl Survival {
-    pub(super) fn new(absent: u64) -> Self {
-        Self { absent, recalled: absent, ..Self::default() }
-    }
-
     pub(super) fn configure(&mut self, cluster: &Properties, is_two_node: bool) {
         self.is_availability_first = cluster.is_availability_first(is_two_node);
         self.needs_gateway = self.is_availability_first && !cluster.gateways.is_empty();
@@ -53,15 +44,12 @@ impl Survival {
     }
 
     /// A view begins, and this node has not reported in it yet.
-    pub(super) const fn enter(&mut self, view: View, has_survivor: bool, protocol: u8) {
+    pub(super) const fn enter(&mut self, view: View, protocol: u8) {
         if view.members != self.members {
             // A node that was confirmed off may have been back meanwhile.
             (self.confirmed, self.vouched, self.members) = (0, 0, view.members);
         }
-        (self.has_survivor, self.protocol) = (has_survivor, protocol);
-        self.absent = if has_survivor { self.absent & !view.members } else { 0 };
-        self.recalled &= self.absent;
-        self.vouched |= self.recalled;
+        self.protocol = protocol;
     }
 
     /// Whether this node may presume its peer down, once after each change.
@@ -70,22 +58,11 @@ impl Survival {
         (std::mem::replace(&mut self.may_presume, may) != may).then_some(may)
     }
 
-    /// Adds the nodes that are known to be off while this one is the sole survivor. Returns whether there were any.
-    pub(super) fn find_absent(
-        &mut self,
-        names: &BTreeMap<u8, String>,
-        status: impl FnOnce() -> Option<Status>,
-    ) -> bool {
-        let known = self.absent;
-        let is_open = |slot: &u8| (self.members | known) >> slot & 1 == 0;
-        let Some(status) = (self.has_survivor && names.keys().any(is_open)).then(status).flatten() else {
-            return false;
-        };
-        let is_off =
-            |name: &str| status.nodes.iter().any(|it| it.name == name && it.state == NodeState::Offline);
-        let off = names.iter().filter(|(slot, name)| is_open(slot) && is_off(name));
-        self.absent = off.fold(known, |set, (slot, _)| set | 1 << slot);
-        self.absent != known
+    /// A node that is heard, although the confirmation of `slot` would rest on its being off.
+    pub(super) fn contradiction(&self, slot: u8, nodes: u64) -> Option<u8> {
+        let confirmed = self.confirmed | 1 << slot;
+        let is_last = nodes & !self.members & !confirmed == 0;
+        bits(self.heard & if is_last { confirmed } else { 1 << slot }).next()
     }
 
     /// An administrator confirms that `slot`, one of `nodes`, is off. With the last absent node a recovery begins, if the

@@ -68,6 +68,8 @@ pub struct Config {
     pub membership: membership::Config,
     /// A peer that is silent for longer is down at once, in ns.
     pub blip_timeout_ns: u64,
+    /// Another resource manager relies on this quorum. Its resources have no gate, and run on when a peer's daemon dies.
+    pub has_ungated_clients: bool,
     /// Whether there is a watchdog.
     pub watchdog: WatchdogConfig,
     /// The rest of `membership.outgoing`. Without it, the lease length and the addresses must be the same.
@@ -81,6 +83,8 @@ pub struct Startup {
     pub keys: Held,
     /// What the store may do without the other nodes.
     pub store: StoreRole,
+    /// The last [`membership::Output::Recovery`] on disk.
+    pub recovery: membership::RecoveryMark,
     /// The watchdog was left armed with this timeout in seconds, and whether it is the configured device.
     pub armed_watchdog: Option<(u32, bool)>,
     /// Present in a graceful restart.
@@ -108,6 +112,8 @@ pub enum Input {
     OwnLink { link: u8, up: bool },
     /// An authenticated handshake frame.
     Handshake { link: u8, frame: Frame },
+    /// The next such frame has this incarnation, and comes from this node's own address.
+    OwnAddress(u64),
     /// Authenticated messages, each with its sender's slot and incarnation.
     Messages(Vec<(u8, u64, Vec<u8>)>),
     /// A message of another thread.

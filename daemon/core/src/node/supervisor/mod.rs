@@ -73,6 +73,8 @@ struct Reported {
     row: u64,
     /// The peers in a graceful restart.
     restarting: u64,
+    /// The nodes that cannot be declared off.
+    running: u64,
     edges: [u8; NODES_MAX],
     members: u64,
     quorate: bool,
@@ -133,6 +135,7 @@ impl Supervisor {
             reported: Reported {
                 row: 0,
                 restarting: 0,
+                running: 0,
                 edges: [0; NODES_MAX],
                 members,
                 quorate: false,
@@ -151,7 +154,7 @@ impl Supervisor {
             supervisor.apply_timing(kernel);
         }
         // First, or a sole survivor would give up its view in a graceful restart.
-        supervisor.update_views(membership::Input::Store(startup.store), kernel, now_ns);
+        supervisor.update_views(membership::Input::Stored(startup.store, startup.recovery), kernel, now_ns);
         for (slot, incarnation) in supervisor.accepted() {
             supervisor.outputs.push_back(Output::Accepted { slot, incarnation });
             supervisor.update_views(membership::Input::Accepted { slot, incarnation }, kernel, now_ns);
@@ -182,6 +185,7 @@ impl Supervisor {
             Input::Handshake { link, frame } => {
                 self.handshake.handle(handshake::Input::Frame { link, frame }, now_ns)
             }
+            Input::OwnAddress(life) => self.handshake.handle(handshake::Input::OwnAddress(life), now_ns),
             Input::Messages(messages) => self.take_messages(messages, kernel, now_ns),
             Input::Message(message) => self.receive(message, kernel, now_ns),
             Input::Membership(membership::Input::Able { resources }) => {
@@ -258,6 +262,7 @@ impl Supervisor {
         } else if self.shutdown.may_leave(now_ns) {
             self.leave(kernel, now_ns);
         }
+        self.report_running();
         self.admission.poll(&self.membership, kernel, &mut self.outputs);
         if self.shutdown.exit_at_ns.is_some_and(|at_ns| kernel.now_ns() >= at_ns) {
             let is_graceful = self.is_handing_over(kernel.now_ns());
@@ -354,7 +359,8 @@ impl Supervisor {
                 if told.kind == ToldKind::PeerLeaving {
                     self.update_views(membership::Input::Left { slot }, kernel, now_ns);
                 }
-                if matches!(told.kind, ToldKind::PeerLeaving | ToldKind::PeerGone) {
+                let is_gone = told.kind == ToldKind::PeerGone && !self.config.has_ungated_clients;
+                if told.kind == ToldKind::PeerLeaving || is_gone {
                     self.update_views(
                         membership::Input::Ended { slot, incarnation: told.incarnation },
                         kernel,
@@ -382,6 +388,15 @@ impl Supervisor {
             self.update_views(membership::Input::Row { heard }, kernel, now_ns);
         }
         self.gates.shorten_wait(kernel, now_ns);
+    }
+
+    /// A stalled daemon is not in the row, but its machine is on.
+    fn report_running(&mut self) {
+        let failed = self.peers().filter(|slot| self.detector.peer_state(*slot) == PeerState::Failed);
+        let running = failed.fold(self.membership.heard_by_members(), |set, slot| set | 1 << slot);
+        if std::mem::replace(&mut self.reported.running, running) != running {
+            self.outputs.push_back(Output::Controller(ToController::Heard(running)));
+        }
     }
 
     fn accept(&mut self, slot: u8, incarnation: u64, previous: Option<u64>, kernel: &mut impl Kernel) {
@@ -490,6 +505,7 @@ impl Supervisor {
             quorate: self.membership.quorum().verdict().decided(),
             is_silent: !gates::serves(kernel),
             has_survivor: self.membership.survivor().is_some(),
+            has_survivor_outside: self.membership.survivor_outside().is_some(),
         };
         let has_majority = status.quorate == Some(true) && ballot.has_quorum(view.members);
         // The gate has stayed open only if no member has been in a later view than that of the plan.
@@ -508,6 +524,9 @@ impl Supervisor {
     fn judged(&mut self, verdict: &Verdict, now_ns: u64) {
         let was_undecided = std::mem::replace(&mut self.reported.is_undecided, verdict.is_open());
         let Some(quorate) = verdict.decided() else { return };
+        if quorate {
+            self.handshake.establish();
+        }
         let has_changed = std::mem::replace(&mut self.reported.quorate, quorate) != quorate;
         let view = self.membership.installed().view;
         if has_changed || was_undecided {

@@ -542,7 +542,8 @@ impl World {
         if let Some(slot) = self.scenario.duplicate_of {
             for machine in 0..self.machines.len() {
                 let daemon = self.machines[machine].daemon.as_ref();
-                let knows = daemon.is_some_and(|daemon| daemon.supervisor.handshake().duplicate().is_some());
+                let handshake = daemon.map(|daemon| daemon.supervisor.handshake());
+                let knows = handshake.is_some_and(|it| it.duplicate().or(it.twin()).is_some());
                 if self.machines[machine].slot == slot && !knows {
                     self.object(machine, "it is one of two with its slot, and does not know");
                 }

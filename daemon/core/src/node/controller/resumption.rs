@@ -1,0 +1,171 @@
+//! Addresses in maintenance. Unlike other resources, they do not outlast a stop or crash of the daemon.
+//!
+//! No plan starts an unmanaged resource, so an address would stay off every node. The next daemon reports it as running,
+//! which keeps other nodes from starting it, and adds it once its gate is open.
+//!
+//! If only its node is in maintenance, another node takes it over. Where no lease allows that, it is removed before the node leaves.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Controller, Output, place_of};
+use crate::failover::{Input, Key};
+use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState};
+use crate::policy::desired::{Fence, Kind, Resource};
+use crate::policy::plan::Task;
+
+/// The ids of these orders begin here, far above those of actions.
+const FIRST_ORDER: u64 = 1 << 62;
+
+/// The same for removals.
+const FIRST_REMOVAL: u64 = 1 << 63;
+
+/// An address that no other node would take over.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UnmanagedAddress {
+    resource: Resource,
+    is_leased: bool,
+}
+
+/// The addresses that are not back yet, by the ids of their orders.
+#[derive(Debug, Default)]
+pub(super) struct Resumptions(BTreeMap<u64, Resumption>);
+
+/// Once this node is released: the addresses that the others must first know to be gone, by the ids of their orders.
+#[derive(Debug, Default)]
+pub(super) struct Removals(Option<BTreeMap<u64, Key>>);
+
+#[derive(Debug)]
+struct Resumption {
+    key: Key,
+    resource: Arc<Resource>,
+    is_leased: bool,
+    is_ordered: bool,
+    /// The probes and monitors that wait for it.
+    looks: Vec<u64>,
+}
+
+impl Resumptions {
+    /// Whether an action has to wait until its address is back. A stop calls that off.
+    pub(super) fn defers(&mut self, id: u64, key: &Key, task: Task) -> bool {
+        if task == Task::Stop {
+            self.0.retain(|_, it| it.key != *key);
+        }
+        self.0.values_mut().find(|it| it.key == *key).map(|it| it.looks.push(id)).is_some()
+    }
+}
+
+fn is_unmanaged(resource: &Resource) -> bool {
+    resource.meta.maintenance == Some(true) || resource.meta.is_managed == Some(false)
+}
+
+impl Controller {
+    fn held_addresses(&self) -> impl Iterator<Item = (&Key, Arc<Resource>, bool)> {
+        let held =
+            self.machine.running().filter_map(|key| Some((key, self.machine.definition(&key.resource)?)));
+        held.filter(|(_, (it, _))| it.kind == Some(Kind::Address))
+            .map(|(key, (it, fence))| (key, it, fence == Fence::Lease))
+    }
+
+    /// The addresses that this node holds, and that no other node would take over.
+    pub fn unmanaged_addresses(&self) -> Vec<UnmanagedAddress> {
+        let unmanaged = self.held_addresses().filter(|(_, resource, _)| is_unmanaged(resource));
+        unmanaged
+            .map(|(_, it, is_leased)| UnmanagedAddress { resource: Resource::clone(&it), is_leased })
+            .collect()
+    }
+
+    /// Takes one of the previous daemon's [`Self::unmanaged_addresses`], before the first view.
+    pub fn resume(&mut self, UnmanagedAddress { resource, is_leased }: UnmanagedAddress, now_ns: u64) {
+        let (key, resource) = (Key { resource: resource.name.clone(), copy: None }, Arc::new(resource));
+        if self.machine.may_run(&key) || self.is_witness() {
+            return;
+        }
+        let definition = Some(Arc::clone(&resource));
+        self.actions.fenced.extend((!is_leased).then(|| key.clone()));
+        self.handle(
+            Input::Left { key: key.clone(), is_gated: is_leased, definition, is_unfinished: false },
+            now_ns,
+        );
+        let id = FIRST_ORDER + self.resumptions.0.len() as u64;
+        self.resumptions
+            .0
+            .insert(id, Resumption { key, resource, is_leased, is_ordered: false, looks: Vec::new() });
+    }
+
+    /// The machine has released this node.
+    pub(super) fn release(&mut self) {
+        let left =
+            self.held_addresses().filter(|(_, resource, is_leased)| !is_leased && !is_unmanaged(resource));
+        let left: Vec<_> =
+            left.filter_map(|(key, it, _)| Some((key.clone(), place_of(&it).ok()?.0))).collect();
+        let mut removals = BTreeMap::new();
+        for (id, (key, address)) in (FIRST_REMOVAL..).zip(left) {
+            removals.insert(id, key);
+            self.order_addresses([AddressOrder {
+                id,
+                view: self.view,
+                action: AddressAction::Release { address },
+            }]);
+        }
+        self.removals = Removals(Some(removals));
+        self.end_removals();
+    }
+
+    fn end_removals(&mut self) {
+        let is_done =
+            |left: &mut BTreeMap<u64, Key>| !left.values().any(|key| self.machine.is_reported_here(key));
+        self.outputs.extend(self.removals.0.take_if(is_done).map(|_| Output::Released));
+    }
+
+    /// Takes the result of an address order, if it was one of this module's.
+    pub(super) fn take_result(&mut self, id: u64, result: &Result<AddressState, AddressError>) -> bool {
+        if let Some(key) = self.removals.0.as_ref().and_then(|left| left.get(&id)).cloned() {
+            if *result == Ok(AddressState::Gone) {
+                self.abandon(key);
+            } else {
+                self.removals.0.iter_mut().for_each(|left| drop(left.remove(&id)));
+            }
+        }
+        self.end_resumption(id, result);
+        id >= FIRST_ORDER
+    }
+
+    fn abandon(&mut self, key: Key) {
+        self.actions.fenced.remove(&key);
+        self.give(Input::Abandoned(key));
+    }
+
+    /// To be called in each round.
+    pub(super) fn run_resumptions(&mut self) {
+        self.end_removals();
+        let waiting = self.resumptions.0.iter().filter(|(_, it)| !it.is_ordered && !self.is_apart);
+        for id in waiting.map(|(id, _)| *id).collect::<Vec<u64>>() {
+            let Some(it) = self.resumptions.0.get_mut(&id) else { continue };
+            match place_of(&it.resource) {
+                Ok((address, interface)) if !self.machine.is_held_elsewhere(&it.key) => {
+                    if self.machine.is_serving() && self.desired.is_some() {
+                        it.is_ordered = true;
+                        self.addresses.0.insert(address, it.key.clone());
+                        let action = AddressAction::Hold { address, interface, is_leased: it.is_leased };
+                        self.order_addresses([AddressOrder { id, view: self.view, action }]);
+                    }
+                }
+                _ => self.end_resumption(id, &Ok(AddressState::Gone)),
+            }
+        }
+    }
+
+    fn end_resumption(&mut self, id: u64, result: &Result<AddressState, AddressError>) {
+        if *result == Ok(AddressState::Stale) {
+            self.resumptions.0.entry(id).and_modify(|it| it.is_ordered = false);
+        } else if let Some(Resumption { key, looks, .. }) = self.resumptions.0.remove(&id) {
+            if *result != Ok(AddressState::Here) {
+                self.abandon(key);
+            }
+            looks.into_iter().for_each(|id| self.dispatch(id, None));
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! The state file `recovery`: the latest recovery that this node knows of, and whether its survivor may still go on alone.
+
+use std::path::Path;
+
+use ringbeat_core::membership::RecoveryMark;
+
+use crate::persist::StateFile;
+use crate::reserve::Reserve;
+
+const NAME: &str = "recovery";
+
+/// A damaged file counts as none: the other nodes' rows have the mark too.
+pub(super) fn read(state: &Path) -> RecoveryMark {
+    serde_json::from_str(&StateFile::durable(state.join(NAME)).text()).unwrap_or_default()
+}
+
+pub(super) fn write(state: &Path, mark: RecoveryMark, reserve: &Reserve) {
+    reserve.write(state.join(NAME), serde_json::to_string(&mark).unwrap_or_default() + "\n");
+}
