@@ -121,7 +121,8 @@ impl Prober {
         Self::every(lab, address, ringbeat_test_support::usual_or_full(5 * EVERY_NS, EVERY_NS))
     }
 
-    fn every(lab: &Lab, address: Ipv4Addr, every_ns: u64) -> Result<Self> {
+    /// The same at any interval.
+    pub(crate) fn every(lab: &Lab, address: Ipv4Addr, every_ns: u64) -> Result<Self> {
         let asker = Arc::new(Asker::new(lab, address)?);
         let (mut prober, hearer) = (Self::of(Log::default(), Arc::clone(&asker.stop)), Arc::clone(&asker));
         prober.spawn(move |log| {

@@ -420,48 +420,38 @@ fn twin_with_the_addresses(ctx: &mut Ctx) -> Result<()> {
     })
 }
 
-/// n3 starts as n2, in a configuration that `settle` makes of the cluster's: both say so and take no part.
+/// n3 starts as n2, in a configuration that `settle` makes of the cluster's: both say so, and n3 takes no part.
 fn twins(ctx: &Ctx, settle: impl FnOnce(&Lab, &Node<'_>, &Node<'_>, String) -> Result<String>) -> Result<()> {
     let lab = Lab::up(LabSpec { profile: "lan".to_owned(), ..ctx.spec() })?;
     let (n1, n2, n3) = (lab.node("n1")?, lab.node("n2")?, lab.node("n3")?);
-    for node in [&n1, &n2] {
-        node.start(&StartOptions::default())?;
-        node.wait_ready(PATIENCE)?;
-    }
-    hears(&n1, 1)?;
-    hears(&n2, 1)?;
+    lab.start_all()?;
+    until("n2 has quorum", || Ok(ask(&n2, "quorum")?["quorate"] == true))?;
+    n3.stop(PATIENCE)?;
     let config = n3.etc().join("ringbeat.toml");
     let text = fs::read_to_string(&config)?.replace("[cluster]\n", "[cluster]\nnode = \"n2\"\n");
     fs::write(&config, settle(&lab, &n2, &n3, text)?)?;
     let begin = Instant::now();
     n3.start(&StartOptions::default())?;
     n3.wait_ready(PATIENCE)?;
-    for node in [&n2, &n3] {
-        until(&format!("{} knows its twin", node.name()), || {
-            Ok(ask(node, "status")?["state"] == "duplicate")
-        })?;
-        let said = told(node, &["duplicate_self"])?;
-        ensure!(said.len() == 1, "{}: {}", node.name(), json!(said));
-        let warned = ask(node, "status")?["warnings"].to_string();
-        ensure!(warned.contains("another machine runs with this node's id"), "{}: {warned}", node.name());
-    }
+    until("n3 knows its twin", || Ok(ask(&n3, "status")?["state"] == "duplicate"))?;
+    let said = told(&n3, &["duplicate_self"])?;
+    ensure!(said.len() == 1, "{}", json!(said));
+    let warned = ask(&n3, "status")?["warnings"].to_string();
+    ensure!(warned.contains("another machine runs with this node's id"), "{warned}");
+    until("n2 knows its twin", || Ok(!told(&n2, &["duplicate_peer", "duplicate_self"])?.is_empty()))?;
     ctx.step(&format!("both knew after {:?}", begin.elapsed()));
-    ctx.step("they take no part");
-    until("n1 hears neither", || Ok(ask(&n1, "status")?["peers_up"] == 0))?;
-    let sent = |node: &Node<'_>| -> Result<(Value, Value)> {
-        let stats = ask(node, "stats")?;
+    ctx.step("the newcomer takes no part");
+    let sent = || -> Result<(Value, Value)> {
+        let stats = ask(&n3, "stats")?;
         Ok((stats["probes_sent"].clone(), stats["probes_answered"].clone()))
     };
-    let before = [sent(&n2)?, sent(&n3)?];
+    let before = sent()?;
     thread::sleep(Duration::from_millis(1500));
-    ensure!(
-        before == [sent(&n2)?, sent(&n3)?],
-        Broken("one that stands aside still probes or answers".to_owned())
-    );
-    for node in [&n2, &n3] {
-        ensure!(ask(node, "status")?["state"] == "duplicate", "{} is back", node.name());
+    ensure!(before == sent()?, Broken("one that stands aside still probes or answers".to_owned()));
+    ensure!(ask(&n3, "status")?["state"] == "duplicate", "n3 is back");
+    for node in [&n1, &n2] {
+        ensure!(ask(node, "status")?["state"] == "running", "{} was drawn into it", node.name());
     }
-    ensure!(ask(&n1, "status")?["state"] == "running", "n1 was drawn into it");
     let of_n2: Vec<Value> = told(&n1, &[])?;
     ctx.step(&format!("n1 told: {}", json!(of_n2.iter().map(|event| &event["kind"]).collect::<Vec<_>>())));
     lab.down()

@@ -53,8 +53,10 @@ mod releases;
 mod reload;
 mod reload_links;
 mod resets;
+mod restarts;
 mod ring_links;
 mod rings;
+mod series;
 mod services;
 mod sheet;
 mod state;
@@ -216,6 +218,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         grace::TESTS,
         two_nodes::TESTS,
         survivor::TESTS,
+        restarts::TESTS,
+        series::TESTS,
         promotion::TESTS,
         databases::TESTS,
         agent_environment::TESTS,

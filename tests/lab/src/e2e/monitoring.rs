@@ -346,9 +346,11 @@ fn http_limits(ctx: &mut Ctx) -> Result<()> {
     ensure!(!matches!(long, Ok((200, _))), "an oversized request was served");
 
     ctx.step("idle connections are closed, and delay nothing else");
-    let mut idle = (0..20).map(|_| connect_http(&n1)).collect::<Result<Vec<_>>>()?;
+    let mut idle = (0..100).map(|_| connect_http(&n1)).collect::<Result<Vec<_>>>()?;
     client(&n1)?.snapshot()?;
+    let asked = std::time::Instant::now();
     ensure!(http(&n1, "GET /healthz")?.0 == 200, "no answer behind idle connections");
+    ensure!(asked.elapsed() < Duration::from_secs(2), "the answer took {:?}", asked.elapsed());
     idle[0].read_to_end(&mut Vec::new()).context("an idle connection stays open")?;
 
     ctx.step("a port that is in use costs only the endpoint");

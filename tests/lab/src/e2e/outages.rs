@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::{
     ALL, ALONE, Ctx, Test,
@@ -14,11 +14,12 @@ use super::{
     state::shell,
     views::restart,
 };
-use crate::{Lab, LabSpec, Node, bench::failover::services::apply};
+use crate::{Lab, LabSpec, Node, bench::failover::services::apply, web::ADDRESS};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "outages/switch", needs: ALL, timeout: LONG, run: switch },
     Test { name: "outages/counted", needs: ALL, timeout: LONG, run: counted },
+    Test { name: "outages/forwarding", needs: ALL, timeout: LONG, run: forwarding },
     Test { name: "outages/interface_made_anew", needs: ALL, timeout: LONG, run: made_anew },
     Test { name: "outages/two_hundred_addresses", needs: ALONE, timeout: LONG, run: two_hundred },
 ];
@@ -71,20 +72,41 @@ fn switch(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// Whoever counts the failures of an address does not have them forgotten behind his back.
+/// Under a threshold, the outage of one node counts, and one that all nodes share does not.
 fn counted(ctx: &mut Ctx) -> Result<()> {
     let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
     all_up(&lab)?;
-    let counts = address(2, "more0").replace("resource_stickiness", "migration_threshold");
-    apply(&lab.node("n1")?, &(address(1, "more0") + &counts))?;
-    failed_starts(&lab, 6)?;
     lab.nodes().try_for_each(|node| shell(&node, MAKE))?;
+    let counts = address(1, "more0").replace("resource_stickiness", "migration_threshold");
+    apply(&lab.node("n1")?, &counts)?;
+    let failures = || -> Result<u32> {
+        Ok(report(&lab.node("n1")?)?.1.iter().flat_map(|it| &it.instances).map(|it| it.fail_count).sum())
+    };
+    let first = lab.node(&holder(&lab, "ip1")?.0)?;
+    shell(&first, "ip link set more1 down")?;
+    wait("another node has it", || Ok(holder(&lab, "ip1")?.0 != first.name()))?;
+    shell(&first, "ip link set more1 up")?;
+    thread::sleep(WRITTEN);
+    ensure!(failures()? == 1, "the failure of one node was forgotten");
+
+    lab.nodes().try_for_each(|node| shell(&node, "ip link set more1 down"))?;
+    wait("it has failed everywhere", || Ok(failures()? >= 3))?;
+    thread::sleep(WRITTEN);
+    lab.nodes().try_for_each(|node| shell(&node, "ip link set more1 up"))?;
     holder(&lab, "ip1")?;
-    failed_starts(&lab, 3)?;
-    quiet();
-    let instances = report(&lab.node("n1")?)?.1.map(|status| status.instances).unwrap_or_default();
-    let failed: Vec<&str> = instances.iter().filter(|it| it.start_failed).map(|it| &*it.resource).collect();
-    ensure!(failed == ["ip2"; 3], "{instances:?}");
+    wait("all is forgiven", || Ok(failures()? == 0))?;
+    lab.down()
+}
+
+/// A node that has held an address routes its packets to the holder.
+fn forwarding(ctx: &mut Ctx) -> Result<()> {
+    let lab = web(ctx)?;
+    let first = lab.node(&answers(&lab)?.context("a holder")?)?;
+    shell(&first, &format!("ringbeat node standby {} --wait", first.name()))?;
+    wait("another node answers", || Ok(answers(&lab)?.is_some_and(|node| node != first.name())))?;
+    shell(&first, "cd /proc/sys/net/ipv4 && echo 1 > ip_forward && echo 0 | tee conf/*/send_redirects")?;
+    shell(&lab.client(), &format!("ip route add {ADDRESS} via {}", first.service_address()?))?;
+    wait("it answers through the former holder", || Ok(answers(&lab)?.is_some()))?;
     lab.down()
 }
 

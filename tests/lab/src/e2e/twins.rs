@@ -1,5 +1,4 @@
-//! Somebody starts another machine with the id of the node that serves: both stand aside, and what ran there goes to another one,
-//! once.
+//! Somebody starts another machine with the id of the node that serves: the newcomer stands aside, and the node serves on.
 //!
 //! Deliberately not here: how they know of one another; that is in `hostile`.
 
@@ -13,7 +12,6 @@ use super::{
     expect::{all_up, status, wait},
     hostile::exchanged,
     services::{LONG, answers, cleared_away, double, stays},
-    views::restart,
 };
 use crate::{
     LabSpec, StartOptions,
@@ -24,9 +22,8 @@ use crate::{
 pub(super) const TESTS: &[Test] =
     &[Test { name: "services/twin_of_their_node", needs: ALL, timeout: LONG, run: twin_of_their_node }];
 
-/// Five nodes, for those that are left need a quorum.
 fn twin_of_their_node(ctx: &mut Ctx) -> Result<()> {
-    let lab = ctx.running(LabSpec { nodes: 5, addresses: Vec::new(), ..ctx.spec() })?;
+    let lab = ctx.running(LabSpec { nodes: 3, addresses: Vec::new(), ..ctx.spec() })?;
     all_up(&lab)?;
     apply(&lab.node("n1")?, &format!("{}\n[defaults]\nresource_stickiness = 1\n", shop()?))?;
     wait("the service answers", || Ok(answers(&lab)?.is_some()))?;
@@ -46,16 +43,13 @@ fn twin_of_their_node(ctx: &mut Ctx) -> Result<()> {
     ctx.step(&format!("{} comes back as {held}", twin.name()));
     let named = config.replacen("[cluster]\n", &format!("[cluster]\nnode = \"{held}\"\n"), 1);
     start_with(&exchanged(&lab, &holder, &twin, named)?)?;
-    for node in [&holder, &twin] {
-        wait("both know", || Ok(status(node)?.state == DaemonState::Duplicate))?;
-    }
-    wait("another one answers", || Ok(answers(&lab)?.is_some_and(|node| node != held)))?;
-    let next = answers(&lab)?;
+    wait("the newcomer stands aside", || Ok(status(&twin)?.state == DaemonState::Duplicate))?;
+    let next = Some(held.clone());
     stays(&lab, &next)?;
+    ensure!(status(&holder)?.state == DaemonState::Running, "{held} has yielded to a newcomer");
 
     ctx.step("each is itself again, and nothing moves");
     start_with(&config)?;
-    restart(&holder)?;
     all_up(&lab)?;
     cleared_away(&lab)?;
     stays(&lab, &next)?;

@@ -8,6 +8,7 @@ mod init;
 mod launch;
 mod node;
 mod pins;
+mod read_only;
 mod state;
 pub(crate) mod switch;
 mod topology;
@@ -395,6 +396,7 @@ fn clear_remains(name: &str, dir: &Path) -> Result<()> {
 }
 
 fn end(dir: &Path) -> Result<()> {
+    read_only::clear(dir);
     let inits = inits(dir)?;
     for (_, init) in &inits {
         // Dead already is as good; all else shows below.

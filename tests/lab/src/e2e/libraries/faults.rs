@@ -159,3 +159,64 @@ pub(super) fn beside_corosync(ctx: &mut Ctx) -> Result<()> {
     shows(&n1, "corosync-cfgtool -s", &["transport knet"])?;
     lab.down()
 }
+
+/// Holds one thread of a process until it is dropped. The caller's thread is its tracer.
+struct HeldThread(i32);
+
+impl HeldThread {
+    fn new(tid: i32) -> Result<Self> {
+        ensure!(
+            trace(libc::PTRACE_SEIZE, tid) && trace(libc::PTRACE_INTERRUPT, tid),
+            "cannot stop thread {tid}"
+        );
+        Ok(Self(tid))
+    }
+}
+
+impl Drop for HeldThread {
+    fn drop(&mut self) {
+        trace(libc::PTRACE_DETACH, self.0);
+    }
+}
+
+#[expect(unsafe_code, reason = "rustix has no ptrace")]
+fn trace(request: libc::c_uint, tid: i32) -> bool {
+    // SAFETY: these requests take no pointers.
+    unsafe { libc::ptrace(request, tid, 0usize, 0usize) == 0 }
+}
+
+/// A node whose main loop or ring hangs tells its clients that quorum is lost before its peers drop it.
+pub(super) fn stalled_thread(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, 3)?;
+    let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
+    let pid = n3.daemon()?.context("a daemon")?.pid;
+    let is_ring = |task: &std::fs::DirEntry| {
+        std::fs::read(task.path().join("comm")).is_ok_and(|it| it == b"ringbeat-ring\n")
+    };
+    let ring = std::fs::read_dir(format!("/proc/{pid}/task"))?
+        .flatten()
+        .find(is_ring)
+        .context("the ring's thread")?;
+    for tid in [pid.to_string().parse()?, ring.file_name().to_string_lossy().parse()?] {
+        let held = HeldThread::new(tid)?;
+        shows(&n1, "corosync-quorumtool", &["Nodes: 2", "Quorate: Yes"])?;
+        let said = output(&n3, "timeout 5 corosync-quorumtool")?;
+        ensure!(said.contains("Quorate: No"), Broken(format!("n3 was dropped, and says: {said}")));
+        drop(held);
+        shows(&n3, "corosync-quorumtool", &["Nodes: 3", "Quorate: Yes"])?;
+    }
+    lab.down()
+}
+
+/// Pacemaker's resources have no gate, so only a clean shutdown lets the other one of two nodes go on.
+pub(super) fn peer_of_two_ends(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, 2)?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    n2.kill()?;
+    shows(&n1, "corosync-quorumtool", &["Nodes: 1", "Quorate: No"])?;
+    n2.start(&StartOptions::default())?;
+    shows(&n1, "corosync-quorumtool", &["Nodes: 2", "Quorate: Yes"])?;
+    n2.stop(super::TIMEOUT)?;
+    shows(&n1, "corosync-quorumtool", &["Nodes: 1", "Quorate: Yes"])?;
+    lab.down()
+}

@@ -27,6 +27,8 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "libraries/flow_control", needs: ALL, timeout: TIMEOUT, run: groups::flow_control },
     Test { name: "libraries/faulty_clients", needs: ALL, timeout: TIMEOUT, run: faults::faulty_clients },
     Test { name: "libraries/no_leaks", needs: ALL, timeout: TIMEOUT, run: faults::no_leaks },
+    Test { name: "libraries/stalled_thread", needs: ALL, timeout: TIMEOUT, run: faults::stalled_thread },
+    Test { name: "libraries/peer_of_two_ends", needs: ALL, timeout: TIMEOUT, run: faults::peer_of_two_ends },
     Test { name: "libraries/access", needs: ALL, timeout: TIMEOUT, run: faults::access },
     Test { name: "libraries/beside_corosync", needs: ALL, timeout: TIMEOUT, run: faults::beside_corosync },
     Test { name: "libraries/tools", needs: ALL, timeout: TIMEOUT, run: tools::tell_the_truth },
