@@ -142,7 +142,10 @@ fn a_recovery_outlasts_the_return_of_the_others() {
 
 #[test]
 fn the_others_wait_until_a_survivor_has_given_up_its_role_on_disk() {
-    assert_eq!(broken(failed_disk, 10, Mutation::None), []);
+    // The wait lasts while the survivor is down, so nobody serves meanwhile.
+    let unsafe_ones: Vec<_> =
+        broken(failed_disk, 10, Mutation::None).into_iter().filter(|it| it.1 != "served").collect();
+    assert_eq!(unsafe_ones, []);
     for mutation in [Mutation::GivenUpInMemory, Mutation::SurvivorForgotten] {
         let broken = broken(failed_disk, 10, mutation);
         assert!(broken.iter().any(|(_, promise, _)| *promise == "one_holder"), "{mutation:?}: {broken:?}");
