@@ -74,6 +74,11 @@ impl CorosyncService {
         self.updates.validity().renew(beats_ns.min(now_ns + early(stall_ns)), early(ring_ns));
     }
 
+    /// This node is alone, so no peer can drop it. A stall must not stop the last node's resources.
+    pub fn clear_deadline(&self) {
+        self.updates.validity().clear();
+    }
+
     /// Passes on the quorum of the view with this epoch, if it has changed.
     pub fn set_verdict(&mut self, epoch: u64, verdict: &Verdict) {
         let Verdict { votes, expected, needed, .. } = *verdict;

@@ -15,6 +15,7 @@ use crate::exit::{Exit, Refusal};
 use crate::keys::Keys;
 use crate::persist::StateFile;
 use crate::sys::clock::wall_ns;
+use crate::sys::host::hostname;
 
 const FILE: &str = "cluster";
 /// The files that belong to one cluster. Those that identify it move last, so an interrupted move is repeated.
@@ -61,7 +62,7 @@ impl<'a> ClusterIdentity<'a> {
     pub(crate) fn former(&self) -> Option<String> {
         let ids: Option<KeyIds> =
             serde_json::from_str(&StateFile::durable(self.state.join(FILE)).text()).ok();
-        let saved = electorate::saved_config(self.state, crate::source::hostname().as_deref());
+        let saved = electorate::saved_config(self.state, hostname().as_deref());
         let name =
             saved.as_ref().map(|it| it.cluster().name()).or(ids.as_ref().map(|it| it.name.as_str()))?;
         let has_other_key = ids.as_ref().is_some_and(|ids| {

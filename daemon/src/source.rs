@@ -10,6 +10,7 @@ use crate::corosync_conf::{corosync_conf, keys, link, refuse_import};
 use crate::exit::{Exit, Refusal};
 use crate::persist::StateFile;
 use crate::plane::load::chain;
+use crate::sys::host::hostname;
 
 /// The configuration, its keys, and its text as TOML.
 pub(crate) fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
@@ -85,10 +86,6 @@ pub(crate) fn publish(path: &Path, config: &Config, text: &str) -> Result<(), Re
     StateFile::durable(&saved)
         .write(text)
         .map_err(|error| Refusal::because(Exit::State, format!("{}: {error}", saved.display())))
-}
-
-pub(crate) fn hostname() -> Option<String> {
-    rustix::system::uname().nodename().to_str().ok().map(str::to_owned)
 }
 
 /// The error with its place and hint, as `ringbeat config check` shows it.

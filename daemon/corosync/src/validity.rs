@@ -32,6 +32,11 @@ impl Validity {
         self.until_ns.store(until_ns.min(ring_ns), Ordering::Release);
     }
 
+    /// Removes the deadline.
+    pub fn clear(&self) {
+        self.until_ns.store(u64::MAX, Ordering::Release);
+    }
+
     /// The time that is left; none once the deadline has passed. The server waits no longer for another thread.
     pub fn left(&self) -> Option<Duration> {
         let now_ns = (self.clock)();

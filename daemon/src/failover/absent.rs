@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::messages::{MainMessage, StateNow};
 use crate::persist::StateFile;
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Content {
     report: StoredReport,
 }
@@ -31,7 +31,10 @@ impl AbsentFile {
         let ids = ids.filter(|id| store.role.is_sole && (1..=NODES_MAX).contains(id));
         StoredAbsence {
             store_view: store.last_view,
-            report: serde_json::from_str::<Content>(&text).unwrap_or_default().report,
+            report: serde_json::from_str(&text)
+                .map(|it: Content| it.report)
+                .ok()
+                .or(text.is_empty().then(StoredReport::default)),
             off: ids.fold(0, |set, id| set | 1 << (id - 1)),
         }
     }
@@ -56,5 +59,6 @@ mod tests {
         assert_eq!(file.read(&store).off, 0);
         store.role.is_sole = true;
         assert_eq!(file.read(&store).off, 1 << 63 | 0b100);
+        assert_eq!(file.read(&store).report, None, "it is replaced in the first view");
     }
 }

@@ -8,6 +8,7 @@ mod agent_state;
 mod config_events;
 mod descriptions;
 mod device_monitor;
+mod drain;
 mod failures;
 mod handover;
 mod health;

@@ -24,6 +24,7 @@ struct Content {
 #[derive(Serialize, Deserialize)]
 struct GracefulRestart {
     incarnation: u64,
+    until_ns: u64,
     store: StoreRole,
     failover: SavedState,
 }
@@ -41,6 +42,10 @@ impl RestartFile {
         let file = StateFile::volatile(control.with_extension("restart"));
         let read = serde_json::from_str::<Content>(&file.text()).ok();
         let mut content = read.filter(|_| file.remove()).unwrap_or_default();
+        // After a downgrade, a daemon that does not know this file may have run in the same incarnation.
+        if content.graceful.take_if(|it| boot_ns() >= it.until_ns).is_some() {
+            content.attributes.clear();
+        }
         content.graceful.take_if(|it| it.incarnation != incarnation);
         Self { file, incarnation, content }
     }
@@ -60,6 +65,7 @@ impl RestartFile {
             }
         }
         addresses.into_iter().for_each(|address| controller.resume(address, boot_ns()));
+        self.update_addresses(controller);
     }
 
     /// Writes the unmanaged addresses if they have changed.
@@ -81,10 +87,10 @@ impl RestartFile {
         }
     }
 
-    /// The daemon exits for a graceful restart.
-    pub(super) fn save(&mut self, controller: &Controller, store: StoreRole) {
+    /// The daemon exits for a graceful restart that ends at `until_ns`.
+    pub(super) fn save(&mut self, controller: &Controller, store: StoreRole, until_ns: u64) {
         let (incarnation, failover) = (self.incarnation, controller.machine().save());
-        self.content.graceful = Some(GracefulRestart { incarnation, store, failover });
+        self.content.graceful = Some(GracefulRestart { incarnation, until_ns, store, failover });
         self.write();
     }
 
@@ -92,6 +98,26 @@ impl RestartFile {
         if let Err(error) = self.file.write(&serde_json::to_string(&self.content).unwrap_or_default()) {
             self.file.remove();
             tracing::warn!(%error, file = %self.file.path().display(), "cannot save the state for a restart; promotion scores would be lost");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_of_a_graceful_restart_expires_with_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let control = folder.path().join("control");
+        for (until_ns, counts) in [(u64::MAX, true), (boot_ns(), false)] {
+            let mut file = RestartFile::take(&control, 7);
+            let (store, failover) = Default::default();
+            file.content.graceful = Some(GracefulRestart { incarnation: 7, until_ns, store, failover });
+            file.content.attributes.insert("master-db".to_owned(), "100".to_owned());
+            file.write();
+            let content = RestartFile::take(&control, 7).content;
+            assert_eq!((content.graceful.is_some(), !content.attributes.is_empty()), (counts, counts));
         }
     }
 }

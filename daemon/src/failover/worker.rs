@@ -24,6 +24,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use super::Seat;
 use super::absent::AbsentFile;
 use super::config_events::config_events;
+use super::drain::Drain;
 use super::handover::{Bequest, is_of_check};
 use super::health::Health;
 use super::inspect::Inspector;
@@ -49,8 +50,6 @@ use crate::sys::sysrq::Sysrq;
 
 /// The longest sleep, in ns: the calendar is looked at so often.
 const SLEEP_NS: u64 = 1_000_000_000;
-/// Interval of polling for the end of scripts before a graceful restart, in ns.
-const DRAIN_POLL_NS: u64 = 10_000_000;
 /// A daemon that has to end waits no longer for the reset of its machine, in ns: its gates close only then.
 const RESET_NS: u64 = 10_000_000;
 
@@ -75,8 +74,7 @@ pub(super) struct Worker {
     scripts: Scripts,
     absent: AbsentFile,
     saved: RestartFile,
-    /// A graceful restart waits until nothing is in progress.
-    is_draining: bool,
+    drain: Drain,
     bequest: Bequest,
     shedding: Shedding,
     sysrq: Option<Sysrq>,
@@ -115,7 +113,7 @@ impl Worker {
             scripts: Scripts::new(door),
             absent: AbsentFile::new(config.cluster().state()),
             saved,
-            is_draining: false,
+            drain: Drain::default(),
             bequest: Bequest(StateFile::volatile(config.cluster().control().with_extension("attributes"))),
             shedding: Shedding::default(),
             sysrq,
@@ -214,15 +212,14 @@ impl Worker {
             self.main.send(MainMessage::Node(ToSupervisor::Released));
         }
         self.save_attributes();
-        if self.is_draining && self.controller.busy_until_ns().is_none() && self.is_idle() {
-            self.is_draining = false;
+        let is_idle = || {
+            self.controller.busy_until_ns().is_none()
+                && self.scripts.is_idle()
+                && self.ledger.is_idle(&self.state)
+        };
+        if self.drain.ends(is_idle, boot_ns()) {
             self.main.send(MainMessage::BusyUntil(None));
         }
-    }
-
-    /// Whether no script is running, and nothing that agents have set waits for the disks.
-    fn is_idle(&self) -> bool {
-        self.scripts.is_idle() && self.ledger.is_idle(&self.state)
     }
 
     fn save_attributes(&mut self) {
@@ -234,7 +231,7 @@ impl Worker {
     fn save(&mut self, until_ns: u64) {
         self.bequest.write(until_ns, &self.controller, &self.scripts);
         self.save_attributes();
-        self.saved.save(&self.controller, self.state.now().role);
+        self.saved.save(&self.controller, self.state.now().role, until_ns);
     }
 
     fn wait(&self) {
@@ -247,7 +244,7 @@ impl Worker {
             self.outages.next_timeout(),
             self.health.next_timeout(),
             self.shedding.at_ns,
-            self.is_draining.then_some(now_ns + DRAIN_POLL_NS),
+            self.drain.next_timeout(now_ns),
             self.ledger.next_timeout(now_ns),
             self.cleanups.iter().map(|(cleaning, _)| cleaning.until_ns).min(),
             self.runner.next_timeout(),
@@ -282,7 +279,7 @@ impl Worker {
                 self.bequest.write(until_ns, &self.controller, &self.scripts)
             }
             FailoverMessage::Drain => {
-                self.is_draining = true;
+                self.drain.begin();
                 self.main.send(MainMessage::BusyUntil(Some(self.controller.busy_until_ns().unwrap_or(0))));
             }
             FailoverMessage::Asked { request, reply } => {
@@ -332,7 +329,7 @@ impl Worker {
     }
 
     fn carry_out(&mut self) {
-        while let Some(output) = self.controller.poll_output() {
+        while let Some(output) = self.drain.next(|| self.controller.poll_output(), boot_ns()) {
             match output {
                 Output::Run { act, begin_by_ns } => self.runner.run(&act, begin_by_ns, &mut self.controller),
                 Output::Device(order) => self.runner.run_device(order),

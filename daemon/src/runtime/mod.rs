@@ -245,11 +245,16 @@ impl Runtime {
             self.feed(Input::Tick);
             if let Some(corosync) = &self.threads.corosync {
                 let has_peers = self.supervisor.membership().installed().view.members.count_ones() > 1;
-                corosync.renew(
-                    &self.info.config,
-                    self.now_ns,
-                    has_peers.then(|| self.kernel.book.last_beat_ns()),
-                );
+                // A peer is heard some rounds before it is a member.
+                if has_peers || self.supervisor.detector().heard().count_ones() > 1 {
+                    corosync.renew(
+                        &self.info.config,
+                        self.now_ns,
+                        has_peers.then(|| self.kernel.book.last_beat_ns()),
+                    );
+                } else {
+                    corosync.clear_deadline();
+                }
             }
             if let Some(is_graceful) = self.exit {
                 return self.end(is_graceful);

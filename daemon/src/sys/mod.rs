@@ -6,6 +6,7 @@
 pub mod blindfold;
 pub mod bpf;
 pub mod clock;
+pub(crate) mod host;
 pub mod listener;
 pub mod mapped;
 pub mod packet;

@@ -303,6 +303,12 @@ impl Detector {
         hearing.fold(bit(self.own), |row, peer| row | bit(peer.slot))
     }
 
+    /// The peers whose kernel answers for a daemon that has stalled or died.
+    pub fn heard_without_daemon(&self) -> u64 {
+        let peers = self.peers.iter().flatten().filter(|peer| peer.is_heard_without_daemon());
+        peers.fold(0, |set, peer| set | 1 << peer.slot)
+    }
+
     /// The links on which a peer is heard, a bit for each link's id.
     pub fn links_of(&self, slot: u8) -> u8 {
         let heard = self

@@ -79,6 +79,10 @@ impl Peer {
         }
     }
 
+    pub(super) fn is_heard_without_daemon(&self) -> bool {
+        self.life == Life::Up && (self.word.failed || self.word.gone) && self.is_heard()
+    }
+
     /// Whether the peer stands in the own row. A damped edge keeps a peer that is up there: it proves life. One whose
     /// daemon has failed proves only that its kernel lives, and is no company.
     pub(super) fn is_in_row(&self) -> bool {

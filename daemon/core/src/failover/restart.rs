@@ -35,7 +35,8 @@ pub struct StoredAbsence {
     /// The last view in the store; none if the store has no vote.
     pub store_view: Option<View>,
     /// The last [`Failover::changed_absence`] that was written.
-    pub report: StoredReport,
+    /// None if the file has something else, which has to be replaced.
+    pub report: Option<StoredReport>,
     /// The slots that a sole survivor of release 0.2.0 knew to be off.
     pub off: u64,
 }
@@ -53,7 +54,7 @@ pub struct SavedState {
 #[derive(Clone, Debug, Default)]
 pub(super) struct AbsenceReport {
     pub(super) is_outdated: bool,
-    last: StoredReport,
+    last: Option<StoredReport>,
 }
 
 impl Failover {
@@ -62,9 +63,16 @@ impl Failover {
         if let Some(store_view) = stored.store_view {
             // In a later view this node may have seen them come back.
             let is_current = |view: &View| store_view <= *view || self.mutation == Mutation::AbsenceTrusted;
-            let facts = stored.report.read().filter(|(view, _)| is_current(view)).unwrap_or_default().1;
+            let facts = stored
+                .report
+                .as_ref()
+                .and_then(StoredReport::read)
+                .filter(|(view, _)| is_current(view))
+                .unwrap_or_default()
+                .1;
             self.book.recall_stored(store_view, facts, stored.off);
         }
+        self.absent.is_outdated |= stored.report.is_none();
         self.absent.last = stored.report;
     }
 
@@ -76,7 +84,7 @@ impl Failover {
         let facts = self.book.ended_pages();
         let report =
             if facts.is_empty() { StoredReport::default() } else { StoredReport::new(self.view, facts) };
-        (std::mem::replace(&mut self.absent.last, report.clone()) != report).then_some(report)
+        (self.absent.last.replace(report.clone()).as_ref() != Some(&report)).then_some(report)
     }
 
     /// The state for a graceful restart. It holds only if this machine takes no input afterwards.

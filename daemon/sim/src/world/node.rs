@@ -328,7 +328,7 @@ impl World {
         };
         let mut controller = Controller::new(controller, self.mutation);
         let store_view = replication.replica().last_view();
-        controller.recall_absent(StoredAbsence { store_view, report: disk.absent.clone(), off: 0 });
+        controller.recall_absent(StoredAbsence { store_view, report: Some(disk.absent.clone()), off: 0 });
         let has_table = matches!(found, Found::Pins | Found::Handover);
         let earlier = EarlierLeases { has_table, is_clean: found == Found::Clean, longest_ns: deadline_ns };
         let mut config = supervisor_config(&self.plan, slot, kernel.node.incarnation, &disk.record);

@@ -113,9 +113,12 @@ impl Scripts {
             return;
         }
         self.backup_at_ns = (!machine.is_serving()).then(|| self.backup_at_ns.unwrap_or(now_ns + OUTAGE_NS));
-        if machine.is_silent() || controller.is_availability_first() {
+        if !machine.is_serving() || machine.is_silent() || controller.is_availability_first() {
             for (name, notified) in self.states.iter().filter(|(_, it)| it.state == NotifyState::Master) {
-                if machine.is_silent() || self.watched.get(name).is_some_and(|it| it.has_rival(controller)) {
+                // A queued script could otherwise begin after that of the next holder.
+                let is_late = !machine.is_serving() && !notified.is_idle();
+                let has_rival = || self.watched.get(name).is_some_and(|it| it.has_rival(controller));
+                if is_late || machine.is_silent() || controller.is_availability_first() && has_rival() {
                     notified.outdate();
                 }
             }

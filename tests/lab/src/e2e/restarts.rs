@@ -5,17 +5,23 @@ use std::fs;
 use anyhow::{Context as _, Result, ensure};
 
 use super::expect::{client, status, wait};
-use super::services::{LONG, answers, web};
+use super::services::{LONG, answers, is_at_rest, web};
 use super::state::{command, shell};
 use super::views::configure;
 use super::{ALL, Ctx, Test};
 use crate::bench::failover::services::apply;
-use crate::web::shop;
+use crate::web::{ADDRESS, shop};
 use crate::{Node, StartOptions};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "restarts/background_program", needs: ALL, timeout: LONG, run: background_program },
     Test { name: "restarts/address_in_maintenance", needs: ALL, timeout: LONG, run: address_in_maintenance },
+    Test {
+        name: "restarts/address_changed_meanwhile",
+        needs: ALL,
+        timeout: LONG,
+        run: address_changed_meanwhile,
+    },
     Test { name: "restarts/successor_cannot_start", needs: ALL, timeout: LONG, run: successor_cannot_start },
     Test { name: "restarts/former_cluster", needs: ALL, timeout: LONG, run: former_cluster },
     Test { name: "restarts/heard_node_is_not_off", needs: ALL, timeout: LONG, run: heard_node_is_not_off },
@@ -49,11 +55,33 @@ fn address_in_maintenance(ctx: &mut Ctx) -> Result<()> {
     let lab = web(ctx)?;
     let holder = lab.node(&answers(&lab)?.context("a holder")?)?;
     shell(&holder, "ringbeat node maintenance --all --wait")?;
-    holder.stop(LONG)?;
+    for node in lab.nodes() {
+        node.stop(LONG)?;
+    }
+    // This daemon never gets the cluster configuration.
     start(&holder)?;
+    holder.stop(LONG)?;
+    for node in lab.nodes() {
+        start(&node)?;
+    }
     wait("the service answers again", || Ok(answers(&lab)?.as_deref() == Some(holder.name())))?;
     let events = client(&holder)?.events(None, None)?;
     ensure!(events.iter().all(|event| event.kind != "resource_failed"), "{events:?}");
+    lab.down()
+}
+
+/// The former address may belong to another machine by now.
+fn address_changed_meanwhile(ctx: &mut Ctx) -> Result<()> {
+    let lab = web(ctx)?;
+    let holder = lab.node(&answers(&lab)?.context("a holder")?)?;
+    let other = lab.node(if holder.name() == "n1" { "n2" } else { "n1" })?;
+    shell(&holder, "ringbeat node maintenance --all --wait")?;
+    holder.stop(LONG)?;
+    let renumber = format!("ringbeat config show | sed s/{ADDRESS}/10.78.0.78/ >/run/new.toml");
+    shell(&other, &format!("{renumber} && ringbeat config apply /run/new.toml --force"))?;
+    start(&holder)?;
+    wait("the cluster is at rest", || is_at_rest(&holder))?;
+    ensure!(answers(&lab)?.is_none(), "the former address is back");
     lab.down()
 }
 
@@ -121,5 +149,9 @@ fn heard_node_is_not_off(ctx: &mut Ctx) -> Result<()> {
         let (code, text) = command(&n1, words)?;
         ensure!(code != 0 && text.contains("n2 is not off"), "{words:?} exits with {code}: {text}");
     }
+    lab.node("n2")?.kill()?;
+    wait("n1 knows that the daemon of n2 is dead", || Ok(status(&n1)?.peers_up == 1))?;
+    let (code, text) = command(&n1, &["fence", "n2", "--confirm", "--yes", "--reason", "off"])?;
+    ensure!(code != 0 && text.contains("n2 is not off"), "without its daemon: {code}: {text}");
     lab.down()
 }

@@ -5,5 +5,6 @@ pub(crate) mod memory;
 pub(crate) mod net;
 pub(crate) mod packet;
 pub(crate) mod process;
+pub(crate) mod ptrace;
 pub(crate) mod sched;
 pub(crate) mod spaces;

@@ -35,7 +35,7 @@ impl Cluster {
         self.run();
         self.view(0b011);
         let daemon = self.daemon(0);
-        StoredAbsence { store_view: Some(daemon.view), report: daemon.changed_absence().unwrap(), off: 0 }
+        StoredAbsence { store_view: Some(daemon.view), report: daemon.changed_absence(), off: 0 }
     }
 }
 
@@ -50,6 +50,20 @@ fn a_node_that_has_shut_down_is_not_fenced_after_a_reboot_of_another() {
         cluster.view(0b011);
         cluster.run();
         assert_eq!(cluster.fences.is_empty(), has_file);
+    }
+}
+
+#[test]
+fn a_file_of_release_0_2_0_is_replaced_even_if_no_node_is_absent() {
+    for (report, is_written) in [(None, true), (Some(Default::default()), false)] {
+        let mut cluster = Cluster::new(2, DUMMY);
+        cluster.run();
+        cluster.restart_with(0, DUMMY, |daemon| {
+            daemon.recall_absent(StoredAbsence { report, ..Default::default() })
+        });
+        cluster.view(0b11);
+        cluster.run();
+        assert_eq!(cluster.daemon(0).changed_absence().is_some(), is_written);
     }
 }
 
@@ -96,7 +110,9 @@ fn the_first_stored_format_is_still_read() {
     let text = format!("{DUMMY}{DEVICE}");
     let mut cluster = Cluster::new(3, &text);
     let stored = cluster.shut_down_last();
-    cluster.restart_with(0, &text, |daemon| daemon.recall_absent(StoredAbsence { report, ..stored }));
+    cluster.restart_with(0, &text, |daemon| {
+        daemon.recall_absent(StoredAbsence { report: Some(report), ..stored })
+    });
     cluster.view(0b011);
     cluster.run();
     assert_eq!(cluster.fences, []);

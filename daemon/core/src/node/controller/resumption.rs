@@ -47,6 +47,17 @@ struct Resumption {
     looks: Vec<u64>,
 }
 
+impl Resumption {
+    /// Whether the configuration still has this address. Otherwise another machine may have been given it.
+    fn matches(&self, definition: Option<(Arc<Resource>, Fence)>) -> bool {
+        definition.is_some_and(|(resource, fence)| {
+            resource.kind == Some(Kind::Address)
+                && (fence == Fence::Lease) == self.is_leased
+                && place_of(&resource).ok() == place_of(&self.resource).ok()
+        })
+    }
+}
+
 impl Resumptions {
     /// Whether an action has to wait until its address is back. A stop calls that off.
     pub(super) fn defers(&mut self, id: u64, key: &Key, task: Task) -> bool {
@@ -69,10 +80,13 @@ impl Controller {
             .map(|(key, (it, fence))| (key, it, fence == Fence::Lease))
     }
 
-    /// The addresses that this node holds, and that no other node would take over.
+    /// The addresses that this node holds or is about to add again, and that no other node would take over.
     pub fn unmanaged_addresses(&self) -> Vec<UnmanagedAddress> {
-        let unmanaged = self.held_addresses().filter(|(_, resource, _)| is_unmanaged(resource));
-        unmanaged
+        let pending = self.resumptions.0.values().map(|it| (&it.key, Arc::clone(&it.resource), it.is_leased));
+        let held = self.held_addresses().filter(|(key, resource, _)| {
+            is_unmanaged(resource) && self.resumptions.0.values().all(|it| it.key != **key)
+        });
+        held.chain(pending)
             .map(|(_, it, is_leased)| UnmanagedAddress { resource: Resource::clone(&it), is_leased })
             .collect()
     }
@@ -144,8 +158,10 @@ impl Controller {
         let waiting = self.resumptions.0.iter().filter(|(_, it)| !it.is_ordered && !self.is_apart);
         for id in waiting.map(|(id, _)| *id).collect::<Vec<u64>>() {
             let Some(it) = self.resumptions.0.get_mut(&id) else { continue };
+            let is_outdated =
+                self.desired.is_some() && !it.matches(self.machine.definition(&it.key.resource));
             match place_of(&it.resource) {
-                Ok((address, interface)) if !self.machine.is_held_elsewhere(&it.key) => {
+                Ok((address, interface)) if !is_outdated && !self.machine.is_held_elsewhere(&it.key) => {
                     if self.machine.is_serving() && self.desired.is_some() {
                         it.is_ordered = true;
                         self.addresses.0.insert(address, it.key.clone());

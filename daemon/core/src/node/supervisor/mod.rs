@@ -390,10 +390,9 @@ impl Supervisor {
         self.gates.shorten_wait(kernel, now_ns);
     }
 
-    /// A stalled daemon is not in the row, but its machine is on.
+    /// A stalled or dead daemon is not in the row, but its machine is on.
     fn report_running(&mut self) {
-        let failed = self.peers().filter(|slot| self.detector.peer_state(*slot) == PeerState::Failed);
-        let running = failed.fold(self.membership.heard_by_members(), |set, slot| set | 1 << slot);
+        let running = self.membership.heard_by_members() | self.detector.heard_without_daemon();
         if std::mem::replace(&mut self.reported.running, running) != running {
             self.outputs.push_back(Output::Controller(ToController::Heard(running)));
         }

@@ -10,6 +10,7 @@ use crate::{
     e2e::{Broken, Ctx, expect::wait},
     library_clients::{FAULTY, LineClient, MEMBER},
     pacemaker::run,
+    sys::ptrace::HeldThread,
 };
 
 pub(super) fn faulty_clients(ctx: &mut Ctx) -> Result<()> {
@@ -158,31 +159,6 @@ pub(super) fn beside_corosync(ctx: &mut Ctx) -> Result<()> {
     );
     shows(&n1, "corosync-cfgtool -s", &["transport knet"])?;
     lab.down()
-}
-
-/// Holds one thread of a process until it is dropped. The caller's thread is its tracer.
-struct HeldThread(i32);
-
-impl HeldThread {
-    fn new(tid: i32) -> Result<Self> {
-        ensure!(
-            trace(libc::PTRACE_SEIZE, tid) && trace(libc::PTRACE_INTERRUPT, tid),
-            "cannot stop thread {tid}"
-        );
-        Ok(Self(tid))
-    }
-}
-
-impl Drop for HeldThread {
-    fn drop(&mut self) {
-        trace(libc::PTRACE_DETACH, self.0);
-    }
-}
-
-#[expect(unsafe_code, reason = "rustix has no ptrace")]
-fn trace(request: libc::c_uint, tid: i32) -> bool {
-    // SAFETY: these requests take no pointers.
-    unsafe { libc::ptrace(request, tid, 0usize, 0usize) == 0 }
 }
 
 /// A node whose main loop or ring hangs tells its clients that quorum is lost before its peers drop it.
