@@ -15,7 +15,7 @@ const UNFENCED: &str = "[cluster]\nstonith_enabled = false\n";
 
 impl Cluster {
     fn daemon(&mut self, slot: u8) -> &mut Failover {
-        self.machines[usize::from(slot)].as_mut().unwrap()
+        self.machines[usize::from(slot)].as_mut().expect("a running daemon")
     }
 
     /// Replaces a daemon by one that `prepare` has told what the previous one left.
@@ -23,7 +23,7 @@ impl Cluster {
         self.begin(slot);
         self.acts.retain(|(of, _)| *of != slot);
         prepare(self.daemon(slot));
-        let value = Arc::new(toml::from_str::<Desired>(text).unwrap());
+        let value = Arc::new(toml::from_str::<Desired>(text).expect("a configuration"));
         self.feed(slot, Input::Desired { version: Version { view: View::NONE, index: 1 }, value });
     }
 
@@ -75,7 +75,7 @@ fn the_stored_report_does_not_count_once_the_store_has_been_in_a_later_view() {
         let stored = cluster.shut_down_last();
         // Node 2 returns while node 1 is cut off.
         let cut_off = cluster.machines[1].take();
-        cluster.boot(2, &toml::from_str(&text).unwrap());
+        cluster.boot(2, &toml::from_str(&text).expect("a configuration"));
         cluster.view(0b101);
         let store_view = Some(cluster.daemon(0).view);
         cluster.restart_with(0, &text, |daemon| {
@@ -95,7 +95,7 @@ fn a_return_that_was_cut_short_is_not_forgotten() {
     let text = format!("{DUMMY}{DEVICE}");
     let mut cluster = Cluster::new(3, &text);
     cluster.shut_down_last();
-    cluster.boot(2, &toml::from_str(&text).unwrap());
+    cluster.boot(2, &toml::from_str(&text).expect("a configuration"));
     // The view ends before all have reported, but a majority may have stored it.
     cluster.install(0b111);
     cluster.view(0b011);
@@ -106,7 +106,7 @@ fn a_return_that_was_cut_short_is_not_forgotten() {
 #[test]
 fn the_first_stored_format_is_still_read() {
     let report: StoredReport =
-        toml::Value::Array(FIRST_REPORT.map(toml::Value::from).to_vec()).try_into().unwrap();
+        toml::Value::Array(FIRST_REPORT.map(toml::Value::from).to_vec()).try_into().expect("bytes");
     let text = format!("{DUMMY}{DEVICE}");
     let mut cluster = Cluster::new(3, &text);
     let stored = cluster.shut_down_last();

@@ -247,6 +247,10 @@ agent = {fence:?}
     fn settle(&mut self, allowed: &Allowance) -> Result<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {
+            if let Some(node) = allowed.left_out.filter(|node| self.is_left_out(*node)) {
+                self.power_off(node)?;
+                (self.model.nodes[node], self.model.read_only) = (Power::Off, None);
+            }
             let missing = self.missing().unwrap_or_else(|error| Some(format!("{error:#}")));
             self.judge(allowed)?;
             match missing {
@@ -257,6 +261,13 @@ agent = {fence:?}
                 Some(_) => thread::sleep(POLL),
             }
         }
+    }
+
+    /// Whether the others have quorum in a view without this running node.
+    fn is_left_out(&self, node: usize) -> bool {
+        let mut others = self.model.running().filter_map(|it| status(&self.node(it).ok()?).ok());
+        self.model.nodes[node] == Power::Running
+            && others.any(|it| it.quorate && it.view.is_some_and(|view| !view.members.contains(&name(node))))
     }
 
     fn judge(&mut self, allowed: &Allowance) -> Result<()> {

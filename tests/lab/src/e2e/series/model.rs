@@ -52,6 +52,8 @@ pub(super) struct Allowance {
     pub(super) disturbed: Vec<usize>,
     /// The node that may be fenced, beside those that are off.
     pub(super) fenced: Option<usize>,
+    /// The node with a read-only disk, if it may be left out of the view.
+    pub(super) left_out: Option<usize>,
 }
 
 /// What the cluster should be like.
@@ -140,12 +142,23 @@ impl Model {
         let has_worker = next.running().any(|node| !next.is_witness(node) && next.maintenance != Some(node));
         // Two nodes serve on with one failed disk, though they cannot commit.
         let serves = next.can_commit() || next.shape == Shape::Two && next.running().count() == 2;
-        (is_possible && has_worker && serves).then_some(next)
+        let can_spare =
+            || self.may_leave_out(step).is_none_or(|it| next.after(Step::PowerLoss(it)).is_some());
+        (is_possible && has_worker && serves && can_spare()).then_some(next)
+    }
+
+    /// A new daemon uses higher epochs. A node that cannot record them is left out, and then fenced like any lost node.
+    fn may_leave_out(&self, step: Step) -> Option<usize> {
+        self.read_only.filter(|_| matches!(step, Step::Restart(_) | Step::Crash(_) | Step::Start(_)))
     }
 
     /// What a step may do to the nodes.
     pub(super) fn allowance(&self, step: Step) -> Allowance {
-        Allowance { disturbed: self.may_disturb(step), fenced: self.may_fence(step) }
+        Allowance {
+            disturbed: self.may_disturb(step),
+            fenced: self.may_fence(step),
+            left_out: self.may_leave_out(step),
+        }
     }
 
     fn may_disturb(&self, step: Step) -> Vec<usize> {
