@@ -10,14 +10,14 @@ use std::fmt::{self, Display, Write as _};
 use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use ringbeat_control::text::printable;
 use ringbeat_control::{ClusterSnapshot, TimeBuckets};
 
 /// The media type of [`encode`].
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
 struct MetricFamily {
     name: &'static str,
@@ -75,7 +75,7 @@ impl SampleWriter<'_> {
         });
     }
 
-    /// Counters are written like gauges, because their names already end in `_total` as format 0.0.4 requires.
+    /// In this format the samples of counters and gauges look alike.
     fn number(&mut self, labels: &[&dyn Display], value: f64) {
         self.write(labels, |encoder| encoder.encode_gauge(&value));
     }
@@ -104,7 +104,10 @@ struct SnapshotCollector(Arc<ClusterSnapshot>);
 impl Collector for SnapshotCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         native::FAMILIES.iter().chain(exporter::FAMILIES).try_for_each(|family| {
-            let encoder = encoder.encode_descriptor(family.name, family.help, None, family.kind)?;
+            // The encoder appends the suffix of a counter.
+            let suffix = if matches!(family.kind, MetricType::Counter) { "_total" } else { "" };
+            let name = family.name.strip_suffix(suffix).ok_or(fmt::Error)?;
+            let encoder = encoder.encode_descriptor(name, family.help, None, family.kind)?;
             let mut writer = SampleWriter { encoder, labels: family.labels, result: Ok(()) };
             (family.collect)(&self.0, &mut writer);
             writer.result
@@ -117,11 +120,7 @@ pub fn encode(snapshot: Arc<ClusterSnapshot>) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
     registry.register_collector(Box::new(SnapshotCollector(snapshot)));
     // Writing to a string does not fail.
-    let _ = text::encode_registry(&mut text, &registry);
-    // The library uses the OpenMetrics name of this type.
-    if let Some(at) = text.find(" unknown\n") {
-        text.replace_range(at..at + " unknown".len(), " untyped");
-    }
+    let _ = prometheus_text::encode(&mut text, &registry);
     text
 }
 
