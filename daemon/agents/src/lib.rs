@@ -19,6 +19,7 @@
 mod agent;
 mod cgroup;
 mod check;
+mod checksum;
 mod dispatch;
 mod foreign;
 mod home;
@@ -47,6 +48,7 @@ use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 
 pub use self::cgroup::{CgroupError, Former, Tree};
 pub use self::check::{Check, REACH_MAX};
+pub use self::checksum::internet_checksum;
 pub use self::foreign::{ForeignDaemon, describe_ocf_agent};
 pub use self::order::{
     Action, Agent, Attribute, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role, Scope, TIMEOUT,

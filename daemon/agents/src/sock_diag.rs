@@ -1,8 +1,9 @@
-//! Lists and destroys the kernel's TCP sockets (sock_diag(7)). Two requests of a fixed form need no crate.
+//! Lists and destroys the kernel's TCP sockets (sock_diag(7)).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use netlink_packet_core::{Emitable as _, NetlinkBuffer, NetlinkHeader};
 use rustix::net::netlink::SOCK_DIAG;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
 
@@ -11,8 +12,7 @@ const BY_FAMILY: u16 = 20;
 const DESTROY: u16 = 21;
 /// The states in which the peer may be waiting: `ESTABLISHED`, `FIN_WAIT1`, `FIN_WAIT2`, `CLOSE_WAIT`, `LAST_ACK`, `CLOSING`.
 const CONNECTED: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
-/// Bytes of `nlmsghdr`, `inet_diag_sockid` and `inet_diag_msg`.
-const HEAD: usize = 16;
+/// Bytes of `inet_diag_sockid` and `inet_diag_msg`.
 const ID: usize = 48;
 pub(crate) const MESSAGE: usize = 72;
 /// The largest datagram that the kernel makes of a dump.
@@ -64,16 +64,20 @@ fn ask(
 ) -> io::Result<()> {
     let line = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?;
     let body = [&[family, libc::IPPROTO_TCP as u8, 0, 0][..], &states.to_ne_bytes(), &id].concat();
-    let (length, flags) = ((HEAD + body.len()) as u32, (libc::NLM_F_REQUEST | flags) as u16);
-    let request =
-        [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], &body].concat();
+    let mut header = NetlinkHeader::default();
+    (header.message_type, header.flags) = (kind, (libc::NLM_F_REQUEST | flags) as u16);
+    let mut request = [vec![0; header.buffer_len()], body].concat();
+    header.length = request.len() as u32;
+    header.emit(&mut request);
     send(&line, &request, SendFlags::empty())?;
     let mut datagram = vec![0; DATAGRAM_BYTES];
     loop {
         let (length, _) = recv(&line, &mut datagram[..], RecvFlags::DONTWAIT)?;
         let mut rest = &datagram[..length];
-        while let Some((kind, body)) = next_message(&mut rest) {
-            if kind != BY_FAMILY {
+        while let Ok(message) = NetlinkBuffer::new_checked(rest) {
+            let body = message.payload();
+            rest = rest.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
+            if message.message_type() != BY_FAMILY {
                 // The end of a dump and an acknowledgement both begin with their error.
                 let error = field(body, 0).map_or(0, i32::from_ne_bytes);
                 return if error == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(-error)) };
@@ -81,13 +85,6 @@ fn ask(
             take(body);
         }
     }
-}
-
-fn next_message<'a>(rest: &mut &'a [u8]) -> Option<(u16, &'a [u8])> {
-    let length = u32::from_ne_bytes(field(rest, 0)?) as usize;
-    let message = (u16::from_ne_bytes(field(rest, 4)?), rest.get(HEAD..length)?);
-    *rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-    Some(message)
 }
 
 pub(crate) fn field<const BYTES: usize>(bytes: &[u8], at: usize) -> Option<[u8; BYTES]> {

@@ -5,6 +5,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ringbeat_agents::internet_checksum;
+
 /// The ethertype of ARP.
 pub const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
@@ -112,16 +114,6 @@ fn ethernet(to: [u8; 6], from: [u8; 6], kind: u16) -> Vec<u8> {
 fn checksum(from: Ipv6Addr, to: Ipv6Addr, message: &[u8]) -> u16 {
     let pseudo = [0, 0, 0, message.len() as u8, 0, 0, 0, ICMPV6];
     internet_checksum(&[&from.octets()[..], &to.octets(), &pseudo, message].concat())
-}
-
-/// RFC 1071.
-pub(super) fn internet_checksum(octets: &[u8]) -> u16 {
-    let mut sum: u32 =
-        octets.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(*pair.get(1).unwrap_or(&0))).sum();
-    while sum >> 16 != 0 {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !(sum as u16)
 }
 
 /// Who says in an ARP frame that an address is his; none if it says nothing of the kind.

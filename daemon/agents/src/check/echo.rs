@@ -16,6 +16,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::REACH_MAX;
+use crate::checksum::internet_checksum;
 use crate::sys::watch::readable;
 
 const HEADER: usize = 8;
@@ -115,17 +116,9 @@ fn echo(is_v4: bool, attempt: u32, mark: u64) -> [u8; 16] {
     packet[0] = if is_v4 { 8 } else { 128 };
     packet[6..HEADER].copy_from_slice(&(attempt as u16).to_be_bytes());
     packet[HEADER..].copy_from_slice(&mark.to_be_bytes());
-    let checksum = checksum(&packet);
+    let checksum = internet_checksum(&packet);
     packet[2..4].copy_from_slice(&checksum.to_be_bytes());
     packet
-}
-
-/// RFC 1071.
-fn checksum(packet: &[u8]) -> u16 {
-    let words = packet.chunks_exact(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])));
-    let sum: u32 = words.sum();
-    let sum = (sum & 0xffff) + (sum >> 16);
-    !(((sum & 0xffff) + (sum >> 16)) as u16)
 }
 
 #[cfg(test)]
@@ -135,7 +128,7 @@ mod tests {
     #[test]
     fn only_the_answer_to_this_run_counts() {
         let sent = echo(true, 0, 7);
-        assert_eq!(checksum(&sent), 0, "a packet with its checksum sums up to nothing");
+        assert_eq!(internet_checksum(&sent), 0, "a packet with its checksum sums up to nothing");
         assert!(!is_answer(&sent, true, false, 7), "a request is no answer");
         let mut answer = sent;
         answer[0] = 0;

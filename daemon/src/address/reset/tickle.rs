@@ -9,11 +9,11 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use netlink_packet_core::NLM_F_ACK;
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteType};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use ringbeat_agents::internet_checksum;
 use rustix::net::sockopt::set_socket_send_buffer_size_force;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
 use super::message::{Connection, put_address};
-use crate::address::wire::internet_checksum;
 use crate::netlink::{Netlink, read};
 
 const TCP: u8 = 6;
