@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
@@ -141,7 +141,7 @@ pub struct PendingRestart {
     /// The next daemon has to start before this time, in ns.
     pub until_ns: u64,
     /// Dropping it ends the wait.
-    pub done: mpsc::Sender<()>,
+    pub done: Sender<()>,
 }
 
 /// The thread's state, copied without planning or encoding.

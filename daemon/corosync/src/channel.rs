@@ -5,13 +5,12 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use ringbeat_config::Config;
 use ringbeat_core::cpg::{Member, Name, Piece, Reason, Refused};
-use ringbeat_mailbox::{LOSSLESS, Sender, Wake};
+use ringbeat_mailbox::{LOSSLESS, RecvTimeoutError, Sender, Wake};
 
 use crate::Validity;
 
@@ -29,9 +28,9 @@ pub type Listing = Vec<(Name, Vec<Member>)>;
 #[derive(Debug)]
 pub enum Call {
     /// Adds a process to a group.
-    Join(Name, u32, SyncSender<Result<(), Refused>>),
+    Join(Name, u32, Sender<Result<(), Refused>>),
     /// Lists the groups.
-    List(SyncSender<Listing>),
+    List(Sender<Listing>),
 }
 
 /// What goes onto the ring in order, as it has room.
@@ -285,8 +284,8 @@ impl ServerEnd {
     }
 
     /// Waits for the answer of the ring's thread, unless the daemon has stalled.
-    pub(crate) fn call<T>(&self, call: impl FnOnce(SyncSender<T>) -> Call) -> Option<T> {
-        let (reply, answer) = sync_channel(1);
+    pub(crate) fn call<T>(&self, call: impl FnOnce(Sender<T>) -> Call) -> Option<T> {
+        let (reply, mut answer) = ringbeat_mailbox::mailbox(1, None);
         let mut left = self.validity().left()?;
         self.post(&mut Mailbox { calls: [call(reply)].into(), outbound: VecDeque::new() });
         loop {

@@ -8,7 +8,9 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+pub use std::sync::mpsc::RecvTimeoutError;
+use std::task::{self, Context, Poll, Waker};
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
@@ -105,10 +107,25 @@ pub struct Mailbox<T> {
 impl<T> Mailbox<T> {
     /// The next message. One that is being sent right now is left for the wake-up that follows it.
     pub fn take(&mut self) -> Option<T> {
-        // Inside a runtime, tokio would report an empty queue once the task has used its budget.
-        match pin!(unconstrained(self.queue.recv())).poll(&mut Context::from_waker(Waker::noop())) {
+        match self.poll(Waker::noop()) {
             Poll::Ready(message) => message,
             Poll::Pending => None,
+        }
+    }
+
+    fn poll(&mut self, waker: &Waker) -> Poll<Option<T>> {
+        // Inside a runtime, tokio would report an empty queue once the task has used its budget.
+        pin!(unconstrained(self.queue.recv())).poll(&mut Context::from_waker(waker))
+    }
+
+    /// Sleeps until there is a message, for `timeout` at most. Needs neither a [`Wake`] nor a runtime.
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<T, RecvTimeoutError> {
+        let (began, waker) = (Instant::now(), Waker::from(Arc::new(Unpark(thread::current()))));
+        loop {
+            if let Poll::Ready(message) = self.poll(&waker) {
+                return message.ok_or(RecvTimeoutError::Disconnected);
+            }
+            thread::park_timeout(timeout.checked_sub(began.elapsed()).ok_or(RecvTimeoutError::Timeout)?);
         }
     }
 
@@ -139,6 +156,14 @@ impl<T> Mailbox<T> {
     }
 }
 
+struct Unpark(Thread);
+
+impl task::Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,6 +183,19 @@ mod tests {
         let other = sender.clone();
         std::thread::spawn(move || other.send(7));
         assert_eq!(mailbox.take_before(Instant::now() + Duration::from_secs(60)), Some(7));
+    }
+
+    #[test]
+    fn a_wait_ends_with_a_message_its_timeout_or_the_last_sender() {
+        let (sender, mut mailbox) = mailbox(1, None);
+        assert_eq!(mailbox.recv_timeout(Duration::from_millis(5)), Err(RecvTimeoutError::Timeout));
+        thread::spawn(move || {
+            thread::sleep(Duration::from_millis(5));
+            sender.send(7);
+            thread::sleep(Duration::from_millis(5));
+        });
+        assert_eq!(mailbox.recv_timeout(Duration::MAX), Ok(7));
+        assert_eq!(mailbox.recv_timeout(Duration::MAX), Err(RecvTimeoutError::Disconnected));
     }
 
     #[test]

@@ -6,13 +6,13 @@
 //! Deliberately not here: how a text is read (`reading`).
 
 use std::io;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::state::{Entry, Place};
+use ringbeat_mailbox::{Mailbox, Sender, mailbox};
 use rustix::thread::{Pid, gettid};
 
 use super::reading::{self, Reading};
@@ -24,31 +24,31 @@ const BYTE_NS: u64 = 100;
 
 /// The thread that reads a state: whichever comes to it first.
 type Claim = Arc<OnceLock<Pid>>;
-type Job = (Arc<Entry>, Claim, SyncSender<Reading>);
+type Job = (Arc<Entry>, Claim, Sender<Reading>);
 
 /// Failover's end of the thread, which ends with it. The default has no thread, and reads nothing ahead.
 #[derive(Default)]
 pub(super) struct Reader {
-    jobs: Option<SyncSender<Job>>,
+    jobs: Option<Sender<Job>>,
     /// The last state that the thread was given.
-    ahead: Option<(Place, Claim, Receiver<Reading>)>,
+    ahead: Option<(Place, Claim, Mailbox<Reading>)>,
     /// The last one that was read, if it had no fault. The cluster notes failures beside its text just when there is most to do.
     last: Option<(Arc<Entry>, Arc<Desired>)>,
 }
 
 impl Reader {
     pub(super) fn start() -> io::Result<Self> {
-        let (jobs, taken) = sync_channel(1);
+        let (jobs, mut taken) = mailbox(1, None);
         thread::Builder::new()
             .name("ringbeat-reader".to_owned())
-            .spawn(move || taken.iter().for_each(work))?;
+            .spawn(move || std::iter::from_fn(|| taken.blocking_recv()).for_each(work))?;
         Ok(Self { jobs: Some(jobs), ..Self::default() })
     }
 
     /// This state may be committed soon. A thread that is behind leaves it out.
     pub(super) fn begin(&mut self, entry: Arc<Entry>) {
         let Some(jobs) = self.jobs.as_ref().filter(|_| self.known(&entry).is_none()) else { return };
-        let (version, claim, (reply, read)) = (entry.version, Claim::default(), sync_channel(1));
+        let (version, claim, (reply, read)) = (entry.version, Claim::default(), mailbox(1, None));
         if jobs.try_send((entry, Arc::clone(&claim), reply)).is_ok() {
             self.ahead = Some((version, claim, read));
         }
@@ -70,12 +70,12 @@ impl Reader {
 
     /// None if the thread does not read it, and never will.
     fn wait_for(&mut self, entry: &Entry) -> Option<Reading> {
-        let (_, claim, read) = self.ahead.take_if(|(version, ..)| *version == entry.version)?;
+        let (_, claim, mut read) = self.ahead.take_if(|(version, ..)| *version == entry.version)?;
         let patience = Duration::from_nanos(BYTE_NS * entry.change.value.len() as u64);
         read.recv_timeout(patience).ok().or_else(|| {
             // To begin anew here would double the work just when processors are short.
             let reader = Some(*claim.get_or_init(gettid)).filter(|reader| *reader != gettid())?;
-            realtime::lend(reader, || read.recv().ok())
+            realtime::lend(reader, || read.blocking_recv())
         })
     }
 }
@@ -86,7 +86,7 @@ fn work((entry, claim, reply): Job) {
     if claim.set(gettid()).is_ok() {
         let reading = reading::read(&entry.change.text());
         realtime::settle_loan();
-        let _ = reply.send(reading);
+        reply.send(reading);
     }
 }
 
@@ -109,30 +109,30 @@ mod tests {
     }
 
     /// The test is its thread.
-    fn reader() -> (Reader, Receiver<Job>) {
-        let (jobs, taken) = sync_channel(1);
+    fn reader() -> (Reader, Mailbox<Job>) {
+        let (jobs, taken) = mailbox(1, None);
         (Reader { jobs: Some(jobs), ..Reader::default() }, taken)
     }
 
     #[test]
     fn what_was_read_ahead_stands_for_its_own_version_only() {
-        let (mut reader, taken) = reader();
+        let (mut reader, mut taken) = reader();
         reader.begin(entry(2));
-        let (.., reply) = taken.recv().expect("a job");
-        reply.send(reading::read(&entry(77).change.text())).expect("it is waited for");
+        let (.., reply) = taken.blocking_recv().expect("a job");
+        reply.send(reading::read(&entry(77).change.text()));
         assert_eq!([1, 3, 2].map(|index| number(&mut reader, index)), [1, 3, 77]);
     }
 
     #[test]
     fn a_thread_that_has_begun_is_waited_for() {
-        let (mut reader, taken) = reader();
+        let (mut reader, mut taken) = reader();
         reader.begin(entry(2));
-        let (_, claim, reply) = taken.recv().expect("a job");
+        let (_, claim, reply) = taken.blocking_recv().expect("a job");
         thread::scope(|scope| {
             scope.spawn(|| {
                 claim.set(gettid()).expect("the first");
                 thread::sleep(Duration::from_millis(20));
-                let _ = reply.send(reading::read(&entry(77).change.text()));
+                reply.send(reading::read(&entry(77).change.text()));
             });
             claim.wait();
             assert_eq!(number(&mut reader, 2), 77);
@@ -146,10 +146,10 @@ mod tests {
             Arc::new(Entry { change, ..Entry::default() })
         };
         let (good, bad) = ("[cluster]\noperation_timeout_ms = 7", "[[resource]]\nname = 'web'");
-        let (mut reader, taken) = reader();
+        let (mut reader, mut taken) = reader();
         reader.read(&noted(good, ""));
         reader.begin(noted(good, "cluster.a = 'b'"));
-        assert!(taken.try_recv().is_err());
+        assert!(taken.take().is_none());
         for text in [good, bad, good] {
             for entry in ["cluster.a = 'b'", "", "[", ""].map(|notes| noted(text, notes)) {
                 assert_eq!(reader.read(&entry), reading::read(&entry.change.text()));

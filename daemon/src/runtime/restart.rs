@@ -1,6 +1,5 @@
 //! Whether a graceful restart is possible, and the one that a signal asks for.
 
-use std::sync::mpsc;
 use std::time::Duration;
 
 use ringbeat_core::membership::choice::bits;
@@ -8,6 +7,8 @@ use ringbeat_core::state::{Short, Standing};
 
 use ringbeat_control::Event;
 use ringbeat_core::node::supervisor::Input;
+
+use ringbeat_mailbox::{RecvTimeoutError, mailbox};
 
 use super::Runtime;
 use super::events::record;
@@ -127,13 +128,12 @@ impl Runtime {
 
     /// Ends the failover thread. For a graceful restart, waits until that has saved its state.
     pub(super) fn end_failover(&self, is_graceful: bool) {
-        let (done, saved) = mpsc::channel();
+        let (done, mut saved) = mailbox(1, None);
         let restart = is_graceful.then_some(PendingRestart { until_ns: self.restart.until_ns, done });
         self.threads.failover.tell(FailoverMessage::End(restart));
         // The next daemon needs most of the time that is left.
         let wait_ns = SAVE_NS.min(self.restart.until_ns.saturating_sub(boot_ns()) / 4);
-        if is_graceful
-            && saved.recv_timeout(Duration::from_nanos(wait_ns)) == Err(mpsc::RecvTimeoutError::Timeout)
+        if is_graceful && saved.recv_timeout(Duration::from_nanos(wait_ns)) == Err(RecvTimeoutError::Timeout)
         {
             tracing::warn!("the failover thread has not saved its state in time; absent nodes may be fenced");
         }

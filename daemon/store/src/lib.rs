@@ -16,12 +16,12 @@ mod file;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ringbeat_core::state::Record;
+use ringbeat_mailbox::{LOSSLESS, Mailbox, RecvTimeoutError, Sender, mailbox};
 
 pub use self::error::StoreError;
 use self::file::StoreFile;
@@ -50,7 +50,7 @@ struct Told {
 
 /// The store, and the thread that writes it. The thread ends with it.
 pub struct Store {
-    orders: SyncSender<Order>,
+    orders: Sender<Order>,
     told: Arc<Told>,
     thread: JoinHandle<()>,
 }
@@ -70,7 +70,7 @@ impl Store {
         let path = folder.join(NAME);
         let (file, record) = StoreFile::open(&path)?;
         // The replica waits for each write before it asks for the next.
-        let (orders, taken) = sync_channel(4);
+        let (orders, taken) = mailbox(LOSSLESS, None);
         let told = Arc::new(Told::default());
         let writer = Writer { path, file: Some(file), taken, told: Arc::clone(&told), wake };
         let named = thread::Builder::new().name("ringbeat-store".to_owned());
@@ -83,7 +83,7 @@ impl Store {
     /// With `may_pack` long changes are packed, and builds that do not know that refuse the file from then on.
     pub fn write(&self, record: Record, may_pack: bool) {
         // The thread lives as long as this.
-        let _ = self.orders.send(Order { record, may_pack });
+        self.orders.send(Order { record, may_pack });
     }
 
     /// Whether the record has become durable; says so once.
@@ -115,7 +115,7 @@ struct Writer<F> {
     path: PathBuf,
     /// None after an error.
     file: Option<StoreFile>,
-    taken: Receiver<Order>,
+    taken: Mailbox<Order>,
     told: Arc<Told>,
     wake: F,
 }
@@ -153,7 +153,7 @@ impl<F: Fn()> Writer<F> {
                 Err(_) => self.file = None,
             }
         }
-        self.taken.recv().ok()
+        self.taken.blocking_recv()
     }
 
     fn write(&mut self, order: &Order) -> Result<(), StoreError> {
