@@ -115,6 +115,8 @@ pub enum FailoverMessage {
     Committed(Arc<Entry>),
     /// The running `[[track]]` check `id` has changed its result.
     Tracked { id: u64, is_up: bool, reason: String },
+    /// The running notify script of this resource has ended.
+    ScriptEnded { resource: String },
     /// A graceful restart is announced until this time, in ns.
     HandOver(u64),
     /// A request of the control socket.

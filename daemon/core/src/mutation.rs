@@ -229,4 +229,10 @@ pub enum Mutation {
     GivenUpInMemory,
     /// A sole survivor counts only while it is heard.
     SurvivorForgotten,
+    /// A node runs its scripts for MASTER while its gate is shut.
+    MasterBehindShutGate,
+    /// A holder does not run its scripts for MASTER again after another node may have.
+    MasterNotRepeated,
+    /// A restarted member is taken to know that no other nodes have served.
+    ContinuityAssumed,
 }

@@ -31,16 +31,17 @@ impl Drain {
         ends
     }
 
-    /// The next output to carry out. Orders for agents keep their sequence.
+    /// The next output to carry out. Orders for agents and scripts keep their sequence.
     pub(super) fn next(&mut self, mut poll: impl FnMut() -> Option<Output>, now_ns: u64) -> Option<Output> {
         if now_ns >= self.hold_until_ns {
             return self.held.pop_front().or_else(poll);
         }
         loop {
             match poll()? {
-                order @ (Output::Run { .. } | Output::Device(_) | Output::Cancel(_)) => {
-                    self.held.push_back(order)
-                }
+                order @ (Output::Run { .. }
+                | Output::Device(_)
+                | Output::Script { .. }
+                | Output::Cancel(_)) => self.held.push_back(order),
                 output => return Some(output),
             }
         }

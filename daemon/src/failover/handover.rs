@@ -9,9 +9,14 @@ use ringbeat_core::failover::Input;
 
 use ringbeat_core::node::controller::Controller;
 
+use ringbeat_core::policy::desired::NotifyState;
+
 use super::scripts::Scripts;
 use crate::persist::StateFile;
 use crate::sys::clock::boot_ns;
+
+/// Starts the keys of notify states. No attribute has such a name.
+const NOTIFY_KEY: &str = "#notify ";
 
 /// The file of attributes for the next daemon.
 pub(super) struct Bequest(pub(super) StateFile);
@@ -21,7 +26,9 @@ impl Bequest {
     pub(super) fn write(&self, until_ns: u64, controller: &Controller, scripts: &Scripts) {
         let mut attributes = controller.machine().attributes().clone();
         attributes.retain(|name, _| is_of_check(name, controller, scripts));
-        attributes.extend(scripts.saved());
+        let states = controller.notifications().saved();
+        attributes
+            .extend(states.map(|(name, state)| (format!("{NOTIFY_KEY}{name}"), state.word().to_owned())));
         let text = toml::to_string(&attributes).unwrap_or_default();
         if let Err(error) = self.0.write(&format!("{until_ns}\n{text}")) {
             tracing::warn!(%error, file = %self.0.path().display(), "cannot save the node attributes; they are lost in this restart");
@@ -29,7 +36,7 @@ impl Bequest {
     }
 
     /// Takes them, before the first view. What is late or cannot be read is as much as nothing.
-    pub(super) fn take(&self, controller: &mut Controller, scripts: &mut Scripts) {
+    pub(super) fn take(&self, controller: &mut Controller) {
         let text = self.0.text();
         self.0.remove();
         let fresh = text
@@ -38,8 +45,12 @@ impl Bequest {
         let attributes: Option<BTreeMap<String, String>> =
             fresh.and_then(|(_, text)| toml::from_str(text).ok());
         for (name, value) in attributes.unwrap_or_default() {
-            if !scripts.restore(&name, &value) {
+            let Some(resource) = name.strip_prefix(NOTIFY_KEY) else {
                 controller.handle(Input::Attribute { name, value: Some(value) }, boot_ns());
+                continue;
+            };
+            if let Some(state) = NotifyState::ALL.into_iter().find(|state| state.word() == value) {
+                controller.restore_notified(resource.to_owned(), state);
             }
         }
     }

@@ -8,8 +8,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ringbeat_agents::{Action, Agent, Backoff, Care, Check, Every, Limit, Order, Role, Service};
-use ringbeat_core::failover::{Act, on_death};
-use ringbeat_core::policy::desired::{self, Fence, Kind, OnFail, Resource, Value};
+use ringbeat_core::failover::Act;
+use ringbeat_core::node::controller::DeathPolicy;
+use ringbeat_core::policy::desired::{self, Fence, Kind, Resource, Value};
 use ringbeat_core::policy::plan::Task;
 
 use ringbeat_core::node::controller::timeout_ms_of;
@@ -160,19 +161,12 @@ fn service_of(resource: &Resource) -> Result<Service, String> {
 
 /// What follows the death of a service at once, unless somebody works on its node.
 pub(super) fn care_of(resource: &Resource) -> Care {
-    let is_counted = resource.meta.migration_threshold.is_some_and(|threshold| threshold != 0);
-    let on_fail = on_death(resource).and_then(|monitor| monitor.on_fail);
-    if resource.meta.maintenance == Some(true) || on_fail == Some(OnFail::Ignore) {
-        Care::Leave
-    } else if resource.meta.is_managed == Some(false) {
-        Care::Watch
-    } else if is_counted || on_fail.is_some() {
-        // Somebody counts its failures, or wants something else than a start: the coordinator has to hear of each.
-        Care::Tell
-    } else if resource.meta.migration_threshold == Some(0) {
-        Care::Restart(Backoff { attempts: None, ..Backoff::default() })
-    } else {
-        Care::Restart(Backoff::default())
+    match DeathPolicy::of(resource) {
+        DeathPolicy::Ignore => Care::Leave,
+        DeathPolicy::Watch => Care::Watch,
+        DeathPolicy::Count | DeathPolicy::OnFail => Care::Tell,
+        DeathPolicy::RestartForever => Care::Restart(Backoff { attempts: None, ..Backoff::default() }),
+        DeathPolicy::Restart => Care::Restart(Backoff::default()),
     }
 }
 

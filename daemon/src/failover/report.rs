@@ -68,12 +68,14 @@ pub(super) fn execute(
                 let now = state.now();
                 let store =
                     StoreCondition { standing: now.standing, role: now.role, has_joined: now.has_joined };
-                controller.confirm_off(slot, store).map_err(refused)?;
+                controller.confirm_off(slot, store).map_err(|error| refused(error.to_string()))?;
             }
             controller.fence(slot, reason, stays_off, boot_ns());
         }
         Request::TurnOn { node, reason } => {
-            controller.power_on(slot_of(&node, controller)?, &reason, boot_ns()).map_err(refused)?;
+            controller
+                .power_on(slot_of(&node, controller)?, &reason, boot_ns())
+                .map_err(|error| refused(error.to_string()))?;
         }
         Request::SetAttribute { name, value } => {
             let is_long = name.len().max(value.as_ref().map_or(0, String::len)) > ATTRIBUTE_BYTES_MAX;

@@ -1,6 +1,6 @@
 //! The thread's own loop: news, what agents report, what is due; and what the machine makes of it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
@@ -29,12 +29,10 @@ use super::handover::{Bequest, is_of_check};
 use super::health::Health;
 use super::inspect::Inspector;
 use super::ledger::Ledger;
-use super::outages::Outages;
 use super::reach::Reaches;
 use super::read_ahead::Reader;
 use super::reading::{self, Reading};
 use super::report::{self, Cleaning, Reporter};
-use super::retries::Retries;
 use super::roster::roster_of;
 use super::runner::{self, ActionRunner};
 use super::saved::RestartFile;
@@ -42,6 +40,7 @@ use super::scripts::Scripts;
 use super::witness::{self, Shedding};
 use crate::address::AddressOptions;
 use crate::agreed::{config_id, digest_of};
+use crate::carrier;
 use crate::messages::{FailoverMessage, Inbox, MainMessage, Reply, RingMessage, StateDoor};
 use crate::persist::StateFile;
 use crate::sys::clock::{boot_ns, timespec, wall_ns};
@@ -68,8 +67,6 @@ pub(super) struct Worker {
     cleanups: Vec<(Cleaning, Reply<FailoverReport>)>,
     inspector: Inspector,
     health: Health,
-    outages: Outages,
-    retries: Retries,
     reaches: Reaches,
     scripts: Scripts,
     absent: AbsentFile,
@@ -107,8 +104,6 @@ impl Worker {
             cleanups: Vec::new(),
             inspector: Inspector::new(own.slot(), host, door.clone()),
             health: Health::default(),
-            outages: Outages::default(),
-            retries: Retries::default(),
             reaches: Reaches::new(own.witness()),
             scripts: Scripts::new(door),
             absent: AbsentFile::new(config.cluster().state()),
@@ -120,7 +115,7 @@ impl Worker {
         };
         worker.controller.recall_absent(worker.absent.read(&worker.state.now()));
         worker.recall();
-        worker.bequest.take(&mut worker.controller, &mut worker.scripts);
+        worker.bequest.take(&mut worker.controller);
         worker.runner.report_left(cgroups.as_ref(), &mut worker.controller);
         let kept = worker.inherit(&inherited);
         worker.saved.restore(&mut worker.controller);
@@ -191,8 +186,13 @@ impl Worker {
         let (controller, is_due) =
             (&mut self.controller, |at_ns: Option<u64>| at_ns.is_some_and(|at| at <= boot_ns()));
         self.reaches.report(controller);
-        self.outages.clean_up(controller, &self.inspector.host.interfaces, boot_ns());
-        self.retries.clean_up(controller, boot_ns());
+        let (interfaces, mut states) = (&self.inspector.host.interfaces, BTreeMap::new());
+        let is_up = |address: IpAddr, named: &str| {
+            interfaces.choose(Some(named), address).is_ok_and(|interface| {
+                *states.entry(interface).or_insert_with_key(|name| carrier::fault(name).is_none())
+            })
+        };
+        controller.check_interfaces(is_up, boot_ns());
         controller.tick(boot_ns());
         if is_due(self.inspector.inspection.next_timeout()) {
             self.inspector.inspect(inspection::Input::Timeout);
@@ -208,13 +208,10 @@ impl Worker {
             self.runner.inform(&self.controller);
         }
         self.shedding.shed_if_due();
-        if self.scripts.notify(&self.controller, boot_ns()) {
-            self.main.send(MainMessage::Node(ToSupervisor::Released));
-        }
         self.save_attributes();
         let is_idle = || {
             self.controller.busy_until_ns().is_none()
-                && self.scripts.is_idle()
+                && self.controller.notifications().is_idle()
                 && self.ledger.is_idle(&self.state)
         };
         if self.drain.ends(is_idle, boot_ns()) {
@@ -240,8 +237,6 @@ impl Worker {
             self.controller.next_timeout(),
             self.inspector.inspection.next_timeout(),
             self.reaches.next_timeout(),
-            self.scripts.next_timeout(now_ns),
-            self.outages.next_timeout(),
             self.health.next_timeout(),
             self.shedding.at_ns,
             self.drain.next_timeout(now_ns),
@@ -265,6 +260,7 @@ impl Worker {
                 self.runner.outdate();
                 self.scripts.tracked(id, is_up, &reason, &mut self.controller);
             }
+            FailoverMessage::ScriptEnded { resource } => self.controller.script_ended(&resource),
             // Whoever has made the change waits for the disks anyway, and not for this after them.
             FailoverMessage::Pending(entry) => self.reader.begin(entry),
             FailoverMessage::Committed(entry) => {
@@ -325,7 +321,6 @@ impl Worker {
             self.runner.outdate();
         }
         self.controller.receive(message, boot_ns());
-        self.scripts.follow(&self.controller, boot_ns());
     }
 
     fn carry_out(&mut self) {
@@ -335,9 +330,7 @@ impl Worker {
                 Output::Device(order) => self.runner.run_device(order),
                 Output::Cancel(id) => self.runner.agents.cancel(id),
                 Output::Ended { act, ended } => self.runner.ended(&act, ended),
-                Output::AddressStarted { act, ended, is_down } => {
-                    self.outages.note_outage(&act, ended, is_down, &self.inspector.host.interfaces);
-                }
+                Output::Script { state, script } => self.scripts.notify(state, script),
                 Output::Forget(key) => self.runner.starts.forget(&key),
                 Output::Adopt { key, definition } => self.runner.adopt(key, definition),
                 Output::Absent(report) => self.main.send(self.absent.write(report)),
@@ -348,7 +341,7 @@ impl Worker {
                 }
                 Output::Released => {
                     self.saved.update_addresses(&self.controller);
-                    self.scripts.release();
+                    self.main.send(MainMessage::Node(ToSupervisor::Released));
                 }
                 Output::SelfFence(reason) => self.end(&reason),
                 Output::Supervisor(message) => self.main.send(MainMessage::Node(message)),

@@ -119,6 +119,8 @@ pub struct ViewStatus {
     pub has_survivor: bool,
     /// There is a sole survivor, and it is not a member.
     pub has_survivor_outside: bool,
+    /// Rises when other nodes may have served without this one, and no member can tell.
+    pub gaps: u32,
 }
 
 /// What the controller needs of the watchdog.

@@ -6,12 +6,13 @@ use ringbeat_core::fencing::Answer;
 use ringbeat_core::node::controller::{DeviceAction, DeviceOrder, InheritedAddress};
 use ringbeat_core::node::messages::{AddressAction, AddressOrder};
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
-use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_core::policy::desired::{Desired, Kind, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
 use crate::world::machine::{Armed, Gate};
 use crate::world::plan::{Fault, MS};
 use crate::world::promises;
+use crate::world::promises::notified::ScriptRun;
 use crate::world::resources::Happening;
 use crate::world::story::Odds;
 use crate::world::threads::Job;
@@ -72,6 +73,17 @@ impl World {
         let boot = self.upper.machines[usize::from(slot)].boot;
         let act = Box::new(act);
         self.after(wait_ns, Event::Above(Happening::Acted { slot, boot, session, number, act, fate }));
+    }
+
+    /// A notify script begins.
+    pub(crate) fn run_script(&mut self, slot: u8, state: NotifyState, resource: String) {
+        self.note(|| format!("{slot} notifies {} of {resource}", state.word()));
+        let (session, view) = (self.nodes[usize::from(slot)].session, self.daemon(slot).controller.view());
+        self.upper.scripts.push(ScriptRun { slot, view, resource: resource.clone(), state });
+        self.moment(slot);
+        let most_ms = if self.dice.permille(200) { 900 } else { 20 };
+        let wait_ns = self.dice.within(MS, most_ms * MS);
+        self.after(wait_ns, Event::Above(Happening::Notified { slot, session, resource }));
     }
 
     pub(crate) fn agent_ends(&mut self, event: Happening) {

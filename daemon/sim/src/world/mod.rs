@@ -239,6 +239,7 @@ impl World {
         broken.extend(invariants::broken(&History::new(&self.logs), has_ended));
         broken.extend(groups::broken(self));
         if broken.is_empty() {
+            broken.extend(promises::notified::broken(self));
             self.upper.log.last = self.nodes[0].replica().committed().map(|entry| entry.version);
         }
         if self.upper.story.has_resources() {

@@ -10,7 +10,9 @@ use super::hands::Fate;
 use super::machine::Machine;
 use super::plan::{MS, Plan};
 use super::promises::fresh_plan::PlanLog;
+use super::promises::notified::ScriptRun;
 use super::story::{Deed, Story, Trap};
+use super::threads::Job;
 use super::{Event, World, promises};
 use crate::adversaries::state::log::Log;
 
@@ -37,6 +39,12 @@ pub(crate) enum Happening {
         number: u64,
         act: Box<Act>,
         fate: Fate,
+    },
+    /// A notify script ends.
+    Notified {
+        slot: u8,
+        session: u32,
+        resource: String,
     },
     /// A monitor looks.
     Looks {
@@ -141,6 +149,7 @@ pub(crate) struct Upper {
     /// Something runs twice, heard or not.
     pub(crate) is_doubled: bool,
     pub(crate) plans: PlanLog,
+    pub(crate) scripts: Vec<ScriptRun>,
     pub(crate) met: Met,
 }
 
@@ -158,6 +167,7 @@ impl Upper {
             moments: 0,
             is_doubled: false,
             plans: PlanLog::default(),
+            scripts: Vec::new(),
             met: Met::default(),
             story,
         }
@@ -202,6 +212,12 @@ impl World {
                     return self.after(MS, Event::Above(event));
                 }
                 return self.agent_ends(event);
+            }
+            Happening::Notified { slot, session, resource } => {
+                if self.is_present(*slot, *session) {
+                    self.tell_failover(*slot, Job::ScriptEnded(resource.clone()));
+                }
+                return;
             }
             Happening::Watchdog { slot, boot } => return self.bites(*slot, *boot),
             Happening::Looks { slot, session, id } => (*slot, *session, *id),

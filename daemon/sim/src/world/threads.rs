@@ -53,6 +53,8 @@ pub(crate) enum Job {
         id: u64,
         ended: Ended,
     },
+    /// The notify script of this resource has ended.
+    ScriptEnded(String),
     /// A fence device has answered.
     Device {
         id: u64,
@@ -367,6 +369,7 @@ impl World {
         {
             self.take_job(slot, job, now_ns);
         }
+        self.daemon(slot).controller.check_interfaces(|_, _| true, now_ns);
         self.daemon(slot).controller.tick(now_ns);
         self.drain_controller(slot);
         let next_ns = self.daemon(slot).controller.next_timeout().unwrap_or(u64::MAX);
@@ -411,6 +414,7 @@ impl World {
                 }
                 _ => controller.action_ended(id, ended, reason, None, now_ns),
             },
+            Job::ScriptEnded(resource) => controller.script_ended(&resource),
             Job::Device { id, answer } => controller.device_answered(id, answer, &reason, now_ns),
         }
     }
@@ -433,6 +437,7 @@ impl World {
                     machine.note_start(&act, Some(ended));
                     self.note(|| format!("{slot} has done {} {}: {ended:?}", act.task, act.key.resource));
                 }
+                controller::Output::Script { state, script } => self.run_script(slot, state, script.resource),
                 controller::Output::Device(order) => self.switch(slot, &order),
                 controller::Output::Forget(key) => drop(machine.starts.remove(&key)),
                 controller::Output::Adopt { key, definition } => {
@@ -471,9 +476,7 @@ impl World {
                 }
                 controller::Output::Replication(message) => self.tell_ring(slot, message),
                 // The configurations are written before the history begins; the adversary of failover persists what is remembered.
-                controller::Output::Remember(_)
-                | controller::Output::Cancel(_)
-                | controller::Output::AddressStarted { .. } => {}
+                controller::Output::Remember(_) | controller::Output::Cancel(_) => {}
             }
         }
         self.nodes[usize::from(slot)].is_alive

@@ -1,14 +1,11 @@
 //! The thread that runs `[[track]]` checks and `[[notify]]` scripts. It exists only once there is one.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringbeat_agents::Script;
 use ringbeat_core::policy::desired::Track;
-use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, mailbox};
+use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
 use tokio::sync::watch;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep_until};
@@ -16,23 +13,12 @@ use tokio::time::{Instant, sleep_until};
 use crate::carrier;
 use crate::messages::{FailoverDoor, FailoverMessage};
 
-/// State changes of one resource that may wait for its scripts. The oldest are skipped.
-const WAITING_MAX: usize = 16;
-
 /// Work for the thread.
 pub(super) enum Job {
     /// Repeats a check until the sender of `cancelled` is dropped. `value` is the attribute's present one.
     Track { id: u64, track: Track, value: Option<bool>, cancelled: watch::Receiver<()> },
-    /// Runs scripts in turn, after the earlier ones of this resource. `pending` is dropped when they have ended.
-    Notify { resource: String, batch: Batch },
-}
-
-/// The scripts for one state change.
-pub(super) struct Batch {
-    pub(super) scripts: Vec<Script>,
-    /// For MASTER: whether that still holds. A late run would take the traffic from the next holder.
-    pub(super) is_master: Option<Arc<AtomicBool>>,
-    pub(super) pending: Arc<()>,
+    /// Runs a notify script.
+    Notify { resource: String, script: Script },
 }
 
 pub(super) fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
@@ -40,19 +26,13 @@ pub(super) fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
     let accept = async move {
-        let mut queues: BTreeMap<String, Sender<Batch>> = BTreeMap::new();
         while let Some(job) = jobs.recv().await {
             match job {
                 Job::Track { id, track, value, cancelled } => {
                     spawn_local(repeat(id, track, value, cancelled, door.clone()));
                 }
-                Job::Notify { resource, batch } => {
-                    let queue = queues.entry(resource).or_insert_with_key(|resource| {
-                        let (queue, batches) = mailbox(LOSSLESS, None);
-                        spawn_local(notify(resource.clone(), batches));
-                        queue
-                    });
-                    queue.send(batch);
+                Job::Notify { resource, script } => {
+                    spawn_local(notify(resource, script, door.clone()));
                 }
             }
         }
@@ -62,24 +42,12 @@ pub(super) fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
     Ok(sender)
 }
 
-async fn notify(resource: String, mut batches: Mailbox<Batch>) {
-    while let Some(Batch { scripts, is_master, pending }) = batches.recv().await {
-        if batches.waiting() >= WAITING_MAX {
-            tracing::warn!(resource, "the notify scripts are too slow; skipping a state change");
-            continue;
-        }
-        for script in scripts {
-            if is_master.as_ref().is_some_and(|it| !it.load(Ordering::Acquire)) {
-                tracing::info!(resource, "skipping a notify script for MASTER: the state has changed since");
-                break;
-            }
-            let path = script.path.clone();
-            if let Err(error) = script.run().await {
-                tracing::warn!(resource, path, "the notify script failed: {error}");
-            }
-        }
-        drop(pending);
+async fn notify(resource: String, script: Script, door: FailoverDoor) {
+    let path = script.path.clone();
+    if let Err(error) = script.run().await {
+        tracing::warn!(resource, path, "the notify script failed: {error}");
     }
+    door.tell(FailoverMessage::ScriptEnded { resource });
 }
 
 async fn repeat(

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::failover::on_death;
 use crate::failover::{Act, Ended, Key};
 use crate::policy::desired::{Fence, Kind};
+use crate::policy::desired::{OnFail, Resource};
 use crate::policy::plan::Task;
 
 /// An action between its dispatch and its end.
@@ -47,6 +49,38 @@ pub(super) struct Actions {
     pub(super) running: BTreeMap<u64, RunningAction>,
     /// Resources that need fencing and run here, or may. The watchdog is for these.
     pub(super) fenced: BTreeSet<Key>,
+}
+
+/// What this node does at once when a resource fails by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeathPolicy {
+    /// Nothing: it is in maintenance, or its failures are ignored.
+    Ignore,
+    /// It is unmanaged, so it is only watched.
+    Watch,
+    /// The coordinator follows its `on_fail`.
+    OnFail,
+    /// The coordinator counts the failure against its `migration_threshold`.
+    Count,
+    /// It is started again, until that counts as a crash loop.
+    Restart,
+    /// It is started again, however often.
+    RestartForever,
+}
+
+impl DeathPolicy {
+    /// The policy of a resource with its template and defaults applied.
+    pub fn of(resource: &Resource) -> Self {
+        let (meta, on_fail) = (&resource.meta, on_death(resource).and_then(|monitor| monitor.on_fail));
+        match meta.migration_threshold {
+            _ if meta.maintenance == Some(true) || on_fail == Some(OnFail::Ignore) => Self::Ignore,
+            _ if meta.is_managed == Some(false) => Self::Watch,
+            _ if on_fail.is_some() => Self::OnFail,
+            None => Self::Restart,
+            Some(0) => Self::RestartForever,
+            Some(_) => Self::Count,
+        }
+    }
 }
 
 impl Actions {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::devices::DeviceOrder;
 use crate::failover::{Act, Ended, Key, Peer, StoredReport, Told};
 use crate::node::messages::{ToReplication, ToSupervisor};
-use crate::policy::desired::{Fence, Memory, Resource};
+use crate::policy::desired::{Fence, Memory, NotifyScript, NotifyState, Resource};
 
 /// The nodes of one node configuration.
 #[derive(Clone, Debug, Default)]
@@ -55,8 +55,8 @@ pub enum Output {
     Cancel(u64),
     /// An action has ended.
     Ended { act: Act, ended: Ended },
-    /// The start of an address has ended; `is_down`: because its interface is down.
-    AddressStarted { act: Act, ended: Ended, is_down: bool },
+    /// Runs a notify script. The next one of its resource waits for [`Controller::script_ended`](super::Controller::script_ended).
+    Script { state: NotifyState, script: NotifyScript },
     /// This resource does not run here, so the next daemon need not know of it.
     Forget(Key),
     /// Supervises a resource that the previous daemon left running. Without a definition, kills its processes.
@@ -67,7 +67,7 @@ pub enum Output {
     Remember(Box<Memory>),
     /// An event.
     Told(Told),
-    /// The resources have left. [`ToSupervisor::Released`] is due once the notify scripts have ended.
+    /// The resources have left, and the notify scripts have ended. [`ToSupervisor::Released`] is due.
     Released,
     /// Ends the daemon at once, for this reason.
     SelfFence(String),

@@ -7,13 +7,18 @@ mod actions;
 mod addresses;
 mod devices;
 mod interface;
+mod notifications;
+mod outages;
+mod requests;
 mod restart;
 mod resumption;
+mod retries;
 mod roster;
 mod survival;
 mod unfencing;
 mod watchdog;
 
+use core::net::IpAddr;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -21,7 +26,7 @@ use bytes::Bytes;
 use ringbeat_common::view::View;
 
 use self::actions::Actions;
-pub use self::actions::{RunningAction, brings_up, timeout_ms_of};
+pub use self::actions::{DeathPolicy, RunningAction, brings_up, timeout_ms_of};
 use self::addresses::{Addresses, HotStandby};
 pub use self::addresses::{InheritedAddress, place_of};
 use self::devices::DeviceStep;
@@ -29,10 +34,15 @@ pub use self::devices::{
     DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, parameters_for,
 };
 pub use self::interface::{Config, Output, Roster};
+use self::notifications::NodeFacts;
+pub use self::notifications::Notifications;
+use self::outages::Outages;
+pub use self::requests::RequestError;
 pub use self::resumption::UnmanagedAddress;
 use self::resumption::{Removals, Resumptions};
-pub use self::survival::StoreCondition;
+use self::retries::Retries;
 use self::survival::Survival;
+pub use self::survival::{RecoveryError, StoreCondition};
 use self::unfencing::Unfencing;
 use self::watchdog::WatchdogNeed;
 use super::messages::{
@@ -40,7 +50,7 @@ use super::messages::{
     ViewStatus,
 };
 use crate::failover::{self, Act, Beginning, Ended, Failover, Input, Key, Told, Version};
-use crate::fencing::{Answer, Fate};
+use crate::fencing::Answer;
 use crate::membership::choice::bits;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
@@ -62,6 +72,9 @@ pub struct Controller {
     hot_standby: HotStandby,
     resumptions: Resumptions,
     removals: Removals,
+    outages: Outages,
+    retries: Retries,
+    notifications: Notifications,
     devices: FenceDevices,
     unfencing: Unfencing,
     survival: Survival,
@@ -99,6 +112,9 @@ impl Controller {
             hot_standby: HotStandby::default(),
             resumptions: Resumptions::default(),
             removals: Removals::default(),
+            outages: Outages::default(),
+            retries: Retries::default(),
+            notifications: Notifications::new(mutation),
             devices: FenceDevices::new(names.clone()),
             unfencing: Unfencing::default(),
             survival: Survival::default(),
@@ -159,6 +175,9 @@ impl Controller {
                 self.give(Input::Leaving);
             }
         }
+        if self.view.is_some() {
+            self.notifications.follow(&self.machine, self.survival.is_availability_first, now_ns);
+        }
     }
 
     /// Takes an input that needs no other step, such as an attribute, a cleanup or a resource that has failed by itself.
@@ -178,6 +197,9 @@ impl Controller {
         self.order_addresses(standby);
         self.adopt_left();
         self.survival.configure(&desired.cluster, self.latest_roster().is_two_node);
+        if !self.is_witness() {
+            self.notifications.configure(desired, self.name(self.config.own));
+        }
     }
 
     /// This build can read only `partial` of a configuration, so it keeps to the one before. `last` is the newest readable one on
@@ -247,56 +269,17 @@ impl Controller {
         self.survival.has_gateway = answers;
     }
 
-    /// An administrator asks for a fencing. `stays_off` overrides the configured action.
-    pub fn fence(&mut self, slot: u8, reason: String, stays_off: Option<bool>, now_ns: u64) {
-        let fate = stays_off.map(|off| if off { Fate::Off } else { Fate::Reboot });
-        self.devices.fencer.wish(slot, self.view, fate);
-        self.handle(Input::Fence { slot, reason }, now_ns);
+    /// The running notify script of a resource has ended.
+    pub fn script_ended(&mut self, resource: &str) {
+        self.notifications.end(resource);
     }
 
-    /// An administrator confirms that a node is off, so its fencing in this view needs no device.
-    pub fn confirm_off(&mut self, slot: u8, store: StoreCondition) -> Result<(), String> {
-        if self.is_apart {
-            return Err(
-                "this node is in no membership now, so it cannot tell which nodes are absent; try again"
-                    .to_owned(),
-            );
+    /// To be called before [`Self::tick`]. `is_up` tells whether the interface for an address works; its name may be empty.
+    pub fn check_interfaces(&mut self, is_up: impl FnMut(IpAddr, &str) -> bool, now_ns: u64) {
+        for Key { resource, .. } in self.outages.due(&self.machine, is_up, now_ns) {
+            tracing::info!(resource, "its interface is up: it may be started here again");
+            self.handle(Input::Cleanup { resource: Some(resource), slot: Some(self.config.own) }, now_ns);
         }
-        if self.view.has(slot) {
-            let node = self.name(slot);
-            return Err(format!(
-                "{node} is not off: it is a cluster member. To fence it, run the command without --confirm"
-            ));
-        }
-        let nodes = self.names.keys().fold(0, |set, slot| set | 1 << slot);
-        if let Some(heard) = self.survival.contradiction(slot, nodes) {
-            let node = self.name(heard);
-            return Err(format!(
-                "{node} is not off: its heartbeats are received. Power it off, or find out why it does not join \
-                 (`ringbeat doctor`)"
-            ));
-        }
-        let members = self.survival.confirm(slot, nodes, store)?;
-        self.outputs.extend(members.map(|members| Output::Supervisor(ToSupervisor::Recover(members))));
-        self.devices.fencer.vouch(slot, self.view);
-        Ok(())
-    }
-
-    /// An administrator asks for a node to be powered on.
-    pub fn power_on(&mut self, slot: u8, reason: &str, now_ns: u64) -> Result<(), String> {
-        self.now_ns = now_ns;
-        let node = self.name(slot);
-        if !self.is_apart && self.view.has(slot) {
-            return Err(format!("cannot power on {node}: it is a cluster member"));
-        }
-        if self.others_fencings().any(|(target, ..)| target == slot)
-            || self.devices.pending().any(|it| it.node == node)
-        {
-            return Err(format!("cannot power on {node}: it is being fenced"));
-        }
-        let orders = self.devices.power_on(slot, self.devices.report(slot, reason, self.wall_ms()));
-        self.outputs.extend(orders.into_iter().map(Output::Device));
-        Ok(())
     }
 
     /// Begins a round. Rules with times and failure timeouts go by the wall clock, which may be set.
@@ -311,6 +294,10 @@ impl Controller {
     /// Ends a round, after all waiting inputs.
     pub fn tick(&mut self, now_ns: u64) {
         self.now_ns = now_ns;
+        for resource in self.retries.due(&self.machine, self.desired.as_deref(), now_ns) {
+            tracing::info!(resource, "no node can run the resource: clearing its fail counts to try again");
+            self.give(Input::Cleanup { resource: Some(resource), slot: None });
+        }
         if self.machine.next_timeout().is_some_and(|at_ns| at_ns <= now_ns) {
             self.give(Input::Timeout);
         }
@@ -325,6 +312,7 @@ impl Controller {
         self.run_devices();
         self.update_survival();
         self.run_resumptions();
+        self.run_notifications();
         if let Some(reported_ns) = &mut self.busy_until_ns {
             let until_ns = self.actions.busy_until_ns();
             if std::mem::replace(reported_ns, until_ns) != until_ns {
@@ -341,13 +329,15 @@ impl Controller {
     /// When the next round is due. There is also one at least every second.
     pub fn next_timeout(&self) -> Option<u64> {
         let fencing = self.devices.fencer.next_timeout().filter(|_| !self.unfencing.delays_fencing());
-        self.machine.next_timeout().into_iter().chain(fencing).min()
+        let parts = [self.outages.next_timeout(), self.notifications.next_timeout(self.now_ns), fencing];
+        parts.into_iter().flatten().chain(self.machine.next_timeout()).min()
     }
 
     fn enter(&mut self, view: View, status: ViewStatus, protocol: u8) {
         (self.view, self.is_apart) = (view, false);
         self.switch_roster(view);
         self.survival.enter(view, protocol);
+        self.notifications.enter(status.gaps);
         // A recovery changes the view at once, and the fencing is then dispatched again.
         bits(self.survival.vouched).for_each(|slot| self.devices.fencer.vouch(slot, view));
         self.give(Input::Survivor(status.has_survivor));
@@ -474,14 +464,9 @@ impl Controller {
             addresses::OPEN | addresses::UNAWAITED => {}
             _ if self.take_result(id, &result) => {}
             _ => {
-                let is_down = matches!(result, Err(AddressError::Down { .. }));
-                let (ended, reason) = addresses::ended_by(result);
                 let start = self.actions.running.get(&id).filter(|running| running.act.task == Task::Start);
-                self.outputs.extend(start.map(|it| Output::AddressStarted {
-                    act: it.act.clone(),
-                    ended,
-                    is_down,
-                }));
+                start.into_iter().for_each(|it| self.outages.note_start(&it.act, &result));
+                let (ended, reason) = addresses::ended_by(result);
                 self.end(id, ended, reason, None);
             }
         }
@@ -536,6 +521,19 @@ impl Controller {
                 }
             }
         }
+    }
+
+    fn run_notifications(&mut self) {
+        let (now_ns, moment) = (self.now_ns, Moment(self.wall_ms() / 1000));
+        self.notifications.update(&NodeFacts {
+            machine: &self.machine,
+            is_leaving: self.is_leaving(),
+            now_ns,
+            moment,
+        });
+        self.outputs
+            .extend(self.notifications.start().map(|(state, script)| Output::Script { state, script }));
+        self.outputs.extend(self.notifications.take_release(now_ns).then_some(Output::Released));
     }
 
     fn update_unfencing(&mut self) {
@@ -654,9 +652,9 @@ impl Controller {
         self.busy_until_ns.is_some()
     }
 
-    /// Whether this node and its peer may both serve during a partition.
-    pub const fn is_availability_first(&self) -> bool {
-        self.survival.is_availability_first
+    /// The notify scripts.
+    pub const fn notifications(&self) -> &Notifications {
+        &self.notifications
     }
 
     /// Whether the gateways have to be pinged.

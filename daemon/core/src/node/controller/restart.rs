@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Controller, InheritedAddress, Output};
 use crate::failover::{Input, Key, SavedState, StoredAbsence};
-use crate::policy::desired::{Desired, Resource};
+use crate::policy::desired::{Desired, NotifyState, Resource};
 
 impl Controller {
     /// Takes what the state directory says of absent nodes.
@@ -59,6 +59,11 @@ impl Controller {
     /// Takes the state of a graceful restart. It comes last, because it adds to the resources that were found.
     pub fn restore(&mut self, saved: &SavedState) {
         self.machine.restore(saved);
+    }
+
+    /// Takes an entry of the previous daemon's [`Notifications::saved`](super::Notifications::saved).
+    pub fn restore_notified(&mut self, resource: String, state: NotifyState) {
+        self.notifications.restore(resource, state);
     }
 
     /// When the running actions and fencings will have timed out, in ns; none if there are none. A restart would interrupt them.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Controller, Output, place_of};
+use super::{Controller, place_of};
 use crate::failover::{Input, Key};
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState};
 use crate::policy::desired::{Fence, Kind, Resource};
@@ -131,7 +131,9 @@ impl Controller {
     fn end_removals(&mut self) {
         let is_done =
             |left: &mut BTreeMap<u64, Key>| !left.values().any(|key| self.machine.is_reported_here(key));
-        self.outputs.extend(self.removals.0.take_if(is_done).map(|_| Output::Released));
+        if self.removals.0.take_if(is_done).is_some() {
+            self.notifications.release(self.now_ns);
+        }
     }
 
     /// Takes the result of an address order, if it was one of this module's.

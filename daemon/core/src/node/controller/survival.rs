@@ -36,6 +36,19 @@ pub(super) struct Survival {
     protocol: u8,
 }
 
+/// Why the members cannot be recovered.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum RecoveryError {
+    #[error(
+        "this node has never had the cluster configuration, so a recovery would replace it with an empty one; run \
+         the command on a node that has been a member"
+    )]
+    NeverJoined,
+    #[error("a remaining node runs a release without recovery; upgrade it first")]
+    OlderRelease,
+}
+
 impl Survival {
     pub(super) fn configure(&mut self, cluster: &Properties, is_two_node: bool) {
         self.is_availability_first = cluster.is_availability_first(is_two_node);
@@ -72,19 +85,16 @@ impl Survival {
         slot: u8,
         nodes: u64,
         store: StoreCondition,
-    ) -> Result<Option<u64>, &'static str> {
+    ) -> Result<Option<u64>, RecoveryError> {
         let confirmed = self.confirmed | 1 << slot;
         let is_last = nodes & !self.members & !confirmed == 0;
         // A current store of two nodes goes on after any fencing, and gives nothing up.
         let recovers = is_last && store.standing == Standing::Short(Short::Votes) && !store.role.is_current;
         if recovers && !store.has_joined {
-            return Err(
-                "this node has never had the cluster configuration, so a recovery would replace it with an empty one; run \
-                        the command on a node that has been a member",
-            );
+            return Err(RecoveryError::NeverJoined);
         }
         if recovers && self.protocol < RECOVERY_PROTOCOL {
-            return Err("a remaining node runs a release without recovery; upgrade it first");
+            return Err(RecoveryError::OlderRelease);
         }
         (self.confirmed, self.vouched) = (confirmed, self.vouched | 1 << slot);
         Ok(recovers.then_some(self.members))

@@ -4,6 +4,7 @@
 //! forms, and an address is added only behind its closed gate.
 
 mod admission;
+mod continuity;
 mod gates;
 mod interface;
 mod reload;
@@ -19,6 +20,7 @@ use ringbeat_common::limits::{GATES_MAX, NODES_MAX};
 use ringbeat_common::view::View;
 
 use self::admission::Admission;
+use self::continuity::Continuity;
 use self::gates::Gates;
 pub use self::gates::{EarlierLeases, Gate};
 pub use self::interface::{Config, GateChange, Handover, Input, Kernel, Output, Startup, ViewEvent};
@@ -53,6 +55,7 @@ pub struct Supervisor {
     takeover: Takeover,
     watchdog: Watchdog,
     shutdown: Shutdown,
+    continuity: Continuity,
     reported: Reported,
     /// A view that is to be replaced, and whether that is because its ring was lost.
     to_renew: Option<(View, bool)>,
@@ -132,6 +135,7 @@ impl Supervisor {
             takeover: Takeover::default(),
             watchdog: Watchdog::new(config.watchdog, startup.armed_watchdog, mutation),
             shutdown: Shutdown::default(),
+            continuity: Continuity::default(),
             reported: Reported {
                 row: 0,
                 restarting: 0,
@@ -407,6 +411,7 @@ impl Supervisor {
         let stamp_ns = kernel.now_ns();
         self.detector.handle(detector::Input::Accepted { slot, incarnation, previous, stamp_ns }, stamp_ns);
         self.aim(kernel);
+        self.continuity.accept(slot);
         self.outputs.push_back(Output::Accepted { slot, incarnation });
         self.update_keys(keyring::Input::Accepted { slot }, stamp_ns);
         self.update_views(membership::Input::Accepted { slot, incarnation }, kernel, stamp_ns);
@@ -500,7 +505,11 @@ impl Supervisor {
         let (ballot, own) = (self.membership.ballot(&view), self.config.membership.own);
         // The addresses come first, because clients wait for them.
         self.gates.install((view, &ballot, own), (owned, keeps), kernel, &mut self.outputs);
+        if ballot.has_quorum(view.members) && self.mutation != Mutation::ContinuityAssumed {
+            self.continuity.install(view.members, |slots| ballot.has_quorum(slots));
+        }
         let status = ViewStatus {
+            gaps: self.continuity.gaps,
             quorate: self.membership.quorum().verdict().decided(),
             is_silent: !gates::serves(kernel),
             has_survivor: self.membership.survivor().is_some(),

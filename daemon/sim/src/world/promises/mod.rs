@@ -3,5 +3,6 @@
 
 pub(crate) mod fence_before_start;
 pub(crate) mod fresh_plan;
+pub(crate) mod notified;
 pub(crate) mod progress;
 pub(crate) mod single_active;

@@ -61,6 +61,10 @@ fn wrong(world: &World, desired: &Desired, name: &str) -> Option<String> {
 
 /// Why failover has not come to rest.
 fn unrest(world: &World) -> Option<String> {
+    if let Some(slot) = world.nodes.iter().position(|node| !node.daemon.controller.notifications().is_idle())
+    {
+        return Some(format!("{slot} runs notify scripts"));
+    }
     let machines = (0u8..).zip(world.nodes.iter().map(|node| node.daemon.controller.machine()));
     let leads = |(slot, machine): &(u8, &Failover)| machine.coordinator() == Some(*slot);
     let Some((slot, machine)) = machines.into_iter().find(leads) else {

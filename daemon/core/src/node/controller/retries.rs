@@ -5,10 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_core::failover::Input;
-use ringbeat_core::policy::desired::{Action, Desired, OnFail, Role};
-
-use ringbeat_core::node::controller::Controller;
+use crate::failover::Failover;
+use crate::policy::desired::{Action, Desired, OnFail, Role};
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The pause before the first new attempt, and the longest one, in ns.
@@ -60,38 +58,35 @@ pub(super) struct Retries {
 }
 
 impl Retries {
-    /// To be called in each round.
-    pub(super) fn clean_up(&mut self, controller: &mut Controller, now_ns: u64) {
+    /// The resources whose failures are to be cleaned up now, on all nodes.
+    pub(super) fn due(&mut self, machine: &Failover, desired: Option<&Desired>, now_ns: u64) -> Vec<String> {
         if now_ns < self.next_ns {
-            return;
+            return Vec::new();
         }
         self.next_ns = now_ns + SECOND_NS / 2;
         let resources = &mut self.resources;
-        for key in controller.machine().crash_loops() {
+        for key in machine.crash_loops() {
             let first = Retry { is_stranded: false, since_ns: now_ns, pause_ns: PAUSE_NS.0 };
             resources.entry(key.resource.clone()).or_insert(first);
         }
         if resources.is_empty() {
-            return;
+            return Vec::new();
         }
         // A status is costly in a large cluster.
         self.next_ns = now_ns + 2 * SECOND_NS;
-        let Some(status) = controller.machine().status(now_ns).filter(|status| status.quorate) else {
-            return;
+        let Some(status) = machine.status(now_ns).filter(|status| status.quorate) else {
+            return Vec::new();
         };
         let mut due = Vec::new();
         resources.retain(|name, retry| {
             let mut instances = status.instances.iter().filter(|it| it.resource == *name);
-            let is_stranded = controller.desired().is_some_and(|desired| may_retry(desired, name))
+            let is_stranded = desired.is_some_and(|desired| may_retry(desired, name))
                 && instances.clone().any(|it| it.start_failed)
                 && instances.all(|it| !it.role.is_active() && it.in_flight.is_none());
             due.extend(retry.is_due(is_stranded, now_ns).then(|| name.clone()));
             is_stranded || now_ns < retry.since_ns + RECOVERED_NS
         });
-        for resource in due {
-            tracing::info!(resource, "no node can run the resource: clearing its fail counts to try again");
-            controller.handle(Input::Cleanup { resource: Some(resource), slot: None }, now_ns);
-        }
+        due
     }
 }
 

@@ -4,17 +4,14 @@
 //! node, and for good. Under a `migration_threshold` the failures stand, unless the outage has left the address without any node.
 //! Deliberately not here: starts that have failed for any other reason.
 
+use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_agents::Care;
-use ringbeat_core::failover::{Act, Ended, Input, Key, on_death};
-use ringbeat_core::policy::desired::Kind;
-
-use super::orders::care_of;
-use crate::carrier;
-use crate::network::InterfaceTable;
-use ringbeat_core::node::controller::Controller;
-use ringbeat_core::node::controller::place_of;
+use super::actions::DeathPolicy;
+use super::addresses::place_of;
+use crate::failover::{Act, Failover, Key};
+use crate::node::messages::{AddressError, AddressState};
+use crate::policy::desired::Kind;
 
 /// Between two looks at the interfaces, in ns.
 const LOOK_NS: u64 = 100_000_000;
@@ -34,6 +31,8 @@ pub(super) struct Outages {
     awaited: BTreeMap<Key, Option<u64>>,
     /// Those with a `migration_threshold`: since when they have run nowhere, in ns; 0 once that has lasted.
     stranded: BTreeMap<Key, u64>,
+    /// Starts that have just failed in another way. An interface that goes down during a start may be the cause.
+    suspects: Vec<Act>,
     look_ns: u64,
 }
 
@@ -82,46 +81,41 @@ impl Outages {
         counted.keys().filter(|key| self.stranded.get(key) != Some(&0)).cloned().collect()
     }
 
-    /// The start of an address has ended; `is_down`: the main loop has found its interface so.
-    pub(super) fn note_outage(
-        &mut self,
-        act: &Act,
-        ended: Ended,
-        is_down: bool,
-        interfaces: &InterfaceTable,
-    ) {
-        if ended == Ended::Well {
-            self.otherwise.remove(&act.key);
-            return;
+    /// Takes the result of the start of an address.
+    pub(super) fn note_start(&mut self, act: &Act, result: &Result<AddressState, AddressError>) {
+        match result {
+            Ok(AddressState::Here) => drop(self.otherwise.remove(&act.key)),
+            Err(AddressError::Down { .. }) => self.start_ended(act.key.clone(), true),
+            _ => self.suspects.push(act.clone()),
         }
-        // One that goes amid a start has that fail in other ways.
-        let has_gone = || {
-            place_of(&act.resource).is_ok_and(|(address, named)| {
-                let interface = interfaces.choose(Some(&named), address.addr());
-                !interface.is_ok_and(|interface| carrier::fault(&interface).is_none())
-            })
-        };
-        self.start_ended(act.key.clone(), is_down || has_gone());
     }
 
-    /// To be called in each round.
-    pub(super) fn clean_up(&mut self, controller: &mut Controller, interfaces: &InterfaceTable, now_ns: u64) {
-        if now_ns < self.look_ns {
-            return;
+    /// The addresses whose failures on this node are to be cleaned up now.
+    pub(super) fn due(
+        &mut self,
+        machine: &Failover,
+        mut is_up: impl FnMut(IpAddr, &str) -> bool,
+        now_ns: u64,
+    ) -> Vec<Key> {
+        for act in std::mem::take(&mut self.suspects) {
+            let is_down =
+                place_of(&act.resource).is_ok_and(|(address, named)| !is_up(address.addr(), &named));
+            self.start_ended(act.key, is_down);
         }
-        let (machine, mut states) = (controller.machine(), BTreeMap::new());
+        if now_ns < self.look_ns {
+            return Vec::new();
+        }
         let (mut failed, mut counted) = (BTreeMap::new(), BTreeMap::new());
         let starts = machine.failed_starts().map(|key| (key, true));
         for (key, is_start) in starts.chain(machine.failed_runs().map(|key| (key, false))) {
             let Some((resource, _)) = machine.definition(&key.resource) else { continue };
-            let is_counted =
-                care_of(&resource) == Care::Tell && on_death(&resource).is_none_or(|it| it.on_fail.is_none());
-            let is_ours = is_counted || is_start && matches!(care_of(&resource), Care::Restart(_));
+            let policy = DeathPolicy::of(&resource);
+            let is_counted = policy == DeathPolicy::Count;
+            let is_ours = is_counted
+                || is_start && matches!(policy, DeathPolicy::Restart | DeathPolicy::RestartForever);
             let place = place_of(&resource).ok().filter(|_| is_ours && resource.kind == Some(Kind::Address));
             let Some((address, named)) = place else { continue };
-            let is_up = interfaces.choose(Some(&named), address.addr()).is_ok_and(|interface| {
-                *states.entry(interface).or_insert_with_key(|name| carrier::fault(name).is_none())
-            });
+            let is_up = is_up(address.addr(), &named);
             if is_start || !is_up || self.awaited.contains_key(key) {
                 failed.insert(key.clone(), is_up);
                 counted.extend(is_counted.then(|| (key.clone(), machine.runs_nowhere(key))));
@@ -130,11 +124,7 @@ impl Outages {
         for key in self.not_stranded(&counted, now_ns) {
             failed.entry(key).and_modify(|is_up| *is_up = false);
         }
-        for Key { resource, .. } in self.look(failed, now_ns) {
-            tracing::info!(resource, "its interface is up: it may be started here again");
-            controller
-                .handle(Input::Cleanup { resource: Some(resource), slot: Some(controller.own()) }, now_ns);
-        }
+        self.look(failed, now_ns)
     }
 }
 

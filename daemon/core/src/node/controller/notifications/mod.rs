@@ -1,0 +1,235 @@
+//! `[[notify]]` on this node: what the scripts of each resource have been told, and which one runs next.
+
+mod queue;
+mod state;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use self::queue::Queue;
+use self::state::Observation;
+use crate::failover::{Failover, Key};
+use crate::mutation::Mutation;
+use crate::policy::desired::{Desired, Facts, Moment, NotifyScript, NotifyState};
+use crate::policy::score::Score;
+
+/// A holder counts as backup once it has not served for so long, in ns: a sole survivor regains quorum at once.
+const OUTAGE_NS: u64 = 500_000_000;
+/// A clean shutdown waits so long for notify scripts, in ns.
+const STOP_WAIT_NS: u64 = 2_000_000_000;
+
+/// The present facts of this node.
+pub(super) struct NodeFacts<'a> {
+    pub(super) machine: &'a Failover,
+    pub(super) is_leaving: bool,
+    pub(super) now_ns: u64,
+    pub(super) moment: Moment,
+}
+
+/// A resource or group that has notify scripts on this node.
+struct Watched {
+    members: Vec<Key>,
+    /// The indexes of the location rules that can ban it.
+    bans: Vec<usize>,
+    scripts: Vec<NotifyScript>,
+}
+
+/// The last state for which the scripts of a resource were queued.
+#[derive(Clone, Copy)]
+struct Notified {
+    state: NotifyState,
+    /// Another node may have been master since.
+    is_outdated: bool,
+}
+
+/// This node's notify scripts.
+#[derive(Default)]
+pub struct Notifications {
+    mutation: Mutation,
+    /// This node's name, and the configuration that `watched` was made from.
+    node: String,
+    desired: Arc<Desired>,
+    watched: BTreeMap<String, Watched>,
+    states: BTreeMap<String, Notified>,
+    queues: BTreeMap<String, Queue>,
+    /// The last [`ViewStatus::gaps`](crate::node::messages::ViewStatus::gaps).
+    gaps: u32,
+    /// When this node will have been without quorum, or behind a shut gate, for long enough, in ns.
+    backup_at_ns: Option<u64>,
+    /// The resources have left: the latest time at which the daemon may exit, in ns.
+    release_at_ns: Option<u64>,
+}
+
+impl Notifications {
+    pub(super) fn new(mutation: Mutation) -> Self {
+        Self { mutation, ..Self::default() }
+    }
+
+    /// Whether the scripts of all configured resources have ended.
+    pub fn is_idle(&self) -> bool {
+        self.states.keys().all(|name| self.is_done(name))
+    }
+
+    /// The states that all scripts have seen, so that a graceful restart does not run them again.
+    pub fn saved(&self) -> impl Iterator<Item = (&str, NotifyState)> {
+        let done = self.states.iter().filter(|(name, it)| self.is_done(name) && !it.is_outdated);
+        done.map(|(name, it)| (name.as_str(), it.state))
+    }
+
+    pub(super) fn restore(&mut self, resource: String, state: NotifyState) {
+        self.states.insert(resource, Notified { state, is_outdated: false });
+    }
+
+    fn is_done(&self, resource: &str) -> bool {
+        self.queues.get(resource).is_none_or(Queue::is_idle)
+    }
+
+    /// New scripts get the current state.
+    pub(super) fn configure(&mut self, desired: &Arc<Desired>, node: String) {
+        let mut watched: BTreeMap<String, Watched> = BTreeMap::new();
+        for script in desired.notify_scripts.iter().filter(|script| script.runs_on(&node)) {
+            let entry = watched.entry(script.resource.clone());
+            entry.or_insert_with_key(|name| Watched::new(name, desired)).scripts.push(script.clone());
+        }
+        self.states.retain(|name, _| watched.contains_key(name));
+        (self.node, self.desired) = (node, Arc::clone(desired));
+        for (name, before) in std::mem::replace(&mut self.watched, watched) {
+            self.queue(&name, |script| !before.scripts.contains(script));
+        }
+    }
+
+    /// A view begins.
+    pub(super) fn enter(&mut self, gaps: u32) {
+        if std::mem::replace(&mut self.gaps, gaps) != gaps {
+            self.states.values_mut().for_each(|it| it.is_outdated |= it.state == NotifyState::Master);
+        }
+    }
+
+    /// To be called after each message of the ring, because a gate can shut and open again within one round.
+    pub(super) fn follow(&mut self, machine: &Failover, is_availability_first: bool, now_ns: u64) {
+        self.backup_at_ns = (!machine.is_serving()).then(|| self.backup_at_ns.unwrap_or(now_ns + OUTAGE_NS));
+        if machine.is_serving() && !is_availability_first {
+            return;
+        }
+        for (name, notified) in self.states.iter_mut().filter(|(_, it)| it.state == NotifyState::Master) {
+            let queue = self.queues.entry(name.clone()).or_default();
+            // A queued script could otherwise begin after that of the next holder.
+            let is_late = !machine.is_serving() && !queue.is_idle();
+            let has_rival = || self.watched.get(name).is_some_and(|it| it.has_rival(machine));
+            if is_late || machine.is_silent() || is_availability_first && has_rival() {
+                notified.is_outdated = self.mutation != Mutation::MasterNotRepeated;
+                queue.skip_master(name);
+            }
+        }
+    }
+
+    /// Queues the scripts of states that have changed.
+    pub(super) fn update(&mut self, facts: &NodeFacts<'_>) {
+        let changed = self.watched.iter().filter_map(|(name, watched)| {
+            let (before, seen) = (self.states.get(name), self.observe(watched, facts));
+            let state = seen.next_state(before.map(|it| it.state))?;
+            let is_due = |it: &Notified| {
+                it.state != state || it.is_outdated && seen.is_serving && !watched.has_rival(facts.machine)
+            };
+            before.is_none_or(is_due).then(|| (name.clone(), state))
+        });
+        for (resource, state) in changed.collect::<Vec<_>>() {
+            tracing::info!(resource, state = state.word(), "running notify scripts");
+            self.queues.entry(resource.clone()).or_default().skip_master(&resource);
+            self.restore(resource.clone(), state);
+            self.queue(&resource, |_| true);
+        }
+    }
+
+    /// The scripts that may begin now.
+    pub(super) fn start(&mut self) -> impl Iterator<Item = (NotifyState, NotifyScript)> {
+        self.queues.retain(|_, queue| !queue.is_idle());
+        self.queues.values_mut().filter_map(Queue::start)
+    }
+
+    pub(super) fn end(&mut self, resource: &str) {
+        self.queues.get_mut(resource).into_iter().for_each(Queue::end);
+    }
+
+    /// The resources have left this node.
+    pub(super) fn release(&mut self, now_ns: u64) {
+        self.release_at_ns.get_or_insert(now_ns + STOP_WAIT_NS);
+    }
+
+    /// True once, when the daemon may exit.
+    pub(super) fn take_release(&mut self, now_ns: u64) -> bool {
+        let is_idle = self.release_at_ns.is_some() && self.is_idle();
+        self.release_at_ns.take_if(|at_ns| is_idle || now_ns >= *at_ns).is_some()
+    }
+
+    pub(super) fn next_timeout(&self, now_ns: u64) -> Option<u64> {
+        let backup = self.backup_at_ns.filter(|at_ns| *at_ns > now_ns && !self.watched.is_empty());
+        let release = self.release_at_ns.map(|at_ns| if self.is_idle() { now_ns } else { at_ns });
+        release.into_iter().chain(backup).min()
+    }
+
+    /// Queues some of a resource's scripts with its current state. An outdated state is queued again for all of them.
+    fn queue(&mut self, resource: &str, is_wanted: impl Fn(&NotifyScript) -> bool) {
+        let notified = self.states.get(resource).filter(|it| !it.is_outdated);
+        if let Some((watched, Notified { state, .. })) = self.watched.get(resource).zip(notified) {
+            let scripts = watched.scripts.iter().filter(|it| it.on.contains(state) && is_wanted(it));
+            self.queues.entry(resource.to_owned()).or_default().push(
+                resource,
+                *state,
+                scripts.cloned().collect(),
+            );
+        }
+    }
+
+    fn observe(&self, watched: &Watched, facts: &NodeFacts<'_>) -> Observation {
+        let (desired, machine, attributes) = (&self.desired, facts.machine, facts.machine.attributes());
+        let attribute = |name: &str| {
+            let configured = desired.nodes.iter().find(|node| node.name == self.node);
+            let configured = || Some(configured?.attributes.get(name)?.to_string());
+            if name == "#uname" {
+                Some(self.node.clone())
+            } else {
+                attributes.get(name).cloned().or_else(configured)
+            }
+        };
+        let rule_facts = Facts { attribute: &attribute, now: facts.moment };
+        let is_banned = watched.bans.iter().map(|index| &desired.locations[*index]).any(|ban| {
+            ban.expires.is_none_or(|end| facts.moment < end)
+                && ban.rule.as_ref().is_some_and(|it| it.holds(&rule_facts))
+        });
+        let mut tracks = desired.tracks.iter().filter(|track| track.runs_on(&self.node));
+        Observation {
+            all_started: watched.members.iter().all(|key| machine.is_started(key)),
+            any_active: watched.members.iter().any(|key| machine.may_run(key)),
+            is_banned: is_banned || machine.failed_starts().any(|key| watched.members.contains(key)),
+            awaits_checks: tracks.any(|track| !attributes.contains_key(&track.name)),
+            is_serving: machine.is_serving()
+                || self.mutation == Mutation::MasterBehindShutGate && machine.is_silent(),
+            is_cut_off: self.backup_at_ns.is_some_and(|at_ns| facts.now_ns >= at_ns),
+            is_leaving: facts.is_leaving,
+        }
+    }
+}
+
+impl Watched {
+    fn new(name: &String, desired: &Desired) -> Self {
+        let members = desired.members_of(name);
+        let group = desired.groups.iter().find(|group| group.members.contains(name));
+        let is_about_it =
+            |it: &String| it == name || members.contains(it) || group.is_some_and(|group| group.name == *it);
+        let bans = desired.locations.iter().enumerate().filter(|(_, location)| {
+            let score = location.rule.as_ref().and_then(|rule| rule.score.or(location.score));
+            score == Some(Score::MINUS_INFINITY) && is_about_it(&location.resource)
+        });
+        Self {
+            members: members.iter().map(|it| Key { resource: it.clone(), copy: None }).collect(),
+            bans: bans.map(|(index, _)| index).collect(),
+            scripts: Vec::new(),
+        }
+    }
+
+    /// Whether another node runs it too, as after a partition in which both have served.
+    fn has_rival(&self, machine: &Failover) -> bool {
+        self.members.iter().any(|key| machine.runs_elsewhere(key))
+    }
+}

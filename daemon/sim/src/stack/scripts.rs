@@ -1,0 +1,85 @@
+//! Notify scripts: an address with two slow scripts, on nodes that are cut off for a moment, crash, stop and restart.
+
+use std::sync::Arc;
+
+use ringbeat_core::mutation::Mutation;
+
+use crate::runner::{assert_caught, sweep};
+use crate::splitmix::SplitMix;
+use crate::stack::{Seed, Tally, history};
+use crate::world::plan::{Fault, MS, Plan};
+use crate::world::story::{self, Deed, Odds, Story};
+
+/// Histories by default.
+const HISTORIES: u64 = 200;
+/// Histories in which a missing clause must show.
+const BOUND: u64 = 1000;
+
+fn seed(number: u64) -> Seed {
+    let mut dice = SplitMix::new(number.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x6e6f_7469);
+    let (mut plan, nodes) = (story::plan(&mut dice), dice.within(3, 5) as u8);
+    plan = Plan { nodes, votes: vec![1; nodes.into()], two_node: false, faults: Vec::new(), ..plan };
+    plan.trouble_ns = 4000 * MS;
+    for _ in 0..dice.within(1, 5) {
+        let slot = dice.index(2) as u8;
+        let fault = if dice.permille(600) {
+            Fault::Parted(1 << slot)
+        } else {
+            Fault::new(&mut dice, nodes, plan.links)
+        };
+        plan.faults.push((dice.within(300, 3000) * MS, dice.within(20, 1500) * MS, fault));
+    }
+    let text = format!(
+        "cluster = {{ operation_timeout_ms = 1000 }}\n\
+         defaults = {{ resource_stickiness = {} }}\n\
+         fence_device = [{{ name = 'switch0', agent = 'fence_dummy' }}]\n\
+         notify = [{{ resource = 'ip', command = ['/bin/one'] }}, {{ resource = 'ip', command = ['/bin/two'] }}]\n\
+         location = [{{ name = 'there', resource = 'ip', node = 'n0', score = 50 }}]\n\
+         [[resource]]\nname = 'ip'\nkind = 'address'\n\
+         parameters = {{ address = '192.0.2.1/24', interface = 'eth0' }}\n\
+         operations = [{{ action = 'monitor', interval_ms = 10000 }}]\n",
+        100 * dice.index(2)
+    );
+    let mut story = Story::new(&mut dice, &plan);
+    let desired = Arc::new(toml::from_str(&text).expect("a desired state"));
+    story.desired = vec![desired; 2];
+    story.deeds.retain(|(_, deed)| matches!(deed, Deed::Leave(_)));
+    (story.witness, story.agents, story.armed) = (None, Odds::default(), 0);
+    Seed { plan, story, dice }
+}
+
+#[test]
+fn the_holder_runs_master_last() {
+    let mut tally = Tally::default();
+    let trace = |number, _: &str| history(&seed(number), Mutation::None, &mut Tally::default()).1.join("\n");
+    sweep(HISTORIES, |number| history(&seed(number), Mutation::None, &mut tally), trace);
+}
+
+#[test]
+fn master_needs_an_open_gate() {
+    assert_caught("notified", BOUND, |number| {
+        history(&seed(number), Mutation::MasterBehindShutGate, &mut Tally::default()).0
+    });
+}
+
+#[test]
+fn master_is_repeated_after_another_holder() {
+    assert_caught("notified", BOUND, |number| {
+        history(&seed(number), Mutation::MasterNotRepeated, &mut Tally::default()).0
+    });
+}
+
+/// The holder regains quorum with a node that has rebooted since it served with another holder.
+#[test]
+fn master_is_repeated_when_no_member_remembers_the_other_holder() {
+    for (mutation, breaks) in [(Mutation::None, false), (Mutation::ContinuityAssumed, true)] {
+        let mut seed = seed(0);
+        seed.plan = Plan { nodes: 3, votes: vec![1; 3], loss_permille: 0, late_permille: 0, ..seed.plan };
+        (seed.story.deeds, seed.story.traps, seed.story.late_permille) = (Vec::new(), Vec::new(), 0);
+        let faults =
+            [(2500, 400, Fault::Parted(1)), (2620, 1400, Fault::Parted(2)), (2650, 150, Fault::Crash(2))];
+        seed.plan.faults = faults.map(|(at_ms, lasts_ms, fault)| (at_ms * MS, lasts_ms * MS, fault)).to_vec();
+        let (broken, trace) = history(&seed, mutation, &mut Tally::default());
+        assert_eq!(broken.iter().any(|it| it.0 == "notified"), breaks, "{}", trace.join("\n"));
+    }
+}
