@@ -19,5 +19,6 @@ pub mod maps;
 pub mod siphash;
 pub mod slot;
 pub mod test_session;
+pub mod userspace;
 pub mod view;
 pub mod watch;

@@ -1,38 +1,9 @@
 //! The lease in one thread: each function for itself.
 
-use core::cell::Cell;
-
 use super::*;
+use crate::userspace::LocalTable as Table;
 
 const MS: u64 = 1_000_000;
-
-struct Table([Cell<u64>; LEASE_WORDS]);
-
-impl Table {
-    fn new() -> Self {
-        let table = Self([const { Cell::new(0) }; LEASE_WORDS]);
-        adopt_closed(&table);
-        table
-    }
-}
-
-impl Words for Table {
-    fn load(&self, at: usize) -> u64 {
-        self.0[at].get()
-    }
-
-    fn store(&self, at: usize, value: u64) {
-        self.0[at].set(value);
-    }
-
-    fn swap_if(&self, at: usize, old: u64, new: u64) -> bool {
-        let is = self.0[at].get() == old;
-        if is {
-            self.0[at].set(new);
-        }
-        is
-    }
-}
 
 fn view(epoch: u64, members: u64) -> View {
     View::new(epoch, 0, members, 5000, 1)
@@ -64,7 +35,7 @@ fn granted(table: &Table, slot: u8, received_ns: u64, now_ns: u64) -> bool {
 
 #[test]
 fn a_quorum_of_grants_opens_the_gate_for_the_length_of_the_lease() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 1, 0);
     assert!(!is_open(&table, 0, 100 * MS));
     assert_eq!(counted(&table, 1, 100 * MS, 101 * MS), Counted::Gained);
@@ -83,7 +54,7 @@ fn a_quorum_of_grants_opens_the_gate_for_the_length_of_the_lease() {
 
 #[test]
 fn a_quorum_is_as_new_as_its_oldest_vote() {
-    let table = Table::new();
+    let table = Table::default();
     let five = of(&[1; 5]);
     let new = Installation {
         view: view(1, 0b11111),
@@ -107,7 +78,7 @@ fn a_quorum_is_as_new_as_its_oldest_vote() {
 /// Three become five: two of the three are no quorum any more, and neither are the newcomers with one of them.
 #[test]
 fn a_joint_quorum_is_one_of_both() {
-    let table = Table::new();
+    let table = Table::default();
     let of_both = |before: &[u8], next: &[u8]| {
         let mut votes = [[0; NODES_MAX]; 2];
         votes[0][..before.len()].copy_from_slice(before);
@@ -135,7 +106,7 @@ fn a_joint_quorum_is_one_of_both() {
 
 #[test]
 fn announcing_stops_grants_and_waits_for_promises() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 1, 0);
     assert!(granted(&table, 2, 100 * MS, 100 * MS));
     let next = view(2, 0b011);
@@ -163,7 +134,7 @@ fn announcing_stops_grants_and_waits_for_promises() {
 
 #[test]
 fn gone_ends_a_promise() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 1, 0);
     assert!(granted(&table, 2, 100 * MS, 100 * MS));
     ended::<Whole, _>(&table, &serving(&table), 2, 101 * MS);
@@ -173,7 +144,7 @@ fn gone_ends_a_promise() {
 
 #[test]
 fn gone_of_a_run_from_before_the_view_ends_nothing() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 1, 0);
     let held_up = serving(&table);
     set(&table, view(2, 0b111), 1, 0);
@@ -185,7 +156,7 @@ fn gone_of_a_run_from_before_the_view_ends_nothing() {
 
 #[test]
 fn a_lease_is_carried_over_by_its_owner_only() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 0b01, 0);
     counted(&table, 1, 100 * MS, 100 * MS);
     set(&table, view(2, 0b011), 0b11, 101 * MS);
@@ -198,7 +169,7 @@ fn a_lease_is_carried_over_by_its_owner_only() {
 
 #[test]
 fn what_is_told_follows_the_lease() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 0, 0);
     assert_eq!(counted(&table, 1, 100 * MS, 100 * MS), Counted::Gained);
     set(&table, view(2, 0b111), 0, 101 * MS);
@@ -213,7 +184,7 @@ fn what_is_told_follows_the_lease() {
 
 #[test]
 fn a_run_that_began_before_a_view_neither_grants_nor_counts() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 1, 0);
     let held_up = serving(&table);
     set(&table, view(2, 0b111), 1, 0);
@@ -224,7 +195,7 @@ fn a_run_that_began_before_a_view_neither_grants_nor_counts() {
 
 #[test]
 fn a_node_that_is_a_quorum_alone_needs_no_grant() {
-    let table = Table::new();
+    let table = Table::default();
     let heavy = of(&[3, 1, 1]);
     let new = Installation {
         view: view(1, 1),
@@ -242,7 +213,7 @@ fn a_node_that_is_a_quorum_alone_needs_no_grant() {
 
 #[test]
 fn a_new_daemon_finds_the_gates_closed_and_the_promises_kept() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 1, 0);
     counted(&table, 1, 100 * MS, 100 * MS);
     assert!(granted(&table, 2, 100 * MS, 100 * MS));
@@ -255,7 +226,7 @@ fn a_new_daemon_finds_the_gates_closed_and_the_promises_kept() {
 
 #[test]
 fn what_is_not_known_is_waited_for_by_the_next_daemon_too() {
-    let table = Table::new();
+    let table = Table::default();
     adopt_unknown(&table, 7 * MS);
     adopt_closed(&table);
     assert_eq!(announce::<Whole, _>(&table, &view(5, 0b111), 1), 7 * MS);
@@ -264,14 +235,14 @@ fn what_is_not_known_is_waited_for_by_the_next_daemon_too() {
 /// Two machines may have one id: the one that is accepted now is not the one that was granted before.
 #[test]
 fn a_replaced_life_is_waited_for_by_views_with_its_node() {
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 0, 0);
     assert!(granted(&table, 2, 100 * MS, 100 * MS));
     replace::<Whole, _>(&table, 2);
     assert!(!granted(&table, 2, 101 * MS, 101 * MS), "nothing more under this view");
     assert_eq!(announce::<Whole, _>(&table, &view(2, 0b111), 0), 106_251_000, "though slot 2 is in it");
     // Replaced between announcement and installation.
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 0, 0);
     assert!(granted(&table, 2, 100 * MS, 100 * MS));
     let not_before_ns = announce::<Whole, _>(&table, &view(2, 0b111), 0);
@@ -291,7 +262,7 @@ fn a_replaced_life_is_waited_for_by_views_with_its_node() {
     assert!(!granted(&table, 2, 106 * MS, 106 * MS) && !is_open(&table, 0, 106 * MS));
     assert!(granted(&table, 2, 107 * MS, 107 * MS) && is_open(&table, 0, 107 * MS));
     // A life that was heard to end is waited for no longer than that.
-    let table = Table::new();
+    let table = Table::default();
     set(&table, view(1, 0b111), 0, 0);
     assert!(granted(&table, 2, 100 * MS, 100 * MS));
     ended::<Whole, _>(&table, &serving(&table), 2, 101 * MS);
@@ -301,7 +272,7 @@ fn a_replaced_life_is_waited_for_by_views_with_its_node() {
 
 #[test]
 fn an_octet_tells_what_is_not_leased() {
-    let table = Table::new();
+    let table = Table::default();
     assert!(!may_be_leased(&table, 100));
     name_octets(&table, [100, 7, 228].into_iter());
     assert!(may_be_leased(&table, 100) && may_be_leased(&table, 7));
@@ -328,7 +299,7 @@ fn admitted(table: &Table, view: View, now_ns: u64) -> bool {
 
 #[test]
 fn the_gate_of_services_opens_under_the_installed_view_only() {
-    let table = Table::new();
+    let table = Table::default();
     assert!(!opened(&table, View::NONE));
     set_keeping(&table, view(1, 0b111), true, 0);
     assert_eq!(counted(&table, 1, 100 * MS, 100 * MS), Counted::Gained);
@@ -345,7 +316,7 @@ fn the_gate_of_services_opens_under_the_installed_view_only() {
 #[test]
 fn the_gate_of_services_stays_with_a_node_in_front() {
     for keeps in [true, false] {
-        let table = Table::new();
+        let table = Table::default();
         set_keeping(&table, view(1, 0b111), true, 0);
         counted(&table, 1, 100 * MS, 100 * MS);
         assert!(opened(&table, view(1, 0b111)));
@@ -363,7 +334,7 @@ fn the_gate_of_services_stays_with_a_node_in_front() {
 
 #[test]
 fn a_gate_that_never_had_a_lease_is_not_kept() {
-    let table = Table::new();
+    let table = Table::default();
     set_keeping(&table, view(1, 0b111), true, 0);
     assert!(opened(&table, view(1, 0b111)));
     set_keeping(&table, view(2, 0b111), true, 0);
@@ -373,7 +344,7 @@ fn a_gate_that_never_had_a_lease_is_not_kept() {
 
 #[test]
 fn what_is_started_waits_for_grants_of_its_view() {
-    let table = Table::new();
+    let table = Table::default();
     set_keeping(&table, view(1, 0b111), true, 0);
     assert!(!admitted(&table, view(1, 0b111), 100 * MS));
     counted(&table, 1, 100 * MS, 100 * MS);
@@ -386,7 +357,7 @@ fn what_is_started_waits_for_grants_of_its_view() {
 
 #[test]
 fn only_views_with_a_quorum_are_in_front_and_a_restart_remembers() {
-    let table = Table::new();
+    let table = Table::default();
     let fronts = [(3, 0b011), (4, 0b001), (6, 0b110)].map(|(epoch, members)| {
         set_keeping(&table, view(epoch, members), true, 0);
         front(&table)

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::Drop;
-use ringbeat_common::event::{Event, LEASE_CELL};
+use ringbeat_common::event::Event;
 use ringbeat_common::frame::{Frame, Kind, flags};
-use ringbeat_common::lease::{self, Installation, Serving, Words};
+use ringbeat_common::lease::{self, Counted, Installation, Serving, Words};
 use ringbeat_common::limits::{TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS, cell};
 use ringbeat_common::maps::{Latch, Node, latch};
 use ringbeat_common::slot::{Local, Slot, Snapshot};
+use ringbeat_common::userspace;
 use ringbeat_common::view::View;
-use ringbeat_common::watch::{Credit, Survey, Watch, after_proof, state};
+use ringbeat_common::watch::{Credit, Survey, Watch, state};
 use ringbeat_core::detector::LinkTimes;
-use ringbeat_core::failover::has_lease;
 use ringbeat_core::node::supervisor::{self, Handover};
 
 use crate::splitmix::SplitMix;
@@ -67,8 +67,6 @@ pub(crate) struct Kernel {
     pub(crate) broken: Broken,
     /// The peers that get probes.
     aimed: u64,
-    /// What the last event of the lease said.
-    has_lease: bool,
     random: SplitMix,
 }
 
@@ -98,11 +96,10 @@ impl Kernel {
             vec![Cell { watch, ..Cell::default() }; slots]
         });
         Self {
-            table: Box::new(Table::new()),
+            table: Box::default(),
             functions: Functions::whole(),
             now_ns,
             aimed: 0,
-            has_lease: false,
             random: SplitMix::new(incarnation ^ now_ns),
             node,
             latch: Latch { state: latch::ALIVE, registered_ns: now_ns, beat_ns: now_ns, ..Latch::default() },
@@ -177,23 +174,10 @@ impl Kernel {
             self.call(Call::Ended { serving, slot, now_ns });
         } else if frame.flags() & flags::GRANT != 0 {
             let view = View { epoch: frame.view_epoch(), members: frame.view_members(), rest: frame.0[9] };
-            self.call(Call::Count { serving, slot, view, stamp_ns: frame.returned(), now_ns });
-            self.report_lease(now_ns);
-        }
-    }
-
-    fn report_lease(&mut self, now_ns: u64) {
-        let is_valid = has_lease(self, now_ns);
-        if std::mem::replace(&mut self.has_lease, is_valid) != is_valid {
-            let (incarnation, to) = (self.load(lease::GENERATION), is_valid.into());
-            self.events.push(Event {
-                stamp_ns: now_ns,
-                cell: LEASE_CELL,
-                to,
-                incarnation,
-                heard_ns: now_ns,
-                ..Event::default()
-            });
+            let counted = self.call(Call::Count { serving, slot, view, stamp_ns: frame.returned(), now_ns });
+            if matches!(counted, Gave::Counted(Counted::Gained)) {
+                self.events.push(userspace::lease_gained(self, serving.generation, now_ns));
+            }
         }
     }
 
@@ -235,7 +219,8 @@ impl Kernel {
         }
         let proves = slot.accept(frame, &local)?;
         if proves {
-            self.seen(frame, now_ns);
+            let watch = &mut self.cells[link][usize::from(frame.sender())].watch;
+            self.events.extend(userspace::hear(watch, cell(frame.link(), frame.sender()), frame, now_ns));
             self.count(frame, serving, now_ns);
         }
         let is_probe = frame.kind() == Kind::Probe as u8;
@@ -258,30 +243,6 @@ impl Kernel {
         Ok((proves, answer))
     }
 
-    fn seen(&mut self, frame: &Frame, now_ns: u64) {
-        let (link, slot) = (frame.link(), frame.sender());
-        let watch = &mut self.cells[usize::from(link)][usize::from(slot)].watch;
-        let before = *watch;
-        watch.heard_ns = now_ns;
-        watch.unanswered_ns = 0;
-        watch.state = after_proof(before.state, frame.flags(), frame.daemon_age_us());
-        if watch.state != before.state {
-            self.events.push(Event {
-                stamp_ns: now_ns,
-                cell: cell(link, slot) as u32,
-                by_timer: 0,
-                from: before.state,
-                to: watch.state,
-                heard_ns: before.heard_ns,
-                unanswered_ns: before.unanswered_ns,
-                credit_ns: 0,
-                incarnation: frame.incarnation(),
-                daemon_age_us: frame.daemon_age_us(),
-                flags: u32::from(frame.flags()),
-            });
-        }
-    }
-
     /// The timer; leaves the time of its next run in `next_ns`.
     pub(crate) fn tick(&mut self, now_ns: u64) {
         if self.broken != Broken::Credit {
@@ -301,29 +262,11 @@ impl Kernel {
         let mut earliest_ns = now_ns + TICK_MAX_NS;
         for (link, cells) in self.cells.iter_mut().enumerate() {
             for (slot, Cell { watch, .. }) in cells.iter_mut().enumerate() {
-                if watch.state & state::HEARD == 0 || watch.unanswered_ns == 0 {
-                    continue;
-                }
-                if !watch.is_late(now_ns, credit_ns) {
-                    earliest_ns = earliest_ns.min(watch.expires_ns(credit_ns));
-                    continue;
-                }
-                let to = watch.state & !state::HEARD;
-                self.events.push(Event {
-                    stamp_ns: now_ns,
-                    cell: cell(link as u8, slot as u8) as u32,
-                    by_timer: 1,
-                    from: watch.state,
-                    to,
-                    heard_ns: watch.heard_ns,
-                    unanswered_ns: watch.unanswered_ns,
-                    credit_ns,
-                    ..Event::default()
-                });
-                watch.state = to;
+                let index = cell(link as u8, slot as u8);
+                self.events.extend(userspace::expire(watch, index, credit_ns, now_ns, &mut earliest_ns));
             }
         }
-        self.report_lease(now_ns);
+        self.events.extend(userspace::lease_lapsed(&*self.table, now_ns));
         let interval_ns = self.node.interval_min_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
         if self.grid_ns <= now_ns {
             self.grid_ns += ((now_ns - self.grid_ns) / interval_ns + 1) * interval_ns;

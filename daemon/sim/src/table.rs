@@ -7,44 +7,13 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use ringbeat_common::lease::{
-    self, Ballot, Counted, Installation, LEASE_WORDS, Rule, Serving, Stamped, Whole, Words, adopt_closed,
-};
+use ringbeat_common::lease::{self, Ballot, Counted, Installation, Rule, Serving, Stamped, Whole, Words};
 use ringbeat_common::limits::NODES_MAX;
+pub(crate) use ringbeat_common::userspace::LocalTable as Table;
 use ringbeat_common::view::View;
 
 /// Accesses of a call that nobody stops.
 pub(crate) const ALL: usize = usize::MAX;
-
-/// A node's words.
-pub(crate) struct Table([Cell<u64>; LEASE_WORDS]);
-
-impl Table {
-    /// As after boot.
-    pub(crate) fn new() -> Self {
-        let table = Self([const { Cell::new(0) }; LEASE_WORDS]);
-        adopt_closed(&table);
-        table
-    }
-}
-
-impl Words for Table {
-    fn load(&self, at: usize) -> u64 {
-        self.0[at].get()
-    }
-
-    fn store(&self, at: usize, value: u64) {
-        self.0[at].set(value);
-    }
-
-    fn swap_if(&self, at: usize, old: u64, new: u64) -> bool {
-        let is = self.0[at].get() == old;
-        if is {
-            self.0[at].set(new);
-        }
-        is
-    }
-}
 
 /// How a program counts what it was granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,6 +186,7 @@ pub(crate) enum Call {
 pub(crate) enum Gave {
     Serving(Serving),
     Granted(bool),
+    Counted(Counted),
     NotBefore(u64),
     Opened(bool),
     Nothing,
@@ -257,8 +227,7 @@ impl Progress {
                 Gave::Granted((functions.grant)(&words, serving, *slot, *received_ns, *now_ns))
             }
             Call::Count { serving, slot, view, stamp_ns, now_ns } => {
-                (functions.count)(&words, serving, *slot, view, *stamp_ns, *now_ns);
-                Gave::Nothing
+                Gave::Counted((functions.count)(&words, serving, *slot, view, *stamp_ns, *now_ns))
             }
             Call::Ended { serving, slot, now_ns } => {
                 (functions.ended)(&words, serving, *slot, *now_ns);

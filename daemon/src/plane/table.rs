@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::{DROPS_MAX, Drop};
-use ringbeat_common::event::{Event, LEASE_CELL};
+use ringbeat_common::event::Event;
 use ringbeat_common::frame::{Frame, Kind, VERSION, flags};
 use ringbeat_common::histogram::Histogram;
 use ringbeat_common::lease::{self, Counted, Serving, Whole};
@@ -18,8 +18,9 @@ use ringbeat_common::limits::{
 use ringbeat_common::maps::{Counters, Latch, Node, Tick, Trips, latch};
 use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::test_session::{self, cell_row};
+use ringbeat_common::userspace;
 use ringbeat_common::view::View;
-use ringbeat_common::watch::{Survey, Watch, after_proof, state};
+use ringbeat_common::watch::{Survey, Watch, state};
 
 use super::lease::{LeaseCells, LeaseMemory};
 use super::test_table::TestTable;
@@ -217,48 +218,17 @@ impl Table {
             let view = View { epoch: frame.view_epoch(), members: frame.view_members(), rest: frame.0[9] };
             let (slot, stamp_ns) = (frame.sender(), frame.returned());
             if lease::count::<Whole, _>(&words, serving, slot, &view, stamp_ns, now_ns) == Counted::Gained {
-                let until_ns = words.until_ns();
-                self.tell_lease(1, now_ns, until_ns, serving.generation);
+                self.tell(userspace::lease_gained(&words, serving.generation, now_ns));
             }
         }
     }
 
-    fn tell_lease(&mut self, to: u64, now_ns: u64, until_ns: u64, generation: u64) {
-        self.tell(Event {
-            stamp_ns: now_ns,
-            cell: LEASE_CELL,
-            by_timer: u32::from(to == 0),
-            from: to ^ 1,
-            to,
-            heard_ns: until_ns,
-            incarnation: generation,
-            ..Event::default()
-        });
-    }
-
     fn seen(&mut self, frame: &Frame, index: usize, now_ns: u64) {
         let watch = &mut self.watches[index];
-        let before = *watch;
-        watch.heard_ns = now_ns;
-        watch.unanswered_ns = 0;
-        if before.heard_ns != 0 {
-            self.trips[index].silence.record(now_ns.saturating_sub(before.heard_ns));
+        if watch.heard_ns != 0 {
+            self.trips[index].silence.record(now_ns.saturating_sub(watch.heard_ns));
         }
-        watch.state = after_proof(before.state, frame.flags(), frame.daemon_age_us());
-        if watch.state != before.state {
-            let event = Event {
-                stamp_ns: now_ns,
-                cell: index as u32,
-                by_timer: 0,
-                from: before.state,
-                to: watch.state,
-                heard_ns: before.heard_ns,
-                unanswered_ns: before.unanswered_ns,
-                credit_ns: 0,
-                incarnation: frame.incarnation(),
-                daemon_age_us: frame.daemon_age_us(),
-                flags: u32::from(frame.flags()),
-            };
+        if let Some(event) = userspace::hear(watch, index, frame, now_ns) {
             self.tell(event);
         }
     }
@@ -317,33 +287,16 @@ impl Table {
         let survey = Survey::of(cells, tick.credit.ns, now_ns + TICK_MAX_NS);
         tick.credit = tick.credit.after_silence(&survey, now_ns);
         let credit_ns = tick.credit.ns;
-        let words = LeaseCells(&self.lease);
-        if let Some(until_us) = lease::lapsed(&words, now_ns) {
-            let generation = lease::serving(&words).generation;
-            self.tell_lease(0, now_ns, until_us * 1000, generation);
+        if let Some(event) = userspace::lease_lapsed(&LeaseCells(&self.lease), now_ns) {
+            self.tell(event);
         }
         let mut next_ns = now_ns + self.node.interval_min_ns.clamp(TICK_MIN_NS, TICK_MAX_NS);
         for index in 0..SLOTS_MAX {
-            let watch = self.watches[index];
-            if watch.state & state::HEARD == 0 || watch.unanswered_ns == 0 {
-                continue;
+            if let Some(event) =
+                userspace::expire(&mut self.watches[index], index, credit_ns, now_ns, &mut next_ns)
+            {
+                self.tell(event);
             }
-            if !watch.is_late(now_ns, credit_ns) {
-                next_ns = next_ns.min(watch.expires_ns(credit_ns));
-                continue;
-            }
-            self.watches[index].state &= !state::HEARD;
-            self.tell(Event {
-                stamp_ns: now_ns,
-                cell: index as u32,
-                by_timer: 1,
-                from: watch.state,
-                to: watch.state & !state::HEARD,
-                heard_ns: watch.heard_ns,
-                unanswered_ns: watch.unanswered_ns,
-                credit_ns,
-                ..Event::default()
-            });
         }
         next_ns.max(now_ns + TICK_MIN_NS)
     }

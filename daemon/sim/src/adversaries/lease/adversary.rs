@@ -7,7 +7,6 @@ use crate::adversaries::lease::plan::{FAULTS, Fault, INTERVAL_NS, Mutation, RESO
 use crate::adversaries::lease::services::Part;
 use crate::adversaries::lease::tally::Met;
 use crate::adversaries::lease::world::{Ghost, Happening, NOBODY, Proposal, World, trace};
-use crate::table::Table;
 
 impl World<'_> {
     /// The next fault, and the one after it.
@@ -147,7 +146,7 @@ impl World<'_> {
             return;
         }
         let state = &mut self.nodes[node];
-        let table = std::mem::replace(&mut state.table, Box::new(Table::new()));
+        let table = std::mem::replace(&mut state.table, Box::default());
         let (latch, clock, runs) = (state.latch, state.clock.clone(), state.part == Part::Runs);
         if (0..RESOURCES_MAX).any(|resource| usize::from(self.last_holder[resource]) == node) {
             self.tally.met(Met::ReplacedHolder);
@@ -165,7 +164,7 @@ impl World<'_> {
         state.has_pins = false;
         state.part = Part::Stopped;
         // The old kernel is gone with everything that it had.
-        *state.table = crate::table::Table::new();
+        *state.table = crate::table::Table::default();
         state.door.incarnation = 0;
         state.latch = Latch { state: latch::OPEN, ..Latch::default() };
         state.clock = crate::clock::Skewed::new(self.now_ns, 1_000_000, rate);

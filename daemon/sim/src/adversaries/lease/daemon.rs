@@ -149,7 +149,7 @@ impl World<'_> {
         state.door.incarnation = 0;
         daemon.incarnation = (state.lives << 32) | 7;
         if !state.has_pins {
-            *state.table = Table::new();
+            *state.table = Table::default();
             state.has_pins = true;
             if mutation != Mutation::QuietSkipped && !first {
                 daemon.quiet_until_ns =

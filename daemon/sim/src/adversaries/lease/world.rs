@@ -219,7 +219,7 @@ impl<'a> World<'a> {
         for own in 0..world.plan.nodes {
             let rate = world.rate();
             let node = Node {
-                table: Box::new(Table::new()),
+                table: Box::default(),
                 latch: Latch { state: latch::OPEN, ..Latch::default() },
                 door: Door { slot: own as u64, ..Door::default() },
                 slots: vec![Slot::default(); cells],
