@@ -10,6 +10,7 @@ use ringbeat_config::Config;
 use ringbeat_control::{BuildReport, ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, Question};
+use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Alert, Desired};
@@ -17,7 +18,6 @@ use ringbeat_core::state::{Change, Entry, History, Outcome, ProposeError, Standi
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use tokio::sync::oneshot;
 
-use crate::address::AddressOptions;
 use crate::keys::Keys;
 use crate::sockets::LinkPath;
 

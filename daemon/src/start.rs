@@ -13,14 +13,15 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use ringbeat_agents::Tree;
-use ringbeat_config::{Config, KeyFiles};
+use ringbeat_config::{Config, KeyFiles, Service};
+use ringbeat_core::node::floating::inherited;
 use ringbeat_core::node::supervisor::EarlierLeases;
 use ringbeat_mailbox::Wake;
 
 use self::plane::{ChosenPlane, PlaneSetup};
 use self::successor::SuccessorCheck;
 pub use self::successor::check;
-use crate::address::Actions;
+use crate::address::AddressThread;
 use crate::agreed;
 use crate::control;
 use crate::corosync::{self, CorosyncService};
@@ -44,7 +45,7 @@ use crate::plane::{Identity, Others, Plane, PlaneLink};
 use crate::reload::Reloader;
 use crate::reserve::{self, Reserve};
 use crate::ring::{self, RingError, RingPlane};
-use crate::runtime::{AddressHolder, KernelPort, NodeInfo, Runtime, StateFiles, Threads, inherited};
+use crate::runtime::{AddressPort, KernelPort, NodeInfo, Runtime, StateFiles, Threads};
 use crate::scheduling;
 use crate::source::{self, cgroup_name, load};
 use crate::standing::KeptStanding;
@@ -52,6 +53,7 @@ use crate::stop::{self, Stop};
 use crate::sys::clock::boot_ns;
 use crate::sys::host::hostname;
 use crate::sys::realtime::{self, FAILOVER_PRIORITY, LOOP_PRIORITY, RING_PRIORITY, STORE_PRIORITY};
+use crate::sys::socket::{interface_index, interface_name};
 use crate::sys::sysrq::Sysrq;
 use crate::witness;
 
@@ -115,7 +117,7 @@ fn start_daemon(
         electorate.outgoing().map(|(in_force, _)| in_force.quorum()).into_iter().chain([config.quorum()]);
     let standing = KeptStanding::open(config.cluster().state(), rules)
         .map_err(|error| Refusal::new(Exit::State, &error))?;
-    let mut actions = actions(&config, &network.interfaces, &wake)?;
+    let actions = actions(&config, &network.interfaces, &wake)?;
     witness::nothing_left(&config)?;
     // Between the steps, so that what they take does not add up.
     let mut relocked = witness::shed(&config);
@@ -127,7 +129,7 @@ fn start_daemon(
         watcher: &mut watcher,
         book: &book,
         granted: &granted,
-        actions: actions.as_mut(),
+        actions: actions.as_ref(),
         interfaces: &network.interfaces,
         warnings: &mut warnings,
     };
@@ -152,7 +154,9 @@ fn start_daemon(
     let cgroups = homes.cgroups.clone();
     let inherited = match &plane {
         // Who cannot look after the gates goes on with nothing.
-        Plane::Kernel(kernel) if others.is_some() => inherited(kernel),
+        Plane::Kernel(kernel) if others.is_some() && kernel.adopted().is_some() => {
+            inherited(&kernel.gates.desired().entries(), interface_name)
+        }
         _ => Vec::new(),
     };
     plane.lease().set_slack(config.cluster().gate_slack_us());
@@ -286,7 +290,7 @@ fn start_daemon(
         warnings.push(format!("the main loop runs with normal scheduling: {error}"));
         loop_is_normal = true;
     }
-    let holder = AddressHolder::new(
+    let holder = AddressPort::new(
         &config,
         actions,
         others,
@@ -354,7 +358,11 @@ fn homes(config: &Config, plane: &mut Plane, support: &mut KernelSupport) -> Hom
 }
 
 /// The thread that holds addresses, if there can be any.
-fn actions(config: &Config, interfaces: &InterfaceTable, wake: &Wake) -> Result<Option<Actions>, Refusal> {
+fn actions(
+    config: &Config,
+    interfaces: &InterfaceTable,
+    wake: &Wake,
+) -> Result<Option<AddressThread>, Refusal> {
     if config.own().witness() && config.services().is_empty() {
         return Ok(None);
     }
@@ -364,7 +372,7 @@ fn actions(config: &Config, interfaces: &InterfaceTable, wake: &Wake) -> Result<
             tracing::info!(%error, "cannot set real-time scheduling for the address thread");
         }
     };
-    let started = Actions::start(config.services(), interfaces, wake, enter);
+    let started = AddressThread::start(interfaces, wake, enter);
     started
         .map(Some)
         .map_err(|error| Refusal::because(Exit::Failed, format!("cannot start the address thread: {error}")))
@@ -391,7 +399,8 @@ fn leased(config: &Config, interfaces: &InterfaceTable) -> Result<(Vec<IpAddr>, 
 /// Takes off what a former daemon left on the interfaces, its own addresses `former` too. Until that is done, no gate
 /// may go. What was taken over stays where it is held: `adopted` says where addresses of the desired state are.
 fn clear_addresses(
-    actions: Option<&mut Actions>,
+    actions: Option<&AddressThread>,
+    services: &[Service],
     interfaces: &InterfaceTable,
     former: &[IpAddr],
     adopted: Option<Vec<(IpAddr, u32)>>,
@@ -402,20 +411,21 @@ fn clear_addresses(
             format!("cannot remove the floating IPs that a previous daemon left: {error}"),
         )
     };
-    let clear = |actions: &mut Actions| {
-        let cleared = match adopted {
-            Some(held) => actions.clear_strays(former, held),
-            None => actions.clear(former),
-        };
-        cleared.map_err(|error| failed(&error))
-    };
+    let here = services.iter().filter_map(|service| {
+        let interface = interfaces.choose(service.interface(), service.address()).ok()?;
+        Some((service.address(), interface_index(&interface).ok()?))
+    });
+    let kept = adopted.map(|held| here.chain(held).collect()).unwrap_or_default();
+    let gone = services.iter().map(Service::address).chain(former.iter().copied()).collect();
+    let clear =
+        |thread: &AddressThread| thread.clear(gone, kept, BTreeSet::new()).map_err(|error| failed(&error));
     match actions {
         Some(actions) => clear(actions),
         None if former.is_empty() => Ok(()),
         // This daemon has none of its own.
         None => clear(
-            &mut Wake::new()
-                .and_then(|wake| Actions::start(&[], interfaces, &wake, || {}))
+            &Wake::new()
+                .and_then(|wake| AddressThread::start(interfaces, &wake, || {}))
                 .map_err(|error| failed(&error))?,
         ),
     }
@@ -442,7 +452,13 @@ pub fn clear_pins(path: &Path) -> Result<(), Refusal> {
     let interfaces = InterfaceTable::default();
     let (former, _) = leased(&config, &interfaces)?;
     let wake = Wake::new().map_err(|error| Refusal::new(Exit::Failed, &error))?;
-    clear_addresses(actions(&config, &interfaces, &wake)?.as_mut(), &interfaces, &former, None)?;
+    clear_addresses(
+        actions(&config, &interfaces, &wake)?.as_ref(),
+        config.services(),
+        &interfaces,
+        &former,
+        None,
+    )?;
     Pins::remove_home(Path::new(BPFFS), config.cluster().name()).map_err(|error| {
         Refusal::because(Exit::Pins, format!("cannot clear the BPF pins in {BPFFS}: {error}"))
     })

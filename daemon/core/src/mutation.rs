@@ -235,4 +235,8 @@ pub enum Mutation {
     MasterNotRepeated,
     /// A restarted member is taken to know that no other nodes have served.
     ContinuityAssumed,
+    /// An address is added before it has an entry in the gate table.
+    AddedWithoutGate,
+    /// An `[[address]]` is not announced when its gate opens.
+    OpenedUnannounced,
 }

@@ -12,7 +12,7 @@ use crate::table::Table;
 #[test]
 fn unknown_promises_are_awaited_for_the_longest_possible_lease() {
     let quiet = |longest_ns, now_ns| {
-        EarlierLeases { has_table: false, is_clean: false, longest_ns }.recover(&Table::new(), now_ns)
+        EarlierLeases { has_table: false, is_clean: false, longest_ns }.recover(&Table::default(), now_ns)
     };
     assert_eq!(quiet(0, 0), 2_500_000_000);
     assert_eq!(quiet(0, 90_000_000_000), 92_500_000_000, "a long uptime does not shorten it");

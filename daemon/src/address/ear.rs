@@ -1,7 +1,7 @@
 //! What others on the network say of a service address: ARP for IPv4, neighbour discovery for IPv6.
 //!
 //! The second is heard through a raw socket with a filter, so the kernel hands over nothing but such messages, and
-//! other packets of the interface pay nothing. Deliberately not there: what to make of a claim; `place` knows that.
+//! other packets of the interface pay nothing.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

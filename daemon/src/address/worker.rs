@@ -1,83 +1,69 @@
-//! The thread's own loop: orders, what is due, and what the kernel and the neighbours say of the addresses.
+//! The address thread's loop: commands, notifications of the kernel, and claims of other hosts.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
+use ringbeat_core::node::floating::{Addition, Command, Placement, Presence, Removal, Report, Ticket};
 use ringbeat_mailbox::{Mailbox, Sender};
 use tokio::io::unix::AsyncFd;
 
+use super::Job;
 use super::ear::Ear;
 use super::lines::Lines;
 use super::notes::{LinkChanges, Notes};
-use super::place::{Place, Wish};
 use super::promotion::{ahead_of_host, remove_alone};
 use super::reset::ResetHandle;
-use super::routes::RouteKeeper;
+use super::routes::RouteWriter;
 use super::sweep::Sweep;
 use super::wire::Claim;
-use super::{Done, Order};
 use crate::carrier::LOOPBACK;
-use crate::netlink::GROUP_LINK;
-use crate::netlink::{Found, GROUPS_ADDRESS, Netlink, NetlinkError};
+use crate::netlink::{Found, GROUP_LINK, GROUPS_ADDRESS, Netlink, NetlinkError};
 use crate::network::InterfaceTable;
 use crate::sys::clock::boot_ns;
-use crate::sys::socket::interface_index;
 
-/// What has failed is tried again so often, as long as nobody calls it off.
-const AGAIN: Duration = Duration::from_millis(100);
-/// An announcement waits so long for room in the socket's buffer.
-const RESEND: Duration = Duration::from_millis(5);
-/// What is still so is told again: in the meantime somebody else may have become able.
-const TELL_AGAIN: Duration = Duration::from_secs(1);
-/// So many looks in a row that show nothing are no accident.
-const BLIND_MAX: u32 = 5;
-/// Between two looks at what is on the interfaces, should the kernel have said nothing.
-const LOOK: Duration = Duration::from_secs(1);
-/// Between two looks at the least, however much it says.
-const LOOK_LEAST: Duration = Duration::from_millis(10);
+/// Claims that are reported for each address between two verifications, so that a flood does not reach the main loop.
+const CLAIMS_MAX: u32 = 8;
 
-/// What the thread works on.
-pub(super) struct Worker<'teller> {
-    /// By the numbers that the main loop knows them by.
-    places: BTreeMap<usize, Place>,
-    /// Standby addresses that are still to be added.
-    staging: VecDeque<usize>,
-    lines: Lines,
-    routes: RouteKeeper,
-    resets: ResetHandle,
-    interfaces: InterfaceTable,
-    /// A dump of all addresses, made at most once each time that the thread wakes: many may be taken over at once.
-    dump: Option<Vec<Found>>,
-    teller: &'teller Sender<Done>,
-    /// Looks in a row that have shown nothing.
-    blind: u32,
+/// An address whose claims are reported.
+struct Watched {
+    ifindex: u32,
+    claims: u32,
 }
 
-impl<'teller> Worker<'teller> {
-    pub(super) fn new(
-        places: BTreeMap<usize, Place>,
+pub(super) struct Worker<'a> {
+    netlink: Netlink,
+    lines: Lines,
+    routes: RouteWriter,
+    resets: ResetHandle,
+    interfaces: InterfaceTable,
+    reporter: &'a Sender<Report>,
+    watched: BTreeMap<IpAddr, Watched>,
+    /// A list of all addresses, made at most once each time that the thread wakes: many may be taken over at once.
+    dump: Option<Vec<Found>>,
+    is_change_reported: bool,
+}
+
+impl<'a> Worker<'a> {
+    /// Runs until the main loop has gone. It fails only if netlink cannot be opened.
+    pub(super) async fn run(
         interfaces: InterfaceTable,
-        teller: &'teller Sender<Done>,
-    ) -> Self {
-        Self {
-            places,
-            staging: VecDeque::new(),
+        reporter: &'a Sender<Report>,
+        mut jobs: Mailbox<Job>,
+    ) -> Result<(), NetlinkError> {
+        let mut worker = Self {
+            netlink: Netlink::open()?,
             lines: Lines::default(),
-            routes: RouteKeeper::default(),
+            routes: RouteWriter::default(),
             resets: ResetHandle::default(),
             interfaces,
+            reporter,
+            watched: BTreeMap::new(),
             dump: None,
-            teller,
-            blind: 0,
-        }
-    }
-
-    /// Runs until nobody orders any more. An error is that there is no netlink to begin with.
-    pub(super) async fn run(mut self, mut orders: Mailbox<Order>) -> Result<(), NetlinkError> {
-        let mut netlink = Netlink::open()?;
-        let notes = Notes::listen(GROUPS_ADDRESS)
+            is_change_reported: false,
+        };
+        let addresses = Notes::listen(GROUPS_ADDRESS)
             .inspect_err(|error| tracing::warn!(%error, "cannot subscribe to address changes; polling once a second instead"))
             .ok();
         // A socket of its own, so that a flood of addresses does not displace these.
@@ -85,261 +71,135 @@ impl<'teller> Worker<'teller> {
             .inspect_err(|error| tracing::warn!(%error, "cannot subscribe to interface changes; floating IPs are not announced again when an \
                  interface comes up"))
             .ok();
-        let mut looked = Instant::now();
-        let mut look_at = looked + LOOK;
         loop {
-            let holds = self.places.values().any(|place| place.held_since.is_some());
-            let due = self.places.values().filter_map(Place::due);
-            let due = due.chain(holds.then_some(look_at)).min();
-            let ears = self.ears();
-            self.dump = None;
+            let ears = worker.ears();
+            worker.dump = None;
             tokio::select! {
-                order = orders.recv() => match order {
-                    Some(order) => self.carry_out_all(order, &mut orders, &mut netlink),
+                job = jobs.recv() => match job {
+                    Some(job) => std::iter::once(job)
+                        .chain(std::iter::from_fn(|| jobs.take()))
+                        .for_each(|job| worker.work(job)),
                     None => return Ok(()),
                 },
-                () = until(due) => {}
-                _ = some(notes.as_ref()) => look_at = look_at.min(looked + LOOK_LEAST),
-                changes = some(links.as_ref()) => self.announce_on(&changes),
-                claim = hear(&ears) => self.take(claim),
-            }
-            let now = Instant::now();
-            if look_at <= now {
-                (looked, look_at) = (now, now + LOOK);
-                self.look(&mut netlink, now);
-            }
-            self.work(&mut netlink);
-        }
-    }
-
-    /// Where many come over together, the first is not to wait for the last. Releases in a row share one sweep.
-    fn carry_out_all(&mut self, first: Order, orders: &mut Mailbox<Order>, netlink: &mut Netlink) {
-        let (mut next, mut is_releasing) = (Some(first), false);
-        while let Some(order) = next {
-            let was_releasing = std::mem::replace(&mut is_releasing, matches!(order, Order::Release(_)));
-            if was_releasing && !is_releasing {
-                self.work(netlink);
-            }
-            let is_urgent = matches!(order, Order::Hold { .. });
-            self.carry_out(order, netlink);
-            if is_urgent {
-                self.work(netlink);
-            }
-            next = orders.take();
-            if next.is_none() && is_releasing && !self.staging.is_empty() {
-                self.work(netlink);
-            }
-            while next.is_none()
-                && let Some(index) = self.staging.pop_front()
-            {
-                self.add_standby(index, netlink);
-                next = orders.take();
-            }
-        }
-    }
-
-    fn add_standby(&mut self, index: usize, netlink: &mut Netlink) {
-        let Some(place) = self.places.get_mut(&index).filter(|place| place.is_standby) else { return };
-        place.try_at = Some(Instant::now());
-        // Its socket is ready before the first announcement needs it.
-        if let Wish::Held(ifindex) = place.wish {
-            self.lines.prepare(ifindex);
-        }
-        self.work_on(index, netlink);
-    }
-
-    fn activate(&mut self, indices: &[usize], netlink: &mut Netlink) {
-        let now = Instant::now();
-        for index in indices {
-            let Some(place) = self.places.get_mut(index).filter(|place| place.is_standby) else { continue };
-            (place.is_standby, place.try_at) = (false, Some(now));
-            place.announce_from(now);
-            self.announce_if_due(*index);
-        }
-        // Those that were not added yet are silent until they are.
-        let is_added = |index: &usize| self.places.get(index).is_some_and(|place| place.held_since.is_some());
-        let (added, missing): (Vec<usize>, Vec<usize>) = indices.iter().copied().partition(is_added);
-        missing.into_iter().chain(added).for_each(|index| self.work_on(index, netlink));
-    }
-
-    fn sweep(&self, gone: BTreeSet<IpAddr>) -> Sweep {
-        let added = self.places.values().filter(|place| gone.contains(&place.address.addr()));
-        let added = added.filter_map(Place::added).collect();
-        Sweep { gone, kept: BTreeSet::new(), added, interfaces: self.interfaces.clone() }
-    }
-
-    /// A new MAC address, a bond's failover or a carrier that is back may leave neighbours and switches with stale entries.
-    fn announce_on(&mut self, changes: &LinkChanges) {
-        let now = Instant::now();
-        let held = self.places.values_mut().filter(|place| place.held_on().is_some_and(|it| changes.has(it)));
-        held.for_each(|place| place.announce_from(now));
-    }
-
-    fn carry_out(&mut self, order: Order, netlink: &mut Netlink) {
-        match order {
-            Order::Take { index, address, interface } => {
-                self.places.insert(index, Place::new(address, &interface));
-            }
-            Order::Forget(index) => {
-                self.report_release(index);
-                self.places.remove(&index);
-            }
-            Order::ReportTo(resets) => self.resets = resets,
-            Order::Configure(options) => {
-                // After a graceful restart, the configuration may come later than the announcements that the reset thread waits for.
-                let added = self.resets.configure(&options.resetting);
-                let missed = self.places.values_mut().filter(|it| added.contains(&it.address.addr()));
-                missed.filter(|it| it.is_announced()).for_each(|it| it.announce_from(Instant::now()));
-                self.routes.configure(options);
-                self.remove_unwanted_routes(netlink);
-            }
-            Order::Hold { index, ifindex, announced } => {
-                self.wish(index, Wish::Held(ifindex));
-                if announced {
-                    self.announce(index);
-                }
-            }
-            Order::Release(index) => {
-                self.report_release(index);
-                self.wish(index, Wish::Gone);
-            }
-            Order::Stage { index, ifindex } => {
-                let Some(place) = self.places.get_mut(&index) else { return };
-                place.wish(Wish::Held(ifindex));
-                (place.is_standby, place.try_at) = (true, None);
-                self.staging.push_back(index);
-            }
-            Order::Activate(indices) => self.activate(&indices, netlink),
-            Order::Announce(index) => self.announce(index),
-            Order::AnnounceAll => {
-                let now = Instant::now();
-                self.places.values_mut().for_each(|place| place.announce_from(now));
-            }
-            Order::Clear(extra) => {
-                self.places.values_mut().for_each(|place| place.wish(Wish::Nothing));
-                self.remove_unwanted_routes(netlink);
-                let own = self.places.values().map(|place| place.address.addr());
-                let sweep = self.sweep(own.chain(extra).collect());
-                self.teller.send(Done::Cleared(sweep.run(netlink)));
-            }
-            Order::ClearStrays { extra, held } => {
-                let own = self.places.values().map(|place| place.address.addr());
-                let here = self.places.values().filter_map(|place| {
-                    Some((place.address.addr(), interface_index(&place.interface).ok()?))
-                });
-                let sweep =
-                    Sweep { kept: here.chain(held).collect(), ..self.sweep(own.chain(extra).collect()) };
-                self.teller.send(Done::Cleared(sweep.run(netlink)));
-            }
-        }
-    }
-
-    fn remove_unwanted_routes(&mut self, netlink: &mut Netlink) {
-        let held =
-            self.places.values().filter(|place| matches!(place.wish, Wish::Held(_)) && !place.is_standby);
-        self.routes.remove_unwanted(held.map(|place| place.address.addr()), netlink);
-    }
-
-    fn report_release(&self, index: usize) {
-        if let Some(place) = self.places.get(&index).filter(|place| place.is_announced()) {
-            self.resets.released(place.address.addr());
-        }
-    }
-
-    fn wish(&mut self, index: usize, wish: Wish) {
-        if let Some(place) = self.places.get_mut(&index) {
-            place.wish(wish);
-        }
-    }
-
-    fn announce(&mut self, index: usize) {
-        if let Some(place) = self.places.get_mut(&index) {
-            place.announce_from(Instant::now());
-        }
-    }
-
-    /// The sockets of those that are held.
-    fn ears(&self) -> Vec<Arc<AsyncFd<Ear>>> {
-        let held = self.places.values().filter_map(|place| Some((place.held_on()?, place.address.addr())));
-        let lines: BTreeMap<_, _> =
-            held.map(|(ifindex, address)| ((ifindex, address.is_ipv6()), address)).collect();
-        let ears = lines.into_iter().filter_map(|((ifindex, _), address)| self.lines.ear(address, ifindex));
-        ears.cloned().collect()
-    }
-
-    /// Wishes and announcements that are due.
-    fn work(&mut self, netlink: &mut Netlink) {
-        let now = Instant::now();
-        let is_due =
-            |(index, place): (&usize, &Place)| place.due().is_some_and(|at| at <= now).then_some(*index);
-        let due: Vec<usize> = self.places.iter().filter_map(is_due).collect();
-        let (going, staying): (Vec<usize>, Vec<usize>) =
-            due.into_iter().partition(|index| self.places[index].wish == Wish::Gone);
-        self.release(&going, netlink);
-        for index in staying {
-            self.work_on(index, netlink);
-        }
-    }
-
-    /// Takes addresses off, wherever they are; tells of each that it is nowhere, or what is left.
-    fn release(&mut self, going: &[usize], netlink: &mut Netlink) {
-        if going.is_empty() {
-            return;
-        }
-        self.remove_unwanted_routes(netlink);
-        let left =
-            self.sweep(going.iter().map(|index| self.places[index].address.addr()).collect()).remove(netlink);
-        for &index in going {
-            let Some(place) = self.places.get_mut(&index) else { continue };
-            match left.as_ref().map_or_else(Some, |left| left.get(&place.address.addr())) {
-                Some(why) => retry(place, Done::Stuck { index, why: why.clone() }, self.teller),
-                None => {
-                    place.wish(Wish::Nothing);
-                    place.added_on = None;
-                    self.teller.send(Done::Released { index, stamp_ns: boot_ns() });
-                }
-            }
-        }
-    }
-
-    fn work_on(&mut self, index: usize, netlink: &mut Netlink) {
-        let Some(place) = self.places.get_mut(&index) else { return };
-        if place.try_at.take_if(|at| *at <= Instant::now()).is_some()
-            && let Wish::Held(ifindex) = place.wish
-        {
-            let address = place.address.addr();
-            match add(place, ifindex, self.routes.label(address), (&self.interfaces, &mut self.dump), netlink)
-            {
-                Ok(()) => {
-                    (place.held_since, place.added_on) = (Some(Instant::now()), Some(ifindex));
-                    let was_taken_away = std::mem::take(&mut place.is_taken_away);
-                    let done = Done::Held { index, stamp_ns: boot_ns(), was_taken_away };
-                    place.why.clear();
-                    if place.is_standby {
-                        return;
+                _ = next_changes(addresses.as_ref()) => {
+                    if !std::mem::replace(&mut worker.is_change_reported, true) {
+                        reporter.send(Report::AddressesChanged);
                     }
-                    // First of all: others wait for it.
-                    self.announce_if_due(index);
-                    self.listen(index);
-                    self.routes.add(address, netlink);
-                    self.teller.send(done);
                 }
-                Err(why) => {
-                    let why = format!("{} on {}: {why}", place.address, place.interface);
-                    retry(place, Done::Failed { index, why }, self.teller);
+                changes = next_changes(links.as_ref()) => {
+                    let used: BTreeSet<u32> = worker.watched.values().map(|it| it.ifindex).collect();
+                    used.into_iter().filter(|it| changes.has(*it)).for_each(|it| reporter.send(Report::LinkChanged(it)));
                 }
+                claim = next_claim(&ears) => worker.report_claim(claim),
             }
         }
-        self.announce_if_due(index);
     }
 
-    /// Makes the announcement that is due, if one is. The loopback interface has no neighbours.
-    fn announce_if_due(&mut self, index: usize) {
-        let count = self.places.len();
-        let Some(place) = self.places.get_mut(&index) else { return };
-        let Some(announcement) = place.take_announcement(Instant::now(), index, count) else { return };
-        let Some(ifindex) = place.held_on() else { return };
-        let address = place.address.addr();
+    fn work(&mut self, job: Job) {
+        match job {
+            Job::ReportTo(resets) => self.resets = resets,
+            Job::Clear(sweep, reply) => reply.send(sweep.run(&mut self.netlink)),
+            Job::Command(Command::Add(addition)) => {
+                let result = self.add(&addition.placement, addition.is_repeated);
+                let stamp_ns = boot_ns();
+                if result.is_ok() {
+                    self.finish_adding(&addition);
+                }
+                self.reporter.send(Report::Added { ticket: addition.ticket, result, stamp_ns });
+            }
+            Job::Command(Command::Remove(removals)) => self.remove(&removals),
+            Job::Command(Command::Announce { address, ifindex, has_probe }) => {
+                self.announce(address, ifindex, has_probe)
+            }
+            Job::Command(Command::Verify(placements)) => {
+                self.is_change_reported = false;
+                self.watched.values_mut().for_each(|it| it.claims = 0);
+                let found = self.verify(&placements).map_err(|error| error.to_string());
+                self.reporter.send(Report::Verified(found));
+            }
+            Job::Command(Command::Mark(placement)) => {
+                if let Err(error) = self.put(&placement, true) {
+                    tracing::warn!(address = %placement.address, %error, "cannot mark a floating IP as added by Ringbeat again");
+                }
+            }
+            Job::Command(Command::AddRoutes(address, routes)) => {
+                self.routes.add(address, &routes, &mut self.netlink)
+            }
+            Job::Command(Command::DeleteRoute(route)) => {
+                if !self.routes.delete(&route, &mut self.netlink) {
+                    self.reporter.send(Report::RouteLeft(route));
+                }
+            }
+            Job::Command(Command::ResetConnections(addresses)) => self.resets.configure(addresses),
+            Job::Command(Command::EndResets(address)) => self.resets.released(address),
+        }
+    }
+
+    fn put(&mut self, it: &Placement, replaces: bool) -> Result<(), NetlinkError> {
+        self.netlink.add(
+            it.address.addr(),
+            it.address.prefix_len(),
+            it.ifindex,
+            replaces,
+            it.label.as_deref(),
+        )
+    }
+
+    /// Adds an address to its interface, unless the host has it there already.
+    fn add(&mut self, placement: &Placement, is_repeated: bool) -> Result<(), String> {
+        match self.put(placement, is_repeated) {
+            Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(libc::EEXIST) => {}
+            added => return added.map_err(|error| error.to_string()),
+        }
+        let place = (placement.address.addr(), placement.ifindex);
+        let is_ours = |there: &Vec<Found>| {
+            there.iter().any(|it| (it.address, it.ifindex) == place && self.interfaces.is_floating(it))
+        };
+        if !self.dump.as_ref().is_some_and(is_ours)
+            && !is_ours(self.dump.insert(self.netlink.addresses().map_err(|error| error.to_string())?))
+        {
+            return Err("the address is already configured, and Ringbeat did not add it".to_owned());
+        }
+        self.put(placement, true).map_err(|error| error.to_string())
+    }
+
+    fn finish_adding(&mut self, addition: &Addition) {
+        let (address, ifindex) = (addition.placement.address.addr(), addition.placement.ifindex);
+        if addition.is_announced {
+            self.announce(address, ifindex, false);
+        }
+        if !addition.is_watched {
+            // The socket is ready before the first announcement needs it.
+            return self.lines.prepare(ifindex);
+        }
+        let is_beside = |(other, it): (&IpAddr, &Watched)| {
+            *other != address && it.ifindex == ifindex && other.is_ipv4() == address.is_ipv4()
+        };
+        let is_first = !self.watched.iter().any(is_beside);
+        self.watched.insert(address, Watched { ifindex, claims: 0 });
+        if ifindex != LOOPBACK
+            && let Err(error) = self.lines.listen(address, ifindex, is_first)
+        {
+            tracing::warn!(%address, %error, "cannot listen for address conflicts");
+        }
+        self.routes.add(address, &addition.routes, &mut self.netlink);
+    }
+
+    fn remove(&mut self, removals: &[Removal]) {
+        let gone: BTreeSet<IpAddr> = removals.iter().map(|it| it.ticket.address).collect();
+        self.watched.retain(|address, _| !gone.contains(address));
+        let added = removals.iter().filter_map(|it| it.added).collect();
+        let sweep = Sweep { gone, kept: BTreeSet::new(), added, interfaces: self.interfaces.clone() };
+        let left = sweep.remove(&mut self.netlink);
+        let results = removals.iter().map(|Removal { ticket, .. }| {
+            let why = left.as_ref().map_or_else(Some, |left| left.get(&ticket.address));
+            (*ticket, why.cloned().map_or(Ok(()), Err))
+        });
+        self.reporter.send(Report::Removed { results: results.collect(), stamp_ns: boot_ns() });
+    }
+
+    /// The loopback interface has no neighbours.
+    fn announce(&mut self, address: IpAddr, ifindex: u32, has_probe: bool) {
         if ifindex == LOOPBACK {
             return self.resets.announced(address, ifindex);
         }
@@ -348,10 +208,9 @@ impl<'teller> Worker<'teller> {
         if sent.is_ok() {
             self.resets.announced(address, ifindex);
         }
-        if sent.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock) {
-            // Of many addresses, the last ones would miss every round.
-            place.resend_at = Some(Instant::now() + RESEND);
-        } else if announcement.has_probe {
+        if sent.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+            self.reporter.send(Report::Congested(address));
+        } else if has_probe {
             sent = sent.and(self.lines.probe(address, ifindex));
         }
         if let Err(error) = sent {
@@ -359,166 +218,65 @@ impl<'teller> Worker<'teller> {
         }
     }
 
-    /// Hears strangers who claim the address, from now on.
-    fn listen(&mut self, index: usize) {
-        let Some(place) = self.places.get(&index) else { return };
-        let Some(ifindex) = place.held_on().filter(|ifindex| *ifindex != LOOPBACK) else { return };
-        let address = place.address.addr();
-        let is_beside = |(other, place): (&usize, &Place)| {
-            *other != index
-                && place.held_on() == Some(ifindex)
-                && !place.is_standby
-                && place.address.addr().is_ipv4() == address.is_ipv4()
-        };
-        let is_first = !self.places.iter().any(is_beside);
-        if let Err(error) = self.lines.listen(address, ifindex, is_first) {
-            tracing::warn!(%address, %error, "cannot listen for address conflicts");
-        }
-    }
-
-    /// Whether what is held is still there; what is not, is to be put back at once, unless it is taken off again and
-    /// again.
-    fn look(&mut self, netlink: &mut Netlink, now: Instant) {
-        if self.places.values().all(|place| place.held_since.is_none()) {
-            return;
-        }
-        let there = match netlink.addresses() {
-            Ok(there) => there,
-            Err(error) => {
-                tracing::debug!(%error, "cannot list the interfaces' addresses");
-                self.blind += 1;
-                if self.blind >= BLIND_MAX {
-                    let held = self.places.iter().filter(|(_, place)| place.held_since.is_some());
-                    for (index, place) in held {
-                        let why =
-                            format!("cannot check whether {} is still configured: {error}", place.address);
-                        self.teller.send(Done::Failed { index: *index, why });
-                    }
-                }
-                return;
-            }
-        };
-        self.blind = 0;
-        self.restore_marks(&there, netlink);
-        self.yield_to_host(&there, netlink);
-        // The kernel deletes routes without notice when their interface goes down.
-        for place in self.places.values().filter(|place| place.held_since.is_some() && !place.is_standby) {
-            self.routes.add(place.address.addr(), netlink);
-        }
-        let there = there.iter().map(|found| (found.address, found.ifindex)).collect();
-        for (index, place) in &mut self.places {
-            if place.is_missing(&there)
-                && let Some(why) = place.taken_away(now)
+    fn verify(
+        &mut self,
+        placements: &[(Ticket, Placement)],
+    ) -> Result<Vec<(Ticket, Presence)>, NetlinkError> {
+        let there = self.netlink.addresses()?;
+        let held: BTreeMap<_, _> = placements
+            .iter()
+            .map(|(_, it)| ((it.address.addr(), it.address.prefix_len(), it.ifindex), it))
+            .collect();
+        let placement_of = |found: &Found| held.get(&(found.address, found.prefix_len, found.ifindex));
+        // Should adding fail, the next verification finds the address missing.
+        for found in ahead_of_host(&there, |found| placement_of(found).is_some()) {
+            let Some(placement) = placement_of(found) else { continue };
+            if let Err(error) =
+                remove_alone(&mut self.netlink, found).and_then(|()| self.put(placement, false))
             {
-                self.teller.send(Done::Failed { index: *index, why });
-            }
-        }
-    }
-
-    /// `ip address replace` wipes the mark, and the next daemon would take the address for the host's own. Each loss is repaired
-    /// once: where the kernel does not take the mark, each attempt would cause another check.
-    fn restore_marks(&mut self, there: &[Found], netlink: &mut Netlink) {
-        let unmarked: BTreeSet<_> =
-            there.iter().filter(|it| !it.is_marked).map(|it| (it.address, it.ifindex)).collect();
-        for place in self.places.values_mut() {
-            let Some(ifindex) = place.held_on().filter(|it| place.added_on == Some(*it)) else { continue };
-            let address = place.address.addr();
-            let is_unmarked = unmarked.contains(&(address, ifindex));
-            if !std::mem::replace(&mut place.is_unmarked, is_unmarked)
-                && is_unmarked
-                && let Err(error) = netlink.add(address, place.address.prefix_len(), ifindex, true, None)
-            {
-                tracing::warn!(%address, %error, "cannot mark a floating IP as added by Ringbeat again");
-            }
-        }
-    }
-
-    /// Makes the host's own address the primary one of its subnet again. Should adding fail, the next check finds the address missing.
-    fn yield_to_host(&self, there: &[Found], netlink: &mut Netlink) {
-        let held = self
-            .places
-            .values()
-            .filter_map(|it| Some((it.address.addr(), it.address.prefix_len(), it.held_on()?)));
-        let held: BTreeSet<_> = held.collect();
-        for found in ahead_of_host(there, |it| held.contains(&(it.address, it.prefix_len, it.ifindex))) {
-            let label = self.routes.label(found.address);
-            let moved = remove_alone(netlink, found)
-                .and_then(|()| netlink.add(found.address, found.prefix_len, found.ifindex, false, label));
-            if let Err(error) = moved {
                 tracing::debug!(address = %found.address, %error, "cannot reorder a floating IP behind the host's own address");
             }
         }
+        let marks: BTreeSet<_> = there.iter().map(|it| (it.address, it.ifindex, it.is_marked)).collect();
+        let presence = |it: &Placement| {
+            let has = |is_marked: bool| marks.contains(&(it.address.addr(), it.ifindex, is_marked));
+            match (has(false), has(true)) {
+                (true, _) => Presence::Unmarked,
+                (_, true) => Presence::Marked,
+                _ => Presence::Missing,
+            }
+        };
+        Ok(placements.iter().map(|(ticket, placement)| (*ticket, presence(placement))).collect())
     }
 
-    fn take(&mut self, Claim { address, mac }: Claim) {
-        let now = Instant::now();
-        for (index, place) in self.places.iter_mut().filter(|(_, place)| place.address.addr() == address) {
-            // Linux answers ARP for an address on each of its interfaces in that network.
-            let is_own = place.held_on().and_then(|ifindex| self.lines.mac(ifindex)) == Some(mac)
-                || self.interfaces.has_mac(mac);
-            if !is_own && place.strange(mac, now) {
-                self.teller.send(Done::Conflict { index: *index, mac });
-            }
+    /// The sockets that receive claims to the watched addresses.
+    fn ears(&self) -> Vec<Arc<AsyncFd<Ear>>> {
+        let lines: BTreeMap<_, _> =
+            self.watched.iter().map(|(address, it)| ((it.ifindex, address.is_ipv6()), *address)).collect();
+        let ears = lines.into_iter().filter_map(|((ifindex, _), address)| self.lines.ear(address, ifindex));
+        ears.cloned().collect()
+    }
+
+    fn report_claim(&mut self, Claim { address, mac }: Claim) {
+        let Some(watched) = self.watched.get_mut(&address).filter(|it| it.claims < CLAIMS_MAX) else {
+            return;
+        };
+        // Linux answers ARP for an address on each of its interfaces in that network.
+        if self.lines.mac(watched.ifindex) != Some(mac) && !self.interfaces.has_mac(mac) {
+            watched.claims += 1;
+            self.reporter.send(Report::Claim { address, mac });
         }
     }
 }
 
-/// Puts the address on its interface, unless the host has it there already.
-fn add(
-    place: &Place,
-    ifindex: u32,
-    label: Option<&str>,
-    (interfaces, dump): (&InterfaceTable, &mut Option<Vec<Found>>),
-    netlink: &mut Netlink,
-) -> Result<(), String> {
-    let (address, prefix_len) = (place.address.addr(), place.address.prefix_len());
-    match netlink.add(address, prefix_len, ifindex, place.added_on == Some(ifindex), label) {
-        Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(libc::EEXIST) => {}
-        added => return added.map_err(|error| error.to_string()),
-    }
-    let is_ours = |there: &Vec<Found>| {
-        there.iter().any(|it| (it.address, it.ifindex) == (address, ifindex) && interfaces.is_floating(it))
-    };
-    if !dump.as_ref().is_some_and(is_ours)
-        && !is_ours(dump.insert(netlink.addresses().map_err(|error| error.to_string())?))
-    {
-        return Err("the address is already configured, and Ringbeat did not add it".to_owned());
-    }
-    netlink.add(address, prefix_len, ifindex, true, label).map_err(|error| error.to_string())
-}
-
-/// Has a wish tried again, and tells why if that is news.
-fn retry(place: &mut Place, failed: Done, teller: &Sender<Done>) {
-    let now = Instant::now();
-    place.try_at = Some(now + AGAIN);
-    let (Done::Failed { why, .. } | Done::Stuck { why, .. }) = &failed else { return };
-    let again =
-        matches!(failed, Done::Failed { .. }) && place.told_at.is_none_or(|at| now >= at + TELL_AGAIN);
-    if place.why != *why || again {
-        place.why.clone_from(why);
-        place.told_at = Some(now);
-        teller.send(failed);
-    }
-}
-
-/// Sleeps until then; for ever if there is nothing to do.
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at.into()).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits for notes, if they are heard at all.
-async fn some(notes: Option<&Notes>) -> LinkChanges {
+async fn next_changes(notes: Option<&Notes>) -> LinkChanges {
     match notes {
         Some(notes) => notes.some().await,
         None => std::future::pending().await,
     }
 }
 
-/// The next claim that any of these hears.
-async fn hear(ears: &[Arc<AsyncFd<Ear>>]) -> Claim {
+async fn next_claim(ears: &[Arc<AsyncFd<Ear>>]) -> Claim {
     let mut waiting = tokio::task::JoinSet::new();
     for ear in ears {
         let ear = Arc::clone(ear);

@@ -15,6 +15,7 @@ use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::{
     self, Controller, FIRST_DEVICE_ORDER, InheritedAddress, Output, RunningAction,
 };
+use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::policy::desired::{Desired, Notes};
 use ringbeat_core::state::Entry;
@@ -38,7 +39,6 @@ use super::runner::{self, ActionRunner};
 use super::saved::RestartFile;
 use super::scripts::Scripts;
 use super::witness::{self, Shedding};
-use crate::address::AddressOptions;
 use crate::agreed::{config_id, digest_of};
 use crate::carrier;
 use crate::messages::{FailoverMessage, Inbox, MainMessage, Reply, RingMessage, StateDoor};

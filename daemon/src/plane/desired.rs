@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use aya::maps::{HashMap, MapData, MapError};
-use ringbeat_common::limits::{DESIRED_FIRST_MAX, SERVICE_GATE, SHUT_GATE};
+use ringbeat_common::limits::{DESIRED_FIRST_MAX, SERVICE_GATE};
 use ringbeat_common::maps::{AddressKey, Desired};
 
 use super::gates::key_of;
@@ -70,11 +70,6 @@ impl DesiredAddresses {
         Ok(())
     }
 
-    /// Whether an address is behind the gate that never opens.
-    pub fn is_shut(&self, address: IpAddr) -> bool {
-        self.there.get(&key_of(address)).is_some_and(|it| it.gate() == SHUT_GATE && !it.is_fenced())
-    }
-
     /// All keys.
     pub(super) fn keys(&self) -> impl Iterator<Item = &AddressKey> {
         self.there.keys()
@@ -83,6 +78,11 @@ impl DesiredAddresses {
     /// All addresses.
     pub fn all(&self) -> Vec<IpAddr> {
         self.there.keys().copied().map(address_of).collect()
+    }
+
+    /// All addresses, each with its entry.
+    pub fn entries(&self) -> Vec<(IpAddr, Desired)> {
+        self.there.iter().map(|(key, desired)| (address_of(*key), *desired)).collect()
     }
 
     /// Those that this node holds, or its former daemon held, each with its place.

@@ -27,14 +27,17 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ipnet::IpNet;
 use ringbeat_agents::Tree;
 use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::test_session::FIRST_TEST_CELL;
 use ringbeat_config::Config;
 use ringbeat_control::{DaemonState, Event, EventRecord, Realtime, incarnation_text};
-use ringbeat_core::membership;
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::node::supervisor::{Handover, Input, Output, ROUND_NS, Startup, Supervisor, ViewEvent};
+use ringbeat_core::node::floating::{self as addresses, FloatingIps};
+use ringbeat_core::node::supervisor::{
+    GateChange, Handover, Input, Output, ROUND_NS, Startup, Supervisor, ViewEvent,
+};
 use ringbeat_mailbox::Mailbox;
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -42,12 +45,13 @@ use self::address_table::AddressTable;
 use self::events::{EventWriter, record};
 use self::files::PendingWrites;
 pub use self::files::StateFiles;
-pub use self::floating::{AddressHolder, inherited};
-use self::floating::{ConfiguredAddresses, Context, FloatingIps, ResourceAddresses};
+pub use self::floating::AddressPort;
+use self::floating::{ThisHost, configured, event_of};
 pub use self::kernel::KernelPort;
 use self::links::Links;
 use self::restart::RestartProgress;
 use self::watchdog::WatchdogDevice;
+use crate::address::AddressThread;
 use crate::carrier::Downcheck;
 use crate::control::Ask;
 use crate::corosync::CorosyncService;
@@ -123,7 +127,7 @@ pub struct Runtime {
     kernel: KernelPort,
     keys: Keys,
     links: Links,
-    holder: AddressHolder,
+    address_port: AddressPort,
     floating: FloatingIps,
     files: StateFiles,
     writes: PendingWrites,
@@ -153,7 +157,7 @@ impl Runtime {
     pub fn open(
         (info, threads, files): (NodeInfo, Threads, StateFiles),
         (mut kernel, network, keys): (KernelPort, Network, Keys),
-        (holder, kept): (AddressHolder, &BTreeSet<IpAddr>),
+        (address_port, kept): (AddressPort, &BTreeSet<IpAddr>),
         journal: Journal,
     ) -> Result<Self, Refusal> {
         let (config, incarnation, adopted) = (&info.config, info.incarnation, info.adopted);
@@ -187,10 +191,7 @@ impl Runtime {
             writes: PendingWrites { ceiling: settings.membership.ceiling, ..PendingWrites::default() },
             supervisor: Supervisor::new(settings, startup, &mut kernel, Mutation::None, now_ns),
             links: Links::new(network, own, incarnation, &keys),
-            floating: FloatingIps {
-                configured: ConfiguredAddresses::new(config.services(), adopted),
-                resources: ResourceAddresses::default(),
-            },
+            floating: FloatingIps::new(config.own().witness(), Mutation::None),
             reloading: None,
             carrier: carrier.ok(),
             downcheck: Downcheck::new(config.ring().totem().downcheck_ms),
@@ -206,15 +207,19 @@ impl Runtime {
             threads,
             kernel,
             keys,
-            holder,
+            address_port,
             files,
             events,
             watchdog,
         };
+        // The start has given gates to the entries of the file, which may not be in force yet.
+        runtime.feed_addresses(addresses::Input::List(configured(runtime.info.config.services())));
         runtime.follow_addresses();
         runtime.follow_links();
-        runtime.with_addresses(|floating, cx| floating.resources.take_over(kept, cx));
-        runtime.check_addresses();
+        let table = runtime.kernel.plane.gates().map(|gates| gates.desired().entries()).unwrap_or_default();
+        runtime.feed_addresses(addresses::Input::TakeOver { table, kept: kept.clone() });
+        runtime.feed_addresses(addresses::Input::Tick);
+        runtime.carry_out();
         runtime.events.journal.publish();
         let (node, said) =
             (runtime.info.config.own().name(), incarnation_text(incarnation).unwrap_or_default());
@@ -243,6 +248,8 @@ impl Runtime {
                 self.feed(Input::Stop);
             }
             self.feed(Input::Tick);
+            self.feed_addresses(addresses::Input::Tick);
+            self.carry_out();
             if let Some(corosync) = &self.threads.corosync {
                 let has_peers = self.supervisor.membership().installed().view.members.count_ones() > 1;
                 // A peer is heard some rounds before it is a member.
@@ -270,7 +277,8 @@ impl Runtime {
 
     fn wait(&self) {
         let now_ns = boot_ns();
-        let timeouts = [self.supervisor.next_timeout(), self.restart.exit_at_ns];
+        let timeouts =
+            [self.supervisor.next_timeout(), Some(self.floating.next_timeout()), self.restart.exit_at_ns];
         let until_ns = timeouts.into_iter().flatten().fold(now_ns + ROUND_NS, u64::min);
         let fds = [self.kernel.plane.events_fd(), self.threads.inbox.wake.as_fd()].into_iter();
         let fds =
@@ -287,8 +295,8 @@ impl Runtime {
         self.follow_links();
         self.take_events();
         self.take_datagrams();
-        if self.with_addresses(FloatingIps::take_done) {
-            self.check_addresses();
+        while let Some(report) = self.address_port.thread.as_mut().and_then(AddressThread::take_report) {
+            self.feed_addresses(addresses::Input::Report(report));
         }
         while let Some(message) = self.threads.inbox.mailbox.take() {
             self.take(message);
@@ -299,8 +307,7 @@ impl Runtime {
         self.continue_reload();
         if self.downcheck.is_due(self.carrier.as_ref().is_some_and(Subscription::drain), self.now_ns) {
             self.look_at_carriers();
-            self.check_addresses();
-            self.with_addresses(|floating, cx| floating.resources.check(cx));
+            self.feed_addresses(addresses::Input::CheckInterfaces);
             if realtime::unlock_if_over() {
                 let mut said = self.info.realtime.lock().unwrap_or_else(PoisonError::into_inner);
                 said.memory = format!("not locked: over {} MiB", realtime::LOCKED_MAX >> 20);
@@ -334,13 +341,6 @@ impl Runtime {
             self.supervisor.handle(input, &mut self.kernel, self.now_ns);
         }
         self.carry_out();
-    }
-
-    fn check_addresses(&mut self) {
-        let now_ns = self.now_ns;
-        if let Some(resources) = self.with_addresses(|floating, cx| floating.configured.check(cx, now_ns)) {
-            self.feed(Input::Membership(membership::Input::Able { resources }));
-        }
     }
 
     fn take_events(&mut self) {
@@ -389,11 +389,7 @@ impl Runtime {
             MainMessage::ConfigChanged(event) => self.events.journal.tell(record(event, boot_ns())),
             MainMessage::Reloaded(event) => self.events.tell_reload(event),
             MainMessage::Alerts(alerts) => self.events.journal.set_alerts(alerts),
-            MainMessage::AddressOptions(options) => {
-                if let Some(actions) = &self.holder.actions {
-                    actions.configure(options);
-                }
-            }
+            MainMessage::AddressOptions(options) => self.feed_addresses(addresses::Input::Options(options)),
             MainMessage::Reload(reload) => self.reload(*reload),
             MainMessage::Write { path, text } => drop(self.files.reserve.write(path, text)),
             MainMessage::BusyUntil(until_ns) => self.restart.set_busy(until_ns),
@@ -412,7 +408,6 @@ impl Runtime {
                 self.supervisor.handle(result, &mut self.kernel, self.now_ns);
             }
         }
-        self.floating.resources.flush(&self.holder);
         let quorum = self.supervisor.membership().quorum();
         self.files.standing.stand(quorum.own(), &self.files.reserve);
         if let Some(corosync) = &mut self.threads.corosync {
@@ -440,28 +435,18 @@ impl Runtime {
                     .tell(EventRecord { incarnation, ..record(Event::DuplicateSelf, boot_ns()) });
             }
             Output::Gate { gate, change, stamp_ns } => {
-                self.with_addresses(|floating, cx| floating.configured.change(gate, change, stamp_ns, cx));
+                self.feed_addresses(addresses::Input::Gate { gate, change });
+                self.tell_gate(gate, change, stamp_ns);
             }
-            Output::AnnounceResources => self.with_addresses(|floating, cx| floating.resources.announce(cx)),
-            Output::Address(order) => {
-                return self
-                    .with_addresses(|floating, cx| floating.resources.order(order, cx))
-                    .map(Input::Deferred);
-            }
-            Output::Stage(addresses) => {
-                self.with_addresses(|floating, cx| floating.resources.stage(addresses, cx))
-            }
+            Output::AnnounceResources => self.feed_addresses(addresses::Input::AnnounceResources),
+            Output::Address(order) => self.feed_addresses(addresses::Input::Order(order)),
+            Output::Stage(staged) => self.feed_addresses(addresses::Input::Stage(staged)),
             Output::Watchdog(action) => return self.watchdog.carry_out(action, &mut self.events),
             Output::Told(told) => self.events.tell(&told, &self.kernel.links),
             Output::Event { event, view, stamp_ns } => {
                 self.events.tell_view(self.events.view_event(event, &view), &view, None, stamp_ns);
                 let ViewEvent::Installed(before) = event else { return None };
-                // A node that joins may have held the same addresses, and neighbours may still send to it.
-                if let Some(actions) =
-                    self.holder.actions.as_ref().filter(|_| before != 0 && view.members & !before != 0)
-                {
-                    actions.announce_all();
-                }
+                self.feed_addresses(addresses::Input::Members { before, after: view.members });
                 self.events.tell_view(
                     Event::SoleSurvivor { warning: self.survivor_warning()? },
                     &view,
@@ -477,18 +462,49 @@ impl Runtime {
         None
     }
 
-    fn with_addresses<T>(&mut self, act: impl FnOnce(&mut FloatingIps, &mut Context<'_>) -> T) -> T {
-        let mut cx = Context {
-            holder: &mut self.holder,
-            plane: &mut self.kernel.plane,
-            listed: &self.kernel.addresses,
-            events: &mut self.events,
-            supervisor: &self.supervisor,
-            config: &self.info.config,
-            links: &self.links,
-            failover: &self.threads.failover,
+    /// Hands the floating IP machine an input, and carries out what it says. The supervisor may have outputs afterwards.
+    fn feed_addresses(&mut self, input: addresses::Input) {
+        let (port, kernel) = (&mut self.address_port, &mut self.kernel);
+        let mut host = ThisHost { port, kernel, config: &self.info.config, links: &self.links };
+        self.floating.handle(input, &self.supervisor, &mut host, boot_ns());
+        self.carry_out_addresses();
+    }
+
+    fn carry_out_addresses(&mut self) {
+        while let Some(output) = self.floating.poll_output() {
+            match output {
+                addresses::Output::Command(command) => {
+                    if let Some(thread) = &self.address_port.thread {
+                        thread.send(command);
+                    }
+                }
+                addresses::Output::Supervisor(input) => {
+                    self.supervisor.handle(input, &mut self.kernel, self.now_ns)
+                }
+                addresses::Output::Controller(message) => self.threads.failover.send(message),
+                addresses::Output::Event { address, event, stamp_ns } => {
+                    self.tell_address(event_of(address, event), address, stamp_ns);
+                }
+            }
+        }
+    }
+
+    fn tell_gate(&mut self, gate: usize, change: GateChange, stamp_ns: u64) {
+        let event = match change {
+            GateChange::Assigned | GateChange::Revoked => return,
+            GateChange::Opened => Event::GateOpened,
+            GateChange::Closed => {
+                let log = self.kernel.plane.gate_log(self.supervisor.kernel_gate(gate).unwrap_or(gate));
+                Event::GateClosed { first_pass_ns: log.first_pass_ns, last_pass_ns: log.last_pass_ns }
+            }
         };
-        act(&mut self.floating, &mut cx)
+        let address = self.floating.configured().nth(gate).map(|it| it.address);
+        address.into_iter().for_each(|address| self.tell_address(event.clone(), address, stamp_ns));
+    }
+
+    fn tell_address(&mut self, event: Event, address: IpNet, stamp_ns: u64) {
+        let view = self.supervisor.membership().installed().view;
+        self.events.tell_view(event, &view, Some(address.to_string()), stamp_ns);
     }
 
     /// The slots of the other nodes.
@@ -520,15 +536,20 @@ impl Runtime {
             plane.go();
             return Ok(());
         }
-        if let Some(actions) = &mut self.holder.actions {
+        let removals = self.floating.clear();
+        self.carry_out_addresses();
+        if let Some(thread) = &self.address_port.thread {
             let desired = self.kernel.plane.gates().map(|gates| gates.desired().all()).unwrap_or_default();
+            let gone = removals.iter().map(|it| it.ticket.address).chain(desired).collect();
             // With the pins the gates would go.
-            actions.clear(&desired).map_err(|error| {
-                Refusal::because(
-                    Exit::Failed,
-                    format!("stopped, but cannot remove the floating IPs: {error}"),
-                )
-            })?;
+            thread
+                .clear(gone, BTreeSet::new(), removals.iter().filter_map(|it| it.added).collect())
+                .map_err(|error| {
+                    Refusal::because(
+                        Exit::Failed,
+                        format!("stopped, but cannot remove the floating IPs: {error}"),
+                    )
+                })?;
         }
         if let Some(cgroups) = &self.info.cgroups {
             cgroups.tidy();

@@ -1,9 +1,11 @@
 //! Applies a new node configuration: check it, make its record durable, then switch links, supervisor and ring in one round.
 
-use ringbeat_config::{Config, Node};
+use ringbeat_config::{Config, Node, Service};
+use ringbeat_core::node::floating::Input;
 use ringbeat_core::state::Standing;
 
 use super::Runtime;
+use super::floating::configured;
 use crate::agreed::{config_id, digest_of};
 use crate::carrier::Downcheck;
 use crate::electorate::Kept;
@@ -39,12 +41,8 @@ impl Runtime {
         }
     }
 
-    /// Goes on with a reload whose record has become durable, and with a changed address list.
+    /// Goes on with a reload whose record has become durable.
     pub(super) fn continue_reload(&mut self) {
-        self.floating.forget_removed(&mut self.kernel);
-        if self.floating.configured.is_unchecked() {
-            self.check_addresses();
-        }
         let is_durable =
             |pending: &mut PendingReload| self.files.reserve.is_written(pending.record.last_write());
         let Some(PendingReload { reload, record, base }) = self.reloading.take_if(is_durable) else { return };
@@ -82,7 +80,11 @@ impl Runtime {
                 .to_owned());
         }
         self.check_nodes(config)?;
-        self.floating.check_new(config, &self.holder)
+        let check =
+            |address| self.floating.check_new(address, || self.address_port.interfaces.check_free(address));
+        let mut addresses =
+            config.services().iter().filter(|_| !config.own().witness()).map(Service::address);
+        addresses.try_for_each(check).map_err(|error| error.to_string())
     }
 
     fn check_nodes(&self, config: &Config) -> Result<(), String> {
@@ -130,7 +132,7 @@ impl Runtime {
     pub(super) fn follow_addresses(&mut self) {
         let in_force = self.files.electorate.outgoing().map_or(&self.info.config, |(before, _)| before);
         self.kernel.addresses.set_list(in_force.services());
-        self.floating.configured.follow(in_force.services(), &mut self.holder);
+        self.feed_addresses(Input::List(configured(in_force.services())));
     }
 }
 

@@ -19,7 +19,7 @@ use ringbeat_core::protocol::Versions;
 use ringbeat_core::quorum::Takeover;
 
 use super::Runtime;
-use super::floating::ConfiguredAddress;
+use crate::address::wire::mac_text;
 use crate::agreed::version_of;
 use crate::control::Reply;
 use crate::keys::Keys;
@@ -30,6 +30,7 @@ use crate::protocol::versions;
 use crate::scheduling::STARTING;
 use crate::sys::clock::boot_ns;
 use crate::sys::{realtime, resident};
+use ringbeat_core::node::floating::ConfiguredStatus;
 use ringbeat_core::node::supervisor::Gate;
 
 /// Readings of a cell that shows a loss: it has to show in each of them.
@@ -136,7 +137,9 @@ fn status(runtime: &Runtime) -> Status {
     let mut warnings = runtime.info.warnings.clone();
     warnings.extend(crate::discovery::warnings());
     warnings.extend(runtime.links.warnings(&runtime.kernel));
-    warnings.extend(runtime.floating.resources.warnings());
+    warnings.extend(runtime.floating.conflicts(runtime.now_ns).map(|(address, mac)| {
+        format!("address conflict: the host with MAC address {} uses {address} too", mac_text(mac))
+    }));
     warnings.extend(runtime.threads.pacemaker.warnings());
     let mut support = runtime.info.support.clone();
     if support.has(Feature::GracefulRestart).is_ok() {
@@ -161,7 +164,7 @@ fn status(runtime: &Runtime) -> Status {
             "duplicate node id: another machine runs with this node's id, as incarnation {other}"
         ));
     }
-    if let Some(why) = runtime.holder.others.as_ref().and_then(plane::Others::last_fault) {
+    if let Some(why) = runtime.address_port.others.as_ref().and_then(plane::Others::last_fault) {
         warnings.push(why.to_owned());
     }
     let membership = runtime.supervisor.membership();
@@ -300,11 +303,11 @@ fn lease(runtime: &Runtime) -> LeaseReport {
 }
 
 fn addresses(runtime: &Runtime) -> Vec<AddressReport> {
-    let services = runtime.floating.configured.all.iter().zip(runtime.supervisor.gates());
-    let one = |(index, (address, gate)): (usize, (&ConfiguredAddress, &Gate))| AddressReport {
+    let services = runtime.floating.configured().zip(runtime.supervisor.gates());
+    let one = |(index, (address, gate)): (usize, (ConfiguredStatus, &Gate))| AddressReport {
         index: index as u8,
-        address: address.service.to_string(),
-        interface: address.interface.clone(),
+        address: address.address.to_string(),
+        interface: address.interface,
         holder: runtime.supervisor.membership().owner_of(index).map(|owner| runtime.events.name_of(owner)),
         here: match (gate.owned, gate.open) {
             (true, true) => "open",
@@ -312,8 +315,8 @@ fn addresses(runtime: &Runtime) -> Vec<AddressReport> {
             (false, _) => "closed",
         }
         .to_owned(),
-        conflict: address.conflict.clone(),
-        error: address.error(gate.owned),
+        conflict: address.conflict.map(mac_text),
+        error: address.error,
     };
     services.enumerate().map(one).collect()
 }

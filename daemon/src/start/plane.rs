@@ -10,7 +10,7 @@ use ringbeat_config::{Config, Datapath, Service};
 use ringbeat_control::Realtime;
 
 use super::{clear_addresses, leased, no_gated_services};
-use crate::address::Actions;
+use crate::address::AddressThread;
 use crate::exit::{Exit, Refusal};
 use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::plane::features::{Feature, KernelSupport};
@@ -30,7 +30,7 @@ pub(super) struct PlaneSetup<'a> {
     pub(super) watcher: &'a mut NetworkWatcher,
     pub(super) book: &'a Arc<Book>,
     pub(super) granted: &'a Arc<Mutex<Realtime>>,
-    pub(super) actions: Option<&'a mut Actions>,
+    pub(super) actions: Option<&'a AddressThread>,
     pub(super) interfaces: &'a InterfaceTable,
     pub(super) warnings: &'a mut Vec<String>,
 }
@@ -124,7 +124,7 @@ impl PlaneSetup<'_> {
         let held = gates.desired().held().into_iter().map(|(address, desired)| (address, desired.ifindex()));
         let held: Option<Vec<(IpAddr, u32)>> = is_adopted.then(|| held.collect());
         // If that fails an earlier daemon's pins stay, with closed gates. New ones go: they would say that nothing was promised.
-        clear_addresses(self.actions.as_deref_mut(), self.interfaces, former, held.clone())
+        clear_addresses(self.actions, self.config.services(), self.interfaces, former, held.clone())
             .inspect_err(|_| new_pins.into_iter().for_each(Pins::remove_all))?;
         if !is_adopted {
             // A graceful restart that is neither completed nor over has its gates open: none may stand for another address.
@@ -144,7 +144,7 @@ impl PlaneSetup<'_> {
     /// Nothing of an earlier daemon may answer beside sockets. Its gates go with its pins, so its addresses go first.
     fn remove_former(&mut self, former: &[IpAddr]) -> Result<(), Refusal> {
         no_gated_services(self.config)?;
-        clear_addresses(self.actions.as_deref_mut(), self.interfaces, former, None)?;
+        clear_addresses(self.actions, self.config.services(), self.interfaces, former, None)?;
         let _ = Pins::remove_home(Path::new(BPFFS), self.config.cluster().name());
         Ok(())
     }

@@ -202,3 +202,11 @@ pub enum AddressError {
     #[error("more than {DESIRED_MAX} address resources on one node")]
     Full,
 }
+
+impl AddressError {
+    /// The interface has another index than the one that has the gates.
+    pub fn replaced(interface: &str) -> Self {
+        let why = "the interface was replaced by another of the same name".to_owned();
+        Self::Interface { interface: interface.to_owned(), why }
+    }
+}

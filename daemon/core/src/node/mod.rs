@@ -1,17 +1,19 @@
 //! A whole node: the protocol machines, wired together in the order that keeps the cluster safe.
 //!
-//! There is one machine for each of the daemon's three threads. A thread feeds its machine, takes `poll_output()` until it
-//! gives none, and carries out the outputs in their order. The simulator drives the same machines.
+//! Three threads run four machines. A thread feeds a machine, takes `poll_output()` until it gives none, and carries out the
+//! outputs in their order. The simulator drives the same machines.
 //!
 //! | machine | contains |
 //! |---|---|
 //! | [`supervisor::Supervisor`] | detector, handshake, keys, membership, lease and gates, watchdog, shutdown |
+//! | [`floating::FloatingIps`] | floating IPs of both kinds; in the supervisor's thread |
 //! | [`replication::Replication`] | ring, process groups, the replica of the cluster configuration |
 //! | [`controller::Controller`] | failover, running actions, fencing and unfencing |
 //!
 //! They log through `tracing`, which has no effect on their outputs.
 
 pub mod controller;
+pub mod floating;
 pub mod messages;
 pub mod replication;
 pub mod supervisor;

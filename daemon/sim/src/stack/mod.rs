@@ -77,7 +77,7 @@ impl Seed {
         Self { plan, story, dice }
     }
 
-    /// In some histories all nodes reload another lease length.
+    /// In some histories all nodes reload another lease length, or the service network fails.
     fn with_reloads(number: u64) -> Self {
         let (mut seed, mut dice) = (Self::new(number), SplitMix::new(number));
         let plan = &mut seed.plan;
@@ -88,6 +88,7 @@ impl Seed {
             plan.faults
                 .extend((0..plan.nodes).map(|slot| (dice.within(0, trouble_ns), MS, Fault::Reload(slot))));
         }
+        seed.story.add_network(&mut dice, &seed.plan);
         seed
     }
 }

@@ -54,10 +54,11 @@ fn seed(number: u64) -> Seed {
             let fault = Fault::new(&mut dice, nodes, plan.links);
             plan.faults.push((lost_ns + dice.within(0, 60 * MS) - 20 * MS, dice.within(1, 100) * MS, fault));
         }
-        deeds.extend(dice.permille(200).then(|| (lost_ns - dice.within(0, 200) * MS, Deed::Die(other, 0))));
+        deeds
+            .extend(dice.permille(200).then(|| (lost_ns - dice.within(0, 200) * MS, Deed::Tamper(other, 0))));
     }
     plan.trouble_ns = at_ns + 400 * MS;
-    let story = Story {
+    let mut story = Story {
         desired: holders.iter().map(state).collect(),
         deeds,
         agents: Odds { fails: dice.within(0, 2) * 30, ..Odds::default() },
@@ -67,6 +68,7 @@ fn seed(number: u64) -> Seed {
         stalls,
         ..Story::default()
     };
+    story.add_network(&mut dice, &plan);
     Seed { plan, story, dice }
 }
 
@@ -97,6 +99,7 @@ macro_rules! missed {
 missed! {
     withdrawal_unawaited: fresh_plan by WithdrawalUnawaited;
     withdrawn_plan_kept: fresh_plan by WithdrawnPlanKept;
+    added_without_gate: gated by AddedWithoutGate;
     takeover_unreported: single_active by TakeoverUnreported;
     takeover_unadmitted: single_active by TakeoverUnadmitted;
 }

@@ -36,7 +36,12 @@ impl World {
             node.is_alive && !node.is_stopping() && !self.stands_still(slot)
         };
         let goes = match deed {
-            Deed::Apply(_) | Deed::Cleanup | Deed::Die(..) => self.calm.is_none(),
+            Deed::Apply(_)
+            | Deed::Cleanup
+            | Deed::Die(..)
+            | Deed::Tamper(..)
+            | Deed::Unplug(..)
+            | Deed::Recreate(_) => self.calm.is_none(),
             Deed::Fence(slot, _) | Deed::Vouch(slot, _) | Deed::Leave(slot) | Deed::Recover(slot) => {
                 self.calm.is_none() && is_well(slot)
             }
@@ -73,6 +78,12 @@ impl World {
                     machine.end(&key);
                     self.count_doubles();
                 }
+            }
+            Deed::Tamper(slot, which) => self.tamper(slot, which),
+            Deed::Recreate(slot) => self.recreate_interface(slot),
+            Deed::Unplug(slot, ms) => {
+                self.set_carrier(slot, false);
+                self.after(u64::from(ms) * MS, Event::Above(Happening::Plugged(slot)));
             }
             Deed::Leave(slot) => self.tell_main(slot, supervisor::Input::Stop),
             Deed::Lose(slot) => {

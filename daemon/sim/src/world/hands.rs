@@ -1,12 +1,16 @@
 //! Agents and fence devices: what they really do, and what they say of it. They are processes of their own, and go on when the
 //! daemon that has begun them dies.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use ringbeat_core::failover::{Act, Ended, Input, Key};
 use ringbeat_core::fencing::Answer;
-use ringbeat_core::node::controller::{DeviceAction, DeviceOrder, InheritedAddress};
-use ringbeat_core::node::messages::{AddressAction, AddressOrder};
+use ringbeat_core::node::controller::{DeviceAction, DeviceOrder};
+use ringbeat_core::node::floating::{self, inherited};
+use ringbeat_core::node::messages::AddressOrder;
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
-use ringbeat_core::policy::desired::{Desired, Kind, NotifyState};
+use ringbeat_core::policy::desired::{Desired, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
 use crate::world::machine::{Armed, Gate};
@@ -67,7 +71,6 @@ impl World {
         let fate = self.fate(self.upper.story.agents);
         let wait_ns = match fate {
             Fate::Hangs => 1000 * MS + self.dice.within(0, 100 * MS),
-            _ if act.resource.kind == Some(Kind::Address) => self.dice.within(MS / 10, 2 * MS),
             _ => self.dice.within(MS / 10, self.upper.story.agents_ms * MS),
         };
         let boot = self.upper.machines[usize::from(slot)].boot;
@@ -101,11 +104,6 @@ impl World {
                     is_well &= machine.agents.running.contains_key(&act.key);
                 }
                 let ended = self.upper.machines[usize::from(slot)].agents.end(&act, is_well);
-                let is_address = act.resource.kind == Some(Kind::Address);
-                if is_address && act.task == Task::Start && fate != Fate::Well {
-                    // It is shut off, and taken off again.
-                    self.upper.machines[usize::from(slot)].end(&act.key);
-                }
                 self.count_doubles();
                 self.look_at_all(slot);
                 self.moment(slot);
@@ -152,11 +150,6 @@ impl World {
             return;
         };
         let key = key.clone();
-        // What could not be taken off is tried again and again, and stays shut meanwhile.
-        if machine.gate(&key) == Gate::Shut {
-            self.upper.machines[usize::from(slot)].end(&key);
-            self.count_doubles();
-        }
         let ended = self.upper.machines[usize::from(slot)].agents.look(&key);
         self.wants_promotion(slot, &key, ended);
         let node = &self.nodes[usize::from(slot)];
@@ -187,11 +180,10 @@ impl World {
         );
     }
 
-    /// Reports what a daemon before this one has left running. Addresses go on only in a graceful restart.
-    pub(crate) fn finds_left(&mut self, slot: u8, is_handover: bool) {
+    /// Reports what a daemon before this one has left running. Returns the addresses that go on.
+    pub(crate) fn finds_left(&mut self, slot: u8) -> BTreeSet<IpAddr> {
         let (now_ns, machine) = (self.local_ns(slot), &mut self.upper.machines[usize::from(slot)]);
-        let (controller, addresses) =
-            (&mut self.nodes[usize::from(slot)].daemon.controller, machine.take_addresses());
+        let controller = &mut self.nodes[usize::from(slot)].daemon.controller;
         for key in machine.left() {
             let (definition, is_finished) = machine.starts.get(key).cloned().unzip();
             controller.found(
@@ -207,30 +199,20 @@ impl World {
             .filter_map(|entry| self.upper.story.value(&entry.change.value))
             .map(|it| Desired::clone(it))
             .collect();
-        for (process, gate) in addresses.into_iter().filter(|_| is_handover) {
-            let mut resources = history.iter().flat_map(|it| &it.resources);
-            let Some(resource) = resources.find(|it| it.address() == process.address) else { continue };
-            let (address, interface) =
-                ringbeat_core::node::controller::place_of(resource).expect("an address");
-            if controller.inherit(
-                &InheritedAddress { address, interface, is_leased: gate == Gate::Leased },
-                &history,
-                now_ns,
-            ) {
-                machine.take_over(&Key::of(&resource.name), (process, gate));
-            }
-        }
-        self.count_doubles();
+        let inherited = inherited(&machine.host.entries(), |ifindex| machine.host.interface_name(ifindex));
+        let kept = inherited.iter().filter(|it| controller.inherit(it, &history, now_ns));
+        kept.map(|it| it.address.addr()).collect()
     }
 
     /// The supervisor has admitted an order for an address.
-    pub(crate) fn address_order(&mut self, slot: u8, order: &AddressOrder) {
+    pub(crate) fn address_order(&mut self, slot: u8, order: AddressOrder) {
         if let Some(act) = self.daemon(slot).address_acts.remove(&order.id) {
-            self.act(slot, act);
-        } else if let AddressAction::Release { address } = order.action {
-            self.upper.machines[usize::from(slot)].withdraw(address.addr());
-            self.count_doubles();
+            self.note(|| format!("{slot} begins to {} {}", act.task, act.key.resource));
+            self.upper.number += 1;
+            self.upper.plans.begun(&act, self.upper.number);
+            self.upper.met.acts += 1;
         }
+        self.feed_addresses(slot, floating::Input::Order(order));
     }
 
     pub(crate) fn watchdog(&mut self, slot: u8, action: WatchdogAction) {
@@ -315,17 +297,9 @@ impl World {
 
     /// Looks whether anything runs twice, heard or not: only then anybody has to look at gates.
     pub(crate) fn count_doubles(&mut self) {
-        let mut seen = Vec::new();
-        let mut is_doubled = false;
-        for slot in 0..self.plan.nodes {
-            for (key, process) in self.lone(slot) {
-                let is_same = |(other, address): &(&Key, _)| {
-                    *other == key || process.address.is_some() && *address == process.address
-                };
-                is_doubled |= seen.iter().any(is_same);
-                seen.push((key, process.address));
-            }
-        }
+        let mut seen = BTreeSet::new();
+        let is_doubled =
+            (0..self.plan.nodes).flat_map(|slot| self.lone(slot)).any(|(key, _)| !seen.insert(key));
         self.upper.is_doubled = is_doubled;
     }
 }

@@ -12,16 +12,13 @@ use ringbeat_core::state::Record;
 
 use crate::adversaries::failover::agents::{Agents, Process};
 use crate::world::World;
+use crate::world::host::Host;
 
 /// What a process can be reached through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gate {
     /// That of services: open by the lease.
     Leased,
-    /// That of an address which fencing keeps single: open as long as the daemon lives.
-    Daemon,
-    /// One that never opens.
-    Shut,
     /// None.
     Open,
     /// None, and it may run as often as it likes.
@@ -51,6 +48,7 @@ pub(crate) struct Machine {
     /// How each was started, and whether a daemon has seen it run.
     pub(crate) starts: BTreeMap<Key, (Arc<Resource>, bool)>,
     pub(crate) watchdog: Option<Armed>,
+    pub(crate) host: Host,
 }
 
 impl Machine {
@@ -59,17 +57,13 @@ impl Machine {
         if !matches!(act.task, Task::Monitor(_)) {
             self.last.insert(act.key.clone(), number);
         }
-        let is_address = act.resource.kind == Some(Kind::Address);
         if act.task == Task::Start {
             let gate = match act.fence {
                 Fence::Lease => Gate::Leased,
-                Fence::Required if is_address => Gate::Daemon,
                 Fence::Required => Gate::Open,
                 Fence::None => Gate::Free,
             };
             self.gates.insert(act.key.clone(), gate);
-        } else if is_address && act.task == Task::Stop {
-            self.gates.insert(act.key.clone(), Gate::Shut);
         } else if act.task == Task::Promote {
             let gate = if act.fence == Fence::None { Gate::Free } else { Gate::Open };
             self.gates.insert(act.key.clone(), gate);
@@ -89,24 +83,6 @@ impl Machine {
     pub(crate) fn take_over(&mut self, key: &Key, (process, gate): (Process, Gate)) {
         self.agents.running.insert(key.clone(), process);
         self.gates.insert(key.clone(), gate);
-    }
-
-    /// Takes all addresses off, whatever is under way with them; gives those that could be reached. Who goes on with one sees to it that
-    /// it is there.
-    pub(crate) fn take_addresses(&mut self) -> Vec<(Process, Gate)> {
-        let held = self.agents.running.iter().filter(|(_, process)| process.address.is_some());
-        let keys: Vec<Key> = held.map(|(key, _)| key.clone()).collect();
-        self.last.retain(|key, _| !keys.contains(key));
-        let taken = keys.iter().filter_map(|key| self.hand_over(key));
-        let reached = taken.filter(|(_, gate)| *gate != Gate::Shut);
-        reached.map(|(process, gate)| (Process { is_up: true, ..process }, gate)).collect()
-    }
-
-    /// Takes an address off whose start was called off.
-    pub(crate) fn withdraw(&mut self, address: std::net::IpAddr) {
-        for (key, _) in self.agents.running.extract_if(.., |_, process| process.address == Some(address)) {
-            self.last.remove(&key);
-        }
     }
 
     pub(crate) fn is_last(&self, key: &Key, number: u64) -> bool {
@@ -150,6 +126,7 @@ impl Machine {
         self.boot += 1;
         self.starts.clear();
         (self.agents, self.watchdog) = (Agents::default(), None);
+        self.host = Host { outages: self.host.outages, ..Host::default() };
         self.gates.clear();
         self.last.clear();
     }
@@ -165,8 +142,6 @@ impl World {
         }
         match machine.gate(key) {
             Gate::Open | Gate::Free => true,
-            Gate::Shut => false,
-            Gate::Daemon => !node.kernel.is_gone(self.local_ns(slot)),
             Gate::Leased => {
                 let is_ajar = node.kernel.table.load(GATES + 2 * SERVICE_GATE) != 0;
                 is_ajar && node.kernel.is_open(SERVICE_GATE as u8, self.local_ns(slot))
@@ -174,7 +149,7 @@ impl World {
         }
     }
 
-    /// Those of a node's processes that must be nowhere else, and which address they hold: what is cloned counts as soon as it is
+    /// Those of a node's processes that must be nowhere else: what is cloned counts as soon as it is
     /// promoted.
     pub(crate) fn lone(&self, slot: u8) -> impl Iterator<Item = (&Key, &Process)> {
         let machine = &self.upper.machines[usize::from(slot)];

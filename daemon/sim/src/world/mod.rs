@@ -1,12 +1,14 @@
 //! One history: nodes with their clocks, kernels and disks, a network, programs and resources, and faults that heal.
 //!
-//! Each daemon is the three shipped machines, from the detector to the controller, by its node's own clock.
+//! Each daemon is the shipped machines, from the detector to the controller, by its node's own clock.
 
+mod addresses;
 mod deeds;
 mod faults;
 mod group_log;
 mod groups;
 mod hands;
+mod host;
 mod machine;
 pub(crate) mod node;
 pub(crate) mod plan;
@@ -48,6 +50,8 @@ pub(crate) const BEGIN_NS: u64 = 1000 * MS;
 /// Where some nodes never reach one another again, no view is announced for so long after that: longer than anybody waits
 /// before it thinks again, for a peer that says nothing or for a view that does not come.
 pub(crate) const QUIET_NS: u64 = 2500 * MS;
+/// Every address that is held is announced within this time.
+const REFRESHED_NS: u64 = 5500 * MS;
 /// Between two looks at whether it is so.
 const LOOK_NS: u64 = 5 * MS;
 
@@ -225,10 +229,21 @@ impl World {
                 Standing::OnTheWay => {}
                 Standing::Settled { took_ns } => {
                     self.counts.stable_ns = if self.plan.lasting.is_some() { 0 } else { took_ns };
-                    break;
+                    return self.settle_addresses();
                 }
                 Standing::Broken(how) => self.wrong.push(("progress", how)),
             }
+        }
+    }
+
+    /// Lost announcements are made up for by the next refresh.
+    fn settle_addresses(&mut self) {
+        let end_ns = self.now_ns + REFRESHED_NS;
+        while self.wrong.is_empty()
+            && let Some(broken) = promises::floating::unsettled(self)
+        {
+            self.wrong.extend((self.now_ns >= end_ns).then_some(broken));
+            self.run_until(self.now_ns + LOOK_NS);
         }
     }
 
@@ -300,7 +315,7 @@ impl World {
                 self.tell_main(slot, Input::Messages(vec![(from, lives.0, bytes)]));
             }
             // A session of its own each time that a daemon starts.
-            Event::Ring { from, session, bytes, .. } if self.nodes[usize::from(from)].session == session => {
+            Event::Ring { from, session, bytes, .. } if self.is_accepted(slot, from, session) => {
                 self.ring_round(slot, Some(srp::Input::Frame { from, bytes }));
             }
             Event::RingAnswer { peer, .. } => {
@@ -314,6 +329,13 @@ impl World {
             Event::Stored { .. } => self.stored(slot),
             _ => {}
         }
+    }
+
+    /// Whether a node's ring thread opens the frames of a peer's daemon.
+    fn is_accepted(&self, slot: u8, from: u8, session: u32) -> bool {
+        let (accepted, peer) =
+            (&self.nodes[usize::from(slot)].daemon.accepted, &self.nodes[usize::from(from)]);
+        peer.session == session && (from == slot || accepted.get(&from) == Some(&peer.incarnation(from)))
     }
 
     /// What needs no daemon.
@@ -395,7 +417,9 @@ impl World {
         }
         let is_quorate = |node: &Node| self.plan.has_quorum(node.ring().view().members);
         let served = if self.nodes.iter().any(is_quorate) { self.plan.addresses(true) } else { Vec::new() };
-        if let Some(resource) = served.into_iter().find(|resource| self.holder(*resource).is_none()) {
+        if let Some(resource) = served.into_iter().find(|it| {
+            promises::floating::holders(self, host::configured_address(*it).addr()).next().is_none()
+        }) {
             return Some(format!("nobody serves address {resource}"));
         }
         let passed_ns = self.now_ns - self.counts.announced_ns;

@@ -14,6 +14,7 @@ use ringbeat_core::membership::{
     self, Membership, NodeConfig, RecoveryMark, ResourceConfig, Timing, ViewTerms,
 };
 use ringbeat_core::node::controller::{self, Controller, Roster};
+use ringbeat_core::node::floating::{self, FloatingIps};
 use ringbeat_core::node::messages::ToReplication;
 use ringbeat_core::node::replication::Replication;
 use ringbeat_core::node::supervisor::{
@@ -73,13 +74,23 @@ pub(crate) struct Disk {
 /// The shipped machines, and their mailboxes.
 pub(crate) struct Daemon {
     pub(crate) supervisor: Supervisor,
+    pub(crate) floating: FloatingIps,
     pub(crate) replication: Replication,
     pub(crate) controller: Controller,
     pub(crate) inputs: VecDeque<Input>,
+    pub(crate) address_inputs: VecDeque<floating::Input>,
+    pub(crate) commands: VecDeque<floating::Command>,
+    /// The address thread is in a system call until then, in true time.
+    pub(crate) address_busy_ns: u64,
+    /// When the main loop checks the interfaces next, and the lease.
+    pub(crate) downcheck_ns: u64,
+    pub(crate) lease_check_ns: u64,
+    /// The incarnations whose ring frames are opened.
+    pub(crate) accepted: BTreeMap<u8, u64>,
     pub(crate) orders: VecDeque<ToReplication>,
     pub(crate) jobs: VecDeque<Job>,
     /// When each thread is to run next, in true time.
-    pub(crate) alarms_ns: [u64; 3],
+    pub(crate) alarms_ns: [u64; 4],
     /// The links on which each peer is heard.
     pub(crate) edges: Vec<u8>,
     /// The actions on addresses that are on their way to the main loop.
@@ -351,9 +362,16 @@ impl World {
             replication,
             controller,
             inputs: VecDeque::new(),
+            floating: FloatingIps::new(is_witness, self.mutation),
+            address_inputs: VecDeque::new(),
+            commands: VecDeque::new(),
+            address_busy_ns: 0,
+            downcheck_ns: 0,
+            lease_check_ns: 0,
+            accepted: BTreeMap::new(),
             orders: VecDeque::new(),
             jobs: VecDeque::new(),
-            alarms_ns: [u64::MAX; 3],
+            alarms_ns: [u64::MAX; 4],
             edges: vec![0; usize::from(self.plan.nodes)],
             address_acts: BTreeMap::new(),
             writes: 0,
@@ -393,10 +411,16 @@ impl World {
                 self.after(phase_ns, Event::Beat { slot, link, boot });
             }
         }
-        self.finds_left(slot, found == Found::Handover);
+        self.clear_addresses(slot, found == Found::Handover);
+        let kept = self.finds_left(slot);
         saved.iter().for_each(|saved| self.daemon(slot).controller.restore(saved));
         let disk = &self.nodes[usize::from(slot)].disk;
-        self.use_addresses(slot, disk.is_next && disk.record.outgoing().is_none());
+        let (is_next, is_changing) = (disk.is_next, disk.record.outgoing().is_some());
+        self.use_addresses(slot, is_next);
+        self.use_addresses(slot, is_next && !is_changing);
+        let table = self.upper.machines[usize::from(slot)].host.entries();
+        self.feed_addresses(slot, floating::Input::TakeOver { table, kept });
+        self.feed_addresses(slot, floating::Input::Tick);
         self.main_round(slot);
         self.wake(slot, Thread::Failover);
     }

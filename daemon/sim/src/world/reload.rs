@@ -1,6 +1,5 @@
 //! A running daemon takes the next node configuration.
 
-use ringbeat_core::membership;
 use ringbeat_core::node::supervisor::Input;
 
 use super::node::supervisor_config;
@@ -28,13 +27,5 @@ impl World {
         self.disturbed();
         self.supervise(slot, Input::Tick);
         self.wake(slot, Thread::Main);
-    }
-
-    /// The addresses of a configuration come into force on a node, which can hold them all.
-    pub(crate) fn use_addresses(&mut self, slot: u8, is_next: bool) {
-        let list = self.plan.addresses(is_next);
-        let able = membership::Input::Able { resources: (1 << list.len()) - 1 };
-        self.nodes[usize::from(slot)].kernel.list = list;
-        self.tell_main(slot, Input::Membership(able));
     }
 }

@@ -21,6 +21,8 @@ use crate::adversaries::state::log::Log;
 pub(crate) enum Happening {
     First,
     Deed(usize),
+    /// The service interface has its carrier back.
+    Plugged(u8),
     /// Somebody applies a desired state.
     Apply {
         version: usize,
@@ -201,6 +203,7 @@ impl World {
         let (slot, session, id) = match &event {
             Happening::First => return self.first_of_all(),
             Happening::Deed(number) => return self.deed(*number),
+            Happening::Plugged(slot) => return self.set_carrier(*slot, true),
             Happening::Apply { version } => return self.apply(*version),
             Happening::GivenUp { slot, session, number } => return self.give_up(*slot, *session, *number),
             Happening::Acted { slot, boot, .. } | Happening::Switched { slot, boot, .. } => {

@@ -1,6 +1,9 @@
 //! Heartbeats between kernels, the gates that their grants open, and what becomes of the addresses: at no instant are the gates of
 //! two nodes open for one; and while a quorum is well, each is served, by the same node without a lapse.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::{self, Words as _};
 use ringbeat_core::membership::choice::bits;
@@ -25,12 +28,19 @@ pub(crate) struct Service {
     changed_ns: u64,
     /// Since when each is served by whom; and how often leases had lapsed then.
     steady: Vec<Option<(u8, u64)>>,
+    /// The client's neighbour cache. Only announcements change it.
+    pub(crate) neighbours: BTreeMap<IpAddr, u8>,
 }
 
 impl Service {
     pub(crate) fn new(plan: &Plan) -> Self {
         let resources = usize::from(plan.resources) + 1;
-        Self { last: vec![None; resources], changed_ns: 0, steady: vec![None; resources] }
+        Self {
+            last: vec![None; resources],
+            changed_ns: 0,
+            steady: vec![None; resources],
+            neighbours: BTreeMap::new(),
+        }
     }
 }
 
@@ -113,6 +123,7 @@ impl World {
             }
         }
         self.look_at_all(slot);
+        self.check_addresses(slot);
     }
 
     /// Something has changed that may cost a lease.

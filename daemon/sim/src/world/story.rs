@@ -39,10 +39,16 @@ pub(crate) enum Deed {
     Vouch(u8, u8),
     /// The same for all absent nodes at once. Only in histories in which they stay off.
     Recover(u8),
+    /// Another program removes a floating IP, or wipes its mark.
+    Tamper(u8, u8),
+    /// The service interface has no carrier for so many ms.
+    Unplug(u8, u16),
+    /// The service interface is deleted and created again.
+    Recreate(u8),
 }
 
 impl Deed {
-    pub(crate) const KINDS: usize = 7;
+    pub(crate) const KINDS: usize = 10;
 
     pub(crate) const fn kind(self) -> usize {
         match self {
@@ -53,6 +59,9 @@ impl Deed {
             Self::Leave(_) => 4,
             Self::Lose(_) => 5,
             Self::Vouch(..) | Self::Recover(_) => 6,
+            Self::Tamper(..) => 7,
+            Self::Unplug(..) => 8,
+            Self::Recreate(_) => 9,
         }
     }
 }
@@ -223,6 +232,33 @@ impl Story {
         plan.faults.push((at_ns + dice.within(0, 200) * MS, 3750 * MS, Fault::Parted(1 << nodes[MOVES])));
         plan.trouble_ns = plan.trouble_ns.max(at_ns + 3950 * MS);
         Self { armed: u64::MAX, agents_ms: 300, devices: Odds { fails: 0, hangs: 900, lies: 0 }, ..story }
+    }
+
+    /// Adds what happens to the service network, and the options of address resources.
+    pub(crate) fn add_network(&mut self, dice: &mut SplitMix, plan: &Plan) {
+        let (is_hot, has_routes) = (dice.permille(400), dice.permille(400));
+        let resources = self.desired.iter_mut().flat_map(|desired| &mut Arc::make_mut(desired).resources);
+        for resource in resources.filter(|it| it.kind == Some(Kind::Address)) {
+            let is_hot = is_hot && resource.meta.fence.is_none();
+            resource.parameters.extend(is_hot.then(|| ("hot_standby".to_owned(), "true".into())));
+            resource
+                .parameters
+                .extend(has_routes.then(|| ("routes".to_owned(), "203.0.113.0/24 dev eth0".into())));
+        }
+        for _ in 0..dice.within(0, 4) {
+            let slot = dice.index(plan.nodes.into()) as u8;
+            let deeds = [
+                Deed::Tamper(slot, dice.next() as u8),
+                Deed::Unplug(slot, dice.within(1, 1500) as u16),
+                Deed::Recreate(slot),
+            ];
+            self.deeds.push((dice.within(0, plan.trouble_ns), deeds[dice.index(deeds.len())]));
+        }
+    }
+
+    /// Netlink fails as often as agents do.
+    pub(crate) fn netlink_fails(&self, dice: &mut SplitMix) -> bool {
+        self.agents.fails != 0 && dice.permille(self.agents.fails)
     }
 
     /// The desired state that a committed value stands for.

@@ -1,4 +1,4 @@
-//! The three threads of a daemon. Each wakes some time after a message, feeds its machine, and has the world carry out the outputs.
+//! The threads of a daemon. Each wakes some time after a message, feeds its machine, and has the world carry out the outputs.
 
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use ringbeat_core::failover::{self, Ended, Version};
 use ringbeat_core::fencing::Answer;
 use ringbeat_core::membership::{self, choice::bits};
 use ringbeat_core::node::controller::{self, StoreCondition};
-use ringbeat_core::node::messages::{AddressError, AddressState, ToController, ToReplication, ToSupervisor};
+use ringbeat_core::node::floating::{self, AddressOptions};
+use ringbeat_core::node::messages::{AddressState, ToController, ToReplication, ToSupervisor};
 use ringbeat_core::node::replication;
 use ringbeat_core::node::supervisor::{Input, Output, ROUND_NS, ViewEvent};
 use ringbeat_core::policy::desired::Kind;
-use ringbeat_core::policy::plan::Task;
 use ringbeat_core::srp;
 use ringbeat_core::state::Entry;
 use ringbeat_core::told::ToldKind;
@@ -29,6 +29,10 @@ use crate::invariants::{Body, Told};
 const WALL_NS: u64 = 1_797_499_800 * 1000 * MS;
 /// The controller has a round at least so often.
 const CONTROLLER_ROUND_NS: u64 = 1000 * MS;
+/// The interfaces are checked at least so often.
+const DOWNCHECK_NS: u64 = 1000 * MS;
+/// The same for the lease.
+const LEASE_CHECK_NS: u64 = 100 * MS;
 /// A daemon that has fenced itself is started again after so long, at the most.
 const RESTART_MS: u64 = 600;
 
@@ -37,6 +41,7 @@ pub(crate) enum Thread {
     Main,
     Ring,
     Failover,
+    Address,
 }
 
 /// What the failover thread is given.
@@ -96,7 +101,7 @@ impl World {
         self.wake_at(slot, thread, self.now_ns + wait_ns);
     }
 
-    fn wake_at(&mut self, slot: u8, thread: Thread, at_ns: u64) {
+    pub(crate) fn wake_at(&mut self, slot: u8, thread: Thread, at_ns: u64) {
         let node = &mut self.nodes[usize::from(slot)];
         if at_ns < node.daemon.alarms_ns[thread as usize] {
             node.daemon.alarms_ns[thread as usize] = at_ns;
@@ -118,6 +123,10 @@ impl World {
         match thread {
             Thread::Main => self.main_round(slot),
             Thread::Ring => self.ring_round(slot, None),
+            Thread::Address => match self.nodes[usize::from(slot)].daemon.address_busy_ns {
+                until_ns if self.now_ns < until_ns => self.wake_at(slot, thread, until_ns),
+                _ => self.address_round(slot),
+            },
             Thread::Failover => {
                 let mut stalls = self.upper.story.stalls.iter();
                 match stalls.find(|(of, times)| *of == slot && times.contains(&(self.now_ns - BEGIN_NS))) {
@@ -138,8 +147,26 @@ impl World {
                 (_, input) => inputs.push(input),
             }
         }
-        inputs.into_iter().chain([Input::Tick]).for_each(|input| self.supervise(slot, input));
-        let next_ns = self.daemon(slot).supervisor.next_timeout().unwrap_or(u64::MAX);
+        if now_ns >= node.daemon.lease_check_ns {
+            node.daemon.lease_check_ns = now_ns + LEASE_CHECK_NS;
+            inputs.push(Input::CheckLease);
+        }
+        inputs.into_iter().for_each(|input| self.supervise(slot, input));
+        let daemon = self.daemon(slot);
+        let mut inputs = std::mem::take(&mut daemon.address_inputs);
+        if now_ns >= daemon.downcheck_ns {
+            daemon.downcheck_ns = now_ns + DOWNCHECK_NS;
+            inputs.push_back(floating::Input::CheckInterfaces);
+        }
+        inputs.into_iter().for_each(|input| self.feed_addresses(slot, input));
+        self.supervise(slot, Input::Tick);
+        if self.nodes[usize::from(slot)].is_alive {
+            self.feed_addresses(slot, floating::Input::Tick);
+            self.drain_supervisor(slot);
+        }
+        let daemon = self.daemon(slot);
+        let next_ns =
+            daemon.supervisor.next_timeout().unwrap_or(u64::MAX).min(daemon.floating.next_timeout());
         self.set_timer(slot, Thread::Main, next_ns.min(now_ns + ROUND_NS));
     }
 
@@ -147,6 +174,10 @@ impl World {
         let (now_ns, node) = (self.local_ns(slot), &mut self.nodes[usize::from(slot)]);
         node.kernel.now_ns = now_ns;
         node.daemon.supervisor.handle(input, &mut node.kernel, now_ns);
+        self.drain_supervisor(slot);
+    }
+
+    fn drain_supervisor(&mut self, slot: u8) {
         while let Some(output) = self.daemon(slot).supervisor.poll_output() {
             self.supervisor_says(slot, output);
         }
@@ -159,7 +190,16 @@ impl World {
             Output::Send { to, bytes } => bits(to).for_each(|to| self.send_message(slot, to, &bytes)),
             Output::Membership(output) => self.persist(slot, &output),
             Output::Edges(edges) => self.daemon(slot).edges = edges[..usize::from(self.plan.nodes)].to_vec(),
-            Output::Address(order) => self.address_order(slot, &order),
+            Output::Address(order) => self.address_order(slot, order),
+            Output::Gate { gate, change, .. } => {
+                self.feed_addresses(slot, floating::Input::Gate { gate, change })
+            }
+            Output::AnnounceResources => self.feed_addresses(slot, floating::Input::AnnounceResources),
+            Output::Stage(addresses) => self.feed_addresses(slot, floating::Input::Stage(addresses)),
+            Output::Accepted { slot: peer, incarnation } => {
+                self.daemon(slot).accepted.extend([(peer, incarnation)])
+            }
+            Output::Stopping => self.note(|| format!("{slot} is stopping")),
             Output::Watchdog(action) => self.watchdog(slot, action),
             Output::Told(told) if matches!(told.kind, ToldKind::LinkLate | ToldKind::LinkUp { .. }) => {}
             Output::Told(told) => {
@@ -171,13 +211,16 @@ impl World {
             }
             Output::Event { event, view, .. } => {
                 self.note(|| format!("{slot} in {}: {event:?}", name(&view)));
-                if let ViewEvent::Installed(_) = event {
+                if let ViewEvent::Installed(before) = event {
+                    self.feed_addresses(slot, floating::Input::Members { before, after: view.members });
                     self.counts.views += 1;
                     self.logs[self.nodes[usize::from(slot)].daemon.log].installed.push(view);
                 }
             }
-            Output::Exit { is_graceful } => {
-                self.exits(slot, if is_graceful { latch::HANDED_OVER } else { latch::GONE })
+            Output::Exit { is_graceful: true } => self.exits(slot, latch::HANDED_OVER),
+            Output::Exit { is_graceful: false } => {
+                self.give_up_addresses(slot);
+                self.exits(slot, latch::GONE);
             }
             Output::Replication(message) => {
                 if matches!(message, ToReplication::Freeze) {
@@ -205,11 +248,6 @@ impl World {
             Output::Duplicate(_) => {
                 self.wrong.push(("duplicate", format!("{slot} stands aside for no other machine")))
             }
-            Output::Accepted { .. }
-            | Output::Gate { .. }
-            | Output::AnnounceResources
-            | Output::Stage(_)
-            | Output::Stopping => {}
         }
     }
 
@@ -369,7 +407,8 @@ impl World {
         {
             self.take_job(slot, job, now_ns);
         }
-        self.daemon(slot).controller.check_interfaces(|_, _| true, now_ns);
+        let is_up = self.upper.machines[usize::from(slot)].host.outages == 0;
+        self.daemon(slot).controller.check_interfaces(|_, _| is_up, now_ns);
         self.daemon(slot).controller.tick(now_ns);
         self.drain_controller(slot);
         let next_ns = self.daemon(slot).controller.next_timeout().unwrap_or(u64::MAX);
@@ -386,11 +425,9 @@ impl World {
             Job::Committed(entry) => {
                 let Some(value) = self.upper.story.value(&entry.change.value) else { return };
                 let version = Version { view: entry.version.view, index: entry.version.index };
-                controller.configure(
-                    version,
-                    &if controller.is_witness() { Arc::default() } else { Arc::clone(value) },
-                    now_ns,
-                );
+                let desired = if controller.is_witness() { Arc::default() } else { Arc::clone(value) };
+                controller.configure(version, &desired, now_ns);
+                self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(&desired)));
             }
             Job::Confirm(target) => {
                 let replica = replication.replica();
@@ -403,17 +440,7 @@ impl World {
                     controller.fence(target, reason, None, now_ns);
                 }
             }
-            Job::Ended { id, ended } => match controller.actions().get(&id).map(|running| &running.act) {
-                Some(act) if act.resource.kind == Some(Kind::Address) => {
-                    let result = match ended {
-                        Ended::Well if act.task != Task::Stop => Ok(AddressState::Here),
-                        Ended::Well | Ended::Stopped => Ok(AddressState::Gone),
-                        _ => Err(AddressError::Failed(reason)),
-                    };
-                    controller.receive(ToController::Address { id, result }, now_ns);
-                }
-                _ => controller.action_ended(id, ended, reason, None, now_ns),
-            },
+            Job::Ended { id, ended } => controller.action_ended(id, ended, reason, None, now_ns),
             Job::ScriptEnded(resource) => controller.script_ended(&resource),
             Job::Device { id, answer } => controller.device_answered(id, answer, &reason, now_ns),
         }

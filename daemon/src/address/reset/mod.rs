@@ -58,14 +58,10 @@ impl ResetHandle {
         Ok(Self { notices: Some(notices), addresses: BTreeSet::new() })
     }
 
-    /// Sets the addresses that have the option, and returns the new ones.
-    pub(super) fn configure(&mut self, addresses: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
-        let added = addresses - &self.addresses;
-        if self.addresses != *addresses {
-            self.addresses.clone_from(addresses);
-            self.send(Notice::Configured(addresses.clone()));
-        }
-        added
+    /// Sets the addresses that have the option.
+    pub(super) fn configure(&mut self, addresses: BTreeSet<IpAddr>) {
+        self.addresses.clone_from(&addresses);
+        self.send(Notice::Configured(addresses));
     }
 
     pub(super) fn announced(&self, address: IpAddr, ifindex: u32) {
@@ -75,9 +71,7 @@ impl ResetHandle {
     }
 
     pub(super) fn released(&self, address: IpAddr) {
-        if self.addresses.contains(&address) {
-            self.send(Notice::Released(address));
-        }
+        self.send(Notice::Released(address));
     }
 
     fn send(&self, notice: Notice) {

@@ -2,6 +2,7 @@
 //! ring does in `../../invariants`.
 
 pub(crate) mod fence_before_start;
+pub(crate) mod floating;
 pub(crate) mod fresh_plan;
 pub(crate) mod notified;
 pub(crate) mod progress;

@@ -4,8 +4,7 @@
 //! controller that has yet to hear of the end of its view from starting one.
 
 use ringbeat_common::view::View;
-use ringbeat_core::failover::Key;
-use ringbeat_core::policy::desired::NotifyState;
+use ringbeat_core::policy::desired::{NotifyState, Resource};
 
 use crate::invariants::Broken;
 use crate::world::World;
@@ -21,14 +20,17 @@ pub(crate) struct ScriptRun {
 
 pub(crate) fn broken(world: &World) -> Option<Broken> {
     let desired = world.upper.story.value(&world.nodes[0].replica().committed()?.change.value)?;
-    let how = desired.notify_scripts.iter().find_map(|script| wrong(world, &script.resource))?;
+    let how = desired
+        .notify_scripts
+        .iter()
+        .find_map(|script| wrong(world, desired.resources.iter().find(|it| it.name == script.resource)?))?;
     Some(("notified", how))
 }
 
-fn wrong(world: &World, resource: &str) -> Option<String> {
-    let key = Key::of(resource);
+fn wrong(world: &World, address: &Resource) -> Option<String> {
+    let resource = address.name.as_str();
     let runs = world.upper.scripts.iter().filter(|run| run.resource == resource);
-    let holder = world.upper.machines.iter().position(|it| it.agents.running.contains_key(&key))? as u8;
+    let holder = super::floating::holders(world, address.address()?).next()?;
     let last = runs.clone().filter(|run| run.state == NotifyState::Master).max_by_key(|run| run.view);
     if last.is_none_or(|run| run.slot != holder) {
         return Some(format!("{holder} holds {resource}, and the last MASTER is {last:?}"));

@@ -2,7 +2,7 @@
 //! runs nowhere else.
 
 use ringbeat_core::failover::{Failover, Key};
-use ringbeat_core::policy::desired::{Desired, Role};
+use ringbeat_core::policy::desired::{Desired, Kind, Role};
 use ringbeat_core::state::Standing;
 
 use crate::world::World;
@@ -43,6 +43,16 @@ fn wrong(world: &World, desired: &Desired, name: &str) -> Option<String> {
         _ if clone.is_some() => (0..world.plan.nodes).filter(|slot| !away(slot)).count(),
         _ => 1,
     };
+    if let Some(address) = resource.address().filter(|_| resource.kind == Some(Kind::Address)) {
+        let has_it =
+            |slot: &u8| world.upper.machines[usize::from(*slot)].host.addresses.contains_key(&address);
+        let (found, served) =
+            ((0..world.plan.nodes).filter(has_it).count(), super::floating::holders(world, address).count());
+        let is_wrong = served != wanted || found > wanted + usize::from(resource.flag("hot_standby"));
+        return is_wrong.then(|| {
+            format!("{name} is on {found} nodes and served by {served}, and should be by {wanted}")
+        });
+    }
     let key = Key { resource: name.to_owned(), copy: None };
     let there = |slot: &u8| world.upper.machines[usize::from(*slot)].agents.running.get(&key);
     let found = (0..world.plan.nodes).filter(|slot| there(slot).is_some());
