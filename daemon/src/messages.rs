@@ -4,16 +4,17 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ringbeat_adapters::report::FailoverSample;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::{BuildReport, ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, Question};
+use ringbeat_core::node::controller::CheckResult;
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
-use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Alert, Desired};
+use ringbeat_core::policy::desired::Alert;
 use ringbeat_core::state::{Change, Entry, History, Outcome, ProposeError, Standing, StoreRole};
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use tokio::sync::oneshot;
@@ -113,8 +114,8 @@ pub enum FailoverMessage {
     Pending(Arc<Entry>),
     /// A cluster configuration is committed.
     Committed(Arc<Entry>),
-    /// The running `[[track]]` check `id` has changed its result.
-    Tracked { id: u64, is_up: bool, reason: String },
+    /// The running `[[track]]` check `id` has a result.
+    Tracked { id: u64, result: CheckResult },
     /// The running notify script of this resource has ended.
     ScriptEnded { resource: String },
     /// A graceful restart is announced until this time, in ns.
@@ -144,19 +145,6 @@ pub struct PendingRestart {
     pub until_ns: u64,
     /// Dropping it ends the wait.
     pub done: Sender<()>,
-}
-
-/// The thread's state, copied without planning or encoding.
-#[derive(Debug)]
-pub struct FailoverSample {
-    /// The report without `status` and `reloadable`. It says `working` even when idle.
-    pub report: FailoverReport,
-    /// Why fencing has failed.
-    pub fencing_error: Option<String>,
-    /// The cluster configuration in force.
-    pub desired: Option<Arc<Desired>>,
-    /// The state of nodes and resources, once all members have reported.
-    pub status: Option<Status>,
 }
 
 /// Where other threads reach the failover thread.
@@ -255,6 +243,11 @@ impl StateDoor {
     /// A copy of the replica's state.
     pub fn now(&self) -> StateNow {
         self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The same for its standing alone.
+    pub fn standing(&self) -> Standing {
+        self.now.lock().unwrap_or_else(PoisonError::into_inner).standing
     }
 
     /// Proposes a change. The answer comes once it is durable on a majority, or has lost to another one, which may take any

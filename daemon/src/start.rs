@@ -28,7 +28,7 @@ use crate::corosync::{self, CorosyncService};
 use crate::discovery;
 use crate::electorate::Kept;
 use crate::exit::{Exit, Refusal};
-use crate::failover::{self, Homes, Host, RestartFile, Seat};
+use crate::failover::{self, Homes, Host, RestartFiles, Seat};
 use crate::identity::{self, ClusterIdentity};
 use crate::incarnation;
 use crate::keys::{KeySource, Keys};
@@ -173,7 +173,7 @@ fn start_daemon(
     let (door, failover_inbox) = inbox().map_err(no_eventfd)?;
     let door = FailoverDoor(door);
     let in_force = electorate.outgoing().map(|(before, _)| before);
-    let saved = RestartFile::take(config.cluster().control(), incarnation);
+    let (restart_files, saved, store_role) = RestartFiles::take(config.cluster().control(), incarnation);
     let spec = ring::Spec {
         config: &config,
         in_force,
@@ -181,7 +181,7 @@ fn start_daemon(
         keys: &keys,
         incarnation,
         ceiling: reserve.found().ceiling,
-        resumed: saved.store_role(),
+        resumed: store_role,
         main: main.clone(),
         failover: door.clone(),
     };
@@ -206,6 +206,7 @@ fn start_daemon(
         main: main.clone(),
         inherited,
         saved,
+        files: restart_files,
         homes,
         host,
         sysrq,

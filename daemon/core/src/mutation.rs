@@ -239,4 +239,14 @@ pub enum Mutation {
     AddedWithoutGate,
     /// An `[[address]]` is not announced when its gate opens.
     OpenedUnannounced,
+    /// An action begins although the supervisor says that its view has ended.
+    ViewUnchecked,
+    /// The attributes of agents do not outlast a graceful restart.
+    ScoresForgotten,
+    /// Nor do those of checks, and the states of notify scripts.
+    ChecksForgotten,
+    /// The stored report of absent nodes is ignored.
+    AbsenceForgotten,
+    /// An address in maintenance does not outlast its daemon.
+    UnmanagedForgotten,
 }

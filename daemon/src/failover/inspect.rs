@@ -1,23 +1,24 @@
 //! Whether the nodes could carry out a state that somebody wants: this node's part, and the answer to whoever has asked here.
 //!
 //! Deliberately not here: who is asked, and for how long he is waited for (`ringbeat_core::failover::inspection`), and what is looked
-//! at ([`looks`](super::looks)).
+//! at ([`ringbeat_adapters::looks`]).
 
 mod conflicts;
+mod files;
 mod node_check;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use ringbeat_adapters::descriptions::Descriptions;
+use ringbeat_adapters::looks::Looks;
 use ringbeat_admin::doctor::NODE_CHECK_REQUEST;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
 use ringbeat_core::failover::inspection::{self, Finding, Inspection};
 use ringbeat_core::policy::desired::Desired;
 
 use super::Host;
-use super::descriptions::Descriptions;
-use super::looks::{self, Looks};
 use super::reading::parse;
 use super::runner::ActionRunner;
 use crate::messages::{FailoverDoor, FailoverMessage, Reply};
@@ -125,9 +126,9 @@ impl Inspector {
                     let own = controller.name(controller.own());
                     let look = move || {
                         let conflicts = conflicts::conflicts(&files, &host, &in_use);
-                        let findings = looks::files(&files, &host)
+                        let findings = files::files(&files, &host)
                             .into_iter()
-                            .chain(super::scripts::missing_scripts(&files, &own))
+                            .chain(files::missing_scripts(&files, &own))
                             .chain(conflicts)
                             .chain(watchdog)
                             .collect();

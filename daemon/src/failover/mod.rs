@@ -3,24 +3,12 @@
 //! A plan may take a tenth of a second and an agent an hour, so neither the main loop nor the ring waits for this thread.
 
 mod absent;
-mod agent_attributes;
 mod agent_state;
 mod config_events;
-mod descriptions;
-mod device_monitor;
-mod drain;
-mod failures;
-mod handover;
-mod health;
 mod inspect;
-mod known;
-mod ledger;
-mod looks;
-mod orders;
-mod reach;
+mod proposer;
 mod read_ahead;
 mod reading;
-mod report;
 mod roster;
 mod runner;
 mod saved;
@@ -38,10 +26,11 @@ use std::thread;
 use ringbeat_agents::Tree;
 use ringbeat_config::Config;
 use ringbeat_core::node::controller::InheritedAddress;
+use ringbeat_core::node::restart::RestartState;
 use ringbeat_mailbox::Sender;
 
 pub(crate) use self::roster::roster_of;
-pub use self::saved::RestartFile;
+pub use self::saved::RestartFiles;
 pub(crate) use self::starts::Starts;
 use self::worker::Worker;
 use crate::messages::{FailoverDoor, FailoverMessage, Inbox, MainMessage, StateDoor};
@@ -86,7 +75,9 @@ pub struct Seat<'a> {
     /// The addresses that a graceful restart has left.
     pub inherited: Vec<InheritedAddress>,
     /// What the previous daemon has saved.
-    pub saved: RestartFile,
+    pub saved: RestartState,
+    /// Where this one saves it.
+    pub files: RestartFiles,
     /// Where resources run.
     pub homes: Homes,
     /// What this machine can do.

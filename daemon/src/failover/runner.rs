@@ -3,22 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
+use ringbeat_adapters::descriptions::Descriptions;
+use ringbeat_adapters::known::known;
+use ringbeat_adapters::orders::{agent_of, care_of, look_at, order_of};
+use ringbeat_adapters::outcomes::ended_by;
 use ringbeat_agents::{Action, Agent, Agents, Care, Code, Order, Outcome, Service, Settings, Tree};
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::failover::{Act, Ended, Input, Key, Version};
-use ringbeat_core::fencing::Answer;
-use ringbeat_core::node::controller::{Controller, DeviceAction, DeviceOrder, brings_up};
+use ringbeat_core::node::controller::{ActionResult, Controller};
 use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
 use ringbeat_core::policy::plan::Task;
-use ringbeat_core::policy::status::HardError;
 
 use super::Homes;
-use super::descriptions::Descriptions;
-use super::known::known;
-use super::orders::{agent_of, care_of, look_at, order_of};
 use super::starts::Starts;
 use crate::sys::clock::boot_ns;
 
@@ -129,7 +127,10 @@ impl ActionRunner {
         }
         match order_of(act, &self.descriptions) {
             Ok(order) => self.agents.order(Order { begin_by_ns, ..order }),
-            Err(why) => controller.action_ended(act.id, Ended::Unable, why, None, boot_ns()),
+            Err(reason) => controller.action_ended(
+                ActionResult { id: act.id, ended: Ended::Unable, reason, error: None },
+                boot_ns(),
+            ),
         }
         // It has waited for its permission, and maintenance may have begun meanwhile.
         if act.task == Task::Start {
@@ -159,22 +160,6 @@ impl ActionRunner {
         {
             self.agents.order(order);
         }
-    }
-
-    pub(super) fn run_device(&self, order: DeviceOrder) {
-        let action = match order.action {
-            DeviceAction::Off => Action::Off,
-            DeviceAction::Reboot => Action::Reboot,
-            DeviceAction::Status => Action::Status,
-            DeviceAction::On => Action::On,
-            DeviceAction::OnAgain => Action::OnAgain,
-        };
-        let (parameters, timeout) = (order.parameters, Duration::from_millis(order.timeout_ms));
-        self.agents.order(Order {
-            parameters,
-            timeout,
-            ..Order::new(order.id, &order.device, action, Agent::Fence(order.agent))
-        });
     }
 
     /// Passes on what the agents' metadata says.
@@ -218,67 +203,5 @@ impl ActionRunner {
             self.agents.inform(known(controller.own(), controller.names(), desired, &status));
             self.informed = Some((controller.view(), controller.version()));
         }
-    }
-}
-
-/// Reports the outcome of an action.
-pub(super) fn finish(outcome: Outcome, controller: &mut Controller) {
-    let Outcome { id, code, reason, started_ns, exit_status, .. } = outcome;
-    let Some(act) = controller.actions().get(&id).map(|running| &running.act) else { return };
-    if code == Code::Cancelled && brings_up(act.task) {
-        // These are never cancelled, so its permission has expired.
-        return controller.retry(id, boot_ns());
-    }
-    let is_script = matches!(act.resource.kind, Some(Kind::Ocf | Kind::Lsb));
-    let ended = match code {
-        // No agent has run, so there is nothing to stop.
-        _ if act.task == Task::Start && started_ns == 0 => Ended::Unable,
-        Code::FailedPromoted if act.task == Task::Probe => Ended::FailedPromoted,
-        // Half of it may have been done.
-        Code::Permission if act.task != Task::Probe => Ended::Failed,
-        // A script may miss an executable half-way, so it is asked to stop.
-        Code::Installed if act.task == Task::Start && is_script => Ended::Refused,
-        _ => ended_by(code),
-    };
-    let error = exit_status.and_then(|status| hard_error(act, status));
-    controller.action_ended(id, ended, reason, error, boot_ns());
-}
-
-/// What the outcome of a fence agent means.
-pub(super) const fn device_answer(outcome: &Outcome) -> Answer {
-    match (outcome.action, outcome.code) {
-        (Action::Status, Code::Success) => Answer::IsOn,
-        (Action::Status, Code::NotRunning) => Answer::IsOff,
-        (_, Code::Success) => Answer::Done,
-        _ => Answer::Failed,
-    }
-}
-
-/// The ban that follows from an OCF agent's exit status. A probe bans nothing: passive nodes often lack what an agent validates.
-fn hard_error(act: &Act, status: i32) -> Option<HardError> {
-    let is_monitor = matches!(act.task, Task::Monitor(_));
-    if act.resource.kind != Some(Kind::Ocf)
-        || !(brings_up(act.task) || is_monitor || act.task == Task::Demote)
-    {
-        return None;
-    }
-    match status {
-        3 if is_monitor => None,
-        2..=5 => Some(HardError::Node),
-        6 => Some(HardError::Cluster),
-        _ => None,
-    }
-}
-
-/// What an agent's exit code means to the cluster.
-pub(super) const fn ended_by(code: Code) -> Ended {
-    match code {
-        Code::Success | Code::Degraded => Ended::Well,
-        Code::RunningPromoted | Code::DegradedPromoted => Ended::Promoted,
-        Code::NotRunning => Ended::Stopped,
-        Code::Installed => Ended::Unable,
-        Code::Cancelled => Ended::Cancelled,
-        Code::Arguments | Code::Unimplemented | Code::Permission | Code::Configured => Ended::Refused,
-        Code::Generic | Code::FailedPromoted | Code::TimedOut => Ended::Failed,
     }
 }

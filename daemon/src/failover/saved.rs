@@ -1,23 +1,26 @@
-//! The runtime file `control.restart`: what the next daemon on this node cannot find out by itself.
+//! The runtime files that hold a [`RestartState`]. They are beside the control socket, and do not outlast a reboot.
 //!
-//! The attributes that agents have set are written as they change. They describe running resources, so they also count after a
-//! crash if resources were left running. So are the unmanaged addresses. The rest is written at the exit, and counts only for the same incarnation.
+//! `control.attributes` has the end of the restart, then the state of checks as TOML. `control.restart` has the rest as JSON.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ringbeat_core::failover::{Input, SavedState};
-use ringbeat_core::node::controller::{Controller, UnmanagedAddress};
+use ringbeat_core::failover::SavedState;
+use ringbeat_core::node::restart::{CheckState, RestartState, RunningState};
+use ringbeat_core::policy::desired::NotifyState;
 use ringbeat_core::state::StoreRole;
 use serde::{Deserialize, Serialize};
 
 use crate::persist::StateFile;
 use crate::sys::clock::boot_ns;
 
+/// Starts the keys of notify states. No attribute has such a name.
+const NOTIFY_KEY: &str = "#notify ";
+
 #[derive(Default, Serialize, Deserialize)]
 struct Content {
-    attributes: BTreeMap<String, String>,
-    addresses: Vec<UnmanagedAddress>,
+    #[serde(flatten)]
+    running: RunningState,
     graceful: Option<GracefulRestart>,
 }
 
@@ -29,77 +32,84 @@ struct GracefulRestart {
     failover: SavedState,
 }
 
-/// The file, and what it holds.
-pub struct RestartFile {
-    file: StateFile,
+/// The files.
+pub struct RestartFiles {
+    restart: StateFile,
+    checks: StateFile,
     incarnation: u64,
-    content: Content,
 }
 
-impl RestartFile {
-    /// Reads and removes it, so that no later daemon finds an outdated one.
-    pub(crate) fn take(control: &Path, incarnation: u64) -> Self {
-        let file = StateFile::volatile(control.with_extension("restart"));
-        let read = serde_json::from_str::<Content>(&file.text()).ok();
-        let mut content = read.filter(|_| file.remove()).unwrap_or_default();
+impl RestartFiles {
+    /// Reads and removes them, so that no later daemon finds outdated ones. Also gives the role of the previous daemon's store.
+    pub(crate) fn take(control: &Path, incarnation: u64) -> (Self, RestartState, StoreRole) {
+        let [restart, checks] =
+            ["restart", "attributes"].map(|name| StateFile::volatile(control.with_extension(name)));
+        let read = serde_json::from_str::<Content>(&restart.text()).ok();
+        let Content { mut running, mut graceful } = read.filter(|_| restart.remove()).unwrap_or_default();
         // After a downgrade, a daemon that does not know this file may have run in the same incarnation.
-        if content.graceful.take_if(|it| boot_ns() >= it.until_ns).is_some() {
-            content.attributes.clear();
+        if graceful.take_if(|it| boot_ns() >= it.until_ns).is_some() {
+            running.attributes.clear();
         }
-        content.graceful.take_if(|it| it.incarnation != incarnation);
-        Self { file, incarnation, content }
+        let (store, failover) =
+            graceful.filter(|it| it.incarnation == incarnation).map(|it| (it.store, it.failover)).unzip();
+        let state =
+            RestartState { running, checks: parse_checks(&checks.text()).unwrap_or_default(), failover };
+        checks.remove();
+        (Self { restart, checks, incarnation }, state, store.unwrap_or_default())
     }
 
-    /// The role of the previous daemon's store, after a graceful restart.
-    pub(crate) fn store_role(&self) -> StoreRole {
-        self.content.graceful.as_ref().map(|it| it.store).unwrap_or_default()
+    pub(super) fn save_running(&self, running: RunningState) {
+        self.write(&Content { running, graceful: None });
     }
 
-    /// Gives the content to a controller that knows the resources that were left running.
-    pub(super) fn restore(&mut self, controller: &mut Controller) {
-        let Content { attributes, addresses, graceful } = std::mem::take(&mut self.content);
-        graceful.iter().for_each(|it| controller.restore(&it.failover));
-        if graceful.is_some() || controller.machine().running().next().is_some() {
-            for (name, value) in attributes {
-                controller.handle(Input::Attribute { name, value: Some(value) }, boot_ns());
-            }
-        }
-        addresses.into_iter().for_each(|address| controller.resume(address, boot_ns()));
-        self.update_addresses(controller);
-    }
-
-    /// Writes the unmanaged addresses if they have changed.
-    pub(super) fn update_addresses(&mut self, controller: &Controller) {
-        let addresses = controller.unmanaged_addresses();
-        if addresses != self.content.addresses {
-            self.content.addresses = addresses;
-            self.write();
-        }
-    }
-
-    /// Writes the agents' attributes if they have changed.
-    pub(super) fn update<'a>(&mut self, attributes: impl Iterator<Item = (&'a String, &'a String)> + Clone) {
-        let known = &self.content.attributes;
-        let is_known = |(name, value): (&String, &String)| known.get(name) == Some(value);
-        if attributes.clone().count() != known.len() || !attributes.clone().all(is_known) {
-            self.content.attributes = attributes.map(|(name, value)| (name.clone(), value.clone())).collect();
-            self.write();
+    /// For a daemon that starts before `until_ns`.
+    pub(super) fn save_checks(&self, CheckState { mut attributes, notified }: CheckState, until_ns: u64) {
+        attributes.extend(
+            notified.iter().map(|(name, state)| (format!("{NOTIFY_KEY}{name}"), state.word().to_owned())),
+        );
+        let text = toml::to_string(&attributes).unwrap_or_default();
+        if let Err(error) = self.checks.write(&format!("{until_ns}\n{text}")) {
+            tracing::warn!(%error, file = %self.checks.path().display(), "cannot save the node attributes; they are lost in this restart");
         }
     }
 
     /// The daemon exits for a graceful restart that ends at `until_ns`.
-    pub(super) fn save(&mut self, controller: &Controller, store: StoreRole, until_ns: u64) {
-        let (incarnation, failover) = (self.incarnation, controller.machine().save());
-        self.content.graceful = Some(GracefulRestart { incarnation, until_ns, store, failover });
-        self.write();
+    pub(super) fn save(
+        &self,
+        RestartState { running, checks, failover }: RestartState,
+        store: StoreRole,
+        until_ns: u64,
+    ) {
+        self.save_checks(checks, until_ns);
+        let graceful = failover.map(|failover| GracefulRestart {
+            incarnation: self.incarnation,
+            until_ns,
+            store,
+            failover,
+        });
+        self.write(&Content { running, graceful });
     }
 
-    fn write(&self) {
-        if let Err(error) = self.file.write(&serde_json::to_string(&self.content).unwrap_or_default()) {
-            self.file.remove();
-            tracing::warn!(%error, file = %self.file.path().display(), "cannot save the state for a restart; promotion scores would be lost");
+    fn write(&self, content: &Content) {
+        if let Err(error) = self.restart.write(&serde_json::to_string(content).unwrap_or_default()) {
+            self.restart.remove();
+            tracing::warn!(%error, file = %self.restart.path().display(), "cannot save the state for a restart; promotion scores would be lost");
         }
     }
+}
+
+fn parse_checks(text: &str) -> Option<CheckState> {
+    let (_, text) =
+        text.split_once('\n').filter(|(until_ns, _)| until_ns.parse().is_ok_and(|it: u64| boot_ns() < it))?;
+    let mut attributes: BTreeMap<String, String> = toml::from_str(text).ok()?;
+    let notified =
+        attributes.extract_if(.., |name, _| name.starts_with(NOTIFY_KEY)).filter_map(|(name, word)| {
+            Some((
+                name[NOTIFY_KEY.len()..].to_owned(),
+                NotifyState::ALL.into_iter().find(|it| it.word() == word)?,
+            ))
+        });
+    Some(CheckState { notified: notified.collect(), attributes })
 }
 
 #[cfg(test)]
@@ -109,15 +119,21 @@ mod tests {
     #[test]
     fn the_state_of_a_graceful_restart_expires_with_it() {
         let folder = tempfile::tempdir().unwrap();
-        let control = folder.path().join("control");
+        let take = || RestartFiles::take(&folder.path().join("control"), 7);
         for (until_ns, counts) in [(u64::MAX, true), (boot_ns(), false)] {
-            let mut file = RestartFile::take(&control, 7);
-            let (store, failover) = Default::default();
-            file.content.graceful = Some(GracefulRestart { incarnation: 7, until_ns, store, failover });
-            file.content.attributes.insert("master-db".to_owned(), "100".to_owned());
-            file.write();
-            let content = RestartFile::take(&control, 7).content;
-            assert_eq!((content.graceful.is_some(), !content.attributes.is_empty()), (counts, counts));
+            let mut state = RestartState { failover: Some(SavedState::default()), ..RestartState::default() };
+            state.running.attributes.insert("master-db".to_owned(), "100".to_owned());
+            state.checks.attributes.insert("pingd".to_owned(), "3".to_owned());
+            state.checks.notified.insert("ip".to_owned(), NotifyState::Master);
+            take().0.save(state, StoreRole::default(), until_ns);
+            let RestartState { running, checks, failover } = take().1;
+            let sizes = [
+                running.attributes.len(),
+                checks.attributes.len(),
+                checks.notified.len(),
+                failover.iter().len(),
+            ];
+            assert_eq!(sizes, [usize::from(counts); 4]);
         }
     }
 }

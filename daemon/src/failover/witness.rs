@@ -21,10 +21,6 @@ const SHED_PAUSE_NS: u64 = 5_000_000_000;
 /// With less nothing is given back, in KiB: code that is needed again costs a page fault, in whatever thread.
 const SHED_FROM_KIB: u64 = 9 << 10;
 
-/// Why a witness cannot tell what runs.
-pub(super) const EXCUSE: &str =
-    "a witness does not read the cluster configuration; run the command on a node that runs resources";
-
 /// What a witness reads of a committed state.
 pub(super) fn read(entry: &Entry) -> Reading {
     let text = entry.change.text();

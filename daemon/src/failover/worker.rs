@@ -6,43 +6,41 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
+use ringbeat_adapters::health::Health;
+use ringbeat_adapters::report::Reporter;
+use ringbeat_adapters::{orders, outcomes, requests};
 use ringbeat_agents::{Outcome, Report};
-use ringbeat_control::{Event, FailoverReport};
+use ringbeat_control::{Event, FailoverReport, NodeBuild};
 use ringbeat_core::failover::inspection::{self, is_of_inspection};
 use ringbeat_core::failover::{Input, Key, Version};
 use ringbeat_core::limits::WITNESS_ENTRIES_MAX;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::{
-    self, Controller, FIRST_DEVICE_ORDER, InheritedAddress, Output, RunningAction,
+    self, Check, Controller, FIRST_DEVICE_ORDER, InheritedAddress, Output, PendingCleanup, StoreCondition,
 };
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::policy::desired::{Desired, Notes};
-use ringbeat_core::state::Entry;
+use ringbeat_core::state::{Entry, Place};
 use ringbeat_mailbox::Sender;
 use rustix::event::{PollFd, PollFlags, poll};
 
 use super::Seat;
 use super::absent::AbsentFile;
 use super::config_events::config_events;
-use super::drain::Drain;
-use super::handover::{Bequest, is_of_check};
-use super::health::Health;
 use super::inspect::Inspector;
-use super::ledger::Ledger;
-use super::reach::Reaches;
+use super::proposer::NoteProposer;
 use super::read_ahead::Reader;
 use super::reading::{self, Reading};
-use super::report::{self, Cleaning, Reporter};
 use super::roster::roster_of;
-use super::runner::{self, ActionRunner};
-use super::saved::RestartFile;
+use super::runner::ActionRunner;
+use super::saved::RestartFiles;
 use super::scripts::Scripts;
 use super::witness::{self, Shedding};
 use crate::agreed::{config_id, digest_of};
 use crate::carrier;
 use crate::messages::{FailoverMessage, Inbox, MainMessage, Reply, RingMessage, StateDoor};
-use crate::persist::StateFile;
+use crate::state::{text_version, version};
 use crate::sys::clock::{boot_ns, timespec, wall_ns};
 use crate::sys::realtime::Courtesy;
 use crate::sys::sysrq::Sysrq;
@@ -62,17 +60,14 @@ pub(super) struct Worker {
     reader: Reader,
     /// Why the last committed state is not carried out.
     trouble: Option<String>,
-    ledger: Ledger,
+    proposer: NoteProposer,
     /// Clean-ups that are answered once they are on the disks.
-    cleanups: Vec<(Cleaning, Reply<FailoverReport>)>,
+    cleanups: Vec<(PendingCleanup, Reply<FailoverReport>)>,
     inspector: Inspector,
     health: Health,
-    reaches: Reaches,
     scripts: Scripts,
     absent: AbsentFile,
-    saved: RestartFile,
-    drain: Drain,
-    bequest: Bequest,
+    files: RestartFiles,
     shedding: Shedding,
     sysrq: Option<Sysrq>,
 }
@@ -80,7 +75,8 @@ pub(super) struct Worker {
 impl Worker {
     /// Also gives those of the inherited addresses that go on.
     pub(super) fn new(seat: Seat<'_>) -> io::Result<(Self, BTreeSet<IpAddr>)> {
-        let Seat { config, in_force, door, inbox, state, main, inherited, saved, homes, host, sysrq } = seat;
+        let Seat { config, in_force, door, inbox, state, main, inherited, saved, files, homes, host, sysrq } =
+            seat;
         let own = config.own();
         let actions_max = 2 * std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let settings = controller::Config {
@@ -100,25 +96,21 @@ impl Worker {
             runner: ActionRunner::start(config, homes, actions_max)?,
             reader: if own.witness() { Reader::default() } else { Reader::start()? },
             trouble: None,
-            ledger: Ledger::default(),
+            proposer: NoteProposer::default(),
             cleanups: Vec::new(),
             inspector: Inspector::new(own.slot(), host, door.clone()),
-            health: Health::default(),
-            reaches: Reaches::new(own.witness()),
+            health: Health::new(NodeBuild::new(ringbeat_version::RELEASE, ringbeat_version::COMMIT)),
             scripts: Scripts::new(door),
             absent: AbsentFile::new(config.cluster().state()),
-            saved,
-            drain: Drain::default(),
-            bequest: Bequest(StateFile::volatile(config.cluster().control().with_extension("attributes"))),
+            files,
             shedding: Shedding::default(),
             sysrq,
         };
         worker.controller.recall_absent(worker.absent.read(&worker.state.now()));
         worker.recall();
-        worker.bequest.take(&mut worker.controller);
         worker.runner.report_left(cgroups.as_ref(), &mut worker.controller);
         let kept = worker.inherit(&inherited);
-        worker.saved.restore(&mut worker.controller);
+        worker.controller.restore(saved, boot_ns());
         Ok((worker, kept))
     }
 
@@ -128,11 +120,7 @@ impl Worker {
         let Some(last) = history.head().filter(|_| !self.controller.is_witness()) else { return };
         let text = last.change.text();
         let notes: Notes = toml::from_str(Notes::split(&text).1).unwrap_or_default();
-        if let Some(failures) =
-            notes.memory.failures.get(&self.controller.name(self.controller.own())).cloned()
-        {
-            self.controller.handle(Input::Recalled { failures }, boot_ns());
-        }
+        self.controller.recall_failures(&notes, boot_ns());
         // Else it would be given something to do before it hears that again.
         if let (partial, Some(why)) = reading::read(&text) {
             self.misread(version_of(last), partial, &why, false);
@@ -156,21 +144,19 @@ impl Worker {
         loop {
             let now_ns = boot_ns();
             courtesy.look(now_ns);
-            self.controller.set_clock(now_ns, wall_ns());
+            self.controller.begin_round(self.state.standing(), now_ns, wall_ns());
             self.inbox.wake.clear();
-            // Messages come first: they usually bring the commit that these outcomes report.
-            let committed = self.ledger.poll(&self.state, now_ns);
             while let Some(message) = self.inbox.mailbox.take() {
                 if let FailoverMessage::End(restart) = message {
-                    return restart.iter().for_each(|restart| self.save(restart.until_ns));
+                    return restart.iter().for_each(|it| {
+                        self.files.save(self.controller.save(), self.state.now().role, it.until_ns)
+                    });
                 }
                 self.take(message);
                 self.carry_out();
                 // There may be no end to them, and each may cost a plan.
                 courtesy.look(boot_ns());
             }
-            committed.into_iter().for_each(|outcome| runner::finish(outcome, &mut self.controller));
-            self.carry_out();
             while let Some(report) = self.runner.agents.next() {
                 self.reported(report);
                 self.carry_out();
@@ -185,7 +171,7 @@ impl Worker {
     fn end_round(&mut self) {
         let (controller, is_due) =
             (&mut self.controller, |at_ns: Option<u64>| at_ns.is_some_and(|at| at <= boot_ns()));
-        self.reaches.report(controller);
+        self.proposer.poll(controller);
         let (interfaces, mut states) = (&self.inspector.host.interfaces, BTreeMap::new());
         let is_up = |address: IpAddr, named: &str| {
             interfaces.choose(Some(named), address).is_ok_and(|interface| {
@@ -198,37 +184,18 @@ impl Worker {
             self.inspector.inspect(inspection::Input::Timeout);
         }
         // Tests of devices are cancelled before a fencing uses one.
-        let health = self.health.report(controller, &mut self.runner, boot_ns());
+        let health = self.health.report(controller, &mut self.runner.descriptions, boot_ns());
+        health.cancelled.into_iter().for_each(|id| self.runner.agents.cancel(id));
+        health.orders.into_iter().for_each(|order| self.runner.agents.order(order));
         self.carry_out();
-        self.submit(health.map(|bytes| (bytes, false)).into_iter().collect());
-        let mut cleanups = std::mem::take(&mut self.cleanups);
-        self.reporter().answer_cleanups(&mut cleanups);
-        self.cleanups = cleanups;
+        self.submit(health.message.map(|bytes| (bytes, false)).into_iter().collect());
+        let ledger = self.controller.ledger();
+        let done: Vec<_> = self.cleanups.extract_if(.., |(it, _)| ledger.is_done(it, boot_ns())).collect();
+        done.into_iter().for_each(|(_, reply)| drop(reply.send(self.reporter().report())));
         if is_due(self.runner.next_timeout()) {
             self.runner.inform(&self.controller);
         }
         self.shedding.shed_if_due();
-        self.save_attributes();
-        let is_idle = || {
-            self.controller.busy_until_ns().is_none()
-                && self.controller.notifications().is_idle()
-                && self.ledger.is_idle(&self.state)
-        };
-        if self.drain.ends(is_idle, boot_ns()) {
-            self.main.send(MainMessage::BusyUntil(None));
-        }
-    }
-
-    fn save_attributes(&mut self) {
-        let attributes = self.controller.machine().attributes().iter();
-        self.saved.update(attributes.filter(|(name, _)| !is_of_check(name, &self.controller, &self.scripts)));
-    }
-
-    /// Leaves this thread's state for a daemon that starts before `until_ns`.
-    fn save(&mut self, until_ns: u64) {
-        self.bequest.write(until_ns, &self.controller, &self.scripts);
-        self.save_attributes();
-        self.saved.save(&self.controller, self.state.now().role, until_ns);
     }
 
     fn wait(&self) {
@@ -236,11 +203,8 @@ impl Worker {
         let timeouts = [
             self.controller.next_timeout(),
             self.inspector.inspection.next_timeout(),
-            self.reaches.next_timeout(),
             self.health.next_timeout(),
             self.shedding.at_ns,
-            self.drain.next_timeout(now_ns),
-            self.ledger.next_timeout(now_ns),
             self.cleanups.iter().map(|(cleaning, _)| cleaning.until_ns).min(),
             self.runner.next_timeout(),
         ];
@@ -256,9 +220,8 @@ impl Worker {
         }
         match message {
             FailoverMessage::Node(message) => self.receive(message),
-            FailoverMessage::Tracked { id, is_up, reason } => {
-                self.runner.outdate();
-                self.scripts.tracked(id, is_up, &reason, &mut self.controller);
+            FailoverMessage::Tracked { id, result } => {
+                self.controller.check_ended(id, result, boot_ns());
             }
             FailoverMessage::ScriptEnded { resource } => self.controller.script_ended(&resource),
             // Whoever has made the change waits for the disks anyway, and not for this after them.
@@ -272,14 +235,14 @@ impl Worker {
                 self.committed(&entry, read);
             }
             FailoverMessage::HandOver(until_ns) => {
-                self.bequest.write(until_ns, &self.controller, &self.scripts)
+                self.files.save_checks(self.controller.save().checks, until_ns)
             }
-            FailoverMessage::Drain => {
-                self.drain.begin();
-                self.main.send(MainMessage::BusyUntil(Some(self.controller.busy_until_ns().unwrap_or(0))));
-            }
+            FailoverMessage::Drain => self.controller.drain(),
             FailoverMessage::Asked { request, reply } => {
-                match report::execute(request, &mut self.controller, &self.state) {
+                let now = self.state.now();
+                let store =
+                    StoreCondition { standing: now.standing, role: now.role, has_joined: now.has_joined };
+                match requests::execute(request, &mut self.controller, store, boot_ns()) {
                     Ok(Some(cleaning)) => self.cleanups.push((cleaning, reply)),
                     // Whoever asked may be gone.
                     result => drop(reply.send(result.and_then(|_| self.reporter().report()))),
@@ -301,12 +264,13 @@ impl Worker {
 
     /// Other parts than the controller have messages in the ring too, and follow its views.
     fn receive(&mut self, message: ToController) {
+        if let ToController::Deliver { from, bytes } = &message
+            && let Some(events) = self.health.hear(*from, bytes, &self.controller)
+        {
+            let noted = |(event, resource)| MainMessage::Noted { event, resource, stamp_ns: boot_ns() };
+            return events.into_iter().map(noted).for_each(|it| self.main.send(it));
+        }
         match &message {
-            ToController::Deliver { from, bytes }
-                if self.health.hear(*from, bytes, &self.controller, &self.main) =>
-            {
-                return;
-            }
             ToController::Deliver { from, bytes } if is_of_inspection(bytes) => {
                 return self
                     .inspector
@@ -324,25 +288,32 @@ impl Worker {
     }
 
     fn carry_out(&mut self) {
-        while let Some(output) = self.drain.next(|| self.controller.poll_output(), boot_ns()) {
+        while let Some(output) = self.controller.poll_output() {
             match output {
                 Output::Run { act, begin_by_ns } => self.runner.run(&act, begin_by_ns, &mut self.controller),
-                Output::Device(order) => self.runner.run_device(order),
+                Output::Device(order) => self.runner.agents.order(orders::device_order(order)),
                 Output::Cancel(id) => self.runner.agents.cancel(id),
                 Output::Ended { act, ended } => self.runner.ended(&act, ended),
                 Output::Script { state, script } => self.scripts.notify(state, script),
                 Output::Forget(key) => self.runner.starts.forget(&key),
                 Output::Adopt { key, definition } => self.runner.adopt(key, definition),
                 Output::Absent(report) => self.main.send(self.absent.write(report)),
-                Output::Remember(memory) => self.ledger.remember(memory),
+                Output::Propose(proposal) => {
+                    self.proposer.propose(&proposal, &self.state, &mut self.controller)
+                }
+                Output::Save(running) => self.files.save_running(running),
+                Output::StartCheck { id, check: Check::Track(track) } => self.scripts.start_track(id, track),
+                Output::StartCheck { id, check: Check::Ping(reach) } => {
+                    self.runner.agents.order(orders::ping_order(id, &reach))
+                }
+                Output::StopCheck(id) if self.scripts.stop_track(id) => {}
+                Output::StopCheck(id) => self.runner.agents.cancel(id),
+                Output::Draining(until_ns) => self.main.send(MainMessage::BusyUntil(until_ns)),
                 Output::Told(told) => {
-                    let exit_code = self.health.note_told(&told, &self.controller);
+                    let exit_code = self.health.note_told(&told, &self.controller, wall_ms());
                     self.main.send(MainMessage::Told { told, exit_code });
                 }
-                Output::Released => {
-                    self.saved.update_addresses(&self.controller);
-                    self.main.send(MainMessage::Node(ToSupervisor::Released));
-                }
+                Output::Released => self.main.send(MainMessage::Node(ToSupervisor::Released)),
                 Output::SelfFence(reason) => self.end(&reason),
                 Output::Supervisor(message) => self.main.send(MainMessage::Node(message)),
                 Output::Replication(message) => self.state.ring.send(RingMessage::Node(message)),
@@ -359,7 +330,8 @@ impl Worker {
     }
 
     /// Another build may have proposed it.
-    fn committed(&mut self, entry: &Entry, (desired, error): Reading) {
+    fn committed(&mut self, entry: &Arc<Entry>, (desired, error): Reading) {
+        self.proposer.committed = Some(Arc::clone(entry));
         self.runner.outdate();
         self.main.send(MainMessage::AddressOptions(AddressOptions::of(&desired)));
         if let Some(error) = error {
@@ -375,13 +347,10 @@ impl Worker {
             self.trouble = None;
             self.controller.configure(version_of(entry), &desired, boot_ns());
             self.runner.share_metadata(&mut self.controller);
-            self.reaches.apply(&desired, &mut self.controller, &self.runner.agents);
-            self.scripts.configure(&desired, &mut self.controller);
         }
         // A service that was left running is adopted first.
         self.carry_out();
         self.controller.machine().running().for_each(|key| self.runner.set_care(key, &self.controller));
-        self.saved.update_addresses(&self.controller);
     }
 
     fn misread(&mut self, version: Version, partial: Arc<Desired>, why: &str, is_committed: bool) {
@@ -403,7 +372,7 @@ impl Worker {
     }
 
     fn reported(&mut self, report: Report) {
-        self.health.supervised(&report);
+        self.health.supervised(&report, wall_ms());
         match report {
             Report::Failing { .. } => {}
             Report::Outcome(outcome) => self.outcome(outcome),
@@ -411,7 +380,7 @@ impl Worker {
                 self.runner.outdate();
                 attributes
                     .into_iter()
-                    .for_each(|it| self.ledger.set_agent_attribute(it, &mut self.controller));
+                    .for_each(|it| outcomes::set_attribute(it, &mut self.controller, boot_ns()));
             }
             Report::Died { resource, exit, again_in, at_ns } => {
                 let restart_in_ms = again_in.map(|pause| pause.as_millis() as u64);
@@ -420,7 +389,7 @@ impl Worker {
             }
             Report::Changed { resource, code, reason } => {
                 let changed =
-                    Input::Changed { key: Key::of(&resource), ended: runner::ended_by(code), reason };
+                    Input::Changed { key: Key::of(&resource), ended: outcomes::ended_by(code), reason };
                 self.controller.handle(changed, boot_ns());
             }
             Report::Restarted { resource, pid, at_ns } => {
@@ -442,33 +411,34 @@ impl Worker {
     /// Finds the part whose order has ended.
     fn outcome(&mut self, outcome: Outcome) {
         let controller = &mut self.controller;
-        if self.health.note_outcome(&outcome, controller) {
+        if self.health.note_outcome(&outcome, controller, boot_ns(), wall_ms()) {
             return;
         }
         if outcome.id >= FIRST_DEVICE_ORDER {
             controller.device_answered(
                 outcome.id,
-                runner::device_answer(&outcome),
+                outcomes::device_answer(&outcome),
                 &outcome.reason,
                 boot_ns(),
             );
         } else if self.runner.descriptions.heard(&outcome) || self.inspector.looks.heard(&outcome) {
             self.runner.share_metadata(controller);
             self.inspector.end_looks(&self.runner.descriptions);
-        } else if !self.reaches.heard(&outcome, boot_ns()) && !self.runner.adopted(&outcome, controller) {
-            // A monitor that repeats has no end that anything waits for.
-            let is_monitor = controller.actions().get(&outcome.id).is_some_and(RunningAction::is_monitor);
-            let done =
-                if is_monitor { Some(outcome) } else { self.ledger.hold(outcome, &self.state, boot_ns()) };
-            done.into_iter().for_each(|outcome| runner::finish(outcome, controller));
+        } else if !controller.check_ended(outcome.id, outcomes::ping_result(&outcome), boot_ns())
+            && !self.runner.adopted(&outcome, controller)
+        {
+            outcomes::finish(outcome, controller, boot_ns());
         }
     }
 
     fn reporter(&self) -> Reporter<'_> {
+        let place = self.controller.version().map(|Version { view, index }| Place { view, index });
+        let version = place.map(|place| version(text_version(&self.state.now().history, place)));
         Reporter {
             controller: &self.controller,
             health: &self.health,
-            state: &self.state,
+            version,
+            now_ns: boot_ns(),
             trouble: &self.trouble,
         }
     }
@@ -482,6 +452,10 @@ impl Worker {
         }
         std::process::abort();
     }
+}
+
+fn wall_ms() -> u64 {
+    wall_ns() / 1_000_000
 }
 
 fn version_of(entry: &Entry) -> Version {

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringbeat_adapters::report::FailoverSample;
 use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs};
 use ringbeat_control::{
     ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
@@ -17,7 +18,7 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::messages::{FailoverDoor, FailoverSample};
+use crate::messages::FailoverDoor;
 use crate::messages::{StateDoor, StateNow};
 use crate::state;
 use crate::sys::clock::wall_ns;

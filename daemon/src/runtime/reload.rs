@@ -1,8 +1,8 @@
 //! Applies a new node configuration: check it, make its record durable, then switch links, supervisor and ring in one round.
 
-use ringbeat_config::{Config, Node, Service};
+use ringbeat_config::{Config, Service};
 use ringbeat_core::node::floating::Input;
-use ringbeat_core::state::Standing;
+use ringbeat_core::node::reload::{NodeSettings, RunningNode};
 
 use super::Runtime;
 use super::floating::configured;
@@ -58,54 +58,19 @@ impl Runtime {
     }
 
     fn check_reload(&self, config: &Config) -> Result<(), String> {
-        let (running, id) = (&self.info.config, digest_of(config_id(config)));
         if self.reloading.is_some() {
             return Err("another reload is waiting for the disk; check the state directory".to_owned());
         }
-        let own = |config: &Config| (config.own().slot(), config.own().witness());
-        if own(config) != own(running) {
-            return Err(
-                "this node's id and witness flag cannot change in a reload; restart ringbeatd".to_owned()
-            );
-        }
-        self.supervisor.check_reload(id.into(), self.now_ns).map_err(|error| error.to_string())?;
-        self.links.check(running, config, &self.kernel)?;
-        if id == digest_of(config_id(running)) {
-            // All members must take a new name in the same view.
-            let is_renamed = roster_of(config).names() != roster_of(running).names();
-            return if is_renamed { Err(format!("a node has a new name; {RAISE}")) } else { Ok(()) };
-        }
-        if config.quorum().provisional || running.quorum().provisional {
-            return Err("the node list is not confirmed, so it cannot change in a reload; restart ringbeatd"
-                .to_owned());
-        }
-        self.check_nodes(config)?;
+        let (loaded, store) = (&self.info.config, self.threads.ring.state().standing());
+        let in_force = settings(self.files.electorate.outgoing().map_or(loaded, |(before, _)| before));
+        let node = RunningNode { loaded: settings(loaded), in_force, supervisor: &self.supervisor, store };
+        node.check(&settings(config), self.now_ns).map_err(|error| error.to_string())?;
+        self.links.check(loaded, config, &self.kernel)?;
         let check =
             |address| self.floating.check_new(address, || self.address_port.interfaces.check_free(address));
-        let mut addresses =
-            config.services().iter().filter(|_| !config.own().witness()).map(Service::address);
+        let is_checked = config_id(config) != config_id(loaded) && !config.own().witness();
+        let mut addresses = config.services().iter().filter(|_| is_checked).map(Service::address);
         addresses.try_for_each(check).map_err(|error| error.to_string())
-    }
-
-    fn check_nodes(&self, config: &Config) -> Result<(), String> {
-        // This node would stop hearing it, and the others would keep it rather than this node.
-        let kept = config.nodes().iter().map(Node::slot).fold(0u64, |set, slot| set | 1 << slot);
-        let removed = self.supervisor.membership().installed().view.members & !kept;
-        if removed != 0 {
-            let names = self.events.names_of(removed).join(", ");
-            return Err(format!(
-                "cannot remove a cluster member: stop ringbeatd on {names}, and reload again"
-            ));
-        }
-        // Until then, the nodes that have the cluster configuration could all be voted out.
-        let is_unsettled =
-            matches!(self.threads.ring.state().now().standing, Standing::Founding | Standing::Short(_));
-        let in_force = self.files.electorate.outgoing().map_or(&self.info.config, |(before, _)| before);
-        if is_unsettled && ![in_force.voters(), self.info.config.voters()].contains(&config.voters()) {
-            let text = "cannot change nodes or votes until the cluster configuration is settled; see `ringbeat doctor`";
-            return Err(text.to_owned());
-        }
-        Ok(())
     }
 
     fn apply(&mut self, config: Config, record: Kept) -> Result<(), String> {
@@ -117,10 +82,10 @@ impl Runtime {
         self.files.standing.add_rule(config.quorum());
         self.threads.ring.send(RingMessage::Links(Box::new(config.clone())));
         (self.info.config, self.files.electorate) = (config, record);
-        let settings = self.files.supervisor_config(&self.info, self.keys.used.cluster_id);
+        let supervised = self.files.supervisor_config(&self.info, self.keys.used.cluster_id);
         let roster = roster_of(&self.info.config);
         // It was checked above, in this round.
-        let result = self.supervisor.reconfigure(settings, roster, &mut self.kernel, self.now_ns);
+        let result = self.supervisor.reconfigure(supervised, roster, &mut self.kernel, self.now_ns);
         self.carry_out();
         self.follow_addresses();
         self.follow_links();
@@ -136,4 +101,11 @@ impl Runtime {
     }
 }
 
-const RAISE: &str = "raise `version` in [cluster] with it (`config_version` in a corosync.conf)";
+fn settings(config: &Config) -> NodeSettings {
+    NodeSettings {
+        id: digest_of(config_id(config)),
+        own: config.own().slot(),
+        roster: roster_of(config),
+        is_provisional: config.quorum().provisional,
+    }
+}

@@ -15,5 +15,7 @@
 pub mod controller;
 pub mod floating;
 pub mod messages;
+pub mod reload;
 pub mod replication;
+pub mod restart;
 pub mod supervisor;

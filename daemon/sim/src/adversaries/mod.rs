@@ -2,7 +2,7 @@
 
 mod detector;
 mod discovery;
-pub(crate) mod failover;
 mod lease;
 mod ring;
 pub(crate) mod state;
+mod unfence;

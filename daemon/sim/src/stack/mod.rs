@@ -1,6 +1,10 @@
 //! Long histories with resources: they run or do not, devices fence nodes, fail or lie, and disks lose what they had.
 
+mod coordinator;
+mod grace;
 mod mutants;
+mod restarts;
+mod scenes;
 mod scripts;
 mod survivors;
 mod takeovers;
@@ -94,8 +98,7 @@ impl Seed {
 }
 
 /// The same history with as little as it takes to break the same promise.
-fn shrink(number: u64, promise: &str) -> String {
-    let mut best = Seed::with_reloads(number);
+fn shrink(mut best: Seed, promise: &str) -> String {
     let run = |seed: &Seed| history(seed, Mutation::None, &mut Tally::default());
     let fails = |seed: &Seed| run(seed).0.iter().any(|(name, _)| *name == promise);
     shrink_list(&mut best, |seed| &mut seed.plan.faults, fails);
@@ -113,13 +116,17 @@ fn shrink(number: u64, promise: &str) -> String {
     ];
     simpler.into_iter().for_each(|simplify| shrink_by(&mut best, simplify, fails));
     let (broken, trace) = run(&best);
-    format!("{}\n{:?} {:?}\n{broken:#?}", trace.join("\n"), best.plan, best.story)
+    format!("{}\n{:?} {}\n{broken:#?}", trace.join("\n"), best.plan, best.story)
 }
 
 #[test]
 fn the_stack_keeps_its_promises() {
     let mut tally = Tally::default();
-    sweep(HISTORIES, |number| history(&Seed::with_reloads(number), Mutation::None, &mut tally), shrink);
+    sweep(
+        HISTORIES,
+        |number| history(&Seed::with_reloads(number), Mutation::None, &mut tally),
+        |number, promise| shrink(Seed::with_reloads(number), promise),
+    );
     println!("{tally:?}");
     assert!(tally.histories < HISTORIES || tally.met.has_all(), "not all was met");
 }

@@ -3,30 +3,20 @@
 use ringbeat_core::mutation::Mutation;
 
 use crate::runner::assert_caught;
+use crate::stack::scenes::caught;
 use crate::stack::{GUESTS, Seed, Tally, history};
 
 /// Histories in which a missing clause must show.
 const BOUND: u64 = 3000;
 
-macro_rules! missed {
-    ($($test:ident: $promise:ident by $mutation:ident;)*) => {
-        $(
-            #[test]
-            fn $test() {
-                assert_caught(stringify!($promise), BOUND, |seed| history(&Seed::new(seed), Mutation::$mutation, &mut Tally::default()).0);
-            }
-        )*
-    };
-}
-
-missed! {
-    opened_early: single_active by OpenedEarly;
-    lost_is_clean: fence_before_start by LostIsClean;
-    guests_unwatched: fence_before_start by GuestsUnwatched;
-    first_wins: kept by FirstWins;
-    disk_unawaited: durable_first by DiskUnawaited;
-    answered_before_durable: durable_first by AnsweredBeforeDurable;
-    surprises_ignored: progress by SurprisesIgnored;
+caught! {
+    opened_early: single_active by OpenedEarly in Seed::new;
+    lost_is_clean: fence_before_start by LostIsClean in Seed::new;
+    guests_unwatched: fence_before_start by GuestsUnwatched in Seed::new;
+    first_wins: kept by FirstWins in Seed::new;
+    disk_unawaited: durable_first by DiskUnawaited in Seed::new;
+    answered_before_durable: durable_first by AnsweredBeforeDurable in Seed::new;
+    surprises_ignored: progress by SurprisesIgnored in Seed::new;
 }
 
 /// No watchdog can be opened, and the node of a guest is cut off.

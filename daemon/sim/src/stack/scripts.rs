@@ -4,16 +4,14 @@ use std::sync::Arc;
 
 use ringbeat_core::mutation::Mutation;
 
-use crate::runner::{assert_caught, sweep};
 use crate::splitmix::SplitMix;
+use crate::stack::scenes::{caught, holds};
 use crate::stack::{Seed, Tally, history};
 use crate::world::plan::{Fault, MS, Plan};
 use crate::world::story::{self, Deed, Odds, Story};
 
 /// Histories by default.
 const HISTORIES: u64 = 200;
-/// Histories in which a missing clause must show.
-const BOUND: u64 = 1000;
 
 fn seed(number: u64) -> Seed {
     let mut dice = SplitMix::new(number.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x6e6f_7469);
@@ -50,23 +48,12 @@ fn seed(number: u64) -> Seed {
 
 #[test]
 fn the_holder_runs_master_last() {
-    let mut tally = Tally::default();
-    let trace = |number, _: &str| history(&seed(number), Mutation::None, &mut Tally::default()).1.join("\n");
-    sweep(HISTORIES, |number| history(&seed(number), Mutation::None, &mut tally), trace);
+    holds(HISTORIES, seed);
 }
 
-#[test]
-fn master_needs_an_open_gate() {
-    assert_caught("notified", BOUND, |number| {
-        history(&seed(number), Mutation::MasterBehindShutGate, &mut Tally::default()).0
-    });
-}
-
-#[test]
-fn master_is_repeated_after_another_holder() {
-    assert_caught("notified", BOUND, |number| {
-        history(&seed(number), Mutation::MasterNotRepeated, &mut Tally::default()).0
-    });
+caught! {
+    master_needs_an_open_gate: notified by MasterBehindShutGate in seed;
+    master_is_repeated_after_another_holder: notified by MasterNotRepeated in seed;
 }
 
 /// The holder regains quorum with a node that has rebooted since it served with another holder.

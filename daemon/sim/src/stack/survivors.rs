@@ -3,6 +3,7 @@
 use ringbeat_core::mutation::Mutation;
 
 use crate::splitmix::SplitMix;
+use crate::stack::scenes::holds;
 use crate::stack::{Seed, Tally, history};
 use crate::world::plan::{Fault, MS};
 use crate::world::story::{self, Deed, Odds, Story};
@@ -109,10 +110,7 @@ fn broken(seeds: fn(u64) -> Seed, histories: u64, mutation: Mutation) -> Vec<(u6
 
 #[test]
 fn two_nodes_never_both_go_on_alone() {
-    assert_eq!(
-        broken(pair, crate::runner::setting("RINGBEAT_PAIRS").unwrap_or(HISTORIES), Mutation::None),
-        []
-    );
+    holds(5 * HISTORIES, pair);
 }
 
 #[test]

@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use ringbeat_core::mutation::Mutation;
 
-use crate::runner::{assert_caught, sweep};
+use crate::runner::sweep;
 use crate::splitmix::SplitMix;
-use crate::stack::{Seed, Tally, history};
+use crate::stack::scenes::caught;
+use crate::stack::{Seed, Tally, history, shrink};
 use crate::world::plan::{Fault, MS, Plan};
 use crate::world::story::{self, Deed, Odds, Story, Trap};
 
 /// Histories by default.
 const HISTORIES: u64 = 300;
-/// Histories in which a missing clause must show.
-const BOUND: u64 = 1000;
 /// Moves in one history.
 const MOVES: usize = 4;
 
@@ -75,8 +74,7 @@ fn seed(number: u64) -> Seed {
 #[test]
 fn prepared_takeovers_keep_their_promises() {
     let mut tally = Tally::default();
-    let explain =
-        |number, _: &str| history(&seed(number), Mutation::None, &mut Tally::default()).1.join("\n");
+    let explain = |number, promise: &str| shrink(seed(number), promise);
     sweep(HISTORIES, |number| history(&seed(number), Mutation::None, &mut tally), explain);
     println!("{tally:?}");
     assert!(
@@ -85,21 +83,10 @@ fn prepared_takeovers_keep_their_promises() {
     );
 }
 
-macro_rules! missed {
-    ($($test:ident: $promise:ident by $mutation:ident;)*) => {
-        $(
-            #[test]
-            fn $test() {
-                assert_caught(stringify!($promise), BOUND, |number| history(&seed(number), Mutation::$mutation, &mut Tally::default()).0);
-            }
-        )*
-    };
-}
-
-missed! {
-    withdrawal_unawaited: fresh_plan by WithdrawalUnawaited;
-    withdrawn_plan_kept: fresh_plan by WithdrawnPlanKept;
-    added_without_gate: gated by AddedWithoutGate;
-    takeover_unreported: single_active by TakeoverUnreported;
-    takeover_unadmitted: single_active by TakeoverUnadmitted;
+caught! {
+    withdrawal_unawaited: fresh_plan by WithdrawalUnawaited in seed;
+    withdrawn_plan_kept: fresh_plan by WithdrawnPlanKept in seed;
+    added_without_gate: gated by AddedWithoutGate in seed;
+    takeover_unreported: single_active by TakeoverUnreported in seed;
+    takeover_unadmitted: single_active by TakeoverUnadmitted in seed;
 }

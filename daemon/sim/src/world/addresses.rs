@@ -8,10 +8,11 @@ use ringbeat_common::maps::Desired as GateEntry;
 use ringbeat_core::node::floating::{Addition, Command, ConfiguredAddress, Input, Output, Presence, Report};
 
 use super::World;
+use super::controller::Job;
 use super::host::{HostView, configured_address};
 use super::plan::{MS, US};
 use super::promises;
-use super::threads::{Job, Thread};
+use super::threads::Thread;
 
 impl World {
     /// The supervisor may have outputs afterwards.

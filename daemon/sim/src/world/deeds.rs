@@ -4,10 +4,10 @@ use ringbeat_core::failover::Input;
 use ringbeat_core::node::supervisor;
 use ringbeat_core::state::Record;
 
+use crate::world::controller::Job;
 use crate::world::plan::{Fault, MS};
 use crate::world::resources::Happening;
 use crate::world::story::Deed;
-use crate::world::threads::Job;
 use crate::world::{Event, World};
 
 /// When the first desired state is applied.
@@ -42,9 +42,11 @@ impl World {
             | Deed::Tamper(..)
             | Deed::Unplug(..)
             | Deed::Recreate(_) => self.calm.is_none(),
-            Deed::Fence(slot, _) | Deed::Vouch(slot, _) | Deed::Leave(slot) | Deed::Recover(slot) => {
-                self.calm.is_none() && is_well(slot)
-            }
+            Deed::Fence(slot, _)
+            | Deed::Vouch(slot, _)
+            | Deed::Leave(slot)
+            | Deed::Recover(slot)
+            | Deed::Restart(slot) => self.calm.is_none() && is_well(slot),
             Deed::Lose(slot) => self.calm.is_none() && is_well(slot) && self.may_lose(slot),
         };
         if !goes {
@@ -80,6 +82,7 @@ impl World {
                 }
             }
             Deed::Tamper(slot, which) => self.tamper(slot, which),
+            Deed::Restart(slot) => self.tell_failover(slot, Job::Drain),
             Deed::Recreate(slot) => self.recreate_interface(slot),
             Deed::Unplug(slot, ms) => {
                 self.set_carrier(slot, false);

@@ -48,7 +48,8 @@ impl World {
             Fault::Pause(slot) => self.paused |= 1 << slot,
             Fault::Freeze(slot) => self.frozen |= 1 << slot,
             Fault::Replace(slot) | Fault::Configure(slot) => {
-                let until_ns = self.local_ns(slot) + self.dice.within(10, 400) * MS;
+                let window_ms = if self.daemon(slot).is_drained { 10_000 } else { self.dice.within(10, 400) };
+                let until_ns = self.local_ns(slot) + window_ms * MS;
                 self.signal(slot, [Input::HandOver(until_ns), Input::Stop]);
             }
             // The second signal does not wait for the resources.
@@ -62,6 +63,16 @@ impl World {
         self.changed();
     }
 
+    /// The controller has nothing in progress.
+    pub(crate) fn restart_gracefully(&mut self, slot: u8) {
+        let daemon = self.daemon(slot);
+        if !daemon.supervisor.is_stopping() && !std::mem::replace(&mut daemon.is_drained, true) {
+            let lasts_ns = self.dice.within(20, 600) * MS;
+            self.plan.faults.push((0, lasts_ns, Fault::Replace(slot)));
+            self.after(0, Event::Begin { fault: self.plan.faults.len() - 1 });
+        }
+    }
+
     fn signal(&mut self, slot: u8, inputs: [Input; 2]) {
         self.daemon(slot).inputs.extend(inputs);
         self.main_round(slot);
@@ -72,7 +83,8 @@ impl World {
         self.dies(slot, state);
         let is_planned = self.in_force.iter().any(|fault| self.plan.faults[*fault].2 == Fault::Leave(slot));
         if state == latch::GONE && !is_planned {
-            self.befall(MS, Fault::Leave(slot));
+            let stays_away = self.upper.story.leaver == Some(slot) && self.calm.is_none();
+            self.befall(if stays_away { self.plan.trouble_ns } else { MS }, Fault::Leave(slot));
         }
     }
 

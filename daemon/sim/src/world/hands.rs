@@ -13,13 +13,13 @@ use ringbeat_core::node::supervisor::{self, WatchdogAction};
 use ringbeat_core::policy::desired::{Desired, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
+use crate::world::controller::Job;
 use crate::world::machine::{Armed, Gate};
 use crate::world::plan::{Fault, MS};
-use crate::world::promises;
 use crate::world::promises::notified::ScriptRun;
+use crate::world::promises::{self, actions, undisturbed};
 use crate::world::resources::Happening;
 use crate::world::story::Odds;
-use crate::world::threads::Job;
 use crate::world::{Event, World};
 
 /// A machine that is off boots by itself after so long: somebody looks after it.
@@ -51,20 +51,48 @@ impl World {
         }
     }
 
+    /// Checks an action of an agent or on an address, and gives it a number.
+    fn begin_action(&mut self, slot: u8, act: &Act) -> u64 {
+        if !matches!(act.task, Task::Monitor(_)) {
+            self.note(|| format!("{slot} begins to {} {}", act.task, act.key.resource));
+            self.upper.met.acts += 1;
+        }
+        let rules =
+            [actions::out_of_turn, actions::stops_refused, actions::of_former_view, undisturbed::by_action];
+        self.wrong.extend(rules.map(|broken| broken(self, slot, act)).into_iter().flatten());
+        self.upper.number += 1;
+        self.upper.plans.begun(act, self.upper.number);
+        self.upper.number
+    }
+
+    /// Whether a node refuses a start, as for a missing agent.
+    fn refuses(&mut self, slot: u8, act: &Act) -> bool {
+        let is_running = self.upper.machines[usize::from(slot)].agents.running.contains_key(&act.key);
+        let refuses = act.task == Task::Start
+            && !is_running
+            && self.calm.is_none()
+            && self.upper.story.refusing >> slot & 1 == 1;
+        if refuses {
+            self.daemon(slot).refused.insert(act.key.clone());
+        } else if matches!(act.task, Task::Start | Task::Probe | Task::MigrateFrom) {
+            self.daemon(slot).refused.remove(&act.key);
+        }
+        refuses
+    }
+
     /// An agent begins with something.
     pub(crate) fn act(&mut self, slot: u8, act: Act) {
         let session = self.nodes[usize::from(slot)].session;
         self.wrong.extend(promises::fence_before_start::broken(self, slot, &act));
-        self.upper.number += 1;
-        let number = self.upper.number;
-        self.upper.plans.begun(&act, number);
+        if self.refuses(slot, &act) {
+            return self.tell_failover(slot, Job::Ended { id: act.id, ended: Ended::Unable });
+        }
+        let number = self.begin_action(slot, &act);
         self.upper.machines[usize::from(slot)].begin(&act, number);
         if let Task::Monitor(_) = act.task {
             let id = act.id;
             return self.after(50 * MS, Event::Above(Happening::Looks { slot, session, id }));
         }
-        self.note(|| format!("{slot} begins to {} {}", act.task, act.key.resource));
-        self.upper.met.acts += 1;
         self.moment(slot);
         self.count_doubles();
         self.look_at_all(slot);
@@ -82,6 +110,7 @@ impl World {
     pub(crate) fn run_script(&mut self, slot: u8, state: NotifyState, resource: String) {
         self.note(|| format!("{slot} notifies {} of {resource}", state.word()));
         let (session, view) = (self.nodes[usize::from(slot)].session, self.daemon(slot).controller.view());
+        self.wrong.extend(undisturbed::by_script(self, slot));
         self.upper.scripts.push(ScriptRun { slot, view, resource: resource.clone(), state });
         self.moment(slot);
         let most_ms = if self.dice.permille(200) { 900 } else { 20 };
@@ -104,11 +133,22 @@ impl World {
                     is_well &= machine.agents.running.contains_key(&act.key);
                 }
                 let ended = self.upper.machines[usize::from(slot)].agents.end(&act, is_well);
+                if act.task == Task::Start && self.upper.story.crashing >> slot & 1 == 1 {
+                    self.upper.machines[usize::from(slot)].end(&act.key);
+                }
                 self.count_doubles();
                 self.look_at_all(slot);
                 self.moment(slot);
                 if self.is_present(slot, session) {
-                    if matches!(act.task, Task::Start | Task::Probe) {
+                    if (act.task, ended) == (Task::Promote, Ended::Well) {
+                        self.upper.machines[usize::from(slot)]
+                            .agents
+                            .promoted
+                            .insert(act.key.clone(), number);
+                    }
+                    if act.task == Task::Start
+                        || act.task == Task::Probe && !self.upper.story.sets_scores_once
+                    {
                         self.wants_promotion(slot, &act.key, ended);
                     }
                     self.tell_failover(slot, Job::Ended { id: act.id, ended });
@@ -119,6 +159,8 @@ impl World {
                 self.moment(slot);
                 self.note(|| format!("the device of {slot}: {act:?} {target}: {answer:?}, it {fate:?}"));
                 if self.is_present(slot, session) {
+                    let answer =
+                        if self.daemon(slot).cancelled.remove(&order) { Answer::Failed } else { answer };
                     self.tell_failover(slot, Job::Device { id: order, answer });
                 }
             }
@@ -151,7 +193,9 @@ impl World {
         };
         let key = key.clone();
         let ended = self.upper.machines[usize::from(slot)].agents.look(&key);
-        self.wants_promotion(slot, &key, ended);
+        if !self.upper.story.sets_scores_once {
+            self.wants_promotion(slot, &key, ended);
+        }
         let node = &self.nodes[usize::from(slot)];
         let (session, wait_ns) = (node.session, self.dice.within(150, 250) * MS);
         self.after(wait_ns, Event::Above(Happening::Looks { slot, session, id }));
@@ -161,7 +205,9 @@ impl World {
     /// Agents say how much they want to be promoted whenever they look.
     fn wants_promotion(&mut self, slot: u8, key: &Key, ended: Ended) {
         if matches!(ended, Ended::Well | Ended::Promoted) && self.upper.cloned.contains(&key.resource) {
-            let (name, value) = (format!("master-{}", key.resource), Some("10".to_owned()));
+            let is_changing = self.upper.story.has_changing_scores && self.calm.is_none();
+            let score = if is_changing { 5 + self.now_ns / MS % 3 * u64::from(slot) } else { 10 };
+            let (name, value) = (format!("master-{}", key.resource), Some(score.to_string()));
             self.tell_failover(slot, Job::Input(Input::Attribute { name, value }));
         }
     }
@@ -172,6 +218,8 @@ impl World {
         if is_over {
             machine.end(&key);
         }
+        // Without a note of its start, a service that is found counts as up.
+        machine.agents.running.entry(key.clone()).and_modify(|process| process.is_up = true);
         let ended = machine.agents.look(&key);
         self.count_doubles();
         self.tell_failover(
@@ -207,10 +255,7 @@ impl World {
     /// The supervisor has admitted an order for an address.
     pub(crate) fn address_order(&mut self, slot: u8, order: AddressOrder) {
         if let Some(act) = self.daemon(slot).address_acts.remove(&order.id) {
-            self.note(|| format!("{slot} begins to {} {}", act.task, act.key.resource));
-            self.upper.number += 1;
-            self.upper.plans.begun(&act, self.upper.number);
-            self.upper.met.acts += 1;
+            self.begin_action(slot, &act);
         }
         self.feed_addresses(slot, floating::Input::Order(order));
     }
@@ -249,6 +294,7 @@ impl World {
     /// A fence device is to do something.
     pub(crate) fn switch(&mut self, slot: u8, order: &DeviceOrder) {
         let (order, act, target) = (order.id, order.action, order.target);
+        self.wrong.extend(undisturbed::by_fencing(self, target));
         let fate = self.fate(self.upper.story.devices);
         let wait_ns = if fate == Fate::Hangs { 2000 * MS } else { self.dice.within(5, 300) * MS };
         let (boot, session) =

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use ringbeat_common::lease::{GATES, Words as _};
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_core::failover::{Act, Ended, Key, StartNote};
+use ringbeat_core::node::restart::RestartState;
 use ringbeat_core::policy::desired::{Fence, Kind, Resource, Role};
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::state::Record;
 
-use crate::adversaries::failover::agents::{Agents, Process};
 use crate::world::World;
+use crate::world::agents::{Agents, Process};
 use crate::world::host::Host;
 
 /// What a process can be reached through.
@@ -49,6 +50,8 @@ pub(crate) struct Machine {
     pub(crate) starts: BTreeMap<Key, (Arc<Resource>, bool)>,
     pub(crate) watchdog: Option<Armed>,
     pub(crate) host: Host,
+    /// The runtime files.
+    pub(crate) saved: RestartState,
 }
 
 impl Machine {
@@ -125,6 +128,7 @@ impl Machine {
     pub(crate) fn crash(&mut self) {
         self.boot += 1;
         self.starts.clear();
+        self.saved = RestartState::default();
         (self.agents, self.watchdog) = (Agents::default(), None);
         self.host = Host { outages: self.host.outages, ..Host::default() };
         self.gates.clear();

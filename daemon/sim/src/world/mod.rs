@@ -3,6 +3,8 @@
 //! Each daemon is the shipped machines, from the detector to the controller, by its node's own clock.
 
 mod addresses;
+mod agents;
+mod controller;
 mod deeds;
 mod faults;
 mod group_log;
@@ -13,13 +15,14 @@ mod machine;
 pub(crate) mod node;
 pub(crate) mod plan;
 mod programs;
-mod promises;
+pub(crate) mod promises;
 mod reload;
 pub(crate) mod resources;
 mod service;
 mod store;
 pub(crate) mod story;
 mod threads;
+mod wanted;
 mod wires;
 
 use bytes::Bytes;
@@ -220,6 +223,9 @@ impl World {
     /// Runs it to its end: until all is well again, or something is wrong.
     pub(crate) fn run(&mut self) {
         self.run_until(BEGIN_NS + self.plan.trouble_ns);
+        if self.upper.story.must_fence && self.upper.met.fenced == 0 {
+            self.wrong.push(("fenced_in_time", "the lost node is still waited for".to_owned()));
+        }
         self.calm_down();
         while self.wrong.is_empty() {
             self.run_until(self.now_ns + LOOK_NS);
@@ -236,11 +242,12 @@ impl World {
         }
     }
 
-    /// Lost announcements are made up for by the next refresh.
+    /// Lost announcements are made up for by the next refresh, and the last scripts may not have begun yet.
     fn settle_addresses(&mut self) {
         let end_ns = self.now_ns + REFRESHED_NS;
         while self.wrong.is_empty()
-            && let Some(broken) = promises::floating::unsettled(self)
+            && let Some(broken) =
+                promises::floating::unsettled(self).or_else(|| promises::notified::broken(self))
         {
             self.wrong.extend((self.now_ns >= end_ns).then_some(broken));
             self.run_until(self.now_ns + LOOK_NS);
@@ -254,7 +261,6 @@ impl World {
         broken.extend(invariants::broken(&History::new(&self.logs), has_ended));
         broken.extend(groups::broken(self));
         if broken.is_empty() {
-            broken.extend(promises::notified::broken(self));
             self.upper.log.last = self.nodes[0].replica().committed().map(|entry| entry.version);
         }
         if self.upper.story.has_resources() {

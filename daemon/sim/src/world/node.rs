@@ -1,11 +1,13 @@
 //! A node: its clock, kernel and disk, and how a daemon starts on them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use ringbeat_common::lease::{self, PROMISE_QUARTERS};
 use ringbeat_common::maps::latch;
+use ringbeat_common::view::View;
 use ringbeat_core::detector::{self, Damping};
-use ringbeat_core::failover::{Act, Peer, SavedState, StoredAbsence, StoredReport};
+use ringbeat_core::failover::{Act, Key, Peer, StoredAbsence, StoredReport, Version};
 use ringbeat_core::handshake;
 use ringbeat_core::keyring::Held;
 use ringbeat_core::membership::electorate::{Electorate, Record};
@@ -13,21 +15,24 @@ use ringbeat_core::membership::joint::Outgoing;
 use ringbeat_core::membership::{
     self, Membership, NodeConfig, RecoveryMark, ResourceConfig, Timing, ViewTerms,
 };
-use ringbeat_core::node::controller::{self, Controller, Roster};
+use ringbeat_core::node::controller::{self, Check, Controller, Roster};
 use ringbeat_core::node::floating::{self, FloatingIps};
 use ringbeat_core::node::messages::ToReplication;
 use ringbeat_core::node::replication::Replication;
+use ringbeat_core::node::restart::{RestartState, RunningState};
 use ringbeat_core::node::supervisor::{
     self, EarlierLeases, Input, PreviousConfig, Startup, Supervisor, WatchdogConfig,
 };
+use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::quorum::Voters;
 use ringbeat_core::srp::{Params, Ring};
 use ringbeat_core::state::{self, Replica, StoreRole};
 
+use super::controller::Job;
 use super::group_log::GroupLog;
 use super::plan::{MS, Plan};
 use super::programs::Programs;
-use super::threads::{Job, Thread};
+use super::threads::Thread;
 use super::{Event, World};
 use crate::clock::Skewed;
 use crate::invariants::Log;
@@ -95,6 +100,21 @@ pub(crate) struct Daemon {
     pub(crate) edges: Vec<u8>,
     /// The actions on addresses that are on their way to the main loop.
     pub(crate) address_acts: BTreeMap<u64, Act>,
+    /// The last configuration that the controller was given, and one that was parsed before its commit.
+    pub(crate) configured: Option<state::Entry>,
+    pub(crate) read_ahead: Option<(state::Place, Arc<Desired>)>,
+    /// The number of the controller's proposal, and the version that it was made from.
+    pub(crate) proposal: Option<(u64, Version)>,
+    /// How many messages the controller has taken in each view.
+    pub(crate) delivered: BTreeMap<View, u64>,
+    pub(crate) checks: BTreeMap<u64, Check>,
+    pub(crate) cancelled: BTreeSet<u64>,
+    /// The resources whose last start was refused.
+    pub(crate) refused: BTreeSet<Key>,
+    /// It has waited for its actions, and is about to restart gracefully.
+    pub(crate) is_drained: bool,
+    /// When it last installed a view, in true time.
+    pub(crate) installed_ns: u64,
     /// Epochs are on their way to its disk.
     pub(crate) writes: u32,
     /// The record that its store is writing.
@@ -256,7 +276,7 @@ impl World {
         let kernel = self.plane(slot, &disk, clock.at(self.now_ns));
         let node = self.node(slot, clock, kernel, disk, Found::Clean);
         self.nodes.push(node);
-        self.begins(slot, Found::Clean, None);
+        self.begins(slot, Found::Clean);
     }
 
     /// The next daemon of a node, which finds what the one before has left.
@@ -287,9 +307,8 @@ impl World {
             }
             Found::Clean | Found::Nothing => {}
         }
-        let saved = (found == Found::Handover).then(|| node.daemon.controller.machine().save());
         self.nodes[usize::from(slot)] = Node { boot, ..self.node(slot, clock, kernel, disk, found) };
-        self.begins(slot, found, saved);
+        self.begins(slot, found);
     }
 
     fn plane(&self, slot: u8, disk: &Disk, now_ns: u64) -> Kernel {
@@ -340,6 +359,11 @@ impl World {
         let mut controller = Controller::new(controller, self.mutation);
         let store_view = replication.replica().last_view();
         controller.recall_absent(StoredAbsence { store_view, report: Some(disk.absent.clone()), off: 0 });
+        if let Some(desired) =
+            machine.record.history.head().and_then(|it| story.read(it)).filter(|_| !is_witness)
+        {
+            controller.recall_failures(&desired.notes, now_ns);
+        }
         let has_table = matches!(found, Found::Pins | Found::Handover);
         let earlier = EarlierLeases { has_table, is_clean: found == Found::Clean, longest_ns: deadline_ns };
         let mut config = supervisor_config(&self.plan, slot, kernel.node.incarnation, &disk.record);
@@ -374,6 +398,15 @@ impl World {
             alarms_ns: [u64::MAX; 4],
             edges: vec![0; usize::from(self.plan.nodes)],
             address_acts: BTreeMap::new(),
+            configured: None,
+            read_ahead: None,
+            proposal: None,
+            delivered: BTreeMap::new(),
+            checks: BTreeMap::new(),
+            cancelled: BTreeSet::new(),
+            refused: BTreeSet::new(),
+            is_drained: false,
+            installed_ns: 0,
             writes: 0,
             writing: None,
             proposer,
@@ -402,7 +435,7 @@ impl World {
         Roster { peers: electorate.votes().iter().map(peer).collect(), is_pair, is_two_node: rule.two_node }
     }
 
-    fn begins(&mut self, slot: u8, found: Found, saved: Option<SavedState>) {
+    fn begins(&mut self, slot: u8, found: Found) {
         let boot = self.nodes[usize::from(slot)].boot;
         if found != Found::Handover {
             self.after(MS, Event::Tick { slot, boot });
@@ -413,7 +446,16 @@ impl World {
         }
         self.clear_addresses(slot, found == Found::Handover);
         let kept = self.finds_left(slot);
-        saved.iter().for_each(|saved| self.daemon(slot).controller.restore(saved));
+        let (now_ns, mut saved) =
+            (self.local_ns(slot), std::mem::take(&mut self.upper.machines[usize::from(slot)].saved));
+        if found != Found::Handover && saved.failover.is_some() {
+            // The restart has taken too long.
+            saved = RestartState {
+                running: RunningState { attributes: BTreeMap::new(), ..saved.running },
+                ..RestartState::default()
+            };
+        }
+        self.daemon(slot).controller.restore(saved, now_ns);
         let disk = &self.nodes[usize::from(slot)].disk;
         let (is_next, is_changing) = (disk.is_next, disk.record.outgoing().is_some());
         self.use_addresses(slot, is_next);

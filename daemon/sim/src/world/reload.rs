@@ -1,5 +1,6 @@
 //! A running daemon takes the next node configuration.
 
+use ringbeat_core::node::reload::{NodeSettings, RunningNode};
 use ringbeat_core::node::supervisor::Input;
 
 use super::node::supervisor_config;
@@ -15,7 +16,11 @@ impl World {
             return;
         }
         let is_able = node.is_alive && !self.stands_still(slot) && self.disk_waits(slot).is_none();
-        if !is_able || node.daemon.supervisor.check_reload(2, now_ns).is_err() {
+        let settings =
+            |id: u32| NodeSettings { id, own: slot, roster: self.roster(id == 2), is_provisional: false };
+        let (supervisor, store) = (&node.daemon.supervisor, node.replica().standing());
+        let running = RunningNode { loaded: settings(1), in_force: settings(1), supervisor, store };
+        if !is_able || running.check(&settings(2), now_ns).is_err() {
             return self.after(10 * MS, Event::Reload { slot });
         }
         let (roster, node) = (self.roster(true), &mut self.nodes[usize::from(slot)]);

@@ -6,13 +6,14 @@ use ringbeat_core::failover::Act;
 use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::node::controller::DeviceAction;
 
+use super::controller::Job;
 use super::hands::Fate;
 use super::machine::Machine;
 use super::plan::{MS, Plan};
+use super::promises::agreed_status::Statuses;
 use super::promises::fresh_plan::PlanLog;
 use super::promises::notified::ScriptRun;
 use super::story::{Deed, Story, Trap};
-use super::threads::Job;
 use super::{Event, World, promises};
 use crate::adversaries::state::log::Log;
 
@@ -50,6 +51,12 @@ pub(crate) enum Happening {
     },
     /// A monitor looks.
     Looks {
+        slot: u8,
+        session: u32,
+        id: u64,
+    },
+    /// A ping check or a track runs.
+    Checks {
         slot: u8,
         session: u32,
         id: u64,
@@ -151,6 +158,7 @@ pub(crate) struct Upper {
     /// Something runs twice, heard or not.
     pub(crate) is_doubled: bool,
     pub(crate) plans: PlanLog,
+    pub(crate) statuses: Statuses,
     pub(crate) scripts: Vec<ScriptRun>,
     pub(crate) met: Met,
 }
@@ -169,6 +177,7 @@ impl Upper {
             moments: 0,
             is_doubled: false,
             plans: PlanLog::default(),
+            statuses: Statuses::new(),
             scripts: Vec::new(),
             met: Met::default(),
             story,
@@ -223,10 +232,14 @@ impl World {
                 return;
             }
             Happening::Watchdog { slot, boot } => return self.bites(*slot, *boot),
-            Happening::Looks { slot, session, id } => (*slot, *session, *id),
+            Happening::Looks { slot, session, id } | Happening::Checks { slot, session, id } => {
+                (*slot, *session, *id)
+            }
         };
         if self.is_present(slot, session) && self.stands_still(slot) {
             self.after(MS, Event::Above(event));
+        } else if self.is_present(slot, session) && matches!(event, Happening::Checks { .. }) {
+            self.run_check(slot, id);
         } else if self.is_present(slot, session) {
             self.monitor(slot, id);
         }
@@ -239,6 +252,7 @@ impl World {
             (armed.fed_ns, armed.is_open) = (self.now_ns, false);
         }
         self.upper.machines[usize::from(slot)].agents.monitors.clear();
+        self.upper.machines[usize::from(slot)].agents.promoted.clear();
         let is_written = self.dice.permille(500);
         if let Some(record) = self.daemon(slot).writing.take().filter(|_| is_written) {
             self.write(slot, record);

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ringbeat_core::membership;
+use ringbeat_core::node::controller::Proposal;
 use ringbeat_core::node::messages::ToController;
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::state::{Change, Entry, Origin, Outcome, Place, Record, Standing};
+use ringbeat_core::state::{Change, Entry, OWN_AUTHOR, Origin, Outcome, Place, Record, Standing};
 
+use super::controller::Job;
 use super::plan::{Fault, MS};
 use super::resources::Happening;
-use super::threads::Job;
+use super::story::NUMBER_BYTES;
 use super::{Event, World};
 use crate::adversaries::state::log::{Answer, Commit};
 
@@ -73,7 +74,9 @@ impl World {
     pub(crate) fn committed(&mut self, slot: u8, entry: Arc<Entry>) {
         let (version, life) = (entry.version, self.nodes[usize::from(slot)].session.into());
         let is_durable = self.upper.log.is_durable(&self.upper.electorate, version);
-        self.upper.log.commits.push(Commit { slot, life, version, is_durable });
+        if !entry.change.is_own() || !self.upper.story.has_recovery() {
+            self.upper.log.commits.push(Commit { slot, life, version, is_durable });
+        }
         self.note(|| format!("{slot} knows that {} is committed", name(version)));
         self.tell_failover(slot, Job::Committed(entry));
     }
@@ -107,13 +110,16 @@ impl World {
             return self.apply_again(version);
         }
         let session = node.session;
-        let from = node.replica().committed().map_or(Place::NONE, |entry| entry.version);
+        let last = node.replica().committed();
+        let (from, notes) = last.map_or((Place::NONE, &[][..]), |it| {
+            (it.version, it.change.value.get(NUMBER_BYTES..).unwrap_or_default())
+        });
         let change = Change {
             from,
             author: "somebody".to_owned(),
             time_ms: self.now_ns / MS,
             reason: String::new(),
-            value: Bytes::copy_from_slice(&(version as u32).to_le_bytes()),
+            value: [&(version as u32).to_le_bytes(), notes].concat().into(),
         };
         let now_ns = self.local_ns(slot);
         let Ok(number) = self.daemon(slot).replication.propose(&change, now_ns) else {
@@ -123,6 +129,30 @@ impl World {
         self.upper.asked.insert((slot, session, number), version);
         self.after(PATIENCE_NS, Event::Above(Happening::GivenUp { slot, session, number }));
         self.ring_round(slot, None);
+    }
+
+    pub(crate) fn propose_notes(&mut self, slot: u8, proposal: &Proposal) {
+        let (now_ns, time_ms) = (self.local_ns(slot), self.now_ns / MS);
+        let daemon = self.daemon(slot);
+        let last = daemon.configured.as_ref().expect("the proposal was made from it");
+        let notes = toml::to_string(&proposal.notes).expect("notes");
+        let value = [&last.change.value[..NUMBER_BYTES], notes.as_bytes()].concat().into();
+        let change = Change {
+            from: last.version,
+            author: OWN_AUTHOR.to_owned(),
+            time_ms,
+            reason: proposal.reason.clone(),
+            value,
+        };
+        match daemon.replication.propose(&change, now_ns) {
+            Ok(number) => {
+                daemon.proposal = Some((number, proposal.from));
+                let origin = Origin { slot, life: daemon.proposer, number };
+                self.upper.log.bases.insert(origin, change.from);
+            }
+            Err(error) => daemon.controller.proposal_ended(proposal.from, Err(error.to_string()), now_ns),
+        }
+        self.wake(slot, super::Thread::Ring);
     }
 
     pub(crate) fn give_up(&mut self, slot: u8, session: u32, number: u64) {
@@ -140,8 +170,13 @@ impl World {
         let version = if let Outcome::Committed { version } = outcome { version } else { Place::NONE };
         let is_durable = self.upper.log.is_durable(&self.upper.electorate, version);
         let origin = Origin { slot, life: self.daemon(slot).proposer, number };
-        self.upper.log.answers.push(Answer { origin, outcome, is_durable });
+        if !self.upper.log.bases.contains_key(&origin) || !self.upper.story.has_recovery() {
+            self.upper.log.answers.push(Answer { origin, outcome, is_durable });
+        }
         self.moment(slot);
+        if let Some((_, from)) = self.daemon(slot).proposal.take_if(|it| it.0 == number) {
+            self.tell_failover(slot, Job::Answered(from));
+        }
         let Some(wanted) = self.upper.asked.remove(&(slot, session, number)) else { return };
         self.note(|| format!("{slot} says of the desired state {wanted}: {outcome:?}"));
         if version == Place::NONE {

@@ -11,14 +11,19 @@ use ringbeat_core::policy::desired::{
 };
 use ringbeat_core::policy::score::Score;
 use ringbeat_core::quorum::Rule;
+use ringbeat_core::state::Entry;
 
-use crate::adversaries::failover::wanted::{add_addresses, desired};
 use crate::clock::RATES;
 use crate::splitmix::SplitMix;
 use crate::world::plan::{Fault, MS, Plan};
+use crate::world::promises::undisturbed::Steady;
+use crate::world::wanted::{add_addresses, desired};
 
 /// Desired states of a history, one after the other, at the most.
 const VERSIONS_MAX: u64 = 5;
+
+/// A committed value is the number of a configuration, and then its notes.
+pub(crate) const NUMBER_BYTES: usize = 4;
 
 /// What somebody does, and what becomes of something by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +50,12 @@ pub(crate) enum Deed {
     Unplug(u8, u16),
     /// The service interface is deleted and created again.
     Recreate(u8),
+    /// A daemon is asked for a graceful restart, which waits for its actions.
+    Restart(u8),
 }
 
 impl Deed {
-    pub(crate) const KINDS: usize = 10;
+    pub(crate) const KINDS: usize = 11;
 
     pub(crate) const fn kind(self) -> usize {
         match self {
@@ -62,6 +69,7 @@ impl Deed {
             Self::Tamper(..) => 7,
             Self::Unplug(..) => 8,
             Self::Recreate(_) => 9,
+            Self::Restart(_) => 10,
         }
     }
 }
@@ -101,7 +109,7 @@ pub(crate) struct Odds {
 }
 
 /// The upper half of a history.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Story {
     /// It has a vote, and runs nothing.
     pub(crate) witness: Option<u8>,
@@ -125,35 +133,30 @@ pub(crate) struct Story {
     pub(crate) late_ms: u64,
     /// The controller of a node does not run at all in these times.
     pub(crate) stalls: Vec<(u8, Range<u64>)>,
+    /// Nodes that can read only the first configuration while there is trouble.
+    pub(crate) old_builds: u64,
+    /// Nodes that refuse every start while there is trouble.
+    pub(crate) refusing: u64,
+    /// Nodes on which every resource dies right after its start.
+    pub(crate) crashing: u64,
+    /// Agents give another promotion score at each check; or they give one only when they start.
+    pub(crate) has_changing_scores: bool,
+    pub(crate) sets_scores_once: bool,
+    /// What must not change from this time on, until the trouble ends.
+    pub(crate) steady: Option<(u64, Steady)>,
+    /// This node shuts down cleanly, and stays away until the trouble ends.
+    pub(crate) leaver: Option<u8>,
+    /// Some node has to be fenced before the trouble ends.
+    pub(crate) must_fence: bool,
 }
 
-impl fmt::Debug for Story {
+impl fmt::Display for Story {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            witness,
-            witness_entries_max,
-            desired,
-            deeds,
-            traps,
-            agents,
-            agents_ms,
-            devices,
-            armed,
-            busy,
-            late_permille,
-            late_ms,
-            stalls,
-        } = self;
-        writeln!(
-            out,
-            "witness {witness:?} of {witness_entries_max}, watchdogs {armed:b}, busy {busy:b}, late {late_permille} by {late_ms} ms, \
-             {agents:?} {agents_ms} ms, {devices:?}"
-        )?;
-        for (version, state) in desired.iter().enumerate() {
+        for (version, state) in self.desired.iter().enumerate() {
             let text = toml::to_string(&**state).map_err(|_| fmt::Error)?;
             writeln!(out, "desired state {version}: {}", text.replace('\n', "; "))?;
         }
-        write!(out, "{deeds:?}, {traps:?}, stalls {stalls:?}")
+        write!(out, "{:?}", Self { desired: Vec::new(), ..self.clone() })
     }
 }
 
@@ -202,8 +205,8 @@ impl Story {
             busy: if dice.permille(200) { dice.next() } else { 0 },
             late_permille: often(dice, 40),
             late_ms: if dice.permille(300) { 2000 } else { 40 },
-            stalls: Vec::new(),
             desired,
+            ..Self::default()
         }
     }
 
@@ -234,7 +237,7 @@ impl Story {
         Self { armed: u64::MAX, agents_ms: 300, devices: Odds { fails: 0, hangs: 900, lies: 0 }, ..story }
     }
 
-    /// Adds what happens to the service network, and the options of address resources.
+    /// Adds graceful restarts, faults of the service network, and the options of address resources.
     pub(crate) fn add_network(&mut self, dice: &mut SplitMix, plan: &Plan) {
         let (is_hot, has_routes) = (dice.permille(400), dice.permille(400));
         let resources = self.desired.iter_mut().flat_map(|desired| &mut Arc::make_mut(desired).resources);
@@ -251,9 +254,15 @@ impl Story {
                 Deed::Tamper(slot, dice.next() as u8),
                 Deed::Unplug(slot, dice.within(1, 1500) as u16),
                 Deed::Recreate(slot),
+                Deed::Restart(slot),
             ];
             self.deeds.push((dice.within(0, plan.trouble_ns), deeds[dice.index(deeds.len())]));
         }
+    }
+
+    /// A recovery gives up what the absent nodes have persisted by themselves.
+    pub(crate) fn has_recovery(&self) -> bool {
+        self.deeds.iter().any(|(_, deed)| matches!(deed, Deed::Recover(_)))
     }
 
     /// Netlink fails as often as agents do.
@@ -264,6 +273,14 @@ impl Story {
     /// The desired state that a committed value stands for.
     pub(crate) fn value(&self, bytes: &[u8]) -> Option<&Arc<Desired>> {
         self.desired.get(u32::from_le_bytes(*bytes.first_chunk()?) as usize)
+    }
+
+    /// The same with its notes.
+    pub(crate) fn read(&self, entry: &Entry) -> Option<Arc<Desired>> {
+        let (desired, notes) = (self.value(&entry.change.value)?, &entry.change.value[NUMBER_BYTES..]);
+        let with_notes =
+            || Desired { notes: toml::from_slice(notes).expect("notes"), ..Desired::clone(desired) };
+        Some(if notes.is_empty() { Arc::clone(desired) } else { Arc::new(with_notes()) })
     }
 
     /// Resources of which several copies may run.

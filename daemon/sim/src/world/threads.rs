@@ -1,40 +1,29 @@
 //! The threads of a daemon. Each wakes some time after a message, feeds its machine, and has the world carry out the outputs.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use ringbeat_common::maps::latch;
 use ringbeat_common::view::View;
 use ringbeat_core::failover::inspection::health_report;
-use ringbeat_core::failover::{self, Ended, Version};
-use ringbeat_core::fencing::Answer;
 use ringbeat_core::membership::{self, choice::bits};
-use ringbeat_core::node::controller::{self, StoreCondition};
-use ringbeat_core::node::floating::{self, AddressOptions};
 use ringbeat_core::node::messages::{AddressState, ToController, ToReplication, ToSupervisor};
-use ringbeat_core::node::replication;
 use ringbeat_core::node::supervisor::{Input, Output, ROUND_NS, ViewEvent};
-use ringbeat_core::policy::desired::Kind;
+use ringbeat_core::node::{floating, replication};
 use ringbeat_core::srp;
-use ringbeat_core::state::Entry;
 use ringbeat_core::told::ToldKind;
 
+use super::controller::Job;
 use super::group_log::GroupTold;
 use super::node::{Daemon, PAYLOAD};
-use super::plan::{Fault, MS, US};
+use super::plan::{MS, US};
 use super::{BEGIN_NS, Event, World};
 use crate::invariants::{Body, Told};
 
 /// What the wall clock shows at the beginning, in ns.
 const WALL_NS: u64 = 1_797_499_800 * 1000 * MS;
-/// The controller has a round at least so often.
-const CONTROLLER_ROUND_NS: u64 = 1000 * MS;
 /// The interfaces are checked at least so often.
 const DOWNCHECK_NS: u64 = 1000 * MS;
 /// The same for the lease.
 const LEASE_CHECK_NS: u64 = 100 * MS;
-/// A daemon that has fenced itself is started again after so long, at the most.
-const RESTART_MS: u64 = 600;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Thread {
@@ -42,29 +31,6 @@ pub(crate) enum Thread {
     Ring,
     Failover,
     Address,
-}
-
-/// What the failover thread is given.
-#[derive(Clone, Debug)]
-pub(crate) enum Job {
-    Message(ToController),
-    Committed(Arc<Entry>),
-    /// An input from an administrator or an agent.
-    Input(failover::Input),
-    /// An administrator confirms that a node is off.
-    Confirm(u8),
-    /// An action has a result.
-    Ended {
-        id: u64,
-        ended: Ended,
-    },
-    /// The notify script of this resource has ended.
-    ScriptEnded(String),
-    /// A fence device has answered.
-    Device {
-        id: u64,
-        answer: Answer,
-    },
 }
 
 fn name(view: &View) -> String {
@@ -81,7 +47,7 @@ impl World {
         self.wake(slot, Thread::Main);
     }
 
-    fn tell_ring(&mut self, slot: u8, message: ToReplication) {
+    pub(crate) fn tell_ring(&mut self, slot: u8, message: ToReplication) {
         self.daemon(slot).orders.push_back(message);
         self.wake(slot, Thread::Ring);
     }
@@ -110,7 +76,7 @@ impl World {
     }
 
     /// The same by the node's own clock.
-    fn set_timer(&mut self, slot: u8, thread: Thread, local_ns: u64) {
+    pub(crate) fn set_timer(&mut self, slot: u8, thread: Thread, local_ns: u64) {
         let at_ns = self.nodes[usize::from(slot)].clock.true_at(local_ns).max(self.now_ns + 1);
         self.wake_at(slot, thread, at_ns);
     }
@@ -214,10 +180,14 @@ impl World {
                 if let ViewEvent::Installed(before) = event {
                     self.feed_addresses(slot, floating::Input::Members { before, after: view.members });
                     self.counts.views += 1;
+                    self.daemon(slot).installed_ns = self.now_ns;
                     self.logs[self.nodes[usize::from(slot)].daemon.log].installed.push(view);
                 }
             }
-            Output::Exit { is_graceful: true } => self.exits(slot, latch::HANDED_OVER),
+            Output::Exit { is_graceful: true } => {
+                self.upper.machines[usize::from(slot)].saved = self.daemon(slot).controller.save();
+                self.exits(slot, latch::HANDED_OVER);
+            }
             Output::Exit { is_graceful: false } => {
                 self.give_up_addresses(slot);
                 self.exits(slot, latch::GONE);
@@ -289,7 +259,7 @@ impl World {
             }
             // Leaving out a node that is alive waits for the promise to it, a quarter of a lease longer than the lease lasts.
             membership::Output::RingReach { .. } => self.disturbed(),
-            _ => {}
+            _ => self.note(|| format!("{slot}: {output:?}")),
         }
     }
 
@@ -330,10 +300,14 @@ impl World {
     }
 
     fn drain_ring(&mut self, slot: u8) {
+        let mut queued: Vec<(u64, Bytes)> = Vec::new();
         while let Some(output) = self.daemon(slot).replication.poll_output() {
             match output {
-                replication::Output::Send { to, bytes } => self.send_ring(slot, to, &bytes),
-                replication::Output::Flush | replication::Output::Pending(_) => {}
+                replication::Output::Send { to, bytes } => queued.push((to, bytes)),
+                replication::Output::Flush => {
+                    queued.drain(..).for_each(|(to, bytes)| self.send_ring(slot, to, &bytes))
+                }
+                replication::Output::Pending(entry) => self.tell_failover(slot, Job::Pending(entry)),
                 replication::Output::Group(output) => self.group_says(slot, output),
                 replication::Output::Store(record) => self.store(slot, record),
                 replication::Output::Committed(entry) => self.committed(slot, entry),
@@ -345,6 +319,7 @@ impl World {
                 replication::Output::Controller(message) => self.delivered(slot, message),
             }
         }
+        queued.into_iter().for_each(|(to, bytes)| self.send_ring(slot, to, &bytes));
     }
 
     /// The ring's invariants are checked on numbered messages that travel as health reports, which the controller never sees.
@@ -395,117 +370,7 @@ impl World {
         }
     }
 
-    const fn wall_ns(&self) -> u64 {
+    pub(crate) const fn wall_ns(&self) -> u64 {
         WALL_NS + self.now_ns - BEGIN_NS
-    }
-
-    fn failover_round(&mut self, slot: u8) {
-        let (now_ns, wall_ns) = (self.local_ns(slot), self.wall_ns());
-        self.daemon(slot).controller.set_clock(now_ns, wall_ns);
-        while self.drain_controller(slot)
-            && let Some(job) = self.daemon(slot).jobs.pop_front()
-        {
-            self.take_job(slot, job, now_ns);
-        }
-        let is_up = self.upper.machines[usize::from(slot)].host.outages == 0;
-        self.daemon(slot).controller.check_interfaces(|_, _| is_up, now_ns);
-        self.daemon(slot).controller.tick(now_ns);
-        self.drain_controller(slot);
-        let next_ns = self.daemon(slot).controller.next_timeout().unwrap_or(u64::MAX);
-        self.set_timer(slot, Thread::Failover, next_ns.min(now_ns + CONTROLLER_ROUND_NS));
-    }
-
-    fn take_job(&mut self, slot: u8, job: Job, now_ns: u64) {
-        let Daemon { controller, replication, .. } = &mut self.nodes[usize::from(slot)].daemon;
-        let reason = "as the dice would have it".to_owned();
-        match job {
-            Job::Message(message) => controller.receive(message, now_ns),
-            Job::Input(input) => controller.handle(input, now_ns),
-            // The value is the number of a configuration: how one is read has its own tests. A witness reads none.
-            Job::Committed(entry) => {
-                let Some(value) = self.upper.story.value(&entry.change.value) else { return };
-                let version = Version { view: entry.version.view, index: entry.version.index };
-                let desired = if controller.is_witness() { Arc::default() } else { Arc::clone(value) };
-                controller.configure(version, &desired, now_ns);
-                self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(&desired)));
-            }
-            Job::Confirm(target) => {
-                let replica = replication.replica();
-                let store = StoreCondition {
-                    standing: replica.standing(),
-                    role: replica.role(),
-                    has_joined: replica.record().lineage != 0,
-                };
-                if controller.confirm_off(target, store).is_ok() {
-                    controller.fence(target, reason, None, now_ns);
-                }
-            }
-            Job::Ended { id, ended } => controller.action_ended(id, ended, reason, None, now_ns),
-            Job::ScriptEnded(resource) => controller.script_ended(&resource),
-            Job::Device { id, answer } => controller.device_answered(id, answer, &reason, now_ns),
-        }
-    }
-
-    /// Returns whether the daemon still lives.
-    fn drain_controller(&mut self, slot: u8) -> bool {
-        while self.nodes[usize::from(slot)].is_alive
-            && let Some(output) = self.daemon(slot).controller.poll_output()
-        {
-            let (now_ns, machine) = (self.local_ns(slot), &mut self.upper.machines[usize::from(slot)]);
-            match output {
-                controller::Output::Run { act, begin_by_ns: Some(by_ns) } if now_ns > by_ns => {
-                    self.daemon(slot).controller.retry(act.id, now_ns);
-                }
-                controller::Output::Run { act, .. } => {
-                    machine.note_start(&act, None);
-                    self.act(slot, act);
-                }
-                controller::Output::Ended { act, ended } => {
-                    machine.note_start(&act, Some(ended));
-                    self.note(|| format!("{slot} has done {} {}: {ended:?}", act.task, act.key.resource));
-                }
-                controller::Output::Script { state, script } => self.run_script(slot, state, script.resource),
-                controller::Output::Device(order) => self.switch(slot, &order),
-                controller::Output::Forget(key) => drop(machine.starts.remove(&key)),
-                controller::Output::Adopt { key, definition } => {
-                    if definition.as_ref().is_none_or(|(resource, _)| resource.kind == Some(Kind::Service)) {
-                        self.look_at_left(slot, key, definition.is_none());
-                    }
-                }
-                controller::Output::Absent(report) => {
-                    if self.disk_waits(slot).is_none() {
-                        self.nodes[usize::from(slot)].disk.absent = report;
-                    }
-                }
-                controller::Output::Told(told) => {
-                    self.upper.met.fenced +=
-                        u64::from(matches!(told, failover::Told::Fenced { is_dead: true, .. }));
-                    self.note(|| format!("{slot} {told:?}"));
-                }
-                controller::Output::Released => self.tell_main(slot, Input::Message(ToSupervisor::Released)),
-                controller::Output::SelfFence(reason) => {
-                    self.note(|| format!("{slot} fences itself: {reason}"));
-                    self.upper.met.ended_itself += 1;
-                    let lasts_ns = self.dice.within(20, RESTART_MS) * MS;
-                    self.befall(lasts_ns, Fault::Kill(slot));
-                }
-                controller::Output::Supervisor(message) => {
-                    if let ToSupervisor::Prepare { view, .. } = message {
-                        self.upper.plans.prepared(slot, view, self.upper.number);
-                    }
-                    let daemon = self.daemon(slot);
-                    if let ToSupervisor::Address(order) = &message {
-                        daemon.address_acts.extend(
-                            daemon.controller.actions().get(&order.id).map(|it| (order.id, it.act.clone())),
-                        );
-                    }
-                    self.tell_main(slot, Input::Message(message));
-                }
-                controller::Output::Replication(message) => self.tell_ring(slot, message),
-                // The configurations are written before the history begins; the adversary of failover persists what is remembered.
-                controller::Output::Remember(_) | controller::Output::Cancel(_) => {}
-            }
-        }
-        self.nodes[usize::from(slot)].is_alive
     }
 }

@@ -65,8 +65,7 @@ impl Own {
 
     /// The question to the agent of what has failed and may still run; none: there is nothing to ask.
     fn look(&self, key: &Key, view: View, catalogue: &Catalogue) -> Option<Act> {
-        let record =
-            self.records.get(key).filter(|it| it.is_broken() && catalogue.is_foreign(&key.resource))?;
+        let record = self.records.get(key).filter(|it| it.is_broken())?;
         let resource = self.definitions.get(key)?.clone();
         let timeout_ms = operation(&resource, Action::Monitor, 0).and_then(|found| found.timeout_ms);
         Some(Act {

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::checks::Check;
 use super::devices::DeviceOrder;
+use super::ledger::Proposal;
 use crate::failover::{Act, Ended, Key, Peer, StoredReport, Told};
 use crate::node::messages::{ToReplication, ToSupervisor};
-use crate::policy::desired::{Fence, Memory, NotifyScript, NotifyState, Resource};
+use crate::node::restart::RunningState;
+use crate::policy::desired::{Fence, NotifyScript, NotifyState, Resource};
 
 /// The nodes of one node configuration.
 #[derive(Clone, Debug, Default)]
@@ -63,8 +66,16 @@ pub enum Output {
     Adopt { key: Key, definition: Option<(Arc<Resource>, Fence)> },
     /// Writes the report of absent nodes to the state directory. Nothing waits for it.
     Absent(StoredReport),
-    /// Persists fail counts and the fencing history in the cluster configuration.
-    Remember(Box<Memory>),
+    /// Proposes new notes. The next proposal waits for [`Controller::proposal_ended`](super::Controller::proposal_ended).
+    Propose(Proposal),
+    /// Saves this for the next daemon, in place of the last one.
+    Save(RunningState),
+    /// Repeats a check. Its results go to [`Controller::check_ended`](super::Controller::check_ended).
+    StartCheck { id: u64, check: Check },
+    /// Ends a check.
+    StopCheck(u64),
+    /// A graceful restart has to wait for actions that time out by this time, in ns; none once it need not wait any more.
+    Draining(Option<u64>),
     /// An event.
     Told(Told),
     /// The resources have left, and the notify scripts have ended. [`ToSupervisor::Released`] is due.

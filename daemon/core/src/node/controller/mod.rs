@@ -5,10 +5,15 @@
 
 mod actions;
 mod addresses;
+mod attributes;
+mod checks;
 mod devices;
+mod drain;
 mod interface;
+mod ledger;
 mod notifications;
 mod outages;
+mod queries;
 mod requests;
 mod restart;
 mod resumption;
@@ -29,11 +34,16 @@ use self::actions::Actions;
 pub use self::actions::{DeathPolicy, RunningAction, brings_up, timeout_ms_of};
 use self::addresses::{Addresses, HotStandby};
 pub use self::addresses::{InheritedAddress, place_of};
+pub use self::attributes::AttributeScope;
+use self::checks::Checks;
+pub use self::checks::{Check, CheckResult};
 use self::devices::DeviceStep;
 pub use self::devices::{
     DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, parameters_for,
 };
+use self::drain::Drain;
 pub use self::interface::{Config, Output, Roster};
+pub use self::ledger::{ActionResult, Ledger, PendingCleanup, Proposal};
 use self::notifications::NodeFacts;
 pub use self::notifications::Notifications;
 use self::outages::Outages;
@@ -49,6 +59,7 @@ use super::messages::{
     AddressAction, AddressError, AddressOrder, AddressState, ToController, ToReplication, ToSupervisor,
     ViewStatus,
 };
+use super::restart::RunningState;
 use crate::failover::{self, Act, Beginning, Ended, Failover, Input, Key, Told, Version};
 use crate::fencing::Answer;
 use crate::membership::choice::bits;
@@ -56,6 +67,7 @@ use crate::mutation::Mutation;
 use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
 use crate::policy::plan::Task;
 use crate::policy::status::HardError;
+use crate::state::Standing;
 
 /// The supervisor's permission to begin holds for so long, in ns. An action that was queued or stalled for longer asks again.
 const PERMISSION_NS: u64 = 100_000_000;
@@ -65,6 +77,7 @@ const CLOCK_STEP_NS: u64 = 1_000_000_000;
 /// The machine of the failover thread.
 pub struct Controller {
     config: Config,
+    mutation: Mutation,
     names: BTreeMap<u8, String>,
     machine: Failover,
     actions: Actions,
@@ -75,6 +88,11 @@ pub struct Controller {
     outages: Outages,
     retries: Retries,
     notifications: Notifications,
+    checks: Checks,
+    ledger: Ledger,
+    drain: Drain,
+    /// The last [`Output::Save`].
+    saved: RunningState,
     devices: FenceDevices,
     unfencing: Unfencing,
     survival: Survival,
@@ -115,6 +133,10 @@ impl Controller {
             outages: Outages::default(),
             retries: Retries::default(),
             notifications: Notifications::new(mutation),
+            checks: Checks::default(),
+            ledger: Ledger::default(),
+            drain: Drain::default(),
+            saved: RunningState::default(),
             devices: FenceDevices::new(names.clone()),
             unfencing: Unfencing::default(),
             survival: Survival::default(),
@@ -131,6 +153,7 @@ impl Controller {
             outputs: VecDeque::new(),
             names,
             config,
+            mutation,
         }
     }
 
@@ -145,11 +168,11 @@ impl Controller {
             }
             ToController::Quorum(quorate) => self.give(Input::Quorum { quorate }),
             ToController::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
-            ToController::MayBegin { id, may: true, at_ns } => {
+            ToController::MayBegin { id, may, at_ns } if may || self.mutation == Mutation::ViewUnchecked => {
                 self.actions.running.entry(id).and_modify(|running| running.waits = false);
                 self.dispatch(id, Some(at_ns + PERMISSION_NS));
             }
-            ToController::MayBegin { id, may: false, .. } => {
+            ToController::MayBegin { id, .. } => {
                 self.end(id, Ended::Cancelled, "the membership changed".to_owned(), None);
             }
             ToController::Address { id, result } => self.address_result(id, result),
@@ -189,6 +212,7 @@ impl Controller {
     /// A cluster configuration is committed.
     pub fn configure(&mut self, version: Version, desired: &Arc<Desired>, now_ns: u64) {
         (self.now_ns, self.version) = (now_ns, Some(version));
+        self.ledger.commit(version, desired);
         self.devices.fencer.configure(Arc::clone(desired));
         self.prepare(desired);
         self.desired = Some(Arc::clone(desired));
@@ -198,8 +222,13 @@ impl Controller {
         self.adopt_left();
         self.survival.configure(&desired.cluster, self.latest_roster().is_two_node);
         if !self.is_witness() {
-            self.notifications.configure(desired, self.name(self.config.own));
+            let own = self.name(self.config.own);
+            let checks = Checks::of(desired, &own, self.survival.needs_gateway);
+            let steps = self.checks.configure(checks, self.machine.attributes());
+            self.follow_checks(steps);
+            self.notifications.configure(desired, own);
         }
+        self.save_addresses();
     }
 
     /// This build can read only `partial` of a configuration, so it keeps to the one before. `last` is the newest readable one on
@@ -213,6 +242,7 @@ impl Controller {
     ) {
         self.now_ns = now_ns;
         if is_committed {
+            self.ledger.commit(version, &partial);
             self.prepare(&partial);
         } else {
             self.update_watchdog(Some(partial.cluster.stonith_watchdog_timeout_ms));
@@ -226,20 +256,25 @@ impl Controller {
         self.give(Input::Unread { version, value: partial, last });
         if is_committed {
             self.adopt_left();
+            self.save_addresses();
         }
     }
 
     /// An agent has a result. A monitor has one each time it reports.
-    pub fn action_ended(
-        &mut self,
-        id: u64,
-        ended: Ended,
-        reason: String,
-        error: Option<HardError>,
-        now_ns: u64,
-    ) {
+    pub fn action_ended(&mut self, result: ActionResult, now_ns: u64) {
         self.now_ns = now_ns;
-        self.end(id, ended, reason, error);
+        // Nothing waits for the result of a monitor.
+        let is_monitor = self.actions.running.get(&result.id).is_some_and(RunningAction::is_monitor);
+        let due = if is_monitor { Some(result) } else { self.ledger.hold(result, now_ns) };
+        due.into_iter().for_each(|it| self.end(it.id, it.ended, it.reason, it.error));
+    }
+
+    /// The proposal that was made `from` this version has an answer, or could not be made.
+    pub fn proposal_ended(&mut self, from: Version, result: Result<(), String>, now_ns: u64) {
+        match result {
+            Ok(()) => self.ledger.answer(from, now_ns),
+            Err(why) => self.ledger.give_up(&why),
+        }
     }
 
     /// An action has not begun within its permission, and asks for another.
@@ -264,11 +299,6 @@ impl Controller {
         self.devices.only_reboot.extend(only_reboots.then(|| agent.to_owned()));
     }
 
-    /// Whether a gateway answers, if [`Self::needs_gateway`].
-    pub const fn set_gateway(&mut self, answers: bool) {
-        self.survival.has_gateway = answers;
-    }
-
     /// The running notify script of a resource has ended.
     pub fn script_ended(&mut self, resource: &str) {
         self.notifications.end(resource);
@@ -283,7 +313,9 @@ impl Controller {
     }
 
     /// Begins a round. Rules with times and failure timeouts go by the wall clock, which may be set.
-    pub fn set_clock(&mut self, now_ns: u64, wall_ns: u64) {
+    pub fn begin_round(&mut self, store: Standing, now_ns: u64, wall_ns: u64) {
+        self.now_ns = now_ns;
+        self.ledger.set_standing(store);
         let ahead_ns = wall_ns.saturating_sub(now_ns);
         if ahead_ns.abs_diff(self.wall_ahead_ns) > CLOCK_STEP_NS {
             self.wall_ahead_ns = ahead_ns;
@@ -294,6 +326,9 @@ impl Controller {
     /// Ends a round, after all waiting inputs.
     pub fn tick(&mut self, now_ns: u64) {
         self.now_ns = now_ns;
+        self.run_ledger();
+        let steps = self.checks.poll(now_ns);
+        self.follow_checks(steps);
         for resource in self.retries.due(&self.machine, self.desired.as_deref(), now_ns) {
             tracing::info!(resource, "no node can run the resource: clearing its fail counts to try again");
             self.give(Input::Cleanup { resource: Some(resource), slot: None });
@@ -313,6 +348,8 @@ impl Controller {
         self.update_survival();
         self.run_resumptions();
         self.run_notifications();
+        self.save_attributes();
+        self.run_drain();
         if let Some(reported_ns) = &mut self.busy_until_ns {
             let until_ns = self.actions.busy_until_ns();
             if std::mem::replace(reported_ns, until_ns) != until_ns {
@@ -323,13 +360,20 @@ impl Controller {
 
     /// The next output, until there is none.
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
+        self.drain.next(&mut self.outputs, self.now_ns)
     }
 
     /// When the next round is due. There is also one at least every second.
     pub fn next_timeout(&self) -> Option<u64> {
         let fencing = self.devices.fencer.next_timeout().filter(|_| !self.unfencing.delays_fencing());
-        let parts = [self.outages.next_timeout(), self.notifications.next_timeout(self.now_ns), fencing];
+        let parts = [
+            self.outages.next_timeout(),
+            self.notifications.next_timeout(self.now_ns),
+            self.checks.next_timeout(),
+            self.ledger.next_timeout(self.now_ns),
+            self.drain.next_timeout(),
+            fencing,
+        ];
         parts.into_iter().flatten().chain(self.machine.next_timeout()).min()
     }
 
@@ -401,7 +445,7 @@ impl Controller {
                 Output::Supervisor(ToSupervisor::Prepare { view, starts })
             }
             failover::Output::Withdraw { view } => Output::Supervisor(ToSupervisor::Withdraw(view)),
-            failover::Output::Remember(memory) => Output::Remember(memory),
+            failover::Output::Remember(memory) => return self.ledger.remember(memory),
             failover::Output::Renew { view } => Output::Supervisor(ToSupervisor::Renew(view)),
             failover::Output::Unwatched => Output::Supervisor(ToSupervisor::Unwatched),
             failover::Output::Released => return self.release(),
@@ -503,6 +547,14 @@ impl Controller {
         self.outputs.extend(demand.map(|demand| Output::Supervisor(ToSupervisor::Watchdog(demand))));
     }
 
+    fn run_ledger(&mut self) {
+        self.outputs.extend(self.ledger.propose(self.now_ns).map(Output::Propose));
+        self.ledger
+            .release(self.now_ns)
+            .into_iter()
+            .for_each(|it| self.end(it.id, it.ended, it.reason, it.error));
+    }
+
     fn run_devices(&mut self) {
         while !self.unfencing.delays_fencing()
             && let Some(step) = self.devices.poll(self.now_ns)
@@ -533,7 +585,10 @@ impl Controller {
         });
         self.outputs
             .extend(self.notifications.start().map(|(state, script)| Output::Script { state, script }));
-        self.outputs.extend(self.notifications.take_release(now_ns).then_some(Output::Released));
+        if self.notifications.take_release(now_ns) {
+            self.save_addresses();
+            self.outputs.push_back(Output::Released);
+        }
     }
 
     fn update_unfencing(&mut self) {
@@ -585,80 +640,5 @@ impl Controller {
 
     const fn wall_ms(&self) -> u64 {
         (self.now_ns + self.wall_ahead_ns) / 1_000_000
-    }
-
-    /// The fencings that are pending on other nodes, each with its target, executor and reason.
-    pub fn others_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
-        self.machine.pending_fencings().filter(|(slot, by, _)| *by != self.config.own || slot == by)
-    }
-
-    /// The coordinator's machine.
-    pub const fn machine(&self) -> &Failover {
-        &self.machine
-    }
-
-    /// The running actions, by id.
-    pub const fn actions(&self) -> &BTreeMap<u64, RunningAction> {
-        &self.actions.running
-    }
-
-    /// The fence devices.
-    pub const fn devices(&self) -> &FenceDevices {
-        &self.devices
-    }
-
-    /// This node's slot.
-    pub const fn own(&self) -> u8 {
-        self.config.own
-    }
-
-    /// The nodes' names, by slot.
-    pub const fn names(&self) -> &BTreeMap<u8, String> {
-        &self.names
-    }
-
-    /// A node's name; its id if it is not configured.
-    pub fn name(&self, slot: u8) -> String {
-        self.names.get(&slot).cloned().unwrap_or_else(|| format!("#{}", u32::from(slot) + 1))
-    }
-
-    /// The view of the last operational ring.
-    pub const fn view(&self) -> View {
-        self.view
-    }
-
-    /// Whether that ring has ended.
-    pub const fn is_apart(&self) -> bool {
-        self.is_apart
-    }
-
-    /// The version of the cluster configuration in force.
-    pub const fn version(&self) -> Option<Version> {
-        self.version
-    }
-
-    /// The cluster configuration in force.
-    pub const fn desired(&self) -> Option<&Arc<Desired>> {
-        self.desired.as_ref()
-    }
-
-    /// Whether this node is a witness.
-    pub const fn is_witness(&self) -> bool {
-        self.config.witness_entries_max.is_some()
-    }
-
-    /// Whether this node is shutting down.
-    pub const fn is_leaving(&self) -> bool {
-        self.busy_until_ns.is_some()
-    }
-
-    /// The notify scripts.
-    pub const fn notifications(&self) -> &Notifications {
-        &self.notifications
-    }
-
-    /// Whether the gateways have to be pinged.
-    pub const fn needs_gateway(&self) -> bool {
-        self.survival.needs_gateway
     }
 }

@@ -1,5 +1,6 @@
-//! What an administrator asks of the fencing: to fence a node, to take it for off, or to power it on.
+//! What an administrator asks for: a cleanup, to fence a node, to take it for off, or to power it on.
 
+use super::ledger::PendingCleanup;
 use super::survival::{RecoveryError, StoreCondition};
 use super::{Controller, Output};
 use crate::failover::Input;
@@ -27,6 +28,12 @@ pub enum RequestError {
 }
 
 impl Controller {
+    /// Clears the failures of one resource or all, on one node or all.
+    pub fn cleanup(&mut self, resource: Option<String>, slot: Option<u8>, now_ns: u64) -> PendingCleanup {
+        self.handle(Input::Cleanup { resource: resource.clone(), slot }, now_ns);
+        PendingCleanup::new(resource, slot.map(|slot| self.name(slot)), now_ns)
+    }
+
     /// An administrator asks for a fencing. `stays_off` overrides the configured action.
     pub fn fence(&mut self, slot: u8, reason: String, stays_off: Option<bool>, now_ns: u64) {
         let fate = stays_off.map(|off| if off { Fate::Off } else { Fate::Reboot });

@@ -1,15 +1,26 @@
-//! What a controller takes from the previous daemon before its first view, and when it can end without harm.
+//! What a controller takes from the previous daemon before its first view, what it leaves for the next, and when it can end without harm.
 
 use std::sync::Arc;
 
 use super::{Controller, InheritedAddress, Output};
-use crate::failover::{Input, Key, SavedState, StoredAbsence};
-use crate::policy::desired::{Desired, NotifyState, Resource};
+use crate::failover::{Input, Key, StoredAbsence};
+use crate::mutation::Mutation;
+use crate::node::restart::{CheckState, RestartState, RunningState};
+use crate::policy::desired::{Desired, Notes, Resource};
 
 impl Controller {
     /// Takes what the state directory says of absent nodes.
     pub fn recall_absent(&mut self, stored: StoredAbsence) {
-        self.machine.recall_absent(stored);
+        if self.mutation != Mutation::AbsenceForgotten {
+            self.machine.recall_absent(stored);
+        }
+    }
+
+    /// Takes this node's fail counts from the newest notes on its disk, which need not be committed.
+    pub fn recall_failures(&mut self, notes: &Notes, now_ns: u64) {
+        if let Some(failures) = notes.memory.failures.get(&self.name(self.own())).cloned() {
+            self.handle(Input::Recalled { failures }, now_ns);
+        }
     }
 
     /// Reports a resource that the previous daemon left running. This must precede the first view: a node that hears that nothing
@@ -56,19 +67,70 @@ impl Controller {
         self.update_watchdog(None);
     }
 
-    /// Takes the state of a graceful restart. It comes last, because it adds to the resources that were found.
-    pub fn restore(&mut self, saved: &SavedState) {
-        self.machine.restore(saved);
+    /// Takes what the previous daemon has saved. It comes last, because it adds to the resources that were found.
+    pub fn restore(&mut self, RestartState { mut running, mut checks, failover }: RestartState, now_ns: u64) {
+        match self.mutation {
+            Mutation::ScoresForgotten => running.attributes.clear(),
+            Mutation::ChecksForgotten => checks = CheckState::default(),
+            Mutation::UnmanagedForgotten => running.addresses.clear(),
+            _ => {}
+        }
+        failover.iter().for_each(|saved| self.machine.restore(saved));
+        // The attributes of agents describe running resources.
+        let has_resources = failover.is_some() || self.machine.running().next().is_some();
+        for (name, value) in
+            checks.attributes.into_iter().chain(running.attributes.into_iter().filter(|_| has_resources))
+        {
+            self.handle(Input::Attribute { name, value: Some(value) }, now_ns);
+        }
+        checks.notified.into_iter().for_each(|(resource, state)| self.notifications.restore(resource, state));
+        running.addresses.into_iter().for_each(|address| self.resume(address, now_ns));
+        self.save_addresses();
     }
 
-    /// Takes an entry of the previous daemon's [`Notifications::saved`](super::Notifications::saved).
-    pub fn restore_notified(&mut self, resource: String, state: NotifyState) {
-        self.notifications.restore(resource, state);
+    /// The state for the next daemon, if this one takes no more input.
+    pub fn save(&self) -> RestartState {
+        let (checked, attributes) =
+            self.machine.attributes().clone().into_iter().partition(|it| self.checks.sets(&it.0));
+        let notified = self.notifications.saved().map(|(name, state)| (name.to_owned(), state)).collect();
+        RestartState {
+            running: RunningState { attributes, addresses: self.saved.addresses.clone() },
+            checks: CheckState { attributes: checked, notified },
+            failover: Some(self.machine.save()),
+        }
     }
 
-    /// When the running actions and fencings will have timed out, in ns; none if there are none. A restart would interrupt them.
-    pub fn busy_until_ns(&self) -> Option<u64> {
-        let until_ns = self.actions.busy_until_ns();
-        (until_ns != 0 || self.devices.is_asking()).then_some(until_ns)
+    pub(super) fn save_addresses(&mut self) {
+        let addresses = self.unmanaged_addresses();
+        if addresses != self.saved.addresses {
+            self.saved.addresses = addresses;
+            self.outputs.push_back(Output::Save(self.saved.clone()));
+        }
+    }
+
+    pub(super) fn save_attributes(&mut self) {
+        let attributes = self.machine.attributes().iter().filter(|(name, _)| !self.checks.sets(name));
+        if !attributes.clone().eq(&self.saved.attributes) {
+            self.saved.attributes = attributes.map(|(name, value)| (name.clone(), value.clone())).collect();
+            self.outputs.push_back(Output::Save(self.saved.clone()));
+        }
+    }
+
+    /// A graceful restart is asked for. It would interrupt running actions, fencings and scripts.
+    pub fn drain(&mut self) {
+        self.drain.is_waiting = true;
+        self.outputs.push_back(Output::Draining(Some(self.actions.busy_until_ns())));
+    }
+
+    pub(super) fn run_drain(&mut self) {
+        if self.drain.is_waiting
+            && self.actions.busy_until_ns() == 0
+            && !self.devices.is_asking()
+            && self.notifications.is_idle()
+            && self.ledger.is_idle()
+        {
+            self.drain.end(self.now_ns);
+            self.outputs.push_back(Output::Draining(None));
+        }
     }
 }

@@ -81,7 +81,7 @@ impl Controller {
     }
 
     /// The addresses that this node holds or is about to add again, and that no other node would take over.
-    pub fn unmanaged_addresses(&self) -> Vec<UnmanagedAddress> {
+    pub(super) fn unmanaged_addresses(&self) -> Vec<UnmanagedAddress> {
         let pending = self.resumptions.0.values().map(|it| (&it.key, Arc::clone(&it.resource), it.is_leased));
         let held = self.held_addresses().filter(|(key, resource, _)| {
             is_unmanaged(resource) && self.resumptions.0.values().all(|it| it.key != **key)
@@ -92,7 +92,7 @@ impl Controller {
     }
 
     /// Takes one of the previous daemon's [`Self::unmanaged_addresses`], before the first view.
-    pub fn resume(&mut self, UnmanagedAddress { resource, is_leased }: UnmanagedAddress, now_ns: u64) {
+    pub(super) fn resume(&mut self, UnmanagedAddress { resource, is_leased }: UnmanagedAddress, now_ns: u64) {
         let (key, resource) = (Key { resource: resource.name.clone(), copy: None }, Arc::new(resource));
         if self.machine.may_run(&key) || self.is_witness() {
             return;

@@ -29,6 +29,8 @@ pub(crate) struct Answer {
 pub(crate) struct Log {
     /// Every change that had a place on any node, with the one that it followed there.
     pub(crate) entries: BTreeMap<Place, (Place, Arc<Entry>)>,
+    /// What the daemons' own changes were made from. A history drops such a change when another one follows it.
+    pub(crate) bases: BTreeMap<Origin, Place>,
     /// One version that was two changes, or followed two.
     pub(crate) forked: Option<String>,
     /// The first change that a node has taken before all members had received it.
@@ -98,7 +100,7 @@ impl Log {
         let mut next = version;
         std::iter::from_fn(move || {
             let (before, entry) = self.entries.get(&next)?;
-            next = *before;
+            next = *self.bases.get(&entry.origin).unwrap_or(before);
             Some(entry)
         })
     }

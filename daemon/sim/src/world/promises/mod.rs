@@ -1,9 +1,13 @@
 //! What all of it together promises, a file for each. What the state promises is in `adversaries/state/invariants`, and what the
 //! ring does in `../../invariants`.
 
+pub(crate) mod actions;
+pub(crate) mod agreed_status;
 pub(crate) mod fence_before_start;
 pub(crate) mod floating;
 pub(crate) mod fresh_plan;
+pub(crate) mod nothing_old;
 pub(crate) mod notified;
 pub(crate) mod progress;
 pub(crate) mod single_active;
+pub(crate) mod undisturbed;

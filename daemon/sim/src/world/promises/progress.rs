@@ -65,6 +65,13 @@ fn wrong(world: &World, desired: &Desired, name: &str) -> Option<String> {
     if clone.is_some_and(|clone| clone.promotable) && wanted > 0 && promoted != 1 {
         return Some(format!("{name} is promoted on {promoted} nodes"));
     }
+    let agents = |slot: u8| &world.upper.machines[usize::from(slot)].agents;
+    let promotion = found.clone().filter_map(|slot| agents(slot).promoted.get(&key)).max();
+    let is_unaware =
+        |slot: &u8| clone.is_some_and(|it| it.notify) && agents(*slot).heard.get(&key) < promotion;
+    if let Some(slot) = found.clone().find(is_unaware) {
+        return Some(format!("{slot} has not been notified of the last promotion of {name}"));
+    }
     let silent = found.clone().find(|slot| !world.serves(*slot, &key))?;
     Some(format!("{name} runs on {silent}, and cannot be reached there"))
 }

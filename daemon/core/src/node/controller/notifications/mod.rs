@@ -71,7 +71,7 @@ impl Notifications {
     }
 
     /// The states that all scripts have seen, so that a graceful restart does not run them again.
-    pub fn saved(&self) -> impl Iterator<Item = (&str, NotifyState)> {
+    pub(super) fn saved(&self) -> impl Iterator<Item = (&str, NotifyState)> {
         let done = self.states.iter().filter(|(name, it)| self.is_done(name) && !it.is_outdated);
         done.map(|(name, it)| (name.as_str(), it.state))
     }

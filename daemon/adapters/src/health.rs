@@ -1,0 +1,267 @@
+//! Health reports: each node sends its build, the details of its failures and the results of its fence device tests to all members.
+//!
+//! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node; no decision depends on them. A report is JSON, is sent whole
+//! when it changes and after each view change, and is not persisted.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ringbeat_agents::{Agent, Code, Order, Outcome, Report};
+use ringbeat_common::view::View;
+use ringbeat_control::{BuildReport, Event, FailedAction, FenceDeviceReport, NodeBuild};
+use ringbeat_core::failover::inspection::{health_message, health_report};
+use ringbeat_core::failover::{Told, Version};
+use ringbeat_core::node::controller::Controller;
+use ringbeat_core::policy::plan::Task;
+use serde::{Deserialize, Serialize};
+
+use super::descriptions::Descriptions;
+use super::device_monitor::DeviceMonitor;
+use super::failures::Failures;
+use super::orders::agent_of;
+
+const MS: u64 = 1_000_000;
+/// The least time between two reports, and between a view change and the next one: a failover goes first. In ns.
+const PAUSE_NS: u64 = 50 * MS;
+/// So many failures of all nodes are kept, the latest.
+const FAILURES_MAX: usize = 1024;
+
+/// What one node reports.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct NodeReport {
+    failures: Vec<FailedAction>,
+    devices: Vec<FenceDeviceReport>,
+    /// Releases before 0.3.0 neither send nor read it.
+    build: Option<NodeBuild>,
+}
+
+/// What a round of [`Health::report`] asks for.
+#[derive(Default)]
+pub struct HealthWork {
+    /// For the agents.
+    pub orders: Vec<Order>,
+    /// The ids of orders to cancel.
+    pub cancelled: Vec<u64>,
+    /// This node's report, for the ring.
+    pub message: Option<Bytes>,
+}
+
+/// This node's part, and what all have reported.
+#[derive(Default)]
+pub struct Health {
+    build: Option<NodeBuild>,
+    own: Failures,
+    monitor: DeviceMonitor,
+    /// The view and the desired state by which devices were assigned to this node.
+    assigned: (View, Option<Version>),
+    /// The last report in this view.
+    sent: Option<NodeReport>,
+    is_changed: bool,
+    not_before_ns: u64,
+    /// By resource and slot.
+    failures: BTreeMap<(String, u8), FailedAction>,
+    devices: BTreeMap<u8, Vec<FenceDeviceReport>>,
+    /// With the view in which it was reported: in a later one, the node may run a release that reports none.
+    builds: BTreeMap<u8, (View, NodeBuild)>,
+}
+
+impl Health {
+    /// For a node with this build.
+    pub fn new(build: NodeBuild) -> Self {
+        Self { build: Some(build), ..Self::default() }
+    }
+
+    /// When the next report is due, in ns.
+    pub fn next_timeout(&self) -> Option<u64> {
+        self.is_changed.then_some(self.not_before_ns)
+    }
+
+    pub(crate) fn failed_actions(&self) -> Vec<FailedAction> {
+        self.failures.values().cloned().collect()
+    }
+
+    pub(crate) fn fence_devices(&self) -> Vec<FenceDeviceReport> {
+        self.devices.values().flatten().cloned().collect()
+    }
+
+    /// The build of each member.
+    pub fn builds(&self, controller: &Controller) -> BuildReport {
+        let current = self.builds.iter().filter(|(_, (view, _))| *view == controller.view());
+        let mut report = BuildReport::default();
+        report.builds.extend(current.map(|(slot, (_, build))| (controller.name(*slot), build.clone())));
+        report.builds.extend(self.build.clone().map(|build| (controller.name(controller.own()), build)));
+        report
+    }
+
+    /// Takes what a service's supervisor reports.
+    pub fn supervised(&mut self, report: &Report, wall_ms: u64) {
+        self.is_changed |= self.own.supervised(report, wall_ms);
+    }
+
+    fn insert(&mut self, slot: u8, failure: FailedAction) {
+        self.failures.insert((failure.resource.clone(), slot), failure);
+        if self.failures.len() > FAILURES_MAX
+            && let Some(oldest) = self.failures.iter().min_by_key(|(_, it)| it.time_ms).map(|it| it.0.clone())
+        {
+            self.failures.remove(&oldest);
+        }
+    }
+
+    /// Forgets what was true only while these nodes kept reporting it.
+    fn expire(&mut self, is_expired: impl Fn(u8) -> bool) {
+        let expired = self.failures.iter_mut().filter(|((_, slot), _)| is_expired(*slot));
+        expired.for_each(|(_, failure)| failure.is_restarting = false);
+        self.devices.retain(|slot, _| !is_expired(*slot));
+    }
+
+    /// To be called in each round: tests devices, and sends this node's report when it has changed.
+    pub fn report(
+        &mut self,
+        controller: &Controller,
+        descriptions: &mut Descriptions,
+        now_ns: u64,
+    ) -> HealthWork {
+        let mut work = HealthWork::default();
+        if controller.is_witness() || controller.is_apart() {
+            self.is_changed = false;
+            return work;
+        }
+        if self.assigned != (controller.view(), controller.version()) {
+            work.orders = self.assign_devices(controller, descriptions, now_ns);
+        }
+        if controller.devices().pending().next().is_none()
+            && controller.machine().pending_fencings().next().is_none()
+        {
+            work.orders.extend(self.monitor.poll(descriptions, now_ns / MS));
+        } else {
+            work.cancelled = self.monitor.interrupt();
+        }
+        HealthWork { message: self.message(now_ns), ..work }
+    }
+
+    fn message(&mut self, now_ns: u64) -> Option<Bytes> {
+        if now_ns < self.not_before_ns || !std::mem::take(&mut self.is_changed) {
+            return None;
+        }
+        let (failures, devices) = (self.own.latest().to_vec(), self.monitor.reports());
+        let report = NodeReport { failures, devices, build: self.build.clone() };
+        let is_news = self.sent.as_ref() != Some(&report);
+        let text = is_news.then(|| serde_json::to_vec(&report).ok()).flatten()?;
+        (self.sent, self.not_before_ns) = (Some(report), now_ns + PAUSE_NS);
+        Some(health_message(&text))
+    }
+
+    /// The view or the desired state has changed.
+    fn assign_devices(
+        &mut self,
+        controller: &Controller,
+        descriptions: &mut Descriptions,
+        now_ns: u64,
+    ) -> Vec<Order> {
+        let view = controller.view();
+        if std::mem::replace(&mut self.assigned, (view, controller.version())).0 != view {
+            self.expire(|slot| !view.has(slot));
+            self.sent = None;
+            self.not_before_ns = now_ns + PAUSE_NS;
+        }
+        self.is_changed = true;
+        let Some(desired) = controller.desired() else { return Vec::new() };
+        let nodes = controller.machine().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
+        let own = controller.names().get(&controller.own()).map_or("", String::as_str);
+        self.monitor.assign(desired, own, &nodes.collect::<Vec<_>>());
+        // Any node may have to fence, and has to know by then whether an agent can power off.
+        let agents = desired.fence_devices.iter().map(|device| Agent::Fence(device.agent.clone()));
+        let ask = |agent: Agent| {
+            descriptions.find(&agent).is_none_or(Result::is_err).then(|| descriptions.ask(&agent))?
+        };
+        agents.filter_map(ask).collect()
+    }
+
+    /// Takes a message of the ring. If it is a health report, returns its events, each with its device.
+    pub fn hear(
+        &mut self,
+        from: u8,
+        message: &[u8],
+        controller: &Controller,
+    ) -> Option<Vec<(Event, String)>> {
+        let (text, mut events) = (health_report(message)?, Vec::new());
+        let report = (!controller.is_witness()).then(|| serde_json::from_slice::<NodeReport>(text).ok());
+        let Some(NodeReport { failures, mut devices, build }) = report.flatten() else { return Some(events) };
+        self.builds.extend(build.map(|build| (from, (controller.view(), build))));
+        let (node, before) = (controller.name(from), self.devices.remove(&from).unwrap_or_default());
+        self.expire(|slot| slot == from);
+        for failure in failures {
+            self.insert(from, FailedAction { node: node.clone(), ..failure });
+        }
+        for report in &mut devices {
+            report.node.clone_from(&node);
+            let had_failed = before.iter().any(|it| it.device == report.device && it.error.is_some());
+            let device = report.device.clone();
+            let tested_from = node.clone();
+            let event = match &report.error {
+                Some(error) if !had_failed => Event::FenceDeviceFailed { tested_from, error: error.clone() },
+                None if had_failed => Event::FenceDeviceRecovered { tested_from },
+                _ => continue,
+            };
+            events.push((event, device));
+        }
+        self.devices.insert(from, devices);
+        Some(events)
+    }
+
+    /// Takes the details of an outcome. Whether it was that of a device test, which needs nothing else.
+    pub fn note_outcome(
+        &mut self,
+        outcome: &Outcome,
+        controller: &Controller,
+        now_ns: u64,
+        wall_ms: u64,
+    ) -> bool {
+        if self.monitor.heard(outcome, now_ns / MS, wall_ms) {
+            self.is_changed = true;
+            return true;
+        }
+        let Some(act) = controller.actions().get(&outcome.id).map(|running| &running.act) else {
+            return false;
+        };
+        let is_absent = act.task == Task::Probe && outcome.code == Code::NotRunning;
+        if outcome.code == Code::Success && act.task == Task::Stop {
+            self.own.forget_evidence(&outcome.resource);
+        } else if !matches!(outcome.code, Code::Success | Code::Cancelled)
+            && !is_absent
+            && let Ok(agent) = agent_of(&act.resource)
+        {
+            self.own.agent_ended(&agent, outcome);
+            // A probe is done whatever it finds, so the journal has no failure of it.
+            if act.task == Task::Probe && !outcome.code.is_running() {
+                self.own.record(&outcome.resource, Some("probe".to_owned()), &outcome.reason, wall_ms);
+                self.is_changed = true;
+            }
+        }
+        false
+    }
+
+    /// Takes an event of the journal. A node of an older release sends no report, so this is all that is known of its failures.
+    /// Returns the exit code of a failure on this node.
+    pub fn note_told(&mut self, told: &Told, controller: &Controller, time_ms: u64) -> Option<i32> {
+        let Told::Failed { slot, key, task, reason } = told else { return None };
+        let resource = key.name();
+        // Any news of a failed resource repeats the event, without a reason.
+        let is_known =
+            || self.failures.get(&(resource.clone(), *slot)).is_some_and(|it| time_ms < it.time_ms + 1000);
+        if task.is_none() && reason.is_empty() && is_known() {
+            return None;
+        }
+        let operation = task.map(|task| task.to_string());
+        let failure = if *slot == controller.own() {
+            self.is_changed = true;
+            self.own.record(&resource, operation, reason, time_ms).clone()
+        } else {
+            Failures::default().record(&resource, operation, reason, time_ms).clone()
+        };
+        let (node, exit_code) = (controller.name(*slot), failure.exit_code);
+        self.insert(*slot, FailedAction { node, ..failure });
+        exit_code
+    }
+}

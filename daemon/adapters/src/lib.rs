@@ -1,0 +1,15 @@
+//! Translates between the controller, the agents and the reports of the control socket.
+//!
+//! Like the core it has no I/O and reads no clock. It is a crate of its own because the core must not depend on the types of
+//! agents or of the control socket.
+
+pub mod descriptions;
+mod device_monitor;
+mod failures;
+pub mod health;
+pub mod known;
+pub mod looks;
+pub mod orders;
+pub mod outcomes;
+pub mod report;
+pub mod requests;

@@ -1,0 +1,180 @@
+//! The controller's state, as the control socket reports it.
+
+use std::sync::Arc;
+
+use ringbeat_admin::overview::is_idle;
+use ringbeat_control::{ActReport, ErrorReply, FailoverReport, FencingReport, code};
+use ringbeat_core::node::controller::{Controller, DeviceReport};
+use ringbeat_core::policy::desired::{Desired, Fencing};
+use ringbeat_core::policy::status::{NodeState, NodeStatus};
+use ringbeat_core::policy::{self, Status};
+
+use crate::health::Health;
+
+/// Why a witness cannot tell what runs.
+pub(crate) const EXCUSE: &str =
+    "a witness does not read the cluster configuration; run the command on a node that runs resources";
+
+/// The controller's state, copied without planning or encoding.
+#[derive(Debug)]
+pub struct FailoverSample {
+    /// The report without `status` and `reloadable`. It says `working` even when idle.
+    pub report: FailoverReport,
+    /// Why fencing has failed.
+    pub fencing_error: Option<String>,
+    /// The cluster configuration in force.
+    pub desired: Option<Arc<Desired>>,
+    /// The state of nodes and resources, once all members have reported.
+    pub status: Option<Status>,
+}
+
+/// What reports are made of.
+pub struct Reporter<'a> {
+    /// The controller.
+    pub controller: &'a Controller,
+    /// The health reports of all nodes.
+    pub health: &'a Health,
+    /// The last change of the configuration's text.
+    pub version: Option<String>,
+    /// The time, in ns.
+    pub now_ns: u64,
+    /// Why the last committed state is not carried out.
+    pub trouble: &'a Option<String>,
+}
+
+impl Reporter<'_> {
+    /// Fencings that have not ended, whoever carries them out. Since when is known only there.
+    fn pending(&self) -> Vec<FencingReport> {
+        let others = self.controller.others_fencings().map(|(slot, by, why)| FencingReport {
+            node: self.controller.name(slot),
+            by: self.controller.name(by),
+            reason: why.to_owned(),
+            outcome: "pending".to_owned(),
+            ..FencingReport::default()
+        });
+        others.chain(self.controller.devices().pending().map(|it| self.own_fencing(it))).collect()
+    }
+
+    fn own_fencing(&self, report: &DeviceReport) -> FencingReport {
+        let DeviceReport { node, reason, time_ms, is_done, text } = report.clone();
+        let outcome = is_done.map_or("pending", |is_done| if is_done { "done" } else { "failed" }).to_owned();
+        FencingReport {
+            node,
+            by: self.controller.name(self.controller.own()),
+            reason,
+            time_ms,
+            outcome,
+            text,
+            ..FencingReport::default()
+        }
+    }
+
+    /// Nothing is under way, and nothing would be planned: asked of the planner itself, for the plan that is carried out is known
+    /// to the coordinator alone, and may be of the desired state before.
+    fn is_idle(&self, status: &Status) -> bool {
+        self.controller.desired().is_some_and(|desired| is_idle(status, || policy::plan(desired, status)))
+    }
+
+    /// What is true where nobody has said yet what is wanted: nothing runs.
+    fn blank(&self) -> Status {
+        let is_there = |slot: &u8| !self.controller.is_apart() && self.controller.view().has(*slot);
+        let state = |slot: &u8| if is_there(slot) { NodeState::Online } else { NodeState::Offline };
+        let nodes = self.controller.names().iter();
+        let nodes = nodes.map(|(slot, name)| NodeStatus { state: state(slot), ..NodeStatus::online(name) });
+        Status { nodes: nodes.collect(), ..Status::default() }
+    }
+
+    /// Nodes that are to be fenced, and cannot be: what waits for that waits for people.
+    fn unfenced(&self) -> Option<String> {
+        let told = self
+            .controller
+            .machine()
+            .unfenced()
+            .map(|(slot, why)| format!("{} could not be fenced: {why}", self.controller.name(slot)));
+        Some(told.collect::<Vec<String>>().join("; ")).filter(|told| !told.is_empty())
+    }
+
+    /// The whole report. This may cost a plan.
+    pub fn report(&self) -> Result<FailoverReport, ErrorReply> {
+        let FailoverSample { mut report, fencing_error, status, .. } = self.sample();
+        if report.standing == "working" {
+            if status.as_ref().is_some_and(|status| self.is_idle(status)) {
+                "idle".clone_into(&mut report.standing);
+            } else {
+                report.trouble = report.trouble.or(fencing_error);
+            }
+        }
+        let unwritten = |error: toml::ser::Error| {
+            ErrorReply::new(code::INTERNAL, format!("cannot serialize the status: {error}"))
+        };
+        let status = status.map(|status| toml::to_string(&status)).transpose().map_err(unwritten)?;
+        let machine = self.controller.machine();
+        let successors =
+            machine.successors().map(|(name, slot)| (name.to_owned(), self.controller.name(slot)));
+        Ok(FailoverReport {
+            status,
+            reloadable: machine.reloadable(),
+            successors: successors.collect(),
+            ..report
+        })
+    }
+
+    /// The parts that cost little.
+    pub fn sample(&self) -> FailoverSample {
+        let now_ns = self.now_ns;
+        let excuse =
+            (self.controller.is_witness() && self.controller.version().is_some()).then(|| EXCUSE.to_owned());
+        let status = match self.controller.version() {
+            _ if excuse.is_some() => None,
+            Some(_) => self.controller.machine().status(now_ns),
+            None => Some(self.blank()),
+        };
+        let standing = if excuse.is_some() {
+            FailoverReport::UNSEEN
+        } else if self.controller.is_apart() {
+            "apart"
+        } else if self.controller.version().is_none() {
+            "empty"
+        } else if status.is_none() {
+            "reporting"
+        } else {
+            "working"
+        };
+        let acts =
+            self.controller.actions().values().filter(|running| !running.is_monitor()).map(|running| {
+                let (task, resource) = (running.act.task.to_string(), running.act.key.name());
+                ActReport { task, resource, for_ms: now_ns.saturating_sub(running.since_ns) / 1_000_000 }
+            });
+        let report = FailoverReport {
+            standing: standing.to_owned(),
+            coordinator: self.controller.machine().coordinator().map(|slot| self.controller.name(slot)),
+            version: self.version.clone(),
+            acts: acts.collect(),
+            trouble: self.trouble.clone().or(excuse),
+            fencings: self
+                .controller
+                .machine()
+                .fencings()
+                .into_iter()
+                .map(told)
+                .chain(self.pending())
+                .collect(),
+            turned_on: self.controller.devices().powered_on().map(|it| self.own_fencing(it)).collect(),
+            failed_actions: self.health.failed_actions(),
+            fence_devices: self.health.fence_devices(),
+            ..FailoverReport::default()
+        };
+        FailoverSample {
+            report,
+            fencing_error: self.unfenced(),
+            desired: self.controller.desired().cloned(),
+            status,
+        }
+    }
+}
+
+fn told(fencing: Fencing) -> FencingReport {
+    let Fencing { id, node, by, time_ms, is_dead, why, how } = fencing;
+    let outcome = if is_dead { "done" } else { "failed" }.to_owned();
+    FencingReport { id, node, by, reason: why, time_ms, outcome, text: how }
+}

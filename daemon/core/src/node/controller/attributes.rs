@@ -1,0 +1,95 @@
+//! Where the attributes of agents and checks go: transient ones to the ring, permanent ones and utilization to the ledger.
+
+use std::collections::BTreeSet;
+
+use super::checks::{CheckResult, CheckStep, GATEWAYS};
+use super::ledger::Ledger;
+use super::{Controller, Output};
+use crate::failover::Input;
+use crate::policy::desired::Desired;
+use crate::policy::utilization;
+
+/// What an agent's attribute belongs to, and how long it lasts.
+#[derive(Clone, Debug)]
+pub enum AttributeScope {
+    /// The node with this name, until it restarts.
+    Transient(String),
+    /// The node with this name, for good.
+    Node(String),
+    /// The whole cluster.
+    Cluster,
+    /// The capacity of the node with this name.
+    NodeUtilization(String),
+    /// The demand of the resource with this name.
+    ResourceUtilization(String),
+}
+
+impl Controller {
+    /// An agent has set an attribute, or deleted it.
+    pub fn set_attribute(&mut self, scope: AttributeScope, name: String, value: Option<String>, now_ns: u64) {
+        let (own, ledger) = (self.name(self.own()), &mut self.ledger);
+        match (scope, &self.desired) {
+            (AttributeScope::Transient(node), _) => {
+                if let Some(slot) = self.slot_of(&node) {
+                    self.handle(Input::AttributeOf { slot, name, value }, now_ns);
+                }
+            }
+            (AttributeScope::Node(node), _) => ledger.write(Some(node), name, value),
+            (AttributeScope::Cluster, _) => ledger.write(None, name, value),
+            (AttributeScope::NodeUtilization(node), Some(desired)) => {
+                set_utilization(ledger, desired, node, utilization::attribute_name(None, &name), value);
+            }
+            (AttributeScope::ResourceUtilization(resource), Some(desired)) => {
+                let name = utilization::attribute_name(Some(&resource), &name);
+                drop_stale_utilization(ledger, desired, &name);
+                set_utilization(ledger, desired, own, name, value);
+            }
+            (_, None) => {}
+        }
+    }
+
+    /// Takes a result of [`Output::StartCheck`]. Returns whether `id` is that of a running check.
+    pub fn check_ended(&mut self, id: u64, result: CheckResult, now_ns: u64) -> bool {
+        self.now_ns = now_ns;
+        let step = self.checks.take_result(id, result, now_ns);
+        self.follow_checks(step);
+        self.checks.has(id)
+    }
+
+    pub(super) fn follow_checks(&mut self, steps: impl IntoIterator<Item = CheckStep>) {
+        for step in steps {
+            match step {
+                CheckStep::Start(id, check) => self.outputs.push_back(Output::StartCheck { id, check }),
+                CheckStep::Stop(id) => self.outputs.push_back(Output::StopCheck(id)),
+                CheckStep::Set(name, Some(value)) if name == GATEWAYS => {
+                    self.survival.has_gateway = value != "0"
+                }
+                CheckStep::Set(name, value) => self.give(Input::Attribute { name, value }),
+            }
+        }
+    }
+}
+
+fn set_utilization(
+    ledger: &mut Ledger,
+    desired: &Desired,
+    node: String,
+    name: String,
+    amount: Option<String>,
+) {
+    let value = amount.map(|amount| utilization::attribute_value(desired, &node, &name, &amount));
+    ledger.write(Some(node), name, value);
+}
+
+/// Removes `replaced` from the nodes on which the resource has run before, and the values of removed resources.
+fn drop_stale_utilization(ledger: &mut Ledger, desired: &Desired, replaced: &str) {
+    let configured: BTreeSet<&str> = desired.resources.iter().map(|it| it.name.as_str()).collect();
+    for (node, notes) in &desired.notes.nodes {
+        for name in notes.keys() {
+            let resource = utilization::parse_name(name).and_then(|(resource, _)| resource);
+            if name == replaced || resource.is_some_and(|resource| !configured.contains(resource)) {
+                ledger.write(Some(node.clone()), name.clone(), None);
+            }
+        }
+    }
+}

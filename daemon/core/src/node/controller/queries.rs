@@ -1,0 +1,92 @@
+//! What reports and the thread may read of the controller.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringbeat_common::view::View;
+
+use super::{Controller, FenceDevices, Ledger, Notifications, RunningAction};
+use crate::failover::{Failover, Version};
+use crate::policy::desired::Desired;
+
+impl Controller {
+    /// The fencings that are pending on other nodes, each with its target, executor and reason.
+    pub fn others_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
+        self.machine.pending_fencings().filter(|(slot, by, _)| *by != self.config.own || slot == by)
+    }
+
+    /// The coordinator's machine.
+    pub const fn machine(&self) -> &Failover {
+        &self.machine
+    }
+
+    /// The running actions, by id.
+    pub const fn actions(&self) -> &BTreeMap<u64, RunningAction> {
+        &self.actions.running
+    }
+
+    /// The fence devices.
+    pub const fn devices(&self) -> &FenceDevices {
+        &self.devices
+    }
+
+    /// This node's slot.
+    pub const fn own(&self) -> u8 {
+        self.config.own
+    }
+
+    /// The nodes' names, by slot.
+    pub const fn names(&self) -> &BTreeMap<u8, String> {
+        &self.names
+    }
+
+    /// A node's name; its id if it is not configured.
+    pub fn name(&self, slot: u8) -> String {
+        self.names.get(&slot).cloned().unwrap_or_else(|| format!("#{}", u32::from(slot) + 1))
+    }
+
+    /// The view of the last operational ring.
+    pub const fn view(&self) -> View {
+        self.view
+    }
+
+    /// Whether that ring has ended.
+    pub const fn is_apart(&self) -> bool {
+        self.is_apart
+    }
+
+    /// The version of the cluster configuration in force.
+    pub const fn version(&self) -> Option<Version> {
+        self.version
+    }
+
+    /// The cluster configuration in force.
+    pub const fn desired(&self) -> Option<&Arc<Desired>> {
+        self.desired.as_ref()
+    }
+
+    /// Whether this node is a witness.
+    pub const fn is_witness(&self) -> bool {
+        self.config.witness_entries_max.is_some()
+    }
+
+    /// Whether this node is shutting down.
+    pub const fn is_leaving(&self) -> bool {
+        self.busy_until_ns.is_some()
+    }
+
+    /// The notify scripts.
+    pub const fn notifications(&self) -> &Notifications {
+        &self.notifications
+    }
+
+    /// What is on its way to the disks.
+    pub const fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// The slot of the node with this name.
+    pub fn slot_of(&self, name: &str) -> Option<u8> {
+        self.names.iter().find(|(_, known)| *known == name).map(|(slot, _)| *slot)
+    }
+}

@@ -1,0 +1,102 @@
+//! Which changes of the node configuration a running daemon refuses, and why.
+
+use thiserror::Error;
+
+use super::controller::Roster;
+use super::supervisor::Supervisor;
+use crate::membership::ReloadError;
+use crate::quorum::Voters;
+use crate::state::Standing;
+
+/// What the refusals need to know of a node configuration.
+#[derive(Clone, Debug)]
+pub struct NodeSettings {
+    /// Its id, as views carry it.
+    pub id: u32,
+    /// This node's slot.
+    pub own: u8,
+    /// The nodes.
+    pub roster: Roster,
+    /// The node list was discovered, and is not confirmed yet.
+    pub is_provisional: bool,
+}
+
+impl NodeSettings {
+    fn identity(&self) -> (u8, bool) {
+        (self.own, self.roster.peers.get(&self.own).is_some_and(|own| own.is_witness))
+    }
+
+    fn voters(&self) -> Voters {
+        Voters::new(self.roster.peers.iter().map(|(slot, peer)| (*slot, peer.votes as u8)))
+    }
+}
+
+/// Why a reload is refused. Nothing has changed then.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum ReloadRefusal {
+    #[error("this node's id and witness flag cannot change in a reload; restart ringbeatd")]
+    Identity,
+    #[error(transparent)]
+    Membership(#[from] ReloadError),
+    /// All members must take a new name in the same view.
+    #[error(
+        "a node has a new name; raise `version` in [cluster] with it (`config_version` in a corosync.conf)"
+    )]
+    Renamed,
+    #[error("the node list is not confirmed, so it cannot change in a reload; restart ringbeatd")]
+    Provisional,
+    /// This node would stop hearing the member, and the others would keep the member rather than this node.
+    #[error("cannot remove a cluster member: stop ringbeatd on {}, and reload again", .0.join(", "))]
+    RemovesMembers(Vec<String>),
+    /// Until then, the nodes that have the cluster configuration could all be voted out.
+    #[error("cannot change nodes or votes until the cluster configuration is settled; see `ringbeat doctor`")]
+    StoreUnsettled,
+}
+
+/// A running daemon.
+pub struct RunningNode<'a> {
+    /// The configuration that it has loaded last.
+    pub loaded: NodeSettings,
+    /// The one that is in force while a change is under way, and else the same.
+    pub in_force: NodeSettings,
+    /// Its supervisor.
+    pub supervisor: &'a Supervisor,
+    /// The state of its store.
+    pub store: Standing,
+}
+
+impl RunningNode<'_> {
+    /// Checks whether `new` may replace the loaded configuration now.
+    ///
+    /// # Errors
+    /// It may not.
+    pub fn check(&self, new: &NodeSettings, now_ns: u64) -> Result<(), ReloadRefusal> {
+        let Self { loaded, in_force, supervisor, store } = self;
+        if new.identity() != loaded.identity() {
+            return Err(ReloadRefusal::Identity);
+        }
+        supervisor.check_reload(new.id.into(), now_ns)?;
+        if new.id == loaded.id {
+            return if new.roster.names() == loaded.roster.names() {
+                Ok(())
+            } else {
+                Err(ReloadRefusal::Renamed)
+            };
+        }
+        if new.is_provisional || loaded.is_provisional {
+            return Err(ReloadRefusal::Provisional);
+        }
+        let (view, mut names) = (supervisor.membership().installed().view, in_force.roster.names());
+        names.extend(loaded.roster.names());
+        names.retain(|slot, _| view.has(*slot) && !new.roster.peers.contains_key(slot));
+        if !names.is_empty() {
+            return Err(ReloadRefusal::RemovesMembers(names.into_values().collect()));
+        }
+        let has_other_voters = ![in_force.voters(), loaded.voters()].contains(&new.voters());
+        if has_other_voters && matches!(store, Standing::Founding | Standing::Short(_)) {
+            return Err(ReloadRefusal::StoreUnsettled);
+        }
+        Ok(())
+    }
+}

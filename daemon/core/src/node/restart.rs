@@ -1,0 +1,38 @@
+//! Everything that one daemon hands to the next, beside the kernel's maps and the state directory.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::controller::UnmanagedAddress;
+use crate::failover::SavedState;
+use crate::policy::desired::NotifyState;
+
+/// What the next daemon on this machine cannot find out by itself. A reboot ends all of it.
+#[derive(Clone, Debug, Default)]
+pub struct RestartState {
+    /// Counts after a crash or a clean shutdown too.
+    pub running: RunningState,
+    /// Counts in a graceful restart, also if the daemon is killed after announcing it.
+    pub checks: CheckState,
+    /// Counts only if the daemon has exited for a graceful restart, because it is outdated by any later input.
+    pub failover: Option<SavedState>,
+}
+
+/// What describes the resources that a daemon may leave behind. It is saved whenever it changes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RunningState {
+    /// The attributes that agents have set, such as promotion scores.
+    pub attributes: BTreeMap<String, String>,
+    /// The addresses that no other node would take over.
+    pub addresses: Vec<UnmanagedAddress>,
+}
+
+/// The next daemon needs a moment to find this out again, and its first plan must not depend on that.
+#[derive(Clone, Debug, Default)]
+pub struct CheckState {
+    /// The attributes of ping checks, tracks and node health.
+    pub attributes: BTreeMap<String, String>,
+    /// The state that all notify scripts of each resource have seen.
+    pub notified: BTreeMap<String, NotifyState>,
+}

@@ -1,0 +1,100 @@
+//! What administrators do to a healthy cluster: graceful restarts, clean shutdowns and maintenance.
+
+use crate::stack::Seed;
+use crate::stack::scenes::{FENCED, LEASED, caught, holds};
+use crate::world::plan::{Fault, MS};
+use crate::world::promises::undisturbed::Steady;
+use crate::world::story::Deed;
+
+/// An address with a notify script, where a track and a ping check pass, and a database whose agents set their score once.
+const MORE: &str = "\
+    [[resource]]\nname = 'ip'\nkind = 'address'\nparameters = { address = '192.0.2.1/24', interface = 'eth0' }\n\
+    [[resource]]\nname = 'db'\nkind = 'ocf'\nagent = 'heartbeat:Stateful'\n\
+    operations = [{ action = 'monitor', interval_ms = 10000 }]\n\
+    [[clone]]\nname = 'dbs'\nof = 'db'\npromotable = true\n\
+    [[notify]]\nresource = 'ip'\ncommand = ['/bin/notify']\n\
+    [[track]]\nname = 'link'\ninterface = 'eth0'\n\
+    [[reach]]\nname = 'lan'\naddresses = ['192.0.2.254']\n\
+    [[location]]\nname = 'linked'\nresource = 'ip'\n\
+    rule = { score = '-INFINITY', all = [{ attribute = { name = 'link', is = 'ne', value = '1' } }] }\n\
+    [[location]]\nname = 'connected'\nresource = 'r1'\n\
+    rule = { score = '-INFINITY', all = [{ attribute = { name = 'lan', is = 'ne', value = '1' } }] }\n\
+    [defaults]\nresource_stickiness = 100\n";
+
+fn cluster(number: u64, nodes: u8) -> Seed {
+    let mut seed = Seed::quiet(number, nodes, &format!("{FENCED}{}{MORE}", LEASED.replace("r0", "r1")));
+    seed.story.sets_scores_once = true;
+    seed.plan.two_node = nodes == 2;
+    seed
+}
+
+/// Daemons are restarted, one or several at a time.
+fn graceful(number: u64) -> Seed {
+    let mut seed = cluster(number, 2 + (number % 4) as u8);
+    seed.story.witness = (seed.plan.nodes > 2 && seed.dice.permille(300)).then_some(seed.plan.nodes - 1);
+    for _ in 0..seed.dice.within(1, 6) {
+        let slot = seed.dice.index(seed.plan.nodes.into()) as u8;
+        seed.story.deeds.push((seed.dice.within(4000, 6000) * MS, Deed::Restart(slot)));
+    }
+    (seed.story.steady, seed.plan.trouble_ns) = (Some((4000 * MS, Steady::Everything)), 8000 * MS);
+    seed
+}
+
+/// The last node is shut down, and stays away while the others are restarted, killed or rebooted.
+fn absent(number: u64) -> Seed {
+    let mut seed = cluster(number, 3 + (number % 3) as u8);
+    let leaver = seed.plan.nodes - 1;
+    seed.story.leaver = Some(leaver);
+    seed.story.deeds.push((1500 * MS, Deed::Leave(leaver)));
+    for _ in 0..seed.dice.within(1, 6) {
+        let (slot, at_ms) = (seed.dice.index(leaver.into()) as u8, seed.dice.within(4500, 7000));
+        match seed.dice.index(4) {
+            0 => seed.story.deeds.push((at_ms * MS, Deed::Leave(slot))),
+            1 => seed.story.deeds.push((at_ms * MS, Deed::Restart(slot))),
+            kind => {
+                seed =
+                    seed.with([(at_ms, 200, if kind == 2 { Fault::Kill(slot) } else { Fault::Crash(slot) })])
+            }
+        }
+    }
+    seed.plan.trouble_ns = 9000 * MS;
+    seed
+}
+
+/// In maintenance mode daemons are stopped and killed. No plan starts anything, so the address has to come back by itself.
+fn maintenance(number: u64) -> Seed {
+    let address = "[[resource]]\nname = 'ip'\nkind = 'address'\nparameters = { address = '192.0.2.1/24', interface = 'eth0' }";
+    let mut seed = Seed::quiet(number, 3, address).edit(1, |desired| desired.cluster.maintenance_mode = true);
+    seed.story.deeds.push((1000 * MS, Deed::Apply(1)));
+    for slot in 0..3 {
+        let at_ms = seed.dice.within(1500, 3000);
+        match seed.dice.index(3) {
+            0 => seed.story.deeds.push((at_ms * MS, Deed::Leave(slot))),
+            1 => seed.story.deeds.push((at_ms * MS, Deed::Restart(slot))),
+            _ => seed = seed.with([(at_ms, 200, Fault::Kill(slot))]),
+        }
+    }
+    seed
+}
+
+#[test]
+fn a_graceful_restart_causes_no_action() {
+    holds(200, graceful);
+}
+
+#[test]
+fn a_node_that_left_cleanly_is_not_fenced() {
+    holds(200, absent);
+}
+
+#[test]
+fn an_address_outlasts_its_daemon_in_maintenance() {
+    holds(200, maintenance);
+}
+
+caught! {
+    scores_forgotten: undisturbed by ScoresForgotten in graceful;
+    checks_forgotten: undisturbed by ChecksForgotten in graceful;
+    absence_forgotten: left_cleanly by AbsenceForgotten in absent;
+    unmanaged_forgotten: progress by UnmanagedForgotten in maintenance;
+}

@@ -1,0 +1,42 @@
+//! What must not happen in a history whose only faults are graceful restarts, clean shutdowns or short outages.
+
+use ringbeat_core::failover::Act;
+use ringbeat_core::policy::desired::Fence;
+use ringbeat_core::policy::plan::Task;
+
+use crate::invariants::Broken;
+use crate::world::{BEGIN_NS, World};
+
+/// What is to stay as it is. No node is fenced in any case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Steady {
+    /// Resources, and the states of notify scripts.
+    Everything,
+    /// Resources.
+    Resources,
+    /// Resources that need fencing.
+    Fenced,
+}
+
+fn steady(world: &World) -> Option<Steady> {
+    let (from_ns, steady) = world.upper.story.steady?;
+    (world.now_ns >= BEGIN_NS + from_ns && world.calm.is_none()).then_some(steady)
+}
+
+pub(crate) fn by_action(world: &World, slot: u8, act: &Act) -> Option<Broken> {
+    let must_stay = steady(world)? != Steady::Fenced || act.fence == Fence::Required;
+    let is_change = matches!(act.task, Task::Start | Task::Stop | Task::Promote | Task::Demote);
+    (is_change && must_stay)
+        .then(|| ("undisturbed", format!("{slot} begins to {} {}", act.task, act.key.resource)))
+}
+
+pub(crate) fn by_script(world: &World, slot: u8) -> Option<Broken> {
+    (steady(world)? == Steady::Everything).then(|| ("undisturbed", format!("{slot} runs a notify script")))
+}
+
+pub(crate) fn by_fencing(world: &World, target: u8) -> Option<Broken> {
+    if world.upper.story.leaver == Some(target) {
+        return Some(("left_cleanly", format!("{target} has shut down cleanly, and is fenced")));
+    }
+    steady(world).map(|_| ("undisturbed", format!("{target} is fenced")))
+}

@@ -1,0 +1,141 @@
+//! Checks the programs, interfaces and kernel features that a cluster configuration needs on this node. A disk may hang meanwhile.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use ringbeat_adapters::looks::error;
+use ringbeat_adapters::orders::agent_of;
+use ringbeat_core::failover::inspection::Finding;
+use ringbeat_core::node::controller::place_of;
+use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
+
+use crate::carrier::check_prefix;
+use crate::failover::Host;
+use crate::plane::features::Feature;
+use crate::sys::socket::interface_index;
+
+/// Where scripts are that resources of the kind `lsb` name.
+const SCRIPTS: &str = "/etc/init.d";
+
+/// What the kernel, files and interfaces say. This may take any time.
+pub(super) fn files(wanted: &Desired, host: &Host) -> Vec<Finding> {
+    wanted.resources.iter().filter_map(|it| ungated(wanted, it, host).or_else(|| file(it, host))).collect()
+}
+
+/// A resource that needs a gate which this node does not have.
+fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding> {
+    let is_leased = wanted.fence(resource.kind, resource.meta.fence, false) == Fence::Lease;
+    let (feature, what) = match resource.kind? {
+        Kind::Address => (Feature::AddressGate, "hold a floating IP"),
+        Kind::Service if is_leased => (Feature::ServiceGate, "run a lease-protected service"),
+        _ => return None,
+    };
+    let why = host.support.has(feature).err()?;
+    let hint = "run `ringbeat doctor` there, or ban the resource from this node";
+    Some(error(&resource.name, format!("this node cannot {what}: {why}"), hint))
+}
+
+fn file(resource: &Resource, host: &Host) -> Option<Finding> {
+    let parameter = |name: &str| resource.parameters.get(name);
+    match resource.kind? {
+        Kind::Address => {
+            let (address, named) = place_of(resource).ok()?;
+            if let Err(why) = host.interfaces.check_free(address.addr()) {
+                let hint = "choose another address, or remove it from the node's network configuration";
+                return Some(error(&resource.name, why, hint));
+            }
+            if let Err(why) = check_prefix(address, &named) {
+                return Some(error(&resource.name, why, "correct its prefix"));
+            }
+            let Some(interface) = parameter("interface").and_then(|it| it.text()).filter(|it| !it.is_empty())
+            else {
+                let why = host.interfaces.choose(None, resource.address()?).err()?;
+                let hint = "correct the address, set its `interface`, or ban the resource from this node";
+                return Some(error(&resource.name, why, hint));
+            };
+            let is_there = interface_index(interface).is_ok();
+            let hint = "correct the interface name, or ban the resource from this node";
+            (!is_there).then(|| error(&resource.name, format!("there is no interface {interface}"), hint))
+        }
+        Kind::Service => {
+            if let Err(why) = agent_of(resource) {
+                return Some(error(&resource.name, why, "correct its parameters"));
+            }
+            let program = parameter("command")?.list().first()?;
+            program_at(&resource.name, program, "its command").or_else(|| {
+                let check = parameter("check")?.list().first().filter(|check| check.starts_with('/'))?;
+                program_at(&resource.name, check, "its check")
+            })
+        }
+        Kind::Lsb => {
+            let script = resource.agent.as_deref()?;
+            let path =
+                if script.starts_with('/') { script.to_owned() } else { format!("{SCRIPTS}/{script}") };
+            program_at(&resource.name, &path, "its script")
+        }
+        Kind::Ocf | Kind::Systemd => None,
+    }
+}
+
+fn program_at(of: &str, path: &str, what: &str) -> Option<Finding> {
+    let hint = "install it, or ban the resource from this node";
+    match fs::metadata(path) {
+        _ if !path.starts_with('/') => Some(error(
+            of,
+            format!("{what} {path} is not an absolute path"),
+            "write the full path, starting with /",
+        )),
+        Ok(found) if found.is_file() && found.permissions().mode() & 0o111 != 0 => None,
+        Ok(_) => Some(error(of, format!("{what} {path} is not executable"), "correct its path or its mode")),
+        Err(why) => Some(error(of, format!("{what} {path} was not found: {why}"), hint)),
+    }
+}
+
+/// Warnings for the scripts that this node should run and does not have.
+pub(super) fn missing_scripts(wanted: &Desired, own: &str) -> Vec<Finding> {
+    let tracks = wanted.tracks.iter().filter(|it| it.runs_on(own));
+    let tracks = tracks.map(|it| (&it.name, &it.command, "the tracked script"));
+    let notify = wanted.notify_scripts.iter().filter(|it| it.runs_on(own));
+    let notify = notify.map(|it| (&it.resource, &it.command, "the notify script"));
+    let missing =
+        tracks.chain(notify).filter_map(|(of, command, what)| program_at(of, command.first()?, what));
+    let hint = "install it, or restrict the entry with `nodes`";
+    missing.map(|finding| Finding { is_error: false, hint: hint.to_owned(), ..finding }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_and_interfaces_are_looked_for() {
+        let wanted = toml::from_str(
+            r#"resource = [
+                { name = "ip", kind = "address", parameters = { address = "192.0.2.1/32", interface = "lo" } },
+                { name = "far", kind = "address", parameters = { address = "10.0.0.2/24", interface = "moon0" } },
+                { name = "web", kind = "service", parameters = { command = ["/bin/sh", "-c", "sleep 1"] } },
+                { name = "shy", kind = "service", parameters = { command = "/no/such/program" } },
+                { name = "flat", kind = "service", parameters = { command = "/etc/passwd" } },
+                { name = "bare", kind = "service", parameters = { command = "sh" } },
+                { name = "odd", kind = "service", parameters = { command = "/bin/sh", check = "udp:1" } },
+                { name = "ill", kind = "service", parameters = { command = "/bin/sh", check = ["/no/such/check", "-v"] } },
+                { name = "old", kind = "lsb", agent = "no-such-script" },
+            ]"#,
+        ).unwrap();
+        let found: Vec<String> = files(&wanted, &Host::default())
+            .iter()
+            .map(|found| format!("{}: {}", found.of, found.what))
+            .collect();
+        let begins = [
+            "far: there is no interface moon0",
+            "shy: its command /no/such/program was not found",
+            "flat: its command /etc/passwd is not executable",
+            "bare: its command sh is not an absolute path",
+            "odd: check: \"udp:1\"",
+            "ill: its check /no/such/check was not found",
+            "old: its script /etc/init.d/no-such-script was not found",
+        ];
+        assert_eq!(found.len(), begins.len(), "{found:#?}");
+        assert!(found.iter().zip(begins).all(|(found, begin)| found.starts_with(begin)), "{found:#?}");
+    }
+}

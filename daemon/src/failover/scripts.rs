@@ -1,0 +1,139 @@
+//! The thread that runs `[[track]]` checks and `[[notify]]` scripts. It exists only once there is one.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use ringbeat_core::node::controller::CheckResult;
+use ringbeat_core::policy::desired::{NotifyScript, NotifyState, STATE_PLACEHOLDER, Track};
+use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
+use tokio::sync::watch;
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::{Instant, sleep_until};
+
+use crate::carrier;
+use crate::messages::{FailoverDoor, FailoverMessage};
+use ringbeat_agents::Script;
+
+enum Job {
+    /// Repeats a check until the sender of `cancelled` is dropped.
+    Track {
+        id: u64,
+        track: Track,
+        cancelled: watch::Receiver<()>,
+    },
+    Notify {
+        resource: String,
+        script: Script,
+    },
+}
+
+/// The failover thread's end of the thread.
+pub(super) struct Scripts {
+    door: FailoverDoor,
+    thread: Option<Sender<Job>>,
+    tracks: BTreeMap<u64, watch::Sender<()>>,
+}
+
+impl Scripts {
+    pub(super) const fn new(door: FailoverDoor) -> Self {
+        Self { door, thread: None, tracks: BTreeMap::new() }
+    }
+
+    /// Answers with [`FailoverMessage::Tracked`] after each run.
+    pub(super) fn start_track(&mut self, id: u64, track: Track) {
+        let (cancel, cancelled) = watch::channel(());
+        self.tracks.insert(id, cancel);
+        self.send(Job::Track { id, track, cancelled });
+    }
+
+    /// Returns whether `id` was a track's.
+    pub(super) fn stop_track(&mut self, id: u64) -> bool {
+        self.tracks.remove(&id).is_some()
+    }
+
+    /// Answers with [`FailoverMessage::ScriptEnded`].
+    pub(super) fn notify(&mut self, state: NotifyState, script: NotifyScript) {
+        let NotifyScript { resource, command, user, group, timeout_ms, .. } = script;
+        let words: Vec<String> =
+            command.iter().map(|word| word.replace(STATE_PLACEHOLDER, state.word())).collect();
+        self.send(Job::Notify {
+            resource: resource.clone(),
+            script: script_of(&words, user, group, timeout_ms),
+        });
+        if self.thread.is_none() {
+            self.door.tell(FailoverMessage::ScriptEnded { resource });
+        }
+    }
+
+    fn send(&mut self, job: Job) {
+        if self.thread.is_none() {
+            let started = start(self.door.clone());
+            self.thread = started
+                .inspect_err(|error| tracing::error!(%error, "cannot start the thread for scripts"))
+                .ok();
+        }
+        if let Some(thread) = &self.thread {
+            thread.send(job);
+        }
+    }
+}
+
+fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
+    let (sender, mut jobs) = mailbox(LOSSLESS, None);
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
+    let accept = async move {
+        while let Some(job) = jobs.recv().await {
+            match job {
+                Job::Track { id, track, cancelled } => {
+                    spawn_local(repeat(id, track, cancelled, door.clone()))
+                }
+                Job::Notify { resource, script } => spawn_local(notify(resource, script, door.clone())),
+            };
+        }
+    };
+    let run = move || LocalSet::new().block_on(&runtime, accept);
+    std::thread::Builder::new().name("ringbeat-scripts".to_owned()).spawn(run)?;
+    Ok(sender)
+}
+
+async fn notify(resource: String, script: Script, door: FailoverDoor) {
+    let path = script.path.clone();
+    if let Err(error) = script.run().await {
+        tracing::warn!(resource, path, "the notify script failed: {error}");
+    }
+    door.tell(FailoverMessage::ScriptEnded { resource });
+}
+
+async fn repeat(id: u64, track: Track, mut cancelled: watch::Receiver<()>, door: FailoverDoor) {
+    loop {
+        let next = Instant::now() + Duration::from_millis(track.interval_ms());
+        // A running script is not interrupted, so that its timeout ends it and it is reaped.
+        let result = check(&track).await.map_or_else(CheckResult::Failed, |()| CheckResult::Passed);
+        door.tell(FailoverMessage::Tracked { id, result });
+        tokio::select! {
+            biased;
+            _ = cancelled.changed() => return,
+            () = sleep_until(next) => {}
+        }
+    }
+}
+
+async fn check(track: &Track) -> Result<(), String> {
+    if let Some(interface) = &track.interface {
+        return carrier::fault(interface).map_or(Ok(()), |fault| Err(format!("{interface}: {fault}")));
+    }
+    script_of(&track.command, track.user.clone(), track.group.clone(), track.timeout_ms()).run().await
+}
+
+fn script_of(command: &[String], user: Option<String>, group: Option<String>, timeout_ms: u64) -> Script {
+    Script {
+        path: command.first().cloned().unwrap_or_default(),
+        arguments: command.iter().skip(1).cloned().collect(),
+        environment: Vec::new(),
+        user,
+        group,
+        timeout: Duration::from_millis(timeout_ms),
+    }
+}
