@@ -70,7 +70,7 @@ pub enum MainMessage {
 #[derive(Debug)]
 pub struct Reload {
     /// The configuration. Keys that need a restart have their running values.
-    pub config: Config,
+    pub config: Arc<Config>,
     /// The text of the file.
     pub text: String,
     /// It is only checked.
@@ -91,7 +91,7 @@ pub enum RingMessage {
     /// The links that can be used.
     Paths(Vec<LinkPath>),
     /// The links' priorities, multicast groups and ports after a reload. Their addresses come by [`Self::Paths`].
-    Links(Box<ringbeat_config::Config>),
+    Links(Arc<Config>),
     /// This daemon takes no part any more.
     Apart,
     /// Asks these peers for an answer on the ring's port.

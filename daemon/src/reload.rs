@@ -95,16 +95,13 @@ impl Reloader {
 
     fn check(&self) -> Result<ReloadReport, ErrorReply> {
         let (plan, text) = self.plan()?;
-        self.ask_main_loop(&plan.config, &text, true)?;
+        self.ask_main_loop(&Arc::new(plan.config.clone()), &text, true)?;
         Ok(self.report(&plan, true))
     }
 
-    fn ask_main_loop(&self, config: &Config, text: &str, dry_run: bool) -> Result<(), ErrorReply> {
-        if !self.running.load().differs_in_protocol(config) {
-            return Ok(());
-        }
+    fn ask_main_loop(&self, config: &Arc<Config>, text: &str, dry_run: bool) -> Result<(), ErrorReply> {
         let (reply, answer) = oneshot::channel();
-        let reload = Reload { config: config.clone(), text: text.to_owned(), dry_run, reply };
+        let reload = Reload { config: Arc::clone(config), text: text.to_owned(), dry_run, reply };
         self.main.send(MainMessage::Reload(Box::new(reload)));
         let answer = answer.blocking_recv().unwrap_or_else(|_| Err("the daemon is stopping".to_owned()));
         answer.map_err(|why| ErrorReply::new(code::WRONG_STATE, why))
@@ -114,9 +111,9 @@ impl Reloader {
         let list = discovery::stored_list();
         let (plan, text) = self.plan()?;
         let (mut report, running) = (self.report(&plan, false), self.running.load_full());
-        let config = plan.config;
+        let config = Arc::new(plan.config);
         // Corosync's clients need the id of a new node before it is a member.
-        self.tell_corosync(|| Update::Reloading(Box::new(config.clone())));
+        self.tell_corosync(|| Update::Reloading(Box::new(Config::clone(&config))));
         self.ask_main_loop(&config, &text, false)?;
         if running.logging() != config.logging() {
             report.warnings.extend(logging::configure(config.logging()));
@@ -128,7 +125,6 @@ impl Reloader {
         self.validator.reconfigure(&config);
         self.events.set_nodes(&config);
         discovery::set_running(list);
-        self.running.store(Arc::new(config));
         Ok(report)
     }
 

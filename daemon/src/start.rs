@@ -228,7 +228,7 @@ fn start_daemon(
     let corosync = listeners.zip(ring.take_corosync());
     let reloader = Reloader {
         path: path.to_owned(),
-        running,
+        running: Arc::clone(&running),
         main,
         validator: validator.clone(),
         events: events.clone(),
@@ -300,7 +300,8 @@ fn start_daemon(
     );
     let (config_path, adopted) = (path.to_owned(), adopted.is_some());
     let info = NodeInfo {
-        config,
+        config: running.load_full(),
+        running,
         config_path,
         support,
         incarnation,

@@ -167,7 +167,7 @@ impl Health {
         }
         self.is_changed = true;
         let Some(desired) = controller.desired() else { return Vec::new() };
-        let nodes = controller.machine().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
+        let nodes = controller.machine().member().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
         let own = controller.names().get(&controller.own()).map_or("", String::as_str);
         self.monitor.assign(desired, own, &nodes.collect::<Vec<_>>());
         // Any node may have to fence, and has to know by then whether an agent can power off.

@@ -113,7 +113,7 @@ impl Reporter<'_> {
             machine.successors().map(|(name, slot)| (name.to_owned(), self.controller.name(slot)));
         Ok(FailoverReport {
             status,
-            reloadable: machine.reloadable(),
+            reloadable: machine.member().reloadable(),
             successors: successors.collect(),
             ..report
         })
@@ -147,7 +147,12 @@ impl Reporter<'_> {
             });
         let report = FailoverReport {
             standing: standing.to_owned(),
-            coordinator: self.controller.machine().coordinator().map(|slot| self.controller.name(slot)),
+            coordinator: self
+                .controller
+                .machine()
+                .member()
+                .coordinator()
+                .map(|slot| self.controller.name(slot)),
             version: self.version.clone(),
             acts: acts.collect(),
             trouble: self.trouble.clone().or(excuse),

@@ -151,7 +151,7 @@ impl Inspector {
     /// Watchdog fencing is refused for two nodes. Where it is configured already, other changes only get a warning.
     fn unusable_watchdog(wanted: &Desired, controller: &Controller) -> Option<Finding> {
         let timeout_ms = |desired: &Desired| desired.cluster.stonith_watchdog_timeout_ms;
-        (timeout_ms(wanted) != 0 && controller.machine().is_even_pair()).then(|| Finding {
+        (timeout_ms(wanted) != 0 && controller.machine().member().is_even_pair()).then(|| Finding {
             is_error: controller.desired().is_none_or(|present| timeout_ms(present) == 0),
             of: String::new(),
             what: "watchdog fencing cannot work with two nodes: a partition would reset both".to_owned(),

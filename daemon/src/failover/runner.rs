@@ -140,10 +140,11 @@ impl ActionRunner {
 
     /// Sets what follows the death of a running service.
     pub(super) fn set_care(&self, key: &Key, controller: &Controller) {
-        if let Some((resource, _)) = controller.machine().definition(&key.resource)
+        if let Some((resource, _)) = controller.machine().member().definition(&key.resource)
             && resource.kind == Some(Kind::Service)
         {
-            let care = if controller.machine().is_maintained() { Care::Leave } else { care_of(&resource) };
+            let care =
+                if controller.machine().member().is_maintained() { Care::Leave } else { care_of(&resource) };
             self.agents.set_care(&key.name(), care);
         }
     }
@@ -197,7 +198,7 @@ impl ActionRunner {
             // An attribute that was set here a moment ago is still on its way through the ring.
             let own = controller.name(controller.own());
             if let Some(node) = status.nodes.iter_mut().find(|node| node.name == own) {
-                let set = controller.machine().attributes().iter();
+                let set = controller.machine().member().attributes().iter();
                 node.attributes = set.map(|(name, value)| (name.clone(), value.as_str().into())).collect();
             }
             self.agents.inform(known(controller.own(), controller.names(), desired, &status));

@@ -350,7 +350,11 @@ impl Worker {
         }
         // A service that was left running is adopted first.
         self.carry_out();
-        self.controller.machine().running().for_each(|key| self.runner.set_care(key, &self.controller));
+        self.controller
+            .machine()
+            .member()
+            .running()
+            .for_each(|key| self.runner.set_care(key, &self.controller));
     }
 
     fn misread(&mut self, version: Version, partial: Arc<Desired>, why: &str, is_committed: bool) {

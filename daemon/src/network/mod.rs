@@ -42,20 +42,20 @@ pub struct Network {
 
 /// A new configuration for the network thread, with its links in the same order.
 struct NetworkReload {
-    config: Config,
+    config: Arc<Config>,
     links: Vec<Arc<SharedLink>>,
 }
 
 impl Network {
     /// Follows a reload; `links` are those of `config`. The network thread binds and releases them a moment later.
-    pub fn reconfigure(&mut self, config: &Config, links: &[PlaneLink]) {
+    pub fn reconfigure(&mut self, config: &Arc<Config>, links: &[PlaneLink]) {
         let shared = |new: &PlaneLink| {
             let kept = self.links.iter().find(|old| (old.id, old.port) == (new.id, new.port));
             kept.map_or_else(|| Arc::new(SharedLink::new(*new)), Arc::clone)
         };
         self.links = links.iter().map(shared).collect();
         self.set.replace(self.links.clone(), config.nodes().len() - 1);
-        self.reloads.send(NetworkReload { config: config.clone(), links: self.links.clone() });
+        self.reloads.send(NetworkReload { config: Arc::clone(config), links: self.links.clone() });
     }
 
     /// Changes the timing by which a link is probed. The plane has its own copy.

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::BorrowedFd;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
@@ -28,7 +29,7 @@ pub(super) struct Links {
     links: Vec<Link>,
     /// Those that should be, in the same order.
     wanted: Vec<LinkSpec>,
-    config: Config,
+    config: Arc<Config>,
     paths: Vec<LinkPath>,
     mode: LinkMode,
     /// For each slot, a bit for each link id on which it is heard.
@@ -53,7 +54,7 @@ impl Links {
         let mut links = Self {
             links: Vec::new(),
             wanted: link_specs(config, paths),
-            config: config.clone(),
+            config: Arc::new(config.clone()),
             paths: paths.to_vec(),
             mode: config.ring().link_mode(),
             edges: [0; NODES_MAX],
@@ -79,7 +80,7 @@ impl Links {
     }
 
     /// Follows a reload of the node configuration.
-    pub(super) fn reconfigure(&mut self, config: Config, now_ns: u64) {
+    pub(super) fn reconfigure(&mut self, config: Arc<Config>, now_ns: u64) {
         (self.mode, self.config) = (config.ring().link_mode(), config);
         self.reopen(now_ns);
     }

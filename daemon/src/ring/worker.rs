@@ -219,7 +219,7 @@ impl Worker {
                 }
                 RingMessage::Links(config) => {
                     let (totem, others) = (*config.ring().totem(), config.nodes().len() - 1);
-                    self.links.reconfigure(*config, now_ns);
+                    self.links.reconfigure(config, now_ns);
                     let payload = Params::payload_in(self.links.ceiling());
                     self.machine.set_params(super::params(&totem, payload, others));
                 }

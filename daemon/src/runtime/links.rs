@@ -77,7 +77,11 @@ impl Links {
 
     /// Follows a reload. Afterwards `kernel.links` and `kernel.identity` are the new ones. A link that stays keeps its
     /// timing until [`KernelPort::set_timing`]. An error changes nothing.
-    pub(super) fn reconfigure(&mut self, config: &Config, kernel: &mut KernelPort) -> Result<(), String> {
+    pub(super) fn reconfigure(
+        &mut self,
+        config: &Arc<Config>,
+        kernel: &mut KernelPort,
+    ) -> Result<(), String> {
         let plane_link = |link: &ringbeat_config::Link| {
             let kept = kernel.links.iter().find(|old| old.id == link.id());
             kept.map_or_else(|| link.into(), |old| PlaneLink { port: link.port(), ..*old })

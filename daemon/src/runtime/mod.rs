@@ -27,6 +27,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use ringbeat_agents::Tree;
 use ringbeat_common::event::LEASE_CELL;
@@ -77,8 +78,10 @@ const LOOK_NS: u64 = 100_000_000;
 
 /// What the start has found, for reports and for the exit.
 pub struct NodeInfo {
-    /// The configuration.
-    pub config: Config,
+    /// The configuration in force.
+    pub config: Arc<Config>,
+    /// The same for the other threads. Only the main loop replaces it.
+    pub running: Arc<ArcSwap<Config>>,
     /// Where it was read.
     pub config_path: PathBuf,
     /// What this kernel has.

@@ -142,7 +142,7 @@ impl Runtime {
             witness: node.witness(),
             member: view.has(node.slot()),
         };
-        let in_force = self.files.electorate.outgoing().map_or(&self.info.config, |(before, _)| before);
+        let in_force = self.files.electorate.outgoing().map_or(&*self.info.config, |(before, _)| before);
         QuorumReport {
             quorate: verdict.quorate,
             why: verdict.why.to_string(),

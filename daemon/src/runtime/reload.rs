@@ -1,5 +1,7 @@
 //! Applies a new node configuration: check it, make its record durable, then switch links, supervisor and ring in one round.
 
+use std::sync::Arc;
+
 use ringbeat_config::{Config, Service};
 use ringbeat_core::node::floating::Input;
 use ringbeat_core::node::reload::{NodeSettings, RunningNode};
@@ -24,6 +26,12 @@ pub(super) struct PendingReload {
 impl Runtime {
     /// Begins a reload. It is answered once it is applied or refused.
     pub(super) fn reload(&mut self, reload: Reload) {
+        if !self.info.config.differs_in_protocol(&reload.config) {
+            if !reload.dry_run {
+                self.publish(reload.config);
+            }
+            return drop(reload.reply.send(Ok(())));
+        }
         let prepared = self.check_reload(&reload.config).and_then(|()| {
             let record = self.files.electorate.reloaded(&self.info.config, &reload.config, &reload.text);
             record.map_err(|error| error.to_string())
@@ -73,15 +81,16 @@ impl Runtime {
         addresses.try_for_each(check).map_err(|error| error.to_string())
     }
 
-    fn apply(&mut self, config: Config, record: Kept) -> Result<(), String> {
+    fn apply(&mut self, config: Arc<Config>, record: Kept) -> Result<(), String> {
         self.check_reload(&config)?;
         self.links.reconfigure(&config, &mut self.kernel)?;
         stop::extend_watchdog(config.cluster().daemon_stall_ms());
         self.downcheck = Downcheck::new(config.ring().totem().downcheck_ms);
         self.events.learn_names(&config);
         self.files.standing.add_rule(config.quorum());
-        self.threads.ring.send(RingMessage::Links(Box::new(config.clone())));
-        (self.info.config, self.files.electorate) = (config, record);
+        self.threads.ring.send(RingMessage::Links(Arc::clone(&config)));
+        self.files.electorate = record;
+        self.publish(config);
         let supervised = self.files.supervisor_config(&self.info, self.keys.used.cluster_id);
         let roster = roster_of(&self.info.config);
         // It was checked above, in this round.
@@ -93,9 +102,14 @@ impl Runtime {
         result.map_err(|error| error.to_string())
     }
 
+    fn publish(&mut self, config: Arc<Config>) {
+        self.info.running.store(Arc::clone(&config));
+        self.info.config = config;
+    }
+
     /// Switches to the `[[address]]` entries in force.
     pub(super) fn follow_addresses(&mut self) {
-        let in_force = self.files.electorate.outgoing().map_or(&self.info.config, |(before, _)| before);
+        let in_force = self.files.electorate.outgoing().map_or(&*self.info.config, |(before, _)| before);
         self.kernel.addresses.set_list(in_force.services());
         self.feed_addresses(Input::List(configured(in_force.services())));
     }

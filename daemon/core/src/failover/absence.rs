@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use ringbeat_common::view::View;
 
-use super::Failover;
 use super::catalogue::Catalogue;
+use super::member::Member;
 use super::wire::{Fact, GRACE};
 use crate::mutation::Mutation;
 use crate::policy::desired::NoQuorumPolicy;
@@ -115,12 +115,12 @@ pub(super) struct Absences {
     members: BTreeMap<u8, Clock>,
 }
 
-impl Failover {
+impl Absences {
     /// Starts and stops the clocks if the view or its quorum has changed.
-    pub(super) fn track_absences(&mut self, now_ns: u64) {
-        let policy = self.catalogue.as_ref().map(|known| known.desired.cluster.no_quorum_policy);
-        let (view, may_act) = (self.view, self.quorate || policy == Some(NoQuorumPolicy::Ignore));
-        let all = &mut self.absences;
+    pub(super) fn track_absences(&mut self, member: &Member, now_ns: u64) {
+        let policy = member.catalogue.as_ref().map(|known| known.desired.cluster.no_quorum_policy);
+        let (view, may_act) = (member.view, member.quorate || policy == Some(NoQuorumPolicy::Ignore));
+        let all = &mut *self;
         let (before, could_act) = std::mem::replace(&mut all.state, (view, may_act));
         if (before, could_act) == (view, may_act) {
             return;
@@ -129,9 +129,9 @@ impl Failover {
             (all.was_cut_off, all.returned) = (!could_act, 0);
             all.members.clear();
         }
-        all.has_old_member = self.protocol < GRACE || all.has_old_member && !self.quorate;
-        all.peers.retain(|slot, _| self.config.peers.contains_key(slot));
-        for slot in self.config.peers.keys().filter(|slot| **slot != self.config.own) {
+        all.has_old_member = member.protocol < GRACE || all.has_old_member && !member.quorate;
+        all.peers.retain(|slot, _| member.config.peers.contains_key(slot));
+        for slot in member.config.peers.keys().filter(|slot| **slot != member.config.own) {
             let clock = all.peers.entry(*slot).or_default();
             if view.has(*slot) {
                 all.returned |= u64::from(clock.is_running) << slot;
@@ -139,7 +139,7 @@ impl Failover {
             } else if !may_act {
                 clock.pause(now_ns);
             } else if clock.run(now_ns) {
-                clock.may_rejoin = all.was_cut_off && self.mutation != Mutation::RejoinUnawaited;
+                clock.may_rejoin = all.was_cut_off && member.mutation != Mutation::RejoinUnawaited;
             }
         }
         if may_act {
@@ -155,22 +155,22 @@ impl Failover {
     }
 
     /// This node's clocks, for its report.
-    pub(super) fn absence_facts(&self, now_ns: u64) -> Vec<Fact> {
-        let all = &self.absences;
-        if self.protocol < GRACE || self.mutation == Mutation::AbsenceUnshared {
+    pub(super) fn absence_facts(&self, member: &Member, now_ns: u64) -> Vec<Fact> {
+        let all = self;
+        if member.protocol < GRACE || member.mutation == Mutation::AbsenceUnshared {
             return Vec::new();
         }
         let peers =
-            all.peers.iter().filter(|(slot, _)| !self.view.has(**slot) || all.returned >> **slot & 1 != 0);
+            all.peers.iter().filter(|(slot, _)| !member.view.has(**slot) || all.returned >> **slot & 1 != 0);
         let peers = peers.map(|(slot, clock)| (*slot, clock.read(now_ns))).filter(|(_, it)| it.total_ns != 0);
-        let own = all.own.is_running.then(|| (self.config.own, self.own_absence(now_ns)));
+        let own = all.own.is_running.then(|| (member.config.own, self.own_absence(member, now_ns)));
         peers.chain(own).map(|(slot, reading)| Fact::Absence(slot, reading)).collect()
     }
 
     /// This node's time without quorum; endless where it has no grace period.
-    fn own_absence(&self, now_ns: u64) -> Reading {
-        let all = &self.absences;
-        let is_fenced = self.catalogue.as_ref().is_some_and(|known| known.desired.cluster.stonith_enabled);
+    fn own_absence(&self, member: &Member, now_ns: u64) -> Reading {
+        let all = self;
+        let is_fenced = member.catalogue.as_ref().is_some_and(|known| known.desired.cluster.stonith_enabled);
         // An older coordinator on the other side takes over at once, and without fencing nothing else prevents an overlap.
         if !all.last_quorate.is_some() || all.has_old_member && !is_fenced {
             return Reading { current_ns: u64::MAX, ..Reading::default() };
@@ -179,18 +179,25 @@ impl Failover {
     }
 
     /// A member's reading of the clock for `slot`.
-    pub(super) fn hear_absence(&mut self, from: u8, slot: u8, reading: Reading, now_ns: u64) {
-        let all = &mut self.absences;
-        if from == self.config.own {
+    pub(super) fn hear_absence(
+        &mut self,
+        member: &Member,
+        from: u8,
+        slot: u8,
+        reading: Reading,
+        now_ns: u64,
+    ) {
+        let all = &mut *self;
+        if from == member.config.own {
             return;
         }
         if slot == from {
             all.members.insert(slot, Clock { reading, at_ns: now_ns, is_running: true, ..Clock::default() });
             return;
         }
-        let clock = if slot == self.config.own { Some(&mut all.own) } else { all.peers.get_mut(&slot) };
+        let clock = if slot == member.config.own { Some(&mut all.own) } else { all.peers.get_mut(&slot) };
         match clock {
-            Some(clock) if self.view.has(slot) => {
+            Some(clock) if member.view.has(slot) => {
                 clock.reading.total_ns = clock.reading.total_ns.max(reading.total_ns)
             }
             Some(clock) => clock.adopt(reading, now_ns),
@@ -199,30 +206,37 @@ impl Failover {
     }
 
     /// All members have reported. A lost node may have been in a view that this node has missed: its absence began after that.
-    pub(super) fn date_absences(&mut self, now_ns: u64) {
-        for (slot, clock) in self.absences.peers.iter_mut().filter(|(slot, _)| !self.view.has(**slot)) {
-            if let Some(node) = self.book.nodes.get(slot) {
+    pub(super) fn date_absences(&mut self, member: &Member, now_ns: u64) {
+        for (slot, clock) in self.peers.iter_mut().filter(|(slot, _)| !member.view.has(**slot)) {
+            if let Some(node) = member.book.nodes.get(slot) {
                 clock.adopt(Reading { seen: node.standing.seen, ..Reading::default() }, now_ns);
             }
         }
     }
 
     /// Tells the planner which nodes have been unreachable for less than the longest delay.
-    pub(super) fn add_absences(&self, status: &mut Status, catalogue: &Catalogue, now_ns: u64) {
-        let (all, may_act) = (&self.absences, self.absences.state.1);
+    pub(super) fn add_absences(
+        &self,
+        member: &Member,
+        status: &mut Status,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) {
+        let (all, may_act) = (self, self.state.1);
         let spare_ns = catalogue.desired.cluster.grace_period_ms.saturating_mul((FLAPPING_PERIODS - 1) * MS);
-        for (slot, peer) in &self.config.peers {
+        for (slot, peer) in &member.config.peers {
             let Some(node) = status.nodes.iter_mut().find(|node| node.name == peer.name) else { continue };
-            let lost = all.peers.get(slot).filter(|_| may_act && !self.view.has(*slot));
+            let lost = all.peers.get(slot).filter(|_| may_act && !member.view.has(*slot));
             let reading = match (node.state, lost) {
                 (NodeState::Unclean | NodeState::Unseen, Some(clock)) => clock.read(now_ns),
-                (NodeState::Online, _) if !may_act && self.mutation != Mutation::StoppedAtOnce => {
-                    all.members.get(slot).map_or_else(|| self.own_absence(now_ns), |clock| clock.read(now_ns))
-                }
+                (NodeState::Online, _) if !may_act && member.mutation != Mutation::StoppedAtOnce => all
+                    .members
+                    .get(slot)
+                    .map_or_else(|| self.own_absence(member, now_ns), |clock| clock.read(now_ns)),
                 _ => continue,
             };
             let flapping_ns = reading.total_ns.saturating_sub(spare_ns);
-            let flapping_ns = if self.mutation == Mutation::FlappingForgiven { 0 } else { flapping_ns };
+            let flapping_ns = if member.mutation == Mutation::FlappingForgiven { 0 } else { flapping_ns };
             let elapsed_ms = reading.current_ns.max(flapping_ns) / MS;
             if elapsed_ms < catalogue.desired.longest_delay_ms() {
                 node.unreachable_ms = Some(elapsed_ms);

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use super::member::Member;
 use super::wire::{Message, Order};
-use super::{CLEANUPS_MAX, Failover, short};
+use super::{CLEANUPS_MAX, short};
 use crate::policy::plan::Task;
 
 /// Whoever fences a node expects it to begin within so long, in ns: later it would come as a surprise.
@@ -32,60 +33,41 @@ struct Request {
     was_absent: bool,
 }
 
-impl Failover {
+impl Wishes {
     pub(super) fn wish_cleanup(&mut self, cleanup: Cleanup) {
-        if self.by_hand.cleanups.len() < CLEANUPS_MAX {
-            self.by_hand.cleanups.push(cleanup);
+        if self.cleanups.len() < CLEANUPS_MAX {
+            self.cleanups.push(cleanup);
         }
     }
 
-    pub(super) fn wish_fencing(&mut self, slot: u8, reason: String, now_ns: u64) {
+    pub(super) fn wish_fencing(&mut self, member: &mut Member, slot: u8, reason: String, now_ns: u64) {
         let reason = short(reason);
-        let request = Request { reason: reason.clone(), since_ns: now_ns, was_absent: !self.view.has(slot) };
-        self.by_hand.fencing.insert(slot, request);
-        self.order_fencing(slot, reason);
+        let request =
+            Request { reason: reason.clone(), since_ns: now_ns, was_absent: !member.view.has(slot) };
+        self.fencing.insert(slot, request);
+        order_fencing(member, slot, reason);
     }
 
     /// A view has begun: what did not come back in the one before is lost.
-    pub(super) fn wish_again(&mut self, now_ns: u64) {
-        let sent = std::mem::take(&mut self.by_hand.sent);
-        self.by_hand.cleanups.extend(sent);
-        let view = self.view;
-        self.by_hand
-            .fencing
+    pub(super) fn wish_again(&mut self, member: &mut Member, now_ns: u64) {
+        let sent = std::mem::take(&mut self.sent);
+        self.cleanups.extend(sent);
+        let view = member.view;
+        self.fencing
             .retain(|slot, it| now_ns < it.since_ns + FENCE_NS && !(it.was_absent && view.has(*slot)));
-        for (slot, Request { reason, .. }) in self.by_hand.fencing.clone() {
-            self.order_fencing(slot, reason);
+        for (slot, Request { reason, .. }) in self.fencing.clone() {
+            order_fencing(member, slot, reason);
         }
     }
 
     /// All members have reported.
-    pub(super) fn send_cleanups(&mut self) {
-        for (resource, slot) in std::mem::take(&mut self.by_hand.cleanups) {
-            self.by_hand.sent.push((resource.clone(), slot));
-            self.submit(&Message::Cleanup { resource, slot });
+    pub(super) fn send_cleanups(&mut self, member: &mut Member) {
+        for (resource, slot) in std::mem::take(&mut self.cleanups) {
+            self.sent.push((resource.clone(), slot));
+            member.submit(&Message::Cleanup { resource, slot });
         }
     }
 
-    fn order_fencing(&mut self, slot: u8, reason: String) {
-        let order = Order {
-            slot: self.config.own,
-            task: Task::Fence,
-            key: None,
-            target: slot,
-            after: Vec::new(),
-            meta: BTreeMap::new(),
-            is_preferred: false,
-            version: self.catalogue.as_ref().map(|catalogue| catalogue.version).unwrap_or_default(),
-            address: None,
-            is_unleased: false,
-            reason,
-        };
-        self.order(vec![order], true);
-    }
-}
-
-impl Wishes {
     /// A clean-up of this node's has come back.
     pub(super) fn cleaned(&mut self, cleanup: &Cleanup) {
         self.sent.retain(|sent| sent != cleanup);
@@ -102,4 +84,21 @@ impl Wishes {
     pub(super) fn is_done(&self) -> bool {
         self.cleanups.is_empty() && self.sent.is_empty() && self.fencing.is_empty()
     }
+}
+
+fn order_fencing(member: &mut Member, slot: u8, reason: String) {
+    let order = Order {
+        slot: member.config.own,
+        task: Task::Fence,
+        key: None,
+        target: slot,
+        after: Vec::new(),
+        meta: BTreeMap::new(),
+        is_preferred: false,
+        version: member.catalogue.as_ref().map(|catalogue| catalogue.version).unwrap_or_default(),
+        address: None,
+        is_unleased: false,
+        reason,
+    };
+    member.order(vec![order], true);
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
-use super::Failover;
 use super::book::News;
 use super::record::{Key, Record};
 use super::wire::COPIES_SOUGHT;
@@ -229,21 +228,6 @@ impl Catalogue {
     pub(super) fn key(&self, resource: &str, copy: Option<u32>) -> Key {
         let unique = self.resources.get(resource).is_some_and(|entry| entry.unique);
         Key { resource: resource.to_string(), copy: copy.filter(|_| unique) }
-    }
-}
-
-impl Failover {
-    /// Slots and names of the configured nodes that are no witnesses.
-    pub fn resource_nodes(&self) -> impl Iterator<Item = (u8, &str)> {
-        self.config.peers.iter().filter(|(_, peer)| !peer.is_witness).map(|(slot, peer)| (*slot, &*peer.name))
-    }
-
-    /// Somebody works on this node: what runs here is to be left alone, whatever is said of it.
-    pub fn is_maintained(&self) -> bool {
-        let known = self.known();
-        let mut nodes = known.iter().flat_map(|known| &known.desired.nodes);
-        let own = self.config.peers.get(&self.config.own);
-        own.is_some_and(|own| nodes.any(|node| node.name == own.name && node.maintenance))
     }
 }
 

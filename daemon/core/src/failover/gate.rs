@@ -6,76 +6,49 @@
 //! outside the view have no lease. Deliberately not here: the gate, which is the kernel's, and who yields, which is the
 //! policy's.
 
+use super::member::Member;
 use super::record::Record;
-use super::{Failover, Key, Output};
+use super::{Key, Output};
 use crate::mutation::Mutation;
 use crate::policy::desired::Role;
 
-impl Failover {
-    pub(super) fn open(&mut self) {
-        if self.is_open || self.is_over || !self.quorate {
+#[derive(Clone, Debug, Default)]
+pub(super) struct ServiceGate {
+    /// It may open in this view, and the controller has been told.
+    pub(super) is_open: bool,
+}
+
+impl ServiceGate {
+    pub(super) fn open(&mut self, member: &mut Member) {
+        if self.is_open || member.is_over || !member.quorate {
             return;
         }
-        if self.mutation == Mutation::OpenedEarly || self.book.is_whole() && !self.is_doubled() {
+        if member.mutation == Mutation::OpenedEarly || member.book.is_whole() && !is_doubled(member) {
             self.is_open = true;
-            self.outputs.push_back(Output::Open { view: self.view });
+            member.outputs.push_back(Output::Open { view: member.view });
         }
     }
+}
 
-    /// Whether this node has quorum, and its gate of services is not shut.
-    pub const fn is_serving(&self) -> bool {
-        self.quorate && !self.own.traits.is_silent
-    }
-
-    /// Whether the gate of services is shut, because other nodes may have gone on without this one.
-    pub const fn is_silent(&self) -> bool {
-        self.own.traits.is_silent
-    }
-
-    /// Whether another member has reported that it runs a resource that must be single.
-    pub fn runs_elsewhere(&self, key: &Key) -> bool {
-        let is_single =
-            self.catalogue.as_ref().is_some_and(|it| it.lone(&key.resource) == Some(Role::Started));
-        is_single && self.book.is_whole() && self.book.runners(key).any(|(slot, _)| slot != self.config.own)
-    }
-
-    /// Whether the members take a resource for running on this node.
-    pub fn is_reported_here(&self, key: &Key) -> bool {
-        self.book.runners(key).any(|(slot, _)| slot == self.config.own)
-    }
-
-    /// Whether all members have reported, and none runs or starts a resource.
-    pub fn runs_nowhere(&self, key: &Key) -> bool {
-        self.book.is_whole() && self.book.runners(key).next().is_none()
-    }
-
-    /// Whether another member holds an address that this node has reported, under any name.
-    pub fn is_held_elsewhere(&self, key: &Key) -> bool {
-        let mut addresses = self.own.records.get(key).into_iter().flat_map(|record| &record.addresses);
-        self.runs_elsewhere(key)
-            || self.book.is_whole() && addresses.any(|it| self.book.is_held_beside(self.config.own, *it))
-    }
-
-    /// Something that runs here under the lease runs, or is being started, on another member too.
-    fn is_doubled(&self) -> bool {
-        let catalogue = self.catalogue.as_deref();
-        let is_gated = |key: &Key, record: &Record| self.own.is_gated(key, record, catalogue);
-        let mut here =
-            self.own.records.iter().filter(|(key, record)| record.is_active() && is_gated(key, record));
-        here.any(|(key, record)| {
-            // An address is one thing under whatever name.
-            let mut addresses = record.addresses.iter();
-            if self.mutation != Mutation::NameAlone
-                && addresses.any(|address| self.book.is_held_beside(self.config.own, *address))
-            {
-                return true;
-            }
-            if self.book.has_other_shape(self.config.own, key) {
-                return true;
-            }
-            let lone = self.catalogue.as_ref().map_or(Some(Role::Started), |known| known.lone(&key.resource));
-            let Some(lone) = lone.filter(|lone| record.reaches(*lone)) else { return false };
-            self.book.runners(key).any(|(slot, other)| slot != self.config.own && other.reaches(lone))
-        })
-    }
+/// Something that runs here under the lease runs, or is being started, on another member too.
+fn is_doubled(member: &Member) -> bool {
+    let catalogue = member.catalogue.as_deref();
+    let is_gated = |key: &Key, record: &Record| member.own.is_gated(key, record, catalogue);
+    let mut here =
+        member.own.records.iter().filter(|(key, record)| record.is_active() && is_gated(key, record));
+    here.any(|(key, record)| {
+        // An address is one thing under whatever name.
+        let mut addresses = record.addresses.iter();
+        if member.mutation != Mutation::NameAlone
+            && addresses.any(|address| member.book.is_held_beside(member.config.own, *address))
+        {
+            return true;
+        }
+        if member.book.has_other_shape(member.config.own, key) {
+            return true;
+        }
+        let lone = member.catalogue.as_ref().map_or(Some(Role::Started), |known| known.lone(&key.resource));
+        let Some(lone) = lone.filter(|lone| record.reaches(*lone)) else { return false };
+        member.book.runners(key).any(|(slot, other)| slot != member.config.own && other.reaches(lone))
+    })
 }

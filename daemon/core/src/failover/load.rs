@@ -4,7 +4,7 @@
 
 use ringbeat_common::limits::NODES_MAX;
 
-use super::Failover;
+use super::member::Member;
 use super::record::{Key, Record, action_of};
 use super::wire::Order;
 use crate::policy::desired::Action;
@@ -20,7 +20,13 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn of(failover: &Failover, all: u32, on_node: u32, migrations: Option<u32>) -> Self {
+    pub(super) fn of(
+        member: &Member,
+        sent: &[Order],
+        all: u32,
+        on_node: u32,
+        migrations: Option<u32>,
+    ) -> Self {
         let unless = |limit: u32, other: u32| if limit == 0 { other } else { limit };
         let mut load = Self {
             busy: Vec::new(),
@@ -30,7 +36,7 @@ impl Load {
             all: unless(all, u32::MAX),
             migrations_max: migrations.unwrap_or(u32::MAX),
         };
-        for (slot, node) in failover.book.nodes.iter().filter(|(slot, _)| failover.view.has(**slot)) {
+        for (slot, node) in member.book.nodes.iter().filter(|(slot, _)| member.view.has(**slot)) {
             load.limits[usize::from(*slot) % NODES_MAX] =
                 unless(on_node, unless(node.standing.traits.actions_max, u32::MAX));
             let runs = |(key, record): (&Key, &Record)| Some((key.clone(), record.in_flight?));
@@ -38,7 +44,7 @@ impl Load {
                 load.add(*slot, &key, Some(action));
             }
         }
-        for order in &failover.desk.sent {
+        for order in sent {
             if let Some(key) = &order.key {
                 load.add(order.slot, key, action_of(order.task));
             }

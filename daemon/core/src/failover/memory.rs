@@ -12,10 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_common::view::View;
 
+use super::absence::Absences;
 use super::by_hand::Cleanup;
 use super::catalogue::{Catalogue, is_past};
+use super::member::Member;
 use super::record::{Key, Record};
-use super::{CLEANUPS_MAX, Failover, Output, Timer};
+use super::{CLEANUPS_MAX, Output, Timer};
 use crate::policy::desired::{FENCINGS_MAX, Failures, Fence, Fencing, Memory, Moment};
 use crate::policy::plan::named;
 use crate::policy::status::{Instance, NodeState, Status};
@@ -63,8 +65,169 @@ impl Past {
         self.absent.clear();
     }
 
+    pub(super) fn reason_for(&self, slot: u8) -> &str {
+        self.why.get(&slot).map_or("", String::as_str)
+    }
+
     pub(super) fn fencing_wanted(&mut self, slot: u8, why: &str) {
         self.why.insert(slot, why.to_string());
+    }
+
+    /// All fencings that are known, the oldest first.
+    pub(super) fn all_fencings(&self, member: &Member) -> Vec<Fencing> {
+        let written = member.catalogue.iter().flat_map(|catalogue| &catalogue.desired.notes.memory.fencings);
+        let mut all: Vec<Fencing> = written.cloned().collect();
+        for fencing in &self.fencings {
+            if !all.iter().any(|known| known.id == fencing.id) {
+                all.push(fencing.clone());
+            }
+        }
+        all.drain(..all.len().saturating_sub(FENCINGS_MAX));
+        all
+    }
+
+    /// A node was fenced, or could not be. All members hear it at the same place of their order.
+    pub(super) fn note_fencing(
+        &mut self,
+        member: &Member,
+        (by, slot): (u8, u8),
+        is_dead: bool,
+        how: &str,
+        now_ns: u64,
+    ) {
+        let name =
+            |slot: u8| member.config.peers.get(&slot).map(|peer| peer.name.clone()).unwrap_or_default();
+        let (moment, at_ns) = member.calendar;
+        let fencing = Fencing {
+            id: format!("{}.{}", member.view.epoch, self.told),
+            node: name(slot),
+            by: name(by),
+            time_ms: 1000 * moment.0 + now_ns.saturating_sub(at_ns) / 1_000_000,
+            is_dead,
+            why: self.why.get(&slot).cloned().unwrap_or_default(),
+            how: how.to_string(),
+        };
+        if is_dead {
+            // The book forgets what ran there, and its failures with it.
+            let failures = self.failures_on(member, slot);
+            self.absent.insert(slot, failures);
+        }
+        self.told += 1;
+        self.is_new = true;
+        self.fencings.push(fencing);
+        let surplus = self.fencings.len().saturating_sub(FENCINGS_MAX);
+        self.fencings.drain(..surplus);
+    }
+
+    /// Failures are forgotten, on nodes that are not here too.
+    pub(super) fn note_cleanup(&mut self, member: &Member, resource: Option<&str>, slot: Option<u8>) {
+        // Whoever is not here has it from the disks, and without quorum nothing is written there: it is said again when there is one.
+        if !member.quorate && self.held_up.len() < CLEANUPS_MAX {
+            self.held_up.push((resource.map(str::to_string), slot));
+        }
+        let absent = member.config.peers.keys().filter(|peer| !member.view.has(**peer));
+        for peer in absent.copied().filter(|peer| slot.is_none_or(|slot| slot == *peer)).collect::<Vec<u8>>()
+        {
+            let mut failures = self.failures_on(member, peer);
+            failures.retain(|name, _| resource.is_some_and(|resource| Key::of(name).resource != resource));
+            self.absent.insert(peer, failures);
+        }
+        (self.is_new, self.is_urgent) = (true, true);
+    }
+
+    /// An absent node cannot forget the failures of a resource that `next` removes, so the coordinator cleans them up.
+    pub(super) fn removed_on_absent(&self, member: &Member, next: &Catalogue) -> BTreeSet<Cleanup> {
+        let Some(last) =
+            member.catalogue.as_ref().filter(|_| member.coordinator() == Some(member.config.own))
+        else {
+            return BTreeSet::new();
+        };
+        let mut cleanups = BTreeSet::new();
+        for slot in member.config.peers.keys().filter(|slot| !member.view.has(**slot)) {
+            let failed = self.failures_on(member, *slot).into_keys().map(|name| Key::of(&name).resource);
+            let removed =
+                failed.filter(|name| last.resource(name).is_some() && next.resource(name).is_none());
+            cleanups.extend(removed.map(|name| (Some(name), Some(*slot))));
+        }
+        cleanups
+    }
+
+    /// What is written down is known to all.
+    pub(super) fn note_written(&mut self, member: &mut Member) {
+        let Some(catalogue) = member.catalogue.clone() else { return };
+        let memory = &catalogue.desired.notes.memory;
+        self.fencings.retain(|fencing| !memory.fencings.iter().any(|known| known.id == fencing.id));
+        let none = ByResource::new();
+        let written = |slot: &u8| {
+            let name = member.config.peers.get(slot).map(|peer| &peer.name);
+            name.and_then(|name| memory.failures.get(name)).unwrap_or(&none)
+        };
+        self.absent.retain(|slot, failures| *written(slot) != *failures);
+        for (slot, peer) in &member.config.peers {
+            if let Some(losses) = memory.losses.get(&peer.name) {
+                member.book.hear_losses(*slot, *losses);
+            }
+        }
+        self.is_new = true;
+    }
+
+    fn failures_on(&self, member: &Member, slot: u8) -> ByResource {
+        let node = member.book.nodes.get(&slot);
+        // Whoever has only heard of it may have heard something old.
+        let is_known = |node: &&super::book::Node| !node.standing.is_fenced && !node.is_hearsay();
+        match (self.absent.get(&slot), node.filter(is_known)) {
+            (Some(failures), _) if !member.view.has(slot) => failures.clone(),
+            (_, Some(node)) => failures_of(&node.records),
+            _ => member.written_on(slot).cloned().unwrap_or_default(),
+        }
+    }
+
+    /// What should stand behind the desired state.
+    fn memory(&self, member: &Member, catalogue: &Catalogue, now: Moment) -> Memory {
+        let mut memory = Memory { fencings: self.all_fencings(member), ..Memory::default() };
+        for (slot, peer) in member.config.peers.iter().filter(|(_, peer)| !peer.is_witness) {
+            let mut failures = self.failures_on(member, *slot);
+            failures.retain(|name, failures| {
+                let resource = Key::of(name).resource;
+                catalogue.resource(&resource).is_some() && !catalogue.is_over(&resource, failures.last, now)
+            });
+            memory.failures.insert(peer.name.clone(), failures);
+            let cluster = &catalogue.desired.cluster;
+            let losses = member.book.losses.get(slot).filter(|losses| {
+                let is_over = is_past(losses.last, cluster.node_failure_timeout_ms, now);
+                cluster.node_failure_threshold != 0 && losses.count != 0 && !is_over
+            });
+            memory.losses.extend(losses.map(|losses| (peer.name.clone(), *losses)));
+            memory.unleased.insert(peer.name.clone(), unleased_on(member, *slot, &peer.name, catalogue));
+        }
+        memory.bound();
+        memory
+    }
+
+    /// The coordinator's part: has written down what is true, if something else stands there.
+    pub(super) fn remember(&mut self, member: &mut Member, catalogue: &Catalogue, now_ns: u64) {
+        let is_due = std::mem::take(&mut self.is_due);
+        if !self.is_new || !member.quorate || !self.is_urgent && member.timers.is_set(Timer::Remember) {
+            return;
+        }
+        let memory = self.memory(member, catalogue, member.moment(now_ns));
+        if memory == catalogue.desired.notes.memory {
+            (self.is_new, self.is_urgent) = (false, false);
+            return;
+        }
+        if !self.is_urgent && !is_due {
+            let due_ns = self.not_before_ns.max(now_ns + GATHER_NS);
+            return member.timers.set(Timer::Remember, due_ns);
+        }
+        self.is_urgent = false;
+        // After a pause in which nothing came it is the first again.
+        let is_storm = now_ns < self.not_before_ns.saturating_add(self.pause_ns);
+        let pause_ns = if is_storm { 2 * self.pause_ns } else { 0 };
+        self.pause_ns = pause_ns.clamp(PAUSE_NS.0, PAUSE_NS.1);
+        self.not_before_ns = now_ns + self.pause_ns;
+        // It may be lost on its way.
+        member.timers.set(Timer::Remember, self.not_before_ns);
+        member.outputs.push_back(Output::Remember(Box::new(memory)));
     }
 }
 
@@ -88,27 +251,35 @@ pub(super) fn remembered(node: &str, key: &Key, failures: Failures) -> Instance 
     }
 }
 
-impl Failover {
+/// The parts that the planner's status is made of, beside the [`Member`].
+#[derive(Clone, Copy)]
+pub(super) struct StatusSource<'a> {
+    pub(super) past: &'a Past,
+    pub(super) absences: &'a Absences,
+}
+
+impl StatusSource<'_> {
     /// What the policy plans for: the book, and what was given up on nodes that have gone since.
-    pub(super) fn status_by(&self, catalogue: &Catalogue, now_ns: u64) -> Option<Status> {
+    pub(super) fn status(self, member: &Member, catalogue: &Catalogue, now_ns: u64) -> Option<Status> {
         let mut status =
-            self.book.status(catalogue, &self.config.peers, self.moment(now_ns), self.quorate)?;
-        status.majority |= self.has_survivor;
-        self.block_ungated(&mut status, &catalogue.desired.cluster);
+            member.book.status(catalogue, &member.config.peers, member.moment(now_ns), member.quorate)?;
+        status.majority |= member.has_survivor;
+        super::ungated::block_ungated(member, &mut status, &catalogue.desired.cluster);
         let is_online =
             |name: &str| status.nodes.iter().any(|it| it.name == name && it.state == NodeState::Online);
         let (online, away): (Vec<_>, Vec<_>) =
-            self.config.peers.iter().partition(|(_, peer)| is_online(&peer.name));
+            member.config.peers.iter().partition(|(_, peer)| is_online(&peer.name));
         for instance in status.instances.iter_mut().filter(|it| it.failed.is_some()) {
             if online
                 .iter()
-                .any(|(slot, peer)| peer.name == instance.node && self.is_forgiven(**slot, instance))
+                .any(|(slot, peer)| peer.name == instance.node && is_forgiven(member, **slot, instance))
             {
                 instance.failed = None;
             }
         }
         for (slot, peer) in away {
-            for (name, failures) in self.failures_on(*slot).into_iter().filter(|(_, it)| it.lasting.is_some())
+            for (name, failures) in
+                self.past.failures_on(member, *slot).into_iter().filter(|(_, it)| it.lasting.is_some())
             {
                 let key = Key::of(&name);
                 let is_it = |it: &Instance| {
@@ -121,193 +292,32 @@ impl Failover {
             }
         }
         super::scores::add_permanent_scores(&catalogue.desired, &mut status);
-        self.add_absences(&mut status, catalogue, now_ns);
+        self.absences.add_absences(member, &mut status, catalogue, now_ns);
         Some(status)
     }
+}
 
-    /// A member knows of this failure by its own disk alone, which has missed a clean-up.
-    fn is_forgiven(&self, slot: u8, instance: &Instance) -> bool {
-        let key = Key { resource: instance.resource.clone(), copy: instance.copy };
-        let record = self.book.nodes.get(&slot).and_then(|node| node.records.get(&key));
-        let written = self.written_on(slot).and_then(|written| written.get(&key.name())?.lasting);
-        record.is_some_and(|it| it.definition == 0 && !it.is_active()) && written.is_none()
-    }
+/// A member knows of this failure by its own disk alone, which has missed a clean-up.
+fn is_forgiven(member: &Member, slot: u8, instance: &Instance) -> bool {
+    let key = Key { resource: instance.resource.clone(), copy: instance.copy };
+    let record = member.book.nodes.get(&slot).and_then(|node| node.records.get(&key));
+    let written = member.written_on(slot).and_then(|written| written.get(&key.name())?.lasting);
+    record.is_some_and(|it| it.definition == 0 && !it.is_active()) && written.is_none()
+}
 
-    /// Who is being fenced, by which member, and why, if this node has heard that.
-    pub fn pending_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
-        self.book
-            .fencing
-            .iter()
-            .map(|(slot, by)| (*slot, *by, self.past.why.get(slot).map_or("", String::as_str)))
-    }
-
-    /// All fencings that are known, the oldest first.
-    pub fn fencings(&self) -> Vec<Fencing> {
-        let written = self.catalogue.iter().flat_map(|catalogue| &catalogue.desired.notes.memory.fencings);
-        let mut all: Vec<Fencing> = written.cloned().collect();
-        for fencing in &self.past.fencings {
-            if !all.iter().any(|known| known.id == fencing.id) {
-                all.push(fencing.clone());
-            }
-        }
-        all.drain(..all.len().saturating_sub(FENCINGS_MAX));
-        all
-    }
-
-    /// A node was fenced, or could not be. All members hear it at the same place of their order.
-    pub(super) fn note_fencing(&mut self, (by, slot): (u8, u8), is_dead: bool, how: &str, now_ns: u64) {
-        let name = |slot: u8| self.config.peers.get(&slot).map(|peer| peer.name.clone()).unwrap_or_default();
-        let (moment, at_ns) = self.calendar;
-        let fencing = Fencing {
-            id: format!("{}.{}", self.view.epoch, self.past.told),
-            node: name(slot),
-            by: name(by),
-            time_ms: 1000 * moment.0 + now_ns.saturating_sub(at_ns) / 1_000_000,
-            is_dead,
-            why: self.past.why.get(&slot).cloned().unwrap_or_default(),
-            how: how.to_string(),
-        };
-        if is_dead {
-            // The book forgets what ran there, and its failures with it.
-            let failures = self.failures_on(slot);
-            self.past.absent.insert(slot, failures);
-        }
-        self.past.told += 1;
-        self.past.is_new = true;
-        self.past.fencings.push(fencing);
-        let surplus = self.past.fencings.len().saturating_sub(FENCINGS_MAX);
-        self.past.fencings.drain(..surplus);
-    }
-
-    /// Failures are forgotten, on nodes that are not here too.
-    pub(super) fn note_cleanup(&mut self, resource: Option<&str>, slot: Option<u8>) {
-        // Whoever is not here has it from the disks, and without quorum nothing is written there: it is said again when there is one.
-        if !self.quorate && self.past.held_up.len() < CLEANUPS_MAX {
-            self.past.held_up.push((resource.map(str::to_string), slot));
-        }
-        let absent = self.config.peers.keys().filter(|peer| !self.view.has(**peer));
-        for peer in absent.copied().filter(|peer| slot.is_none_or(|slot| slot == *peer)).collect::<Vec<u8>>()
-        {
-            let mut failures = self.failures_on(peer);
-            failures.retain(|name, _| resource.is_some_and(|resource| Key::of(name).resource != resource));
-            self.past.absent.insert(peer, failures);
-        }
-        (self.past.is_new, self.past.is_urgent) = (true, true);
-    }
-
-    /// An absent node cannot forget the failures of a resource that `next` removes, so the coordinator cleans them up.
-    pub(super) fn forget_removed_on_absent(&mut self, next: &Catalogue) {
-        let Some(last) = self.catalogue.as_ref().filter(|_| self.coordinator() == Some(self.config.own))
-        else {
-            return;
-        };
-        let mut cleanups = BTreeSet::new();
-        for slot in self.config.peers.keys().filter(|slot| !self.view.has(**slot)) {
-            let failed = self.failures_on(*slot).into_keys().map(|name| Key::of(&name).resource);
-            let removed =
-                failed.filter(|name| last.resource(name).is_some() && next.resource(name).is_none());
-            cleanups.extend(removed.map(|name| (Some(name), Some(*slot))));
-        }
-        cleanups.into_iter().for_each(|cleanup| self.wish_cleanup(cleanup));
-    }
-
-    /// What is written down is known to all.
-    pub(super) fn note_written(&mut self) {
-        let Some(catalogue) = self.catalogue.clone() else { return };
-        let memory = &catalogue.desired.notes.memory;
-        self.past.fencings.retain(|fencing| !memory.fencings.iter().any(|known| known.id == fencing.id));
-        let none = ByResource::new();
-        let written = |slot: &u8| {
-            let name = self.config.peers.get(slot).map(|peer| &peer.name);
-            name.and_then(|name| memory.failures.get(name)).unwrap_or(&none)
-        };
-        self.past.absent.retain(|slot, failures| *written(slot) != *failures);
-        for (slot, peer) in &self.config.peers {
-            if let Some(losses) = memory.losses.get(&peer.name) {
-                self.book.hear_losses(*slot, *losses);
-            }
-        }
-        self.past.is_new = true;
-    }
-
-    fn failures_on(&self, slot: u8) -> ByResource {
-        let node = self.book.nodes.get(&slot);
-        // Whoever has only heard of it may have heard something old.
-        let is_known = |node: &&super::book::Node| !node.standing.is_fenced && !node.is_hearsay();
-        match (self.past.absent.get(&slot), node.filter(is_known)) {
-            (Some(failures), _) if !self.view.has(slot) => failures.clone(),
-            (_, Some(node)) => failures_of(&node.records),
-            _ => self.written_on(slot).cloned().unwrap_or_default(),
-        }
-    }
-
-    pub(super) fn written_on(&self, slot: u8) -> Option<&ByResource> {
-        let memory = &self.catalogue.as_ref()?.desired.notes.memory;
-        memory.failures.get(&self.config.peers.get(&slot)?.name)
-    }
-
-    /// What should stand behind the desired state.
-    fn memory(&self, catalogue: &Catalogue, now: Moment) -> Memory {
-        let mut memory = Memory { fencings: self.fencings(), ..Memory::default() };
-        for (slot, peer) in self.config.peers.iter().filter(|(_, peer)| !peer.is_witness) {
-            let mut failures = self.failures_on(*slot);
-            failures.retain(|name, failures| {
-                let resource = Key::of(name).resource;
-                catalogue.resource(&resource).is_some() && !catalogue.is_over(&resource, failures.last, now)
-            });
-            memory.failures.insert(peer.name.clone(), failures);
-            let cluster = &catalogue.desired.cluster;
-            let losses = self.book.losses.get(slot).filter(|losses| {
-                let is_over = is_past(losses.last, cluster.node_failure_timeout_ms, now);
-                cluster.node_failure_threshold != 0 && losses.count != 0 && !is_over
-            });
-            memory.losses.extend(losses.map(|losses| (peer.name.clone(), *losses)));
-            memory.unleased.insert(peer.name.clone(), self.unleased_on(*slot, &peer.name, catalogue));
-        }
-        memory.bound();
-        memory
-    }
-
-    /// What runs on a node without a lease, though a lease is to keep it single by now.
-    fn unleased_on(&self, slot: u8, name: &str, catalogue: &Catalogue) -> BTreeSet<String> {
-        let node = self.book.nodes.get(&slot);
-        let is_one = |(key, record): &(&Key, &Record)| {
-            let is_leased = catalogue.fence(&key.resource) == Some(Fence::Lease);
-            record.is_active() && record.is_unleased && is_leased
-        };
-        let known = node.into_iter().flat_map(|node| &node.records).filter(is_one).map(|(key, _)| key.name());
-        let written = catalogue.desired.notes.memory.unleased.get(name);
-        let written = written.filter(|_| node.is_none_or(super::book::Node::is_hearsay));
-        // No record will tell so of a blank page, should a lease be wanted for one of these before the node is fenced.
-        let ahead = node.filter(|node| node.is_blank()).into_iter().flat_map(|_| catalogue.unleased());
-        known.chain(written.into_iter().flatten().cloned()).chain(ahead.cloned()).collect()
-    }
-
-    /// The coordinator's part: has written down what is true, if something else stands there.
-    pub(super) fn remember(&mut self, catalogue: &Catalogue, now_ns: u64) {
-        let is_due = std::mem::take(&mut self.past.is_due);
-        if !self.past.is_new || !self.quorate || !self.past.is_urgent && self.timers.is_set(Timer::Remember) {
-            return;
-        }
-        let memory = self.memory(catalogue, self.moment(now_ns));
-        if memory == catalogue.desired.notes.memory {
-            (self.past.is_new, self.past.is_urgent) = (false, false);
-            return;
-        }
-        if !self.past.is_urgent && !is_due {
-            let due_ns = self.past.not_before_ns.max(now_ns + GATHER_NS);
-            return self.timers.set(Timer::Remember, due_ns);
-        }
-        self.past.is_urgent = false;
-        // After a pause in which nothing came it is the first again.
-        let is_storm = now_ns < self.past.not_before_ns.saturating_add(self.past.pause_ns);
-        let pause_ns = if is_storm { 2 * self.past.pause_ns } else { 0 };
-        self.past.pause_ns = pause_ns.clamp(PAUSE_NS.0, PAUSE_NS.1);
-        self.past.not_before_ns = now_ns + self.past.pause_ns;
-        // It may be lost on its way.
-        self.timers.set(Timer::Remember, self.past.not_before_ns);
-        self.outputs.push_back(Output::Remember(Box::new(memory)));
-    }
+/// What runs on a node without a lease, though a lease is to keep it single by now.
+fn unleased_on(member: &Member, slot: u8, name: &str, catalogue: &Catalogue) -> BTreeSet<String> {
+    let node = member.book.nodes.get(&slot);
+    let is_one = |(key, record): &(&Key, &Record)| {
+        let is_leased = catalogue.fence(&key.resource) == Some(Fence::Lease);
+        record.is_active() && record.is_unleased && is_leased
+    };
+    let known = node.into_iter().flat_map(|node| &node.records).filter(is_one).map(|(key, _)| key.name());
+    let written = catalogue.desired.notes.memory.unleased.get(name);
+    let written = written.filter(|_| node.is_none_or(super::book::Node::is_hearsay));
+    // No record will tell so of a blank page, should a lease be wanted for one of these before the node is fenced.
+    let ahead = node.filter(|node| node.is_blank()).into_iter().flat_map(|_| catalogue.unleased());
+    known.chain(written.into_iter().flatten().cloned()).chain(ahead.cloned()).collect()
 }
 
 impl Key {

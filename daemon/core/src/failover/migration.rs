@@ -2,73 +2,70 @@
 //!
 //! Deliberately not here: its steps, and how a new plan goes on with them; that is the [policy](crate::policy)'s.
 
+use super::Key;
+use super::member::Member;
 use super::wire::{Order, Update};
-use super::{Failover, Key};
 use crate::policy::desired::{Action, Desired};
 use crate::policy::plan::Task;
 use crate::policy::status::Migration;
 
-impl Failover {
-    /// An order, to whichever node. Both ends note a migration even if it is too late to begin, for only together can they tell so.
-    pub(super) fn note_migration(&mut self, order: &Order) {
-        let (Task::MigrateTo, Some(key)) = (order.task, &order.key) else { return };
-        if order.target == self.config.own {
-            self.own.records.entry(key.clone()).or_default().expect();
-        } else if order.slot == self.config.own {
-            self.own.records.entry(key.clone()).or_default().claim(order);
+/// An order, to whichever node. Both ends note a migration even if it is too late to begin, for only together can they tell so.
+pub(super) fn note_migration(member: &mut Member, order: &Order) {
+    let (Task::MigrateTo, Some(key)) = (order.task, &order.key) else { return };
+    if order.target == member.config.own {
+        member.own.records.entry(key.clone()).or_default().expect();
+    } else if order.slot == member.config.own {
+        member.own.records.entry(key.clone()).or_default().claim(order);
+    }
+}
+
+/// All have reported. A target whose daemon has started anew awaits again what is on its way there: no probe would find it yet.
+pub(super) fn remind_targets(member: &mut Member) {
+    for (source, target, key) in ways(member).collect::<Vec<_>>() {
+        // What another one runs by now is on its way nowhere.
+        let is_known = member.book.runners(&key).any(|(slot, _)| slot != source);
+        let node = member.book.nodes.get_mut(&target).filter(|_| member.view.has(target) && !is_known);
+        // Who has been searched was in a view with somebody who remembers.
+        let Some(node) = node.filter(|node| node.standing.traits.searched == 0) else { continue };
+        node.records.entry(key.clone()).or_default().expect();
+        if target == member.config.own {
+            let record = member.own.records.entry(key.clone()).or_default();
+            record.expect();
+            // News from before, on their way, would take it back.
+            let news = Update { key, record: record.clone(), ended: None, reason: String::new() };
+            member.tell_news(Some(news));
         }
     }
+}
 
-    /// All have reported. A target whose daemon has started anew awaits again what is on its way there: no probe would find it yet.
-    pub(super) fn remind_targets(&mut self) {
-        for (source, target, key) in self.ways().collect::<Vec<_>>() {
-            // What another one runs by now is on its way nowhere.
-            let is_known = self.book.runners(&key).any(|(slot, _)| slot != source);
-            let node = self.book.nodes.get_mut(&target).filter(|_| self.view.has(target) && !is_known);
-            // Who has been searched was in a view with somebody who remembers.
-            let Some(node) = node.filter(|node| node.standing.traits.searched == 0) else { continue };
-            node.records.entry(key.clone()).or_default().expect();
-            if target == self.config.own {
-                let record = self.own.records.entry(key.clone()).or_default();
-                record.expect();
-                // News from before, on their way, would take it back.
-                let news = Update { key, record: record.clone(), ended: None, reason: String::new() };
-                self.tell_news(Some(news));
-            }
-        }
-    }
+/// Something is being sent to this node just now, so it cannot be stopped there yet.
+pub(super) fn is_target(member: &Member, slot: u8) -> bool {
+    let members = member.book.nodes.iter().filter(|(source, _)| member.view.has(**source));
+    let mut records = members.flat_map(|(_, node)| node.records.values());
+    records.any(|it| it.in_flight == Some(Action::MigrateTo) && it.migration.is_some() && it.target == slot)
+}
 
-    /// Something is being sent to this node just now, so it cannot be stopped there yet.
-    pub(super) fn is_target(&self, slot: u8) -> bool {
-        let members = self.book.nodes.iter().filter(|(source, _)| self.view.has(**source));
-        let mut records = members.flat_map(|(_, node)| node.records.values());
-        records
-            .any(|it| it.in_flight == Some(Action::MigrateTo) && it.migration.is_some() && it.target == slot)
-    }
+/// Source and target of all that is leaving a node, be it lost, or has left it and is not stopped there yet.
+fn ways(member: &Member) -> impl Iterator<Item = (u8, u8, Key)> {
+    member.book.nodes.iter().flat_map(|(source, node)| {
+        let leaving = node.records.iter().filter(|(_, it)| {
+            matches!(
+                (it.migration, it.in_flight),
+                (Some(Migration::Ordered), Some(Action::MigrateTo)) | (Some(Migration::Sent), _)
+            )
+        });
+        leaving.map(|(key, record)| (*source, record.target, key.clone()))
+    })
+}
 
-    /// Source and target of all that is leaving a node, be it lost, or has left it and is not stopped there yet.
-    fn ways(&self) -> impl Iterator<Item = (u8, u8, Key)> {
-        self.book.nodes.iter().flat_map(|(source, node)| {
-            let leaving = node.records.iter().filter(|(_, it)| {
-                matches!(
-                    (it.migration, it.in_flight),
-                    (Some(Migration::Ordered), Some(Action::MigrateTo)) | (Some(Migration::Sent), _)
-                )
-            });
-            leaving.map(|(key, record)| (*source, record.target, key.clone()))
-        })
-    }
-
-    /// Something here can move alive, or does.
-    pub(super) fn may_migrate(&self) -> bool {
-        let may = |desired: &Desired| {
-            let own = desired.resources.iter().chain(&desired.templates).map(|it| &it.meta);
-            let outer =
-                desired.groups.iter().map(|it| &it.meta).chain(desired.clones.iter().map(|it| &it.meta));
-            own.chain(outer).chain([&desired.defaults]).any(|meta| meta.allow_migrate == Some(true))
-        };
-        let mut records = self.book.nodes.values().flat_map(|node| node.records.values());
-        self.known().is_some_and(|known| may(&known.desired))
-            || records.any(|it| matches!(it.in_flight, Some(Action::MigrateTo | Action::MigrateFrom)))
-    }
+/// Something here can move alive, or does.
+pub(super) fn may_migrate(member: &Member) -> bool {
+    let may = |desired: &Desired| {
+        let own = desired.resources.iter().chain(&desired.templates).map(|it| &it.meta);
+        let outer = desired.groups.iter().map(|it| &it.meta).chain(desired.clones.iter().map(|it| &it.meta));
+        own.chain(outer).chain([&desired.defaults]).any(|meta| meta.allow_migrate == Some(true))
+    };
+    let mut records = member.book.nodes.values().flat_map(|node| node.records.values());
+    member.known().is_some_and(|known| may(&known.desired))
+        || records.any(|it| matches!(it.in_flight, Some(Action::MigrateTo | Action::MigrateFrom)))
 }

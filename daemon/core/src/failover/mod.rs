@@ -71,14 +71,17 @@ mod catalogue;
 mod codec;
 mod delivery;
 mod desire;
+mod executor;
 mod gate;
 pub mod inspection;
 mod interface;
 mod load;
+mod member;
 mod memory;
 mod meta;
 mod migration;
 mod own;
+mod queries;
 mod record;
 mod restart;
 mod scores;
@@ -92,33 +95,31 @@ mod ungated;
 mod watchdog;
 mod wire;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
 pub use self::beginning::{Beginning, has_lease};
-use self::book::{Book, News};
-use self::catalogue::{Catalogue, Shelf};
+use self::book::News;
+use self::catalogue::Catalogue;
 pub use self::catalogue::{Version, known_as, on_death};
 pub use self::interface::{Act, Config, Input, Output, Peer};
-use self::own::Own;
+pub use self::member::Member;
+use self::memory::StatusSource;
 pub use self::record::{Ended, Key};
-use self::record::{action_of, higher};
 pub use self::restart::{SavedState, StoredAbsence, StoredReport};
 pub use self::start_note::StartNote;
 pub use self::takeover::PreparedStart;
 pub use self::told::Told;
 use self::transition::Desk;
 pub use self::watchdog::{WATCHDOG_FEEDS, is_watchdog_extended, watchdog_timeout_s};
+use self::wire::Message;
 pub use self::wire::is_of_failover;
-use self::wire::{Message, Order, Update};
-use crate::limits::RING_MESSAGE_MAX;
 use crate::mutation::Mutation;
 use crate::policy::Status;
-use crate::policy::desired::{Fence, Moment, Resource};
-use crate::policy::plan::{Plan, Task};
-use crate::protocol::Versions;
+use crate::policy::desired::Fencing;
+use crate::policy::plan::Plan;
 
 /// Facts in one message; a report of a node with many resources is several.
 const FACTS_MAX: usize = 256;
@@ -142,40 +143,20 @@ enum Timer {
 /// One node's part in failover. See the module, and the crate for the driver's contract.
 #[derive(Clone, Debug)]
 pub struct Failover {
-    config: Config,
-    mutation: Mutation,
-    /// What the calendar showed, and when.
-    calendar: (Moment, u64),
-    /// The version of messages that the ring speaks.
-    protocol: u8,
-    view: View,
-    quorate: bool,
+    member: Member,
     /// See [`Input::Undecided`].
     is_undecided: bool,
-    /// See [`Input::Survivor`].
-    has_survivor: bool,
-    /// The configuration is transitional: what comes is heard, and nothing is done.
-    is_over: bool,
-    book: Book,
-    own: Own,
     desk: Desk,
-    /// The last desired state that this build can read.
-    catalogue: Option<Arc<Catalogue>>,
-    /// What it can read of a later one.
-    partial: Option<Arc<Catalogue>>,
     by_hand: by_hand::Wishes,
     /// Why nodes could not be fenced in this view.
     faults: BTreeMap<u8, String>,
     journal: told::Journal,
-    /// The gate of services may open in this view; that was said.
-    is_open: bool,
+    gate: gate::ServiceGate,
     watch: watchdog::Watch,
     absences: absence::Absences,
     absent: restart::AbsenceReport,
     past: memory::Past,
     takeovers: takeover::Takeovers,
-    timers: crate::timers::Timers<Timer>,
-    outputs: VecDeque<Output>,
 }
 
 impl Failover {
@@ -187,131 +168,129 @@ impl Failover {
     /// For the simulation: with a clause left out.
     #[doc(hidden)]
     pub fn mutated(config: Config, mutation: Mutation) -> Self {
-        let mut machine = Self {
-            book: Book::new(config.peers.iter().map(|(slot, peer)| (*slot, peer.votes)).collect(), mutation),
-            own: Own::new(config.own, config.actions_max),
-            config,
-            mutation,
-            calendar: (Moment(0), 0),
-            protocol: Versions::OWN.newest,
-            view: View::NONE,
-            quorate: false,
+        Self {
+            member: Member::new(config, mutation),
             is_undecided: false,
-            has_survivor: false,
-            is_over: true,
             desk: Desk::default(),
-            catalogue: None,
-            partial: None,
             by_hand: by_hand::Wishes::default(),
             faults: BTreeMap::new(),
             journal: told::Journal::default(),
-            is_open: false,
+            gate: gate::ServiceGate::default(),
             watch: watchdog::Watch::default(),
             absences: absence::Absences::default(),
             absent: restart::AbsenceReport::default(),
             past: memory::Past::default(),
             takeovers: takeover::Takeovers::default(),
-            timers: crate::timers::Timers::new(),
-            outputs: VecDeque::new(),
-        };
-        machine.own.crash_loops.is_off = mutation == Mutation::CrashLoopIgnored;
-        machine.stand_aside();
-        machine
+        }
     }
 
     /// Takes one input.
     pub fn handle(&mut self, input: Input, now_ns: u64) {
         let Some(input) = self.takeovers.postpone(input) else { return };
-        let now = self.moment(now_ns);
+        let now = self.member.moment(now_ns);
         match input {
-            Input::Withdrawn { view } if view == self.view => self.submit(&Message::Withdrawn),
+            Input::Withdrawn { view } if view == self.member.view => self.member.submit(&Message::Withdrawn),
             Input::Withdrawn { .. } => {}
-            Input::TakenOver(starts) => self.taken_over(starts),
+            Input::TakenOver(starts) => self.takeovers.taken_over(&mut self.member, starts),
             Input::Speak { protocol } => self.speak(protocol),
             Input::Nodes { peers, is_pair } => self.enrol(peers, is_pair),
             Input::Regular { view, quorate } => self.begin(view, quorate, now_ns),
-            Input::Survivor(has_survivor) => self.has_survivor = has_survivor,
+            Input::Survivor(has_survivor) => self.member.has_survivor = has_survivor,
             Input::Undecided => self.is_undecided = true,
             Input::Quorum { quorate } => {
                 self.is_undecided = false;
-                self.desk.is_stale |= quorate != self.quorate;
-                self.quorate = quorate;
-                self.own.set_quorate(quorate);
-                self.watch.begin(self.view, quorate, &self.config.peers, now_ns);
+                self.desk.is_stale |= quorate != self.member.quorate;
+                self.member.quorate = quorate;
+                self.member.own.set_quorate(quorate);
+                self.watch.begin(self.member.view, quorate, &self.member.config.peers, now_ns);
             }
             Input::Transitional => {
-                self.is_over = true;
-                self.own.void();
+                self.member.is_over = true;
+                self.member.own.void();
             }
             Input::Deliver { from, bytes } => self.deliver(from, bytes, now_ns),
             Input::Desired { version, value } => self.desire(version, value),
             Input::Unread { version, value, last } => self.misread((version, value), last),
-            Input::Recalled { failures } => drop(self.own.recall(&failures, false)),
+            Input::Recalled { failures } => drop(self.member.own.recall(&failures, false)),
             Input::Outcome { id, ended, reason } => {
-                let is_mistaken = ended == Ended::Unable && self.mutation == Mutation::RefusedStartStopped;
+                let is_mistaken =
+                    ended == Ended::Unable && self.member.mutation == Mutation::RefusedStartStopped;
                 let ended = if is_mistaken { Ended::Failed } else { ended };
-                let (reason, known) = (short(reason), self.known());
-                let ended = self.own.note_failed_role(id, ended, known.as_deref());
-                let looked = self.own.looked(id, (ended, &reason), known.as_deref(), now, &mut self.outputs);
-                let news = looked.or_else(|| self.own.outcome(id, ended, reason, known.as_deref(), now));
-                self.go_on(news);
+                let (reason, known) = (short(reason), self.member.known());
+                let ended = self.member.own.note_failed_role(id, ended, known.as_deref());
+                let looked = self.member.own.looked(
+                    id,
+                    (ended, &reason),
+                    known.as_deref(),
+                    now,
+                    &mut self.member.outputs,
+                );
+                let news =
+                    looked.or_else(|| self.member.own.outcome(id, ended, reason, known.as_deref(), now));
+                self.member.go_on(news);
             }
             Input::HardFailure { id, ended, reason, error } => {
-                let mut news = self.own.outcome(id, ended, short(reason), self.known().as_deref(), now);
-                news.iter_mut().for_each(|update| self.own.add_hard_error(update, error, now));
-                self.go_on(news);
+                let mut news =
+                    self.member.own.outcome(id, ended, short(reason), self.member.known().as_deref(), now);
+                news.iter_mut().for_each(|update| self.member.own.add_hard_error(update, error, now));
+                self.member.go_on(news);
             }
             Input::Changed { key, ended, reason } => {
                 // A death, or a service that hangs, counts as if the monitor had found it that says what follows.
-                let catalogue = self.known();
+                let catalogue = self.member.known();
                 let known = catalogue.as_ref().and_then(|catalogue| catalogue.resource(&key.resource));
                 let watch = known
                     .filter(|_| matches!(ended, Ended::Stopped | Ended::Failed))
                     .and_then(|resource| on_death(resource));
                 let interval_ms = watch.map_or(0, |watch| watch.interval_ms);
-                let news = self.own.seen(&key, interval_ms, ended, short(reason), catalogue.as_deref(), now);
-                self.tell_news(news);
+                let news =
+                    self.member.own.seen(&key, interval_ms, ended, short(reason), catalogue.as_deref(), now);
+                self.member.tell_news(news);
             }
             Input::Left { key, is_gated, definition, is_unfinished } => {
-                self.own.find_left(key, is_gated, definition, is_unfinished)
+                self.member.own.find_left(key, is_gated, definition, is_unfinished)
             }
             Input::Abandoned(key) => {
-                let news = self.own.abandon(key);
-                self.tell_news(news);
+                let news = self.member.own.abandon(key);
+                self.member.tell_news(news);
             }
             Input::Reloadable { agent, parameters } => {
-                for key in self.own.set_reloadable(agent, parameters) {
-                    self.tell_terms(&key);
+                for key in self.member.own.set_reloadable(agent, parameters) {
+                    self.member.tell_terms(&key);
                 }
             }
-            Input::Attribute { name, value } => self.set_attribute(&name, value),
-            Input::AttributeOf { slot, name, value } if slot == self.config.own => {
-                self.set_attribute(&name, value);
+            Input::Attribute { name, value } => self.member.set_attribute(&name, value),
+            Input::AttributeOf { slot, name, value } if slot == self.member.config.own => {
+                self.member.set_attribute(&name, value);
             }
             Input::AttributeOf { slot, name, value } => {
-                self.submit(&Message::Attribute { slot, name: name.clone(), value: value.clone() });
-                self.own.wishes.insert((slot, name), value);
+                self.member.submit(&Message::Attribute { slot, name: name.clone(), value: value.clone() });
+                self.member.own.wishes.insert((slot, name), value);
             }
-            Input::Fenced { slot, began, is_dead, reason } => self.tell_fenced(slot, began, is_dead, reason),
-            Input::Delayed { slot, begins: Some(view) } => drop(self.own.fencing.insert(slot, view)),
-            Input::Delayed { slot, begins: None } => drop(self.own.fencing.remove(&slot)),
-            Input::Fence { slot, reason } => self.wish_fencing(slot, reason, now_ns),
-            Input::Cleanup { resource, slot } => self.wish_cleanup((resource, slot)),
-            Input::Renew => self.submit(&Message::Renew),
+            Input::Fenced { slot, began, is_dead, reason } => {
+                self.member.tell_fenced(slot, began, is_dead, reason)
+            }
+            Input::Delayed { slot, begins: Some(view) } => drop(self.member.own.fencing.insert(slot, view)),
+            Input::Delayed { slot, begins: None } => drop(self.member.own.fencing.remove(&slot)),
+            Input::Fence { slot, reason } => {
+                self.by_hand.wish_fencing(&mut self.member, slot, reason, now_ns)
+            }
+            Input::Cleanup { resource, slot } => self.by_hand.wish_cleanup((resource, slot)),
+            Input::Renew => self.member.submit(&Message::Renew),
             Input::Silent { is_silent } => {
-                if std::mem::replace(&mut self.own.traits.is_silent, is_silent) != is_silent {
-                    self.submit(&Message::Traits(self.own.traits.clone()));
+                if std::mem::replace(&mut self.member.own.traits.is_silent, is_silent) != is_silent {
+                    self.member.submit(&Message::Traits(self.member.own.traits.clone()));
                 }
             }
             Input::Watchdog { is_armed } => {
-                self.own.is_disarming = !is_armed;
-                let is_news = std::mem::replace(&mut self.own.traits.is_armed, is_armed) != is_armed;
+                self.member.own.is_disarming = !is_armed;
+                let is_news = std::mem::replace(&mut self.member.own.traits.is_armed, is_armed) != is_armed;
                 if is_news || !is_armed {
-                    self.say(&Message::Traits(self.own.traits.clone()), !is_armed);
+                    self.member.say(&Message::Traits(self.member.own.traits.clone()), !is_armed);
                 }
                 if !is_armed {
-                    self.tell_fenced(
-                        self.config.own,
+                    self.member.tell_fenced(
+                        self.member.config.own,
                         None,
                         false,
                         "its watchdog is no longer armed".to_string(),
@@ -319,40 +298,41 @@ impl Failover {
                 }
             }
             Input::Leaving => {
-                self.own.traits.is_leaving = true;
-                self.submit(&Message::Traits(self.own.traits.clone()));
-                let is_witness = self.config.peers.get(&self.config.own).is_some_and(|own| own.is_witness);
-                if is_witness || self.config.is_witness() || self.known().is_none() {
+                self.member.own.traits.is_leaving = true;
+                self.member.submit(&Message::Traits(self.member.own.traits.clone()));
+                let is_witness =
+                    self.member.config.peers.get(&self.member.config.own).is_some_and(|own| own.is_witness);
+                if is_witness || self.member.config.is_witness() || self.member.known().is_none() {
                     // Nobody has anything to plan for it.
-                    self.outputs.push_back(Output::Released);
+                    self.member.outputs.push_back(Output::Released);
                 }
             }
             Input::Calendar { now } => {
-                self.calendar = (now, now_ns);
+                self.member.calendar = (now, now_ns);
                 // The time until the next ban ends was reckoned by the clock before.
                 self.desk.hear(News::Preference);
             }
             Input::Timeout => {
-                while let Some(timer) = self.timers.pop(now_ns) {
+                while let Some(timer) = self.member.timers.pop(now_ns) {
                     self.past.is_due |= timer == Timer::Remember;
                     if timer == Timer::Standby {
                         self.takeovers.set_due();
                     }
                     if timer == Timer::Grace {
-                        self.end_wait();
+                        self.desk.end_wait(&mut self.member);
                     }
                     if timer == Timer::Recheck {
                         self.desk.is_stale = true;
-                        self.desk.once_more = self.book.fence_failures.clone();
+                        self.desk.once_more = self.member.book.fence_failures.clone();
                     }
                 }
             }
         }
-        self.track_absences(now_ns);
+        self.absences.track_absences(&self.member, now_ns);
         self.keep_little();
-        self.open();
-        if self.book.is_whole() && !self.is_over {
-            self.send_cleanups();
+        self.gate.open(&mut self.member);
+        if self.member.book.is_whole() && !self.member.is_over {
+            self.by_hand.send_cleanups(&mut self.member);
         }
         self.coordinate(now_ns);
         for input in self.takeovers.take_postponed() {
@@ -362,59 +342,36 @@ impl Failover {
 
     /// The next output, until there is none.
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
+        self.member.outputs.pop_front()
     }
 
     /// When [`Input::Timeout`] is wanted, in ns; none: not before something else comes.
     pub fn next_timeout(&self) -> Option<u64> {
-        self.timers.next()
+        self.member.timers.next()
     }
 
     /// What all members of the view know; none as long as not all have reported, without a desired state, or on a witness that has forgotten.
     pub fn status(&self, now_ns: u64) -> Option<Status> {
-        self.status_by(&*self.known()?, now_ns)
+        StatusSource { past: &self.past, absences: &self.absences }.status(
+            &self.member,
+            &*self.member.known()?,
+            now_ns,
+        )
     }
 
-    /// The attributes that this node has, and tells the others.
-    pub fn attributes(&self) -> &BTreeMap<String, String> {
-        &self.own.traits.attributes
+    /// This node, and what it knows of the view.
+    pub const fn member(&self) -> &Member {
+        &self.member
     }
 
-    /// A resource of the desired state with what its template says, and what keeps it single.
-    pub fn definition(&self, name: &str) -> Option<(Arc<Resource>, Fence)> {
-        let catalogue = self.known()?;
-        Some((Arc::clone(catalogue.resource(name)?), catalogue.fence(name)?))
+    /// Each floating IP whose takeover is prepared, with the slot of its successor.
+    pub fn successors(&self) -> impl Iterator<Item = (&str, u8)> {
+        self.takeovers.current_successors(&self.member)
     }
 
-    /// Something may run on this node.
-    pub fn may_run(&self, key: &Key) -> bool {
-        self.own.records.get(key).is_some_and(record::Record::is_active)
-    }
-
-    /// The resource has started on this node, and has not failed.
-    pub fn is_started(&self, key: &Key) -> bool {
-        self.own.records.get(key).is_some_and(|record| record.role.is_active() && record.failed.is_none())
-    }
-
-    /// What may run on this node.
-    pub fn running(&self) -> impl Iterator<Item = &Key> {
-        self.own.records.iter().filter(|(_, record)| record.is_active()).map(|(key, _)| key)
-    }
-
-    /// What is kept from this node because it did not start here, in this life or in one before.
-    pub fn failed_starts(&self) -> impl Iterator<Item = &Key> {
-        self.own.records.iter().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
-    }
-
-    /// What has failed on this node and does not run here, though no start has failed.
-    pub fn failed_runs(&self) -> impl Iterator<Item = &Key> {
-        let has_failed = |it: &record::Record| it.fail_count > 0 && !it.start_failed && !it.is_active();
-        self.own.records.iter().filter(move |(_, record)| has_failed(record)).map(|(key, _)| key)
-    }
-
-    /// All that this node does not know of by itself was looked for here since it started.
-    pub fn is_searched(&self) -> bool {
-        self.known().is_some_and(|catalogue| self.own.traits.searched == catalogue.foreign)
+    /// All fencings that are known, the oldest first.
+    pub fn fencings(&self) -> Vec<Fencing> {
+        self.past.all_fencings(&self.member)
     }
 
     /// Nodes that could not be fenced in this view, and why.
@@ -427,233 +384,136 @@ impl Failover {
         self.desk.plan()
     }
 
-    /// The slot of the coordinator; none: there is no view, or there are only witnesses in it.
-    pub fn coordinator(&self) -> Option<u8> {
-        let peers = self.config.peers.iter().filter(|(_, peer)| !peer.is_witness);
-        let members = peers.map(|(slot, _)| *slot).filter(|slot| self.view.has(*slot));
-        // Whoever was away would bring back what was wanted before, until it has heard of the rest. Who cannot read that plans only if
-        // nobody can: then all go on by what was wanted before.
-        let version = |slot: &u8| match self.book.nodes.get(slot).map(|node| &node.standing.traits) {
-            Some(traits) if traits.unread != Version::default() => traits.instead,
-            _ => self.book.versions.get(slot).copied().unwrap_or_default(),
-        };
-        members.min_by_key(|slot| (self.cannot_read(*slot), std::cmp::Reverse(version(slot)), *slot))
-    }
-
     /// A witness keeps nothing that grows with resources times nodes.
     fn keep_little(&mut self) {
-        if let Some(entries_max) = self.config.entries_max {
-            self.book.bound(entries_max);
+        if let Some(entries_max) = self.member.config.entries_max {
+            self.member.book.bound(entries_max);
             self.past.forget_failures();
             self.journal = told::Journal::default();
         }
     }
 
-    fn moment(&self, now_ns: u64) -> Moment {
-        let (moment, at_ns) = self.calendar;
-        Moment(moment.0 + now_ns.saturating_sub(at_ns) / 1_000_000_000)
-    }
-
     fn begin(&mut self, view: View, quorate: bool, now_ns: u64) {
-        self.count_losses(view, quorate, now_ns);
+        self.member.count_losses(view, quorate, now_ns);
         self.is_undecided = false;
-        let company = self.view.members;
-        let has_coordinated = self.coordinator() == Some(self.config.own);
-        (self.view, self.quorate, self.is_over, self.is_open) = (view, quorate, false, false);
-        self.watch.begin(view, quorate, &self.config.peers, now_ns);
-        self.own.set_quorate(quorate);
+        let company = self.member.view.members;
+        let has_coordinated = self.member.coordinator() == Some(self.member.config.own);
+        (self.member.view, self.member.quorate, self.member.is_over, self.gate.is_open) =
+            (view, quorate, false, false);
+        self.watch.begin(view, quorate, &self.member.config.peers, now_ns);
+        self.member.own.set_quorate(quorate);
         self.past.begin(view, quorate);
         if quorate {
-            std::mem::take(&mut self.past.held_up).into_iter().for_each(|it| self.wish_cleanup(it));
+            std::mem::take(&mut self.past.held_up).into_iter().for_each(|it| self.by_hand.wish_cleanup(it));
         }
-        self.book.begin(view);
+        self.member.book.begin(view);
         self.desk.begin(has_coordinated);
         self.faults.clear();
-        self.timers = crate::timers::Timers::new();
-        let version = self.catalogue.as_ref().map(|catalogue| catalogue.version).unwrap_or_default();
-        let mut facts = self.own.facts(version, company);
-        for fact in facts.iter_mut().filter(|_| self.mutation == Mutation::FlightForgotten) {
+        self.member.timers = crate::timers::Timers::new();
+        let version = self.member.catalogue.as_ref().map(|catalogue| catalogue.version).unwrap_or_default();
+        let mut facts = self.member.own.facts(version, company);
+        for fact in facts.iter_mut().filter(|_| self.member.mutation == Mutation::FlightForgotten) {
             if let wire::Fact::Record(_, _, record) = fact {
                 record.in_flight = None;
             }
         }
-        facts.extend(self.book.memories());
-        self.track_absences(now_ns);
-        facts.extend(self.absence_facts(now_ns));
-        self.add_watchdog_facts(&mut facts);
-        for key in self.own.records.keys().cloned().collect::<Vec<Key>>() {
-            self.tell_terms(&key);
+        facts.extend(self.member.book.memories());
+        self.absences.track_absences(&self.member, now_ns);
+        facts.extend(self.absences.absence_facts(&self.member, now_ns));
+        self.watch.add_watchdog_facts(&self.member, &mut facts);
+        for key in self.member.own.records.keys().cloned().collect::<Vec<Key>>() {
+            self.member.tell_terms(&key);
         }
         let mut parts = facts.chunks(FACTS_MAX).peekable();
         while let Some(part) = parts.next() {
             let is_last = parts.peek().is_none();
-            self.submit(&Message::Report { is_last, facts: part.to_vec() });
+            self.member.submit(&Message::Report { is_last, facts: part.to_vec() });
         }
         let taken = self.takeovers.begin();
-        if !taken.is_empty() && self.protocol >= wire::STANDBY_PLANS {
-            self.submit(&Message::TakenOver(taken));
+        if !taken.is_empty() && self.member.protocol >= wire::STANDBY_PLANS {
+            self.member.submit(&Message::TakenOver(taken));
         }
-        if !quorate || self.protocol < wire::STANDBY_PLANS {
-            self.drop_standby();
+        if !quorate || self.member.protocol < wire::STANDBY_PLANS {
+            self.takeovers.drop_standby(&mut self.member);
         }
-        if self.own.is_disarming {
-            self.submit_safe(&Message::Traits(self.own.traits.clone()));
+        if self.member.own.is_disarming {
+            self.member.submit_safe(&Message::Traits(self.member.own.traits.clone()));
         }
-        for message in self.own.fenced.clone().values() {
-            self.submit(message);
+        for message in self.member.own.fenced.clone().values() {
+            self.member.submit(message);
         }
-        self.wish_again(now_ns);
+        self.by_hand.wish_again(&mut self.member, now_ns);
         // What lasts until a node starts anew is gone with it.
-        self.own.wishes.retain(|(slot, _), _| view.has(*slot));
-        for ((slot, name), value) in self.own.wishes.clone() {
-            self.submit(&Message::Attribute { slot, name, value });
+        self.member.own.wishes.retain(|(slot, _), _| view.has(*slot));
+        for ((slot, name), value) in self.member.own.wishes.clone() {
+            self.member.submit(&Message::Attribute { slot, name, value });
         }
-    }
-
-    /// Who was in the view before and is not in this one, if both have quorum: a part without it has lost itself.
-    fn count_losses(&mut self, view: View, quorate: bool, now_ns: u64) {
-        let cluster = self.catalogue.as_ref().map(|catalogue| &catalogue.desired.cluster);
-        if let Some(cluster) = cluster.filter(|it| it.node_failure_threshold != 0 && self.quorate && quorate)
-        {
-            let lost = self.view.members & !view.members;
-            self.book.lose(lost, self.moment(now_ns), cluster.node_failure_timeout_ms);
-        }
-    }
-
-    /// An attribute of this node.
-    fn set_attribute(&mut self, name: &str, value: Option<String>) {
-        // Agents say the same at every monitor.
-        let is_new = self.own.traits.attributes.get(name) != value.as_ref();
-        let news = self.own.attribute(name, value);
-        if is_new {
-            self.submit(&Message::Traits(self.own.traits.clone()));
-        }
-        self.tell_news(news);
     }
 
     fn enrol(&mut self, peers: BTreeMap<u8, Peer>, is_pair: bool) {
-        self.book.enrol(peers.iter().map(|(slot, peer)| (*slot, peer.votes)).collect());
-        (self.config.peers, self.config.is_pair) = (peers, is_pair);
+        self.member.book.enrol(peers.iter().map(|(slot, peer)| (*slot, peer.votes)).collect());
+        (self.member.config.peers, self.member.config.is_pair) = (peers, is_pair);
         self.catalogue_anew();
     }
 
     fn speak(&mut self, protocol: u8) {
-        self.own.is_migration_untold = protocol < wire::MIGRATIONS;
-        if std::mem::replace(&mut self.protocol, protocol) != protocol {
+        self.member.own.is_migration_untold = protocol < wire::MIGRATIONS;
+        if std::mem::replace(&mut self.member.protocol, protocol) != protocol {
             self.catalogue_anew();
         }
     }
 
     /// The same desired state means something else now.
     fn catalogue_anew(&mut self) {
-        for known in [&mut self.catalogue, &mut self.partial].into_iter().flatten() {
+        for known in [&mut self.member.catalogue, &mut self.member.partial].into_iter().flatten() {
             *known = Arc::new(Catalogue::new(
                 known.version,
                 Arc::clone(&known.desired),
-                self.config.is_pair,
-                self.protocol,
+                self.member.config.is_pair,
+                self.member.protocol,
             ));
         }
         self.desk.hear(News::Fact);
     }
 
-    /// Sends a message to all members. Without a regular configuration it would be lost, and the next report says it
-    /// all.
-    fn submit(&mut self, message: &Message) {
-        self.say(message, false);
+    /// Who is being fenced, by which member, and why, if this node has heard that.
+    pub fn pending_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
+        self.member.book.fencing.iter().map(|(slot, by)| (*slot, *by, self.past.reason_for(*slot)))
     }
 
-    /// The same, delivered only once all members have it.
-    fn submit_safe(&mut self, message: &Message) {
-        self.say(message, true);
-    }
-
-    fn say(&mut self, message: &Message, safe: bool) {
-        if !self.is_over {
-            let bytes = message.to_bytes(self.protocol, self.view);
-            self.outputs.push_back(Output::Submit { bytes, safe });
+    /// Plans and orders, if that is this node's part.
+    fn coordinate(&mut self, now_ns: u64) {
+        let may = (self.member.book.is_whole() || self.member.mutation == Mutation::PlannedEarly)
+            && !self.member.config.is_witness();
+        let leads = may
+            && !self.member.is_over
+            && !self.is_undecided
+            && self.member.coordinator() == Some(self.member.config.own);
+        // Whoever cannot read the last state plans again only once all know that, and nobody else can.
+        let is_known = self.member.cannot_read(self.member.config.own)
+            == (self.member.own.traits.unread != Version::default());
+        let Some(catalogue) = self.member.catalogue.clone().filter(|_| leads && is_known) else { return };
+        // What another one could not read is on its way to this one, too.
+        let unread = self.member.book.nodes.iter().filter(|(slot, _)| self.member.view.has(**slot));
+        let unread = unread.map(|(_, node)| node.standing.traits.unread).max().unwrap_or_default();
+        if self.member.own.traits.unread == Version::default() && unread > catalogue.version {
+            return;
         }
+        self.watch.watch(&mut self.member, &catalogue, now_ns);
+        self.past.remember(&mut self.member, &catalogue, now_ns);
+        let source = StatusSource { past: &self.past, absences: &self.absences };
+        self.desk.advance(&mut self.member, source, &mut self.takeovers, &catalogue, now_ns);
     }
 
-    /// Sends orders; `safe`: nobody begins before all members have them.
-    fn order(&mut self, mut orders: Vec<Order>, safe: bool) {
-        if !self.is_over {
-            let safe = safe && self.mutation != Mutation::OrderedUnsafe;
-            let bytes = Message::Orders(orders.clone()).to_bytes(self.protocol, self.view);
-            if bytes.len() > RING_MESSAGE_MAX
-                && let Some(at) = cut(&orders)
-            {
-                let rest = orders.split_off(at);
-                self.order(orders, safe);
-                return self.order(rest, safe);
-            }
-            self.outputs.push_back(Output::Submit { bytes, safe });
-        }
+    /// How long this node may feed its watchdog after its lease has run out, in ms. 0 beside an older build, which would not wait for it.
+    pub fn watchdog_extension_ms(&self) -> u64 {
+        let known = self
+            .member
+            .catalogue
+            .as_ref()
+            .filter(|_| !self.absences.has_old_member && self.member.partial.is_none());
+        known.map_or(0, |known| watchdog::extension_ms(&known.desired.cluster))
     }
-
-    /// After something has ended, or could not begin: what waited for it begins, and all is told.
-    fn go_on(&mut self, news: Option<Update>) {
-        let shelf = Shelf { whole: self.catalogue.as_deref(), partial: self.partial.as_deref() };
-        let more =
-            if self.is_over { Vec::new() } else { self.own.go_on(self.view, shelf, &mut self.outputs) };
-        // Whoever hears that one thing has ended has to know what is under way instead.
-        let news = news.map(|update| {
-            let record = self.own.records.get(&update.key).cloned().unwrap_or_default();
-            Update { record, ..update }
-        });
-        let about = news.as_ref().map(|update| update.key.clone());
-        self.tell_news(news);
-        for update in
-            more.into_iter().filter(|update| Some(&update.key) != about.as_ref() || update.ended.is_some())
-        {
-            self.tell_news(Some(update));
-        }
-    }
-
-    /// What has come of a fencing, if this node was at it.
-    fn tell_fenced(&mut self, slot: u8, began: Option<View>, is_dead: bool, reason: String) {
-        if is_dead && let Some(began) = began {
-            self.own.fencing.insert(slot, began);
-        }
-        if let Some(began) = self.own.fencing.get(&slot).copied() {
-            let message = Message::Fenced { slot, began, is_dead, reason: short(reason) };
-            self.submit(&message);
-            self.own.fenced.insert(slot, message);
-        }
-    }
-
-    fn tell_terms(&mut self, key: &Key) {
-        if let Some(terms) = self.own.terms(key) {
-            self.submit(&terms);
-        }
-    }
-
-    fn tell_news(&mut self, news: Option<Update>) {
-        if let Some(mut news) = news {
-            if matches!(news.ended, Some((_, true))) {
-                // Before it is known to run so.
-                self.tell_terms(&news.key);
-            }
-            for order in self.own.coming(&news.key) {
-                news.record.in_flight = higher(news.record.in_flight, action_of(order.task));
-                news.record.claim(order);
-            }
-            self.submit(&Message::Update(self.book.calls.count(self.config.own), Box::new(news)));
-        }
-    }
-}
-
-/// Where orders can be cut in two messages, near the middle: what waits on its node has to come with what it waits for.
-fn cut(orders: &[Order]) -> Option<usize> {
-    let is_apart = |at: &usize| {
-        let (head, rest) = orders.split_at(*at);
-        let leads = |(key, task): &(Key, Task)| {
-            head.iter().any(|order| order.key.as_ref() == Some(key) && order.task == *task)
-        };
-        !rest.iter().any(|order| order.after.iter().any(leads))
-    };
-    let half = orders.len() / 2;
-    (half.max(1)..orders.len()).chain((1..half).rev()).find(is_apart)
 }
 
 /// Clean-ups that wait at once.

@@ -62,7 +62,8 @@ impl Failover {
     pub fn recall_absent(&mut self, stored: StoredAbsence) {
         if let Some(store_view) = stored.store_view {
             // In a later view this node may have seen them come back.
-            let is_current = |view: &View| store_view <= *view || self.mutation == Mutation::AbsenceTrusted;
+            let is_current =
+                |view: &View| store_view <= *view || self.member.mutation == Mutation::AbsenceTrusted;
             let facts = stored
                 .report
                 .as_ref()
@@ -70,7 +71,7 @@ impl Failover {
                 .filter(|(view, _)| is_current(view))
                 .unwrap_or_default()
                 .1;
-            self.book.recall_stored(store_view, facts, stored.off);
+            self.member.book.recall_stored(store_view, facts, stored.off);
         }
         self.absent.is_outdated |= stored.report.is_none();
         self.absent.last = stored.report;
@@ -78,12 +79,15 @@ impl Failover {
 
     /// The absent nodes that have shut down or were fenced, once after each change. Nothing waits for the write.
     pub fn changed_absence(&mut self) -> Option<StoredReport> {
-        if !self.book.is_whole() || !std::mem::take(&mut self.absent.is_outdated) {
+        if !self.member.book.is_whole() || !std::mem::take(&mut self.absent.is_outdated) {
             return None;
         }
-        let facts = self.book.ended_pages();
-        let report =
-            if facts.is_empty() { StoredReport::default() } else { StoredReport::new(self.view, facts) };
+        let facts = self.member.book.ended_pages();
+        let report = if facts.is_empty() {
+            StoredReport::default()
+        } else {
+            StoredReport::new(self.member.view, facts)
+        };
         (self.absent.last.replace(report.clone()).as_ref() != Some(&report)).then_some(report)
     }
 
@@ -92,12 +96,14 @@ impl Failover {
         let is_kept = |it: &Record| {
             it.failures().is_some() || it.failed.is_some() || it.untold.is_some() || it.promotion.is_some()
         };
-        let records = self.own.records.iter().filter(|(_, record)| is_kept(record));
-        let mut facts = self.book.saved_facts();
-        facts.extend(records.map(|(key, record)| Fact::Record(self.config.own, key.clone(), record.clone())));
+        let records = self.member.own.records.iter().filter(|(_, record)| is_kept(record));
+        let mut facts = self.member.book.saved_facts();
+        facts.extend(
+            records.map(|(key, record)| Fact::Record(self.member.config.own, key.clone(), record.clone())),
+        );
         SavedState {
-            report: StoredReport::new(self.view, facts),
-            crash_loops: self.crash_loops().map(Key::name).collect(),
+            report: StoredReport::new(self.member.view, facts),
+            crash_loops: self.member().crash_loops().map(Key::name).collect(),
         }
     }
 
@@ -106,14 +112,14 @@ impl Failover {
         let mut others = Vec::new();
         for fact in saved.report.read().unwrap_or_default().1 {
             match fact {
-                Fact::Record(slot, key, record) if slot == self.config.own => {
-                    self.own.records.entry(key).or_default().restore(&record);
+                Fact::Record(slot, key, record) if slot == self.member.config.own => {
+                    self.member.own.records.entry(key).or_default().restore(&record);
                 }
                 fact => others.push(fact),
             }
         }
-        self.book.recall_exact(others);
-        saved.crash_loops.iter().for_each(|name| self.own.crash_loops.restore(Key::of(name)));
+        self.member.book.recall_exact(others);
+        saved.crash_loops.iter().for_each(|name| self.member.own.crash_loops.restore(Key::of(name)));
     }
 }
 

@@ -11,8 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{Catalogue, Version};
 use super::codec::wire_struct;
+use super::member::Member;
+use super::memory::StatusSource;
 use super::wire::{Message, Order, STANDBY_PLANS};
-use super::{Act, Ended, Failover, Input, Key, Output, Timer, Told};
+use super::{Act, Ended, Input, Key, Output, Timer, Told};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Fence, Kind, Role};
 use crate::policy::plan::{Step, Task};
@@ -145,182 +147,189 @@ impl Takeovers {
         self.postponed = postponed;
         begun.into_iter().map(|start| (start.act.key.resource, start.holder)).collect()
     }
-}
 
-impl Failover {
     /// Each floating IP whose takeover is prepared, with the slot of its successor.
-    pub fn successors(&self) -> impl Iterator<Item = (&str, u8)> {
-        let plan = &self.takeovers.plan;
-        let successors = plan.successors.iter().filter(|_| plan.is_current && !self.is_over);
+    pub(super) fn current_successors(&self, member: &Member) -> impl Iterator<Item = (&str, u8)> {
+        let plan = &self.plan;
+        let successors = plan.successors.iter().filter(|_| plan.is_current && !member.is_over);
         successors.map(|(resource, slot)| (resource.as_str(), *slot))
     }
 
     /// A message other than a standby plan was delivered.
-    pub(super) fn end_standby_plan(&mut self) {
-        let takeovers = &mut self.takeovers;
-        takeovers.plan.deliveries += 1;
-        (takeovers.plan.is_current, takeovers.is_ending) = (false, false);
-        takeovers.outdate();
-        self.timers.cancel(Timer::Standby);
-        self.withdraw_starts();
+    pub(super) fn end_standby_plan(&mut self, member: &mut Member) {
+        self.plan.deliveries += 1;
+        (self.plan.is_current, self.is_ending) = (false, false);
+        self.outdate();
+        member.timers.cancel(Timer::Standby);
+        self.withdraw_starts(member);
     }
 
     /// Asks the supervisor to drop this node's prepared starts.
-    pub(super) fn withdraw_starts(&mut self) {
-        if std::mem::take(&mut self.takeovers.is_armed) {
-            self.outputs.push_back(Output::Withdraw { view: self.view });
+    pub(super) fn withdraw_starts(&mut self, member: &mut Member) {
+        if std::mem::take(&mut self.is_armed) {
+            member.outputs.push_back(Output::Withdraw { view: member.view });
         }
     }
 
     /// No standby plan is to be expected, so the addresses of the last one need not stay ready.
-    pub(super) fn drop_standby(&mut self) {
-        self.withdraw_starts();
-        self.outputs.push_back(Output::Prepare { view: self.view, starts: Vec::new() });
+    pub(super) fn drop_standby(&mut self, member: &mut Member) {
+        self.withdraw_starts(member);
+        member.outputs.push_back(Output::Prepare { view: member.view, starts: Vec::new() });
     }
 
     /// A successor has confirmed the end of the plan.
     pub(super) const fn disarm(&mut self, slot: u8) {
-        self.takeovers.plan.armed &= !(1 << slot);
+        self.plan.armed &= !(1 << slot);
     }
 
-    pub(super) fn take_standby_plan(&mut self, from: u8, plan: StandbyPlan) {
-        if from == self.config.own {
-            self.takeovers.sent = None;
+    pub(super) fn take_standby_plan(&mut self, member: &mut Member, from: u8, plan: StandbyPlan) {
+        if from == member.config.own {
+            self.sent = None;
         }
-        let state = &mut self.takeovers.plan;
+        let state = &mut self.plan;
         let is_fresh = plan.deliveries == state.deliveries;
-        if !is_fresh || state.armed != 0 || self.is_over || self.coordinator() != Some(from) {
+        if !is_fresh || state.armed != 0 || member.is_over || member.coordinator() != Some(from) {
             return;
         }
-        let own: Vec<&Successor> = plan.successors.iter().filter(|it| it.slot == self.config.own).collect();
-        let state = &mut self.takeovers.plan;
+        let own: Vec<&Successor> = plan.successors.iter().filter(|it| it.slot == member.config.own).collect();
+        let state = &mut self.plan;
         state.is_current = true;
         state.armed = plan.successors.iter().fold(0, |set, it| set | 1 << (it.slot & 63));
-        if self.config.is_witness() {
+        if member.config.is_witness() {
             return;
         }
         state.successors = plan.successors.iter().map(|it| (it.resource.clone(), it.slot)).collect();
         // A change of the configuration reaches each member in its own time.
         let catalogue =
-            self.catalogue.clone().filter(|it| it.version == plan.version && self.partial.is_none());
-        let starts = own.iter().map(|it| self.own.prepare(it, self.view, catalogue.as_deref()?));
+            member.catalogue.clone().filter(|it| it.version == plan.version && member.partial.is_none());
+        let starts = own.iter().map(|it| member.own.prepare(it, member.view, catalogue.as_deref()?));
         match starts.collect::<Option<Vec<PreparedStart>>>() {
             Some(starts) => {
-                self.takeovers.is_armed = !starts.is_empty();
-                self.outputs.push_back(Output::Prepare { view: self.view, starts });
+                self.is_armed = !starts.is_empty();
+                member.outputs.push_back(Output::Prepare { view: member.view, starts });
             }
-            None => self.submit(&Message::Withdrawn),
+            None => member.submit(&Message::Withdrawn),
         }
     }
 
     /// The supervisor has begun these starts. They must be in the next report, whatever has happened since they were prepared.
-    pub(super) fn taken_over(&mut self, starts: Vec<PreparedStart>) {
-        if self.mutation != Mutation::TakeoverUnreported {
-            starts.iter().for_each(|start| self.own.begin_prepared(start));
+    pub(super) fn taken_over(&mut self, member: &mut Member, starts: Vec<PreparedStart>) {
+        if member.mutation != Mutation::TakeoverUnreported {
+            starts.iter().for_each(|start| member.own.begin_prepared(start));
         }
-        self.takeovers.begun.extend(starts);
-    }
-
-    /// Logs the starts that a member has begun without an order.
-    pub(super) fn tell_takeover(&mut self, slot: u8, starts: Vec<(String, u8)>) {
-        for (resource, holder) in starts {
-            let holder = self.config.peers.get(&holder).map_or("its node", |peer| &peer.name);
-            let (key, reason) =
-                (Some(Key::of(&resource)), format!("{holder} is lost; the takeover was prepared"));
-            let told = Told::Ordered { slot, task: Task::Start, key, target: None, reason };
-            self.outputs.push_back(Output::Told(told));
-        }
+        self.begun.extend(starts);
     }
 
     /// The coordinator's part: ends a plan that is out of date, and makes the next one when the cluster is idle.
-    pub(super) fn plan_takeovers(&mut self, catalogue: &Catalogue, now_ns: u64) {
-        let Takeovers { plan, draft, sent, is_ending, .. } = &mut self.takeovers;
+    pub(super) fn plan_takeovers(
+        &mut self,
+        member: &mut Member,
+        source: StatusSource<'_>,
+        is_idle: bool,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) {
+        let Takeovers { plan, draft, sent, is_ending, .. } = &mut *self;
         if !draft.is_wanted || sent.is_some() {
             return;
         }
         if plan.armed != 0 {
             if plan.is_current && !std::mem::replace(is_ending, true) {
-                self.submit(&Message::Withdraw);
+                member.submit(&Message::Withdraw);
             }
             return;
         }
-        let is_read = !self.config.peers.keys().any(|slot| self.view.has(*slot) && self.cannot_read(*slot));
-        if self.protocol < STANDBY_PLANS || !self.quorate || !is_read || !self.desk.is_idle() {
+        let is_read =
+            !member.config.peers.keys().any(|slot| member.view.has(*slot) && member.cannot_read(*slot));
+        if member.protocol < STANDBY_PLANS || !member.quorate || !is_read || !is_idle {
             return;
         }
         if !catalogue.has_leased_address() {
-            self.takeovers.draft.is_wanted = false;
-        } else if std::mem::take(&mut self.takeovers.draft.is_due) {
-            self.extend_draft(catalogue, now_ns);
-        } else if !self.timers.is_set(Timer::Standby) {
-            self.timers.set(Timer::Standby, now_ns + QUIET_NS + pause_ns(catalogue));
+            self.draft.is_wanted = false;
+        } else if std::mem::take(&mut self.draft.is_due) {
+            self.extend_draft(member, source, catalogue, now_ns);
+        } else if !member.timers.is_set(Timer::Standby) {
+            member.timers.set(Timer::Standby, now_ns + QUIET_NS + pause_ns(catalogue));
         }
     }
 
     /// Plans for one more holder, or sends the plan if none is left.
-    fn extend_draft(&mut self, catalogue: &Catalogue, now_ns: u64) {
-        let Some(status) = self.status_by(catalogue, now_ns) else { return };
+    fn extend_draft(
+        &mut self,
+        member: &mut Member,
+        source: StatusSource<'_>,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) {
+        let Some(status) = source.status(member, catalogue, now_ns) else { return };
         let holds = |node: &str| {
             let mut instances = status.instances.iter();
             instances
                 .any(|it| it.node == node && it.role.is_active() && catalogue.is_leased_address(&it.resource))
         };
-        let open = self.view.members & !self.takeovers.draft.planned;
-        let next = self.config.peers.iter().find(|(slot, peer)| open >> **slot & 1 != 0 && holds(&peer.name));
+        let open = member.view.members & !self.draft.planned;
+        let next =
+            member.config.peers.iter().find(|(slot, peer)| open >> **slot & 1 != 0 && holds(&peer.name));
         if let Some((holder, _)) = next {
-            let found = self.successors_of(*holder, status, catalogue);
-            let draft = &mut self.takeovers.draft;
+            let found = successors_of(member, *holder, status, catalogue);
+            let draft = &mut self.draft;
             draft.planned |= 1 << holder;
             draft.successors.extend(found);
             draft.successors.truncate(SUCCESSORS_MAX);
-            return self.timers.set(Timer::Standby, now_ns + pause_ns(catalogue));
+            return member.timers.set(Timer::Standby, now_ns + pause_ns(catalogue));
         }
-        let successors = std::mem::take(&mut self.takeovers.draft).successors;
-        self.takeovers.sent = Some(successors.iter().map(|it| it.resource.clone()).collect());
-        let deliveries = self.takeovers.plan.deliveries;
-        self.submit(&Message::Standby(StandbyPlan { deliveries, version: catalogue.version, successors }));
+        let successors = std::mem::take(&mut self.draft).successors;
+        self.sent = Some(successors.iter().map(|it| it.resource.clone()).collect());
+        let deliveries = self.plan.deliveries;
+        member.submit(&Message::Standby(StandbyPlan { deliveries, version: catalogue.version, successors }));
     }
+}
 
-    /// The addresses that the policy starts at once if `holder` is lost.
-    fn successors_of(&self, holder: u8, mut status: Status, catalogue: &Catalogue) -> Vec<Successor> {
-        let peers = &self.config.peers;
-        let votes = |slots: u64| -> u64 {
-            peers
-                .iter()
-                .filter(|(slot, _)| slots >> **slot & 1 != 0)
-                .map(|(_, peer)| u64::from(peer.votes))
-                .sum()
-        };
-        let has_majority = 2 * votes(self.view.members & !(1 << holder)) > votes(u64::MAX);
-        let Some(name) = peers.get(&holder).map(|peer| &peer.name).filter(|_| has_majority) else {
-            return Vec::new();
-        };
-        for node in status.nodes.iter_mut().filter(|node| node.name == *name) {
-            (node.state, node.silent) = (NodeState::Unclean, false);
-            node.unreachable_ms = (catalogue.desired.longest_delay_ms() != 0).then_some(0);
-        }
-        let is_only_there = |resource: &str| {
-            let mut active =
-                status.instances.iter().filter(|it| it.resource == resource && it.role != Role::Stopped);
-            active.next().is_some_and(|it| it.node == *name && !it.unleased) && active.next().is_none()
-        };
-        let plan = crate::policy::plan(&catalogue.desired, &status);
-        let mut found: BTreeMap<u32, Successor> = BTreeMap::new();
-        for (number, Step { task, resource, node, after, .. }) in (0..).zip(&plan.steps) {
-            let slot = peers.iter().find(|(_, peer)| peer.name == *node).map(|(slot, _)| *slot);
-            // The addresses of a group follow one another on one node.
-            let is_next =
-                |slot: u8| after.iter().all(|first| found.get(first).is_some_and(|it| it.slot == slot));
-            if let (Task::Start, Some(resource), Some(slot)) = (task, resource, slot)
-                && catalogue.is_leased_address(resource)
-                && is_next(slot)
-                && is_only_there(resource)
-            {
-                found.insert(number, Successor { resource: resource.clone(), holder, slot });
-            }
-        }
-        found.into_values().collect()
+/// Logs the starts that a member has begun without an order.
+pub(super) fn tell_takeover(member: &mut Member, slot: u8, starts: Vec<(String, u8)>) {
+    for (resource, holder) in starts {
+        let holder = member.config.peers.get(&holder).map_or("its node", |peer| &peer.name);
+        let (key, reason) =
+            (Some(Key::of(&resource)), format!("{holder} is lost; the takeover was prepared"));
+        let told = Told::Ordered { slot, task: Task::Start, key, target: None, reason };
+        member.outputs.push_back(Output::Told(told));
     }
+}
+
+/// The addresses that the policy starts at once if `holder` is lost.
+fn successors_of(member: &Member, holder: u8, mut status: Status, catalogue: &Catalogue) -> Vec<Successor> {
+    let peers = &member.config.peers;
+    let votes = |slots: u64| -> u64 {
+        peers.iter().filter(|(slot, _)| slots >> **slot & 1 != 0).map(|(_, peer)| u64::from(peer.votes)).sum()
+    };
+    let has_majority = 2 * votes(member.view.members & !(1 << holder)) > votes(u64::MAX);
+    let Some(name) = peers.get(&holder).map(|peer| &peer.name).filter(|_| has_majority) else {
+        return Vec::new();
+    };
+    for node in status.nodes.iter_mut().filter(|node| node.name == *name) {
+        (node.state, node.silent) = (NodeState::Unclean, false);
+        node.unreachable_ms = (catalogue.desired.longest_delay_ms() != 0).then_some(0);
+    }
+    let is_only_there = |resource: &str| {
+        let mut active =
+            status.instances.iter().filter(|it| it.resource == resource && it.role != Role::Stopped);
+        active.next().is_some_and(|it| it.node == *name && !it.unleased) && active.next().is_none()
+    };
+    let plan = crate::policy::plan(&catalogue.desired, &status);
+    let mut found: BTreeMap<u32, Successor> = BTreeMap::new();
+    for (number, Step { task, resource, node, after, .. }) in (0..).zip(&plan.steps) {
+        let slot = peers.iter().find(|(_, peer)| peer.name == *node).map(|(slot, _)| *slot);
+        // The addresses of a group follow one another on one node.
+        let is_next = |slot: u8| after.iter().all(|first| found.get(first).is_some_and(|it| it.slot == slot));
+        if let (Task::Start, Some(resource), Some(slot)) = (task, resource, slot)
+            && catalogue.is_leased_address(resource)
+            && is_next(slot)
+            && is_only_there(resource)
+        {
+            found.insert(number, Successor { resource: resource.clone(), holder, slot });
+        }
+    }
+    found.into_values().collect()
 }
 
 fn pause_ns(catalogue: &Catalogue) -> u64 {

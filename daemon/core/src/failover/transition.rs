@@ -15,12 +15,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::book::News;
-use super::catalogue::{Catalogue, Version};
+use super::catalogue::Catalogue;
+use super::executor::{fence_failures, who_fences};
 use super::load::Load;
+use super::member::Member;
+use super::memory::StatusSource;
 use super::meta::{self, Meta};
 use super::record::{Key, action_of};
+use super::takeover::Takeovers;
 use super::wire::{Message, Order, Update};
-use super::{Failover, Output, Timer, Told};
+use super::{Output, Timer, Told};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Desired, Fence, Losses, NoQuorumPolicy, Role};
 use crate::policy::is_wish;
@@ -250,76 +254,81 @@ impl Desk {
         let transition = self.transition.as_ref();
         transition.is_some_and(|transition| !transition.items.is_empty() && transition.items.iter().all(done))
     }
-}
 
-impl Failover {
-    /// Plans and orders, if that is this node's part.
-    pub(super) fn coordinate(&mut self, now_ns: u64) {
-        let may =
-            (self.book.is_whole() || self.mutation == Mutation::PlannedEarly) && !self.config.is_witness();
-        let leads = may && !self.is_over && !self.is_undecided && self.coordinator() == Some(self.config.own);
-        // Whoever cannot read the last state plans again only once all know that, and nobody else can.
-        let is_known = self.cannot_read(self.config.own) == (self.own.traits.unread != Version::default());
-        let Some(catalogue) = self.catalogue.clone().filter(|_| leads && is_known) else { return };
-        // What another one could not read is on its way to this one, too.
-        let unread = self.book.nodes.iter().filter(|(slot, _)| self.view.has(**slot));
-        let unread = unread.map(|(_, node)| node.standing.traits.unread).max().unwrap_or_default();
-        if self.own.traits.unread == Version::default() && unread > catalogue.version {
-            return;
+    /// Makes a new plan if the last one is out of date, and orders what can be done.
+    pub(super) fn advance(
+        &mut self,
+        member: &mut Member,
+        source: StatusSource<'_>,
+        takeovers: &mut Takeovers,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) {
+        self.is_stale |= self.is_finished();
+        if !self.is_stale && self.is_outdated && !self.is_to_tell(false) {
+            self.is_stale =
+                !self.has_announced() || self.has_other_placement(member, source, catalogue, now_ns);
+            self.is_outdated = false;
         }
-        self.watch(&catalogue, now_ns);
-        self.remember(&catalogue, now_ns);
-        self.desk.is_stale |= self.desk.is_finished();
-        if !self.desk.is_stale && self.desk.is_outdated && !self.desk.is_to_tell(false) {
-            self.desk.is_stale = !self.desk.has_announced() || self.has_other_placement(&catalogue, now_ns);
-            self.desk.is_outdated = false;
-        }
-        if self.desk.is_stale {
-            if self.desk.is_to_tell(true) {
-                self.hand_out(&catalogue, true);
+        if self.is_stale {
+            if self.is_to_tell(true) {
+                self.hand_out(member, takeovers, catalogue, true);
             }
-            let is_answered = self.desk.sent.is_empty() && self.desk.hearing.is_empty();
-            if !is_answered || self.timers.is_set(Timer::Again) {
+            let is_answered = self.sent.is_empty() && self.hearing.is_empty();
+            if !is_answered || member.timers.is_set(Timer::Again) {
                 return;
             }
-            self.plan_anew(&catalogue, now_ns);
+            self.plan_anew(member, source, takeovers, catalogue, now_ns);
         }
-        self.hand_out(&catalogue, false);
-        self.plan_takeovers(&catalogue, now_ns);
+        self.hand_out(member, takeovers, catalogue, false);
+        takeovers.plan_takeovers(member, source, self.is_idle(), catalogue, now_ns);
     }
 
     /// A new plan would not end where the current one does.
-    fn has_other_placement(&self, catalogue: &Catalogue, now_ns: u64) -> bool {
-        let (Some(plan), Some(status)) = (self.desk.plan(), self.status_by(catalogue, now_ns)) else {
+    fn has_other_placement(
+        &self,
+        member: &Member,
+        source: StatusSource<'_>,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) -> bool {
+        let (Some(plan), Some(status)) = (self.plan(), source.status(member, catalogue, now_ns)) else {
             return true;
         };
         placement_of(plan) != placement_of(&crate::policy::plan(&catalogue.desired, &status))
     }
 
-    fn plan_anew(&mut self, catalogue: &Catalogue, now_ns: u64) {
-        let Some(status) = self.status_by(catalogue, now_ns) else { return };
+    fn plan_anew(
+        &mut self,
+        member: &mut Member,
+        source: StatusSource<'_>,
+        takeovers: &mut Takeovers,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) {
+        let Some(status) = source.status(member, catalogue, now_ns) else { return };
         let plan = crate::policy::plan(&catalogue.desired, &status);
-        (self.desk.is_stale, self.desk.is_outdated) = (false, false);
-        self.takeovers.outdate();
-        self.desk.rounds = if plan.is_idle() { 0 } else { self.desk.rounds + 1 };
-        if let Some(late) = self.desk.rounds.checked_sub(PLANS_FREE) {
+        (self.is_stale, self.is_outdated) = (false, false);
+        takeovers.outdate();
+        self.rounds = if plan.is_idle() { 0 } else { self.rounds + 1 };
+        if let Some(late) = self.rounds.checked_sub(PLANS_FREE) {
             let wait_ns = (AGAIN_NS.0 << late.min(16)).min(AGAIN_NS.1);
-            self.timers.set(Timer::Again, now_ns + wait_ns);
+            member.timers.set(Timer::Again, now_ns + wait_ns);
         }
-        self.timers.set(
+        member.timers.set(
             Timer::Recheck,
-            now_ns + 1_000_000_000 * next_change_s(&catalogue.desired, &status, &self.book.losses),
+            now_ns + 1_000_000_000 * next_change_s(&catalogue.desired, &status, &member.book.losses),
         );
         match plan.waits.iter().map(|wait| wait.remaining_ms).min() {
             Some(wait_ms) => {
-                self.timers.set(Timer::Grace, now_ns.saturating_add(wait_ms.saturating_mul(1_000_000)))
+                member.timers.set(Timer::Grace, now_ns.saturating_add(wait_ms.saturating_mul(1_000_000)))
             }
-            None => self.timers.cancel(Timer::Grace),
+            None => member.timers.cancel(Timer::Grace),
         }
-        self.tell_plan(&plan);
-        self.note_searched(catalogue, &plan, &status);
-        if self.quorate && plan.locks != self.book.locks.1 {
-            self.submit(&Message::Locks(plan.locks.clone()));
+        self.tell_plan(member, &plan);
+        note_searched(member, catalogue, &plan, &status);
+        if member.quorate && plan.locks != member.book.locks.1 {
+            member.submit(&Message::Locks(plan.locks.clone()));
         }
         // Where nobody is left to tell, all have heard.
         let untold = status.instances.iter().filter_map(|it| Some((it.resource.clone(), it.untold?)));
@@ -329,41 +338,27 @@ impl Failover {
                 step.task == Task::NotifyAfter(*action) && step.resource.as_ref() == Some(resource)
             })
         };
-        self.all_heard(untold.filter(|round| !is_said(round)).collect());
-        let mut items: Vec<Item> = plan.steps.iter().map(|step| self.item(step, catalogue)).collect();
+        self.all_heard(member, untold.filter(|round| !is_said(round)).collect());
+        let mut items: Vec<Item> = plan.steps.iter().map(|step| item(member, step, catalogue)).collect();
         skip_late_notices(&plan, &mut items);
         let metas = meta::of_plan(catalogue, &plan, &status);
         let unverified =
             status.instances.iter().filter(|it| it.unverified).map(|it| it.resource.clone()).collect();
-        let has_strays = self.book.nodes.values().any(|node| node.has_strays(catalogue));
-        self.desk.transition = Some(Transition { plan, items, metas, has_strays, unverified });
+        let has_strays = member.book.nodes.values().any(|node| node.has_strays(catalogue));
+        self.transition = Some(Transition { plan, items, metas, has_strays, unverified });
     }
 
     /// A grace period or a takeover delay is over. The plan for that does not wait for the backoff.
-    pub(super) fn end_wait(&mut self) {
-        self.desk.is_stale = true;
-        self.desk.progress();
-        self.timers.cancel(Timer::Again);
+    pub(super) fn end_wait(&mut self, member: &mut Member) {
+        self.is_stale = true;
+        self.progress();
+        member.timers.cancel(Timer::Again);
     }
 
-    /// A step as it is to begin with: what is under way already is waited for.
-    fn item(&self, step: &Step, catalogue: &Catalogue) -> Item {
-        let mut peers = self.config.peers.iter();
-        let slot = peers.find(|(_, peer)| peer.name == step.node).map(|(slot, _)| *slot);
-        let key = step.resource.as_deref().map(|resource| catalogue.key(resource, step.copy));
-        let node = slot.and_then(|slot| self.book.nodes.get(&slot));
-        let key = node.zip(key).map(|(node, key)| node.own_key(key, catalogue));
-        let record = node.and_then(|node| node.records.get(key.as_ref()?));
-        let is_sought =
-            step.task == Task::Probe && record.is_some_and(|it| it.in_flight == Some(Action::Monitor));
-        let progress = if step.in_flight || is_sought { Progress::Ordered } else { Progress::Waits };
-        Item { slot, key, progress }
-    }
-
-    fn tell_plan(&mut self, plan: &Plan) {
+    fn tell_plan(&mut self, member: &mut Member, plan: &Plan) {
         if !plan.is_idle() {
             let told = Told::Planned { steps: plan.steps.len(), remarks: plan.remarks.clone() };
-            self.outputs.push_back(Output::Told(told));
+            member.outputs.push_back(Output::Told(told));
         }
         let placed = |name: &str| plan.of(name).any(|placement| placement.node.is_some());
         let is_fault = |placement: &&Placement| !placed(&placement.resource) && !is_wish(&placement.reason);
@@ -371,38 +366,31 @@ impl Failover {
         let nowhere: BTreeMap<String, String> =
             nowhere.map(|placement| (placement.resource.clone(), placement.reason.clone())).collect();
         for (resource, reason) in &nowhere {
-            if self.desk.nowhere.get(resource) != Some(reason) {
+            if self.nowhere.get(resource) != Some(reason) {
                 let told = Told::Nowhere { resource: resource.clone(), reason: reason.clone() };
-                self.outputs.push_back(Output::Told(told));
+                member.outputs.push_back(Output::Told(told));
             }
         }
-        self.desk.nowhere = nowhere;
-    }
-
-    /// Where no probe is planned any more, everything is known. Who is to be fenced is not asked.
-    fn note_searched(&mut self, catalogue: &Catalogue, plan: &Plan, status: &Status) {
-        let is_open = |node: &str| {
-            let mut steps = plan.steps.iter().filter(|step| step.node == node);
-            steps.any(|step| matches!(step.task, Task::Probe | Task::Fence))
-        };
-        let done = status
-            .nodes
-            .iter()
-            .filter(|node| node.state == NodeState::Online && !node.probed && !is_open(&node.name));
-        let peers = &self.config.peers;
-        let slots = done.filter_map(|node| peers.iter().find(|(_, peer)| peer.name == node.name));
-        let slots = slots.fold(0, |slots, (slot, _)| slots | 1u64 << slot);
-        if slots != 0 {
-            self.submit(&Message::Searched { slots, foreign: catalogue.foreign });
-        }
+        self.nowhere = nowhere;
     }
 
     /// Orders all that can be done now, or only tells what was done.
-    fn hand_out(&mut self, catalogue: &Catalogue, only_tells: bool) {
-        let Some(mut transition) = self.desk.transition.take() else { return };
+    fn hand_out(
+        &mut self,
+        member: &mut Member,
+        takeovers: &Takeovers,
+        catalogue: &Catalogue,
+        only_tells: bool,
+    ) {
+        let Some(mut transition) = self.transition.take() else { return };
         let cluster = &catalogue.desired.cluster;
-        let mut load =
-            Load::of(self, cluster.batch_limit, cluster.node_action_limit, cluster.migration_limit);
+        let mut load = Load::of(
+            member,
+            &self.sent,
+            cluster.batch_limit,
+            cluster.node_action_limit,
+            cluster.migration_limit,
+        );
         // What leaves at once, and what nobody may begin before all have it.
         let (mut orders, mut safe_orders) = (Vec::new(), Vec::new());
         let mut leaving: BTreeMap<usize, (bool, usize)> = BTreeMap::new();
@@ -417,15 +405,18 @@ impl Failover {
             if action_of(step.task).is_some() && load.is_full(slot) {
                 continue;
             }
-            if transition.plan.is_deferred(step) && self.mutation != Mutation::FencedAtOnce {
+            if transition.plan.is_deferred(step) && member.mutation != Mutation::FencedAtOnce {
                 continue;
             }
             let Some(firsts) = transition.before(number, slot, &leaving) else { continue };
-            if step.task == Task::Fence && self.book.fencing.contains_key(&slot) {
+            if step.task == Task::Fence && member.book.fencing.contains_key(&slot) {
                 transition.items[number].progress = Progress::Ordered;
                 continue;
             }
-            let Some(mut order) = self.order_for(&transition, number, slot, catalogue) else { continue };
+            let Some(mut order) = self.order_for(member, takeovers, &transition, number, slot, catalogue)
+            else {
+                continue;
+            };
             order.after = firsts.iter().filter_map(|first| transition.name(*first)).collect();
             if order.after.iter().any(|(key, _)| catalogue.is_stray(key)) {
                 // There may be a second one, which only the next plan is shown.
@@ -446,28 +437,30 @@ impl Failover {
             }
         }
         let heard = transition.heard(leaving.keys().copied());
-        self.desk.transition = Some(transition);
+        self.transition = Some(transition);
         for (orders, safe) in [(orders, false), (safe_orders, true)] {
             for part in orders.chunks(ORDERS_MAX) {
-                self.order(part.to_vec(), safe);
+                member.order(part.to_vec(), safe);
             }
-            self.desk.sent.extend(orders);
+            self.sent.extend(orders);
         }
-        self.all_heard(heard);
+        self.all_heard(member, heard);
     }
 
     /// Says that all who had to hear of these deeds have been told. It counts once all members have it, and so the orders before it:
     /// whoever stood still may be the only one who hears himself.
-    fn all_heard(&mut self, rounds: BTreeSet<(String, Action)>) {
+    fn all_heard(&mut self, member: &mut Member, rounds: BTreeSet<(String, Action)>) {
         for (resource, action) in rounds {
-            self.submit_safe(&Message::Heard { resource: resource.clone(), action });
-            self.desk.hearing.push((resource, action));
+            member.submit_safe(&Message::Heard { resource: resource.clone(), action });
+            self.hearing.push((resource, action));
         }
     }
 
     /// The order for a step; none: it cannot be done now.
     fn order_for(
         &self,
+        member: &Member,
+        takeovers: &Takeovers,
         transition: &Transition,
         number: usize,
         slot: u8,
@@ -496,27 +489,27 @@ impl Failover {
         if step.task == Task::Fence {
             // Who never had quorum has nothing to end itself for; else nodes that boot one by one would never come
             // together.
-            let had_quorum = self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.had_quorum);
-            if !self.quorate && self.view.has(slot) && !had_quorum {
+            let had_quorum = member.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.had_quorum);
+            if !member.quorate && member.view.has(slot) && !had_quorum {
                 return None;
             }
-            let failures = self.fence_failures(slot);
+            let failures = fence_failures(member, slot);
             let may = failures < catalogue.desired.cluster.stonith_max_attempts.max(1)
-                || self.desk.once_more.get(&slot) == Some(&failures);
-            order.slot = self.who_fences(slot, &transition.plan).filter(|_| may)?;
+                || self.once_more.get(&slot) == Some(&failures);
+            order.slot = who_fences(member, slot, &transition.plan).filter(|_| may)?;
             return Some(order);
         }
         let is_early = match step.task {
             Task::Promote => !is_alone(transition, &order, catalogue),
             Task::Start | Task::Probe => {
-                transition.has_strays && self.waits_for_strays(transition, step, catalogue)
+                transition.has_strays && waits_for_strays(member, transition, step, catalogue)
             }
-            Task::Release => !self.is_empty(transition, slot),
+            Task::Release => !is_empty(member, transition, slot),
             _ => false,
         };
         let is_notice = matches!(step.task, Task::NotifyBefore(_) | Task::NotifyAfter(_));
-        let is_prepared = self.takeovers.blocks(&order) && self.mutation != Mutation::WithdrawalUnawaited;
-        if is_early || is_prepared || !is_notice && !self.may_move(transition, &order, catalogue) {
+        let is_prepared = takeovers.blocks(&order) && member.mutation != Mutation::WithdrawalUnawaited;
+        if is_early || is_prepared || !is_notice && !may_move(member, transition, &order, catalogue) {
             return None;
         }
         if step.task == Task::MigrateTo {
@@ -526,92 +519,83 @@ impl Failover {
             let mut steps = transition.items.iter().zip(&transition.plan.steps);
             order.target = steps.find(takes).and_then(|(item, _)| item.slot)?;
         }
-        self.view.has(slot).then_some(order)
+        member.view.has(slot).then_some(order)
     }
+}
 
-    /// Copies of another shape have to go first. A look does not wait for those that are left alone: no node could leave until then.
-    fn waits_for_strays(&self, transition: &Transition, step: &Step, catalogue: &Catalogue) -> bool {
-        let ends = |other: &Step| {
-            other.task == Task::Fence || other.task == Task::Stop && other.resource == step.resource
-        };
-        self.book.strays(step.resource.as_deref().unwrap_or_default(), catalogue).any(|slot| {
-            let mut steps = transition.items.iter().zip(&transition.plan.steps);
-            // Who has left in maintenance is not fenced.
-            let is_left = self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_released);
-            step.task == Task::Start && (self.view.has(slot) || is_left)
-                || steps.any(|(item, other)| item.slot == Some(slot) && ends(other))
-        })
+/// A step as it is to begin with: what is under way already is waited for.
+fn item(member: &Member, step: &Step, catalogue: &Catalogue) -> Item {
+    let mut peers = member.config.peers.iter();
+    let slot = peers.find(|(_, peer)| peer.name == step.node).map(|(slot, _)| *slot);
+    let key = step.resource.as_deref().map(|resource| catalogue.key(resource, step.copy));
+    let node = slot.and_then(|slot| member.book.nodes.get(&slot));
+    let key = node.zip(key).map(|(node, key)| node.own_key(key, catalogue));
+    let record = node.and_then(|node| node.records.get(key.as_ref()?));
+    let is_sought =
+        step.task == Task::Probe && record.is_some_and(|it| it.in_flight == Some(Action::Monitor));
+    let progress = if step.in_flight || is_sought { Progress::Ordered } else { Progress::Waits };
+    Item { slot, key, progress }
+}
+
+/// Where no probe is planned any more, everything is known. Who is to be fenced is not asked.
+fn note_searched(member: &mut Member, catalogue: &Catalogue, plan: &Plan, status: &Status) {
+    let is_open = |node: &str| {
+        let mut steps = plan.steps.iter().filter(|step| step.node == node);
+        steps.any(|step| matches!(step.task, Task::Probe | Task::Fence))
+    };
+    let done = status
+        .nodes
+        .iter()
+        .filter(|node| node.state == NodeState::Online && !node.probed && !is_open(&node.name));
+    let peers = &member.config.peers;
+    let slots = done.filter_map(|node| peers.iter().find(|(_, peer)| peer.name == node.name));
+    let slots = slots.fold(0, |slots, (slot, _)| slots | 1u64 << slot);
+    if slots != 0 {
+        member.submit(&Message::Searched { slots, foreign: catalogue.foreign });
     }
+}
 
-    /// Nothing is under way on a node that wants to leave, and everything was looked for there.
-    fn is_empty(&self, transition: &Transition, slot: u8) -> bool {
+/// Copies of another shape have to go first. A look does not wait for those that are left alone: no node could leave until then.
+fn waits_for_strays(member: &Member, transition: &Transition, step: &Step, catalogue: &Catalogue) -> bool {
+    let ends = |other: &Step| {
+        other.task == Task::Fence || other.task == Task::Stop && other.resource == step.resource
+    };
+    member.book.strays(step.resource.as_deref().unwrap_or_default(), catalogue).any(|slot| {
         let mut steps = transition.items.iter().zip(&transition.plan.steps);
-        let is_sought = steps.any(|(item, step)| {
-            step.task == Task::Probe && item.slot == Some(slot) && item.progress != Progress::Done
-        });
-        let node = self.book.nodes.get(&slot);
-        let is_busy = node.is_some_and(|node| node.records.values().any(|record| record.in_flight.is_some()));
-        !is_sought && !is_busy && !self.is_target(slot)
-    }
+        // Who has left in maintenance is not fenced.
+        let is_left = member.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_released);
+        step.task == Task::Start && (member.view.has(slot) || is_left)
+            || steps.any(|(item, other)| item.slot == Some(slot) && ends(other))
+    })
+}
 
-    /// Without quorum a resource stays as it is if it would have to start where it was not.
-    fn may_move(&self, transition: &Transition, order: &Order, catalogue: &Catalogue) -> bool {
-        if self.quorate || catalogue.desired.cluster.no_quorum_policy == NoQuorumPolicy::Ignore {
-            return true;
-        }
-        let Some(key) = &order.key else { return true };
-        let here = self.book.nodes.get(&order.slot);
-        if order.task == Task::Stop && here.is_some_and(|node| node.standing.traits.is_leaving) {
-            return true;
-        }
-        let record = |slot: u8| self.book.nodes.get(&slot)?.records.get(key);
-        let starts = transition.items.iter().zip(&transition.plan.steps).filter(|(item, step)| {
-            item.key.as_ref() == Some(key) && matches!(step.task, Task::Start | Task::MigrateFrom)
-        });
-        let mut places = starts.filter_map(|(item, _)| item.slot);
-        places.all(|slot| record(slot).is_some_and(|record| record.is_held))
-    }
+/// Nothing is under way on a node that wants to leave, and everything was looked for there.
+fn is_empty(member: &Member, transition: &Transition, slot: u8) -> bool {
+    let mut steps = transition.items.iter().zip(&transition.plan.steps);
+    let is_sought = steps.any(|(item, step)| {
+        step.task == Task::Probe && item.slot == Some(slot) && item.progress != Progress::Done
+    });
+    let node = member.book.nodes.get(&slot);
+    let is_busy = node.is_some_and(|node| node.records.values().any(|record| record.in_flight.is_some()));
+    !is_sought && !is_busy && !super::migration::is_target(member, slot)
+}
 
-    fn fence_failures(&self, slot: u8) -> u32 {
-        self.book.fence_failures.get(&slot).copied().unwrap_or(0)
+/// Without quorum a resource stays as it is if it would have to start where it was not.
+fn may_move(member: &Member, transition: &Transition, order: &Order, catalogue: &Catalogue) -> bool {
+    if member.quorate || catalogue.desired.cluster.no_quorum_policy == NoQuorumPolicy::Ignore {
+        return true;
     }
-
-    /// Who ends a node: of those that are well one after the other, for one may reach a device that another one does
-    /// not. A node without quorum, or without company, has to end itself. If all are to be ended, one is, by another
-    /// one, and then there is a new plan: nobody would be left otherwise.
-    fn who_fences(&self, slot: u8, plan: &Plan) -> Option<u8> {
-        let is_member = self.view.has(slot);
-        let peers =
-            self.config.peers.iter().filter(|(other, peer)| self.view.has(**other) && !peer.is_witness);
-        let others = peers.map(|(other, _)| *other);
-        let others: Vec<u8> = others.filter(|other| *other != slot && !self.is_aside(*other)).collect();
-        if is_member && (!self.quorate || others.is_empty()) {
-            return Some(slot);
-        }
-        let slot_of = |node: &str| self.config.peers.iter().find(|(_, peer)| peer.name == node);
-        let steps = plan.steps.iter().filter(|step| step.task == Task::Fence);
-        let condemned: Vec<u8> = steps.filter_map(|step| Some(*slot_of(&step.node)?.0)).collect();
-        let well: Vec<u8> = others.iter().copied().filter(|other| !condemned.contains(other)).collect();
-        let first = condemned.into_iter().find(|one| self.view.has(*one));
-        if well.is_empty() && (!self.quorate || is_member && first != Some(slot)) {
-            return None;
-        }
-        if self.is_left_to_watchdog(slot) {
-            return Some(slot);
-        }
-        let mut able = if well.is_empty() { others } else { well };
-        // Who has just started does not know the devices yet.
-        let knows =
-            |slot: &u8| self.book.versions.get(slot).is_some_and(|version| *version != Version::default());
-        if able.iter().any(knows) {
-            able.retain(knows);
-        }
-        // Nor does he know them who cannot read of them.
-        if able.iter().any(|slot| !self.cannot_read(*slot)) {
-            able.retain(|slot| !self.cannot_read(*slot));
-        }
-        able.get(self.fence_failures(slot) as usize % able.len().max(1)).copied()
+    let Some(key) = &order.key else { return true };
+    let here = member.book.nodes.get(&order.slot);
+    if order.task == Task::Stop && here.is_some_and(|node| node.standing.traits.is_leaving) {
+        return true;
     }
+    let record = |slot: u8| member.book.nodes.get(&slot)?.records.get(key);
+    let starts = transition.items.iter().zip(&transition.plan.steps).filter(|(item, step)| {
+        item.key.as_ref() == Some(key) && matches!(step.task, Task::Start | Task::MigrateFrom)
+    });
+    let mut places = starts.filter_map(|(item, _)| item.slot);
+    places.all(|slot| record(slot).is_some_and(|record| record.is_held))
 }
 
 /// Where a plan ends, without instance numbers: those of anonymous clones differ between plans.

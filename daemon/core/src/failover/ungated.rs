@@ -3,25 +3,23 @@
 //! The survivor rule rests on the peer's kernel, which reports that its gates are closed. An agent's or systemd's resource has no
 //! gate and runs on. With fencing the peer is fenced first. Without, the resource waits until the peer is back or confirmed off.
 
-use super::Failover;
+use super::member::Member;
 use crate::policy::desired::{NoQuorumPolicy, Properties};
 use crate::policy::status::{NodeState, Status};
 
-impl Failover {
-    pub(super) fn block_ungated(&self, status: &mut Status, cluster: &Properties) {
-        let accepts_doubles =
-            cluster.availability_first == Some(true) || cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
-        let is_of_two = self.config.peers.values().filter(|peer| peer.votes > 0).count() == 2;
-        if !self.has_survivor || !is_of_two || cluster.stonith_enabled || accepts_doubles {
-            return;
-        }
-        for (slot, peer) in self.config.peers.iter().filter(|(_, peer)| peer.votes > 0) {
-            let is_lost = |state: NodeState| matches!(state, NodeState::Unclean | NodeState::Unseen);
-            let node =
-                status.nodes.iter_mut().find(|it| it.name == peer.name && is_lost(it.state) && !it.released);
-            if let (Some(node), Some(page)) = (node, self.book.nodes.get(slot)) {
-                (node.state, node.left_blocked, node.probed) = (NodeState::Unclean, true, !page.is_hearsay());
-            }
+pub(super) fn block_ungated(member: &Member, status: &mut Status, cluster: &Properties) {
+    let accepts_doubles =
+        cluster.availability_first == Some(true) || cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
+    let is_of_two = member.config.peers.values().filter(|peer| peer.votes > 0).count() == 2;
+    if !member.has_survivor || !is_of_two || cluster.stonith_enabled || accepts_doubles {
+        return;
+    }
+    for (slot, peer) in member.config.peers.iter().filter(|(_, peer)| peer.votes > 0) {
+        let is_lost = |state: NodeState| matches!(state, NodeState::Unclean | NodeState::Unseen);
+        let node =
+            status.nodes.iter_mut().find(|it| it.name == peer.name && is_lost(it.state) && !it.released);
+        if let (Some(node), Some(page)) = (node, member.book.nodes.get(slot)) {
+            (node.state, node.left_blocked, node.probed) = (NodeState::Unclean, true, !page.is_hearsay());
         }
     }
 }

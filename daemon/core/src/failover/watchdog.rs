@@ -15,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringbeat_common::view::View;
 
 use super::catalogue::Catalogue;
-use super::record::Record;
-use super::wire::{Fact, GRACE, Message, STARVING};
-use super::{Failover, Key, Peer, Timer};
+use super::member::Member;
+use super::wire::{Fact, GRACE, Message};
+use super::{Peer, Timer};
 use crate::mutation::Mutation;
 use crate::policy::REJOIN_MS;
-use crate::policy::desired::{Fence, Properties};
+use crate::policy::desired::Properties;
 
 /// For what is between a lease that runs out and a machine that is off, beside the timeout, in ns.
 const MARGIN_NS: u64 = 500_000_000;
@@ -70,6 +70,61 @@ impl Watch {
             self.since.entry(*slot).or_insert(over_ns);
         }
     }
+
+    /// Completes a report with what a coordinator must know to wait long enough. An older one knows no extension, so a lost node that may
+    /// be using one is reported to it as not armed.
+    pub(super) fn add_watchdog_facts(&mut self, member: &Member, facts: &mut Vec<Fact>) {
+        let watch = &mut *self;
+        if member.protocol >= GRACE {
+            watch.last_extended = member.view;
+            facts.extend(
+                (watch.timeout_ms != 0).then_some(Fact::Watchdog(watch.timeout_ms, watch.extension_ms)),
+            );
+            return;
+        }
+        for fact in facts.iter_mut().filter(|_| watch.extension_ms != 0) {
+            if let Fact::Node(slot, standing) = fact
+                && !member.view.has(*slot)
+                && standing.seen <= watch.last_extended
+            {
+                standing.traits.is_armed = false;
+            }
+        }
+    }
+
+    /// The coordinator's part: tells whose end has come, or waits for it.
+    pub(super) fn watch(&mut self, member: &mut Member, catalogue: &Catalogue, now_ns: u64) {
+        let timeout_ms = catalogue.desired.cluster.stonith_watchdog_timeout_ms;
+        if timeout_ms == 0 || !member.quorate {
+            return;
+        }
+        let extension_ms =
+            if member.mutation == Mutation::ExtensionUnawaited { 0 } else { self.extension_ms };
+        let longest_ms = timeout_ms.max(self.timeout_ms).saturating_add(extension_ms);
+        let wait_ns = longer(longest_ms.saturating_mul(1_000_000)).saturating_add(MARGIN_NS);
+        let mut next_ns: Option<u64> = None;
+        for (slot, since_ns) in self.since.clone() {
+            let Some(node) = member.book.nodes.get(&slot).filter(|_| !self.told.contains(&slot)) else {
+                continue;
+            };
+            let is_armed = node.standing.traits.is_armed || member.mutation == Mutation::UnarmedCounts;
+            if !is_armed || node.is_clean() || node.is_doubtful() {
+                continue;
+            }
+            let due_ns = since_ns.saturating_add(wait_ns);
+            if due_ns <= now_ns {
+                self.told.insert(slot);
+                let reason = "its watchdog has ended it".to_string();
+                member.submit(&Message::Fenced { slot, began: member.view, is_dead: true, reason });
+            } else {
+                next_ns = Some(next_ns.map_or(due_ns, |next_ns| next_ns.min(due_ns)));
+            }
+        }
+        match next_ns {
+            Some(next_ns) => member.timers.set(Timer::Watchdog, next_ns),
+            None => member.timers.cancel(Timer::Watchdog),
+        }
+    }
 }
 
 /// What a node sets its device to for a `stonith_watchdog_timeout_ms`, in seconds: half of it. Linux feeds a watchdog once more when it is
@@ -83,7 +138,7 @@ pub const WATCHDOG_FEEDS: u64 = 5;
 
 /// How long a node feeds its watchdog without a lease, in ms: what the device's timeout lacks to cover the grace period and the
 /// node's return. The last feeding may have been one interval earlier.
-fn extension_ms(cluster: &Properties) -> u64 {
+pub(super) fn extension_ms(cluster: &Properties) -> u64 {
     if cluster.stonith_watchdog_timeout_ms == 0 || cluster.grace_period_ms == 0 {
         return 0;
     }
@@ -99,106 +154,4 @@ pub fn is_watchdog_extended(leased_ns: Option<u64>, extension_ms: u64, now_ns: u
 /// What another clock may take for this time.
 fn longer(time_ns: u64) -> u64 {
     time_ns.saturating_add(time_ns / 4)
-}
-
-impl Failover {
-    /// How long this node may feed its watchdog after its lease has run out, in ms. 0 beside an older build, which would not wait for it.
-    pub fn watchdog_extension_ms(&self) -> u64 {
-        let known =
-            self.catalogue.as_ref().filter(|_| !self.absences.has_old_member && self.partial.is_none());
-        known.map_or(0, |known| extension_ms(&known.desired.cluster))
-    }
-
-    /// Two nodes have all votes, in equal parts. Neither keeps its lease without the other, so watchdogs would reset both.
-    pub fn is_even_pair(&self) -> bool {
-        let votes: Vec<u32> = self.config.peers.values().map(|it| it.votes).filter(|it| *it != 0).collect();
-        matches!(votes[..], [one, other] if one == other)
-    }
-
-    /// Completes a report with what a coordinator must know to wait long enough. An older one knows no extension, so a lost node that may
-    /// be using one is reported to it as not armed.
-    pub(super) fn add_watchdog_facts(&mut self, facts: &mut Vec<Fact>) {
-        let watch = &mut self.watch;
-        if self.protocol >= GRACE {
-            watch.last_extended = self.view;
-            facts.extend(
-                (watch.timeout_ms != 0).then_some(Fact::Watchdog(watch.timeout_ms, watch.extension_ms)),
-            );
-            return;
-        }
-        for fact in facts.iter_mut().filter(|_| watch.extension_ms != 0) {
-            if let Fact::Node(slot, standing) = fact
-                && !self.view.has(*slot)
-                && standing.seen <= watch.last_extended
-            {
-                standing.traits.is_armed = false;
-            }
-        }
-    }
-
-    /// Something may run on this node that fencing keeps single, whether it was started here or not: what migrates comes by the
-    /// action of another node, and a monitor may find what somebody has started by hand. Without a lease the watchdog must starve then.
-    pub fn needs_fencing(&self) -> bool {
-        let known = self.known();
-        // This runs after every input. Both maps are sorted by name, so one pass replaces a lookup for each resource.
-        let mut configured = known.iter().flat_map(|known| known.fences()).peekable();
-        let needs = |(key, record): (&Key, &Record)| {
-            while configured.next_if(|(name, _)| *name < key.resource.as_str()).is_some() {}
-            let fence = configured.peek().filter(|(name, _)| *name == key.resource).map(|(_, fence)| *fence);
-            match fence.or_else(|| self.own.fence(key)) {
-                Some(Fence::Required) => true,
-                // What was started without a lease stays so, whatever is wanted by now.
-                Some(Fence::Lease) => record.is_unleased,
-                Some(Fence::None) | None => false,
-            }
-        };
-        let mut active = self.own.records.iter().filter(|(_, record)| record.is_active());
-        self.mutation != Mutation::GuestsUnwatched && active.any(needs)
-    }
-
-    /// A member that no device can turn off is fenced by its own watchdog. The others then wait for it as for any lost node.
-    pub(super) fn is_left_to_watchdog(&self, slot: u8) -> bool {
-        let (Some(known), Some(peer)) = (self.known(), self.config.peers.get(&slot)) else { return false };
-        let is_armed = self.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_armed);
-        is_armed
-            && self.protocol >= STARVING
-            && self.quorate
-            && self.view.has(slot)
-            && known.desired.cluster.stonith_watchdog_timeout_ms != 0
-            && known.desired.fence_levels(&peer.name).is_empty()
-    }
-
-    /// The coordinator's part: tells whose end has come, or waits for it.
-    pub(super) fn watch(&mut self, catalogue: &Catalogue, now_ns: u64) {
-        let timeout_ms = catalogue.desired.cluster.stonith_watchdog_timeout_ms;
-        if timeout_ms == 0 || !self.quorate {
-            return;
-        }
-        let extension_ms =
-            if self.mutation == Mutation::ExtensionUnawaited { 0 } else { self.watch.extension_ms };
-        let longest_ms = timeout_ms.max(self.watch.timeout_ms).saturating_add(extension_ms);
-        let wait_ns = longer(longest_ms.saturating_mul(1_000_000)).saturating_add(MARGIN_NS);
-        let mut next_ns: Option<u64> = None;
-        for (slot, since_ns) in self.watch.since.clone() {
-            let Some(node) = self.book.nodes.get(&slot).filter(|_| !self.watch.told.contains(&slot)) else {
-                continue;
-            };
-            let is_armed = node.standing.traits.is_armed || self.mutation == Mutation::UnarmedCounts;
-            if !is_armed || node.is_clean() || node.is_doubtful() {
-                continue;
-            }
-            let due_ns = since_ns.saturating_add(wait_ns);
-            if due_ns <= now_ns {
-                self.watch.told.insert(slot);
-                let reason = "its watchdog has ended it".to_string();
-                self.submit(&Message::Fenced { slot, began: self.view, is_dead: true, reason });
-            } else {
-                next_ns = Some(next_ns.map_or(due_ns, |next_ns| next_ns.min(due_ns)));
-            }
-        }
-        match next_ns {
-            Some(next_ns) => self.timers.set(Timer::Watchdog, next_ns),
-            None => self.timers.cancel(Timer::Watchdog),
-        }
-    }
 }

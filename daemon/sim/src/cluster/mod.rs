@@ -14,7 +14,7 @@ use crate::invariants::Broken;
 use crate::runner::{setting, shrink_by, shrink_list, sweep};
 use crate::splitmix::SplitMix;
 use crate::table::Functions;
-use crate::world::plan::{Fault, MS, Plan};
+use crate::world::plan::{Fault, ListChange, MS, Plan};
 use crate::world::story::Story;
 use crate::world::{Counts, World};
 
@@ -26,6 +26,8 @@ const LASTING_PERMILLE: u64 = 50;
 const CHANGES_PERMILLE: u64 = 200;
 /// Of a thousand other histories, those in which all nodes reload.
 const RELOADS_PERMILLE: u64 = 300;
+/// Of a thousand reloads, those that add or remove a node.
+const LIST_CHANGES_PERMILLE: u64 = 400;
 
 /// What a series has met.
 #[derive(Debug, Default)]
@@ -100,6 +102,9 @@ fn plan_of(seed: u64) -> (Plan, SplitMix) {
         plan.change_votes(&mut turns);
     } else if lasting.is_none() && turns.permille(setting("RINGBEAT_RELOADS").unwrap_or(RELOADS_PERMILLE)) {
         plan.reload(&mut turns);
+        if plan.nodes > 2 && turns.permille(LIST_CHANGES_PERMILLE) {
+            plan.change_list([ListChange::Adds, ListChange::Removes][turns.index(2)]);
+        }
     }
     (plan, dice)
 }
@@ -113,7 +118,7 @@ fn shrink(seed: u64, promise: &str) -> String {
     let simpler: [fn(&mut Plan); 10] = [
         |plan| plan.lasting = None,
         |plan| {
-            (plan.next, plan.reloaded) = (None, None);
+            (plan.next, plan.reloaded, plan.list_change) = (None, None, None);
             plan.faults.retain(|(_, _, what)| !matches!(what, Fault::Configure(_) | Fault::Reload(_)));
         },
         |plan| plan.loss_permille = 0,

@@ -35,6 +35,7 @@ fn moving(plan: &mut Plan) {
     (plan.votes, plan.drift, plan.slow_permille) = (vec![1; 3], 110_000, 0);
     (plan.loss_permille, plan.late_permille, plan.talk_ns) = (0, 200, 20 * MS);
     plan.faults = (0..5).map(|at| ((40 + 70 * at) * MS, 30 * MS, Fault::Parted(0b001))).collect();
+    plan.list_change = None;
     (plan.trouble_ns, plan.lasting, plan.next, plan.reloaded) = (400 * MS, None, None, None);
 }
 

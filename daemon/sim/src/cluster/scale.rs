@@ -71,6 +71,7 @@ fn quiet(nodes: u8, faults: Vec<(u64, u64, Fault)>) -> Plan {
         next: None,
         next_rule: Rule::default(),
         reloaded: None,
+        list_change: None,
     }
 }
 

@@ -152,7 +152,10 @@ impl World {
         for slot in 0..self.plan.nodes {
             let node = &mut self.nodes[usize::from(slot)];
             // Who missed it gets it now.
-            if self.plan.reloaded.is_some() {
+            if !self.plan.lists(slot, true) {
+                self.dies(slot, latch::GONE);
+                self.in_force.retain(|fault| self.plan.faults[*fault].2.kind().1 != Some(slot));
+            } else if self.plan.reloaded.is_some() {
                 self.reload(slot);
             } else if self.plan.next.is_some()
                 && !std::mem::replace(&mut node.disk.is_next, true)

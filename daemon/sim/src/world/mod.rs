@@ -393,10 +393,11 @@ impl World {
 
     /// Why all is not well.
     pub(crate) fn apart(&self) -> Option<String> {
-        let all = (1u128 << self.plan.nodes) as u64;
-        let all = all.wrapping_sub(1);
+        let all = (0..self.plan.nodes)
+            .filter(|slot| self.plan.lists(*slot, true))
+            .fold(0, |set, slot| set | 1 << slot);
         let is_torn = self.plan.lasting.is_some();
-        for (slot, node) in self.nodes.iter().enumerate() {
+        for (slot, node) in self.nodes.iter().enumerate().filter(|(slot, _)| all >> slot & 1 == 1) {
             let (view, installed) = (node.ring().view(), node.membership().installed().view);
             let is_shared =
                 bits(view.members).all(|peer| self.nodes[usize::from(peer)].ring().view() == view);

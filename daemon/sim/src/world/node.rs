@@ -192,7 +192,8 @@ pub(crate) fn supervisor_config(
         rule: plan.rule(),
         has_parted,
     });
-    let (peers, config_version): (Vec<u8>, u64) = ((0..plan.nodes).collect(), present.config().into());
+    let (peers, config_version): (Vec<u8>, u64) =
+        (present.votes().iter().map(|it| it.0).collect(), present.config().into());
     let is_next = config_version == 2;
     let (links, addresses) = (plan.link_times(is_next), plan.addresses(is_next));
     let resources = |count: usize| vec![ResourceConfig { failback: plan.failback }; count];
@@ -265,10 +266,11 @@ impl World {
             1000 * MS + self.dice.within(0, 1 << 42),
             self.plan.rate(&mut self.dice),
         );
+        let is_added = !self.plan.lists(slot, false);
         let disk = Disk {
             ceiling: 0,
-            record: self.plan.first_record(),
-            is_next: false,
+            record: if is_added { Record::default() } else { self.plan.first_record() },
+            is_next: is_added,
             life: 1,
             absent: StoredReport::default(),
             recovery: RecoveryMark::default(),

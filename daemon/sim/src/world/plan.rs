@@ -133,6 +133,17 @@ pub(crate) struct Plan {
     pub(crate) next_rule: Rule,
     /// The interval and the addresses of the next configuration, if it is reloaded. The first has the addresses `0..resources`.
     pub(crate) reloaded: Option<(u64, Vec<u8>)>,
+    /// The last node is in only one of the two configurations.
+    pub(crate) list_change: Option<ListChange>,
+}
+
+/// What the next configuration does with the last node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ListChange {
+    /// That node has the next configuration from its first start.
+    Adds,
+    /// That node never gets it, and is stopped for good when the trouble ends.
+    Removes,
 }
 
 impl Plan {
@@ -184,6 +195,7 @@ impl Plan {
             next: None,
             next_rule: Rule::default(),
             reloaded: None,
+            list_change: None,
         }
     }
 
@@ -239,6 +251,24 @@ impl Plan {
         self.reloaded = Some((interval_ns, addresses));
     }
 
+    /// Turns a reload into one that adds or removes the last node.
+    pub(crate) fn change_list(&mut self, change: ListChange) {
+        let (last, mut next) = (usize::from(self.nodes - 1), vec![1; self.nodes.into()]);
+        self.votes.fill(1);
+        let without = if change == ListChange::Adds { &mut self.votes } else { &mut next };
+        without[last] = 0;
+        // A new cluster waits for all its nodes, and refuses this change until then.
+        self.faults.iter_mut().for_each(|(at_ns, ..)| *at_ns += 200 * MS);
+        (self.trouble_ns, self.slow_permille) = (self.trouble_ns + 200 * MS, 0);
+        (self.next, self.next_rule, self.list_change) = (Some(next), self.rule(), Some(change));
+    }
+
+    /// Whether the first or the next configuration has a node.
+    pub(crate) fn lists(&self, slot: u8, is_next: bool) -> bool {
+        let omission = if is_next { ListChange::Removes } else { ListChange::Adds };
+        slot != self.nodes - 1 || self.list_change != Some(omission)
+    }
+
     /// The list of the first configuration, or of the next one.
     pub(crate) fn addresses(&self, is_next: bool) -> Vec<u8> {
         self.reloaded
@@ -273,7 +303,9 @@ impl Plan {
             Some(next) if is_next => (next, self.next_rule.clone(), 2),
             _ => (&self.votes, self.rule(), 1),
         };
-        Electorate::new((0..).zip(votes.iter().copied())).under(&rule).of(version)
+        Electorate::new((0..).zip(votes.iter().copied()).filter(|(slot, _)| self.lists(*slot, is_next)))
+            .under(&rule)
+            .of(version)
     }
 
     /// What the disks have in the beginning.

@@ -40,7 +40,11 @@ impl World {
             node.daemon.programs.programs.values().any(|program| program.back < program.sent)
                 || log.own() < log.sent()
         };
-        Some(format!("messages of programs on {} have not come back", self.nodes.iter().position(waits)?))
+        let mut listed = (0..self.plan.nodes).filter(|slot| self.plan.lists(*slot, true));
+        Some(format!(
+            "messages of programs on {} have not come back",
+            listed.find(|slot| waits(&self.nodes[usize::from(*slot)]))?
+        ))
     }
 
     pub(crate) fn talk(&mut self) {

@@ -12,7 +12,7 @@ impl World {
     /// An administrator repeats the command until it succeeds.
     pub(crate) fn reload(&mut self, slot: u8) {
         let (now_ns, node) = (self.local_ns(slot), &self.nodes[usize::from(slot)]);
-        if node.disk.is_next {
+        if node.disk.is_next || !self.plan.lists(slot, true) {
             return;
         }
         let is_able = node.is_alive && !self.stands_still(slot) && self.disk_waits(slot).is_none();

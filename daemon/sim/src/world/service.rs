@@ -142,7 +142,9 @@ impl World {
         if is_disturbed || self.nodes.iter().any(|node| node.is_alive && node.daemon.writes > 0) {
             return false;
         }
-        let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive;
+        // A node that only one configuration has may be left out.
+        let is_listed = |slot: u8| self.plan.lists(slot, false) && self.plan.lists(slot, true);
+        let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive && is_listed(*slot);
         let alive = (0..self.plan.nodes).filter(lives).fold(0u64, |set, slot| set | 1 << slot);
         bits(alive).any(|slot| {
             let hears = |one: u8| {

@@ -325,6 +325,7 @@ pub(crate) fn plan(dice: &mut SplitMix) -> Plan {
         next: None,
         next_rule: Rule::default(),
         reloaded: None,
+        list_change: None,
         lasting: None,
     }
 }

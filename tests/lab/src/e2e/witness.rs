@@ -51,6 +51,8 @@ fn small(ctx: &mut Ctx) -> Result<()> {
     let longest = |run| state::text(run).repeat(15) + &state::text(run)[..19 * 3000] + WEB + BROKEN;
     // Then the text is there twice: as it was brought, and with the notes.
     let is_noted = || {
+        // Failures that keep coming are persisted after ever longer pauses. Any cleanup ends the pause.
+        client(&n1)?.cleanup(Some("web"), None)?;
         let state = client(&n1)?.state(None)?;
         Ok(state.written != state.version)
     };

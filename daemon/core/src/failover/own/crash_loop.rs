@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::failover::Failover;
+use crate::failover::Member;
 use crate::failover::record::{Ended, Key, Record};
 use crate::policy::desired::{Kind, Moment, Resource};
 
@@ -72,7 +72,7 @@ impl CrashLoops {
     }
 }
 
-impl Failover {
+impl Member {
     /// Resources that are kept from this node because they ran here, failed, and did not come up again.
     pub fn crash_loops(&self) -> impl Iterator<Item = &Key> {
         let starts = &self.own.crash_loops.starts;

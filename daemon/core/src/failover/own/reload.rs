@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Own, UNKNOWN};
-use crate::failover::Failover;
+use crate::failover::Member;
 use crate::failover::catalogue::{Catalogue, Version, digest_of};
 use crate::failover::record::Key;
 use crate::failover::wire::{Message, Terms};
@@ -40,7 +40,7 @@ impl Own {
     }
 }
 
-impl Failover {
+impl Member {
     /// The parameters that running resources can reload, by node and resource.
     pub fn reloadable(&self) -> BTreeMap<String, BTreeMap<String, Vec<String>>> {
         let mut all: BTreeMap<String, BTreeMap<String, Vec<String>>> = BTreeMap::new();
@@ -57,7 +57,7 @@ impl Failover {
 
 impl Status {
     /// Marks what runs as the coordinator will once `after` has replaced `before`: to be restarted, or to be reloaded.
-    /// `reloadable` is [`Failover::reloadable`].
+    /// `reloadable` is [`Member::reloadable`].
     pub fn mark_changed(
         &mut self,
         (before, after): (&Desired, &Desired),

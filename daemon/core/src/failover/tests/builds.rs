@@ -31,7 +31,7 @@ fn who_cannot_read_the_state_gives_away_what_it_has_and_the_next_one_coordinates
     let second = format!("{WEB}{DUMMY}");
     (0..3).for_each(|slot| cluster.change(slot, 2, &second, slot != 0));
     cluster.turn();
-    assert_eq!(cluster.coordinator().coordinator(), Some(1));
+    assert_eq!(cluster.coordinator().member().coordinator(), Some(1));
     assert!(cluster.node("n0").outdated);
     let tasks = cluster.tasks();
     assert!(tasks.contains(&(0, Task::Stop)) && !tasks.contains(&(0, Task::Start)), "{tasks:?}");
@@ -42,7 +42,7 @@ fn who_cannot_read_the_state_gives_away_what_it_has_and_the_next_one_coordinates
     cluster.change(0, 4, &second, true);
     cluster.turn();
     assert!(!cluster.node("n0").outdated);
-    assert_eq!(cluster.coordinator().coordinator(), Some(0));
+    assert_eq!(cluster.coordinator().member().coordinator(), Some(0));
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn where_nobody_can_read_it_all_go_on_by_the_one_before() {
     cluster.run();
     (0..3).for_each(|slot| cluster.change(slot, 2, DUMMY, false));
     cluster.turn();
-    assert_eq!((cluster.coordinator().coordinator(), cluster.node("n0").outdated), (Some(0), false));
+    assert_eq!((cluster.coordinator().member().coordinator(), cluster.node("n0").outdated), (Some(0), false));
     assert!(cluster.begun.is_empty(), "{:?}", cluster.begun);
     cluster.view(0b110);
     assert_eq!(cluster.tasks(), [(1, Task::Start)]);

@@ -2,7 +2,7 @@
 
 use super::single::commit;
 use super::{Cluster, WEB};
-use crate::failover::{Ended, Failover, Input, Key};
+use crate::failover::{Ended, Input, Key};
 use crate::policy::plan::Task;
 
 /// Two nodes, of which the first one has run a service with this `on_fail`.
@@ -51,7 +51,7 @@ fn what_dies_unmanaged_is_mended_once_it_is_managed() {
 fn a_node_knows_that_somebody_works_on_it() {
     let mut cluster = Cluster::new(2, WEB);
     let maintained = |cluster: &Cluster| -> Vec<bool> {
-        cluster.machines.iter().flatten().map(Failover::is_maintained).collect()
+        cluster.machines.iter().flatten().map(|it| it.member().is_maintained()).collect()
     };
     assert_eq!(maintained(&cluster), [false, false]);
     commit(&mut cluster, &[0, 1], 2, &format!("{WEB}[[node]]\nname = \"n1\"\nmaintenance = true\n"));

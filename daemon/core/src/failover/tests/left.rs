@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::single::{address, commit};
 use super::{Cluster, DUMMY, WEB};
-use crate::failover::{Ended, Failover, Input, Key};
+use crate::failover::{Ended, Input, Key};
 use crate::policy::desired::Desired;
 use crate::policy::plan::Task;
 
@@ -127,7 +127,8 @@ fn who_does_not_know_the_devices_yet_fences_nobody() {
 /// Until then it may run something that needs fencing, and its watchdog has to know.
 #[test]
 fn a_new_daemon_is_searched_once_its_probes_have_ended() {
-    let is_searched = |cluster: &Cluster| cluster.machines[0].as_ref().is_some_and(Failover::is_searched);
+    let is_searched =
+        |cluster: &Cluster| cluster.machines[0].as_ref().is_some_and(|it| it.member().is_searched());
     let mut cluster = Cluster::new(3, DUMMY);
     cluster.run();
     assert!(is_searched(&cluster));
@@ -149,7 +150,7 @@ fn an_agent_is_asked_before_what_was_left_counts() {
     commit(&mut cluster, &[1], 1, DUMMY);
     cluster.view(0b11);
     assert_eq!(cluster.tasks(), [], "the one that runs is left alone");
-    assert!(!cluster.machines[1].as_ref().is_some_and(Failover::needs_fencing));
+    assert!(!cluster.machines[1].as_ref().is_some_and(|it| it.member().needs_fencing()));
 }
 
 #[test]
@@ -160,7 +161,7 @@ fn the_watchdog_guards_what_was_left_in_the_open() {
         cluster
             .feed(0, Input::Left { key: Key::of("web"), is_gated, definition: None, is_unfinished: false });
         commit(&mut cluster, &[0], 1, WEB);
-        assert_eq!(cluster.machines[0].as_ref().is_some_and(Failover::needs_fencing), !is_gated);
+        assert_eq!(cluster.machines[0].as_ref().is_some_and(|it| it.member().needs_fencing()), !is_gated);
     }
 }
 

@@ -123,7 +123,7 @@ fn what_was_sent_to_a_node_that_is_lost_starts_anew() {
 #[test]
 fn the_watchdog_of_the_target_counts_before_anything_is_done_there() {
     let needs = |cluster: &Cluster| -> Vec<bool> {
-        cluster.machines.iter().flatten().map(Failover::needs_fencing).collect()
+        cluster.machines.iter().flatten().map(|it| it.member().needs_fencing()).collect()
     };
     let mut cluster = ordered();
     assert_eq!(needs(&cluster), [false, true, false]);
@@ -151,7 +151,7 @@ fn a_target_that_has_started_anew_is_reminded() {
     cluster.boot(2, &toml::from_str(&guest("n2")).expect("TOML"));
     cluster.view(0b111);
     want(&mut cluster, 3, &guest("n2"));
-    assert!(cluster.machines[2].as_ref().is_some_and(Failover::needs_fencing));
+    assert!(cluster.machines[2].as_ref().is_some_and(|it| it.member().needs_fencing()));
     assert_eq!(cluster.tasks(), WAY);
 }
 

@@ -185,7 +185,8 @@ fn who_is_slow_to_hear_holds_up_nobody_else() {
     cluster.answer(Task::Promote, Ended::Well);
     assert_eq!(told(&cluster.begun, Task::NotifyAfter(Action::Promote)), [0, 1, 2]);
     let key = Key { resource: "web".to_string(), copy: None };
-    let runs = |slot: &u8| cluster.machines[usize::from(*slot)].as_ref().is_some_and(|it| it.may_run(&key));
+    let runs =
+        |slot: &u8| cluster.machines[usize::from(*slot)].as_ref().is_some_and(|it| it.member().may_run(&key));
     let slot = (0..3).find(runs).expect("it runs");
     cluster.feed(slot, Input::Changed { key, ended: Ended::Failed, reason: String::new() });
     cluster.turn();

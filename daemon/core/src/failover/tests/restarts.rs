@@ -35,7 +35,7 @@ impl Cluster {
         self.run();
         self.view(0b011);
         let daemon = self.daemon(0);
-        StoredAbsence { store_view: Some(daemon.view), report: daemon.changed_absence(), off: 0 }
+        StoredAbsence { store_view: Some(daemon.member.view), report: daemon.changed_absence(), off: 0 }
     }
 }
 
@@ -77,9 +77,9 @@ fn the_stored_report_does_not_count_once_the_store_has_been_in_a_later_view() {
         let cut_off = cluster.machines[1].take();
         cluster.boot(2, &toml::from_str(&text).expect("a configuration"));
         cluster.view(0b101);
-        let store_view = Some(cluster.daemon(0).view);
+        let store_view = Some(cluster.daemon(0).member.view);
         cluster.restart_with(0, &text, |daemon| {
-            daemon.mutation = mutation;
+            daemon.member.mutation = mutation;
             daemon.recall_absent(StoredAbsence { store_view, ..stored });
         });
         cluster.machines[1] = cut_off;
@@ -138,7 +138,7 @@ fn a_graceful_restart_keeps_a_blocked_resource_blocked() {
     let holder = cluster.answer(Task::Monitor(1000), Ended::Failed);
     assert_eq!(cluster.tasks(), []);
     let saved: SavedState = cluster.daemon(holder).save();
-    let definition = cluster.daemon(holder).definition("db").map(|(resource, _)| resource);
+    let definition = cluster.daemon(holder).member().definition("db").map(|(resource, _)| resource);
     cluster.restart_with(holder, &text, |daemon| {
         daemon
             .handle(Input::Left { key: Key::of("db"), is_gated: false, definition, is_unfinished: false }, 0);
@@ -197,7 +197,7 @@ fn a_survivor_does_not_promote_beside_a_primary_without_a_gate() {
     cluster.view(0b10);
     assert_eq!(cluster.tasks(), []);
     // Its own daemon crashes too, and the next one finds the copy running.
-    let definition = cluster.daemon(1).definition("db").map(|(resource, _)| resource);
+    let definition = cluster.daemon(1).member().definition("db").map(|(resource, _)| resource);
     cluster.restart_with(1, &text, |daemon| {
         daemon
             .handle(Input::Left { key: Key::of("db"), is_gated: false, definition, is_unfinished: false }, 0);

@@ -14,7 +14,7 @@ fn alike() -> String {
 
 fn running(cluster: &Cluster) -> String {
     let mut names: Vec<String> =
-        cluster.machines.iter().flatten().flat_map(Failover::running).map(Key::name).collect();
+        cluster.machines.iter().flatten().flat_map(|it| it.member().running()).map(Key::name).collect();
     names.sort();
     names.join(" ")
 }

@@ -75,7 +75,7 @@ impl HotStandby {
     /// Drops those whose resource has changed.
     pub(super) fn configure(&mut self, machine: &Failover, view: View) -> Option<AddressOrder> {
         let count = self.0.len();
-        self.0.retain(|it| machine.definition(&it.name) == Some((Arc::clone(it), Fence::Lease)));
+        self.0.retain(|it| machine.member().definition(&it.name) == Some((Arc::clone(it), Fence::Lease)));
         (self.0.len() != count).then(|| self.order(view))
     }
 

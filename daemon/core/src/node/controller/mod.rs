@@ -224,7 +224,7 @@ impl Controller {
         if !self.is_witness() {
             let own = self.name(self.config.own);
             let checks = Checks::of(desired, &own, self.survival.needs_gateway);
-            let steps = self.checks.configure(checks, self.machine.attributes());
+            let steps = self.checks.configure(checks, self.machine.member().attributes());
             self.follow_checks(steps);
             self.notifications.configure(desired, own);
         }
@@ -529,7 +529,7 @@ impl Controller {
             None => Input::Outcome { id, ended, reason },
         });
         // A refused action may have had no effect. The machine knows.
-        if let Some(key) = key.filter(|key| !self.machine.may_run(key)) {
+        if let Some(key) = key.filter(|key| !self.machine.member().may_run(key)) {
             self.actions.fenced.remove(&key);
             self.outputs.push_back(Output::Forget(key));
             self.update_watchdog(None);

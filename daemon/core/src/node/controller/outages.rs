@@ -106,9 +106,9 @@ impl Outages {
             return Vec::new();
         }
         let (mut failed, mut counted) = (BTreeMap::new(), BTreeMap::new());
-        let starts = machine.failed_starts().map(|key| (key, true));
-        for (key, is_start) in starts.chain(machine.failed_runs().map(|key| (key, false))) {
-            let Some((resource, _)) = machine.definition(&key.resource) else { continue };
+        let starts = machine.member().failed_starts().map(|key| (key, true));
+        for (key, is_start) in starts.chain(machine.member().failed_runs().map(|key| (key, false))) {
+            let Some((resource, _)) = machine.member().definition(&key.resource) else { continue };
             let policy = DeathPolicy::of(&resource);
             let is_counted = policy == DeathPolicy::Count;
             let is_ours = is_counted
@@ -118,7 +118,7 @@ impl Outages {
             let is_up = is_up(address.addr(), &named);
             if is_start || !is_up || self.awaited.contains_key(key) {
                 failed.insert(key.clone(), is_up);
-                counted.extend(is_counted.then(|| (key.clone(), machine.runs_nowhere(key))));
+                counted.extend(is_counted.then(|| (key.clone(), machine.member().runs_nowhere(key))));
             }
         }
         for key in self.not_stranded(&counted, now_ns) {

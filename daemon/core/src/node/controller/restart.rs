@@ -56,7 +56,7 @@ impl Controller {
 
     pub(super) fn adopt_left(&mut self) {
         for (key, former) in std::mem::take(&mut self.left) {
-            let definition = match (self.machine.definition(&key.resource), former) {
+            let definition = match (self.machine.member().definition(&key.resource), former) {
                 (Some((resource, fence)), former) => Some((former.unwrap_or(resource), fence)),
                 // An orphan like any other: the policy decides whether it is stopped.
                 (None, Some(_)) => continue,
@@ -77,7 +77,7 @@ impl Controller {
         }
         failover.iter().for_each(|saved| self.machine.restore(saved));
         // The attributes of agents describe running resources.
-        let has_resources = failover.is_some() || self.machine.running().next().is_some();
+        let has_resources = failover.is_some() || self.machine.member().running().next().is_some();
         for (name, value) in
             checks.attributes.into_iter().chain(running.attributes.into_iter().filter(|_| has_resources))
         {
@@ -91,7 +91,7 @@ impl Controller {
     /// The state for the next daemon, if this one takes no more input.
     pub fn save(&self) -> RestartState {
         let (checked, attributes) =
-            self.machine.attributes().clone().into_iter().partition(|it| self.checks.sets(&it.0));
+            self.machine.member().attributes().clone().into_iter().partition(|it| self.checks.sets(&it.0));
         let notified = self.notifications.saved().map(|(name, state)| (name.to_owned(), state)).collect();
         RestartState {
             running: RunningState { attributes, addresses: self.saved.addresses.clone() },
@@ -109,7 +109,8 @@ impl Controller {
     }
 
     pub(super) fn save_attributes(&mut self) {
-        let attributes = self.machine.attributes().iter().filter(|(name, _)| !self.checks.sets(name));
+        let attributes =
+            self.machine.member().attributes().iter().filter(|(name, _)| !self.checks.sets(name));
         if !attributes.clone().eq(&self.saved.attributes) {
             self.saved.attributes = attributes.map(|(name, value)| (name.clone(), value.clone())).collect();
             self.outputs.push_back(Output::Save(self.saved.clone()));

@@ -74,8 +74,11 @@ fn is_unmanaged(resource: &Resource) -> bool {
 
 impl Controller {
     fn held_addresses(&self) -> impl Iterator<Item = (&Key, Arc<Resource>, bool)> {
-        let held =
-            self.machine.running().filter_map(|key| Some((key, self.machine.definition(&key.resource)?)));
+        let held = self
+            .machine
+            .member()
+            .running()
+            .filter_map(|key| Some((key, self.machine.member().definition(&key.resource)?)));
         held.filter(|(_, (it, _))| it.kind == Some(Kind::Address))
             .map(|(key, (it, fence))| (key, it, fence == Fence::Lease))
     }
@@ -94,7 +97,7 @@ impl Controller {
     /// Takes one of the previous daemon's [`Self::unmanaged_addresses`], before the first view.
     pub(super) fn resume(&mut self, UnmanagedAddress { resource, is_leased }: UnmanagedAddress, now_ns: u64) {
         let (key, resource) = (Key { resource: resource.name.clone(), copy: None }, Arc::new(resource));
-        if self.machine.may_run(&key) || self.is_witness() {
+        if self.machine.member().may_run(&key) || self.is_witness() {
             return;
         }
         let definition = Some(Arc::clone(&resource));
@@ -129,8 +132,9 @@ impl Controller {
     }
 
     fn end_removals(&mut self) {
-        let is_done =
-            |left: &mut BTreeMap<u64, Key>| !left.values().any(|key| self.machine.is_reported_here(key));
+        let is_done = |left: &mut BTreeMap<u64, Key>| {
+            !left.values().any(|key| self.machine.member().is_reported_here(key))
+        };
         if self.removals.0.take_if(is_done).is_some() {
             self.notifications.release(self.now_ns);
         }
@@ -161,10 +165,12 @@ impl Controller {
         for id in waiting.map(|(id, _)| *id).collect::<Vec<u64>>() {
             let Some(it) = self.resumptions.0.get_mut(&id) else { continue };
             let is_outdated =
-                self.desired.is_some() && !it.matches(self.machine.definition(&it.key.resource));
+                self.desired.is_some() && !it.matches(self.machine.member().definition(&it.key.resource));
             match place_of(&it.resource) {
-                Ok((address, interface)) if !is_outdated && !self.machine.is_held_elsewhere(&it.key) => {
-                    if self.machine.is_serving() && self.desired.is_some() {
+                Ok((address, interface))
+                    if !is_outdated && !self.machine.member().is_held_elsewhere(&it.key) =>
+                {
+                    if self.machine.member().is_serving() && self.desired.is_some() {
                         it.is_ordered = true;
                         self.addresses.0.insert(address, it.key.clone());
                         let action = AddressAction::Hold { address, interface, is_leased: it.is_leased };

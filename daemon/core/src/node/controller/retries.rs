@@ -65,7 +65,7 @@ impl Retries {
         }
         self.next_ns = now_ns + SECOND_NS / 2;
         let resources = &mut self.resources;
-        for key in machine.crash_loops() {
+        for key in machine.member().crash_loops() {
             let first = Retry { is_stranded: false, since_ns: now_ns, pause_ns: PAUSE_NS.0 };
             resources.entry(key.resource.clone()).or_insert(first);
         }

@@ -144,8 +144,8 @@ impl Unfencing {
 
 /// The resources that need fencing, and run or are starting on this node.
 pub(super) fn protected(machine: &Failover) -> impl Iterator<Item = &Key> {
-    let fence = |key: &Key| machine.definition(&key.resource).map(|(_, fence)| fence);
-    machine.running().filter(move |key| fence(key).is_none_or(|it| it == Fence::Required))
+    let fence = |key: &Key| machine.member().definition(&key.resource).map(|(_, fence)| fence);
+    machine.member().running().filter(move |key| fence(key).is_none_or(|it| it == Fence::Required))
 }
 
 /// The devices with which a node has to register.

@@ -22,7 +22,7 @@ impl WatchdogNeed {
         machine: &Failover,
     ) -> Option<WatchdogDemand> {
         let timeout_ms = timeout_ms.or(self.demand.map(|demand| demand.timeout_ms))?;
-        let needs_fencing = !self.is_probed || has_others || machine.needs_fencing();
+        let needs_fencing = !self.is_probed || has_others || machine.member().needs_fencing();
         let demand =
             WatchdogDemand { timeout_ms, extension_ms: machine.watchdog_extension_ms(), needs_fencing };
         (self.demand.replace(demand) != Some(demand)).then_some(demand)
@@ -30,6 +30,6 @@ impl WatchdogNeed {
 
     /// Follows the probes of `machine`.
     pub(super) fn note_probes(&mut self, machine: &Failover) {
-        self.is_probed = self.is_probed || machine.is_searched();
+        self.is_probed = self.is_probed || machine.member().is_searched();
     }
 }

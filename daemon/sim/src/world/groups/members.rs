@@ -42,7 +42,7 @@ pub(crate) fn broken(world: &World) -> Option<String> {
                 .map(move |(group, pid)| (GROUPS[*group].to_owned(), slot as u8, *pid))
         })
         .collect();
-    for (slot, node) in world.nodes.iter().enumerate() {
+    for (slot, node) in world.nodes.iter().enumerate().filter(|(_, node)| node.is_alive) {
         let known = node.daemon.replication.groups().all().flat_map(|(group, members)| {
             members.iter().map(move |member| (group.to_string(), member.slot, member.pid))
         });

@@ -83,7 +83,7 @@ fn unrest(world: &World) -> Option<String> {
         return Some(format!("{slot} runs notify scripts"));
     }
     let machines = (0u8..).zip(world.nodes.iter().map(|node| node.daemon.controller.machine()));
-    let leads = |(slot, machine): &(u8, &Failover)| machine.coordinator() == Some(*slot);
+    let leads = |(slot, machine): &(u8, &Failover)| machine.member().coordinator() == Some(*slot);
     let Some((slot, machine)) = machines.into_iter().find(leads) else {
         return Some("nobody coordinates".to_owned());
     };

@@ -107,16 +107,17 @@ impl Notifications {
 
     /// To be called after each message of the ring, because a gate can shut and open again within one round.
     pub(super) fn follow(&mut self, machine: &Failover, is_availability_first: bool, now_ns: u64) {
-        self.backup_at_ns = (!machine.is_serving()).then(|| self.backup_at_ns.unwrap_or(now_ns + OUTAGE_NS));
-        if machine.is_serving() && !is_availability_first {
+        self.backup_at_ns =
+            (!machine.member().is_serving()).then(|| self.backup_at_ns.unwrap_or(now_ns + OUTAGE_NS));
+        if machine.member().is_serving() && !is_availability_first {
             return;
         }
         for (name, notified) in self.states.iter_mut().filter(|(_, it)| it.state == NotifyState::Master) {
             let queue = self.queues.entry(name.clone()).or_default();
             // A queued script could otherwise begin after that of the next holder.
-            let is_late = !machine.is_serving() && !queue.is_idle();
+            let is_late = !machine.member().is_serving() && !queue.is_idle();
             let has_rival = || self.watched.get(name).is_some_and(|it| it.has_rival(machine));
-            if is_late || machine.is_silent() || is_availability_first && has_rival() {
+            if is_late || machine.member().is_silent() || is_availability_first && has_rival() {
                 notified.is_outdated = self.mutation != Mutation::MasterNotRepeated;
                 queue.skip_master(name);
             }
@@ -182,7 +183,8 @@ impl Notifications {
     }
 
     fn observe(&self, watched: &Watched, facts: &NodeFacts<'_>) -> Observation {
-        let (desired, machine, attributes) = (&self.desired, facts.machine, facts.machine.attributes());
+        let (desired, machine, attributes) =
+            (&self.desired, facts.machine, facts.machine.member().attributes());
         let attribute = |name: &str| {
             let configured = desired.nodes.iter().find(|node| node.name == self.node);
             let configured = || Some(configured?.attributes.get(name)?.to_string());
@@ -199,12 +201,12 @@ impl Notifications {
         });
         let mut tracks = desired.tracks.iter().filter(|track| track.runs_on(&self.node));
         Observation {
-            all_started: watched.members.iter().all(|key| machine.is_started(key)),
-            any_active: watched.members.iter().any(|key| machine.may_run(key)),
-            is_banned: is_banned || machine.failed_starts().any(|key| watched.members.contains(key)),
+            all_started: watched.members.iter().all(|key| machine.member().is_started(key)),
+            any_active: watched.members.iter().any(|key| machine.member().may_run(key)),
+            is_banned: is_banned || machine.member().failed_starts().any(|key| watched.members.contains(key)),
             awaits_checks: tracks.any(|track| !attributes.contains_key(&track.name)),
-            is_serving: machine.is_serving()
-                || self.mutation == Mutation::MasterBehindShutGate && machine.is_silent(),
+            is_serving: machine.member().is_serving()
+                || self.mutation == Mutation::MasterBehindShutGate && machine.member().is_silent(),
             is_cut_off: self.backup_at_ns.is_some_and(|at_ns| facts.now_ns >= at_ns),
             is_leaving: facts.is_leaving,
         }
@@ -230,6 +232,6 @@ impl Watched {
 
     /// Whether another node runs it too, as after a partition in which both have served.
     fn has_rival(&self, machine: &Failover) -> bool {
-        self.members.iter().any(|key| machine.runs_elsewhere(key))
+        self.members.iter().any(|key| machine.member().runs_elsewhere(key))
     }
 }

@@ -1,0 +1,46 @@
+//! Which member carries out a fencing.
+
+use super::catalogue::Version;
+use super::member::Member;
+use crate::policy::plan::{Plan, Task};
+
+pub(super) fn fence_failures(member: &Member, slot: u8) -> u32 {
+    member.book.fence_failures.get(&slot).copied().unwrap_or(0)
+}
+
+/// Who ends a node: of those that are well one after the other, for one may reach a device that another one does
+/// not. A node without quorum, or without company, has to end itself. If all are to be ended, one is, by another
+/// one, and then there is a new plan: nobody would be left otherwise.
+pub(super) fn who_fences(member: &Member, slot: u8, plan: &Plan) -> Option<u8> {
+    let is_member = member.view.has(slot);
+    let peers =
+        member.config.peers.iter().filter(|(other, peer)| member.view.has(**other) && !peer.is_witness);
+    let others = peers.map(|(other, _)| *other);
+    let others: Vec<u8> = others.filter(|other| *other != slot && !member.is_aside(*other)).collect();
+    if is_member && (!member.quorate || others.is_empty()) {
+        return Some(slot);
+    }
+    let slot_of = |node: &str| member.config.peers.iter().find(|(_, peer)| peer.name == node);
+    let steps = plan.steps.iter().filter(|step| step.task == Task::Fence);
+    let condemned: Vec<u8> = steps.filter_map(|step| Some(*slot_of(&step.node)?.0)).collect();
+    let well: Vec<u8> = others.iter().copied().filter(|other| !condemned.contains(other)).collect();
+    let first = condemned.into_iter().find(|one| member.view.has(*one));
+    if well.is_empty() && (!member.quorate || is_member && first != Some(slot)) {
+        return None;
+    }
+    if member.is_left_to_watchdog(slot) {
+        return Some(slot);
+    }
+    let mut able = if well.is_empty() { others } else { well };
+    // Who has just started does not know the devices yet.
+    let knows =
+        |slot: &u8| member.book.versions.get(slot).is_some_and(|version| *version != Version::default());
+    if able.iter().any(knows) {
+        able.retain(knows);
+    }
+    // Nor does he know them who cannot read of them.
+    if able.iter().any(|slot| !member.cannot_read(*slot)) {
+        able.retain(|slot| !member.cannot_read(*slot));
+    }
+    able.get(fence_failures(member, slot) as usize % able.len().max(1)).copied()
+}

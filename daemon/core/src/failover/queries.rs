@@ -1,0 +1,140 @@
+//! What the controller may ask about this node and its resources.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::catalogue::Version;
+use super::member::Member;
+use super::record::{Key, Record};
+use crate::mutation::Mutation;
+use crate::policy::desired::{Fence, Resource, Role};
+
+impl Member {
+    /// Slots and names of the configured nodes that are no witnesses.
+    pub fn resource_nodes(&self) -> impl Iterator<Item = (u8, &str)> {
+        self.config.peers.iter().filter(|(_, peer)| !peer.is_witness).map(|(slot, peer)| (*slot, &*peer.name))
+    }
+
+    /// Somebody works on this node: what runs here is to be left alone, whatever is said of it.
+    pub fn is_maintained(&self) -> bool {
+        let known = self.known();
+        let mut nodes = known.iter().flat_map(|known| &known.desired.nodes);
+        let own = self.config.peers.get(&self.config.own);
+        own.is_some_and(|own| nodes.any(|node| node.name == own.name && node.maintenance))
+    }
+
+    /// Whether this node has quorum, and its gate of services is not shut.
+    pub const fn is_serving(&self) -> bool {
+        self.quorate && !self.own.traits.is_silent
+    }
+
+    /// Whether the gate of services is shut, because other nodes may have gone on without this one.
+    pub const fn is_silent(&self) -> bool {
+        self.own.traits.is_silent
+    }
+
+    /// Whether another member has reported that it runs a resource that must be single.
+    pub fn runs_elsewhere(&self, key: &Key) -> bool {
+        let is_single =
+            self.catalogue.as_ref().is_some_and(|it| it.lone(&key.resource) == Some(Role::Started));
+        is_single && self.book.is_whole() && self.book.runners(key).any(|(slot, _)| slot != self.config.own)
+    }
+
+    /// Whether the members take a resource for running on this node.
+    pub fn is_reported_here(&self, key: &Key) -> bool {
+        self.book.runners(key).any(|(slot, _)| slot == self.config.own)
+    }
+
+    /// Whether all members have reported, and none runs or starts a resource.
+    pub fn runs_nowhere(&self, key: &Key) -> bool {
+        self.book.is_whole() && self.book.runners(key).next().is_none()
+    }
+
+    /// Whether another member holds an address that this node has reported, under any name.
+    pub fn is_held_elsewhere(&self, key: &Key) -> bool {
+        let mut addresses = self.own.records.get(key).into_iter().flat_map(|record| &record.addresses);
+        self.runs_elsewhere(key)
+            || self.book.is_whole() && addresses.any(|it| self.book.is_held_beside(self.config.own, *it))
+    }
+
+    /// The attributes that this node has, and tells the others.
+    pub fn attributes(&self) -> &BTreeMap<String, String> {
+        &self.own.traits.attributes
+    }
+
+    /// A resource of the desired state with what its template says, and what keeps it single.
+    pub fn definition(&self, name: &str) -> Option<(Arc<Resource>, Fence)> {
+        let catalogue = self.known()?;
+        Some((Arc::clone(catalogue.resource(name)?), catalogue.fence(name)?))
+    }
+
+    /// Something may run on this node.
+    pub fn may_run(&self, key: &Key) -> bool {
+        self.own.records.get(key).is_some_and(Record::is_active)
+    }
+
+    /// The resource has started on this node, and has not failed.
+    pub fn is_started(&self, key: &Key) -> bool {
+        self.own.records.get(key).is_some_and(|record| record.role.is_active() && record.failed.is_none())
+    }
+
+    /// What may run on this node.
+    pub fn running(&self) -> impl Iterator<Item = &Key> {
+        self.own.records.iter().filter(|(_, record)| record.is_active()).map(|(key, _)| key)
+    }
+
+    /// What is kept from this node because it did not start here, in this life or in one before.
+    pub fn failed_starts(&self) -> impl Iterator<Item = &Key> {
+        self.own.records.iter().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
+    }
+
+    /// What has failed on this node and does not run here, though no start has failed.
+    pub fn failed_runs(&self) -> impl Iterator<Item = &Key> {
+        let has_failed = |it: &Record| it.fail_count > 0 && !it.start_failed && !it.is_active();
+        self.own.records.iter().filter(move |(_, record)| has_failed(record)).map(|(key, _)| key)
+    }
+
+    /// All that this node does not know of by itself was looked for here since it started.
+    pub fn is_searched(&self) -> bool {
+        self.known().is_some_and(|catalogue| self.own.traits.searched == catalogue.foreign)
+    }
+
+    /// The slot of the coordinator; none: there is no view, or there are only witnesses in it.
+    pub fn coordinator(&self) -> Option<u8> {
+        let peers = self.config.peers.iter().filter(|(_, peer)| !peer.is_witness);
+        let members = peers.map(|(slot, _)| *slot).filter(|slot| self.view.has(*slot));
+        // Whoever was away would bring back what was wanted before, until it has heard of the rest. Who cannot read that plans only if
+        // nobody can: then all go on by what was wanted before.
+        let version = |slot: &u8| match self.book.nodes.get(slot).map(|node| &node.standing.traits) {
+            Some(traits) if traits.unread != Version::default() => traits.instead,
+            _ => self.book.versions.get(slot).copied().unwrap_or_default(),
+        };
+        members.min_by_key(|slot| (self.cannot_read(*slot), std::cmp::Reverse(version(slot)), *slot))
+    }
+
+    /// Two nodes have all votes, in equal parts. Neither keeps its lease without the other, so watchdogs would reset both.
+    pub fn is_even_pair(&self) -> bool {
+        let votes: Vec<u32> = self.config.peers.values().map(|it| it.votes).filter(|it| *it != 0).collect();
+        matches!(votes[..], [one, other] if one == other)
+    }
+
+    /// Something may run on this node that fencing keeps single, whether it was started here or not: what migrates comes by the
+    /// action of another node, and a monitor may find what somebody has started by hand. Without a lease the watchdog must starve then.
+    pub fn needs_fencing(&self) -> bool {
+        let known = self.known();
+        // This runs after every input. Both maps are sorted by name, so one pass replaces a lookup for each resource.
+        let mut configured = known.iter().flat_map(|known| known.fences()).peekable();
+        let needs = |(key, record): (&Key, &Record)| {
+            while configured.next_if(|(name, _)| *name < key.resource.as_str()).is_some() {}
+            let fence = configured.peek().filter(|(name, _)| *name == key.resource).map(|(_, fence)| *fence);
+            match fence.or_else(|| self.own.fence(key)) {
+                Some(Fence::Required) => true,
+                // What was started without a lease stays so, whatever is wanted by now.
+                Some(Fence::Lease) => record.is_unleased,
+                Some(Fence::None) | None => false,
+            }
+        };
+        let mut active = self.own.records.iter().filter(|(_, record)| record.is_active());
+        self.mutation != Mutation::GuestsUnwatched && active.any(needs)
+    }
+}
