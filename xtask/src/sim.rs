@@ -45,11 +45,11 @@ pub(crate) struct SimArgs {
 enum Simulator {
     /// Views, the lease of addresses, ring and process groups as they stand on one another
     Cluster,
-    /// The ring in views as an adversary likes them
+    /// The same under heavy traffic and loss, with faults during recovery
     Ring,
     /// The cluster's state, its disks and its electorates
     State,
-    /// Failover alone, in views as an adversary likes them: single nodes, pairs, and builds that cannot read what others can
+    /// The stack with nodes that refuse starts, and builds that cannot read what others can
     Failover,
     /// All of it together: views, lease, ring, state, failover, fencing, and resources that really run or do not
     Stack,
@@ -60,10 +60,9 @@ impl Simulator {
     const fn filter(self) -> &'static str {
         match self {
             Self::Cluster => "clusters_keep_their_promises",
-            Self::Ring => "ring::the_promises_are_kept",
+            Self::Ring => "strained_rings_keep_their_promises",
             Self::State => "state::the_promises_are_kept",
-            // Each kind of cluster is a test of its own.
-            Self::Failover => "failover::services_",
+            Self::Failover => "odd_agents_and_builds_keep_their_promises",
             Self::Stack => "the_stack_keeps_its_promises",
         }
     }

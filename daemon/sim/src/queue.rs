@@ -34,8 +34,4 @@ impl<E> EventQueue<E> {
         self.free.push(place);
         Some((at_ns, self.events[place].take()?))
     }
-
-    pub(crate) fn retain(&mut self, keep: impl Fn(&E) -> bool) {
-        self.order.retain(|Reverse((.., place))| self.events[*place].as_ref().is_some_and(&keep));
-    }
 }

@@ -3,6 +3,5 @@
 mod detector;
 mod discovery;
 mod lease;
-mod ring;
 pub(crate) mod state;
 mod unfence;

@@ -6,6 +6,7 @@
 mod found;
 mod mutants;
 mod reloads;
+mod rings;
 mod scale;
 
 use ringbeat_core::mutation::Mutation;
@@ -110,8 +111,7 @@ fn plan_of(seed: u64) -> (Plan, SplitMix) {
 }
 
 /// The same history with as little as it takes to break the same promise.
-fn shrink(seed: u64, promise: &str) -> String {
-    let (mut best, dice) = plan_of(seed);
+fn shrink((mut best, dice): (Plan, SplitMix), promise: &str) -> String {
     let run = |plan: &Plan| history(plan.clone(), dice.clone(), Without::nothing(), &mut Tally::default());
     let fails = |plan: &Plan| run(plan).0.iter().any(|(name, _)| *name == promise);
     shrink_list(&mut best, |plan| &mut plan.faults, fails);
@@ -142,7 +142,7 @@ fn clusters_keep_their_promises() {
         let (plan, dice) = plan_of(seed);
         history(plan, dice, Without::nothing(), &mut tally)
     };
-    sweep(HISTORIES, one, shrink);
+    sweep(HISTORIES, one, |seed, promise| shrink(plan_of(seed), promise));
     println!("{tally:?}");
     if tally.histories >= 1000 && setting("RINGBEAT_NODES").is_none() {
         let all = tally.faults.iter().all(|met| *met > 0);

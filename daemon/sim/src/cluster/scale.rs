@@ -72,6 +72,7 @@ fn quiet(nodes: u8, faults: Vec<(u64, u64, Fault)>) -> Plan {
         next_rule: Rule::default(),
         reloaded: None,
         list_change: None,
+        strain: None,
     }
 }
 

@@ -21,6 +21,7 @@ pub(crate) mod resources;
 mod service;
 mod store;
 pub(crate) mod story;
+pub(crate) mod strain;
 mod threads;
 mod wanted;
 mod wires;
@@ -129,6 +130,9 @@ pub(crate) enum Event {
     Above(Happening),
     /// A program does something.
     Talk,
+    Reply {
+        slot: u8,
+    },
     Look,
 }
 
@@ -285,6 +289,7 @@ impl World {
             Event::Above(happening) => return self.happens(happening),
             Event::Reload { slot } => return self.reload(slot),
             Event::Talk => return self.talk(),
+            Event::Reply { slot } => return self.reply(slot),
             Event::Beat { slot, .. } | Event::Tick { slot, .. } | Event::Frame { to: slot, .. } => {
                 return self.in_kernel(slot, event);
             }

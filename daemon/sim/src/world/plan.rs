@@ -6,6 +6,7 @@ use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::electorate::{Electorate, Record, Tenure};
 use ringbeat_core::quorum::{Rule, TieBreaker, Voters};
 
+use super::strain::Strain;
 use crate::clock::RATES;
 use crate::splitmix::SplitMix;
 
@@ -135,6 +136,7 @@ pub(crate) struct Plan {
     pub(crate) reloaded: Option<(u64, Vec<u8>)>,
     /// The last node is in only one of the two configurations.
     pub(crate) list_change: Option<ListChange>,
+    pub(crate) strain: Option<Strain>,
 }
 
 /// What the next configuration does with the last node.
@@ -196,6 +198,7 @@ impl Plan {
             next_rule: Rule::default(),
             reloaded: None,
             list_change: None,
+            strain: None,
         }
     }
 

@@ -81,17 +81,19 @@ impl World {
                     part.next.insert(key, counter + 1);
                 })
             }
-            // A numbered message for the ring's invariants.
-            _ => {
-                let log = &mut self.logs[node.daemon.log];
-                let body =
-                    Body { slot, life: log.life, first: false, counter: log.submits.len() as u32, safe };
-                log.submits.push(log.told.len());
-                Ok(health_message(&body.to_bytes(&vec![0; size])))
-            }
+            _ if self.plan.strain.is_some() => return self.reply(slot),
+            _ => Ok(self.numbered_message(slot, size, safe)),
         };
-        node.daemon.orders.extend(bytes.ok().map(|bytes| ToReplication::Submit(vec![(bytes, safe)])));
+        self.daemon(slot).orders.extend(bytes.ok().map(|bytes| ToReplication::Submit(vec![(bytes, safe)])));
         self.ring_round(slot, None);
+    }
+
+    /// A message for the ring's invariants.
+    pub(crate) fn numbered_message(&mut self, slot: u8, size: usize, safe: bool) -> Bytes {
+        let log = &mut self.logs[self.nodes[usize::from(slot)].daemon.log];
+        let body = Body { slot, life: log.life, first: false, counter: log.submits.len() as u32, safe };
+        log.submits.push(log.told.len());
+        health_message(&body.to_bytes(&vec![body.counter as u8; size]))
     }
 
     pub(crate) fn group_says(&mut self, slot: u8, output: cpg::Output) {

@@ -326,6 +326,7 @@ pub(crate) fn plan(dice: &mut SplitMix) -> Plan {
         next_rule: Rule::default(),
         reloaded: None,
         list_change: None,
+        strain: None,
         lasting: None,
     }
 }

@@ -15,6 +15,7 @@ use super::controller::Job;
 use super::group_log::GroupTold;
 use super::node::{Daemon, PAYLOAD};
 use super::plan::{MS, US};
+use super::strain::PAYLOADS;
 use super::{BEGIN_NS, Event, World};
 use crate::invariants::{Body, Told};
 
@@ -328,14 +329,18 @@ impl World {
         match &message {
             ToController::Deliver { from, bytes } => {
                 if let Some(report) = health_report(bytes) {
-                    let body = Body::from_bytes(bytes.slice_ref(report)).map(|(body, _)| body);
-                    return self.logs[log].told.push(Told::Message { from: *from, body });
+                    let body = Body::from_bytes(bytes.slice_ref(report))
+                        .filter(|(body, rest)| rest.iter().all(|byte| *byte == body.counter as u8))
+                        .map(|(body, _)| body);
+                    self.logs[log].told.push(Told::Message { from: *from, body });
+                    return self.after_delivery(slot, *from, body.map_or(0, |body| body.counter));
                 }
             }
             ToController::Transitional(members) => self.logs[log].told.push(Told::Transitional(*members)),
             ToController::Regular { view, status, .. } => {
                 self.logs[log].told.push(Told::Regular(*view));
                 self.group_logs[log].told.push(GroupTold::Regular(*view));
+                self.after_ring_installed(*view);
                 self.upper.met.survived += u64::from(status.has_survivor);
                 self.moment(slot);
             }
@@ -347,7 +352,7 @@ impl World {
     /// A frame goes by the lowest link on which its target is heard; by all if there is none.
     fn send_ring(&mut self, from: u8, to: u64, bytes: &Bytes) {
         // A commit token may be longer: the links cut it.
-        if bytes[0] == 1 && bytes.len() > PAYLOAD + 48 {
+        if bytes[0] == 1 && bytes.len() > self.plan.strain.map_or(PAYLOAD, |_| PAYLOADS.1 as usize) + 48 {
             self.wrong.push(("frame", format!("{} bytes do not fit a frame", bytes.len())));
         }
         let session = self.nodes[usize::from(from)].session;

@@ -176,6 +176,18 @@ impl Resources {
                 ) => {
                     lose(address, error.to_string(), table);
                 }
+                (Kind::Standby, _, Ok(Some(ifindex))) if ifindex != record.ifindex => {
+                    table.remove(address, host)
+                }
+                // No plan restarts an address that is unmanaged or blocked, so it follows its interface by itself.
+                (_, _, Ok(Some(ifindex))) if ifindex != record.ifindex && host.missing_gate().is_none() => {
+                    let before = std::mem::replace(&mut record.ifindex, ifindex);
+                    if host.point(address, record.gate_entry()).is_ok() {
+                        table.add(address, true);
+                    } else {
+                        record.ifindex = before;
+                    }
+                }
                 (_, Phase::Present, _) => record.error = None,
                 _ => {}
             }

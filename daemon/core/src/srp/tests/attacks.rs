@@ -72,7 +72,13 @@ fn what_one_is_bound_to_all_are_who_go_on_with_it() {
 /// A message whose parts lie on both sides of a gap is delivered by who goes on alone, too, if it has said so.
 #[test]
 fn a_gap_between_the_parts_of_a_message_takes_none_from_who_is_bound() {
+    assert!(agree_after_a_gap(Mutation::None));
+    assert!(!agree_after_a_gap(Mutation::ObligationForgotten));
+}
+
+fn agree_after_a_gap(mutation: Mutation) -> bool {
     let mut world = World::with_a_gap(&[9; 100_000]);
+    world.rings.values_mut().for_each(|ring| ring.mutation = mutation);
     world.form(0b111);
     while world.rings.values().all(|ring| ring.view().epoch < 2) {
         world.step();
@@ -84,7 +90,7 @@ fn a_gap_between_the_parts_of_a_message_takes_none_from_who_is_bound() {
     let (done, late) = (*done, *late);
     world.form(1 << late);
     world.run(100);
-    assert_eq!(world.messages(done), world.messages(late));
+    world.messages(done) == world.messages(late)
 }
 
 /// More packets to be given in recovery than a ring keeps.

@@ -16,6 +16,7 @@ mod world;
 use crate::adversaries::lease::plan::{Mutation, Plan};
 use crate::adversaries::lease::tally::{ALL, Met, Tally};
 use crate::adversaries::lease::world::World;
+use crate::runner::setting;
 use crate::splitmix::SplitMix;
 use crate::table::Functions;
 
@@ -27,11 +28,6 @@ const HISTORIES_WITH_SERVICES: u64 = 10_000;
 
 /// The same, with votes that change.
 const HISTORIES_WITH_CHANGES: u64 = 15_000;
-
-/// A number from the environment.
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
 
 /// What a series of histories has in common.
 #[derive(Clone, Copy)]
@@ -94,7 +90,18 @@ fn whole() -> Series {
     Series { functions: Functions::whole(), mutation: Mutation::None, tune: |_| {} }
 }
 
-fn run_all(series: Series, seeds: std::ops::Range<u64>) -> (Tally, Option<u64>) {
+/// Fails at a violation. There is no tally of the single history `RINGBEAT_SEED`.
+fn run_all(series: Series, histories: u64) -> Option<Tally> {
+    let replay = |seed: u64| {
+        if let Some((violation, trace)) = series.history(seed, true, &mut Tally::new()) {
+            panic!("seed {seed}: {violation}\n{}", trace.join("\n"));
+        }
+    };
+    if let Some(seed) = setting("RINGBEAT_SEED") {
+        replay(seed);
+        return None;
+    }
+    let seeds = crate::runner::seeds(histories);
     let half = |part: u64| {
         let seeds = seeds.clone();
         move || {
@@ -108,29 +115,22 @@ fn run_all(series: Series, seeds: std::ops::Range<u64>) -> (Tally, Option<u64>) 
     let (one, two) = (std::thread::spawn(half(0)), std::thread::spawn(half(1)));
     let ((mut tally, one), (other, two)) = (one.join().expect("no panic"), two.join().expect("no panic"));
     tally.add(&other);
-    (tally, one.or(two))
+    if let Some(seed) = one.or(two) {
+        replay(seed);
+        panic!("seed {seed} failed only the first time");
+    }
+    Some(tally)
 }
 
 #[test]
 fn no_two_nodes_ever_pass_for_one_resource() {
-    if let Some(seed) = setting("RINGBEAT_SEED") {
-        if let Some((violation, trace)) = whole().history(seed, true, &mut Tally::new()) {
-            panic!("seed {seed}: {violation}\n{}", trace.join("\n"));
-        }
-        return;
-    }
-    let (tally, failed) = run_all(whole(), crate::runner::seeds(HISTORIES));
+    let Some(tally) = run_all(whole(), HISTORIES) else { return };
     println!(
         "{} histories, {} with a takeover, {} word by word",
         tally.histories, tally.with_takeover, tally.interleaved
     );
     for met in ALL {
         println!("{:>20} {:>10}", format!("{met:?}"), tally.of(met));
-    }
-    if let Some(seed) = failed {
-        let again = whole().history(seed, true, &mut Tally::new());
-        let (violation, trace) = again.expect("a seed gives the same history twice");
-        panic!("seed {seed}: {violation}\n{}", trace.join("\n"));
     }
     for met in ALL {
         assert!(tally.of(met) > 0, "{met:?} never came");
@@ -144,19 +144,8 @@ fn no_two_nodes_ever_pass_for_one_resource() {
 #[test]
 fn no_two_nodes_ever_pass_for_one_service() {
     let series = Series { tune: mutants::serving, ..whole() };
-    if let Some(seed) = setting("RINGBEAT_SEED") {
-        if let Some((violation, trace)) = series.history(seed, true, &mut Tally::new()) {
-            panic!("seed {seed}: {violation}\n{}", trace.join("\n"));
-        }
-        return;
-    }
-    let (tally, failed) = run_all(series, crate::runner::seeds(HISTORIES_WITH_SERVICES));
+    let Some(tally) = run_all(series, HISTORIES_WITH_SERVICES) else { return };
     println!("{} histories, {:?}", tally.histories, tally.services);
-    if let Some(seed) = failed {
-        let again = series.history(seed, true, &mut Tally::new());
-        let (violation, trace) = again.expect("a seed gives the same history twice");
-        panic!("seed {seed}: {violation}\n{}", trace.join("\n"));
-    }
     assert!(tally.services.is_met(), "not all has come: {:?}", tally.services);
     assert!(tally.services.moved * 4 >= tally.histories, "too few takeovers: {:?}", tally.services);
 }
@@ -165,19 +154,8 @@ fn no_two_nodes_ever_pass_for_one_service() {
 #[test]
 fn no_two_nodes_ever_pass_while_votes_change() {
     let series = Series { tune: mutants::changing, ..whole() };
-    if let Some(seed) = setting("RINGBEAT_SEED") {
-        if let Some((violation, trace)) = series.history(seed, true, &mut Tally::new()) {
-            panic!("seed {seed}: {violation}\n{}", trace.join("\n"));
-        }
-        return;
-    }
-    let (tally, failed) = run_all(series, crate::runner::seeds(HISTORIES_WITH_CHANGES));
+    let Some(tally) = run_all(series, HISTORIES_WITH_CHANGES) else { return };
     println!("{} histories, views installed before, in and after: {:?}", tally.histories, tally.changed);
-    if let Some(seed) = failed {
-        let again = series.history(seed, true, &mut Tally::new());
-        let (violation, trace) = again.expect("a seed gives the same history twice");
-        panic!("seed {seed}: {violation}\n{}", trace.join("\n"));
-    }
     assert!(
         tally.changed.iter().all(|met| *met > tally.histories / 2),
         "not all was met: {:?}",

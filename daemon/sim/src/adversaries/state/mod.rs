@@ -15,8 +15,7 @@ use ringbeat_core::mutation::Mutation;
 use crate::adversaries::state::invariants::Broken;
 use crate::adversaries::state::plan::Plan;
 use crate::adversaries::state::world::{Tally, World};
-use crate::runner::Stopwatch;
-use crate::runner::{seeds, setting};
+use crate::runner::{assert_caught, setting, sweep};
 use crate::splitmix::SplitMix;
 
 /// Histories by default.
@@ -36,26 +35,18 @@ fn history(seed: u64, mutation: Mutation, is_loud: bool, tally: &mut Tally) -> (
 
 #[test]
 fn the_promises_are_kept() {
-    if let Some(seed) = setting("RINGBEAT_SEED") {
-        let (broken, trace) = history(seed, Mutation::None, true, &mut Tally::default());
-        assert!(broken.is_empty(), "{}\nseed {seed}: {broken:#?}", trace.join("\n"));
-        return println!("{}\nseed {seed}: nothing is broken", trace.join("\n"));
-    }
-    let mut tally = Tally::default();
-    let (most, watch) = (setting("RINGBEAT_MINUTES"), Stopwatch::start());
-    let mut histories = 0u64;
-    for seed in seeds(HISTORIES) {
-        if watch.is_over(most) {
-            break;
-        }
+    let (mut tally, mut histories, is_loud) = (Tally::default(), 0, setting("RINGBEAT_SEED").is_some());
+    let one = |seed| {
         histories += 1;
-        let (broken, _) = history(seed, Mutation::None, false, &mut tally);
-        if !broken.is_empty() {
-            let (_, trace) = history(seed, Mutation::None, true, &mut Tally::default());
-            panic!("{}\nseed {seed}: {broken:#?}", trace.join("\n"));
-        }
-    }
-    println!("{histories} histories: {tally:?}, in {:.0} s", watch.passed().as_secs_f64());
+        history(seed, Mutation::None, is_loud, &mut tally)
+    };
+    sweep(HISTORIES, one, |seed, _| {
+        history(seed, Mutation::None, true, &mut Tally::default()).1.join(
+            "
+",
+        )
+    });
+    println!("{tally:?}");
     assert!(histories < HISTORIES || tally.has_all(), "hardly a history: {tally:?}");
 }
 
@@ -65,25 +56,13 @@ fn a_change_that_a_short_history_skips_is_not_reported_lost() {
     assert_eq!(broken, []);
 }
 
-/// Without a clause, some history must break just this promise; others may be broken, too.
-fn misses(promise: &str, mutation: Mutation) {
-    let mut others = std::collections::BTreeSet::new();
-    for seed in 0..BOUND {
-        let (broken, _) = history(seed, mutation, false, &mut Tally::default());
-        if let Some((_, how)) = broken.iter().find(|(name, _)| *name == promise) {
-            return println!("{mutation:?}: {promise}, at seed {seed}: {how}; before that {others:?}");
-        }
-        others.extend(broken.iter().map(|(name, _)| *name));
-    }
-    panic!("{promise} holds without {mutation:?} in {BOUND} histories; broken are {others:?}");
-}
-
 macro_rules! missed {
     ($($test:ident: $promise:ident by $mutation:ident;)*) => {
         $(
             #[test]
             fn $test() {
-                misses(stringify!($promise), Mutation::$mutation);
+                let run = |seed| history(seed, Mutation::$mutation, false, &mut Tally::default()).0;
+                assert_caught(stringify!($promise), BOUND, run);
             }
         )*
     };
