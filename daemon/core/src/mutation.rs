@@ -249,4 +249,10 @@ pub enum Mutation {
     AbsenceForgotten,
     /// An address in maintenance does not outlast its daemon.
     UnmanagedForgotten,
+    /// A node that is heard can be confirmed off.
+    HeardConfirmed,
+    /// A sole survivor starts what has no gate on its peer.
+    UngatedStarted,
+    /// Only a node that replaces a view itself probes the ring's port.
+    RingLossMissed,
 }

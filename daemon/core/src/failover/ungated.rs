@@ -4,12 +4,14 @@
 //! gate and runs on. With fencing the peer is fenced first. Without, the resource waits until the peer is back or confirmed off.
 
 use super::member::Member;
+use crate::mutation::Mutation;
 use crate::policy::desired::{NoQuorumPolicy, Properties};
 use crate::policy::status::{NodeState, Status};
 
 pub(super) fn block_ungated(member: &Member, status: &mut Status, cluster: &Properties) {
-    let accepts_doubles =
-        cluster.availability_first == Some(true) || cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
+    let accepts_doubles = cluster.availability_first == Some(true)
+        || cluster.no_quorum_policy == NoQuorumPolicy::Ignore
+        || member.mutation == Mutation::UngatedStarted;
     let is_of_two = member.config.peers.values().filter(|peer| peer.votes > 0).count() == 2;
     if !member.has_survivor || !is_of_two || cluster.stonith_enabled || accepts_doubles {
         return;

@@ -112,6 +112,11 @@ pub enum Input {
         /// The view.
         view: View,
     },
+    /// Another member has replaced a view whose ring did not work, before this node could.
+    CheckRing {
+        /// Its members.
+        peers: u64,
+    },
     /// A peer has answered [`Output::ProbeRing`].
     RingAnswered {
         /// Which.
@@ -474,6 +479,7 @@ impl Membership {
                 self.lost.lost(view, now_ns);
                 self.ring_check.begin(view.members & !(1 << self.config.own), now_ns);
             }
+            Input::CheckRing { peers } => self.ring_check.begin(peers & !(1 << self.config.own), now_ns),
             Input::RingAnswered { slot } => self.ring_check.answered(slot),
             Input::Ended { slot, incarnation } => self.peer_ended(slot, incarnation),
             Input::Store(role) => self.survivor.store = role,

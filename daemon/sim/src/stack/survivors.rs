@@ -3,7 +3,7 @@
 use ringbeat_core::mutation::Mutation;
 
 use crate::splitmix::SplitMix;
-use crate::stack::scenes::holds;
+use crate::stack::scenes::{FENCED, caught, holds};
 use crate::stack::{Seed, Tally, history};
 use crate::world::plan::{Fault, MS};
 use crate::world::story::{self, Deed, Odds, Story};
@@ -95,6 +95,35 @@ fn failed_disk(number: u64) -> Seed {
     seed.story.deeds.push((7500 * MS, Deed::Apply(0)));
     seed.plan.trouble_ns = 9500 * MS;
     seed
+}
+
+/// A node is alone behind a blocked ring port, and an administrator there declares the others off.
+fn mistaken_recovery(number: u64) -> Seed {
+    let slot = (number % 3) as u8;
+    let blocked = [1, 2].map(|step| (600, 4000, Fault::RingOnly((slot + step) % 3, slot)));
+    let mut seed = Seed::quiet(number, 3, FENCED).with(blocked);
+    seed.story.devices.fails = 1000;
+    seed.story.deeds.push((seed.dice.within(3500, 4000) * MS, Deed::Recover(slot)));
+    (seed.plan.resources, seed.plan.trouble_ns) = (1, 5000 * MS);
+    seed
+}
+
+/// One of two daemons dies without fencing, and its agent's resource runs on.
+fn ungated(number: u64) -> Seed {
+    let mut seed = Seed::quiet(number, 2, FENCED).edit(0, |desired| desired.cluster.stonith_enabled = false);
+    seed.plan.two_node = false;
+    seed.with([(1500, 1500, Fault::Kill((number % 2) as u8))])
+}
+
+#[test]
+fn no_node_acts_on_authority_that_it_cannot_prove() {
+    [mistaken_recovery, ungated].into_iter().for_each(|seed| holds(50, seed));
+}
+
+caught! {
+    heard_confirmed: truly_off by HeardConfirmed in mistaken_recovery;
+    ring_loss_missed: ring_goes_on by RingLossMissed in mistaken_recovery;
+    ungated_started: fence_before_start by UngatedStarted in ungated;
 }
 
 /// The promises that some history breaks.

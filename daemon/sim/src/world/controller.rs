@@ -13,7 +13,7 @@ use ringbeat_core::state::Entry;
 
 use super::node::Daemon;
 use super::plan::{Fault, MS};
-use super::promises::{agreed_status, nothing_old};
+use super::promises::{agreed_status, nothing_old, undisturbed};
 use super::resources::Happening;
 use super::threads::Thread;
 use super::{Event, World};
@@ -107,6 +107,7 @@ impl World {
                 };
                 if controller.confirm_off(target, store).is_ok() {
                     controller.fence(target, reason, None, now_ns);
+                    self.wrong.extend(undisturbed::by_confirmation(self, slot, target));
                 }
             }
             Job::Ended { id, ended } => {

@@ -157,6 +157,10 @@ impl World {
         })
     }
 
+    pub(crate) const fn is_quiet_for(&self, time_ns: u64) -> bool {
+        self.now_ns - self.service.changed_ns >= time_ns
+    }
+
     /// One node cannot be reached on the ring's port, and nothing else is wrong: a majority of the others has a ring without it.
     fn look_at_ring(&mut self) {
         let blocked = self.in_force.iter().map(|fault| match self.plan.faults[*fault].2 {
@@ -165,7 +169,7 @@ impl World {
         });
         let Some(suspects) = blocked.reduce(|all, one| all & one) else { return };
         let everybody = u64::MAX >> (64 - self.plan.nodes);
-        let is_due = self.now_ns - self.service.changed_ns >= RING_NS;
+        let is_due = self.is_quiet_for(RING_NS);
         let turns =
             |node: &Node| node.ring().is_operational() && self.plan.has_quorum(node.ring().view().members);
         let is_possible =

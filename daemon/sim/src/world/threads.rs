@@ -259,7 +259,10 @@ impl World {
                 bits(peers).for_each(|peer| self.probe_ring(slot, peer))
             }
             // Leaving out a node that is alive waits for the promise to it, a quarter of a lease longer than the lease lasts.
-            membership::Output::RingReach { .. } => self.disturbed(),
+            membership::Output::RingReach { .. } => {
+                self.note(|| format!("{slot}: {output:?}"));
+                self.disturbed();
+            }
             _ => self.note(|| format!("{slot}: {output:?}")),
         }
     }

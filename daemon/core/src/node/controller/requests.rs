@@ -5,6 +5,7 @@ use super::survival::{RecoveryError, StoreCondition};
 use super::{Controller, Output};
 use crate::failover::Input;
 use crate::fencing::Fate;
+use crate::mutation::Mutation;
 use crate::node::messages::ToSupervisor;
 
 /// Why a request is refused. The strings are the names of nodes.
@@ -50,7 +51,9 @@ impl Controller {
             return Err(RequestError::Member(self.name(slot)));
         }
         let nodes = self.names.keys().fold(0, |set, slot| set | 1 << slot);
-        if let Some(heard) = self.survival.contradiction(slot, nodes) {
+        if let Some(heard) = self.survival.contradiction(slot, nodes)
+            && self.mutation != Mutation::HeardConfirmed
+        {
             return Err(RequestError::Heard(self.name(heard)));
         }
         let members = self.survival.confirm(slot, nodes, store)?;

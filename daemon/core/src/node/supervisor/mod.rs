@@ -63,8 +63,10 @@ pub struct Supervisor {
     duplicate: Option<u64>,
     /// The addresses that this node can hold: as the thread has said, and as membership was told.
     able: (u64, u64),
-    /// The configuration id of the last view whose ring has formed.
-    ring_config: u32,
+    /// The last view whose ring has formed.
+    ring_view: View,
+    /// The members whose ring port is to be probed.
+    ring_suspects: u64,
     /// When the links take the timing of a new configuration.
     interim_until_ns: Option<u64>,
     mutation: Mutation,
@@ -79,7 +81,7 @@ struct Reported {
     /// The nodes that cannot be declared off.
     running: u64,
     edges: [u8; NODES_MAX],
-    members: u64,
+    view: View,
     quorate: bool,
     /// The quorum device is being asked.
     is_undecided: bool,
@@ -124,7 +126,7 @@ impl Supervisor {
             adopted
         });
         let peers = config.detector.peers.iter().fold(0, |set, slot| set | 1 << slot) & !(1 << own);
-        let members = adopted.map_or(0, |adopted| adopted.installed.view.members);
+        let view = adopted.map_or(View::NONE, |adopted| adopted.installed.view);
         let mut supervisor = Self {
             detector,
             handshake,
@@ -141,14 +143,15 @@ impl Supervisor {
                 restarting: 0,
                 running: 0,
                 edges: [0; NODES_MAX],
-                members,
+                view,
                 quorate: false,
                 is_undecided: false,
             },
             to_renew: None,
             duplicate: None,
             able: (0, 0),
-            ring_config: 0,
+            ring_view: view,
+            ring_suspects: 0,
             interim_until_ns: None,
             config,
             mutation,
@@ -282,7 +285,7 @@ impl Supervisor {
         let installed = self.membership.installed().view;
         match message {
             ToSupervisor::RingFormed { view, stamp_ns } => {
-                self.ring_config = view.config();
+                self.ring_view = view;
                 self.event(ViewEvent::RingFormed, view, stamp_ns);
             }
             ToSupervisor::RingLost(view) => {
@@ -524,8 +527,11 @@ impl Supervisor {
                 _ => self.admission.parked.push(order),
             }
         }
-        let before = std::mem::replace(&mut self.reported.members, view.members);
-        self.event(ViewEvent::Installed(before), view, kernel.now_ns());
+        let before = std::mem::replace(&mut self.reported.view, view);
+        if before.members == view.members && before != self.ring_view {
+            self.ring_suspects |= view.members;
+        }
+        self.event(ViewEvent::Installed(before.members), view, kernel.now_ns());
         self.outputs.push_back(Output::Replication(ToReplication::Form(view, status)));
     }
 
@@ -548,7 +554,15 @@ impl Supervisor {
     /// Replaces a view once all its members are up. A stalled or restarting one would leave an announcement that no node can
     /// install.
     fn renew_view(&mut self, kernel: &mut impl Kernel, now_ns: u64) {
-        self.to_renew.take_if(|(view, _)| *view != self.membership.installed().view);
+        if let Some((view, true)) =
+            self.to_renew.take_if(|(view, _)| *view != self.membership.installed().view)
+        {
+            self.ring_suspects |= view.members;
+        }
+        if self.ring_suspects != 0 && self.mutation != Mutation::RingLossMissed {
+            let peers = std::mem::take(&mut self.ring_suspects);
+            self.update_views(membership::Input::CheckRing { peers }, kernel, now_ns);
+        }
         let own = 1 << self.config.membership.own;
         let are_up = |view: View| {
             bits(view.members & !own).all(|slot| self.detector.peer_state(slot) == PeerState::Up)

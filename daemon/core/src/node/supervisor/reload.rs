@@ -54,7 +54,7 @@ impl Supervisor {
         self.membership.check_reload(config_version)?;
         let present = self.config.membership.config_version;
         // The replica and the controller switch to the present nodes when their ring forms, and must not skip them.
-        let is_settled = self.ring_config == present as u32 && self.gates.step_at_ns.is_none();
+        let is_settled = self.ring_view.config() == present as u32 && self.gates.step_at_ns.is_none();
         let begins_change = config_version != present && self.membership.underway().is_none();
         if begins_change && !is_settled { Err(ReloadError::Unsettled) } else { Ok(()) }
     }

@@ -5,6 +5,7 @@ use ringbeat_core::policy::desired::Fence;
 use ringbeat_core::policy::plan::Task;
 
 use crate::invariants::Broken;
+use crate::world::plan::MS;
 use crate::world::{BEGIN_NS, World};
 
 /// What is to stay as it is. No node is fenced in any case.
@@ -39,4 +40,11 @@ pub(crate) fn by_fencing(world: &World, target: u8) -> Option<Broken> {
         return Some(("left_cleanly", format!("{target} has shut down cleanly, and is fenced")));
     }
     steady(world).map(|_| ("undisturbed", format!("{target} is fenced")))
+}
+
+/// A node that has been running and within reach for a while cannot be declared off.
+pub(crate) fn by_confirmation(world: &World, slot: u8, target: u8) -> Option<Broken> {
+    let runs = world.nodes[usize::from(target)].is_alive && !world.stands_still(target);
+    (runs && world.wires.between(world.plan.links, slot, target) != 0 && world.is_quiet_for(500 * MS))
+        .then(|| ("truly_off", format!("{slot} accepts that {target} is off")))
 }
