@@ -4,6 +4,7 @@ mod deadline;
 mod gates;
 mod hammer;
 mod loans;
+mod namespaces;
 mod policy;
 mod programs;
 mod realtime;

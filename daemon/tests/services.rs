@@ -32,6 +32,8 @@ use ringbeatd::sys::socket::interface_index;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::namespaces::Namespaces;
+
 /// Tells a process that it is the daemon, and where its configuration is.
 const CONFIG: &str = "RINGBEAT_SERVICES_CONFIG";
 /// And what its cluster is called.
@@ -48,7 +50,7 @@ const UDP: u8 = 17;
 
 /// Namespaces with a heartbeat network and one for services, each with its other end beside it, and a folder.
 struct Ground {
-    holder: Child,
+    namespaces: Namespaces,
     /// Tests that run beside each other have cgroups by this name.
     cluster: String,
     folder: tempfile::TempDir,
@@ -62,23 +64,15 @@ impl Ground {
             return None;
         }
         let folder = tempfile::tempdir().expect("a folder");
-        let links = "mount -t bpf bpf /sys/fs/bpf && ip link set lo up \
-                     && ip link add hb0 type veth peer name hb1 && ip link add svc0 type veth peer name svc1 \
-                     && ip address add 10.77.0.1/24 dev hb0 \
-                     && for link in hb0 hb1 svc0 svc1; do ip link set $link up || exit; done && echo ready && exec cat";
-        let mut holder = Command::new("unshare")
-            .args(["--net", "--mount", "sh", "-c", links])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("util-linux");
-        let mut line = String::new();
-        BufReader::new(holder.stdout.as_mut().expect("piped")).read_line(&mut line).expect("a line");
-        if line != "ready\n" {
-            let _ = holder.wait();
+        let Some(namespaces) = Namespaces::new() else {
             ringbeat_test_support::skipped("no namespaces with a BPF file system");
             return None;
+        };
+        for name in ["hb", "svc"] {
+            namespaces.ip(&format!("link add {name}0 up type veth peer name {name}1"));
+            namespaces.ip(&format!("link set {name}1 up"));
         }
+        namespaces.ip("address add 10.77.0.1/24 dev hb0");
         static GROUNDS: AtomicU32 = AtomicU32::new(0);
         let cluster = format!("services-{}-{}", std::process::id(), GROUNDS.fetch_add(1, Ordering::Relaxed));
         let path = folder.path().display();
@@ -97,19 +91,7 @@ impl Ground {
         fs::create_dir(folder.path().join("state")).expect("a folder");
         // Else it would wait for the other node, which has no vote.
         fs::write(folder.path().join("state/electorate"), "confirmed 1:1 2:0\n").expect("written");
-        Some(Self { holder, cluster, folder })
-    }
-
-    fn inside(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["--net", "--mount", "--target", &self.holder.id().to_string()]).arg(program);
-        command
-    }
-
-    fn ip(&self, line: &str) -> String {
-        let output = self.inside("ip").args(line.split(' ')).output().expect("iproute2");
-        assert!(output.status.success(), "ip {line}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        Some(Self { namespaces, cluster, folder })
     }
 
     /// The pins of the gate on the cgroup of leased services.
@@ -157,10 +139,11 @@ impl Ground {
     }
 }
 
-impl Drop for Ground {
-    fn drop(&mut self) {
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
+impl std::ops::Deref for Ground {
+    type Target = Namespaces;
+
+    fn deref(&self) -> &Namespaces {
+        &self.namespaces
     }
 }
 

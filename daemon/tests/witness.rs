@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -14,6 +14,8 @@ use ringbeat_agents::Tree;
 use ringbeat_control::{Client, Status};
 use ringbeatd::exit::Exit;
 use rustix::process::{Pid, Signal, kill_process};
+
+use crate::namespaces::Namespaces as Machine;
 
 /// Nothing here takes longer, on a machine that has much else to do.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -25,42 +27,10 @@ const SERVICES: usize = 50;
 const CHANGES: usize = 20;
 const ADDRESS: &str = "10.78.0.100/24";
 
-/// A machine: namespaces that live as long as this.
-struct Machine {
-    holder: Child,
-}
-
 impl Machine {
-    /// None where this machine cannot.
-    fn new() -> Option<Self> {
-        let ready = "mount -t bpf bpf /sys/fs/bpf && ip link set lo up && echo ready && exec cat";
-        let mut holder = Command::new("unshare")
-            .args(["--net", "--mount", "sh", "-c", ready])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("util-linux");
-        let mut line = String::new();
-        BufReader::new(holder.stdout.as_mut().expect("piped")).read_line(&mut line).expect("a line");
-        let machine = Self { holder };
-        (line == "ready\n").then_some(machine)
-    }
-
-    fn inside(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["--net", "--mount", "--target", &self.holder.id().to_string()]).arg(program);
-        command
-    }
-
-    fn ip(&self, line: &str) -> String {
-        let output = self.inside("ip").args(line.split(' ')).output().expect("iproute2");
-        assert!(output.status.success(), "ip {line}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    }
-
     /// A cable to another one, with an interface of this name at both ends, and an address at each.
     fn connect(&self, other: &Self, interface: &str, addresses: [&str; 2]) {
-        let peer = other.holder.id();
+        let peer = other.pid();
         self.ip(&format!("link add {interface} type veth peer name {interface} netns {peer}"));
         for (machine, address) in [self, other].into_iter().zip(addresses) {
             machine.ip(&format!("address add {address}/24 dev {interface}"));
@@ -85,13 +55,6 @@ impl Machine {
         let mut command = self.inside(env!("CARGO_BIN_EXE_ringbeatd"));
         command.arg("--config").arg(config).args(more).env("RINGBEAT_LOG", "warn");
         command
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
     }
 }
 

@@ -255,4 +255,6 @@ pub enum Mutation {
     UngatedStarted,
     /// Only a node that replaces a view itself probes the ring's port.
     RingLossMissed,
+    /// Scripts go on waiting for a restart that was refused.
+    HoldKept,
 }

@@ -16,4 +16,5 @@ mod runner;
 mod splitmix;
 mod stack;
 mod table;
+mod tally;
 mod world;

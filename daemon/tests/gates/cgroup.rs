@@ -16,6 +16,7 @@ use ringbeatd::sys::clock::boot_ns;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::{Gates, LONG_US};
+use crate::namespaces::Namespaces as Network;
 
 /// Tells a process that it is the child, and where its parent listens.
 const PARENT: &str = "RINGBEAT_GATES_PARENT";
@@ -43,36 +44,10 @@ impl Drop for Cgroup {
     }
 }
 
-/// A network namespace, for as long as its holder lives.
-struct Network(Child);
-
 impl Network {
-    fn new() -> Option<Self> {
-        let mut holder = Command::new("unshare")
-            .args(["--net", "sh", "-c", "ip link set lo up && echo ready && exec cat"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .ok()?;
-        let mut line = String::new();
-        BufReader::new(holder.stdout.as_mut()?).read_line(&mut line).ok()?;
-        (line == "ready\n").then_some(Self(holder))
-    }
-
-    fn inside(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["--net", "--target", &self.0.id().to_string()]).arg(program);
-        command
-    }
-
-    fn ip(&self, line: &str) {
-        let status = self.inside("ip").args(line.split(' ')).status().expect("iproute2");
-        assert!(status.success(), "ip {line}");
-    }
-
     /// A socket there, whoever uses it.
     fn socket(&self, address: &str) -> UdpSocket {
-        let place = File::open(format!("/proc/{}/ns/net", self.0.id())).expect("a namespace");
+        let place = File::open(format!("/proc/{}/ns/net", self.pid())).expect("a namespace");
         let address = address.to_owned();
         let bound = std::thread::spawn(move || {
             move_into_link_name_space(place.as_fd(), Some(LinkNameSpaceType::Network)).expect("a way in");
@@ -82,17 +57,10 @@ impl Network {
     }
 }
 
-impl Drop for Network {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Two networks with a wire between them: the services', and their clients'.
 fn networks() -> Option<(Network, Network)> {
     let (services, clients) = (Network::new()?, Network::new()?);
-    services.ip(&format!("link add svc0 type veth peer name svc1 netns {}", clients.0.id()));
+    services.ip(&format!("link add svc0 type veth peer name svc1 netns {}", clients.pid()));
     services.ip("address add 10.78.0.1/24 dev svc0");
     services.ip("link set svc0 up");
     clients.ip("address add 10.78.0.2/24 dev svc1");

@@ -3,6 +3,11 @@
 use crate::cluster::{Tally, Without, history, plan_of};
 use crate::world::plan::{Fault, MS, Plan};
 
+fn holds(plan: Plan, seed: u64) {
+    let (broken, trace) = history(plan, plan_of(seed).1, Without::nothing(), &mut Tally::default());
+    assert!(broken.is_empty(), "{}\n{broken:#?}", trace.join("\n"));
+}
+
 /// One node stands still, and the other's daemon is replaced before there is any view. The first then announced a view that the new
 /// daemon could not, for it begins above all reserved epochs, and waited for it for ever.
 #[test]
@@ -20,8 +25,7 @@ fn a_daemon_is_replaced_before_there_is_a_view() {
         faults,
         ..Plan::default()
     };
-    let (broken, trace) = history(plan, plan_of(100_359).1, Without::nothing(), &mut Tally::default());
-    assert!(broken.is_empty(), "{}\n{broken:#?}", trace.join("\n"));
+    holds(plan, 100_359);
 }
 
 /// A view was yielded to and installed, though one of its members had thought better of it: the ring of the two that were left
@@ -44,8 +48,7 @@ fn who_has_yielded_thinks_again() {
         lasting: Some(11_541_377_227_117_758_108),
         ..Plan::default()
     };
-    let (broken, trace) = history(plan, plan_of(45_293).1, Without::nothing(), &mut Tally::default());
-    assert!(broken.is_empty(), "{}\n{broken:#?}", trace.join("\n"));
+    holds(plan, 45_293);
 }
 
 /// Two nodes never hear one another again, and the third has no vote: whoever stood alone had the highest view of as many votes, and
@@ -63,8 +66,7 @@ fn a_node_without_votes_stays_where_it_is() {
         lasting: Some(2_404_068_053_903_311_175),
         ..Plan::default()
     };
-    let (broken, trace) = history(plan, plan_of(728).1, Without::nothing(), &mut Tally::default());
-    assert!(broken.is_empty(), "{}\n{broken:#?}", trace.join("\n"));
+    holds(plan, 728);
 }
 
 /// Three pairs of six. Node 4 had yielded to a view of node 0, which then went on with node 1: its own choice, with node 5, never
@@ -86,8 +88,7 @@ fn who_yielded_and_is_left_behind_thinks_again() {
         lasting: Some(1_728_413_143_370_653_181),
         ..Plan::default()
     };
-    let (broken, trace) = history(plan, plan_of(5052).1, Without::nothing(), &mut Tally::default());
-    assert!(broken.is_empty(), "{}\n{broken:#?}", trace.join("\n"));
+    holds(plan, 5052);
 }
 
 /// Four nodes hear one another in a circle, and two pairs have a majority. The view of the two that were left over broke the tie
@@ -113,6 +114,5 @@ fn the_view_of_a_minority_breaks_no_tie() {
         lasting: Some(7_173_878_391_859_526_890),
         ..Plan::default()
     };
-    let (broken, trace) = history(plan, plan_of(12_948).1, Without::nothing(), &mut Tally::default());
-    assert!(broken.is_empty(), "{}\n{broken:#?}", trace.join("\n"));
+    holds(plan, 12_948);
 }

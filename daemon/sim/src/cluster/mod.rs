@@ -15,9 +15,10 @@ use crate::invariants::Broken;
 use crate::runner::{setting, shrink_by, shrink_list, sweep};
 use crate::splitmix::SplitMix;
 use crate::table::Functions;
+use crate::tally::Tally;
+use crate::world::World;
 use crate::world::plan::{Fault, ListChange, MS, Plan};
 use crate::world::story::Story;
-use crate::world::{Counts, World};
 
 /// Histories by default.
 const HISTORIES: u64 = 3000;
@@ -29,43 +30,6 @@ const CHANGES_PERMILLE: u64 = 200;
 const RELOADS_PERMILLE: u64 = 300;
 /// Of a thousand reloads, those that add or remove a node.
 const LIST_CHANGES_PERMILLE: u64 = 400;
-
-/// What a series has met.
-#[derive(Debug, Default)]
-struct Tally {
-    histories: u64,
-    views: u64,
-    messages: u64,
-    changes: u64,
-    lost: u64,
-    heartbeats: u64,
-    moved: u64,
-    faults: [u64; Fault::KINDS],
-    /// Histories whose network stays torn, and in which not all could be together.
-    apart: u64,
-    nodes_max: u8,
-    stable_max_ms: u64,
-    unserved_max_ms: u64,
-}
-
-impl Tally {
-    fn add(&mut self, world: &World) {
-        let Counts { views, lost, heartbeats, moved, met, stable_ns, unserved_ns, .. } = world.counts;
-        self.histories += 1;
-        self.views += views;
-        self.lost += lost;
-        self.heartbeats += heartbeats;
-        self.moved += moved;
-        self.messages += world.group_logs.iter().map(|log| log.messages()).sum::<u64>();
-        self.changes += world.group_logs.iter().map(|log| log.changes()).sum::<u64>();
-        self.faults.iter_mut().zip(met).for_each(|(sum, met)| *sum += met);
-        self.apart +=
-            u64::from(world.nodes.iter().any(|node| node.ring().view() != world.nodes[0].ring().view()));
-        self.nodes_max = self.nodes_max.max(world.plan.nodes);
-        self.stable_max_ms = self.stable_max_ms.max(stable_ns / MS);
-        self.unserved_max_ms = self.unserved_max_ms.max(unserved_ns / MS);
-    }
-}
 
 /// What is taken out of the machines, or of the lease's rule.
 #[derive(Clone, Copy)]

@@ -1,7 +1,6 @@
 //! How long it takes to come together, and how many messages, as clusters grow. The figures stand in docs/reference/benchmarks.md.
 
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::quorum::Rule;
 
 use crate::runner::{setting, text};
 use crate::splitmix::SplitMix;
@@ -55,24 +54,10 @@ fn quiet(nodes: u8, faults: Vec<(u64, u64, Fault)>) -> Plan {
         nodes,
         links: 2,
         votes: vec![1; usize::from(nodes)],
-        resources: 0,
-        failback: false,
         interval_ns: MS,
-        drift: 0,
-        loss_permille: 0,
-        late_permille: 0,
-        twice_permille: 0,
-        slow_permille: 0,
-        talk_ns: 0,
         faults,
         trouble_ns: 60_000 * MS,
-        two_node: false,
-        lasting: None,
-        next: None,
-        next_rule: Rule::default(),
-        reloaded: None,
-        list_change: None,
-        strain: None,
+        ..Plan::default()
     }
 }
 

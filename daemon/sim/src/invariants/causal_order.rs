@@ -17,14 +17,14 @@ pub(crate) fn broken(history: &History<'_>) -> Option<String> {
 
 /// Messages of one sender come as it has sent them, while a configuration is regular without holes.
 fn in_turn(log: &super::Log) -> Option<String> {
-    let mut last: BTreeMap<(u8, u32, bool), (u32, usize)> = BTreeMap::new();
+    let mut last: BTreeMap<(u8, u32), (u32, usize)> = BTreeMap::new();
     let (mut stay, mut is_regular) = (0, true);
     for told in &log.told {
         match told {
             Told::Regular(_) => (stay, is_regular) = (stay + 1, true),
             Told::Transitional(_) => is_regular = false,
             Told::Message { body: Some(body), .. } => {
-                let of = (body.slot, body.life, body.first);
+                let of = (body.slot, body.life);
                 if let Some((before, then)) = last.insert(of, (body.counter, stay)) {
                     let has_hole = is_regular && then == stay && before + 1 != body.counter;
                     if before > body.counter || has_hole {

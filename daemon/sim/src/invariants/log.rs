@@ -17,8 +17,6 @@ pub(crate) struct Body {
     pub(crate) slot: u8,
     /// Of its sender's ring.
     pub(crate) life: u32,
-    /// Put in before all that waited: these count by themselves.
-    pub(crate) first: bool,
     pub(crate) counter: u32,
     pub(crate) safe: bool,
 }
@@ -27,7 +25,7 @@ impl Body {
     /// The message with what it carries.
     pub(crate) fn to_bytes(self, rest: &[u8]) -> Bytes {
         let mut bytes = BytesMut::with_capacity(HEAD + rest.len());
-        bytes.put_slice(&[self.slot, u8::from(self.safe) | u8::from(self.first) << 1]);
+        bytes.put_slice(&[self.slot, u8::from(self.safe)]);
         bytes.put_u32_le(self.life);
         bytes.put_u32_le(self.counter);
         bytes.put_slice(rest);
@@ -36,12 +34,12 @@ impl Body {
 
     /// Which one it is, and what it carries; none if that cannot be.
     pub(crate) fn from_bytes(mut bytes: Bytes) -> Option<(Self, Bytes)> {
-        if bytes.len() < HEAD || bytes[1] > 0b11 {
+        if bytes.len() < HEAD || bytes[1] > 1 {
             return None;
         }
         let (slot, marks) = (bytes.get_u8(), bytes.get_u8());
         let (life, counter) = (bytes.get_u32_le(), bytes.get_u32_le());
-        Some((Self { slot, life, first: marks & 2 != 0, counter, safe: marks & 1 != 0 }, bytes))
+        Some((Self { slot, life, counter, safe: marks & 1 != 0 }, bytes))
     }
 }
 
@@ -58,31 +56,21 @@ pub(crate) enum Told {
 }
 
 /// All that one life of a node's ring has told.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     pub(crate) slot: u8,
     pub(crate) life: u32,
     pub(crate) told: Vec<Told>,
     /// How much had been told when each of its messages was taken.
     pub(crate) submits: Vec<usize>,
-    /// The same for those that went before others.
-    pub(crate) firsts: Vec<usize>,
     /// The views that were installed under it, whatever became of their rings.
     pub(crate) installed: Vec<View>,
     pub(crate) has_died: bool,
 }
 
 impl Log {
-    pub(crate) const fn new(slot: u8, life: u32) -> Self {
-        Self {
-            slot,
-            life,
-            told: Vec::new(),
-            submits: Vec::new(),
-            firsts: Vec::new(),
-            installed: Vec::new(),
-            has_died: false,
-        }
+    pub(crate) fn new(slot: u8, life: u32) -> Self {
+        Self { slot, life, ..Self::default() }
     }
 
     /// How many of its own messages it has delivered.
@@ -93,13 +81,12 @@ impl Log {
 
     /// How many it has sent.
     pub(crate) const fn sent(&self) -> usize {
-        self.submits.len() + self.firsts.len()
+        self.submits.len()
     }
 
     /// How much had been told when this message of it was taken; none if it never was.
     pub(crate) fn submitted(&self, body: &Body) -> Option<usize> {
-        let all = if body.first { &self.firsts } else { &self.submits };
-        all.get(body.counter as usize).copied()
+        self.submits.get(body.counter as usize).copied()
     }
 }
 

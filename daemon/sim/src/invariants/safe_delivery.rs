@@ -36,7 +36,7 @@ pub(crate) fn broken(history: &History<'_>) -> Option<String> {
 #[test]
 fn only_a_death_on_the_way_there_excuses() {
     let view = View::new(1, 0, 0b11, 5000, 1);
-    let body = Body { slot: 0, life: 1, first: false, counter: 0, safe: true };
+    let body = Body { slot: 0, life: 1, counter: 0, safe: true };
     let mut delivers = Log::new(0, 1);
     delivers.told = vec![Told::Regular(view), Told::Message { from: 0, body: Some(body) }];
     let died = Log { has_died: true, ..Log::new(1, 1) };

@@ -74,6 +74,13 @@ fn unwatched(number: u64) -> Seed {
     seed
 }
 
+/// The same with a watchdog, and the node's daemon is restarted: the next one must not feed it before it knows what runs.
+fn restarted_apart(number: u64) -> Seed {
+    let mut seed = unwatched(number).with([(1600 + number % 400, 100, Fault::Kill(0))]);
+    seed.story.armed = 0b111;
+    seed
+}
+
 /// The holder of an address is cut off, and keeps it. Meanwhile the address gets another name, and another holder.
 fn renamed(number: u64) -> Seed {
     let address = "[[resource]]\nname = 'old'\nkind = 'address'\nparameters = { address = '192.0.2.1/24', interface = 'eth0' }";
@@ -127,9 +134,19 @@ fn crash_loop(number: u64) -> Seed {
 
 #[test]
 fn directed_histories_keep_their_promises() {
-    for seed in
-        [cut_off, stalled, late_report, noisy, forgotten, witnessed, unwatched, renamed, halves, crash_loop]
-    {
+    for seed in [
+        cut_off,
+        stalled,
+        late_report,
+        noisy,
+        forgotten,
+        witnessed,
+        unwatched,
+        restarted_apart,
+        renamed,
+        halves,
+        crash_loop,
+    ] {
         holds(100, seed);
     }
 }

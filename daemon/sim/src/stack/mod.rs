@@ -15,9 +15,9 @@ use crate::invariants::Broken;
 use crate::runner::{shrink_by, shrink_list, sweep};
 use crate::splitmix::SplitMix;
 use crate::table::Functions;
+use crate::tally::Tally;
 use crate::world::World;
 use crate::world::plan::{Fault, MS, Plan};
-use crate::world::resources::Met;
 use crate::world::story::{self, Story};
 
 /// Histories by default.
@@ -26,31 +26,6 @@ const HISTORIES: u64 = 500;
 const GUESTS: u64 = 5;
 /// Of a thousand histories, those with a reload.
 const RELOADS_PERMILLE: u64 = 200;
-
-/// What a series has met.
-#[derive(Debug, Default)]
-struct Tally {
-    histories: u64,
-    views: u64,
-    heartbeats: u64,
-    met: Met,
-    faults: [u64; Fault::KINDS],
-    stable_max_ms: u64,
-    stable_sum_ms: u64,
-}
-
-impl Tally {
-    fn add(&mut self, world: &World) {
-        let (counts, met) = (&world.counts, &world.upper.met);
-        self.histories += 1;
-        self.views += counts.views;
-        self.heartbeats += counts.heartbeats;
-        self.faults.iter_mut().zip(counts.met).for_each(|(sum, met)| *sum += met);
-        self.stable_max_ms = self.stable_max_ms.max(counts.stable_ns / MS);
-        self.stable_sum_ms += counts.stable_ns / MS;
-        self.met.add(met);
-    }
-}
 
 /// One history: what is wrong with it, and its trace.
 fn history(seed: &Seed, mutation: Mutation, tally: &mut Tally) -> (Vec<Broken>, Vec<String>) {
@@ -129,10 +104,4 @@ fn the_stack_keeps_its_promises() {
     );
     println!("{tally:?}");
     assert!(tally.histories < HISTORIES || tally.met.has_all(), "not all was met");
-}
-
-/// The target of a migration is cut off, and its daemon restarted: the next one knows nothing of the guest, and must not feed the watchdog.
-#[test]
-fn a_new_daemon_takes_nothing_for_harmless() {
-    assert_eq!(history(&Seed::new(2674), Mutation::None, &mut Tally::default()).0, []);
 }

@@ -40,6 +40,14 @@ fn graceful(number: u64) -> Seed {
     seed
 }
 
+/// A restart is refused, and the daemon shuts down instead.
+fn refused(number: u64) -> Seed {
+    let mut seed = cluster(number, 3);
+    seed.story.deeds.push((3000 * MS, Deed::Restart((number % 3) as u8)));
+    (seed.story.refusal_ns, seed.plan.trouble_ns) = (Some(3000 * MS), 6000 * MS);
+    seed
+}
+
 /// The last node is shut down, and stays away while the others are restarted, killed or rebooted.
 fn absent(number: u64) -> Seed {
     let mut seed = cluster(number, 3 + (number % 3) as u8);
@@ -80,6 +88,7 @@ fn maintenance(number: u64) -> Seed {
 #[test]
 fn a_graceful_restart_causes_no_action() {
     holds(200, graceful);
+    holds(30, refused);
 }
 
 #[test]
@@ -95,6 +104,7 @@ fn an_address_outlasts_its_daemon_in_maintenance() {
 caught! {
     scores_forgotten: undisturbed by ScoresForgotten in graceful;
     checks_forgotten: undisturbed by ChecksForgotten in graceful;
+    hold_kept: prompt_stop by HoldKept in refused;
     absence_forgotten: left_cleanly by AbsenceForgotten in absent;
     unmanaged_forgotten: progress by UnmanagedForgotten in maintenance;
 }

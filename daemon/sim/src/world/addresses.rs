@@ -150,7 +150,7 @@ impl World {
             }
             Command::Announce { address, ifindex, .. } => self.announce(slot, address, ifindex),
             Command::Mark(placement) => {
-                drop(host.addresses.entry(placement.address.addr()).and_modify(|it| *it = true))
+                host.addresses.entry(placement.address.addr()).and_modify(|it| *it = true);
             }
             Command::AddRoutes(_, routes) => host.routes.extend(routes.into_iter().map(|it| it.0)),
             Command::DeleteRoute(route) => drop(host.routes.remove(&route)),

@@ -7,6 +7,7 @@ use ringbeat_core::fencing::Answer;
 use ringbeat_core::node::controller::{ActionResult, Check, CheckResult, Output, StoreCondition};
 use ringbeat_core::node::floating::{self, AddressOptions};
 use ringbeat_core::node::messages::{ToController, ToSupervisor};
+use ringbeat_core::node::supervisor;
 use ringbeat_core::node::supervisor::Input;
 use ringbeat_core::policy::desired::Kind;
 use ringbeat_core::state::Entry;
@@ -196,6 +197,9 @@ impl World {
             }
             Output::StopCheck(id) => drop(self.daemon(slot).checks.remove(&id)),
             Output::Draining(Some(_)) => self.note(|| format!("{slot} waits for its actions")),
+            Output::Draining(None) if self.upper.story.refusal_ns.is_some() => {
+                self.tell_main(slot, supervisor::Input::Stop)
+            }
             Output::Draining(None) => self.restart_gracefully(slot),
             Output::Told(told) => {
                 self.upper.met.fenced +=

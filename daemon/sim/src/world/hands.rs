@@ -110,7 +110,7 @@ impl World {
     pub(crate) fn run_script(&mut self, slot: u8, state: NotifyState, resource: String) {
         self.note(|| format!("{slot} notifies {} of {resource}", state.word()));
         let (session, view) = (self.nodes[usize::from(slot)].session, self.daemon(slot).controller.view());
-        self.wrong.extend(undisturbed::by_script(self, slot));
+        self.wrong.extend(undisturbed::by_script(self, slot, state));
         self.upper.scripts.push(ScriptRun { slot, view, resource: resource.clone(), state });
         self.moment(slot);
         let most_ms = if self.dice.permille(200) { 900 } else { 20 };

@@ -139,20 +139,16 @@ pub(crate) enum Event {
 /// What was counted on the way.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
-    pub(crate) views: u64,
-    /// When one was announced last.
+    /// When a view was announced last.
     pub(crate) announced_ns: u64,
     pub(crate) lost: u64,
     pub(crate) view_messages: u64,
     pub(crate) ring_frames: u64,
-    pub(crate) heartbeats: u64,
     /// Addresses that another node served than before.
     pub(crate) moved: u64,
     pub(crate) met: [u64; Fault::KINDS],
     /// From the last fault until all was well.
     pub(crate) stable_ns: u64,
-    /// The longest that an address was not served though a quorum was well.
-    pub(crate) unserved_ns: u64,
 }
 
 /// The history.

@@ -192,13 +192,7 @@ impl Plan {
             slow_permille: often(dice, 150),
             talk_ns: dice.within(50, 2000) * US,
             trouble_ns,
-            two_node: false,
-            lasting: None,
-            next: None,
-            next_rule: Rule::default(),
-            reloaded: None,
-            list_change: None,
-            strain: None,
+            ..Self::default()
         }
     }
 

@@ -91,7 +91,7 @@ impl World {
     /// A message for the ring's invariants.
     pub(crate) fn numbered_message(&mut self, slot: u8, size: usize, safe: bool) -> Bytes {
         let log = &mut self.logs[self.nodes[usize::from(slot)].daemon.log];
-        let body = Body { slot, life: log.life, first: false, counter: log.submits.len() as u32, safe };
+        let body = Body { slot, life: log.life, counter: log.submits.len() as u32, safe };
         log.submits.push(log.told.len());
         health_message(&body.to_bytes(&vec![body.counter as u8; size]))
     }

@@ -96,46 +96,20 @@ pub(crate) struct Met {
 }
 
 impl Met {
-    const fn all(&mut self) -> [&mut u64; 11] {
-        let Self {
-            acts,
-            refused,
-            fenced,
-            watched,
-            ended_itself,
-            committed,
-            opened,
-            lost_stores,
-            migrated,
-            survived,
-            taken_over,
-            ..
-        } = self;
-        [
-            acts,
-            refused,
-            fenced,
-            watched,
-            ended_itself,
-            committed,
-            opened,
-            lost_stores,
-            migrated,
-            survived,
-            taken_over,
-        ]
+    fn all(&mut self) -> impl Iterator<Item = &mut u64> {
+        let fencing = [&mut self.fenced, &mut self.watched, &mut self.ended_itself, &mut self.survived];
+        let actions = [&mut self.acts, &mut self.refused, &mut self.opened, &mut self.migrated];
+        let others = [&mut self.taken_over, &mut self.committed, &mut self.lost_stores];
+        fencing.into_iter().chain(actions).chain(others).chain(&mut self.deeds)
     }
 
-    pub(crate) fn add(&mut self, other: &Self) {
-        let mut other = *other;
-        self.all().into_iter().zip(other.all()).for_each(|(sum, more)| *sum += *more);
-        self.deeds.iter_mut().zip(other.deeds).for_each(|(sum, more)| *sum += more);
+    pub(crate) fn add(&mut self, mut other: Self) {
+        self.all().zip(other.all()).for_each(|(sum, more)| *sum += *more);
     }
 
     /// Whether everything was met.
-    pub(crate) fn has_all(&self) -> bool {
-        let mut all = *self;
-        all.all().into_iter().all(|met| *met > 0) && self.deeds.iter().all(|met| *met > 0)
+    pub(crate) fn has_all(mut self) -> bool {
+        self.all().all(|met| *met > 0)
     }
 }
 

@@ -76,7 +76,6 @@ impl World {
     }
 
     pub(crate) fn send_frame(&mut self, from: u8, to: u8, frame: Frame) {
-        self.counts.heartbeats += 1;
         // A hello to the own id looks for another machine with it.
         let Some(wait_ns) = self.travels(frame.link(), from, to).filter(|_| from != to) else { return };
         if self.dice.permille(self.plan.twice_permille) {
@@ -189,7 +188,6 @@ impl World {
         for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
             if holder.is_none() {
-                self.counts.unserved_ns = self.counts.unserved_ns.max(passed_ns);
             }
             if passed_ns < SERVED_NS {
                 continue;

@@ -10,7 +10,6 @@ use ringbeat_core::policy::desired::{
     Action, Desired, Fence, FenceDevice, Kind, Location, Node, OnFail, Operation, Role,
 };
 use ringbeat_core::policy::score::Score;
-use ringbeat_core::quorum::Rule;
 use ringbeat_core::state::Entry;
 
 use crate::clock::RATES;
@@ -127,6 +126,8 @@ pub(crate) struct Story {
     pub(crate) armed: u64,
     /// Nodes whose watchdog cannot be opened while there is trouble.
     pub(crate) busy: u64,
+    /// The time at which a graceful restart is asked for and refused, so that the daemon shuts down.
+    pub(crate) refusal_ns: Option<u64>,
     /// Of a thousand times that a thread is to wake up, so many it does late.
     pub(crate) late_permille: u64,
     /// By so much at the most, if it is failover's.
@@ -311,8 +312,6 @@ pub(crate) fn plan(dice: &mut SplitMix) -> Plan {
         nodes,
         links,
         votes: votes(dice, nodes),
-        resources: 0,
-        failback: false,
         interval_ns: [5, 10][dice.index(2)] * MS,
         drift: if dice.permille(500) { dice.within(0, 100) } else { dice.within(0, slack) },
         loss_permille: often(dice, 30),
@@ -322,12 +321,7 @@ pub(crate) fn plan(dice: &mut SplitMix) -> Plan {
         talk_ns: 40 * MS,
         trouble_ns,
         two_node: nodes == 2 && dice.permille(600),
-        next: None,
-        next_rule: Rule::default(),
-        reloaded: None,
-        list_change: None,
-        strain: None,
-        lasting: None,
+        ..Plan::default()
     }
 }
 

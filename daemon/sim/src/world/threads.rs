@@ -180,7 +180,6 @@ impl World {
                 self.note(|| format!("{slot} in {}: {event:?}", name(&view)));
                 if let ViewEvent::Installed(before) = event {
                     self.feed_addresses(slot, floating::Input::Members { before, after: view.members });
-                    self.counts.views += 1;
                     self.daemon(slot).installed_ns = self.now_ns;
                     self.logs[self.nodes[usize::from(slot)].daemon.log].installed.push(view);
                 }

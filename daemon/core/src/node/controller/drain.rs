@@ -21,17 +21,23 @@ impl Drain {
         self.hold_until_ns = now_ns + HOLD_NS;
     }
 
-    /// The next output to carry out. Those for agents and scripts keep their order.
+    /// The restart was refused, and the daemon shuts down instead.
+    pub(super) const fn cancel(&mut self) {
+        self.hold_until_ns = 0;
+    }
+
+    pub(super) const fn is_holding(&self, now_ns: u64) -> bool {
+        now_ns < self.hold_until_ns
+    }
+
+    /// The next output to carry out. Those for agents keep their order.
     pub(super) fn next(&mut self, outputs: &mut VecDeque<Output>, now_ns: u64) -> Option<Output> {
-        if now_ns >= self.hold_until_ns {
+        if !self.is_holding(now_ns) {
             return self.held.pop_front().or_else(|| outputs.pop_front());
         }
         loop {
             match outputs.pop_front()? {
-                output @ (Output::Run { .. }
-                | Output::Device(_)
-                | Output::Script { .. }
-                | Output::Cancel(_)) => {
+                output @ (Output::Run { .. } | Output::Device(_) | Output::Cancel(_)) => {
                     self.held.push_back(output);
                 }
                 output => return Some(output),
@@ -39,8 +45,8 @@ impl Drain {
         }
     }
 
-    pub(super) fn next_timeout(&self) -> Option<u64> {
-        (!self.held.is_empty()).then_some(self.hold_until_ns)
+    pub(super) fn next_timeout(&self, now_ns: u64) -> Option<u64> {
+        (self.is_holding(now_ns) || !self.held.is_empty()).then_some(self.hold_until_ns)
     }
 }
 
@@ -58,7 +64,7 @@ mod tests {
         assert!(matches!(drain.next(&mut outputs, 10), Some(Output::Released)));
         assert!(drain.next(&mut outputs, 10).is_none());
 
-        let end_ns = drain.next_timeout().unwrap();
+        let end_ns = drain.next_timeout(10).expect("an end");
         outputs.push_back(Output::Cancel(3));
         assert!(matches!(drain.next(&mut outputs, end_ns), Some(Output::Cancel(2))));
         assert!(matches!(drain.next(&mut outputs, end_ns), Some(Output::Cancel(3))));

@@ -195,6 +195,9 @@ impl Controller {
             ToController::Renew => self.give(Input::Renew),
             ToController::Leaving => {
                 self.busy_until_ns = Some(0);
+                if self.mutation != Mutation::HoldKept {
+                    self.drain.cancel();
+                }
                 self.give(Input::Leaving);
             }
         }
@@ -371,7 +374,7 @@ impl Controller {
             self.notifications.next_timeout(self.now_ns),
             self.checks.next_timeout(),
             self.ledger.next_timeout(self.now_ns),
-            self.drain.next_timeout(),
+            self.drain.next_timeout(self.now_ns),
             fencing,
         ];
         parts.into_iter().flatten().chain(self.machine.next_timeout()).min()
@@ -583,8 +586,10 @@ impl Controller {
             now_ns,
             moment,
         });
-        self.outputs
-            .extend(self.notifications.start().map(|(state, script)| Output::Script { state, script }));
+        if !self.drain.is_holding(now_ns) {
+            self.outputs
+                .extend(self.notifications.start().map(|(state, script)| Output::Script { state, script }));
+        }
         if self.notifications.take_release(now_ns) {
             self.save_addresses();
             self.outputs.push_back(Output::Released);

@@ -130,8 +130,9 @@ impl ConfiguredList {
         let has_changed = found.as_ref().is_ok_and(|it| *it != record.ifindex || record.error.is_some());
         record.ifindex = *found.as_ref().unwrap_or(&record.ifindex);
         record.error = found.err();
-        // After a graceful restart it is owned before it has been assigned.
-        if state.owned && (has_changed || !record.is_wanted()) {
+        // After a graceful restart it is owned before it has been assigned. A removal goes on while there is no new place.
+        if state.owned && (has_changed || !record.is_wanted() && (is_able || record.phase != Phase::Removing))
+        {
             table.add(address, state.open);
         }
         self.point(address, table, host);

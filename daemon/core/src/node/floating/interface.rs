@@ -14,7 +14,7 @@ use crate::policy::desired::Route;
 
 /// The kernel's gate table, and the facts about interfaces.
 ///
-/// These are calls and not outputs, because none of them waits and the next step depends on their results. So each has taken
+/// These are calls and not outputs, because the next step depends on their results, and only [`Attach::Now`] takes long. So each has taken
 /// effect before any [`Command`] that follows from it.
 pub trait Host {
     /// Sets the entry of an address in the gate table.

@@ -96,6 +96,12 @@ impl Lifecycle {
         }
     }
 
+    /// The same for one whose interface was replaced. A former interface that was only renamed still has it.
+    pub(super) fn relocate(&mut self, address: IpAddr) {
+        self.removals.extend(self.records.get(&address).map(FloatingIp::removal));
+        self.add(address, true);
+    }
+
     /// Queues a standby address for its interface.
     pub(super) fn stage(&mut self, address: IpAddr) {
         self.unstaged.extend(self.records.get(&address).map(FloatingIp::ticket));
@@ -148,7 +154,7 @@ impl Lifecycle {
     pub(super) fn remove(&mut self, address: IpAddr, host: &mut impl Host) {
         let Some(record) = self.change(address, Phase::Removing) else { return };
         let (was_announced, is_resource) = (record.announcements.take().is_some(), record.kind.is_resource());
-        let removal = Removal { ticket: record.ticket(), added: record.added };
+        let removal = record.removal();
         record.claims = Claims::default();
         self.removals.push(removal);
         if was_announced && self.routes.options.resetting.contains(&address) {
@@ -203,7 +209,7 @@ impl Lifecycle {
     pub(super) fn clear(&mut self) -> Vec<Removal> {
         self.records.values_mut().for_each(|record| record.phase = Phase::Removing);
         self.delete_unwanted_routes();
-        self.records.values().map(|it| Removal { ticket: it.ticket(), added: it.added }).collect()
+        self.records.values().map(FloatingIp::removal).collect()
     }
 
     /// Sends the commands that are due.
@@ -228,7 +234,7 @@ impl Lifecycle {
                 Some(_) if record.is_wanted() => {
                     additions.push((record.added.is_some(), record.address.addr()))
                 }
-                Some(_) => self.removals.push(Removal { ticket: record.ticket(), added: record.added }),
+                Some(_) => self.removals.push(record.removal()),
                 None => {}
             }
         }

@@ -14,7 +14,7 @@ use ringbeat_common::maps::Desired as GateEntry;
 
 use super::announcements::{Claims, Schedule};
 use super::backoff::{Backoff, RemovalCount};
-use super::interface::Ticket;
+use super::interface::{Removal, Ticket};
 
 /// What names the holder of an address, and so which gate it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +124,10 @@ impl FloatingIp {
 
     pub(super) fn ticket(&self) -> Ticket {
         Ticket { address: self.address.addr(), serial: self.serial }
+    }
+
+    pub(super) fn removal(&self) -> Removal {
+        Removal { ticket: self.ticket(), added: self.added }
     }
 
     /// Whether it is to be on its interface.

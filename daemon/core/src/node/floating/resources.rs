@@ -183,7 +183,7 @@ impl Resources {
                 (_, _, Ok(Some(ifindex))) if ifindex != record.ifindex && host.missing_gate().is_none() => {
                     let before = std::mem::replace(&mut record.ifindex, ifindex);
                     if host.point(address, record.gate_entry()).is_ok() {
-                        table.add(address, true);
+                        table.relocate(address);
                     } else {
                         record.ifindex = before;
                     }

@@ -78,7 +78,7 @@ mod tests {
             ("fd00::9/48", "fd00::1/64", false),
         ] {
             assert_eq!(
-                is_covered(floating.parse().unwrap(), own.parse().unwrap()),
+                is_covered(floating.parse().expect("a network"), own.parse().expect("a network")),
                 is_suited,
                 "{floating} {own}"
             );

@@ -150,7 +150,7 @@ impl Supervisor {
             to_renew: None,
             duplicate: None,
             able: (0, 0),
-            ring_view: view,
+            ring_view: View::NONE,
             ring_suspects: 0,
             interim_until_ns: None,
             config,

@@ -146,7 +146,7 @@ impl World<'_> {
             return;
         }
         let state = &mut self.nodes[node];
-        let table = std::mem::replace(&mut state.table, Box::default());
+        let table = std::mem::take(&mut state.table);
         let (latch, clock, runs) = (state.latch, state.clock.clone(), state.part == Part::Runs);
         if (0..RESOURCES_MAX).any(|resource| usize::from(self.last_holder[resource]) == node) {
             self.tally.met(Met::ReplacedHolder);

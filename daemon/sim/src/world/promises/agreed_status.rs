@@ -24,7 +24,7 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
     let is_compared = !controller.is_apart() && !controller.is_witness() && !is_old;
     let mut status = is_compared.then(|| controller.machine().status(now_ns))??;
     // Clocks differ, so failures expire at different times, and a loss of quorum is not a message.
-    (status.now, status.quorate) = (Moment(0), true);
+    (status.now, status.quorate, status.majority) = (Moment(0), true, true);
     status
         .nodes
         .iter_mut()

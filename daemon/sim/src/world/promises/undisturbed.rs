@@ -1,7 +1,7 @@
 //! What must not happen in a history whose only faults are graceful restarts, clean shutdowns or short outages.
 
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::Fence;
+use ringbeat_core::policy::desired::{Fence, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
 use crate::invariants::Broken;
@@ -31,7 +31,11 @@ pub(crate) fn by_action(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         .then(|| ("undisturbed", format!("{slot} begins to {} {}", act.task, act.key.resource)))
 }
 
-pub(crate) fn by_script(world: &World, slot: u8) -> Option<Broken> {
+pub(crate) fn by_script(world: &World, slot: u8, state: NotifyState) -> Option<Broken> {
+    let is_late = |at_ns: u64| world.now_ns > BEGIN_NS + at_ns + 1500 * MS;
+    if state == NotifyState::Stop && world.upper.story.refusal_ns.is_some_and(is_late) {
+        return Some(("prompt_stop", format!("{slot} runs its stop script long after its shutdown began")));
+    }
     (steady(world)? == Steady::Everything).then(|| ("undisturbed", format!("{slot} runs a notify script")))
 }
 
