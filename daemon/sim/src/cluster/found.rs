@@ -116,3 +116,10 @@ fn the_view_of_a_minority_breaks_no_tie() {
     };
     holds(plan, 12_948);
 }
+
+/// The holder loses its address in the instant of a graceful restart. The next daemon left it on the interface.
+#[test]
+fn a_removal_outlasts_a_graceful_restart() {
+    let (plan, dice) = plan_of(22_199);
+    assert_eq!(history(plan, dice, Without::nothing(), &mut Tally::default()).0, []);
+}

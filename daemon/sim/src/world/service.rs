@@ -187,8 +187,7 @@ impl World {
         let passed_ns = self.now_ns - self.service.changed_ns.max(crate::world::BEGIN_NS);
         for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
-            if holder.is_none() {
-            }
+            if holder.is_none() {}
             if passed_ns < SERVED_NS {
                 continue;
             }

@@ -68,6 +68,17 @@ impl ConfiguredList {
         self.is_running = true;
     }
 
+    /// After a graceful restart, removes the addresses of other nodes: the previous daemon may have been about to.
+    pub(super) fn take_over(&self, table: &mut Lifecycle, supervisor: &Supervisor, host: &mut impl Host) {
+        let is_adopted = !self.is_witness && supervisor.membership().installed().view.is_some();
+        for (entry, _) in
+            self.entries.iter().zip(supervisor.gates()).filter(|(_, gate)| is_adopted && !gate.owned)
+        {
+            table.records.entry(entry.address.addr()).and_modify(|it| it.is_leftover = true);
+            table.remove(entry.address.addr(), host);
+        }
+    }
+
     /// Unblocks removed addresses that are on no interface and behind no gate, so that the host may use them.
     pub(super) fn tick(&mut self, table: &mut Lifecycle, supervisor: &Supervisor, host: &mut impl Host) {
         self.retired.retain(|address| {
@@ -201,6 +212,7 @@ impl ConfiguredList {
         let Some(record) = table.records.get_mut(&address) else { return };
         let gate = self.entries.iter().position(|entry| entry.address.addr() == address);
         let was_in_force = record.backoff.is_in_force(table.now_ns);
+        let is_leftover = std::mem::take(&mut record.is_leftover);
         let is_news = match (&event, gate) {
             (AddressEvent::Added { .. }, _) => {
                 record.backoff.reason.take_if(|_| !was_in_force);
@@ -208,7 +220,7 @@ impl ConfiguredList {
             }
             (AddressEvent::Removed, Some(_)) => {
                 self.point(address, table, host);
-                true
+                !is_leftover
             }
             (AddressEvent::Removed, None) => false,
             (AddressEvent::Failed(why), Some(gate)) => {

@@ -80,7 +80,10 @@ impl FloatingIps {
         table.now_ns = now_ns;
         match input {
             Input::List(entries) => list.follow(entries, table, host),
-            Input::TakeOver { table: entries, kept } => Resources::take_over(entries, &kept, table, host),
+            Input::TakeOver { table: entries, kept } => {
+                Resources::take_over(entries, &kept, table, host);
+                list.take_over(table, supervisor, host);
+            }
             Input::Gate { gate, change } => list.change(gate, change, table, host),
             Input::Order(order) => resources.order(order, table, host),
             Input::Stage(addresses) => resources.stage(addresses, table, host),

@@ -79,6 +79,8 @@ pub(super) struct FloatingIp {
     pub(super) backoff: Backoff,
     /// A reload has added it or changed its interface, so its gates are attached in the background.
     pub(super) is_new: bool,
+    /// It is removed only in case the previous daemon has left it, which is no event.
+    pub(super) is_leftover: bool,
     /// The controller's orders that wait for the end of the phase.
     pub(super) waiting: Vec<u64>,
 }
@@ -104,6 +106,7 @@ impl FloatingIp {
             error: None,
             backoff: Backoff::default(),
             is_new: false,
+            is_leftover: false,
             waiting: Vec::new(),
         }
     }

@@ -50,27 +50,10 @@ fn even_seeds_hold() {
     println!("{tellings:?}");
     if setting("RINGBEAT_SEED").is_none() {
         // A world in which something never happens shows nothing about it.
-        for name in [
-            "link_late",
-            "link_down",
-            "link_up",
-            "peer_up",
-            "peer_down",
-            "peer_gone",
-            "peer_stalled",
-            "peer_failed",
-            "peer_running",
-            "peer_leaving",
-            "peer_left",
-            "peer_restarted",
-            "own_link_down",
-            "own_link_up",
-            "alone",
-            "not_alone",
-            "incarnation_rolled_back",
-            "duplicate_peer",
-            "duplicate_self",
-        ] {
+        let names = "link_late link_down link_up peer_up peer_down peer_gone peer_stalled peer_failed \
+                     peer_running peer_leaving peer_left peer_restarted own_link_down own_link_up alone \
+                     not_alone incarnation_rolled_back duplicate_peer duplicate_self";
+        for name in names.split(' ') {
             assert!(tellings.contains_key(name), "{name} was never told");
         }
     }

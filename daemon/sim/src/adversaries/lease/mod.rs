@@ -129,10 +129,10 @@ fn no_two_nodes_ever_pass_for_one_resource() {
         "{} histories, {} with a takeover, {} word by word",
         tally.histories, tally.with_takeover, tally.interleaved
     );
-    for met in ALL {
+    for &met in ALL {
         println!("{:>20} {:>10}", format!("{met:?}"), tally.of(met));
     }
-    for met in ALL {
+    for &met in ALL {
         assert!(tally.of(met) > 0, "{met:?} never came");
     }
     assert!(tally.with_takeover * 2 >= tally.histories, "too few takeovers");

@@ -347,54 +347,27 @@ fn with_all_clauses_the_same_worlds_hold() {
     }
 }
 
-/// Where no machine is replaced there is no life before that could still serve.
-#[test]
-fn waiting_for_replaced_lives_is_redundant_in_place() {
-    redundant("WAIT_FOR_REPLACED, in place", &clause::<WaitForReplaced>(killed_in_place));
+macro_rules! redundant {
+    ($($test:ident: $($series:expr),+;)*) => {
+        $(
+            #[test]
+            fn $test() {
+                $(redundant(stringify!($series), &$series);)+
+            }
+        )*
+    };
 }
 
-/// The life before is not heard any more, and the next one does not have the view.
-#[test]
-fn revoking_replaced_lives_is_redundant() {
-    redundant("REVOKE_REPLACED", &clause::<RevokeReplaced>(replaced));
-    redundant("REVOKE_REPLACED, held up", &clause::<RevokeReplaced>(replaced_held));
-}
-
-#[test]
-fn grant_to_members_is_redundant() {
-    redundant("GRANT_TO_MEMBERS", &clause::<GrantToMembers>(|_| {}));
-}
-
-#[test]
-fn what_former_lives_announced_is_redundant() {
-    redundant("that present lives have announced", &world(Mutation::OldAcks, replaced));
-    redundant("that present lives have announced, many killed", &world(Mutation::OldAcks, killed_late));
-}
-
-#[test]
-fn the_granters_latch_is_redundant() {
-    redundant("the latch at the granter", &world(Mutation::GranterIgnoresLatch, killed));
-    redundant("the latch at the granter, handed over", &world(Mutation::GranterIgnoresLatch, handed_over));
-}
-
-#[test]
-fn announcing_anew_in_a_hand_over_is_redundant() {
-    redundant("announcing anew in a hand-over", &world(Mutation::TakenOverSilently, handed_over));
-}
-
-#[test]
-fn stamp_not_later_is_redundant() {
-    redundant("STAMP_NOT_LATER", &clause::<StampNotLater>(|_| {}));
-}
-
-#[test]
-fn freshness_is_redundant() {
-    redundant("freshness of frames", &world(Mutation::StaleTaken, stale));
-    redundant("freshness of frames, many killed", &world(Mutation::StaleTaken, stale_killed));
-}
-
-#[test]
-fn rising_numbers_are_redundant() {
-    redundant("rising numbers of frames", &world(Mutation::ReplaysTaken, stale));
-    redundant("rising numbers of frames, many killed", &world(Mutation::ReplaysTaken, stale_killed));
+redundant! {
+    // Where no machine is replaced there is no life before that could still serve.
+    waiting_for_replaced_lives_is_redundant_in_place: clause::<WaitForReplaced>(killed_in_place);
+    // The life before is not heard any more, and the next one does not have the view.
+    revoking_replaced_lives_is_redundant: clause::<RevokeReplaced>(replaced), clause::<RevokeReplaced>(replaced_held);
+    grant_to_members_is_redundant: clause::<GrantToMembers>(|_| {});
+    what_former_lives_announced_is_redundant: world(Mutation::OldAcks, replaced), world(Mutation::OldAcks, killed_late);
+    the_granters_latch_is_redundant: world(Mutation::GranterIgnoresLatch, killed), world(Mutation::GranterIgnoresLatch, handed_over);
+    announcing_anew_in_a_hand_over_is_redundant: world(Mutation::TakenOverSilently, handed_over);
+    stamp_not_later_is_redundant: clause::<StampNotLater>(|_| {});
+    freshness_is_redundant: world(Mutation::StaleTaken, stale), world(Mutation::StaleTaken, stale_killed);
+    rising_numbers_are_redundant: world(Mutation::ReplaysTaken, stale), world(Mutation::ReplaysTaken, stale_killed);
 }

@@ -10,9 +10,7 @@ mod rising;
 mod safe_first;
 
 use crate::adversaries::state::log::Log;
-
-/// A promise that was broken: its name, and how.
-pub(crate) type Broken = (&'static str, String);
+pub(crate) use crate::invariants::Broken;
 
 /// A promise, as its file looks for it.
 type Look = fn(&Log) -> Option<String>;
