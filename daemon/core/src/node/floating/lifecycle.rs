@@ -394,7 +394,11 @@ fn placement(record: &FloatingIp, options: &AddressOptions) -> Placement {
 }
 
 fn announcement(record: &mut FloatingIp, turn: Turn, now_ns: u64) -> Option<Output> {
-    let schedule = record.announcements.as_mut().filter(|_| record.phase == Phase::Present)?;
+    // The gate of an `[[address]]` often opens before its addition is reported. The command then queues behind that addition.
+    let is_queued = (record.kind, record.phase, record.retry_ns) == (Kind::Configured, Phase::Adding, None)
+        && record.ifindex != 0
+        && record.failure.is_none();
+    let schedule = record.announcements.as_mut().filter(|_| record.phase == Phase::Present || is_queued)?;
     let has_probe = schedule.take(turn, now_ns)?;
     Some(Output::Command(Command::Announce {
         address: record.address.addr(),
