@@ -260,7 +260,7 @@ fn own_address_outlasts_the_floating_ip(ctx: &mut Ctx) -> Result<()> {
     shell(
         &holder,
         &format!(
-            "{}; ip address del {own} dev svc0; ip address add {own} dev svc0; {}",
+            "{}; ip address del {own} dev svc0; {}; ip address add {own} dev svc0",
             promote(1),
             promote(0)
         ),
