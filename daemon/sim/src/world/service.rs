@@ -187,8 +187,9 @@ impl World {
         let passed_ns = self.now_ns - self.service.changed_ns.max(crate::world::BEGIN_NS);
         for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
-            if holder.is_none() {}
-            if passed_ns < SERVED_NS {
+            // A view that a late commit causes may take a round of heartbeats to get its lease.
+            let is_new_view = self.now_ns < self.counts.announced_ns + 2 * self.plan.interval_ns;
+            if passed_ns < SERVED_NS || holder.is_none() && is_new_view {
                 continue;
             }
             let Some(holder) = holder else {
