@@ -10,7 +10,12 @@ use sha2::{Digest as _, Sha256};
 
 /// The digest in the upper half, the configuration's version in the lower.
 pub fn config_id(config: &Config) -> u64 {
-    u64::from(digest(config)) << 32 | config.cluster().version() & u64::from(u32::MAX)
+    config_id_at(config, config.cluster().version())
+}
+
+/// The id that the configuration would have with this version.
+pub fn config_id_at(config: &Config, version: u64) -> u64 {
+    u64::from(digest(config, version)) << 32 | version & u64::from(u32::MAX)
 }
 
 /// The digest's half.
@@ -26,9 +31,9 @@ pub const fn version_of(id: u64) -> u64 {
 /// Nodes with their votes, the length of the lease, the addresses in their order, and the rule of quorum unless that is a
 /// plain majority, as it was before there were others. Each part says its length or has a fixed one, so that no two
 /// configurations read the same.
-fn digest(config: &Config) -> u32 {
+fn digest(config: &Config, version: u64) -> u32 {
     let mut hash = Sha256::new();
-    hash.update(config.cluster().version().to_le_bytes());
+    hash.update(version.to_le_bytes());
     hash.update(config.lease_us().to_le_bytes());
     let mut nodes: Vec<_> = config.nodes().iter().collect();
     nodes.sort_by_key(|node| node.slot());

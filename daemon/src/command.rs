@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use clap::Parser;
 use ringbeat_config::LoggingConfig;
+use ringbeat_import::corosync::choose_file;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use crate::discovery::{self, Ending};
-use crate::exit::Exit;
+use crate::exit::{Exit, Refusal};
 use crate::plane::features;
 use crate::source;
 use crate::sys::{realtime, resident};
@@ -34,7 +35,7 @@ const FULL_PAUSE: Duration = Duration::from_secs(3);
 ///   7  the state directory cannot be used
 ///   8  BPF pins of an incompatible version exist (see --clear-pins)
 ///   9  the configured datapath is not available
-///  10  killed by `corosync-cfgtool -k`
+///  10  killed by `corosync-cfgtool -k` or `pcs cluster kill`
 ///  64  invalid command line
 #[derive(Parser)]
 #[command(name = "ringbeatd", version = ringbeat_version::VERSION, verbatim_doc_comment)]
@@ -81,9 +82,13 @@ pub fn run() -> ExitCode {
     abort_on_panic();
     realtime::prepare_heaps();
     ringbeat_agents::remember_limits();
-    let path = arguments.corosync_conf.as_ref().unwrap_or(&arguments.config);
+    let chosen = match choose_file(arguments.corosync_conf.as_ref().unwrap_or(&arguments.config)) {
+        Ok(chosen) => chosen,
+        Err(error) => return report(Err(corosync_conf::refuse_import(error))),
+    };
+    let path = &chosen.path;
     if arguments.check {
-        return check(path);
+        return report(start::check(path));
     }
     // The one-off commands report to whoever runs them.
     let is_daemon = !arguments.probe && !arguments.clear_pins;
@@ -100,7 +105,8 @@ pub fn run() -> ExitCode {
         tracing::warn!(%error, "cannot disable core dumps, which would contain the cluster keys; set LimitCORE=0 or `ulimit -c \
              0`");
     }
-    let is_meant = arguments.corosync_conf.as_deref().map_or(Ok(()), corosync_conf::require_corosync);
+    chosen.warning.iter().for_each(|text| tracing::warn!("{text}"));
+    let is_meant = arguments.corosync_conf.as_ref().map_or(Ok(()), |_| corosync_conf::require_corosync(path));
     let is_meant = is_meant.and_then(|()| if arguments.witness { witness::check(path) } else { Ok(()) });
     let ended = is_meant.and_then(|()| {
         if arguments.clear_pins {
@@ -134,8 +140,8 @@ pub fn run() -> ExitCode {
     }
 }
 
-fn check(path: &Path) -> ExitCode {
-    let Err(refusal) = start::check(path) else { return ExitCode::SUCCESS };
+fn report(result: Result<(), Refusal>) -> ExitCode {
+    let Err(refusal) = result else { return ExitCode::SUCCESS };
     let _ = writeln!(std::io::stderr(), "ringbeatd: {}", refusal.message);
     ExitCode::from(refusal.exit as u8)
 }

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::{
     DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport,
-    QuorumReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status, TestReport, code,
-    encode, parse_request,
+    QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status,
+    TestReport, code, encode, parse_request,
 };
 use ringbeat_core::node::messages::ToController;
 use ringbeat_mailbox::{Mailbox, Sender, TrySendError, Wake, mailbox};
@@ -77,32 +77,53 @@ pub struct Ask {
 pub struct Asks {
     /// The requests.
     pub queue: Mailbox<Ask>,
-    /// Another way into the queue.
-    pub sender: AskSender,
+    /// The same requests for other threads.
+    pub handle: ControlHandle,
     /// The snapshots that the control socket publishes, for other monitoring interfaces.
     pub snapshots: SnapshotReader,
 }
 
-/// Lets a thread without an async runtime ask the main loop.
+/// Lets another part of the daemon act as a client of the control socket, on that socket's thread.
 #[derive(Clone)]
-pub struct AskSender(Sender<Ask>);
+pub struct ControlHandle {
+    door: Arc<Door>,
+    runtime: tokio::runtime::Handle,
+}
 
-impl AskSender {
-    /// Waits for the answer as long as `is_worthwhile`; none once the main loop has ended.
-    pub fn ask(&self, request: Request, is_worthwhile: impl Fn() -> bool) -> Option<Reply> {
-        let pause = || is_worthwhile().then(|| std::thread::sleep(Duration::from_micros(200)));
-        let (reply, mut answer) = oneshot::channel();
-        let mut ask = Ask { request, keys: None, reply };
-        while let Err(TrySendError::Full(refused)) = self.0.try_send(ask) {
-            ask = refused;
-            pause()?;
-        }
-        loop {
-            match answer.try_recv() {
-                Err(oneshot::error::TryRecvError::Empty) => pause()?,
-                result => return result.ok(),
-            }
-        }
+impl ControlHandle {
+    /// Runs a task there.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
+    /// Queues a request for the main loop, without waiting for room or for the answer. Returns whether it is queued.
+    pub fn try_send(&self, request: Request) -> bool {
+        self.door.queue.try_send(Ask { request, keys: None, reply: oneshot::channel().0 }).is_ok()
+    }
+
+    /// Asks the main loop.
+    pub async fn ask(&self, request: Request) -> Reply {
+        ask(&self.door, request).await
+    }
+
+    /// The quorum, unless the main loop does not answer.
+    pub async fn quorum(&self) -> Option<QuorumReport> {
+        if let Reply::Quorum(quorum) = self.ask(Request::Quorum).await { Some(*quorum) } else { None }
+    }
+
+    /// Reloads the node configuration, or only checks it.
+    pub async fn reload(&self, dry_run: bool) -> Result<ReloadReport, ErrorReply> {
+        Arc::clone(&self.door.reloader).reload(dry_run).await
+    }
+
+    /// The controller.
+    pub fn failover(&self) -> &FailoverDoor {
+        &self.door.failover
+    }
+
+    /// The recent events.
+    pub fn events(&self) -> &EventHub {
+        &self.door.events
     }
 }
 
@@ -113,7 +134,7 @@ struct Door {
     keys: KeySource,
     state: StateDoor,
     validator: ProposalValidator,
-    reloader: Option<Arc<Reloader>>,
+    reloader: Arc<Reloader>,
     successor: SuccessorCheck,
     failover: FailoverDoor,
     snapshots: SnapshotReader,
@@ -125,7 +146,7 @@ pub fn start(
     events: EventHub,
     keys: KeySource,
     state: StateDoor,
-    (validator, reloader, successor): (ProposalValidator, Option<Reloader>, SuccessorCheck),
+    (validator, reloader, successor): (ProposalValidator, Reloader, SuccessorCheck),
     failover: FailoverDoor,
     wake: &Wake,
 ) -> io::Result<Asks> {
@@ -133,8 +154,7 @@ pub fn start(
     let listener = listen(path)?;
     let (snapshots, readers) = snapshot::channel();
     let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
-    let sender = AskSender(queue.clone());
-    let reloader = reloader.map(Arc::new);
+    let reloader = Arc::new(reloader);
     let door = Door {
         queue,
         events,
@@ -147,12 +167,13 @@ pub fn start(
         snapshots: snapshots.clone(),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let handle = ControlHandle { door: Arc::new(door.clone()), runtime: runtime.handle().clone() };
     let sampled = door.clone();
     runtime.spawn(async move { publisher.run(readers, || sample(&sampled)).await });
     std::thread::Builder::new()
         .name("ringbeat-ctl".to_owned())
         .spawn(move || runtime.block_on(serve(listener, door)))?;
-    Ok(Asks { queue: asked, sender, snapshots })
+    Ok(Asks { queue: asked, handle, snapshots })
 }
 
 async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
@@ -164,9 +185,7 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
         }
     };
     tokio::spawn(door.events.clone().run());
-    if let Some(reloader) = door.reloader.clone() {
-        tokio::spawn(reloader.serve_triggers());
-    }
+    tokio::spawn(Arc::clone(&door.reloader).serve_triggers());
     // Whoever changed the files of keys before there was a socket has told nobody.
     let first = door.clone();
     tokio::spawn(async move { ask(&first, Request::TakeKeys { without: 0 }).await });
@@ -248,10 +267,7 @@ async fn converse(stream: &mut UnixStream, door: &Door, mut place: ConnectionSlo
                     write(stream, &Response::from(discover(door, step).await)).await?
                 }
                 Ok(Request::Reload { dry_run }) => {
-                    let answer = match door.reloader.clone() {
-                        Some(reloader) => reloader.reload(dry_run).await,
-                        None => Err(ErrorReply::new(code::WRONG_STATE, "there is no file to reload")),
-                    };
+                    let answer = Arc::clone(&door.reloader).reload(dry_run).await;
                     write(stream, &Response::from(answer)).await?;
                 }
                 Ok(Request::EventLog) => write(stream, &Response::Ok(door.events.log_report())).await?,

@@ -16,6 +16,8 @@
 //! A change is on disk before this node says anything under it, and so is that it has parted with what was before. That it is
 //! confirmed may be on disk later: until then it is found out anew.
 
+mod version;
+
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -26,6 +28,7 @@ use ringbeat_core::limits::ELECTORATES_KEPT;
 use ringbeat_core::membership::electorate::{Electorate, Mark, Record, Standing, Tenure, Unsafe};
 use thiserror::Error;
 
+pub use self::version::{automatic_version, renumbered};
 use crate::agreed::{config_id, digest_of};
 use crate::persist::StateFile;
 use crate::reserve::Reserve;
@@ -35,6 +38,8 @@ const HEAD: &str = "# The nodes and votes (id:votes) that this node has run with
 const CONFIGURATION: &str = "[configuration]\n";
 /// Precedes that line while the address list changes. Older releases refuse such a file; they would take one list for the other.
 const LIST_CHANGES: &str = "addresses change\n";
+/// Precedes the version of the incoming configuration during a change. To older releases it is a comment.
+const NEXT_VERSION: &str = "# next version: ";
 const WORDS: [(&str, Tenure); 6] = [
     ("new", Tenure::New),
     ("again", Tenure::Again),
@@ -151,6 +156,8 @@ pub struct Kept {
     /// The text of what this daemon is configured with, and of what is in force.
     own: String,
     in_force: String,
+    /// The version in `own`, with the Corosync service; see [`automatic_version`].
+    own_version: Option<u64>,
     /// What is in force until a change is done.
     outgoing: Option<Config>,
     /// What a daemon before this one may have been configured with that hands over to it.
@@ -239,6 +246,7 @@ impl Kept {
             path,
             record,
             own: text.to_owned(),
+            own_version: config.corosync().map(|_| config.cluster().version()),
             in_force,
             outgoing,
             before,
@@ -256,11 +264,16 @@ impl Kept {
         if self.record.is_change(&next) && config.cluster().version() < before.cluster().version() {
             return Err(ElectorateError::Left);
         }
-        let record = self.record.clone().start(&next).map_err(|error| refusal(error, &self.path))?;
+        let mut record = self.record.clone();
+        if !record.is_confirmed() {
+            record.rename(&next);
+        }
+        let record = record.start(&next).map_err(|error| refusal(error, &self.path))?;
         let outgoing = record.outgoing().map(|_| before.clone());
         Ok(Self {
             path: self.path.clone(),
             own: text.to_owned(),
+            own_version: config.corosync().map(|_| config.cluster().version()),
             in_force: if outgoing.is_some() { &self.in_force } else { text }.to_owned(),
             changes_list: changes_list(outgoing.as_ref(), config),
             record,
@@ -268,6 +281,11 @@ impl Kept {
             before: Vec::new(),
             ..*self
         })
+    }
+
+    /// The text of the configuration that was loaded last.
+    pub fn own_text(&self) -> &str {
+        &self.own
     }
 
     /// Whether the change under way has another address list.
@@ -332,7 +350,9 @@ impl Kept {
     }
 
     fn text(&self) -> String {
+        let next = self.own_version.filter(|_| self.outgoing.is_some());
         text(&self.record)
+            + &next.map(|version| format!("{NEXT_VERSION}{version}\n")).unwrap_or_default()
             + if self.changes_list { LIST_CHANGES } else { "" }
             + CONFIGURATION
             + &self.in_force
@@ -363,7 +383,11 @@ fn start(
             record.rename(next);
             return Ok(record);
         }
-        if record.is_confirmed() {
+        // In a corosync.conf the timeout follows from the number of nodes. There is no graceful restart, so this equals a reload.
+        let is_as_reload = config.corosync().is_some()
+            && !is_older
+            && known.is_some_and(|known| known.services() == config.services());
+        if record.is_confirmed() && !is_as_reload {
             let path = path.to_owned();
             return Err(if known.is_some() {
                 ElectorateError::Mixed

@@ -18,6 +18,7 @@ use crate::sys::clock::wall_ns;
 use crate::sys::host::hostname;
 
 const FILE: &str = "cluster";
+const UUID: &str = "totem.cluster_uuid";
 /// The files that belong to one cluster. Those that identify it move last, so an interrupted move is repeated.
 const CLUSTER_FILES: [&str; 8] =
     ["state.redb", "quorum", "absent", "recovery", "corosync.toml", "nodes.toml", "electorate", FILE];
@@ -77,8 +78,11 @@ impl<'a> ClusterIdentity<'a> {
         let is_successor = both.is_some_and(|(saved, next)| {
             next.corosync().is_none() && next.cluster().version() > saved.cluster().version()
         });
+        // `pcs cluster setup` writes a new one, also for the same name and nodes.
+        let uuids = both.and_then(|(saved, next)| saved.cmap_value(UUID).zip(next.cmap_value(UUID)));
+        let has_other_uuid = uuids.is_some_and(|(saved, next)| saved != next);
         let is_other = if name == self.name {
-            has_other_key && has_other_nodes && !is_successor
+            has_other_key && (has_other_nodes || has_other_uuid) && !is_successor
         } else {
             has_other_key || has_other_nodes
         };

@@ -12,6 +12,10 @@ use sha2::Sha256;
 
 use crate::plane::{FrameKey, FrameKeys};
 
+/// The warning while a reload has read a key that some peer lacks.
+pub const ROTATION_WAITS: &str = "the new key replaces the old one once all running nodes have the same key file and have reloaded; \
+     see `ringbeat key status`";
+
 /// The cluster's id on the wire, and the keys that go with it.
 #[derive(Clone, Copy)]
 pub struct Derived {
@@ -49,6 +53,13 @@ impl KeySource {
     /// Reads the files, which may take as long as the disk likes.
     pub fn read(&self) -> Result<Keys, KeyError> {
         self.files.load().map(|keys| Keys::derive(&keys, &self.cluster))
+    }
+}
+
+impl std::fmt::Debug for Keys {
+    /// Shows only the ids.
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.held().fmt(out)
     }
 }
 

@@ -58,6 +58,8 @@ pub enum MainMessage {
     AddressOptions(AddressOptions),
     /// A changed node configuration.
     Reload(Box<Reload>),
+    /// A reload has read these keys. The reply is the id of the key in use until now.
+    Rekey { keys: Box<Keys>, dry_run: bool, reply: oneshot::Sender<u64> },
     /// An [`Event::Reloaded`] or [`Event::ReloadFailed`].
     Reloaded(Event),
     /// Replaces a file of the state directory, in the background.

@@ -14,10 +14,13 @@ use ringbeat_mailbox::Sender;
 use tokio::sync::{Notify, oneshot};
 
 use crate::frontend::events::EventHub;
+use crate::keys::{Keys, ROTATION_WAITS, fingerprint};
 use crate::messages::{MainMessage, Reload};
 use crate::state::validation::ProposalValidator;
 use crate::{discovery, logging, source};
 
+/// The name of a new cluster key in a report.
+pub(crate) const AUTHKEY: &str = "authkey";
 /// An event names at most so many keys.
 const KEYS_MAX: usize = 32;
 
@@ -66,37 +69,45 @@ impl Reloader {
             Err(error) => Event::ReloadFailed { reason: error.message.clone() },
         };
         self.main.send(MainMessage::Reloaded(event));
-        self.tell_corosync(|| {
-            Update::Reloaded(result.is_ok().then(|| Box::new(Config::clone(&self.running.load()))))
-        });
+        if result.is_ok() {
+            self.tell_corosync(|| Update::Reloaded(Box::new(Config::clone(&self.running.load()))));
+        }
         result
     }
 
-    fn plan(&self) -> Result<(ReloadPlan, String), ErrorReply> {
+    fn plan(&self) -> Result<(ReloadPlan, Option<Keys>, String), ErrorReply> {
         if discovery::is_provisional() {
             let text = "the node list is not confirmed; see `ringbeat cluster nodes`";
             return Err(ErrorReply::new(code::WRONG_STATE, text));
         }
         let invalid = |text: String| ErrorReply::new(code::INVALID_CONFIG, text);
-        let (file, text) = source::read_again(&self.path).map_err(|refusal| invalid(refusal.message))?;
+        let (file, keys, text) =
+            source::read_again(&self.path).map_err(|refusal| invalid(refusal.message))?;
         let refused = |error: &dyn std::fmt::Display| invalid(format!("{}: {error}", self.path.display()));
         let running = self.running.load();
-        let mut plan = running.plan_reload(&file).map_err(|error| refused(&error))?;
-        if source::has_new_inline_key(&self.path) {
-            let hidden = || Some("(hidden)".to_owned());
-            plan.needs_restart.push(KeyChange {
-                key: "totem.key".to_owned(),
-                before: hidden(),
-                after: hidden(),
-            });
-        }
-        Ok((plan, text))
+        let plan = running.plan_reload(&file).map_err(|error| refused(&error))?;
+        // Another path of the key file needs a restart.
+        let is_same_file = file.cluster().authkey() == running.cluster().authkey();
+        Ok((plan, is_same_file.then(|| Keys::derive(&keys, running.cluster().name())), text))
     }
 
     fn check(&self) -> Result<ReloadReport, ErrorReply> {
-        let (plan, text) = self.plan()?;
+        let (plan, keys, text) = self.plan()?;
         self.ask_main_loop(&Arc::new(plan.config.clone()), &text, true)?;
-        Ok(self.report(&plan, true))
+        let mut report = self.report(&plan, true);
+        self.rekey(keys, &mut report);
+        Ok(report)
+    }
+
+    fn rekey(&self, keys: Option<Keys>, report: &mut ReloadReport) {
+        let Some(keys) = keys else { return };
+        let ((reply, answer), after) = (oneshot::channel(), keys.used.cluster_id);
+        self.main.send(MainMessage::Rekey { keys: Box::new(keys), dry_run: report.dry_run, reply });
+        if let Some(before) = answer.blocking_recv().ok().filter(|before| *before != after) {
+            let [before, after] = [before, after].map(|id| Some(fingerprint(id)));
+            report.applied.push(ChangedKey { key: AUTHKEY.to_owned(), before, after });
+            report.warnings.push(ROTATION_WAITS.to_owned());
+        }
     }
 
     fn ask_main_loop(&self, config: &Arc<Config>, text: &str, dry_run: bool) -> Result<(), ErrorReply> {
@@ -109,12 +120,13 @@ impl Reloader {
 
     fn apply(&self) -> Result<ReloadReport, ErrorReply> {
         let list = discovery::stored_list();
-        let (plan, text) = self.plan()?;
+        let (plan, keys, text) = self.plan()?;
         let (mut report, running) = (self.report(&plan, false), self.running.load_full());
         let config = Arc::new(plan.config);
         // Corosync's clients need the id of a new node before it is a member.
         self.tell_corosync(|| Update::Reloading(Box::new(Config::clone(&config))));
         self.ask_main_loop(&config, &text, false)?;
+        self.rekey(keys, &mut report);
         if running.logging() != config.logging() {
             report.warnings.extend(logging::configure(config.logging()));
         }

@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use ringbeat_config::{Config, ConfigError, KeySet, LoggingConfig};
-use ringbeat_import::corosync::{CorosyncConf, LocalHost};
+use ringbeat_config::{AuthKey, Config, ConfigError, KeySet, LoggingConfig};
+use ringbeat_import::corosync::{CorosyncConf, LoadedConf, LocalHost};
 
 use crate::corosync_conf::{corosync_conf, keys, link, refuse_import};
+use crate::electorate::{automatic_version, renumbered};
 use crate::exit::{Exit, Refusal};
 use crate::persist::StateFile;
 use crate::plane::load::chain;
@@ -17,33 +18,41 @@ pub(crate) fn load(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
     let Some(conf) = corosync_conf(path)? else {
         return Config::load_with_keys(path, hostname().as_deref()).map_err(|error| refuse(&error));
     };
-    let loaded = conf.load(&local_host(&conf)?).map_err(refuse_import)?;
-    Ok((loaded.config, keys(&conf)?, loaded.text))
+    let (config, text) = convert(&conf)?;
+    Ok((config, keys(&conf)?, text))
 }
 
-/// The configuration and its text for a reload. Unlike [`load`], it writes no key file.
-pub(crate) fn read_again(path: &Path) -> Result<(Config, String), Refusal> {
+fn convert(conf: &CorosyncConf) -> Result<(Config, String), Refusal> {
+    let LoadedConf { config, text, .. } = conf.load(&local_host(conf)?).map_err(refuse_import)?;
+    // Discovery numbers its lists itself.
+    let version = automatic_version(&config, hostname().as_deref()).filter(|_| conf.discovery().is_none());
+    Ok(version.map(|version| renumbered(&config, &text, version)).unwrap_or((config, text)))
+}
+
+/// Whether the daemon chooses the file's version: see [`automatic_version`].
+pub(crate) fn has_automatic_version(path: &Path) -> bool {
+    corosync_conf(path).is_ok_and(|conf| conf.is_some_and(|conf| conf.discovery().is_none()))
+}
+
+/// As [`load`], for a reload. It writes no key file.
+pub(crate) fn read_again(path: &Path) -> Result<(Config, KeySet, String), Refusal> {
     if path.exists() && !path.is_file() {
         let text = format!("{} is not a regular file, so it cannot be read again", path.display());
         return Err(Refusal::because(Exit::Configuration, text));
     }
-    let Some(conf) = corosync_conf(path)? else { return load(path).map(|(config, _, text)| (config, text)) };
-    let loaded = conf.load(&local_host(&conf)?).map_err(refuse_import)?;
-    Ok((loaded.config, loaded.text))
-}
-
-/// Whether a corosync.conf has a `totem.key` that no start has written to the key file yet.
-pub(crate) fn has_new_inline_key(path: &Path) -> bool {
-    let conf = corosync_conf(path).ok().flatten();
-    conf.as_ref()
-        .and_then(CorosyncConf::inline_key)
-        .is_some_and(|(key, file)| !fs::read(file).is_ok_and(|it| it == *key))
+    let Some(conf) = corosync_conf(path)? else { return load(path) };
+    let (config, text) = convert(&conf)?;
+    let keys = match conf.inline_key() {
+        Some((key, _)) => KeySet { used: AuthKey::from_bytes(key), next: None, former: None },
+        None => conf.keys().map_err(refuse_import)?,
+    };
+    Ok((config, keys, text))
 }
 
 /// The file as TOML text, if it can be read.
 pub(crate) fn text(path: &Path) -> Option<String> {
     match corosync_conf(path).ok()? {
-        Some(conf) => Some(conf.load(&local_host(&conf).ok()?).ok()?.text),
+        Some(conf) => Some(convert(&conf).ok()?.1),
         None => fs::read_to_string(path).ok(),
     }
 }
@@ -76,6 +85,9 @@ pub(crate) fn publish(path: &Path, config: &Config, text: &str) -> Result<(), Re
     let conf = corosync_conf(path)?;
     link(conf.as_ref().map(|_| path), config.cluster().control());
     let Some(conf) = conf else { return Ok(()) };
+    if conf.inline_key().is_some() {
+        keys(&conf)?;
+    }
     for note in conf.notes() {
         tracing::info!("{}: {}: {}", note.at, note.key, note.text);
     }

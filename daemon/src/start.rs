@@ -236,7 +236,7 @@ fn start_daemon(
         trigger: stop.reload_trigger(),
         turn: Mutex::default(),
     };
-    let changes = (validator, Some(reloader), successor);
+    let changes = (validator, reloader, successor);
     let asks = control::start(socket, events, source, ring.state().clone(), changes, door.clone(), &wake)
         .map_err(|error| {
             Refusal::because(
@@ -250,8 +250,8 @@ fn start_daemon(
                 (&config, in_force),
                 listeners,
                 ends,
-                (asks.sender.clone(), door.clone()),
-                stop.reload_trigger(),
+                asks.handle.clone(),
+                stop.requester(),
             )
         })
         .transpose()
@@ -302,6 +302,7 @@ fn start_daemon(
     let info = NodeInfo {
         config: running.load_full(),
         running,
+        has_automatic_version: source::has_automatic_version(path),
         config_path,
         support,
         incarnation,

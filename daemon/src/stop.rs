@@ -1,4 +1,4 @@
-//! Signals, and what systemd is told: readiness and the watchdog.
+//! Signals, and what systemd is told: readiness, status and the watchdog.
 //!
 //! Listening is the first thing of a start. A signal that comes before the main loop runs is kept for it: what the start
 //! had opened is closed in order, and nothing is left over that would look like a daemon.
@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use ringbeat_control::text::printable;
 use ringbeat_mailbox::Wake;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// Returns the cluster id of the next daemon's key, or why that daemon could not take over. It reads files.
 pub type SuccessorCheck = Arc<dyn Fn() -> Result<u64, String> + Send + Sync>;
@@ -23,6 +24,8 @@ pub type SuccessorCheck = Arc<dyn Fn() -> Result<u64, String> + Send + Sync>;
 pub struct Stop {
     flags: Arc<SharedFlags>,
     wake: Wake,
+    /// The status line, in a unit of `Type=notify`.
+    status: Option<watch::Sender<String>>,
 }
 
 #[derive(Default)]
@@ -64,8 +67,15 @@ impl Stop {
         };
         let flags = Arc::new(SharedFlags::default());
         let told = Arc::clone(&flags);
-        let stop = Self { flags, wake: wake.clone() };
         let is_notify_unit = std::env::var_os("NOTIFY_SOCKET").is_some();
+        let (status, mut line) = watch::channel(String::new());
+        let stop = Self { flags, wake: wake.clone(), status: is_notify_unit.then_some(status) };
+        runtime.spawn(async move {
+            while line.changed().await.is_ok() {
+                let text = line.borrow_and_update().clone();
+                notify_status(&text);
+            }
+        });
         std::thread::Builder::new().name("ringbeat-signal".to_owned()).spawn(move || {
             runtime.spawn(feed_watchdog(Arc::clone(&told)));
             runtime.block_on(async {
@@ -104,6 +114,16 @@ impl Stop {
         }
     }
 
+    /// Sets the line that `systemctl status` shows. It does not wait for systemd.
+    pub fn set_status(&self, text: impl FnOnce() -> String) {
+        if let Some(status) = &self.status {
+            let text = text();
+            if *status.borrow() != text {
+                status.send_replace(text);
+            }
+        }
+    }
+
     /// Notified by SIGHUP, and by anything else that asks for a reload.
     pub fn reload_trigger(&self) -> Arc<Notify> {
         Arc::clone(&self.flags.reload)
@@ -127,8 +147,13 @@ impl Stop {
 }
 
 /// Tells systemd that the daemon has started. That is not quorum: a node must be able to boot alone.
-pub fn notify_ready() {
+pub fn notify_ready(status: &str) {
+    notify_status(status);
     notify(NotifyState::Ready);
+}
+
+fn notify_status(text: &str) {
+    notify(NotifyState::Status(&printable(text).to_string()));
 }
 
 /// Keeps systemd from killing a stalled daemon for which the peers would still wait.

@@ -27,6 +27,11 @@ pub const KEY_BYTES_MADE: usize = 256;
 pub struct AuthKey(Zeroizing<Vec<u8>>);
 
 impl AuthKey {
+    /// A key that is not in a file of its own. The caller has checked its length.
+    pub fn from_bytes(bytes: &[u8]) -> Self {
+        Self(Zeroizing::new(bytes.to_vec()))
+    }
+
     /// Reads a key file that is a regular file of the right size, owned by root or by this process's user, and closed
     /// to all others.
     pub fn load(path: &Path) -> Result<Self, KeyError> {

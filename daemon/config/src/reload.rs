@@ -75,6 +75,17 @@ impl Config {
         Ok(ReloadPlan { applied: self.changes_to(&config), needs_restart: config.changes_to(file), config })
     }
 
+    /// The same with another `cluster.version`.
+    #[must_use]
+    pub fn with_version(&self, version: u64) -> Self {
+        Self { cluster: Cluster { version, ..self.cluster.clone() }, ..self.clone() }
+    }
+
+    /// A value in `[corosync.cmap]`, where the keys of a corosync.conf are kept as they were written.
+    pub fn cmap_value(&self, key: &str) -> Option<&str> {
+        self.corosync.as_ref()?.cmap.get(key).map(String::as_str)
+    }
+
     /// Whether `other` differs in more than the log and the settings for Corosync's clients.
     pub fn differs_in_protocol(&self, other: &Self) -> bool {
         *self != Self { logging: self.logging.clone(), corosync: self.corosync.clone(), ..other.clone() }

@@ -11,6 +11,8 @@ pub const DAMPING_DEADLINES: u64 = 2;
 pub const DAMPING_MIN_NS: u64 = 10_000_000;
 /// The longest damping, in ns, however often the link flaps.
 pub const DAMPING_MAX_NS: u64 = 5_000_000_000;
+/// The longest damping of a peer that was down. A long timeout says when a node is lost, and not when it is back.
+pub const REJOIN_DAMPING_MAX_NS: u64 = 400_000_000;
 /// A flap doubles the damping for this long, in ns.
 pub const FLAP_MEMORY_NS: u64 = 60_000_000_000;
 /// Flaps remembered for each edge: enough to double the shortest damping to the longest.

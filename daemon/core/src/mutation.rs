@@ -113,6 +113,8 @@ pub enum Mutation {
     NeverJoint,
     /// A change is done as soon as it has begun.
     PartedEarly,
+    /// One of two nodes removes the other, which is not known to be down.
+    HalfShrinks,
     /// What the quorum device said of one view counts for the next.
     DeviceAnswerKept,
     /// A change counts as durable before it is on the disk.

@@ -5,13 +5,15 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ringbeat_config::Node;
+use ringbeat_control::RingReport;
 
-use crate::Engine;
 use crate::channel::ServerEnd;
 use crate::cluster::Cluster;
 use crate::ipc::{ClientId, Clients};
 use crate::peers::PeerMessage;
+use crate::statistics::StatisticsCache;
 use crate::wire::{CsError, Fields, Handled, Outcome, Request, UNKNOWN_REQUEST, Violation};
+use crate::{Command, Engine};
 
 const RING_STATUS: u32 = 0;
 const RING_REENABLE: u32 = 1;
@@ -50,6 +52,7 @@ pub(crate) struct CfgContext<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) ring: &'a mut ServerEnd,
     pub(crate) engine: &'a dyn Engine,
+    pub(crate) statistics: &'a mut StatisticsCache,
     pub(crate) shutdown_timeout: Duration,
 }
 
@@ -59,8 +62,6 @@ pub(crate) struct CfgService {
     /// The slots of the members that serve Corosync's clients.
     pub(crate) servers: u64,
     trackers: BTreeSet<ClientId>,
-    /// The clients that wait for the result of a reload.
-    reloaders: BTreeSet<ClientId>,
     vote: Option<ShutdownVote>,
     is_shutting_down: bool,
 }
@@ -72,7 +73,7 @@ impl CfgService {
         request: &Request,
         with: CfgContext<'_>,
     ) -> Result<Handled, Violation> {
-        let CfgContext { clients, cluster, ring, engine, shutdown_timeout } = with;
+        let CfgContext { clients, cluster, ring, engine, statistics, shutdown_timeout } = with;
         Ok(match request.id {
             RING_STATUS => Handled::Reply(0, Ok(ring_status(cluster))),
             // Links recover by themselves.
@@ -92,16 +93,18 @@ impl CfgService {
             NODE_ADDRESSES => Handled::padded(11, 32, node_addresses(request.u32(16)?, cluster)),
             LOCAL_GET => Handled::Reply(12, Ok(Fields::new().u32(24, cluster.own().nodeid()))),
             RELOAD_CONFIG => {
-                // As in Corosync, every node reads its own file, and the client gets the result of this node.
+                // As in Corosync, every node reads its own file.
                 PeerMessage::Reload.send(ring);
-                engine.reload();
-                self.reloaders.insert(id);
-                Handled::Silent
+                Handled::Deferred(RESPONSE_RELOAD_CONFIG, Command::Reload)
             }
             REOPEN_LOG_FILES => Handled::status(15, Ok(())),
-            NODE_STATUS => {
-                Handled::Reply(16, node_status(request.u32(16)?, request.u32(24)?, cluster, engine))
+            NODE_STATUS if !statistics.refresh(StatisticsCache::READ_AGE, clients.now, engine) => {
+                Handled::Blocked
             }
+            NODE_STATUS => Handled::Reply(
+                16,
+                node_status(request.u32(16)?, request.u32(24)?, cluster, &statistics.latest.ring),
+            ),
             TRACK_START => {
                 if self.trackers.insert(id)
                     && let Some(vote) = &mut self.vote
@@ -148,15 +151,7 @@ impl CfgService {
         }
     }
 
-    pub(crate) fn reloaded(&mut self, has_succeeded: bool, clients: &mut Clients) {
-        for id in std::mem::take(&mut self.reloaders) {
-            let outcome = if has_succeeded { Ok(Fields::new()) } else { Err(CsError::InvalidParam) };
-            clients.respond(id, RESPONSE_RELOAD_CONFIG, outcome);
-        }
-    }
-
     pub(crate) fn closed(&mut self, id: ClientId) {
-        self.reloaders.remove(&id);
         self.stop_tracking(id);
         self.vote.take_if(|vote| vote.asker == id);
     }
@@ -220,13 +215,12 @@ fn node_addresses(nodeid: u32, cluster: &Cluster) -> Outcome {
     Ok(fields.count(28, addresses.len()))
 }
 
-fn node_status(nodeid: u32, version: u32, cluster: &Cluster, engine: &dyn Engine) -> Outcome {
+fn node_status(nodeid: u32, version: u32, cluster: &Cluster, ring: &RingReport) -> Outcome {
     if version != NODE_STATUS_V1 {
         return Err(CsError::NotSupported);
     }
     let node = cluster.find(nodeid).ok_or(CsError::FailedOperation)?;
-    let (sources, targets, ring) =
-        (cluster.addresses_of(cluster.own()), cluster.addresses_of(node), engine.ring());
+    let (sources, targets) = (cluster.addresses_of(cluster.own()), cluster.addresses_of(node));
     let links = cluster.config.links().iter().map(|link| link.id());
     let is_reachable = links.clone().any(|link| cluster.is_connected(node.slot(), link));
     let mut fields =

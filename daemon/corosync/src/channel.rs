@@ -12,7 +12,7 @@ use ringbeat_config::Config;
 use ringbeat_core::cpg::{Member, Name, Piece, Reason, Refused};
 use ringbeat_mailbox::{LOSSLESS, RecvTimeoutError, Sender, Wake};
 
-use crate::Validity;
+use crate::{CommandError, Statistics, Validity};
 
 /// The server takes no more messages from clients while this much waits for the ring.
 const OUTBOUND_BYTES_MAX: usize = 512 << 10;
@@ -112,6 +112,8 @@ pub struct QuorumVerdict {
     pub expected: u32,
     /// The votes that quorum needs.
     pub needed: u32,
+    /// Quorum waits for absent nodes, whatever the votes are.
+    pub is_waiting: bool,
 }
 
 /// Input of the server.
@@ -127,8 +129,12 @@ pub enum Update {
     Addresses(BTreeMap<(u8, u8), IpAddr>),
     /// The daemon is about to apply this configuration.
     Reloading(Box<Config>),
-    /// A reload has ended, with the configuration that now runs; none if it has failed.
-    Reloaded(Option<Box<Config>>),
+    /// The daemon has applied this configuration.
+    Reloaded(Box<Config>),
+    /// The result of this client's command.
+    Completed(u64, Result<(), CommandError>),
+    /// The counters that were asked for; none if the main loop does not answer.
+    Statistics(Option<Box<Statistics>>),
     /// This daemon takes no part in the cluster any more.
     Excluded,
 }

@@ -9,32 +9,34 @@ mod cfg;
 pub mod channel;
 mod cluster;
 mod cmap;
+mod command;
 mod cpg;
 mod ipc;
 mod peers;
 mod quorum;
 mod server;
+mod statistics;
 mod sync;
 mod sys;
 mod validity;
 mod votequorum;
 mod wire;
 
-use ringbeat_control::{LinkReport, RingReport};
-
+pub use crate::command::{Command, CommandError};
 pub use crate::ipc::{ListenError, Listeners};
 pub use crate::server::{Server, ServerSetup};
+pub use crate::statistics::Statistics;
 pub use crate::validity::Validity;
 
-/// What the server needs from the daemon, apart from the ring.
+/// What the server needs from the daemon, apart from the ring. No method but `kill` waits, because all clients would wait with it.
 pub trait Engine {
-    /// Heartbeat statistics of each link.
-    fn links(&self) -> Vec<LinkReport>;
-    /// Statistics of the ring.
-    fn ring(&self) -> RingReport;
-    /// Passes on the quorum device's answer for the view with this epoch.
-    fn device_vote(&self, epoch: u64, votes: bool);
-    /// Begins a reload of the node configuration. The result comes as [`channel::Update::Reloaded`].
+    /// Asks for [`channel::Update::Statistics`].
+    fn request_statistics(&self);
+    /// Passes on the quorum device's answer for the view with this epoch. False if the daemon is too busy.
+    fn device_vote(&self, epoch: u64, votes: bool) -> bool;
+    /// Begins a client's command. The result comes as [`channel::Update::Completed`].
+    fn execute(&self, client: u64, command: Command);
+    /// Begins the reload that a client on another node has asked for.
     fn reload(&self);
     /// Asks the members to agree on a new view.
     fn renew_view(&self);

@@ -11,10 +11,12 @@ use crate::cfg::{CfgContext, CfgService};
 use crate::channel::{Delivery, GroupChange, GroupMessage, ServerEnd, Update};
 use crate::cluster::Cluster;
 use crate::cmap::CmapService;
+use crate::command::{Command, PendingCommands};
 use crate::cpg::{CpgContext, CpgService};
 use crate::ipc::{ClientId, Clients, Listeners, Service};
 use crate::peers::{self, PeerMessage, is_peer_group};
 use crate::quorum::QuorumService;
+use crate::statistics::StatisticsCache;
 use crate::sync::{Membership, Notice, SyncBarrier};
 use crate::votequorum::VotequorumService;
 use crate::wire::{Handled, Request, Violation};
@@ -46,6 +48,8 @@ pub struct Server<E> {
     clients: Clients,
     cluster: Cluster,
     barrier: SyncBarrier,
+    commands: PendingCommands,
+    statistics: StatisticsCache,
     cfg: CfgService,
     cmap: CmapService,
     cpg: CpgService,
@@ -74,6 +78,8 @@ impl<E: Engine> Server<E> {
             renewed: None,
             ring: setup.ring,
             barrier: SyncBarrier::new(alone),
+            commands: PendingCommands::default(),
+            statistics: StatisticsCache::default(),
             cfg: CfgService::default(),
             cmap,
             cpg,
@@ -130,7 +136,7 @@ impl<E: Engine> Server<E> {
             Update::Verdict(verdict) => {
                 self.barrier.set_verdict(verdict, self.clients.now);
                 self.votequorum.set_verdict(verdict, &mut self.clients);
-                self.cmap.set_verdict(verdict);
+                self.cmap.set_verdict(verdict, &self.cluster);
             }
             Update::Connected(connected) => {
                 self.cluster.connected = connected;
@@ -139,14 +145,21 @@ impl<E: Engine> Server<E> {
             Update::Addresses(addresses) => self.cluster.addresses.extend(addresses),
             Update::Reloading(config) => self.cluster.expect(&config),
             Update::Reloaded(config) => {
-                let has_succeeded = config.is_some();
-                if let Some(config) = config {
-                    self.cluster.reconfigure(*config);
-                    self.cmap.reconfigure(&self.cluster);
-                    self.votequorum.reconfigure(&self.cluster);
-                    self.cmap.notify(&mut self.clients);
+                self.cluster.reconfigure(*config);
+                self.cmap.reconfigure(&self.cluster);
+                self.votequorum.reconfigure(&self.cluster);
+                self.cmap.notify(&mut self.clients);
+            }
+            Update::Completed(id, result) => {
+                if let Some(Command::LowerExpected(votes)) =
+                    self.commands.complete(id, result, &mut self.clients)
+                {
+                    self.votequorum.lower_expected(votes, &mut self.clients);
                 }
-                self.cfg.reloaded(has_succeeded, &mut self.clients);
+            }
+            Update::Statistics(reading) => {
+                self.statistics.receive(reading.map(|it| *it), self.clients.now);
+                self.cmap.set_statistics(&self.statistics.latest, &self.clients, &self.cluster);
             }
             Update::Excluded => return false,
         }
@@ -232,6 +245,9 @@ impl<E: Engine> Server<E> {
                     self.clients.respond(id, response_id, outcome);
                 }
                 Ok(Handled::Silent) => {}
+                Ok(Handled::Deferred(response_id, command)) => {
+                    self.commands.begin(id, response_id, command, &mut self.clients, &self.engine);
+                }
                 Ok(Handled::Blocked) => return self.clients.block(id, request),
                 Err(violation) => return self.clients.disconnect(id, violation),
             }
@@ -241,11 +257,22 @@ impl<E: Engine> Server<E> {
     fn dispatch(&mut self, id: ClientId, service: Service, request: &Request) -> Result<Handled, Violation> {
         let (clients, cluster, ring, engine) =
             (&mut self.clients, &self.cluster, &mut self.ring, &self.engine);
+        let statistics = &mut self.statistics;
         match service {
-            Service::Cmap => self.cmap.handle(id, request, clients, cluster, engine),
+            Service::Cmap
+                if self.cmap.reads_stats(id)
+                    && !statistics.refresh(StatisticsCache::READ_AGE, clients.now, engine) =>
+            {
+                Ok(Handled::Blocked)
+            }
+            Service::Cmap => self.cmap.handle(id, request, clients),
             Service::Cfg => {
                 let shutdown_timeout = self.cmap.shutdown_timeout();
-                self.cfg.handle(id, request, CfgContext { clients, cluster, ring, engine, shutdown_timeout })
+                self.cfg.handle(
+                    id,
+                    request,
+                    CfgContext { clients, cluster, ring, engine, statistics, shutdown_timeout },
+                )
             }
             Service::Cpg => {
                 let is_holding = self.barrier.is_holding();
@@ -268,7 +295,9 @@ impl<E: Engine> Server<E> {
         self.ring.flush();
         self.cfg.end_round(&mut self.clients, &self.engine);
         self.votequorum.end_round(&self.clients, &mut self.ring, &self.engine);
-        self.cmap.tick(&self.clients, &self.cluster, &self.engine);
+        if self.cmap.tracks_stats() {
+            self.statistics.refresh(StatisticsCache::TRACKED_AGE, self.clients.now, &self.engine);
+        }
         self.cmap.notify(&mut self.clients);
         self.clients.flush();
         let has_flow_changed = self.cpg.control_flow(&self.clients, &mut self.ring);

@@ -172,6 +172,8 @@ pub(crate) enum Handled {
     Reply(u32, Outcome),
     /// It has no response, or gets it later.
     Silent,
+    /// The response with this id follows when the daemon has carried out the command.
+    Deferred(u32, crate::Command),
     /// Offer the request again later, and no other one of this client before it.
     Blocked,
 }

@@ -7,7 +7,7 @@ use ringbeat_admin::redact::without_comments;
 use ringbeat_config::{CONFIG_PATH, Config};
 use ringbeat_control::SOCKET_PATH;
 use ringbeat_import::Format;
-use ringbeat_import::corosync::{CONF_PATH, Conversion, CorosyncConf, source_link};
+use ringbeat_import::corosync::{CONF_PATH, Conversion, CorosyncConf, choose_file, source_link};
 
 use crate::failure::Failure;
 use crate::verbs::hostname;
@@ -21,7 +21,9 @@ pub(crate) fn default_path(socket: Option<&Path>) -> PathBuf {
         Ok(text) => words(&text) == words(Config::example()),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     };
-    let corosync = || Some(PathBuf::from(CONF_PATH)).filter(|path| path.is_file() && is_unset());
+    let written =
+        || choose_file(Path::new(CONF_PATH)).map_or_else(|_| CONF_PATH.into(), |chosen| chosen.path);
+    let corosync = || Some(written()).filter(|path| path.is_file() && is_unset());
     in_use.filter(|path| path.is_file()).or_else(corosync).unwrap_or_else(|| CONFIG_PATH.into())
 }
 

@@ -32,7 +32,8 @@ pub(super) fn wait(service: &Service, conf: &Path, socket: &Path, signals: &Stop
     })?;
     corosync_conf::link(Some(conf), socket);
     // A node must be able to boot while it waits for an administrator.
-    stop::notify_ready();
+    let status = || format!("{} ({})", super::report::warnings(&service.worker()).join("; "), conf.display());
+    stop::notify_ready(&status());
     let mut clients = Vec::new();
     let has_list = loop {
         if signals.take() {
@@ -41,6 +42,7 @@ pub(super) fn wait(service: &Service, conf: &Path, socket: &Path, signals: &Stop
         if service.worker().choose() {
             break true;
         }
+        signals.set_status(status);
         clients.retain(|client: &std::thread::JoinHandle<_>| !client.is_finished());
         if clients.len() < CLIENTS_MAX
             && let Ok((stream, _)) = listener.accept()

@@ -23,6 +23,11 @@ use crate::network::LinkPath;
 /// Between two looks at the interfaces, in ns.
 const LOOK_NS: u64 = 1_000_000_000;
 
+/// Heartbeats with a longer timeout find a failed link too late for the ring, in ns.
+const SLOW_TIMEOUT_NS: u64 = 100_000_000;
+/// Between two searches for working links, in ns.
+const SEARCH_PAUSE_NS: u64 = 40_000_000;
+
 /// All links.
 pub(super) struct Links {
     /// Those that are open, the best first.
@@ -39,6 +44,7 @@ pub(super) struct Links {
     turn: usize,
     inbox: Inbox,
     looked_ns: u64,
+    searched_ns: u64,
     /// When a path is to be looked at.
     due_ns: u64,
     /// Something has changed that the size of packets rests on.
@@ -62,6 +68,7 @@ impl Links {
             turn: 0,
             inbox: Inbox::new(),
             looked_ns: 0,
+            searched_ns: 0,
             due_ns: 0,
             is_changed: true,
         };
@@ -190,15 +197,39 @@ impl Links {
         }
     }
 
+    /// Frames were lost. Probes each peer that has a choice of links, so that frames take one that answers.
+    pub(super) fn find_working_links(&mut self, sealer: &mut Sealer, now_ns: u64) {
+        let is_useful = self.mode != LinkMode::Active
+            && self.links.len() > 1
+            && self.config.timeout_ns() > SLOW_TIMEOUT_NS;
+        if is_useful && now_ns >= self.searched_ns + SEARCH_PAUSE_NS {
+            self.searched_ns = now_ns;
+            let peers = (0..NODES_MAX).filter(|slot| self.edges[*slot].count_ones() > 1);
+            self.probe(peers.fold(0, |set, slot| set | 1 << slot), sealer);
+        }
+    }
+
+    /// A link may come back before the heartbeats have missed it.
+    fn repeat_probes(&mut self, sealer: &mut Sealer) {
+        for link in &mut self.links {
+            for slot in 0..NODES_MAX {
+                if (self.edges[slot] & self.unanswered[slot]) >> link.id & 1 == 1 {
+                    link.send(1 << slot, &path::reach_probe(), sealer);
+                }
+            }
+        }
+    }
+
     /// A slot has answered on a link.
     pub(super) fn answered(&mut self, link: u8, from: u8) {
         self.unanswered[usize::from(from) % NODES_MAX] &= !(1 << link);
         self.is_changed = true;
     }
 
-    /// The places of the links that a frame to this slot takes. With none up, all of them: the detector may be late.
+    /// The places of the links that a frame to this slot takes. With none up or none answering, all of them: the detector may be late.
     fn ways(&self, slot: u8) -> u8 {
-        match (self.choices(slot), self.mode) {
+        let is_answering = self.unanswered[usize::from(slot) % NODES_MAX] != u8::MAX;
+        match (if is_answering { self.choices(slot) } else { 0 }, self.mode) {
             (0, _) => ((1u16 << self.links.len()) - 1) as u8,
             (ways, LinkMode::Active | LinkMode::Passive | LinkMode::None) => ways,
             (ways, LinkMode::RoundRobin) => {
@@ -271,6 +302,7 @@ impl Links {
         if is_time {
             self.looked_ns = now_ns;
             self.open_missing();
+            self.repeat_probes(sealer);
         }
         for link in &mut self.links {
             if (is_time || link.is_refused()) && link.look(now_ns) {

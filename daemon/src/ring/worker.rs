@@ -289,6 +289,9 @@ impl Worker {
     /// Hands the ring an input, and carries out what it says.
     fn give(&mut self, input: srp::Input, now_ns: u64) {
         self.machine.handle(input, now_ns);
+        if self.machine.take_loss() {
+            self.links.find_working_links(&mut self.sealer, now_ns);
+        }
         self.carry_out();
     }
 

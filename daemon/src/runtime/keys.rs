@@ -4,7 +4,7 @@
 //! would part (`ringbeat_core::keyring`).
 
 use ringbeat_control::{ErrorReply, Event, KeyStep, KeysReport, NodeKeys, code};
-use ringbeat_core::keyring::{Held, Step};
+use ringbeat_core::keyring::{Held, KeyRotation, Step};
 use ringbeat_core::membership::choice::bits;
 
 use super::Runtime;
@@ -16,13 +16,38 @@ use crate::sys::clock::boot_ns;
 use ringbeat_core::node::supervisor::Input;
 
 impl Runtime {
+    /// Begins a rotation to the keys that a reload has read. Returns the id of the key in use until now.
+    pub(super) fn reload_keys(&mut self, keys: Keys, dry_run: bool) -> u64 {
+        let before = self.keys.used.cluster_id;
+        if !dry_run {
+            self.rotation = Some((KeyRotation::new(keys.held()), keys));
+            self.continue_rotation();
+        }
+        before
+    }
+
+    pub(super) fn continue_rotation(&mut self) {
+        let Some((mut rotation, target)) = self.rotation.take() else { return };
+        let step = rotation.next_step(self.supervisor.keyring(), self.supervisor.detector().heard());
+        let find = |id: u64| self.keys.all().chain(target.all()).find(|key| key.cluster_id == id).copied();
+        let keys = step.and_then(|Held { used, next, former }| {
+            Some(Keys { used: find(used)?, next: next.and_then(find), former: former.and_then(find) })
+        });
+        let has_failed = keys.is_some_and(|keys| self.take_keys(keys, u64::MAX).is_err());
+        if !has_failed && self.keys.held() != target.held() {
+            self.rotation = Some((rotation, target));
+        }
+    }
+
     /// Uses and accepts these keys from now on, unless that parts this node from one that is not among `without`.
     pub fn take_keys(&mut self, keys: Keys, without: u64) -> Result<(), ErrorReply> {
         let held = keys.held();
         if held == *self.supervisor.keyring().held() {
+            self.rotation = None;
             return Ok(());
         }
         self.may_hold(&held, without)?;
+        self.rotation = None;
         // Everything accepts the keys before anybody is told that it does.
         let frames = keys.frames();
         self.kernel.identity.keys = frames;

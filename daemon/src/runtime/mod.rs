@@ -34,6 +34,7 @@ use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::test_session::FIRST_TEST_CELL;
 use ringbeat_config::Config;
 use ringbeat_control::{DaemonState, Event, EventRecord, Realtime, incarnation_text};
+use ringbeat_core::keyring::KeyRotation;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::floating::{self as addresses, FloatingIps};
 use ringbeat_core::node::supervisor::{
@@ -84,6 +85,8 @@ pub struct NodeInfo {
     pub running: Arc<ArcSwap<Config>>,
     /// Where it was read.
     pub config_path: PathBuf,
+    /// That is a corosync.conf whose version the daemons choose.
+    pub has_automatic_version: bool,
     /// What this kernel has.
     pub support: KernelSupport,
     /// The incarnation to open as.
@@ -129,6 +132,8 @@ pub struct Runtime {
     threads: Threads,
     kernel: KernelPort,
     keys: Keys,
+    /// The way to the keys that the last reload has read.
+    rotation: Option<(KeyRotation, Keys)>,
     links: Links,
     address_port: AddressPort,
     floating: FloatingIps,
@@ -196,6 +201,7 @@ impl Runtime {
             links: Links::new(network, own, incarnation, &keys),
             floating: FloatingIps::new(config.own().witness(), Mutation::None),
             reloading: None,
+            rotation: None,
             carrier: carrier.ok(),
             downcheck: Downcheck::new(config.ring().totem().downcheck_ms),
             now_ns,
@@ -237,7 +243,7 @@ impl Runtime {
 
     /// Runs until a signal ends it.
     pub fn run(mut self) -> Result<(), Refusal> {
-        stop::notify_ready();
+        stop::notify_ready(&self.unit_status());
         self.threads.pacemaker.service_is_up();
         stop::extend_watchdog(self.info.config.cluster().daemon_stall_ms());
         loop {
@@ -329,6 +335,9 @@ impl Runtime {
                 self.look_at_carriers();
             }
             self.links.check_answers(&self.kernel, &self.supervisor, self.now_ns);
+            self.continue_rotation();
+            self.follow_version();
+            self.threads.stop.set_status(|| self.unit_status());
         }
     }
 
@@ -394,6 +403,7 @@ impl Runtime {
             MainMessage::Alerts(alerts) => self.events.journal.set_alerts(alerts),
             MainMessage::AddressOptions(options) => self.feed_addresses(addresses::Input::Options(options)),
             MainMessage::Reload(reload) => self.reload(*reload),
+            MainMessage::Rekey { keys, dry_run, reply } => drop(reply.send(self.reload_keys(*keys, dry_run))),
             MainMessage::Write { path, text } => drop(self.files.reserve.write(path, text)),
             MainMessage::BusyUntil(until_ns) => self.restart.set_busy(until_ns),
         }

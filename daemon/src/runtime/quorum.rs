@@ -72,6 +72,31 @@ impl Runtime {
         })
     }
 
+    /// Why a node that has never joined has no quorum.
+    pub fn unconfirmed_warning(&self) -> Option<String> {
+        let membership = Some(self.supervisor.membership()).filter(|it| !it.is_confirmed())?;
+        let unmet: Vec<String> = bits(membership.unmet()).map(|slot| self.events.name_of(slot)).collect();
+        let what = "no quorum until every node has been seen once with these nodes and votes";
+        Some(if unmet.is_empty() {
+            format!("{what}: all have been seen; waiting for the previous leases to expire")
+        } else {
+            format!("{what}; not seen yet: {}", unmet.join(", "))
+        })
+    }
+
+    /// The status line of `systemctl status`: the quorum, or the step that it waits for.
+    pub(super) fn unit_status(&self) -> String {
+        let verdict = self.supervisor.membership().quorum().verdict();
+        let step = crate::discovery::warnings().into_iter().next();
+        let text = step.or_else(|| self.unconfirmed_warning()).or_else(|| self.awaited_warning());
+        let text = text.unwrap_or_else(|| {
+            let state =
+                if verdict.quorate { "quorate".to_owned() } else { format!("no quorum: {}", verdict.why) };
+            format!("{state}, {} of {} votes", verdict.votes, verdict.expected)
+        });
+        format!("{text} ({})", self.info.config_path.display())
+    }
+
     /// What to do about a sole survivor that keeps this node from having quorum.
     pub fn awaited_warning(&self) -> Option<String> {
         let name = self.events.name_of(self.supervisor.membership().survivor_outside()?);

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use ringbeat_config::{Config, Service};
+use ringbeat_core::membership::choice::bits;
 use ringbeat_core::node::floating::Input;
 use ringbeat_core::node::reload::{NodeSettings, RunningNode};
 
 use super::Runtime;
 use super::floating::configured;
-use crate::agreed::{config_id, digest_of};
+use crate::agreed::{config_id, config_id_at, digest_of, version_of};
 use crate::carrier::Downcheck;
-use crate::electorate::Kept;
+use crate::electorate::{Kept, renumbered};
 use crate::failover::roster_of;
 use crate::messages::{Reload, RingMessage};
 use crate::stop;
@@ -26,7 +27,7 @@ pub(super) struct PendingReload {
 impl Runtime {
     /// Begins a reload. It is answered once it is applied or refused.
     pub(super) fn reload(&mut self, reload: Reload) {
-        if !self.info.config.differs_in_protocol(&reload.config) {
+        if self.reloading.is_none() && !self.info.config.differs_in_protocol(&reload.config) {
             if !reload.dry_run {
                 self.publish(reload.config);
             }
@@ -46,6 +47,31 @@ impl Runtime {
             }
             // Whoever asked may be gone.
             Err(why) => drop(reload.reply.send(Err(why))),
+        }
+    }
+
+    /// Takes the higher version of a peer that runs the same corosync.conf. After a refusal, the next call tries again.
+    pub(super) fn follow_version(&mut self) {
+        if !self.info.has_automatic_version || self.reloading.is_some() {
+            return;
+        }
+        let (config, membership) = (&self.info.config, self.supervisor.membership());
+        let own = digest_of(config_id(config));
+        let differs = |slot: &u8| {
+            let loaded = membership
+                .row(*slot)
+                .map(|row| if row.incoming() == 0 { row.config } else { row.incoming() });
+            loaded.is_some_and(|id| id != own)
+        };
+        let ids = bits(self.supervisor.detector().heard()).filter(differs).flat_map(|slot| {
+            let kernel = &self.kernel;
+            bits(kernel.heard_on(slot).into()).map(move |link| kernel.plane.slot(link, slot).config_version)
+        });
+        let highest = ids.filter(|id| config_id_at(config, version_of(*id)) == *id).map(version_of).max();
+        if let Some(version) = highest.filter(|version| *version > config.cluster().version()) {
+            let (config, text) = renumbered(config, self.files.electorate.own_text(), version);
+            let (reply, _) = tokio::sync::oneshot::channel();
+            self.reload(Reload { config: Arc::new(config), text, dry_run: false, reply });
         }
     }
 
@@ -118,6 +144,7 @@ impl Runtime {
 fn settings(config: &Config) -> NodeSettings {
     NodeSettings {
         id: digest_of(config_id(config)),
+        content_id: digest_of(config_id_at(config, 0)),
         own: config.own().slot(),
         roster: roster_of(config),
         is_provisional: config.quorum().provisional,

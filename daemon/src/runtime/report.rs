@@ -168,15 +168,7 @@ fn status(runtime: &Runtime) -> Status {
         warnings.push(why.to_owned());
     }
     let membership = runtime.supervisor.membership();
-    if !membership.is_confirmed() {
-        let unmet: Vec<String> = bits(membership.unmet()).map(|slot| runtime.events.name_of(slot)).collect();
-        let what = "no quorum until every node has been seen once with these nodes and votes";
-        warnings.push(if unmet.is_empty() {
-            format!("{what}: all have been seen; waiting for the previous leases to expire")
-        } else {
-            format!("{what}; not seen yet: {}", unmet.join(", "))
-        });
-    }
+    warnings.extend(runtime.unconfirmed_warning());
     if let Some(change) = runtime.change_report() {
         let QuorumChange { from, to, can_begin, .. } = change;
         let what = if can_begin { "are being changed" } else { "cannot be changed as configured" };
@@ -197,7 +189,9 @@ fn status(runtime: &Runtime) -> Status {
             verdict.why
         ));
     }
-    if runtime.supervisor.keyring().held().all().count() > 1 {
+    if runtime.rotation.is_some() {
+        warnings.push(crate::keys::ROTATION_WAITS.to_owned());
+    } else if runtime.supervisor.keyring().held().all().count() > 1 {
         warnings
             .push("a key change is in progress: `ringbeat key status` shows the remaining steps".to_owned());
     }

@@ -9,6 +9,7 @@ use ringbeat_common::watch::state;
 use super::book::{Book, Timer};
 use super::edge::{Edge, EdgeState};
 use super::{Output, OwnLink, PeerState};
+use crate::limits::REJOIN_DAMPING_MAX_NS;
 use crate::mutation::Mutation;
 use crate::told::{Evidence, ToldKind, UpCause};
 
@@ -344,7 +345,7 @@ impl Peer {
         let damping_ns = if self.life == Life::Up || book.mutation == Mutation::PeerDamped {
             edge.flaps.damping_ns(links[at].damping_ns, &book.damping, stamp_ns)
         } else {
-            links[at].damping_ns
+            links[at].damping_ns.min(REJOIN_DAMPING_MAX_NS)
         };
         if book.mutation != Mutation::DampingForever {
             book.timers.set(Timer::Edge { slot: self.slot, at }, stamp_ns + damping_ns);

@@ -11,10 +11,13 @@
 //!
 //! Deliberately not here: keys, files, and the change itself (the shell's).
 
+mod rotation;
+
 use std::collections::VecDeque;
 
 use ringbeat_common::limits::{KEYS_MAX, NODES_MAX};
 
+pub use self::rotation::KeyRotation;
 use crate::limits::KEYS_SAID_NS;
 use crate::membership::choice::bits;
 

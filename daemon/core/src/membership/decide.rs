@@ -132,7 +132,9 @@ impl Membership {
     /// Whether a daemon that has just started may still hear of nodes that it should not leave out.
     fn is_waiting(&self) -> bool {
         let view = self.installed.view;
-        !view.is_some() || bits(view.members).any(|slot| self.row(slot).is_none())
+        // A single node that has added a second one would lose its lease in a view without it.
+        let awaits_newcomer = self.quorum.is_quorum_kept();
+        awaits_newcomer || !view.is_some() || bits(view.members).any(|slot| self.row(slot).is_none())
     }
 
     /// Whether a member of the view that this daemon has taken over is heard, and has said nothing to it yet: its daemon is being
@@ -155,7 +157,7 @@ impl Membership {
     /// votes, whatever the rule is: without one, they could only be taken over by fencing. While the quorum device is asked,
     /// those who have a majority go on.
     fn may_own(&self, members: u64) -> bool {
-        let is_installed = members == self.installed.view.members;
+        let is_installed = members == self.installed.view.members && !self.quorum.is_quorum_kept();
         let verdict = if is_installed { *self.quorum.verdict() } else { self.quorum.would_say(members) };
         let allows = verdict.quorate || verdict.is_open();
         allows && (verdict.majority || self.mutation == Mutation::OwnersByAnyQuorum)

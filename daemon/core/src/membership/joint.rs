@@ -26,6 +26,9 @@
 //! * *Two changes of E at once,* for files that differ: each is done only once a majority of E has parted with E for it. The two
 //!   majorities have a node in common, and that one parts once.
 //!
+//! Where a [single node](VoterOverlap::SingleNode) stays, the joint view has only that node, and counts as the views before it did.
+//! The node is in every majority of E and of F, so the claim holds.
+//!
 //! It rests on ids that are never used for two configurations: whoever changes one raises its version.
 //!
 //! Deliberately not here: a first electorate, which nobody was quorate before: that is [`super::electorate`]'s matter, as is the
@@ -37,7 +40,7 @@ use ringbeat_common::view::View;
 
 use super::choice::bits;
 use super::electorate::Electorate;
-use super::{Membership, NodeConfig, Output, Row};
+use super::{Membership, NodeConfig, Output, Row, VoterOverlap};
 use crate::mutation::Mutation;
 use crate::quorum::{self, Quorum, Rule, Said, Standing, Voters};
 
@@ -71,8 +74,7 @@ pub struct Underway {
     /// Ready: nodes of the incoming electorate that are not heard to run it. Joint: those that have not parted with the
     /// outgoing one yet.
     pub awaited: u64,
-    /// The nodes that are in both are a majority of each, and those that lose their votes were none. Without that the change cannot
-    /// begin.
+    /// See [`VoterOverlap::allows_change`].
     pub can_begin: bool,
 }
 
@@ -87,6 +89,7 @@ pub(super) struct Change {
     stage: Stage,
     outgoing: Voters,
     incoming: Voters,
+    overlap: VoterOverlap,
     /// The config versions of views: before, meanwhile, and after.
     ids: [u32; 3],
     /// What rows say of the electorate until it is done.
@@ -107,6 +110,7 @@ impl Change {
             stage: if before.has_parted { Stage::Joint } else { Stage::Ready },
             outgoing: Voters::new(votes()),
             incoming,
+            overlap: VoterOverlap::between(&Voters::new(votes()), &incoming),
             ids: [id, joint_id(id, after), after],
             // It is in force, so it is confirmed.
             word: Electorate::new(votes()).under(&before.rule).digest() | 1,
@@ -138,18 +142,14 @@ impl Change {
         self.done_at_ns
     }
 
-    /// Whether it can ever begin: the nodes of both are a majority of each, and those without a vote after it are none of the votes
-    /// before. For a change of the [cluster's state](crate::state) may be on the disks of any majority before, and those who vote
-    /// after have to know it.
-    fn can_begin(&self) -> bool {
-        let Self { outgoing, incoming, .. } = self;
-        let silenced = bits(outgoing.everybody)
-            .filter(|slot| incoming.votes[usize::from(*slot)] == 0)
-            .fold(0, |set, slot| set | 1 << slot);
-        self.is_majority_of_both(outgoing.everybody & incoming.everybody) && !outgoing.is_majority(silenced)
+    const fn keeps_single_node(&self) -> bool {
+        matches!(self.overlap, VoterOverlap::SingleNode { .. })
     }
 
-    fn is_majority_of_both(&self, slots: u64) -> bool {
+    fn is_joint_quorum(&self, slots: u64) -> bool {
+        if self.keeps_single_node() {
+            return slots & self.outgoing.everybody & self.incoming.everybody != 0;
+        }
         self.outgoing.is_majority(slots) && self.incoming.is_majority(slots)
     }
 }
@@ -164,8 +164,13 @@ impl Membership {
                 Stage::Ready => self.awaited(change),
                 Stage::Joint => change.incoming.everybody & !change.parted,
             },
-            can_begin: change.can_begin(),
+            can_begin: self.can_begin(change),
         })
+    }
+
+    fn can_begin(&self, change: &Change) -> bool {
+        let is_survivor = self.is_proven_survivor() || self.mutation == Mutation::HalfShrinks;
+        change.overlap.allows_change(is_survivor || change.stage == Stage::Joint)
     }
 
     /// How votes are counted under a view that this node may install.
@@ -175,6 +180,9 @@ impl Membership {
         }
         match &self.underway {
             Some(change) if view.config() == change.ids[0] => Ballot::majority(&change.outgoing.votes),
+            Some(change) if view.config() == change.ids[1] && change.keeps_single_node() => {
+                Ballot::majority(&change.outgoing.votes)
+            }
             Some(change) if view.config() == change.ids[1] && self.mutation != Mutation::NeverJoint => {
                 Ballot::joint(&change.outgoing.votes, &change.incoming.votes)
             }
@@ -202,7 +210,7 @@ impl Membership {
     pub(super) fn lacks_joint_quorum(&self, config: u32, members: u64) -> bool {
         self.underway.as_ref().is_some_and(|change| {
             config == change.ids[1]
-                && !change.is_majority_of_both(members)
+                && !change.is_joint_quorum(members)
                 && self.mutation != Mutation::NeverJoint
         })
     }
@@ -217,7 +225,7 @@ impl Membership {
         }
         let is_able =
             rows().all(|row| row.is_some_and(|row| (row.config, row.incoming()) == (before, after)));
-        if !is_able || !change.can_begin() || !change.is_majority_of_both(self.choice) {
+        if !is_able || !self.can_begin(change) || !change.is_joint_quorum(self.choice) {
             return false;
         }
         let (announced, installed) = (self.announced.view, self.installed.view);
@@ -262,7 +270,7 @@ impl Membership {
     /// Counts by both from here on, and parts with the outgoing electorate.
     pub(super) fn join(&mut self) {
         let Some(change) = &self.underway else { return };
-        if self.mutation != Mutation::NeverJoint {
+        if !change.keeps_single_node() && self.mutation != Mutation::NeverJoint {
             self.quorum.join(change.incoming);
         }
         if !change.has_parted {
@@ -295,7 +303,7 @@ impl Membership {
         });
         // A disk does not forget.
         change.parted |= parted.fold(0, |set, row| set | 1 << row.slot);
-        if change.done_at_ns.is_none() && change.is_majority_of_both(change.parted) {
+        if change.done_at_ns.is_none() && change.is_joint_quorum(change.parted) {
             let wait_ns = if self.mutation == Mutation::PartedEarly { 0 } else { promised_ns };
             change.done_at_ns = Some(now_ns.saturating_add(wait_ns));
         }
@@ -317,7 +325,14 @@ impl Membership {
             tracked: 0,
         };
         let expected = config.rule.expected(&voters);
+        let keeps_lease = change.keeps_single_node()
+            && self.installed.view.config() == change.ids[1]
+            && self.is_quorate()
+            && self.quorum.verdict().majority;
         self.quorum = Quorum::mutated(config, self.mutation);
+        if keeps_lease {
+            self.quorum.keep_quorum(before.epoch);
+        }
         let standing = Standing { expected, ..before.standing };
         self.quorum.take_over(Said { standing, ..before }, now_ns);
         self.everybody = voters.everybody;

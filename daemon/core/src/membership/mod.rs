@@ -30,6 +30,7 @@ mod exchange;
 pub mod joint;
 mod lost;
 pub mod message;
+mod overlap;
 mod peers;
 mod recovery;
 mod reload;
@@ -52,6 +53,7 @@ use self::electorate::{Confirmation, Electorate};
 use self::joint::Change;
 use self::lost::LostRing;
 pub use self::message::{Announcement, NOBODY, Owners};
+pub use self::overlap::VoterOverlap;
 use self::peers::{Burst, Peer};
 pub use self::recovery::RecoveryMark;
 pub use self::reload::{ReloadError, ViewTerms};
@@ -138,6 +140,11 @@ pub enum Input {
     /// An administrator has confirmed that all other nodes are off.
     Recover {
         /// The members of the view in which that was confirmed.
+        members: u64,
+    },
+    /// The same where no recovery is needed: `wait_for_all` ends.
+    CancelWait {
+        /// As above.
         members: u64,
     },
     /// Somebody wants this view to end, and one of the same members to follow.
@@ -486,6 +493,7 @@ impl Membership {
             Input::Stored(role, recovery) => (self.survivor.store, self.recovery) = (role, recovery),
             Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
             Input::Recover { members } => self.recover(members),
+            Input::CancelWait { members } => self.quorum.cancel_wait(members),
             Input::Renew { view } => self.lost.renew(view),
             Input::Leaving => self.leaving = true,
             Input::Left { slot } => self.quorum.handle(quorum::Input::Left { slot }, now_ns),

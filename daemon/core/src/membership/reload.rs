@@ -62,11 +62,13 @@ pub enum ReloadError {
 
 impl Membership {
     /// Whether the configuration with this id may replace the present one.
-    pub fn check_reload(&self, config_version: u64) -> Result<(), ReloadError> {
+    ///
+    /// `is_renumbered`: only its version differs, so a node that has not joined yet keeps its voters.
+    pub fn check_reload(&self, config_version: u64, is_renumbered: bool) -> Result<(), ReloadError> {
         if config_version == self.config.config_version {
             return Ok(());
         }
-        if !self.is_confirmed() {
+        if !self.is_confirmed() && !is_renumbered {
             return Err(ReloadError::Unconfirmed);
         }
         let Some(before) = self.config.outgoing.as_ref().filter(|_| self.underway.is_some()) else {
@@ -112,7 +114,8 @@ impl Membership {
         (self.choice_is_old, self.told_differs) = (true, 0);
         let words =
             self.underway.as_ref().map_or((self.confirmation.word(), 0), |it| (it.word(), it.incoming()));
-        self.change(|row| (row.electorate, row.incoming) = words);
+        let id = self.underway.as_ref().map_or(self.config.config_version as u32, Change::config);
+        self.change(|row| (row.config, (row.electorate, row.incoming)) = (id, words));
     }
 
     /// Sets the times that follow from the links' timing, in ns.

@@ -65,6 +65,11 @@ impl Membership {
         self.survivor.has_presumed && self.survivor.installed.is_some()
     }
 
+    /// Whether this node is the sole survivor, and not merely by presumption.
+    pub fn is_proven_survivor(&self) -> bool {
+        self.own_row().is_survivor() && !self.survivor.has_presumed
+    }
+
     pub(super) fn partner(&self) -> Option<u8> {
         self.quorum.voters().partner_of(self.config.own)
     }

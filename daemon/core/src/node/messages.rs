@@ -50,6 +50,8 @@ pub enum ToSupervisor {
     AvailabilityFirst(bool),
     /// An administrator has confirmed that all nodes but these members are off.
     Recover(u64),
+    /// The same where these members need no recovery.
+    CancelWait(u64),
 }
 
 /// A message for replication.

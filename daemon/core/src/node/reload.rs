@@ -4,7 +4,7 @@ use thiserror::Error;
 
 use super::controller::Roster;
 use super::supervisor::Supervisor;
-use crate::membership::ReloadError;
+use crate::membership::{ReloadError, VoterOverlap};
 use crate::quorum::Voters;
 use crate::state::Standing;
 
@@ -13,6 +13,8 @@ use crate::state::Standing;
 pub struct NodeSettings {
     /// Its id, as views carry it.
     pub id: u32,
+    /// The id that it would have at a fixed version.
+    pub content_id: u32,
     /// This node's slot.
     pub own: u8,
     /// The nodes.
@@ -49,6 +51,16 @@ pub enum ReloadRefusal {
     /// This node would stop hearing the member, and the others would keep the member rather than this node.
     #[error("cannot remove a cluster member: stop ringbeatd on {}, and reload again", .0.join(", "))]
     RemovesMembers(Vec<String>),
+    #[error(
+        "too many nodes or votes change at once: the nodes that stay must be a majority before and after. Add or remove \
+         one node at a time, and start each new node before the next change"
+    )]
+    TooManyChanges,
+    #[error(
+        "cannot remove half of the votes while their nodes may be running. If they are off, run `ringbeat cluster \
+         recover`, and reload again"
+    )]
+    RemovedMayRun,
     /// Until then, the nodes that have the cluster configuration could all be voted out.
     #[error("cannot change nodes or votes until the cluster configuration is settled; see `ringbeat doctor`")]
     StoreUnsettled,
@@ -76,7 +88,7 @@ impl RunningNode<'_> {
         if new.identity() != loaded.identity() {
             return Err(ReloadRefusal::Identity);
         }
-        supervisor.check_reload(new.id.into(), now_ns)?;
+        supervisor.check_reload(new.id.into(), new.content_id == loaded.content_id, now_ns)?;
         if new.id == loaded.id {
             return if new.roster.names() == loaded.roster.names() {
                 Ok(())
@@ -94,6 +106,13 @@ impl RunningNode<'_> {
             return Err(ReloadRefusal::RemovesMembers(names.into_values().collect()));
         }
         let has_other_voters = ![in_force.voters(), loaded.voters()].contains(&new.voters());
+        let overlap = VoterOverlap::between(&in_force.voters(), &new.voters());
+        if has_other_voters && !overlap.allows_change(supervisor.membership().is_proven_survivor()) {
+            return Err(match overlap {
+                VoterOverlap::TooSmall => ReloadRefusal::TooManyChanges,
+                _ => ReloadRefusal::RemovedMayRun,
+            });
+        }
         if has_other_voters && matches!(store, Standing::Founding | Standing::Short(_)) {
             return Err(ReloadRefusal::StoreUnsettled);
         }

@@ -130,6 +130,11 @@ impl Replication {
         self.ring.handle(input, now_ns);
     }
 
+    /// See [`Ring::take_loss`].
+    pub fn take_loss(&mut self) -> bool {
+        self.ring.take_loss()
+    }
+
     /// Sets the ring's parameters after a reload. They count from the next view on.
     pub const fn set_params(&mut self, params: Params) {
         self.ring.set_params(params);

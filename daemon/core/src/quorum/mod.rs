@@ -166,6 +166,8 @@ pub struct Quorum {
     /// Nodes whose vote alone counts as a majority.
     survivors: u64,
     known_survivors: u64,
+    /// See [`Self::keep_quorum`].
+    kept_epoch: Option<u64>,
     verdict: Verdict,
     mutation: Mutation,
     outputs: VecDeque<Output>,
@@ -195,6 +197,7 @@ impl Quorum {
             incoming: None,
             survivors: 0,
             known_survivors: 0,
+            kept_epoch: None,
             verdict: Verdict {
                 quorate: false,
                 why: Why::NoView,
@@ -223,6 +226,24 @@ impl Quorum {
     pub fn join(&mut self, incoming: Voters) {
         self.incoming = Some(incoming);
         self.judge_anew();
+    }
+
+    /// The joint view of a single node stays quorate until the next view, because no majority of the new voters lacks that node.
+    pub const fn keep_quorum(&mut self, epoch: u64) {
+        self.kept_epoch = Some(epoch);
+    }
+
+    /// Whether the installed view is still that one.
+    pub fn is_quorum_kept(&self) -> bool {
+        self.kept_epoch == Some(self.own().epoch)
+    }
+
+    /// Ends `wait_for_all`: the nodes outside `members` are confirmed to be off.
+    pub fn cancel_wait(&mut self, members: u64) {
+        if members == self.own().members && matches!(self.verdict.why, Why::WaitsForAll { .. }) {
+            self.own_mut().standing.complete = true;
+            self.judge_anew();
+        }
     }
 
     /// The vote of each of `survivors` counts as a majority from here on; `known` are those that may be serving.
@@ -459,6 +480,9 @@ impl Quorum {
         }
         if let Some(by) = self.survivor_outside(members) {
             return Verdict { why: Why::SurvivorOutside { by }, majority: false, ..verdict };
+        }
+        if self.kept_epoch == Some(epoch) {
+            return Verdict { quorate: true, why: Why::Votes, majority: true, ..verdict };
         }
         // Between two nodes a quorum device keeps the last word.
         if let Some(by) = survivor.filter(|_| rule.device.is_none() || !rule.is_pair(voters)) {

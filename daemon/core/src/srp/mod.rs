@@ -183,6 +183,7 @@ pub struct Ring {
     followers: Followers,
     /// A commit token that came before this node had its view.
     early: Option<Commit>,
+    has_seen_loss: bool,
     timers: Timers<Timer>,
     outputs: VecDeque<Output>,
     slab: Slab,
@@ -216,6 +217,7 @@ impl Ring {
             answers: Answers::default(),
             followers: Followers::default(),
             early: None,
+            has_seen_loss: false,
             timers: Timers::new(),
             outputs: VecDeque::new(),
             slab: Slab::default(),
@@ -305,6 +307,11 @@ impl Ring {
     /// any other input: then nothing of what waits has been cut yet.
     pub fn submit_first(&mut self, bytes: Bytes) {
         self.outbox.push_first(bytes);
+    }
+
+    /// Whether the token was late or a member has missed a packet, since the last call. A link may have failed then.
+    pub fn take_loss(&mut self) -> bool {
+        std::mem::take(&mut self.has_seen_loss)
     }
 
     /// Whether a message would be taken, unless it is a very long one.
@@ -447,6 +454,7 @@ impl Ring {
         if ring != era.id || from != era.predecessor() || !era.may_be(&token) || !era.is_news(token.number) {
             return;
         }
+        self.has_seen_loss |= !token.requests.is_empty();
         if forms {
             self.recover(token, now_ns);
         } else {
@@ -503,6 +511,7 @@ impl Ring {
 
     fn timeout(&mut self, now_ns: u64) {
         while let Some(timer) = self.timers.pop(now_ns) {
+            self.has_seen_loss |= matches!(timer, Timer::Retransmit | Timer::Wake);
             match timer {
                 Timer::Loss => self.lose(),
                 Timer::Wake => {

@@ -2,11 +2,13 @@
 
 use std::fs;
 
-use ringbeat_config::{Cipher, Config, CorosyncConfig, Link};
+use ringbeat_config::{Cipher, Config, CorosyncConfig, Link, Node};
+use ringbeat_control::text::printable;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::quorum::TieBreaker;
 
 use super::store::{KeyStore, Value};
+use crate::Command;
 use crate::channel::QuorumVerdict;
 use crate::cluster::Cluster;
 use crate::sync::Membership;
@@ -32,9 +34,34 @@ const READ_ONLY: [&str; 14] = [
 
 pub(super) const SHUTDOWN_TIMEOUT: &str = "cfg.shutdown_timeout";
 
+const CANCEL_WAIT: &str = "quorum.cancel_wait_for_all";
+const DUMP_STATE: &str = "runtime.blackbox.dump_state";
+const DUMP_EVENTS: &str = "runtime.blackbox.dump_flight_data";
+
+/// The command that writing this value stands for.
+pub(super) fn command_of(key: &str, value: &Value) -> Option<Command> {
+    match key {
+        CANCEL_WAIT => value.integer().filter(|value| *value != 0).map(|_| Command::CancelWait),
+        DUMP_EVENTS => (*value != "no".into()).then_some(Command::DumpEvents),
+        _ => None,
+    }
+}
+
 /// Whether the user `uid` may set a key to `value`, or delete it.
 pub(super) fn check_write(key: &str, value: Option<&Value>, uid: u32) -> Result<(), CsError> {
-    if READ_ONLY.iter().any(|prefix| key.starts_with(prefix)) || key.starts_with("uidgid.") && uid != 0 {
+    if key == CANCEL_WAIT && value.is_some_and(|value| value.integer().is_none()) {
+        return Err(CsError::InvalidParam);
+    }
+    if READ_ONLY.iter().any(|prefix| key.starts_with(prefix))
+        && ![CANCEL_WAIT, DUMP_STATE, DUMP_EVENTS].contains(&key)
+    {
+        tracing::warn!(
+            "refused to write the cmap key {}: to change a setting, edit corosync.conf and run `corosync-cfgtool -R`",
+            printable(key)
+        );
+        return Err(CsError::Access);
+    }
+    if key.starts_with("uidgid.") && uid != 0 {
         return Err(CsError::Access);
     }
     let Some(value) = value else { return Ok(()) };
@@ -52,8 +79,12 @@ pub(super) fn check_write(key: &str, value: Option<&Value>, uid: u32) -> Result<
 /// Fills the map from the configuration.
 pub(super) fn set_configured(store: &mut KeyStore, cluster: &Cluster, settings: &CorosyncConfig) {
     for (key, value) in &settings.cmap {
-        store.set(key, value.as_str());
+        // Corosync gives the numbers of the totem section a type, and keeps all other values as strings.
+        let number =
+            value.parse::<u32>().ok().filter(|_| key.starts_with("totem.") && !key.ends_with("_uuid"));
+        store.set(key, number.map_or_else(|| Value::from(value.as_str()), Value::from));
     }
+    [DUMP_STATE, DUMP_EVENTS].into_iter().for_each(|key| store.set(key, "no"));
     for (kind, file, names) in
         [("uid", "/etc/passwd", &settings.users), ("gid", "/etc/group", &settings.groups)]
     {
@@ -69,6 +100,12 @@ pub(super) fn set_configured(store: &mut KeyStore, cluster: &Cluster, settings: 
     store.set("totem.cluster_name", settings.cluster_name.as_str());
     set_totem(store, &cluster.config);
     set_nodelist(store, &cluster.config);
+    for (link, address) in cluster.addresses_of(cluster.own()) {
+        let key = format!("totem.interface.{link}.bindnetaddr");
+        if store.get(&key).is_none() {
+            store.set(key, address.to_string().as_str());
+        }
+    }
     set_quorum(store, cluster);
 }
 
@@ -86,7 +123,8 @@ fn millis(nanos: u64) -> u32 {
 fn set_totem(store: &mut KeyStore, config: &Config) {
     let (ring, totem) = (config.ring(), config.ring().totem());
     store.set("totem.version", 2u32);
-    store.set("totem.config_version", config.cluster().version());
+    let written = config.cmap_value("totem.config_version").and_then(|version| version.parse::<u64>().ok());
+    store.set("totem.config_version", written.unwrap_or(config.cluster().version()));
     store.set("totem.transport", "ringbeat");
     store.set("totem.link_mode", ring.link_mode().name());
     store.set("totem.crypto_cipher", ring.cipher().name());
@@ -117,8 +155,13 @@ fn set_totem(store: &mut KeyStore, config: &Config) {
     for link in config.links() {
         let key = |name: &str| format!("totem.interface.{}.{name}", link.id());
         store.set(key("knet_link_priority"), link.priority());
-        store.set(key("knet_ping_interval"), millis(link.interval_ns()));
-        store.set(key("knet_ping_timeout"), millis(link.deadline_ns()));
+        store.set(key("mcastport"), link.port());
+        for (name, time_ns) in
+            [("knet_ping_interval", link.interval_ns()), ("knet_ping_timeout", link.deadline_ns())]
+        {
+            store.set(key(name), millis(time_ns));
+            store.set(format!("runtime.config.{}", key(name)), millis(time_ns));
+        }
         if let Some(network) = link.network() {
             store.set(key("bindnetaddr"), network.addr().to_string().as_str());
         }
@@ -152,6 +195,9 @@ fn set_quorum(store: &mut KeyStore, cluster: &Cluster) {
     store.set("quorum.provider", "corosync_votequorum");
     store.set("quorum.expected_votes", rule.expected(&cluster.config.voters()));
     store.set("runtime.votequorum.this_node_id", cluster.own().nodeid());
+    let nodeids = || cluster.config.nodes().iter().map(Node::nodeid);
+    store.set("runtime.votequorum.lowest_node_id", nodeids().min().unwrap_or(0));
+    store.set("runtime.votequorum.highest_node_id", nodeids().max().unwrap_or(0));
     store.set("runtime.votequorum.two_node", rule.two_node);
     // As in Corosync, an option that the file does not name has no key. corosync-qdevice depends on that.
     if let Some(waits) = rule.wait_for_all {
@@ -186,7 +232,11 @@ fn set_quorum(store: &mut KeyStore, cluster: &Cluster) {
     }
 }
 
-pub(super) fn set_verdict(store: &mut KeyStore, verdict: QuorumVerdict) {
+pub(super) fn set_verdict(store: &mut KeyStore, verdict: QuorumVerdict, cluster: &Cluster) {
+    const WAITING: &str = "runtime.votequorum.wait_for_all_status";
+    if cluster.config.quorum().waits_for_all() || store.get(WAITING).is_some() {
+        store.set(WAITING, verdict.is_waiting);
+    }
     store.set("runtime.votequorum.ev_barrier", verdict.expected);
 }
 

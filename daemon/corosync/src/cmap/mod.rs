@@ -6,13 +6,13 @@ mod stats;
 mod store;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringbeat_config::is_cmap_key;
 
 use self::session::{MapKind, Session};
 use self::store::{KeyStore, Value};
-use crate::Engine;
+use crate::Statistics;
 use crate::channel::QuorumVerdict;
 use crate::cluster::Cluster;
 use crate::ipc::{ClientId, Clients, Connection, Credentials};
@@ -32,9 +32,6 @@ const CHOOSE_MAP: u32 = 9;
 
 /// Clients cannot make the main map larger than this, in bytes of keys and values.
 const MAP_BYTES_MAX: usize = 2 << 20;
-/// How old the counters may be when they are read, and when they are only tracked.
-const STATS_READ_AGE: Duration = Duration::from_millis(250);
-const STATS_TRACKED_AGE: Duration = Duration::from_millis(1500);
 const SHUTDOWN_TIMEOUT_MS: u64 = 5000;
 
 /// The service.
@@ -44,7 +41,6 @@ pub(crate) struct CmapService {
     /// The keys of the main map that come from the configuration.
     configured: Vec<String>,
     stats: KeyStore,
-    stats_at: Option<Instant>,
     sessions: BTreeMap<ClientId, Session>,
 }
 
@@ -99,23 +95,22 @@ impl CmapService {
         id: ClientId,
         request: &Request,
         clients: &Clients,
-        cluster: &Cluster,
-        engine: &dyn Engine,
     ) -> Result<Handled, Violation> {
-        let map = self.sessions.entry(id).or_default().map;
-        if map == MapKind::Stats {
-            self.refresh_stats(STATS_READ_AGE, clients, cluster, engine);
-        }
         let session = self.sessions.entry(id).or_default();
+        let map = session.map;
         let store = if map == MapKind::Stats { &mut self.stats } else { &mut self.main };
         let key = || request.c_string(24, 256).map(|key| String::from_utf8_lossy(&key).into_owned());
         let uid = clients.get(id).map_or(u32::MAX, |connection| connection.peer.uid);
         let done = |result: Result<(), CsError>| result.map(|()| Fields::new());
         let outcome = match request.id {
-            SET | DELETE | ADJUST if map == MapKind::Stats => Err(CsError::NotSupported),
+            SET if map == MapKind::Stats => done(stats::clear(store, &key()?)),
+            DELETE | ADJUST if map == MapKind::Stats => Err(CsError::NotSupported),
             SET => {
                 let ([kind], key) = (request.array(288)?, key()?);
                 let value = Value::parse(kind, &request.slice(296, request.u64(280)? as usize)?);
+                if let Some(command) = value.as_ref().ok().and_then(|value| keys::command_of(&key, value)) {
+                    return Ok(Handled::Deferred(SET, command));
+                }
                 done(value.and_then(|value| write(store, key, value, uid)))
             }
             DELETE => {
@@ -142,13 +137,14 @@ impl CmapService {
     /// A client of any service has connected.
     pub(crate) fn opened(&mut self, id: ClientId, connection: &Connection) {
         stats::set_connection(&mut self.stats, id, connection);
-        self.stats_at = None;
+        stats::set_active(&mut self.stats, 1);
     }
 
     pub(crate) fn closed(&mut self, id: ClientId, connection: &Connection) {
         self.sessions.remove(&id);
         self.stats.delete_prefix(&stats::connection_prefix(id, connection));
         stats::increment(&mut self.stats, "stats.ipcs.global.closed");
+        stats::set_active(&mut self.stats, -1);
     }
 
     pub(crate) fn set_membership(&mut self, membership: Membership, cluster: &Cluster) {
@@ -158,19 +154,20 @@ impl CmapService {
         }
     }
 
-    pub(crate) fn set_verdict(&mut self, verdict: QuorumVerdict) {
-        keys::set_verdict(&mut self.main, verdict);
+    pub(crate) fn set_verdict(&mut self, verdict: QuorumVerdict, cluster: &Cluster) {
+        keys::set_verdict(&mut self.main, verdict, cluster);
     }
 
     pub(crate) fn set_connected(&mut self, cluster: &Cluster) {
         stats::set_connected(&mut self.stats, cluster);
     }
 
-    /// Keeps tracked counters fresh.
-    pub(crate) fn tick(&mut self, clients: &Clients, cluster: &Cluster, engine: &dyn Engine) {
-        if self.sessions.values().any(|session| session.map == MapKind::Stats && session.is_tracking()) {
-            self.refresh_stats(STATS_TRACKED_AGE, clients, cluster, engine);
-        }
+    pub(crate) fn reads_stats(&self, id: ClientId) -> bool {
+        self.sessions.get(&id).is_some_and(|session| session.map == MapKind::Stats)
+    }
+
+    pub(crate) fn tracks_stats(&self) -> bool {
+        self.sessions.values().any(|session| session.map == MapKind::Stats && session.is_tracking())
     }
 
     /// Tells the trackers what has changed.
@@ -184,11 +181,8 @@ impl CmapService {
         }
     }
 
-    fn refresh_stats(&mut self, age: Duration, clients: &Clients, cluster: &Cluster, engine: &dyn Engine) {
-        if self.stats_at.is_none_or(|at| clients.now >= at + age) {
-            self.stats_at = Some(clients.now);
-            stats::refresh(&mut self.stats, clients, cluster, engine);
-        }
+    pub(crate) fn set_statistics(&mut self, reading: &Statistics, clients: &Clients, cluster: &Cluster) {
+        stats::refresh(&mut self.stats, reading, clients, cluster);
     }
 }
 

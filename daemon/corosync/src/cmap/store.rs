@@ -9,6 +9,7 @@ const VALUE_BYTES_MAX: usize = 16 << 10;
 
 /// `cmap_value_types_t`. 1 to 8 are signed and unsigned integers of 1, 2, 4 and 8 bytes.
 const UINT8: u8 = 2;
+const UINT16: u8 = 4;
 const UINT32: u8 = 6;
 const UINT64: u8 = 8;
 const FLOAT: u8 = 9;
@@ -62,6 +63,12 @@ impl From<u8> for Value {
     }
 }
 
+impl From<u16> for Value {
+    fn from(value: u16) -> Self {
+        Self { kind: UINT16, bytes: value.to_ne_bytes().into() }
+    }
+}
+
 impl From<u32> for Value {
     fn from(value: u32) -> Self {
         Self { kind: UINT32, bytes: value.to_ne_bytes().into() }
@@ -92,6 +99,8 @@ pub(super) struct KeyChange {
 #[derive(Debug, Default)]
 pub(super) struct KeyStore {
     values: BTreeMap<String, Value>,
+    /// The total of each counter when it was last cleared.
+    cleared: BTreeMap<String, u64>,
     /// The length of all keys and values.
     pub(super) bytes: usize,
     /// Not yet passed on to trackers.
@@ -113,9 +122,30 @@ impl KeyStore {
         }
     }
 
+    /// Sets a counter, which shows the increase since it was cleared.
+    pub(super) fn set_counter(&mut self, key: impl Into<String>, total: u64) {
+        let key = key.into();
+        let cleared = self.cleared.entry(key.clone()).or_default();
+        *cleared = total.min(*cleared);
+        let count = total - *cleared;
+        self.set(key, count);
+    }
+
+    pub(super) fn total(&self, key: &str) -> u64 {
+        self.get(key).and_then(Value::integer).unwrap_or(0) + self.cleared.get(key).unwrap_or(&0)
+    }
+
+    pub(super) fn clear_counters(&mut self, prefix: &str) {
+        for key in self.cleared.keys().filter(|key| key.starts_with(prefix)).cloned().collect::<Vec<_>>() {
+            self.cleared.insert(key.clone(), self.total(&key));
+            self.set(key, 0u64);
+        }
+    }
+
     pub(super) fn delete(&mut self, key: &str) -> Result<(), CsError> {
         let (key, old) = self.values.remove_entry(key).ok_or(CsError::NotExist)?;
         self.bytes -= key.len() + old.bytes.len();
+        self.cleared.remove(&key);
         self.changes.push(KeyChange { key, old: Some(old), new: None });
         Ok(())
     }

@@ -124,7 +124,8 @@ impl CpgService {
             }
             BUFFER_ALLOC => {
                 let uid = clients.get(id).map_or(u32::MAX, |connection| connection.peer.uid);
-                self.buffers.entry(id).or_default().add(&request.c_string(24, 128)?, uid)?;
+                let total = self.buffers.values().map(ZeroCopyBuffers::count).sum();
+                self.buffers.entry(id).or_default().add(&request.c_string(24, 128)?, uid, total)?;
                 Handled::status(14, Ok(()))
             }
             BUFFER_FREE => {

@@ -1,23 +1,25 @@
-//! The buffers of `cpg_zcb_alloc`. They are files of the client, which the server reads instead of mapping them.
+//! The buffers of `cpg_zcb_alloc`. They are files of the client, which the server maps, so they take no file descriptors.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 
 use bytes::Bytes;
 
+use crate::sys::SharedMapping;
 use crate::wire::Violation;
 
 const PREFIXES: [&str; 2] = ["/dev/shm/corosync_zerocopy-", "/var/run/corosync_zerocopy-"];
-const BUFFERS_MAX: usize = 64;
+/// Of all clients together: a quarter of the mappings that Linux allows a process by default.
+const BUFFERS_MAX: usize = 16_384;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Offsets in a buffer.
-const HANDLE: u64 = 8;
-const LENGTH: u64 = 48;
-const MESSAGE: u64 = 56;
+const HANDLE: usize = 8;
+const LENGTH: usize = 48;
+const MESSAGE: usize = 56;
 
 /// The library ignores error codes in these calls, so only a disconnect tells it of a failure.
 const UNUSABLE: Violation = Violation("its zero-copy buffer is unusable");
@@ -25,33 +27,43 @@ const UNUSABLE: Violation = Violation("its zero-copy buffer is unusable");
 /// The buffers of one client.
 #[derive(Debug, Default)]
 pub(super) struct ZeroCopyBuffers {
-    files: BTreeMap<u64, File>,
+    mappings: BTreeMap<u64, SharedMapping>,
     last_handle: u64,
 }
 
 impl ZeroCopyBuffers {
-    /// Takes over the file at `path`, which must be a buffer of the user `uid`.
-    pub(super) fn add(&mut self, path: &[u8], uid: u32) -> Result<(), Violation> {
+    /// Takes over the file at `path`, which must be a buffer of the user `uid`. All clients have `total` buffers.
+    pub(super) fn add(&mut self, path: &[u8], uid: u32, total: usize) -> Result<(), Violation> {
         let file = open(path, uid).map_err(|_| UNUSABLE)?;
-        if self.files.len() >= BUFFERS_MAX {
-            return Err(Violation("it has more than 64 zero-copy buffers"));
+        // One client can take only half, which leaves some for the others.
+        if total + self.count() >= BUFFERS_MAX {
+            return Err(Violation("it has too many zero-copy buffers; free some"));
         }
+        let length = file.metadata().ok().map(|it| it.len() as usize).filter(|length| *length >= MESSAGE);
+        let length = length.ok_or(UNUSABLE)?.min(MESSAGE + MESSAGE_BYTES_MAX);
+        let mapping = SharedMapping::new(&file, length).map_err(|_| UNUSABLE)?;
         self.last_handle += 1;
-        file.write_all_at(&self.last_handle.to_ne_bytes(), HANDLE).map_err(|_| UNUSABLE)?;
-        self.files.insert(self.last_handle, file);
+        mapping.write(HANDLE, &self.last_handle.to_ne_bytes()).map_err(|_| UNUSABLE)?;
+        self.mappings.insert(self.last_handle, mapping);
         Ok(())
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.mappings.len()
+    }
+
     pub(super) fn remove(&mut self, handle: u64) {
-        self.files.remove(&handle);
+        self.mappings.remove(&handle);
     }
 
     pub(super) fn message(&self, handle: u64) -> Result<Bytes, Violation> {
-        let (file, mut length) = (self.files.get(&handle).ok_or(UNUSABLE)?, [0; 4]);
-        file.read_exact_at(&mut length, LENGTH).map_err(|_| UNUSABLE)?;
-        let length = Some(u32::from_ne_bytes(length) as usize).filter(|length| *length <= MESSAGE_BYTES_MAX);
-        let mut message = vec![0; length.ok_or(UNUSABLE)?];
-        file.read_exact_at(&mut message, MESSAGE).map_err(|_| UNUSABLE)?;
+        let mapping = self.mappings.get(&handle).ok_or(UNUSABLE)?;
+        let length = mapping.load(LENGTH).map_err(|_| UNUSABLE)? as usize;
+        if length > mapping.length() - MESSAGE {
+            return Err(UNUSABLE);
+        }
+        let mut message = vec![0; length];
+        mapping.read(MESSAGE, &mut message).map_err(|_| UNUSABLE)?;
         Ok(message.into())
     }
 }

@@ -50,6 +50,10 @@ impl SharedMapping {
         Ok(Self { start, length, is_truncated: Cell::new(false) })
     }
 
+    pub(crate) const fn length(&self) -> usize {
+        self.length
+    }
+
     pub(crate) fn read(&self, offset: usize, into: &mut [u8]) -> Result<(), Truncated> {
         // SAFETY: `guarded` has checked the range, and no slice overlaps a mapping.
         self.guarded(offset, into.len(), |at| unsafe {

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use ringbeat_config::Node;
 
 use self::device::Devices;
-use crate::Engine;
 use crate::channel::{QuorumVerdict, ServerEnd};
 use crate::cluster::Cluster;
 use crate::ipc::{ClientId, Clients};
 use crate::sync::Membership;
 use crate::wire::{CsError, Fields, Handled, Request, TrackFlags, UNKNOWN_REQUEST, Violation};
+use crate::{Command, Engine};
 
 const GET_INFO: u32 = 0;
 const SET_EXPECTED: u32 = 1;
@@ -47,12 +47,21 @@ pub(crate) struct VotequorumService {
     has_qdevice: bool,
     /// The last view for which a missing device was counted as not voting.
     declined_epoch: u64,
+    /// The expected votes that a client has set for a sole survivor, until the votes change.
+    lowered: Option<u32>,
     /// The context of each tracking client.
     trackers: BTreeMap<ClientId, u64>,
 }
 
 fn has_qdevice(cluster: &Cluster) -> bool {
     cluster.config.corosync().is_some_and(|it| it.cmap.contains_key("quorum.device.model"))
+}
+
+fn refuse_change(keys: &str) -> Result<(), CsError> {
+    tracing::warn!(
+        "refused to change votes: change {keys} in corosync.conf on all nodes, and run `corosync-cfgtool -R`"
+    );
+    Err(CsError::NotSupported)
 }
 
 impl VotequorumService {
@@ -66,6 +75,7 @@ impl VotequorumService {
             quorate: false,
             has_qdevice: has_qdevice(cluster),
             declined_epoch: 0,
+            lowered: None,
             trackers: BTreeMap::new(),
         }
     }
@@ -93,13 +103,12 @@ impl VotequorumService {
                     node.map(|node| self.describe(node, cluster)),
                 ));
             }
-            SET_EXPECTED | SET_VOTES => {
-                tracing::warn!(
-                    "refused to change votes: edit and reload the configuration, or, if the absent nodes are off, \
-                     run `ringbeat fence NODE --confirm --reason TEXT` for each"
-                );
-                Err(CsError::NotSupported)
-            }
+            SET_EXPECTED => return Ok(self.set_expected(request.u32(16)?)),
+            SET_VOTES => match (request.u32(16)?, cluster.find(request.u32(20)?)) {
+                (_, None) => Err(CsError::NotExist),
+                (votes, Some(node)) if votes == u32::from(node.votes()) => Ok(()),
+                _ => refuse_change("quorum_votes"),
+            },
             TRACK_START => {
                 let (context, flags) = (request.u64(16)?, TrackFlags(request.u32(24)?));
                 if flags.wants_current() {
@@ -115,9 +124,11 @@ impl VotequorumService {
             }
             TRACK_STOP => self.trackers.remove(&id).map(drop).ok_or(CsError::NotExist),
             DEVICE_REGISTER => self.devices.register(name()?),
-            DEVICE_UNREGISTER => self.devices.check(&name()?).map(|_| {
-                self.devices.unregister();
-                engine.device_vote(self.verdict.epoch, false);
+            DEVICE_UNREGISTER => self.devices.check(&name()?).and_then(|_| {
+                engine
+                    .device_vote(self.verdict.epoch, false)
+                    .then(|| self.devices.unregister())
+                    .ok_or(CsError::TryAgain)
             }),
             DEVICE_UPDATE => {
                 let new_name = request.c_string(16 + NAME_BYTES, NAME_BYTES)?;
@@ -130,8 +141,11 @@ impl VotequorumService {
                         return Err(CsError::MessageError);
                     }
                     self.devices.polled(casts_vote, clients.now);
-                    engine.device_vote(self.ring.epoch, casts_vote);
-                    Ok(())
+                    if engine.device_vote(self.ring.epoch, casts_vote) {
+                        Ok(())
+                    } else {
+                        Err(CsError::TryAgain)
+                    }
                 })
             }
             DEVICE_MASTER_WINS => {
@@ -149,6 +163,38 @@ impl VotequorumService {
             _ => return Err(UNKNOWN_REQUEST),
         };
         Ok(Handled::status(RESPONSE_STATUS, status))
+    }
+
+    /// Votes that give the members quorum are the administrator's word that the other nodes are off.
+    fn set_expected(&self, wanted: u32) -> Handled {
+        let (votes, expected) = (self.verdict.votes, self.expected());
+        let status = if wanted == expected {
+            Ok(())
+        } else if wanted < votes.max(1) {
+            tracing::warn!("refused to expect {wanted} votes, because the members have {votes}");
+            Err(CsError::InvalidParam)
+        } else if wanted < expected && wanted / 2 < votes.max(1) {
+            return Handled::Deferred(RESPONSE_STATUS, Command::LowerExpected(wanted));
+        } else {
+            refuse_change("quorum.expected_votes or the nodelist")
+        };
+        Handled::status(RESPONSE_STATUS, status)
+    }
+
+    fn expected(&self) -> u32 {
+        self.lowered.unwrap_or(self.verdict.expected)
+    }
+
+    pub(crate) fn lower_expected(&mut self, votes: u32, clients: &mut Clients) {
+        self.lowered = Some(votes);
+        self.notify_expected(clients);
+    }
+
+    fn notify_expected(&self, clients: &mut Clients) {
+        for (id, context) in &self.trackers {
+            let event = Fields::new().u64(24, *context).u32(32, self.expected());
+            clients.notify(*id, &event.finish(EVENT_EXPECTED_VOTES));
+        }
     }
 
     pub(crate) fn closed(&mut self, id: ClientId) {
@@ -171,11 +217,10 @@ impl VotequorumService {
     }
 
     pub(crate) fn set_verdict(&mut self, verdict: QuorumVerdict, clients: &mut Clients) {
-        if std::mem::replace(&mut self.verdict, verdict).expected != verdict.expected {
-            for (id, context) in &self.trackers {
-                let event = Fields::new().u64(24, *context).u32(32, verdict.expected);
-                clients.notify(*id, &event.finish(EVENT_EXPECTED_VOTES));
-            }
+        let (expected, before) = (self.expected(), std::mem::replace(&mut self.verdict, verdict));
+        self.lowered.take_if(|_| (before.votes, before.expected) != (verdict.votes, verdict.expected));
+        if self.expected() != expected {
+            self.notify_expected(clients);
         }
     }
 
@@ -186,9 +231,12 @@ impl VotequorumService {
         // As in Corosync, a membership change does not wait for a device that is not running.
         let is_missing =
             (self.has_qdevice || self.devices.own.is_registered()) && !self.devices.own.is_alive();
-        if is_missing && self.verdict.quorate.is_none() && self.declined_epoch != self.verdict.epoch {
+        if is_missing
+            && self.verdict.quorate.is_none()
+            && self.declined_epoch != self.verdict.epoch
+            && engine.device_vote(self.verdict.epoch, false)
+        {
             self.declined_epoch = self.verdict.epoch;
-            engine.device_vote(self.verdict.epoch, false);
         }
         if let Some(announcement) = self.devices.announcement() {
             announcement.send(ring);
@@ -214,7 +262,8 @@ impl VotequorumService {
         let device =
             if node == cluster.own() { Some(&devices.own) } else { devices.others.get(&node.slot()) };
         let flags = options | device.map_or(0, |device| device.info_flags());
-        let QuorumVerdict { votes, expected, needed, .. } = self.verdict;
+        let (votes, expected) = (self.verdict.votes, self.expected());
+        let needed = self.lowered.map_or(self.verdict.needed, |expected| expected / 2 + 1);
         let device_votes = rule.device.map_or(0, |device| device.votes);
         let state = self.state_of(node);
         let numbers = [

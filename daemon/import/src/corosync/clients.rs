@@ -8,7 +8,12 @@ use super::syntax::Entry;
 use crate::error::ImportError;
 use crate::toml_writer::{TomlWriter, quoted};
 
-pub(super) fn write(reader: &Reader<'_>, out: &mut TomlWriter) -> Result<(), ImportError> {
+/// `is_for_daemon`: clients get all settings as they were written. In a ringbeat.toml the copies would go out of date.
+pub(super) fn write(
+    reader: &Reader<'_>,
+    is_for_daemon: bool,
+    out: &mut TomlWriter,
+) -> Result<(), ImportError> {
     out.table("[corosync]", None);
     if let Some(entry) = reader.get("totem.cluster_name") {
         out.string("cluster_name", &entry.value, Some(&entry.at));
@@ -34,7 +39,9 @@ pub(super) fn write(reader: &Reader<'_>, out: &mut TomlWriter) -> Result<(), Imp
     if starts_pacemaker(reader)? {
         out.value("start_pacemaker", true, None);
     }
-    let cmap = cmap(reader);
+    let mut cmap = cmap(reader);
+    // dlm_controld chooses between TCP and SCTP by `rrp_mode`.
+    cmap.extend(written_settings(reader).filter(|(key, _)| is_for_daemon || key == "totem.rrp_mode"));
     if !cmap.is_empty() {
         out.table("[corosync.cmap]", None);
     }
@@ -67,6 +74,23 @@ fn starts_pacemaker(reader: &Reader<'_>) -> Result<bool, ImportError> {
         }
     }
     Ok(starts)
+}
+
+/// The keys of `totem`, `logging` and `system` under their names in cmap, without the secret one.
+fn written_settings<'a>(reader: &Reader<'a>) -> impl Iterator<Item = (String, &'a Entry)> {
+    let sections = ["totem", "logging", "system"].into_iter().flat_map(|name| reader.sections(name));
+    let plain =
+        sections.flat_map(|section| reader.entries_in(section)).map(|entry| (entry.path.clone(), entry));
+    let subsystems = reader.sections("logging.logger_subsys").into_iter().flat_map(|section| {
+        let name = reader.entries_in(section).find(|entry| entry.key() == "subsys");
+        let key = move |entry: &Entry| Some(format!("logging.logger_subsys.{}.{}", name?.value, entry.key()));
+        reader.entries_in(section).filter_map(move |entry| Some((key(entry)?, entry)))
+    });
+    // An unknown key may be a misspelled `key`.
+    let is_public = |entry: &Entry| entry.path != "totem.key" && keys::find(&entry.path).is_some();
+    plain
+        .chain(subsystems)
+        .filter(move |(key, entry)| is_public(entry) && ringbeat_config::is_cmap_key(key.as_bytes()))
 }
 
 fn cmap<'a>(reader: &Reader<'a>) -> BTreeMap<String, &'a Entry> {

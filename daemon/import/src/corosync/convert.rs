@@ -29,6 +29,7 @@ pub(super) fn draft(
     file: &Location,
     host: &LocalHost,
     own: Option<&str>,
+    is_for_daemon: bool,
 ) -> Result<Draft, ImportError> {
     let reader = Reader::new(document, file);
     let settings = ClusterSettings::read(&reader)?;
@@ -88,7 +89,7 @@ pub(super) fn draft(
     timers::write_ring(&reader, heartbeat, &mut body)?;
     logging::write(&reader, &mut body)?;
     cluster::write_http(&reader, &mut body);
-    clients::write(&reader, &mut body)?;
+    clients::write(&reader, is_for_daemon, &mut body)?;
 
     let notes = reader.finish();
     let mut toml = header(file, &notes);

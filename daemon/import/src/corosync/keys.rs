@@ -42,6 +42,10 @@ const SUBSYS: &str = "logging.logger_subsys";
 pub const KEYS: &[KeyGroup] = &[
     applied("totem", "version", "must be 2"),
     applied("totem", "cluster_name", "`corosync.cluster_name`; in lower case, `cluster.name`"),
+    KeyGroup {
+        support: Support::Cmap,
+        ..applied("totem", "cluster_uuid", "with a new key, marks a new cluster")
+    },
     applied("totem", "config_version", "`cluster.version`"),
     applied("totem", "keyfile key", "`cluster.authkey`"),
     applied("totem", "token token_coefficient", "the timeout of each link, and `cluster.daemon_stall_ms`"),
@@ -150,7 +154,7 @@ pub const KEYS: &[KeyGroup] = &[
     applied("logging", "syslog_facility syslog_priority fileline", "the `[logging]` key of that name"),
     applied("logging", "debug timestamp", "`logging.level` and `logging.timestamps`"),
     replaced("logging", "function_name", "each line names its module; `fileline` adds the source line"),
-    replaced("logging", "blackbox", "`ringbeat events` and `ringbeat report` show the recent history"),
+    replaced("logging", "blackbox", "`corosync-blackbox` always shows the recent events"),
     replaced("logging", "tags syslog_level", "`debug: trace` logs everything"),
     replaced("logging", "logging_daemon.* logger.*", "other daemons keep their own log settings"),
     applied(SUBSYS, "subsys debug", "`[logging.subsystems]`"),

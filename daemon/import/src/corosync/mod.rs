@@ -9,6 +9,7 @@ mod cluster;
 mod convert;
 mod host;
 mod keys;
+mod legacy_path;
 mod links;
 mod logging;
 mod nodes;
@@ -27,6 +28,7 @@ use serde::Serialize;
 use self::cluster::ClusterSettings;
 pub use self::host::{DiscoveredNode, DiscoveryRequest, DiscoveryRing, LocalHost};
 pub use self::keys::{KEYS, KeyGroup, Support};
+pub use self::legacy_path::{ChosenFile, choose_file};
 pub use self::nodes::generated_nodeid;
 pub use self::reader::Note;
 use self::reader::Reader;
@@ -81,7 +83,8 @@ impl CorosyncConf {
     /// Reads the file, and the directories `uidgid.d` and `service.d` beside it.
     pub fn read(path: &Path) -> Result<Self, ImportError> {
         let name = path.to_string_lossy();
-        Self::parse(&decode(&read_bytes(path)?, &name)?, &name, path.parent())
+        let beside = if path == Path::new(legacy_path::LEGACY_PATH) { Path::new(CONF_PATH) } else { path };
+        Self::parse(&decode(&read_bytes(path)?, &name)?, &name, beside.parent())
     }
 
     /// Parses a decoded text. `directory` may hold `uidgid.d` and `service.d`.
@@ -98,7 +101,7 @@ impl CorosyncConf {
                 )?;
             }
         }
-        let draft = convert::draft(&document, &file, &LocalHost::default(), None)?;
+        let draft = convert::draft(&document, &file, &LocalHost::default(), None, false)?;
         let mut toml = TomlWriter::default();
         logging::write(&Reader::new(&document, &file), &mut toml)?;
         let logging = parse_fragment(&toml.text())
@@ -162,7 +165,7 @@ impl CorosyncConf {
 
     /// Converts the file to a text that is the same on every node.
     pub fn convert(&self, host: &LocalHost) -> Result<Conversion, ImportError> {
-        let draft = convert::draft(&self.document, &self.file, host, None)?;
+        let draft = convert::draft(&self.document, &self.file, host, None, false)?;
         if draft.open.is_empty() {
             let any_node = draft.nodes.first().map(nodes::Node::name);
             draft.validate(any_node.as_deref()).map_err(|error| self.at_source(&error, &draft.toml))?;
@@ -172,7 +175,7 @@ impl CorosyncConf {
 
     /// Converts the file for this node. Anything left open is an error.
     pub fn load(&self, host: &LocalHost) -> Result<LoadedConf, ImportError> {
-        let draft = convert::draft(&self.document, &self.file, host, host.node.as_deref())?;
+        let draft = convert::draft(&self.document, &self.file, host, host.node.as_deref(), true)?;
         if let Some(open) = draft.open.first() {
             return Err(open.clone());
         }

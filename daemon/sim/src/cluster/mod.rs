@@ -69,6 +69,8 @@ fn plan_of(seed: u64) -> (Plan, SplitMix) {
         plan.reload(&mut turns);
         if plan.nodes > 2 && turns.permille(LIST_CHANGES_PERMILLE) {
             plan.change_list([ListChange::Adds, ListChange::Removes][turns.index(2)]);
+        } else if plan.nodes == 2 && turns.permille(LIST_CHANGES_PERMILLE) {
+            plan.change_list(ListChange::Adds);
         }
     }
     (plan, dice)

@@ -16,8 +16,13 @@ impl World {
             return;
         }
         let is_able = node.is_alive && !self.stands_still(slot) && self.disk_waits(slot).is_none();
-        let settings =
-            |id: u32| NodeSettings { id, own: slot, roster: self.roster(id == 2), is_provisional: false };
+        let settings = |id: u32| NodeSettings {
+            id,
+            content_id: id,
+            own: slot,
+            roster: self.roster(id == 2),
+            is_provisional: false,
+        };
         let (supervisor, store) = (&node.daemon.supervisor, node.replica().standing());
         let running = RunningNode { loaded: settings(1), in_force: settings(1), supervisor, store };
         if !is_able || running.check(&settings(2), now_ns).is_err() {

@@ -21,7 +21,7 @@ impl World {
         change: impl Fn(&mut Config),
     ) -> Result<(), ReloadError> {
         let machine = &self.cluster.machines[&slot];
-        machine.check_reload(electorate.config().into())?;
+        machine.check_reload(electorate.config().into(), false)?;
         let mut config = machine.config.clone();
         self.record(slot, electorate).expect("a change")(&mut config);
         change(&mut config);
@@ -161,4 +161,43 @@ fn a_ready_node_does_not_leave_a_member_for_one_that_started_with_the_new_file()
     world.cluster.drain(2);
     world.cluster.run(2000);
     assert!(world.is_whole(&next), "{:?}", world.cluster.views());
+}
+
+#[test]
+fn one_becomes_two_without_losing_quorum() {
+    let (mut world, two) = (World::of(&ones(0..1)), ones(0..2));
+    world.reload(0, &two).expect("a change");
+    world.start(1, &two).expect("new");
+    for _ in 0..DONE_MS {
+        world.run(1);
+        assert!(world.cluster.machines[&0].is_quorate() && world.cluster.owner(0) == 0);
+    }
+    assert!(world.is_whole(&two), "{:?}", world.cluster.views());
+}
+
+/// With `two_node` both halves have quorum, and with availability first both presume to be the survivor.
+#[test]
+fn only_a_proven_survivor_removes_its_peer() {
+    for mutation in [Mutation::None, Mutation::HalfShrinks] {
+        let mut world = World::of(&ones(0..2));
+        world.mutation = mutation;
+        for slot in 0..2 {
+            world.stop(slot);
+            let rule = Rule { two_node: true, wait_for_all: Some(false), ..Rule::default() };
+            let change =
+                |config: &mut Config| config.outgoing.iter_mut().for_each(|it| it.rule = rule.clone());
+            world.cluster.cut_both(0, 1);
+            world.start_with(slot, &ones([slot]), change).expect("a change");
+        }
+        world.run(DONE_MS);
+        assert_eq!(world.split.is_some(), mutation != Mutation::None);
+        if mutation == Mutation::None {
+            world.cluster.give(0, Input::AvailabilityFirst(true));
+            world.run(DONE_MS);
+            assert_eq!(world.cluster.machines[&0].underway().map(|it| it.stage), Some(Stage::Ready));
+            world.cluster.give(0, Input::Recover { members: 1 });
+            world.run(DONE_MS);
+            assert!(world.is_whole(&ones([0])));
+        }
+    }
 }

@@ -6,7 +6,6 @@ use super::{Controller, Output};
 use crate::failover::Input;
 use crate::fencing::Fate;
 use crate::mutation::Mutation;
-use crate::node::messages::ToSupervisor;
 
 /// Why a request is refused. The strings are the names of nodes.
 #[derive(Debug, thiserror::Error)]
@@ -56,8 +55,7 @@ impl Controller {
         {
             return Err(RequestError::Heard(self.name(heard)));
         }
-        let members = self.survival.confirm(slot, nodes, store)?;
-        self.outputs.extend(members.map(|members| Output::Supervisor(ToSupervisor::Recover(members))));
+        self.outputs.extend(self.survival.confirm(slot, nodes, store)?.map(Output::Supervisor));
         self.devices.fencer.vouch(slot, self.view);
         Ok(())
     }

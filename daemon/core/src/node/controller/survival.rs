@@ -5,6 +5,7 @@
 use ringbeat_common::view::View;
 
 use crate::membership::choice::bits;
+use crate::node::messages::ToSupervisor;
 use crate::policy::desired::Properties;
 use crate::state::{RECOVERY_PROTOCOL, Short, Standing, StoreRole};
 
@@ -79,13 +80,13 @@ impl Survival {
     }
 
     /// An administrator confirms that `slot`, one of `nodes`, is off. With the last absent node a recovery begins, if the
-    /// members cannot go on otherwise. Returns those members.
+    /// members cannot go on otherwise. Returns the message for the supervisor.
     pub(super) fn confirm(
         &mut self,
         slot: u8,
         nodes: u64,
         store: StoreCondition,
-    ) -> Result<Option<u64>, RecoveryError> {
+    ) -> Result<Option<ToSupervisor>, RecoveryError> {
         let confirmed = self.confirmed | 1 << slot;
         let is_last = nodes & !self.members & !confirmed == 0;
         // A current store of two nodes goes on after any fencing, and gives nothing up.
@@ -97,6 +98,7 @@ impl Survival {
             return Err(RecoveryError::OlderRelease);
         }
         (self.confirmed, self.vouched) = (confirmed, self.vouched | 1 << slot);
-        Ok(recovers.then_some(self.members))
+        let message = if recovers { ToSupervisor::Recover } else { ToSupervisor::CancelWait };
+        Ok(is_last.then(|| message(self.members)))
     }
 }

@@ -303,6 +303,9 @@ impl Supervisor {
             ToSupervisor::Recover(members) => {
                 self.update_views(membership::Input::Recover { members }, kernel, now_ns)
             }
+            ToSupervisor::CancelWait(members) => {
+                self.update_views(membership::Input::CancelWait { members }, kernel, now_ns);
+            }
             ToSupervisor::MayBegin { id, beginning } => self.admission.beginnings.push((id, beginning)),
             ToSupervisor::Address(order) => {
                 self.admission.order(order, self.takes_part(), &self.membership, kernel, &mut self.outputs);

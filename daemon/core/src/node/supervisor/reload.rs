@@ -47,15 +47,22 @@ impl Config {
 
 impl Supervisor {
     /// Whether the configuration with this id (`membership.config_version`) may replace the present one.
-    pub fn check_reload(&self, config_version: u64, now_ns: u64) -> Result<(), ReloadError> {
+    pub fn check_reload(
+        &self,
+        config_version: u64,
+        is_renumbered: bool,
+        now_ns: u64,
+    ) -> Result<(), ReloadError> {
         if self.is_stopping() || self.is_handing_over(now_ns) || self.duplicate.is_some() {
             return Err(ReloadError::Inactive);
         }
-        self.membership.check_reload(config_version)?;
+        self.membership.check_reload(config_version, is_renumbered)?;
         let present = self.config.membership.config_version;
         // The replica and the controller switch to the present nodes when their ring forms, and must not skip them.
         let is_settled = self.ring_view.config() == present as u32 && self.gates.step_at_ns.is_none();
-        let begins_change = config_version != present && self.membership.underway().is_none();
+        let begins_change = config_version != present
+            && self.membership.is_confirmed()
+            && self.membership.underway().is_none();
         if begins_change && !is_settled { Err(ReloadError::Unsettled) } else { Ok(()) }
     }
 
@@ -72,7 +79,9 @@ impl Supervisor {
         now_ns: u64,
     ) -> Result<(), ReloadError> {
         let version = config.membership.config_version;
-        self.check_reload(version, now_ns)?;
+        let [old, new] = [&self.config.membership, &config.membership]
+            .map(|it| (&it.nodes, &it.rule, it.lease_us, &it.resources));
+        self.check_reload(version, old == new, now_ns)?;
         if version == self.config.membership.config_version {
             config.previous = self.config.previous.take();
         } else {

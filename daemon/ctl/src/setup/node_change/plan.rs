@@ -3,6 +3,8 @@
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::{CONFIG_PATH, Config, Node};
 use ringbeat_control::{ChangedKey, QuorumReport};
+use ringbeat_core::membership::VoterOverlap;
+use ringbeat_core::quorum::Voters;
 use serde::Serialize;
 
 use super::super::error::{ErrorKind, SetupError};
@@ -169,21 +171,20 @@ pub(super) fn check_votes(quorum: &QuorumReport, next: &Config) -> Result<(), Se
         let help = "bring the absent nodes back, or see `ringbeat cluster recover --help`";
         return Err(refusal("this node has no quorum", help));
     }
-    let staying =
-        quorum.nodes.iter().filter_map(|old| Some((old, next.nodes().iter().find(|it| it.id() == old.id)?)));
-    let (before, after) = staying
-        .fold((0, 0), |(before, after), (old, new)| (before + old.votes, after + u32::from(new.votes())));
-    if before * 2 <= quorum.nodes.iter().map(|node| node.votes).sum() || after * 2 <= next.voters().all() {
+    let before = Voters::new(quorum.nodes.iter().map(|node| (node.id - 1, node.votes as u8)));
+    let overlap = VoterOverlap::between(&before, &next.voters());
+    if overlap == VoterOverlap::TooSmall {
         return Err(refusal(
             "the nodes that stay must have a majority of the votes before and after the change",
-            "change fewer nodes at a time. If only one node stays, first give it `votes = 2` and run `ringbeat \
-             reload` on all nodes",
+            "change fewer nodes at a time",
         ));
     }
     // `expected_votes` can ask for more than a majority of the nodes.
     let leaving =
         quorum.nodes.iter().filter(|old| old.member && next.nodes().iter().all(|it| it.id() != old.id));
     let meanwhile = quorum.total_votes.saturating_sub(leaving.map(|node| node.votes).sum());
+    // Of two nodes, the one that stays becomes the sole survivor.
+    let meanwhile = if overlap.allows_change(false) { meanwhile } else { quorum.quorum };
     let finally = next.voters().all() + next.quorum().device.map_or(0, |device| device.votes);
     let needed = next.quorum().expected(&next.voters()) / 2 + 1;
     match [(meanwhile, quorum.quorum), (finally, needed)].into_iter().find(|(votes, needed)| votes < needed) {

@@ -1,21 +1,28 @@
 //! Starts the service for Corosync's client libraries, and connects it to the rest of the daemon.
 
+mod blackbox;
+mod process_alias;
+mod recovery;
+mod reload;
+
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
 use ringbeat_config::Config;
-use ringbeat_control::{LinkReport, Request, RingReport};
+use ringbeat_control::Request;
 use ringbeat_core::node::messages::ToController;
-use ringbeat_core::quorum::Verdict;
+use ringbeat_core::quorum::{Verdict, Why};
 use ringbeat_corosync::channel::{QuorumVerdict, ServerEnd, Update, UpdateSender};
-use ringbeat_corosync::{Engine, ListenError, Listeners, Server, ServerSetup};
+use ringbeat_corosync::{
+    Command, CommandError, Engine, ListenError, Listeners, Server, ServerSetup, Statistics,
+};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::Notify;
 
-use crate::control::{AskSender, Reply};
+use self::process_alias::ProcessAlias;
+use crate::control::{ControlHandle, Reply};
 use crate::exit::{Exit, Refusal};
-use crate::messages::FailoverDoor;
 use crate::sys::clock::boot_ns;
 use crate::sys::realtime::Courtesy;
 
@@ -39,6 +46,7 @@ pub fn listen(config: &Config) -> Result<Option<Listeners>, Refusal> {
 pub struct CorosyncService {
     updates: UpdateSender,
     verdict: Option<QuorumVerdict>,
+    _alias: Option<ProcessAlias>,
 }
 
 impl CorosyncService {
@@ -47,21 +55,25 @@ impl CorosyncService {
         (config, outgoing): (&Config, Option<&Config>),
         listeners: Listeners,
         (ring, updates): (ServerEnd, UpdateSender),
-        (asks, failover): (AskSender, FailoverDoor),
-        reload: Arc<Notify>,
+        control: ControlHandle,
+        shut_down: impl Fn() + Send + 'static,
     ) -> io::Result<Self> {
         let setup = ServerSetup { config: config.clone(), outgoing: outgoing.cloned(), listeners, ring };
         let priority = config.cluster().realtime().then_some(PRIORITY);
-        let sender = updates.clone();
+        let (sender, reload) = (updates.clone(), Arc::new(Notify::new()));
+        control.spawn(reload::serve_peers(control.clone(), Arc::clone(&reload)));
+        let alias = ProcessAlias::start(shut_down, exit_as_killed).inspect_err(|error| {
+            tracing::warn!(%error, "cannot start /bin/sh, so `pcs cluster kill` will not end ringbeatd");
+        });
         thread::Builder::new().name("ringbeat-corosync".to_owned()).spawn(move || {
             let engine =
-                DaemonEngine { asks, failover, reload, updates: sender, courtesy: Courtesy::enter(priority) };
+                DaemonEngine { control, reload, updates: sender, courtesy: Courtesy::enter(priority) };
             match Server::new(setup, engine) {
                 Ok(server) => server.run(),
                 Err(error) => tracing::error!(%error, "cannot serve Corosync's clients"),
             }
         })?;
-        Ok(Self { updates, verdict: None })
+        Ok(Self { updates, verdict: None, _alias: alias.ok() })
     }
 
     /// Renews the deadline of this node's quorum: seven eighths of the time after which peers drop a node whose thread stalls.
@@ -82,7 +94,10 @@ impl CorosyncService {
     /// Passes on the quorum of the view with this epoch, if it has changed.
     pub fn set_verdict(&mut self, epoch: u64, verdict: &Verdict) {
         let Verdict { votes, expected, needed, .. } = *verdict;
-        let verdict = QuorumVerdict { epoch, quorate: verdict.decided(), votes, expected, needed };
+        let is_waiting =
+            matches!(verdict.why, Why::NoView | Why::WaitsForAll { .. } | Why::SurvivorOutside { .. });
+        let verdict =
+            QuorumVerdict { epoch, quorate: verdict.decided(), votes, expected, needed, is_waiting };
         if self.verdict.replace(verdict) != Some(verdict) {
             self.updates.send(Update::Verdict(verdict));
         }
@@ -90,35 +105,52 @@ impl CorosyncService {
 }
 
 struct DaemonEngine {
-    asks: AskSender,
-    failover: FailoverDoor,
+    control: ControlHandle,
     reload: Arc<Notify>,
     updates: UpdateSender,
     courtesy: Courtesy,
 }
 
-impl DaemonEngine {
-    /// The server must not hang with the main loop, because it has to report the loss of quorum then.
-    fn ask(&self, request: Request) -> Option<Reply> {
-        self.asks.ask(request, || self.updates.validity().left().is_some())
-    }
+fn exit_as_killed() {
+    thread::sleep(LAST_WORDS);
+    std::process::exit(Exit::Killed as i32);
 }
 
 impl Engine for DaemonEngine {
-    fn links(&self) -> Vec<LinkReport> {
-        if let Some(Reply::Links(links)) = self.ask(Request::Link) { links } else { Vec::new() }
+    fn request_statistics(&self) {
+        let (control, updates) = (self.control.clone(), self.updates.clone());
+        self.control.spawn(async move {
+            let reading = match control.ask(Request::Snapshot { follow: false }).await {
+                Reply::Sample(it) => {
+                    Some(Statistics { links: it.links, timings: it.timings, ring: it.status.ring })
+                }
+                _ => None,
+            };
+            updates.send(Update::Statistics(reading.map(Box::new)));
+        });
     }
 
-    fn ring(&self) -> RingReport {
-        if let Some(Reply::Status(status)) = self.ask(Request::Status) {
-            status.ring
-        } else {
-            RingReport::default()
-        }
+    fn device_vote(&self, epoch: u64, votes: bool) -> bool {
+        self.control.try_send(Request::QuorumDevice { epoch, votes })
     }
 
-    fn device_vote(&self, epoch: u64, votes: bool) {
-        self.ask(Request::QuorumDevice { epoch, votes });
+    fn execute(&self, client: u64, command: Command) {
+        let (control, updates) = (self.control.clone(), self.updates.clone());
+        self.control.spawn(async move {
+            let (what, result) = match command {
+                Command::Reload => ("the reload is not in force", reload::run(&control).await),
+                Command::CancelWait => ("cannot cancel wait_for_all", recovery::cancel_wait(&control).await),
+                Command::LowerExpected(_) => {
+                    ("cannot lower the expected votes", recovery::lower_expected(&control).await)
+                }
+                Command::DumpEvents => {
+                    let written = blackbox::dump(control.events().kept(None, None)).await;
+                    ("cannot write the blackbox", written.map_err(|why| (CommandError::Refused, why)))
+                }
+            };
+            let result = result.inspect_err(|(_, why)| tracing::warn!("{what}: {why}"));
+            updates.send(Update::Completed(client, result.map_err(|(error, _)| error)));
+        });
     }
 
     fn reload(&self) {
@@ -126,7 +158,7 @@ impl Engine for DaemonEngine {
     }
 
     fn renew_view(&self) {
-        self.failover.send(ToController::Renew);
+        self.control.failover().send(ToController::Renew);
     }
 
     fn shut_down(&self) {
@@ -134,8 +166,7 @@ impl Engine for DaemonEngine {
     }
 
     fn kill(&self) {
-        thread::sleep(LAST_WORDS);
-        std::process::exit(Exit::Killed as i32);
+        exit_as_killed();
     }
 
     fn on_round(&mut self) {

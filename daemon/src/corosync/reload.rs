@@ -1,0 +1,97 @@
+//! `corosync-cfgtool -R`. Its callers never retry, and take success to mean that the change is in force.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringbeat_control::{ErrorReply, QuorumReport, ReloadReport, Request, code};
+use ringbeat_corosync::CommandError;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use crate::control::{ControlHandle, Reply};
+use crate::keys::ROTATION_WAITS;
+use crate::reload::AUTHKEY;
+
+/// For the previous change to end, or for a stopped node to leave the membership.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// For the other nodes' reloads and the joint quorum.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(12);
+const POLL: Duration = Duration::from_millis(100);
+
+/// Reloads whenever a client on another node has asked for it.
+pub(super) async fn serve_peers(control: ControlHandle, trigger: Arc<Notify>) {
+    loop {
+        trigger.notified().await;
+        // The result is an event.
+        let _ = reload_when_settled(&control).await;
+    }
+}
+
+/// Reloads, and waits for the other nodes.
+pub(super) async fn run(control: &ControlHandle) -> Result<(), (CommandError, String)> {
+    let report =
+        reload_when_settled(control).await.map_err(|error| (CommandError::Refused, error.message))?;
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    while let Some(why) = obstacle(control, &report).await {
+        if Instant::now() >= deadline {
+            return Err((CommandError::Pending, why));
+        }
+        sleep(POLL).await;
+    }
+    if report.needs_restart.is_empty() {
+        return Ok(());
+    }
+    let keys: Vec<&str> = report.needs_restart.iter().map(|change| change.key.as_str()).collect();
+    Err((
+        CommandError::Unsupported,
+        format!("restart corosync.service to change {}; the rest is applied", keys.join(", ")),
+    ))
+}
+
+async fn reload_when_settled(control: &ControlHandle) -> Result<ReloadReport, ErrorReply> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    let may_pass = |result: &Result<ReloadReport, ErrorReply>| {
+        Instant::now() < deadline && result.as_ref().is_err_and(|error| error.code == code::WRONG_STATE)
+    };
+    loop {
+        // A check is no event, and so raises no alert.
+        if !may_pass(&control.reload(true).await) {
+            let result = control.reload(false).await;
+            if !may_pass(&result) {
+                return result;
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Why the reload is not in force yet.
+async fn obstacle(control: &ControlHandle, report: &ReloadReport) -> Option<String> {
+    let (Some(quorum), Reply::Keys(keys)) = (control.quorum().await, control.ask(Request::Keys).await) else {
+        return Some("the daemon's main loop does not respond".to_owned());
+    };
+    let new_key = report.applied.iter().find(|change| change.key == AUTHKEY).and_then(|it| it.after.as_ref());
+    if new_key.is_some_and(|new| *new != keys.used || keys.former.is_some()) {
+        return Some(ROTATION_WAITS.to_owned());
+    }
+    unfinished_change(&quorum)
+}
+
+fn unfinished_change(quorum: &QuorumReport) -> Option<String> {
+    let change = quorum.change.as_ref()?;
+    let awaited = change.waits_for.join(", ");
+    if change.stage != "ready" || !change.can_begin || !quorum.quorate || awaited.is_empty() {
+        return Some(
+            "the change of nodes or votes needs a majority, and is not complete; see `ringbeat quorum`"
+                .to_owned(),
+        );
+    }
+    // pcs starts a new node only after the reload has succeeded.
+    if quorum.nodes.iter().all(|node| !change.waits_for.contains(&node.name)) {
+        tracing::info!("the new node list counts once corosync.service is started on {awaited}");
+        return None;
+    }
+    Some(format!(
+        "it waits for {awaited}: start or reload them with the same corosync.conf, or remove them from it"
+    ))
+}
