@@ -161,11 +161,12 @@ const fn agents(name: &'static str, why: &'static str, program: &'static str) ->
 }
 
 /// Corosync and its clients, which the tests run inside lab nodes.
-const CLUSTER_STACK: [Thing; 13] = [
+const CLUSTER_STACK: [Thing; 14] = [
     stack("corosync", "its tools are clients in the tests; benchmarks compare with it", "corosync"),
     stack("pacemaker", "tests run it on Ringbeat", "pacemakerd"),
     stack("pacemaker-resource-agents", "Pacemaker promotes its `Stateful` in the tests", "pacemakerd"),
-    stack("pcs", "tests run `pcs status`", "pcs"),
+    stack("pcs", "tests administer a cluster with it", "pcs"),
+    stack("libqb-tools", "`corosync-blackbox` needs it", "qb-blackbox"),
     stack("corosync-notifyd", "a client in the tests", "corosync-notifyd"),
     stack("corosync-qdevice", "a quorum device decides a split in the tests", "corosync-qdevice"),
     stack("corosync-qnetd", "the server of that quorum device", "corosync-qnetd"),

@@ -112,6 +112,8 @@ static void send_messages(unsigned count, size_t size)
 static void send_zero_copy(size_t size)
 {
     void *buffer;
+    for (int other = 0; other < 2000; other++)
+        OK(cpg_zcb_alloc(cpg, 100, &buffer));
     OK(cpg_zcb_alloc(cpg, size, &buffer));
     fill(buffer, size, 0);
     OK(cpg_zcb_mcast_joined(cpg, CPG_TYPE_AGREED, buffer, size));

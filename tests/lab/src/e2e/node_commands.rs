@@ -36,11 +36,10 @@ is-active) answers ;;
 start)
     [ ! -e "$RINGBEAT_SETUP_ROOT/broken" ] || exit 1
     setsid ringbeatd >>"$TOOLS/../log/$(uname -n).log" 2>&1 </dev/null 3>&- &
-    echo $! >/run/ringbeatd.pid
     for _ in $(seq 150); do answers && exit; sleep 0.1; done
     false ;;
 disable)
-    pid=$(cat /run/ringbeatd.pid) && kill "$pid" || exit 0
+    pid=$(pgrep --oldest --exact ringbeatd) && kill "$pid" || exit 0
     while [ -e "/proc/$pid" ]; do sleep 0.1; done ;;
 esac
 "#;
@@ -131,6 +130,12 @@ fn add_and_remove(ctx: &mut Ctx) -> Result<()> {
     is_done(lab, &["n1", "n2", "n3"], 3)?;
     ensure!(file("n3")? == before.replace("version = 1", "version = 3"), "{}", file("n3")?);
     ensure!(file("n4").is_err(), "a removed node could start again");
+
+    ctx.step("down to one node, and up to two");
+    cluster(lab, "remove-node n3", 0, "now has the nodes n1, n2.")?;
+    cluster(lab, "remove-node n2", 0, "now has the nodes n1.")?;
+    empty(&lab.node("n4")?.var())?;
+    cluster(lab, "add-node n4", 0, "now has the nodes n1, n4.")?;
     serving.is_undisturbed()?;
     serving.finish()
 }

@@ -7,7 +7,8 @@ use crate::network::FLOATING_IP;
 
 /// Undoes an earlier group, and enables the units as their packages do.
 const FRESH: &str = "systemctl stop corosync
-    rm -rf /var/lib/pacemaker/cib/* /etc/corosync/authkey
+    rm -rf /var/lib/pacemaker/cib/* /etc/corosync/authkey /etc/corosync.conf
+    [ -e sample.conf ] || cp /etc/corosync/corosync.conf sample.conf
     sed -i /^START=/d /etc/default/corosync
     SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload corosync pacemaker
     dpkg --install ringbeat_*.deb";
@@ -17,7 +18,7 @@ const STAGGER: &str = r"mkdir -p /etc/systemd/system/pacemaker.service.d
         > /etc/systemd/system/pacemaker.service.d/stagger.conf";
 /// Prints every running engine. The main process of corosync.service comes first.
 const ENGINES: &str = "cat /proc/$(systemctl show --value --property MainPID corosync)/comm
-    ps -C corosync,ringbeatd -o comm=";
+    for pid in $(pgrep -x 'corosync|ringbeatd'); do basename $(readlink /proc/$pid/exe | cut -d' ' -f1); done | grep -v dash";
 const PIDS: &str = "systemctl show --value --property MainPID corosync pacemaker";
 /// Fails if the last daemon to leave did not wait for Pacemaker.
 const LEFT_AFTER_PACEMAKER: &str = r#"journalctl --sync
@@ -49,15 +50,21 @@ pub(super) fn recipe_3(cluster: &mut TestCluster) -> Result<()> {
     add_address(cluster)
 }
 
-/// The daemon finds the nodes, and starts Pacemaker.
+/// As old guides have it: the file is /etc/corosync.conf. The daemon finds the nodes, and starts Pacemaker.
 pub(super) fn recipe_1(cluster: &mut TestCluster) -> Result<()> {
     prepare(cluster, include_str!("../../guest/corosync-1.conf"))?;
-    cluster.run_all("ringbeat-corosync enable; systemctl start corosync")?;
+    cluster.run_all(
+        "mv /etc/corosync/corosync.conf /etc/corosync.conf; cp sample.conf /etc/corosync/corosync.conf
+        grep 'cluster_name: debian' sample.conf; ringbeat-corosync enable
+        service corosync start 2>&1 | grep 'run `ringbeat cluster confirm`'
+        systemctl status --full corosync | grep 'Status: .*ringbeat cluster confirm.*(/etc/corosync.conf)'",
+    )?;
     cluster.wait_for_pacemaker(|cluster| {
         cluster.run(1, "crm_mon --one-shot | grep -F 'Online: [ n1 n2 n3 ]'")
     })?;
     cluster.wait_for_pacemaker(|cluster| cluster.run(1, "ringbeat cluster confirm --nodes 3"))?;
     wait_online(cluster, "ringbeatd")?;
+    cluster.run_all("systemctl status corosync | grep 'Status: .quorate, 3 of 3 votes'")?;
     add_address(cluster)
 }
 

@@ -2,7 +2,9 @@
 
 mod faults;
 mod groups;
+mod long_token;
 mod qdevice;
+mod recovery;
 mod reload;
 mod tools;
 
@@ -34,19 +36,27 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "libraries/tools", needs: ALL, timeout: TIMEOUT, run: tools::tell_the_truth },
     Test { name: "libraries/shutdown_and_kill", needs: ALL, timeout: TIMEOUT, run: tools::shutdown_and_kill },
     Test { name: "libraries/reload", needs: ALL, timeout: TIMEOUT, run: reload::adds_and_removes_a_node },
+    Test { name: "libraries/grow_and_shrink", needs: ALL, timeout: TIMEOUT, run: reload::grows_and_shrinks },
+    Test { name: "libraries/new_key", needs: ALL, timeout: TIMEOUT, run: reload::changes_the_key },
+    Test { name: "libraries/unblock", needs: ALL, timeout: TIMEOUT, run: recovery::unblock },
+    Test { name: "libraries/expected_votes", needs: ALL, timeout: TIMEOUT, run: recovery::expected_votes },
+    Test { name: "libraries/long_token", needs: ALL, timeout: TIMEOUT, run: long_token::delays_nothing_else },
     Test { name: "libraries/qdevice", needs: ALL, timeout: TIMEOUT, run: qdevice::decides_a_split },
 ];
 
 /// A lab with a corosync.conf, not started. Its token rides out the stalls of a loaded machine.
 fn prepare(ctx: &Ctx, nodes: u8, quorum: &str) -> Result<Lab> {
+    prepare_with(ctx, nodes, &[("token", "1000"), ("token_coefficient", "0")], quorum)
+}
+
+fn prepare_with(ctx: &Ctx, nodes: u8, totem: &[(&str, &str)], quorum: &str) -> Result<Lab> {
     if !library_clients::can_compile() || !crate::pacemaker::is_installed() {
         return Err(Skip(
             "Corosync or its headers are missing: `cargo xtask setup` installs them".to_owned(),
         )
         .into());
     }
-    let totem =
-        [("token", "1000"), ("token_coefficient", "0")].map(|(key, value)| (key.into(), value.into())).into();
+    let totem = totem.iter().map(|&(key, value)| (key.into(), value.into())).collect();
     let corosync =
         CorosyncSpec { nodeids: NODEIDS.into(), totem, quorum: quorum.to_owned(), ..CorosyncSpec::default() };
     Lab::up(LabSpec { nodes, corosync: Some(corosync), ..ctx.spec() })
@@ -59,6 +69,12 @@ fn cluster(ctx: &Ctx, nodes: u8) -> Result<Lab> {
         shows(&node, "corosync-quorumtool", &[&format!("Nodes: {nodes}"), "Quorate: Yes"])
     })?;
     Ok(lab)
+}
+
+/// The command must fail, and the daemon's log must have these words.
+fn is_refused(node: &Node<'_>, line: &str, words: &str) -> Result<()> {
+    ensure!(run(node, line).is_err(), "`{line}` has succeeded");
+    wait(words, || Ok(node.log_tail(30)?.contains(words)))
 }
 
 /// The output of a command line, with single spaces for all white space.

@@ -47,6 +47,14 @@ pub(super) fn tell_the_truth(ctx: &mut Ctx) -> Result<()> {
     shows(&n1, "corosync-cmapctl", &keys)?;
     notified("corosync-cmapct is now connected")?;
 
+    shows(&n1, "corosync-blackbox", &["peer_up(", "quorum_gained("])?;
+    shows(&n1, "corosync-cmapctl -m stats", &["node90.link0.latency_min (u32)"])?;
+    shows(
+        &n1,
+        "corosync-cmapctl -m stats -C totem; corosync-cmapctl -m stats",
+        &["operational_entered (u64) = 0"],
+    )?;
+
     ctx.step("what cannot take effect is refused");
     shows(&n1, "corosync-cmapctl -s totem.token u32 5", &["CS_ERR_ACCESS"])?;
     shows(&n1, "corosync-quorumtool -e 5", &["CS_ERR_NOT_SUPPORTED"])?;

@@ -4,6 +4,7 @@ mod adoption;
 mod cib;
 mod cluster;
 mod migration;
+mod pcs;
 
 use std::{thread, time::Duration};
 
@@ -25,6 +26,12 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "pacemaker/nodes_start_one_by_one", needs: ALL, timeout: LONG, run: one_by_one },
     Test { name: "pacemaker/migration_and_back", needs: ALL, timeout: LONG, run: migration::there_and_back },
     Test { name: "pacemaker/adoption", needs: ALL, timeout: LONG, run: adoption::adopts_and_fails_over },
+    Test {
+        name: "pacemaker/pcs_on_both_engines",
+        needs: SWEEP,
+        timeout: Duration::from_mins(40),
+        run: pcs::same_on_both_engines,
+    },
     Test {
         name: "pacemaker/cib_never_diverges",
         needs: SWEEP,
