@@ -208,7 +208,7 @@ impl Board<'_> {
             }
         }
         if self.interleaves(&bond) {
-            if let Some(copy) = self.partner(follower, leader, None) {
+            if let Some(copy) = self.partner(follower, leader, None, None) {
                 self.follow(follower, copy, number);
             } else if strict && self.units[follower].open {
                 self.ban(follower, Cause::Follows(number));
@@ -246,12 +246,21 @@ impl Board<'_> {
     }
 
     /// The copy of a clone on the host of a unit; before that has one, on the best host where there is one.
-    fn partner(&self, unit: UnitId, clone: UnitId, role: Option<Role>) -> Option<UnitId> {
+    /// With an attribute, a copy on a host with the same value will also do.
+    fn partner(
+        &self,
+        unit: UnitId,
+        clone: UnitId,
+        role: Option<Role>,
+        attribute: Option<&str>,
+    ) -> Option<UnitId> {
         let on = |host: HostId| {
+            let near = attribute.map_or_else(Vec::new, |name| self.alike(host, Some(name)));
+            let is_near = |place: HostId| place == host || near.contains(&place);
             let mut copies = self.units[clone].members.iter().copied();
             copies.find(|copy| {
                 let fits = role.is_none() || self.next_of(*copy) == role;
-                fits && !self.is_blocked(*copy) && self.place_of(*copy) == Some(host)
+                fits && !self.is_blocked(*copy) && self.place_of(*copy).is_some_and(is_near)
             })
         };
         match self.place_of(unit) {
@@ -295,7 +304,7 @@ impl Board<'_> {
 
     /// Promoted with promoted: the rank goes up where the other is promoted.
     fn rank_with(&mut self, follower: UnitId, leader: UnitId, bond: &Bond) {
-        let partner = self.partner(follower, leader, bond.leader_role);
+        let partner = self.partner(follower, leader, bond.leader_role, bond.attribute.as_deref());
         let unit = &mut self.units[follower];
         if partner.is_some() {
             unit.priority = unit.priority.plus(bond.score);
