@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::error::{ImportError, Location};
+use crate::listing::source_command;
 use crate::text::{FILE_BYTES_MAX, decode, read_bytes};
 
 /// The formats that can be imported.
@@ -46,6 +47,8 @@ impl Format {
             Some(Self::Corosync)
         } else if crate::keepalived::is_keepalived(text) {
             Some(Self::Keepalived)
+        } else if source_command(text).is_some() {
+            None
         } else if crate::heartbeat::is_ha_cf(text) {
             Some(Self::HaCf)
         } else {
@@ -62,7 +65,12 @@ impl Format {
     /// As [`Format::of`], with an error for a text in no known format.
     pub fn require(text: &str, file: &str) -> Result<Self, ImportError> {
         Self::of(text).ok_or_else(|| {
-            let message = if text.trim().is_empty() {
+if let Some(command) = source_command(text) {
+let message = format!("this looks like the output of `{command}`, which cannot be imported");
+let help = "run `cibadmin -Q > cib.xml` on a node of the cluster, and import that file";
+return Location::of_file(file).error("import.unknown_format", message, help);
+}
+let message = if text.trim().is_empty() {
                 "the file is empty"
             } else {
                 "the file's format is not recognised"

@@ -14,6 +14,7 @@ mod format;
 pub mod heartbeat;
 mod imported;
 pub mod keepalived;
+mod listing;
 mod text;
 mod toml_writer;
 

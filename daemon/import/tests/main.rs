@@ -4,3 +4,4 @@ mod cib;
 mod corosync;
 mod heartbeat;
 mod keepalived;
+mod listing;
