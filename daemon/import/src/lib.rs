@@ -11,6 +11,7 @@ mod draft;
 mod error;
 mod facts;
 mod format;
+mod glue;
 pub mod heartbeat;
 mod imported;
 pub mod keepalived;

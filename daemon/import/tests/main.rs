@@ -2,6 +2,7 @@
 
 mod cib;
 mod corosync;
+mod glue;
 mod heartbeat;
 mod keepalived;
 mod listing;

@@ -7,51 +7,58 @@ use ringbeat_core::policy::desired::{FenceDevice, FenceLevel, Node, Role, Value}
 use super::values::{count, duration_ms, role};
 use super::xml::Element;
 use super::{Converter, Primitive, operations};
+use crate::glue::{self, GluePlugin, PluginDevice};
 
 impl<'a> Converter<'a> {
     pub(super) fn fence_device(&mut self, primitive: &Primitive<'a>) {
         let Primitive { element, parameters, meta, .. } = primitive;
         let agent = primitive.agent[2].unwrap_or_default();
+        // Pacemaker runs the plugins of cluster-glue through this agent.
+        let is_wrapped = agent == "fence_legacy";
+        let agent = if is_wrapped { parameters.text("plugin").unwrap_or_default() } else { agent };
         if meta.get("target-role", role) == Some(Role::Stopped) {
             return element.skip("the fence device is disabled");
         }
         if agent == "fence_watchdog" {
             return element.skip("stonith_watchdog_timeout_ms applies to every node, and needs no device");
         }
-        let mut plugs = BTreeMap::new();
-        let mut listed: Vec<&str> = Vec::new();
-        let map = entries(parameters.text("pcmk_host_map").unwrap_or_default());
-        for (name, plug) in &map {
-            listed.push(name);
-            plugs.extend(self.node_named(name).map(|node| (node.name.clone(), plug.clone())));
-        }
-        let list = parameters.text("pcmk_host_list").unwrap_or_default();
-        listed.extend(list.split([' ', '\t', ',', ';']).filter(|name| !name.is_empty()));
-        let mut nodes: Vec<String> = Vec::new();
-        for name in &listed {
-            match self.node_named(name) {
-                Some(node) if nodes.contains(&node.name) => {}
-                Some(node) => nodes.push(node.name.clone()),
-                None => {
-                    element.note(format!("`{name}` is left out of its hosts, because there is no such node"))
-                }
+        let is_for_agent = |name: &str| {
+            let is_option =
+                name.starts_with("pcmk_") || ["action", "provides", "stonith-timeout"].contains(&name);
+            !(is_option || is_wrapped && name == "plugin")
+        };
+        let plugin = GluePlugin::named(agent);
+        let converted = plugin.map(|plugin| {
+            let given = self.parameters(primitive, is_for_agent);
+            self.convert_plugin(*element, plugin, &given)
+        });
+        let agent = plugin.map_or(agent, |plugin| plugin.agent);
+        let Some((nodes, plugs)) = self.targets(primitive, converted.as_ref()) else {
+            if plugin.is_some() {
+                let message = format!("{} is left out, because none of its hosts is a node", element.id());
+                self.leave_open(
+                    *element,
+                    message,
+                    "correct its hosts in a copy of the CIB, unless it is unused",
+                );
             }
-        }
-        match parameters.text("pcmk_host_check") {
-            Some("none") => nodes.clear(),
-            _ if nodes.is_empty() && !listed.is_empty() => return element.skip("it fences no node of this cluster"),
-            _ if nodes.is_empty() => element.note(
+            return element.skip("it fences no node of this cluster");
+        };
+        if plugin.is_some_and(|plugin| plugin.is_for_one_node) && nodes.len() != 1 {
+            let message =
+                format!("{} switches one machine, and would report any other as fenced", element.id());
+            self.leave_open(*element, message, "set `nodes` to that machine");
+        } else if nodes.is_empty()
+            && agent != glue::SBD_AGENT
+            && parameters.text("pcmk_host_check") != Some("none")
+        {
+            element.note(
                 "it has no host list, and Ringbeat does not ask the agent for one: set `nodes` unless it can fence every node",
-            ),
-            _ => {}
+            );
         }
         if !agent.starts_with("fence_") {
             let message = format!("`{agent}` is a plugin of cluster-glue, which Ringbeat cannot run");
-            self.leave_open(*element, message, "replace it with an agent of the fence-agents package");
-        }
-        if agent == "fence_sbd" {
-            let help = "use another device, or run sbd without Corosync: a poison pill that no daemon reads fences nothing";
-            self.leave_open(*element, "sbd stops together with Corosync".to_owned(), help);
+            self.leave_open(*element, message, glue::advice(agent));
         }
         parameters.get("pcmk_host_argument", |name| ["port", "plug"].contains(&name).then_some(()));
         parameters.skip("pcmk_delay_max", "delays are not random: set delay_ms on the device of one node");
@@ -60,11 +67,13 @@ impl<'a> Converter<'a> {
         {
             parameters.skip(name, "stonith_timeout_ms in [cluster] applies to all devices");
         }
-        let is_for_agent = |name: &str| {
-            !name.starts_with("pcmk_") && !["action", "provides", "stonith-timeout"].contains(&name)
-        };
         let provides = meta.text("provides").or(parameters.text("provides"));
-        let mut for_agent = self.parameters(primitive, is_for_agent);
+        let mut for_agent =
+            converted.map_or_else(|| self.parameters(primitive, is_for_agent), |it| it.parameters);
+        if agent == glue::SBD_AGENT {
+            glue::extend_sbd_timeout(&mut for_agent, self.desired.cluster.stonith_timeout_ms);
+            self.leave_open(*element, "sbd stops together with Corosync".to_owned(), glue::SBD_HELP);
+        }
         // `dynamic` asks for the target's name, which the agent gets anyway.
         for_agent.retain(|name, value| {
             !(["port", "plug"].contains(&name.as_str()) && value.text() == Some("dynamic"))
@@ -90,6 +99,84 @@ impl<'a> Converter<'a> {
         };
         self.devices.insert(element.id(), devices.clone());
         self.desired.fence_devices.extend(devices);
+    }
+
+    fn convert_plugin(
+        &mut self,
+        element: Element<'a>,
+        plugin: &GluePlugin,
+        given: &BTreeMap<String, Value>,
+    ) -> PluginDevice {
+        let mut given: glue::Parameters =
+            given.iter().map(|(name, value)| (name.clone(), value.to_string())).collect();
+        if plugin.agent == glue::SBD_AGENT
+            && given.get("sbd_device").is_none_or(String::is_empty)
+            && let Some(disks) = self.scope.options.sbd_settings.as_deref().and_then(glue::sbd_disks)
+        {
+            element.note("its disks are taken from SBD_DEVICE on the machine that ran the import");
+            given.insert("sbd_device".to_owned(), disks.to_owned());
+        }
+        let device = plugin.convert(given);
+        for text in &device.notes {
+            element.note(text);
+        }
+        for (message, help) in &device.open {
+            self.leave_open(element, format!("{}: {message}", element.id()), help);
+        }
+        device
+    }
+
+    /// A device's `nodes` and `plugs`. None if it lists hosts, and none of them is a node.
+    fn targets(
+        &self,
+        primitive: &Primitive<'a>,
+        plugin: Option<&PluginDevice>,
+    ) -> Option<(Vec<String>, BTreeMap<String, String>)> {
+        let Primitive { element, parameters, .. } = primitive;
+        let mut plugs = BTreeMap::new();
+        let mut listed: Vec<&str> = Vec::new();
+        let map = entries(parameters.text("pcmk_host_map").unwrap_or_default());
+        for (name, plug) in &map {
+            listed.push(name);
+            plugs.extend(self.node_named(name).map(|node| (node.name.clone(), plug.clone())));
+        }
+        let list = parameters.text("pcmk_host_list").unwrap_or_default();
+        listed.extend(list.split([' ', '\t', ',', ';']).filter(|name| !name.is_empty()));
+        let check = parameters.text("pcmk_host_check");
+        if let Some(plugin) =
+            plugin.filter(|plugin| !plugin.hosts.is_empty() && element.may_copy(plugin.hosts.len()))
+        {
+            let mut known = Vec::new();
+            for node in &self.desired.nodes {
+                // Pacemaker's map applies first, and then the plugin's own.
+                let Some(plug) = plugin.plug_of(plugs.get(&node.name).unwrap_or(&node.name)) else {
+                    continue;
+                };
+                plugs.insert(node.name.clone(), plug.to_owned());
+                known.push(node.name.as_str());
+            }
+            plugs.retain(|node, plug| node != plug);
+            if listed.is_empty() {
+                listed.extend(plugin.hosts.iter().map(|(host, _)| host.as_str()));
+            } else if check == Some("dynamic-list") {
+                listed = Some(known).filter(|known| !known.is_empty())?;
+            }
+        }
+        let mut nodes: Vec<String> = Vec::new();
+        for name in &listed {
+            match self.node_named(name) {
+                Some(node) if nodes.contains(&node.name) => {}
+                Some(node) => nodes.push(node.name.clone()),
+                None => {
+                    element.note(format!("`{name}` is left out of its hosts, because there is no such node"));
+                }
+            }
+        }
+        if check == Some("none") {
+            return Some((Vec::new(), plugs));
+        }
+        plugs.retain(|node, _| nodes.contains(node));
+        (listed.is_empty() || !nodes.is_empty()).then_some((nodes, plugs))
     }
 
     /// A device has one delay, so a delay for each node takes a device for each node.

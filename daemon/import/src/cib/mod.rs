@@ -37,6 +37,8 @@ use crate::toml_writer::TomlWriter;
 pub const UNSUPPORTED: &str = "import.unsupported";
 /// Far more than a cluster can have. It bounds the work for each fence level and device.
 const NODES_MAX: usize = 256;
+/// Where distributions keep sbd's settings.
+const SBD_SETTINGS_PATHS: [&str; 2] = ["/etc/default/sbd", "/etc/sysconfig/sbd"];
 
 /// What a CIB does not say itself.
 #[derive(Debug, Clone)]
@@ -47,18 +49,21 @@ pub struct CibOptions {
     pub zone: TimeZone,
     /// For a comparison with Pacemaker's scheduler: each fence device is also a resource, and the status has `#is_dc`.
     pub models_pacemaker: bool,
+    /// The text of sbd's settings, from which `external/sbd` takes its disks by default.
+    pub sbd_settings: Option<String>,
 }
 
 impl CibOptions {
-    /// This machine's clock and time zone.
+    /// This machine's clock, time zone and sbd settings.
     pub fn of_this_host() -> Self {
         let now = Moment(u64::try_from(Timestamp::now().as_second()).unwrap_or(0));
-        Self { now, zone: TimeZone::system(), models_pacemaker: false }
+        let sbd_settings = SBD_SETTINGS_PATHS.iter().find_map(|path| std::fs::read_to_string(path).ok());
+        Self { now, zone: TimeZone::system(), models_pacemaker: false, sbd_settings }
     }
 
     /// A fixed time, in UTC.
     pub fn at(now: Moment) -> Self {
-        Self { now, zone: TimeZone::UTC, models_pacemaker: false }
+        Self { now, zone: TimeZone::UTC, models_pacemaker: false, sbd_settings: None }
     }
 }
 
