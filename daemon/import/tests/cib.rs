@@ -361,9 +361,37 @@ fn settings_that_are_unsafe_without_pacemaker_are_left_to_fill_in() {
         (property("stonith-watchdog-timeout", "-1"), 1),
         (property("stonith-watchdog-timeout", "10s"), 1),
         (property("stonith-watchdog-timeout", "0"), 0),
+        (r#"<constraints><rsc_location id="drbd-fence-by-handler-r0"/></constraints>"#.to_owned(), 1),
         (property("db_REPL_INFO", "n1"), 1),
         (format!(r#"<resources><primitive id="r" {DUMMY}>{by_node}</primitive></resources>"#), 1),
     ] {
         assert_eq!(cib(&configuration, "").expect("a CIB").open.len(), open, "{configuration}");
+    }
+}
+
+#[test]
+fn a_resource_that_needs_pacemaker_is_left_to_fill_in() {
+    for (agent, parameters, open) in [
+        ("ocf:pacemaker:controld", "", 1),
+        ("ocf:ocfs2:o2cb", "", 1),
+        ("ocf:heartbeat:lvmlockd", "", 1),
+        ("ocf:pacemaker:ClusterMon", "", 1),
+        ("systemd::dlm.service", "", 1),
+        ("systemd::booth@sites", "", 1),
+        ("lsb::clvmd", "", 1),
+        ("lsb::o2cb", "", 0),
+        ("ocf:heartbeat:LVM-activate", "vg_access_mode=lvmlockd", 1),
+        ("ocf:heartbeat:LVM-activate", "vg_access_mode=system_id", 0),
+        ("ocf:heartbeat:Filesystem", "fstype=gfs2", 1),
+        ("ocf:heartbeat:Filesystem", "fstype=ocfs2", 1),
+        ("ocf:heartbeat:Filesystem", "fstype=gfs2|options=lockproto=lock_nolock", 0),
+        ("ocf:heartbeat:Filesystem", "fstype=xfs", 0),
+    ] {
+        let [class, provider, kind] = agent.split(':').collect::<Vec<_>>()[..] else { panic!("{agent}") };
+        let inside = crate::glue::instance_attributes(parameters);
+        let text = format!(
+            r#"<resources><primitive id="r" class="{class}" provider="{provider}" type="{kind}">{inside}</primitive></resources>"#
+        );
+        assert_eq!(cib(&text, "").expect("a CIB").imported().open.len(), open, "{agent} {parameters}");
     }
 }

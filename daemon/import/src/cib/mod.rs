@@ -5,6 +5,7 @@
 
 mod alerts;
 mod constraints;
+mod dependencies;
 mod fencing;
 mod history;
 mod nodes;
@@ -277,6 +278,7 @@ impl<'a> Converter<'a> {
         self.convert_nodes(configuration, properties.text("cluster-name"));
         self.convert_resources(configuration);
         self.convert_constraints(configuration);
+        self.check_drbd_bans(configuration);
         self.convert_containers();
         self.convert_levels(configuration);
         self.convert_alerts(configuration);

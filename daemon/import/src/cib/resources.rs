@@ -170,9 +170,6 @@ impl<'a> Converter<'a> {
                 (Kind::Ocf, format!("{other}:{kind}"))
             }
         };
-        if let Some(reason) = pacemaker_only(&agent) {
-            element.note(reason);
-        }
         let name = self.name_resource(element, "resource");
         let resource = Resource {
             name: name.clone(),
@@ -184,25 +181,13 @@ impl<'a> Converter<'a> {
             meta,
             utilization: Pairs::of(&primitive.owners, "utilization", &scope).amounts(),
         };
+        self.check_dependencies(element, &resource);
         self.desired.resources.push(resource);
         if let Some(template) = template.flatten() {
             self.derived.entry(template.id()).or_default().push(name.clone());
         }
         self.primitives.insert(element.id(), primitive);
         Some(name)
-    }
-}
-
-fn pacemaker_only(agent: &str) -> Option<&'static str> {
-    if agent == "linbit:drbd" {
-        return Some(
-            "DRBD's handler crm-fence-peer needs Pacemaker: check `fencing` and `handlers` in DRBD's configuration",
-        );
-    }
-    match agent.strip_prefix("pacemaker:")? {
-        "controld" | "o2cb" => Some("this agent needs Pacemaker's fencer, so Ringbeat refuses to run it"),
-        "ClusterMon" => Some("this agent watches Pacemaker: use [[alert]] or `ringbeat events` instead"),
-        _ => None,
     }
 }
 
