@@ -13,9 +13,9 @@ use serde::Serialize;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::import_facts::FactOptions;
-use crate::node_config;
+use crate::import_facts::{FactOptions, SystemResolver};
 use crate::output::Output;
+use crate::verbs::hostname;
 
 const NODE_FILE: &str = "ringbeat.toml";
 const CLUSTER_FILE: &str = "cluster.toml";
@@ -118,37 +118,28 @@ fn convert(files: &[InputFile], facts: &FactOptions) -> Result<Imported, Failure
         )
         .into());
     }
-    let mut all = Imported::default();
-    for file in files {
-        let part = match file.format {
-            Format::Corosync => {
-                let conf = CorosyncConf::parse(&file.text, &file.name, file.directory.as_deref())?;
-                let conversion = node_config::convert(&conf)?;
-                Imported {
-                    node: Some(conversion.text),
-                    cluster: None,
-                    notes: conversion.notes,
-                    open: conversion.open,
-                }
-            }
-            Format::Cib => Cib::parse(&file.text, &file.name, &CibOptions::of_this_host())?.imported(),
-            Format::Keepalived | Format::HaCf | Format::Haresources => {
-                let message = "this file cannot be imported together with those of another engine";
-                return Err(
-                    refuse(&file.name, "import.conflict", message, "import each cluster by itself").into()
-                );
-            }
-        };
-        merge(&mut all, part, file)?;
-    }
-    Ok(all)
+    Ok(convert_pacemaker(files)?)
 }
 
-fn merge(all: &mut Imported, part: Imported, file: &InputFile) -> Result<(), ImportError> {
-    for (which, text, new) in
-        [("node", &mut all.node, part.node), ("cluster", &mut all.cluster, part.cluster)]
-    {
-        if text.is_some() && new.is_some() {
+/// Converts a corosync.conf, a CIB, or both.
+fn convert_pacemaker(files: &[InputFile]) -> Result<Imported, ImportError> {
+    let (mut conf, mut cib) = (None, None);
+    for file in files {
+        let (which, is_repeated) = match file.format {
+            Format::Corosync => {
+                let parsed = CorosyncConf::parse(&file.text, &file.name, file.directory.as_deref())?;
+                ("node", conf.replace(parsed).is_some())
+            }
+            Format::Cib => {
+                let parsed = Cib::parse(&file.text, &file.name, &CibOptions::of_this_host())?;
+                ("cluster", cib.replace(parsed).is_some())
+            }
+            Format::Keepalived | Format::HaCf | Format::Haresources => {
+                let message = "this file cannot be imported together with those of another engine";
+                return Err(refuse(&file.name, "import.conflict", message, "import each cluster by itself"));
+            }
+        };
+        if is_repeated {
             let message = format!("an earlier file already gives the {which} configuration");
             return Err(refuse(
                 &file.name,
@@ -157,11 +148,23 @@ fn merge(all: &mut Imported, part: Imported, file: &InputFile) -> Result<(), Imp
                 "name the files of one cluster, each once",
             ));
         }
-        *text = text.take().or(new);
     }
-    all.notes.extend(part.notes);
-    all.open.extend(part.open);
-    Ok(())
+    let mut all = Imported::default();
+    if let Some(conf) = conf {
+        let host = conf.local_host(hostname().as_deref()).with_previous_nodes();
+        let nodes = cib.as_ref().map_or(&[][..], |cib| &cib.nodes);
+        let (conversion, unlisted) = conf.import(host, nodes, &SystemResolver::default())?;
+        if let Some(cib) = &mut cib {
+            cib.open.extend(unlisted);
+        }
+        (all.node, all.notes, all.open) = (Some(conversion.text), conversion.notes, conversion.open);
+    }
+    if let Some(part) = cib.as_ref().map(Cib::imported) {
+        all.cluster = part.cluster;
+        all.notes.extend(part.notes);
+        all.open.extend(part.open);
+    }
+    Ok(all)
 }
 
 fn check_complete(imported: &Imported, file: &InputFile) -> Result<(), ImportError> {

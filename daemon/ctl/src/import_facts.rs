@@ -1,8 +1,16 @@
-//! The flags of `ringbeat import` for facts that keepalived's and Heartbeat's files lack.
+//! Facts that the files of `ringbeat import` lack: flags for keepalived and Heartbeat, and this machine's resolver.
+
+use std::cell::Cell;
+use std::net::IpAddr;
+use std::process::Command;
 
 use clap::Args;
 use ipnet::IpNet;
-use ringbeat_import::{ClusterFacts, NamedNode};
+use ringbeat_import::{ClusterFacts, NameResolver, NamedNode};
+
+const LOOKUP_TIMEOUT: &str = "5s";
+/// The exit code of `timeout` for a command that took too long.
+const TIMED_OUT: i32 = 124;
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "For keepalived and Heartbeat")]
@@ -39,5 +47,35 @@ impl FactOptions {
             interfaces: crate::setup::local_networks(),
             has_script_account: accounts.any(|line| line.starts_with(b"keepalived_script:")),
         }
+    }
+}
+
+/// Asks `getent`, because the standard library has no reverse lookup and no timeout.
+#[derive(Default)]
+pub(crate) struct SystemResolver {
+    /// After one timeout only /etc/hosts is read.
+    has_timed_out: Cell<bool>,
+}
+
+impl SystemResolver {
+    fn lookup(&self, database: &str, key: &str) -> String {
+        let mut command = Command::new("timeout");
+        command.args([LOOKUP_TIMEOUT, "getent"]).args(self.has_timed_out.get().then_some("--service=files"));
+        let Ok(output) = command.args([database, key]).output() else { return String::new() };
+        if output.status.code() == Some(TIMED_OUT) {
+            self.has_timed_out.set(true);
+        }
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+}
+
+impl NameResolver for SystemResolver {
+    fn names_of(&self, address: IpAddr) -> Vec<String> {
+        let answer = self.lookup("hosts", &address.to_string());
+        answer.lines().flat_map(|line| line.split_whitespace().skip(1)).map(str::to_owned).collect()
+    }
+
+    fn addresses_of(&self, name: &str) -> Vec<IpAddr> {
+        self.lookup("ahosts", name).split_whitespace().filter_map(|word| word.parse().ok()).collect()
     }
 }

@@ -22,6 +22,8 @@ fn directory(cib: &str) -> TempDir {
 fn run(directory: &TempDir, line: &str) -> (i32, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringbeat"));
     command.current_dir(directory.path()).args(["--config", "none.toml"]).args(line.split(' '));
+    // A test may put its own `getent` there.
+    command.env("PATH", format!("{}:/usr/bin:/bin", directory.path().display()));
     command.stdin(File::open(directory.path().join("cib.xml")).expect("the CIB"));
     let Output { status, stdout, stderr } = command.output().expect("it runs");
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
@@ -74,4 +76,30 @@ fn a_simulation_starts_from_the_status_and_shows_what_is_due() {
     let (_, out, _) = run(&failed, "simulate failover --file cib.xml --standby birch");
     let (due, after) = out.split_once("after the simulated event:").expect("two parts");
     assert!(due.contains("start web on birch") && after.contains("start web on ash"), "{out}");
+}
+
+#[test]
+fn nodes_without_a_name_take_it_from_the_cib_or_the_resolver() {
+    let directory = directory(CIB);
+    let nameless = COROSYNC.replace("name: ash\n", "").replace("name: birch\n", "");
+    fs::write(directory.path().join("corosync.conf"), nameless).expect("writable");
+    // `getent hosts ADDRESS` runs the script `hosts`.
+    std::os::unix::fs::symlink("/bin/sh", directory.path().join("getent")).expect("writable");
+    fs::write(directory.path().join("hosts"), "echo $1 host${1##*.}.example.org").expect("writable");
+    for files in ["corosync.conf cib.xml", "cib.xml corosync.conf"] {
+        let (_, out, err) = run(&directory, &format!("import {files} --only node"));
+        assert!(out.contains("name = \"birch\"") && !out.contains("FILL IN: node"), "{out}{err}");
+    }
+    let (_, out, err) = run(&directory, "import corosync.conf");
+    assert!(out.contains("name = \"host1\"") && out.contains("name = \"host2\""), "{out}{err}");
+}
+
+#[test]
+fn files_that_name_different_nodes_are_not_complete() {
+    let (code, out, err) =
+        run(&directory(&CIB.replace("birch", "cedar")), "import corosync.conf cib.xml --only cluster");
+    assert!(
+        code == 0 && out.contains("node cedar is not among") && err.contains("not complete"),
+        "{out}{err}"
+    );
 }

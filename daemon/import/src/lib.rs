@@ -16,6 +16,7 @@ pub mod heartbeat;
 mod imported;
 pub mod keepalived;
 mod listing;
+mod node_names;
 mod text;
 mod toml_writer;
 
@@ -24,4 +25,5 @@ pub use crate::error::{ImportError, Location};
 pub use crate::facts::{ClusterFacts, NamedNode};
 pub use crate::format::Format;
 pub use crate::imported::{Imported, InputFile, Note};
+pub use crate::node_names::{CibNode, FoundName, NameResolver};
 pub use crate::text::{FILE_BYTES_MAX, decode, read_bytes};

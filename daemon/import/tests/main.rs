@@ -6,3 +6,4 @@ mod glue;
 mod heartbeat;
 mod keepalived;
 mod listing;
+mod node_names;

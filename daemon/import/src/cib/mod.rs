@@ -32,6 +32,7 @@ use self::xml::{Element, Tree};
 use crate::cluster_text::cluster_text;
 use crate::error::{ImportError, Location};
 use crate::imported::{Imported, Note};
+use crate::node_names::CibNode;
 use crate::toml_writer::TomlWriter;
 
 /// The code of the error for a bundle, a remote node or a ticket.
@@ -85,6 +86,8 @@ pub struct Cib {
     pub faults: Vec<ImportError>,
     /// The name that each resource, group and clone got, by its id.
     pub names: BTreeMap<String, String>,
+    /// For the names that corosync.conf leaves out.
+    pub nodes: Vec<CibNode>,
     /// By an entry's table and name.
     descriptions: BTreeMap<(String, String), String>,
     file: Location,
@@ -121,6 +124,7 @@ impl Cib {
             names: converter.names.into_iter().map(|(id, name)| (id.to_owned(), name)).collect(),
             desired: converter.desired,
             open: converter.open,
+            nodes: converter.nodes,
             status,
             notes,
             faults,
@@ -213,6 +217,7 @@ struct Converter<'a> {
     node_numbers: BTreeMap<String, usize>,
     /// In the order of `desired.nodes`.
     node_ids: Vec<&'a str>,
+    nodes: Vec<CibNode>,
     /// The names of resources, groups, clones and tags, by id.
     names: BTreeMap<&'a str, String>,
     /// The element of each entry, by its table and name.
@@ -240,6 +245,7 @@ impl<'a> Converter<'a> {
             open: Vec::new(),
             node_numbers: BTreeMap::new(),
             node_ids: Vec::new(),
+            nodes: Vec::new(),
             names: BTreeMap::new(),
             sources: BTreeMap::new(),
             taken: BTreeMap::new(),

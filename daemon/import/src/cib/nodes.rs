@@ -8,6 +8,7 @@ use super::Converter;
 use super::pairs::Pairs;
 use super::values::{boolean, health};
 use super::xml::Element;
+use crate::node_names::CibNode;
 
 impl<'a> Converter<'a> {
     pub(super) fn convert_nodes(&mut self, configuration: Element<'a>, cluster_name: Option<&str>) {
@@ -44,6 +45,11 @@ impl<'a> Converter<'a> {
             }
             self.node_numbers.insert(name.to_lowercase(), self.desired.nodes.len());
             self.node_ids.push(element.id());
+            self.nodes.push(CibNode {
+                name: name.to_owned(),
+                nodeid: element.id().parse().ok(),
+                at: element.at(),
+            });
             self.desired.nodes.push(node);
         }
     }

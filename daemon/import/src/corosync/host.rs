@@ -1,9 +1,12 @@
 //! What a conversion needs to know about this machine, and about the nodes that a file does not list.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
 
 use ringbeat_config::{Config, NodeAddress};
+
+use crate::node_names::FoundName;
 
 /// This machine. The default knows nothing of it, and makes a conversion depend on the file alone.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +27,8 @@ pub struct LocalHost {
     pub list_version: Option<u32>,
     /// The configuration with which the daemon last started here.
     pub previous: Option<Config>,
+    /// Names from outside the file, by the names that they replace. Empty except in an import.
+    pub found_names: BTreeMap<String, FoundName>,
 }
 
 /// A node that was found on the network.

@@ -34,6 +34,7 @@ pub use self::reader::Note;
 use self::reader::Reader;
 use self::syntax::Document;
 use crate::error::{ImportError, Location};
+use crate::node_names::{self, CibNode, NameResolver};
 use crate::text::{decode, read_bytes};
 use crate::toml_writer::TomlWriter;
 
@@ -171,6 +172,24 @@ impl CorosyncConf {
             draft.validate(any_node.as_deref()).map_err(|error| self.at_source(&error, &draft.toml))?;
         }
         Ok(Conversion { text: draft.toml.text(), notes: draft.notes, open: draft.open })
+    }
+
+    /// As [`Self::convert`], with names for the nodes that have none. Also returns the nodes of `cib` that the result lacks.
+    pub fn import(
+        mut self,
+        mut host: LocalHost,
+        cib: &[CibNode],
+        resolver: &dyn NameResolver,
+    ) -> Result<(Conversion, Vec<ImportError>), ImportError> {
+        let draft = convert::draft(&self.document, &self.file, &host, None, false)?;
+        let nodes: Vec<_> = draft.nodes.iter().map(|node| node.as_listed(&host)).collect();
+        host.found_names = node_names::find(&nodes, cib, resolver);
+        for entry in self.document.entries.iter_mut().filter(|entry| entry.path == "ringbeat.node") {
+            if let Some(found) = host.found_names.get(&entry.value) {
+                entry.value.clone_from(&found.name);
+            }
+        }
+        Ok((self.convert(&host)?, node_names::unlisted(&nodes, &host.found_names, cib)))
     }
 
     /// Converts the file for this node. Anything left open is an error.

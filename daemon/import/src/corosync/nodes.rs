@@ -12,6 +12,7 @@ use super::links::{Interfaces, LINK_ID_MAX};
 use super::reader::Reader;
 use super::syntax::{Entry, Section};
 use crate::error::{ImportError, Location};
+use crate::node_names::{FoundName, ListedNode};
 use crate::toml_writer::TomlWriter;
 
 const ID_MAX: u8 = NODES_MAX as u8;
@@ -20,6 +21,9 @@ const NAME_BYTES_MAX: usize = 63;
 pub(super) struct Node {
     /// The name in Corosync's nodelist. Without one Pacemaker uses the node's uname.
     client_name: Option<String>,
+    has_name_key: bool,
+    /// Replaces Ringbeat's name for it, but not the one that clients see.
+    found_name: Option<FoundName>,
     /// By link number.
     pub(super) addresses: BTreeMap<u8, (String, Location)>,
     pub(super) nodeid: Option<u32>,
@@ -38,6 +42,8 @@ impl Node {
         let (at, nodeid_at, addresses) = (at.clone(), at.clone(), BTreeMap::new());
         Self {
             client_name: None,
+            has_name_key: false,
+            found_name: None,
             addresses,
             nodeid: None,
             id: None,
@@ -55,11 +61,25 @@ impl Node {
 
     /// Whether its name was made up here, so that no host name matches it.
     pub(super) fn is_unnamed(&self) -> bool {
-        self.client_name.as_ref() != Some(&self.name())
+        self.found_name.is_none() && self.client_name.as_ref() != Some(&self.name())
+    }
+
+    pub(super) fn as_listed(&self, host: &LocalHost) -> ListedNode {
+        let name = self.name();
+        ListedNode {
+            is_named: self.has_name_key,
+            wants_name: self.client_name.is_none() && host.previous_nodeid(&name).is_none(),
+            nodeid: self.nodeid,
+            addresses: self.addresses.values().filter_map(|(address, _)| address.parse().ok()).collect(),
+            name,
+        }
     }
 
     /// Ringbeat's name for it, which must have the form of a host name.
     pub(super) fn name(&self) -> String {
+        if let Some(found) = &self.found_name {
+            return found.name.clone();
+        }
         let given = self.client_name.as_deref().or(self.first_address()).unwrap_or_default();
         let valid =
             given.chars().map(|char| if char.is_ascii_alphanumeric() || char == '.' { char } else { '-' });
@@ -96,6 +116,7 @@ fn listed_node<'a>(reader: &Reader<'a>, section: &'a Section) -> Result<Node, Im
     }
     let name = reader.get_in(section, "name").map(|entry| &entry.value).filter(|name| !name.is_empty());
     let host_name = node.addresses.get(&0).map(|(it, _)| it).filter(|it| it.parse::<IpAddr>().is_err());
+    node.has_name_key = name.is_some();
     node.client_name = name.or(host_name).cloned();
     if let Some(entry) = reader.get_in(section, "nodeid") {
         (node.nodeid, node.nodeid_at) = (Some(entry.number(1..=u32::MAX)?), entry.at.clone());
@@ -164,7 +185,7 @@ pub fn generated_nodeid(address: IpAddr, clear_high_bit: bool) -> u32 {
     (if clear_high_bit { bits & 0x7fff_ffff } else { bits }).max(1)
 }
 
-/// Gives each node its nodeid and id, as far as its address is known.
+/// Gives each node its nodeid and id, as far as its address is known, and the name that an import has found.
 pub(super) fn number(reader: &Reader<'_>, nodes: &mut [Node], host: &LocalHost) -> Result<(), ImportError> {
     let clear_high_bit = reader.get("totem.clear_node_high_bit").map_or(Ok(false), Entry::flag)?;
     let mut nodeids = BTreeMap::new();
@@ -175,6 +196,7 @@ pub(super) fn number(reader: &Reader<'_>, nodes: &mut [Node], host: &LocalHost) 
             let generated = addresses.first().map(|address| generated_nodeid(*address, clear_high_bit));
             node.nodeid = generated.or_else(|| host.previous_nodeid(&node.name()));
         }
+        node.found_name = host.found_names.get(&node.name()).cloned();
         if let Some((nodeid, other)) = node.nodeid.and_then(|it| Some((it, nodeids.insert(it, node.name())?)))
         {
             let message = format!("nodes {other} and {} both have nodeid {nodeid}", node.name());
@@ -228,6 +250,9 @@ pub(super) fn write(nodes: &[Node], links: &[u8], out: &mut TomlWriter) -> Vec<I
     for node in nodes {
         let (name, at) = (node.name(), Some(&node.at));
         out.table("[[node]]", at);
+        if let Some(found) = &node.found_name {
+            out.comment(found.comment);
+        }
         out.string("name", &name, at);
         if node.client_name.as_ref() != Some(&name) {
             if node.client_name.is_none() {
