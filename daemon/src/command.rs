@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use clap::Parser;
 use ringbeat_config::LoggingConfig;
-use ringbeat_import::corosync::choose_file;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use crate::discovery::{self, Ending};
@@ -82,9 +81,9 @@ pub fn run() -> ExitCode {
     abort_on_panic();
     realtime::prepare_heaps();
     ringbeat_agents::remember_limits();
-    let chosen = match choose_file(arguments.corosync_conf.as_ref().unwrap_or(&arguments.config)) {
+    let chosen = match corosync_conf::choose(arguments.corosync_conf.as_ref().unwrap_or(&arguments.config)) {
         Ok(chosen) => chosen,
-        Err(error) => return report(Err(corosync_conf::refuse_import(error))),
+        Err(refusal) => return report(Err(refusal)),
     };
     let path = &chosen.path;
     if arguments.check {

@@ -113,7 +113,7 @@ impl ControlHandle {
 
     /// Reloads the node configuration, or only checks it.
     pub async fn reload(&self, dry_run: bool) -> Result<ReloadReport, ErrorReply> {
-        Arc::clone(&self.door.reloader).reload(dry_run).await
+        reload(&self.door, dry_run).await
     }
 
     /// The controller.
@@ -134,7 +134,7 @@ struct Door {
     keys: KeySource,
     state: StateDoor,
     validator: ProposalValidator,
-    reloader: Arc<Reloader>,
+    reloader: Option<Arc<Reloader>>,
     successor: SuccessorCheck,
     failover: FailoverDoor,
     snapshots: SnapshotReader,
@@ -146,7 +146,7 @@ pub fn start(
     events: EventHub,
     keys: KeySource,
     state: StateDoor,
-    (validator, reloader, successor): (ProposalValidator, Reloader, SuccessorCheck),
+    (validator, reloader, successor): (ProposalValidator, Option<Reloader>, SuccessorCheck),
     failover: FailoverDoor,
     wake: &Wake,
 ) -> io::Result<Asks> {
@@ -154,7 +154,7 @@ pub fn start(
     let listener = listen(path)?;
     let (snapshots, readers) = snapshot::channel();
     let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
-    let reloader = Arc::new(reloader);
+    let reloader = reloader.map(Arc::new);
     let door = Door {
         queue,
         events,
@@ -185,7 +185,9 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
         }
     };
     tokio::spawn(door.events.clone().run());
-    tokio::spawn(Arc::clone(&door.reloader).serve_triggers());
+    if let Some(reloader) = door.reloader.clone() {
+        tokio::spawn(reloader.serve_triggers());
+    }
     // Whoever changed the files of keys before there was a socket has told nobody.
     let first = door.clone();
     tokio::spawn(async move { ask(&first, Request::TakeKeys { without: 0 }).await });
@@ -267,7 +269,7 @@ async fn converse(stream: &mut UnixStream, door: &Door, mut place: ConnectionSlo
                     write(stream, &Response::from(discover(door, step).await)).await?
                 }
                 Ok(Request::Reload { dry_run }) => {
-                    let answer = Arc::clone(&door.reloader).reload(dry_run).await;
+                    let answer = reload(door, dry_run).await;
                     write(stream, &Response::from(answer)).await?;
                 }
                 Ok(Request::EventLog) => write(stream, &Response::Ok(door.events.log_report())).await?,
@@ -345,6 +347,13 @@ async fn ask(door: &Door, request: Request) -> Reply {
     match tokio::time::timeout(PATIENCE, answered).await {
         Ok(Ok(reply)) => reply,
         _ => Reply::Error(ErrorReply::new(code::INTERNAL, "the daemon's main loop does not respond")),
+    }
+}
+
+async fn reload(door: &Door, dry_run: bool) -> Result<ReloadReport, ErrorReply> {
+    match door.reloader.clone() {
+        Some(reloader) => reloader.reload(dry_run).await,
+        None => Err(ErrorReply::new(code::WRONG_STATE, "there is no file to reload")),
     }
 }
 

@@ -3,13 +3,27 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use ringbeat_config::KeySet;
-use ringbeat_import::corosync::{CorosyncConf, source_link};
+use ringbeat_import::corosync::{ChosenFile, CorosyncConf, choose_file, source_link};
 use ringbeat_import::{Format, ImportError};
 
 use crate::exit::{Exit, Refusal};
+
+/// The node configuration that the command line names.
+static REQUESTED: OnceLock<PathBuf> = OnceLock::new();
+
+/// The file to start from.
+pub(crate) fn choose(requested: &Path) -> Result<ChosenFile, Refusal> {
+    choose_file(REQUESTED.get_or_init(|| requested.to_owned())).map_err(refuse_import)
+}
+
+/// The file that a start would choose now, where the daemon has started from `path`.
+pub(crate) fn choose_again(path: &Path) -> Result<PathBuf, Refusal> {
+    REQUESTED.get().map_or_else(|| Ok(path.to_owned()), |requested| Ok(choose(requested)?.path))
+}
 
 /// The file, if it is a corosync.conf.
 pub(crate) fn corosync_conf(path: &Path) -> Result<Option<CorosyncConf>, Refusal> {

@@ -86,7 +86,13 @@ impl<'a> ClusterIdentity<'a> {
         } else {
             has_other_key || has_other_nodes
         };
-        is_other.then(|| name.to_owned())
+        // Debian's sample corosync.conf has run once, and was then edited into a real cluster.
+        let is_sample = |it: &Config| {
+            let is_loopback =
+                it.own().addresses().iter().all(|at| at.ip().is_some_and(|ip| ip.is_loopback()));
+            it.corosync().is_some() && name == "debian" && it.nodes().len() == 1 && is_loopback
+        };
+        (is_other || has_other_nodes && saved.as_ref().is_some_and(is_sample)).then(|| name.to_owned())
     }
 
     /// Moves the state of another cluster into a new directory, and says so. The caller holds the lock of the state directory.

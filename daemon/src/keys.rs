@@ -13,8 +13,8 @@ use sha2::Sha256;
 use crate::plane::{FrameKey, FrameKeys};
 
 /// The warning while a reload has read a key that some peer lacks.
-pub const ROTATION_WAITS: &str = "the new key replaces the old one once all running nodes have the same key file and have reloaded; \
-     see `ringbeat key status`";
+pub const ROTATION_WAITS: &str = "the new key replaces the old one once all reachable nodes have the same key file and have reloaded; \
+     see `ringbeat key status`. If a node has failed meanwhile, reload again";
 
 /// The cluster's id on the wire, and the keys that go with it.
 #[derive(Clone, Copy)]

@@ -13,6 +13,7 @@ use ringbeat_corosync::channel::{Update, UpdateSender};
 use ringbeat_mailbox::Sender;
 use tokio::sync::{Notify, oneshot};
 
+use crate::corosync_conf::choose_again;
 use crate::frontend::events::EventHub;
 use crate::keys::{Keys, ROTATION_WAITS, fingerprint};
 use crate::messages::{MainMessage, Reload};
@@ -81,9 +82,9 @@ impl Reloader {
             return Err(ErrorReply::new(code::WRONG_STATE, text));
         }
         let invalid = |text: String| ErrorReply::new(code::INVALID_CONFIG, text);
-        let (file, keys, text) =
-            source::read_again(&self.path).map_err(|refusal| invalid(refusal.message))?;
-        let refused = |error: &dyn std::fmt::Display| invalid(format!("{}: {error}", self.path.display()));
+        let path = choose_again(&self.path).map_err(|refusal| invalid(refusal.message))?;
+        let (file, keys, text) = source::read_again(&path).map_err(|refusal| invalid(refusal.message))?;
+        let refused = |error: &dyn std::fmt::Display| invalid(format!("{}: {error}", path.display()));
         let running = self.running.load();
         let plan = running.plan_reload(&file).map_err(|error| refused(&error))?;
         // Another path of the key file needs a restart.
@@ -130,7 +131,7 @@ impl Reloader {
         if running.logging() != config.logging() {
             report.warnings.extend(logging::configure(config.logging()));
         }
-        if let Err(refusal) = source::publish(&self.path, &config, &text) {
+        if let Err(refusal) = source::publish(&self.file(), &config, &text) {
             tracing::warn!("{}", refusal.message);
             report.warnings.push(refusal.message);
         }
@@ -140,13 +141,17 @@ impl Reloader {
         Ok(report)
     }
 
+    fn file(&self) -> PathBuf {
+        choose_again(&self.path).unwrap_or_else(|_| self.path.clone())
+    }
+
     fn report(&self, plan: &ReloadPlan, dry_run: bool) -> ReloadReport {
         let keys = |changes: &[KeyChange]| {
             let changes = changes.iter().cloned();
             changes.map(|KeyChange { key, before, after }| ChangedKey { key, before, after }).collect()
         };
         ReloadReport {
-            file: self.path.display().to_string(),
+            file: self.file().display().to_string(),
             version: plan.config.cluster().version(),
             dry_run,
             applied: keys(&plan.applied),

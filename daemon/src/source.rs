@@ -6,7 +6,7 @@ use std::path::Path;
 use ringbeat_config::{AuthKey, Config, ConfigError, KeySet, LoggingConfig};
 use ringbeat_import::corosync::{CorosyncConf, LoadedConf, LocalHost};
 
-use crate::corosync_conf::{corosync_conf, keys, link, refuse_import};
+use crate::corosync_conf::{choose_again, corosync_conf, keys, link, refuse_import};
 use crate::electorate::{automatic_version, renumbered};
 use crate::exit::{Exit, Refusal};
 use crate::persist::StateFile;
@@ -51,6 +51,7 @@ pub(crate) fn read_again(path: &Path) -> Result<(Config, KeySet, String), Refusa
 
 /// The file as TOML text, if it can be read.
 pub(crate) fn text(path: &Path) -> Option<String> {
+    let path = &choose_again(path).ok()?;
     match corosync_conf(path).ok()? {
         Some(conf) => Some(convert(&conf).ok()?.1),
         None => fs::read_to_string(path).ok(),

@@ -236,7 +236,7 @@ fn start_daemon(
         trigger: stop.reload_trigger(),
         turn: Mutex::default(),
     };
-    let changes = (validator, reloader, successor);
+    let changes = (validator, Some(reloader), successor);
     let asks = control::start(socket, events, source, ring.state().clone(), changes, door.clone(), &wake)
         .map_err(|error| {
             Refusal::because(

@@ -88,7 +88,12 @@ impl Config {
 
     /// Whether `other` differs in more than the log and the settings for Corosync's clients.
     pub fn differs_in_protocol(&self, other: &Self) -> bool {
-        *self != Self { logging: self.logging.clone(), corosync: self.corosync.clone(), ..other.clone() }
+        // The next start compares these with the saved configuration.
+        ["totem.cluster_uuid", "totem.config_version"]
+            .iter()
+            .any(|key| self.cmap_value(key) != other.cmap_value(key))
+            || *self
+                != Self { logging: self.logging.clone(), corosync: self.corosync.clone(), ..other.clone() }
     }
 
     /// The differences in effective values, so a new profile also lists the timers that follow from it.

@@ -138,7 +138,7 @@ impl Engine for DaemonEngine {
         let (control, updates) = (self.control.clone(), self.updates.clone());
         self.control.spawn(async move {
             let (what, result) = match command {
-                Command::Reload => ("the reload is not in force", reload::run(&control).await),
+                Command::Reload => ("cannot complete the reload", reload::run(&control).await),
                 Command::CancelWait => ("cannot cancel wait_for_all", recovery::cancel_wait(&control).await),
                 Command::LowerExpected(_) => {
                     ("cannot lower the expected votes", recovery::lower_expected(&control).await)

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use ringbeat_control::{QuorumReport, Request};
+use ringbeat_core::node::controller::RequestError;
 use ringbeat_corosync::CommandError;
 use tokio::time::{Instant, sleep};
 
-use crate::control::ControlHandle;
+use crate::control::{ControlHandle, Reply};
 
 /// For the view that has quorum.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +48,15 @@ async fn confirm_absent(
         let text = "this node has not joined a cluster yet; `ringbeat status` names the nodes or the step that it waits for";
         return Err((CommandError::Refused, text.to_owned()));
     }
-    for node in before.nodes.iter().filter(|node| !node.member) {
+    let absent = || before.nodes.iter().filter(|node| !node.member);
+    // The controller checks each node too, but by then the ones before it are declared off.
+    let peers = if let Reply::Peers(peers) = control.ask(Request::Peers).await { peers } else { Vec::new() };
+    let mut heard =
+        peers.iter().filter(|peer| ["up", "stalled", "failed", "handover", "gone"].contains(&&*peer.state));
+    if let Some(peer) = heard.find(|peer| absent().any(|node| node.name == peer.name)) {
+        return Err((CommandError::Refused, RequestError::Heard(peer.name.clone()).to_string()));
+    }
+    for node in absent() {
         let request = Request::Fence {
             node: node.name.clone(),
             reason: reason.to_owned(),

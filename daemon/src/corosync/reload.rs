@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringbeat_control::{ErrorReply, QuorumReport, ReloadReport, Request, code};
+use ringbeat_control::{ChangedKey, ErrorReply, KeysReport, QuorumReport, ReloadReport, Request, code};
 use ringbeat_corosync::CommandError;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -38,7 +38,10 @@ pub(super) async fn run(control: &ControlHandle) -> Result<(), (CommandError, St
         }
         sleep(POLL).await;
     }
-    if report.needs_restart.is_empty() {
+    // A setting that has waited for a restart since an earlier reload must not fail `pcs cluster node add` midway.
+    let is_as_written = |change: &ChangedKey| change.key.starts_with("corosync.cmap");
+    let is_other_change = !report.applied.is_empty() && !report.applied.iter().any(is_as_written);
+    if report.needs_restart.is_empty() || is_other_change {
         return Ok(());
     }
     let keys: Vec<&str> = report.needs_restart.iter().map(|change| change.key.as_str()).collect();
@@ -74,10 +77,11 @@ async fn obstacle(control: &ControlHandle, report: &ReloadReport) -> Option<Stri
     if new_key.is_some_and(|new| *new != keys.used || keys.former.is_some()) {
         return Some(ROTATION_WAITS.to_owned());
     }
-    unfinished_change(&quorum)
+    unfinished_change(&quorum, &keys)
 }
 
-fn unfinished_change(quorum: &QuorumReport) -> Option<String> {
+/// `quorum` lists the nodes in force, and `loaded` those of the new file.
+fn unfinished_change(quorum: &QuorumReport, loaded: &KeysReport) -> Option<String> {
     let change = quorum.change.as_ref()?;
     let awaited = change.waits_for.join(", ");
     if change.stage != "ready" || !change.can_begin || !quorum.quorate || awaited.is_empty() {
@@ -87,7 +91,8 @@ fn unfinished_change(quorum: &QuorumReport) -> Option<String> {
         );
     }
     // pcs starts a new node only after the reload has succeeded.
-    if quorum.nodes.iter().all(|node| !change.waits_for.contains(&node.name)) {
+    let stays = |id: u8| loaded.nodes.iter().any(|node| node.id == id);
+    if quorum.nodes.iter().all(|node| stays(node.id) && !change.waits_for.contains(&node.name)) {
         tracing::info!("the new node list counts once corosync.service is started on {awaited}");
         return None;
     }

@@ -4,6 +4,7 @@
 //! would part (`ringbeat_core::keyring`).
 
 use ringbeat_control::{ErrorReply, Event, KeyStep, KeysReport, NodeKeys, code};
+use ringbeat_core::detector::PeerState;
 use ringbeat_core::keyring::{Held, KeyRotation, Step};
 use ringbeat_core::membership::choice::bits;
 
@@ -20,6 +21,15 @@ impl Runtime {
     pub(super) fn reload_keys(&mut self, keys: Keys, dry_run: bool) -> u64 {
         let before = self.keys.used.cluster_id;
         if !dry_run {
+            let absent =
+                self.supervisor.peers().filter(|slot| self.supervisor.detector().heard() >> slot & 1 == 0);
+            for node in
+                absent.filter(|_| keys.used.cluster_id != before).map(|slot| self.events.name_of(slot))
+            {
+                tracing::warn!(
+                    "{node} is absent; to rejoin, it needs the new key file, and a reload or a start"
+                );
+            }
             self.rotation = Some((KeyRotation::new(keys.held()), keys));
             self.continue_rotation();
         }
@@ -28,7 +38,12 @@ impl Runtime {
 
     pub(super) fn continue_rotation(&mut self) {
         let Some((mut rotation, target)) = self.rotation.take() else { return };
-        let step = rotation.next_step(self.supervisor.keyring(), self.supervisor.detector().heard());
+        let detector = self.supervisor.detector();
+        let has_ended = |slot: &u8| {
+            matches!(detector.peer_state(*slot), PeerState::Leaving | PeerState::Left | PeerState::Gone)
+        };
+        let ended = self.supervisor.peers().filter(has_ended).fold(0, |set, slot| set | 1 << slot);
+        let step = rotation.next_step(self.supervisor.keyring(), detector.heard(), ended);
         let find = |id: u64| self.keys.all().chain(target.all()).find(|key| key.cluster_id == id).copied();
         let keys = step.and_then(|Held { used, next, former }| {
             Some(Keys { used: find(used)?, next: next.and_then(find), former: former.and_then(find) })

@@ -9,6 +9,7 @@ use ringbeat_core::membership::joint::{Stage, Underway};
 use ringbeat_core::membership::{self, Output};
 use ringbeat_core::node::supervisor::Input;
 use ringbeat_core::quorum::Quorum;
+use ringbeat_import::corosync::SAVED_FILE;
 
 use super::Runtime;
 use crate::messages::RingMessage;
@@ -94,7 +95,12 @@ impl Runtime {
                 if verdict.quorate { "quorate".to_owned() } else { format!("no quorum: {}", verdict.why) };
             format!("{state}, {} of {} votes", verdict.votes, verdict.expected)
         });
-        format!("{text} ({})", self.info.config_path.display())
+        let change = self
+            .supervisor
+            .membership()
+            .underway()
+            .map_or("", |_| "; a change of nodes or votes is not complete, see `ringbeat quorum`");
+        format!("{text}{change} ({})", self.info.config_path.display())
     }
 
     /// What to do about a sole survivor that keeps this node from having quorum.
@@ -115,6 +121,11 @@ impl Runtime {
         }
         let changes_list = self.files.electorate.changes_list();
         self.files.electorate.confirm(&self.files.reserve);
+        if self.info.has_automatic_version {
+            // `ringbeat import` takes the version from there.
+            let saved = self.info.config.cluster().state().join(SAVED_FILE);
+            self.files.reserve.write(saved, self.files.electorate.own_text().to_owned());
+        }
         if changes_list {
             self.writes.new_list = self.files.electorate.last_write();
         }

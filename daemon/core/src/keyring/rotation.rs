@@ -16,9 +16,10 @@ impl KeyRotation {
         Self { target, awaited: 0 }
     }
 
-    /// The keys to hold next; none while that would cut off a peer, and at the end.
-    pub fn next_step(&mut self, keyring: &Keyring, heard: u64) -> Option<Held> {
-        self.awaited |= heard;
+    /// The keys to hold next; none while that would cut off a peer, and at the end. The daemons of `ended` read
+    /// their files when they start again.
+    pub fn next_step(&mut self, keyring: &Keyring, heard: u64, ended: u64) -> Option<Held> {
+        self.awaited = (self.awaited | heard) & !ended;
         let (held, wanted) = (keyring.held(), self.target.used);
         let other = held.all().skip(1).find(|key| *key != wanted);
         let step = if held.used == wanted {
@@ -56,7 +57,7 @@ mod tests {
                 let (keyring, rotation) = &mut nodes[usize::from(own)];
                 keyring.handle(Input::Said { from, held }, 0);
                 let heard = if rotation.is_none() { 0b111 } else { heard };
-                if let Some(step) = rotation.get_or_insert(KeyRotation::new(only(2))).next_step(keyring, heard) {
+                if let Some(step) = rotation.get_or_insert(KeyRotation::new(only(2))).next_step(keyring, heard, 0) {
                     keyring.handle(Input::Held(step), 0);
                 }
                 for (sender, _) in &nodes {

@@ -142,7 +142,7 @@ pub enum Input {
         /// The members of the view in which that was confirmed.
         members: u64,
     },
-    /// The same where no recovery is needed: `wait_for_all` ends.
+    /// The same where no recovery is needed: see [`Quorum::confirm_absent`].
     CancelWait {
         /// As above.
         members: u64,
@@ -493,7 +493,7 @@ impl Membership {
             Input::Stored(role, recovery) => (self.survivor.store, self.recovery) = (role, recovery),
             Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
             Input::Recover { members } => self.recover(members),
-            Input::CancelWait { members } => self.quorum.cancel_wait(members),
+            Input::CancelWait { members } => self.quorum.confirm_absent(members),
             Input::Renew { view } => self.lost.renew(view),
             Input::Leaving => self.leaving = true,
             Input::Left { slot } => self.quorum.handle(quorum::Input::Left { slot }, now_ns),

@@ -35,6 +35,8 @@ pub(super) struct Survivor {
     ended: Option<u64>,
     /// The first epoch of a recovery.
     recovery_epoch: Option<u64>,
+    /// The number of recoveries that it knew of when it became the survivor.
+    known_recoveries: Option<u64>,
     /// It has taken over from a silent peer, and holds on until the two are in one view again.
     has_presumed: bool,
     /// The survivor that the installed view's lease rests on.
@@ -89,7 +91,8 @@ impl Membership {
         if members == self.installed.view.members && others == 0 && !hears_absent && !self.leaving {
             let skipped = if self.mutation == Mutation::RecoveryInPlace { 1 } else { RECOVERY_EPOCHS };
             let epoch = self.free_epoch().saturating_add(skipped);
-            self.survivor.recovery_epoch = Some(epoch);
+            (self.survivor.recovery_epoch, self.survivor.known_recoveries) = (Some(epoch), None);
+            self.quorum.confirm_absent(members);
             self.change(|row| row.floor = epoch);
         }
     }
@@ -106,7 +109,9 @@ impl Membership {
         // The latest recovery ranks highest, and a presumption lowest.
         let rank = if is_proven { 1 + store.recovered_s / RANK_SECONDS } else { 0 };
         let has_presumed = is_availability_first && !is_proven && partner.is_some_and(presumes);
-        let stays = !self.is_outranked(rank);
+        let known = self.survivor.known_recoveries.unwrap_or(self.own_row().floor / RECOVERY_EPOCHS);
+        self.survivor.known_recoveries = is_proven.then_some(known);
+        let stays = !self.is_outranked(rank) && !self.was_removed();
         self.survivor.has_presumed = has_presumed && stays;
         self.look_at_recovery(is_proven && stays);
         let recovery = self.recovery;
@@ -124,6 +129,17 @@ impl Membership {
         others.any(|row| !row.fits(&own) && (row.survivor_rank(), own.slot) > (rank, row.slot))
     }
 
+    /// Whether a peer has recovered the cluster since, and changed its voters. That change has ended the peer's own role.
+    fn was_removed(&self) -> bool {
+        let Some(known) = self.survivor.known_recoveries else { return false };
+        let own = self.own_row();
+        bits(self.hears).filter_map(|slot| self.row(slot)).any(|row| {
+            !row.is_survivor()
+                && row.electorate() != own.electorate()
+                && row.installed.epoch / RECOVERY_EPOCHS > known
+        })
+    }
+
     /// Whether the store's role is of the nodes and votes that are in force.
     fn store_votes_here(&self) -> bool {
         let voters = self.quorum.voters();
@@ -132,7 +148,16 @@ impl Membership {
     }
 
     pub(super) fn survivors(&self) -> u64 {
-        self.rows.iter().flatten().filter(|row| row.is_survivor()).fold(0, |set, row| set | 1 << row.slot)
+        // A removed node that is added again gives way: see `was_removed`.
+        let counts = |row: &Row| {
+            self.quorum.voters().everybody >> row.slot & 1 != 0
+                || row.floor / RECOVERY_EPOCHS >= self.installed.view.epoch / RECOVERY_EPOCHS
+        };
+        self.rows
+            .iter()
+            .flatten()
+            .filter(|row| row.is_survivor() && counts(row))
+            .fold(0, |set, row| set | 1 << row.slot)
     }
 
     /// Whether the installed view has to be replaced by one of the same members, to count votes anew.

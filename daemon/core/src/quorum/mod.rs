@@ -168,6 +168,8 @@ pub struct Quorum {
     known_survivors: u64,
     /// See [`Self::keep_quorum`].
     kept_epoch: Option<u64>,
+    /// See [`Self::confirm_absent`]; it lasts until the members change.
+    confirmed_members: Option<u64>,
     verdict: Verdict,
     mutation: Mutation,
     outputs: VecDeque<Output>,
@@ -198,6 +200,7 @@ impl Quorum {
             survivors: 0,
             known_survivors: 0,
             kept_epoch: None,
+            confirmed_members: None,
             verdict: Verdict {
                 quorate: false,
                 why: Why::NoView,
@@ -238,10 +241,10 @@ impl Quorum {
         self.kept_epoch == Some(self.own().epoch)
     }
 
-    /// Ends `wait_for_all`: the nodes outside `members` are confirmed to be off.
-    pub fn cancel_wait(&mut self, members: u64) {
-        if members == self.own().members && matches!(self.verdict.why, Why::WaitsForAll { .. }) {
-            self.own_mut().standing.complete = true;
+    /// The nodes outside `members` are confirmed to be off. That ends `wait_for_all`, and a survivor needs no quorum device.
+    pub fn confirm_absent(&mut self, members: u64) {
+        if members == self.own().members {
+            self.confirmed_members = Some(members);
             self.judge_anew();
         }
     }
@@ -334,6 +337,7 @@ impl Quorum {
     }
 
     fn view(&mut self, epoch: u64, members: u64, now_ns: u64) {
+        self.confirmed_members.take_if(|confirmed| *confirmed != members);
         // The same nodes under another view are the same partition to the device.
         if let Some(device) = self.config.rule.device.filter(|_| members != self.own().members) {
             if self.mutation != Mutation::DeviceAnswerKept {
@@ -484,12 +488,17 @@ impl Quorum {
         if self.kept_epoch == Some(epoch) {
             return Verdict { quorate: true, why: Why::Votes, majority: true, ..verdict };
         }
+        let is_confirmed = self.confirmed_members == Some(members);
         // Between two nodes a quorum device keeps the last word.
-        if let Some(by) = survivor.filter(|_| rule.device.is_none() || !rule.is_pair(voters)) {
+        if let Some(by) = survivor.filter(|_| is_confirmed || rule.device.is_none() || !rule.is_pair(voters))
+        {
             return Verdict { quorate: true, why: Why::Survivor { by }, ..verdict };
         }
         let missing = voters.everybody & !members;
-        if rule.waits_for_all() && missing != 0 && with(&|said| said.standing.complete) == 0 {
+        // A minority waits for its recovery.
+        let is_cancelled = is_confirmed && majority;
+        if rule.waits_for_all() && missing != 0 && !is_cancelled && with(&|said| said.standing.complete) == 0
+        {
             return Verdict { why: Why::WaitsForAll { missing }, ..verdict };
         }
         // The last quorate view that any of them comes from. Somebody may have judged this very one already.

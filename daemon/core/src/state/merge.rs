@@ -8,6 +8,9 @@ use super::wire::Tell;
 use crate::membership::electorate::Electorate;
 use crate::mutation::Mutation;
 
+/// From this [version](crate::protocol) on, a recovery under other voters takes the vote from earlier stores.
+const SUPERSEDING_PROTOCOL: u8 = 7;
+
 /// Who votes.
 #[derive(Clone, Debug)]
 pub(super) struct Voters {
@@ -109,9 +112,18 @@ pub(super) fn merge(
     if tells.iter().any(|(_, tell)| tell.place.view >= *view) {
         return Err(Short::Late);
     }
+    // The store of a node that was removed after a recovery has no vote, even if the same voters come back.
+    let is_superseded = |tell: &Tell| {
+        let is_later = |other: &Tell| {
+            other.electorate != tell.electorate && recovered_s(other.lineage) > recovered_s(tell.lineage)
+        };
+        protocol >= SUPERSEDING_PROTOCOL
+            && tell.recovery_s.is_none()
+            && tells.iter().any(|(_, other)| is_later(other))
+    };
     let votes = |tell: &Tell| {
         let is_new = mutation == Mutation::NewStoreVotes && tell.place == Place::NONE;
-        tell.has_vote && tell.electorate == voters.electorate || is_new
+        tell.has_vote && tell.electorate == voters.electorate && !is_superseded(tell) || is_new
     };
     let find = |slot: u8| tells.iter().find(|(of, _)| *of == slot).map(|(_, tell)| tell);
     let is_by_majority = voters.is_majority(voters.sum(|slot| find(slot).is_some_and(votes)))

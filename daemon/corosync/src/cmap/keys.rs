@@ -35,13 +35,16 @@ const READ_ONLY: [&str; 14] = [
 pub(super) const SHUTDOWN_TIMEOUT: &str = "cfg.shutdown_timeout";
 
 const CANCEL_WAIT: &str = "quorum.cancel_wait_for_all";
+const WAITING: &str = "runtime.votequorum.wait_for_all_status";
 const DUMP_STATE: &str = "runtime.blackbox.dump_state";
 const DUMP_EVENTS: &str = "runtime.blackbox.dump_flight_data";
 
 /// The command that writing this value stands for.
-pub(super) fn command_of(key: &str, value: &Value) -> Option<Command> {
+pub(super) fn command_of(store: &KeyStore, key: &str, value: &Value) -> Option<Command> {
     match key {
-        CANCEL_WAIT => value.integer().filter(|value| *value != 0).map(|_| Command::CancelWait),
+        CANCEL_WAIT if store.get(WAITING) == Some(&true.into()) => {
+            value.integer().filter(|value| *value != 0).map(|_| Command::CancelWait)
+        }
         DUMP_EVENTS => (*value != "no".into()).then_some(Command::DumpEvents),
         _ => None,
     }
@@ -233,7 +236,6 @@ fn set_quorum(store: &mut KeyStore, cluster: &Cluster) {
 }
 
 pub(super) fn set_verdict(store: &mut KeyStore, verdict: QuorumVerdict, cluster: &Cluster) {
-    const WAITING: &str = "runtime.votequorum.wait_for_all_status";
     if cluster.config.quorum().waits_for_all() || store.get(WAITING).is_some() {
         store.set(WAITING, verdict.is_waiting);
     }

@@ -108,7 +108,9 @@ impl CmapService {
             SET => {
                 let ([kind], key) = (request.array(288)?, key()?);
                 let value = Value::parse(kind, &request.slice(296, request.u64(280)? as usize)?);
-                if let Some(command) = value.as_ref().ok().and_then(|value| keys::command_of(&key, value)) {
+                if let Some(command) =
+                    value.as_ref().ok().and_then(|value| keys::command_of(store, &key, value))
+                {
                     return Ok(Handled::Deferred(SET, command));
                 }
                 done(value.and_then(|value| write(store, key, value, uid)))

@@ -86,7 +86,11 @@ impl ClusterSettings {
             }
         }
         let discovered = host.list_version.map(|list| list.saturating_add(version - 1)).or(host.version);
-        out.value("version", discovered.filter(|_| discovers).unwrap_or(version), None);
+        out.value(
+            "version",
+            discovered.filter(|_| discovers).unwrap_or(version.max(host.least_version)),
+            None,
+        );
         if self.inline_key.is_some() {
             out.comment("`ringbeatd --corosync-conf` writes totem.key to this file. Otherwise do so yourself: no newline, mode 0400.");
         } else if host.is_this_machine && self.authkey.try_exists().is_ok_and(|exists| !exists) {

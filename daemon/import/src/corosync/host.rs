@@ -11,6 +11,8 @@ use crate::node_names::FoundName;
 /// This machine. The default knows nothing of it, and makes a conversion depend on the file alone.
 #[derive(Debug, Clone, Default)]
 pub struct LocalHost {
+    /// The version in force, which the daemons may have raised above the file's.
+    pub least_version: u32,
     /// Identifies the local node.
     pub hostname: Option<String>,
     /// The local node's name, if the caller knows it.

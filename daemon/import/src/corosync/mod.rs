@@ -43,7 +43,7 @@ pub const CONF_PATH: &str = "/etc/corosync/corosync.conf";
 /// Where `corosync-keygen` writes the key.
 pub const AUTHKEY_PATH: &str = "/etc/corosync/authkey";
 /// In the state directory: the TOML with which the daemon last started.
-const SAVED_FILE: &str = "corosync.toml";
+pub const SAVED_FILE: &str = "corosync.toml";
 /// Completes a part of a configuration, so that the part can be validated alone. It ends within `[[link]]`.
 const FRAGMENT_HEAD: &str = "[cluster]\nname = \"c\"\nnode = \"n\"\n\
                              [[node]]\nid = 1\nname = \"n\"\naddresses = [\"192.0.2.1\"]\n[[link]]\nid = 0\n";
@@ -183,6 +183,7 @@ impl CorosyncConf {
     ) -> Result<(Conversion, Vec<ImportError>), ImportError> {
         let draft = convert::draft(&self.document, &self.file, &host, None, false)?;
         let nodes: Vec<_> = draft.nodes.iter().map(|node| node.as_listed(&host)).collect();
+        host.least_version = host.previous.as_ref().map_or(0, |it| it.cluster().version() as u32);
         host.found_names = node_names::find(&nodes, cib, resolver);
         for entry in self.document.entries.iter_mut().filter(|entry| entry.path == "ringbeat.node") {
             if let Some(found) = host.found_names.get(&entry.value) {

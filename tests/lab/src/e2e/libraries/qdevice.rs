@@ -60,5 +60,9 @@ pub(super) fn decides_a_split(ctx: &mut Ctx) -> Result<()> {
     shows(&n1, "corosync-quorumtool", &["Nodes: 1", "Quorate: Yes", "Total votes: 2"])?;
     devices[0].signal(Signal::TERM)?;
     shows(&n1, "corosync-quorumtool", &["Quorate: No", "Total votes: 1"])?;
+
+    ctx.step("the administrator's word replaces the device");
+    lab.crash("n2")?;
+    shows(&n1, "corosync-quorumtool -e 1 && corosync-quorumtool", &["Quorate: Yes"])?;
     lab.down()
 }

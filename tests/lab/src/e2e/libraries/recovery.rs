@@ -3,7 +3,14 @@
 use anyhow::{Result, ensure};
 
 use super::{cluster, is_refused, output, prepare, shows};
-use crate::{StartOptions, e2e::Ctx, pacemaker::run};
+use crate::{
+    StartOptions,
+    e2e::{
+        Ctx,
+        expect::{client, wait},
+    },
+    pacemaker::run,
+};
 
 const CANCEL_WAIT: &str = "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1";
 const WAITING: &str = "corosync-cmapctl runtime.votequorum.wait_for_all_status";
@@ -45,6 +52,12 @@ pub(super) fn expected_votes(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("it is off");
     lab.crash("n2")?;
+    wait("n2 is silent", || {
+        Ok(client(&n1)?.peers()?.iter().any(|it| it.name == "n2" && it.state == "down"))
+    })?;
+    // There is no wait to cancel.
+    run(&n1, CANCEL_WAIT)?;
+    shows(&n1, "corosync-quorumtool", &["Quorate: No"])?;
     shows(&n1, "corosync-quorumtool -e 1 && echo lowered", &["lowered"])?;
     let quorum = output(&n1, "corosync-quorumtool")?;
     ensure!(quorum.contains("expected: 1 Total votes: 1 Quorum: 1 Flags: Quorate"), "{quorum}");

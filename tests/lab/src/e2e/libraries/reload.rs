@@ -101,17 +101,25 @@ pub(super) fn grows_and_shrinks(ctx: &mut Ctx) -> Result<()> {
     remove(&n3, 2)?;
     ensure!(!n1.log_tail(usize::MAX)?.contains("quorum_lost"), "n1 has lost its quorum on the way");
 
-    ctx.step("a node starts with a file that it had left, and then crashes");
-    n2.stop(TIMEOUT)?;
-    n2.start(&StartOptions::default())?;
-    has_votes(&n2, 2)?;
-    shows(&n1, "ringbeat -o json config show", &["\"settled\""])?;
+    shows(&n2, "ringbeat import /etc/corosync/corosync.conf", &["version = 3 "])?;
+
+    ctx.step("the sole survivor crashes, and the other node removes it");
+    let is_settled = |node: &Node<'_>| shows(node, "ringbeat -o json config show", &["\"settled\""]);
+    is_settled(&n1)?;
+    n1.stop(TIMEOUT)?;
+    is_settled(&n2)?;
     lab.crash("n2")?;
+    n1.start(&StartOptions::default())?;
+    shows(&n1, "corosync-quorumtool", &["Total votes: 1"])?;
     distribute(1)?;
     is_refused(&n1, RELOAD, "run `ringbeat cluster recover`")?;
     run(&n1, "ringbeat cluster recover --yes")?;
     run(&n1, RELOAD)?;
     has_votes(&n1, 1)?;
+    is_settled(&n1)?;
+    run(&n1, "ringbeat node standby n1")?;
+    add(&n2, 2)?;
+    shows(&n2, "ringbeat config show", &["standby"])?;
     lab.down()
 }
 
@@ -126,16 +134,18 @@ pub(super) fn changes_the_key(ctx: &mut Ctx) -> Result<()> {
     ctx.step("one node lacks the new key");
     install(&n1, 1)?;
     install(&n2, 1)?;
-    is_refused(&n1, RELOAD, "once all running nodes have the same key file")?;
+    is_refused(&n1, RELOAD, "once all reachable nodes have the same key file")?;
     ensure!(client(&n1)?.keys()?.used == old, "n1 has changed the key without n3");
 
-    ctx.step("all have it, and one restarts");
+    ctx.step("all have it, and the next key comes while one is stopped");
     install(&n3, 1)?;
     run(&n1, RELOAD)?;
     let keys = client(&n1)?.keys()?;
     ensure!(keys.used != old && keys.former.is_none(), "{keys:?}");
     ensure!(client(&n1)?.quorum()?.view == view, "the membership has changed");
     n3.stop(TIMEOUT)?;
+    lab.nodes().try_for_each(|node| install(&node, 3))?;
+    run(&n1, RELOAD)?;
     n3.start(&StartOptions::default())?;
     shows(&n3, "corosync-quorumtool", &["Nodes: 3"])?;
 
@@ -146,13 +156,25 @@ pub(super) fn changes_the_key(ctx: &mut Ctx) -> Result<()> {
     is_refused(&n1, RELOAD, "restart corosync.service to change ring.link_mode")?;
 
     ctx.step("a new key with a new cluster_uuid is a new cluster");
-    for (uuid, key) in [("1a", 1), ("2b", 2)] {
+    for (uuid, key) in [("1a", 4), ("2b", 2)] {
         n1.stop(TIMEOUT)?;
         fs::write(n1.file(COROSYNC_CONF), with(&format!("cluster_uuid: {uuid}")))?;
         install(&n1, key)?;
         n1.start(&StartOptions::default())?;
         n1.wait_ready(TIMEOUT)?;
         ensure!(output(&n1, "ls /var/lib/ringbeat")?.contains("former-lab") == (key == 2));
+    }
+
+    ctx.step("so is the one that Debian's sample is edited into");
+    let sample =
+        "totem {\ncluster_name: debian\n}\nnodelist {\nnode {\nnodeid: 1\nring0_addr: 127.0.0.1\n}\n}\n";
+    for (text, quorum) in
+        [(sample, "Quorate: Yes"), (&conf.replace("name: lab", "name: debian"), "Expected votes: 3")]
+    {
+        n1.stop(TIMEOUT)?;
+        fs::write(n1.file(COROSYNC_CONF), text)?;
+        n1.start(&StartOptions::default())?;
+        shows(&n1, "corosync-quorumtool", &[quorum])?;
     }
     lab.down()
 }

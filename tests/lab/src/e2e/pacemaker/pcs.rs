@@ -1,9 +1,9 @@
 //! One sequence of pcs commands, through pcsd, on Corosync and on Ringbeat. Both must reach the same state after each.
 
-use std::fs;
 use std::os::unix::fs::symlink;
+use std::{fs, thread};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 
 use crate::e2e::{Ctx, Skip, expect::wait_for};
 use crate::lab::program;
@@ -20,7 +20,7 @@ const TWO_OF_THREE: State = State("n1 n2", "2 of 3, quorum 2, Quorate", "n2");
 
 /// A resource that prefers n2, and then n1.
 const CONFIGURE: &str = "pcs property set stonith-enabled=false dc-deadtime=6s load-threshold=0%
-    pcs resource create d ocf:pacemaker:Dummy; pcs constraint location d prefers n2=200 n1=100";
+    pcs resource create d ocf:pacemaker:Dummy; pcs constraint location d prefers n2=200 n1=100 --force";
 const REPORT: &str = "cd /run; crm_report --single-node --as-directory --from \"$(date '+%F %T' -d '1 minute ago')\" --dest report
     grep -q Quorate report/n1/corosync.quorum; grep -q nodelist.node.1 report/n1/corosync.dump
     grep -Eiq '^(info|notice) .*members' report/n1/corosync-blackbox-live.txt";
@@ -67,21 +67,31 @@ pub(super) fn same_on_both_engines(ctx: &mut Ctx) -> Result<()> {
         Skip("Pacemaker is missing: `cargo xtask setup` installs it".to_owned())
     );
     let ringbeatd = format!("{} --corosync-conf {COROSYNC_CONF}", program("ringbeatd")?.display());
-    for (engine, line) in [("Ringbeat", ringbeatd.as_str()), ("Corosync", "corosync -f")] {
-        let lab = prepare(ctx, line)?;
-        for (node, commands, state) in STEPS {
-            ctx.step(&format!("{engine}: {node}# {commands}"));
+    let labs = [prepare(ctx, "ringbeat", &ringbeatd)?, prepare(ctx, "corosync", "corosync -f")?];
+    for (node, commands, state) in STEPS {
+        ctx.step(&format!("{node}# {commands}"));
+        let step = |lab: &Lab| {
             shell(&lab.node(node)?, commands)?;
-            state.0.split(' ').try_for_each(|name| reaches(&lab.node(name)?, state))?;
-        }
-        lab.down()?;
+            state.0.split(' ').try_for_each(|name| reaches(&lab.node(name)?, state))
+        };
+        thread::scope(|scope| {
+            let corosync = scope.spawn(|| step(&labs[1]).context("on Corosync"));
+            let ringbeat = step(&labs[0]).context("on Ringbeat");
+            corosync.join().map_err(|_| anyhow!("the step has panicked"))?.and(ringbeat)
+        })?;
     }
-    Ok(())
+    labs.into_iter().try_for_each(Lab::down)
 }
 
 /// Three nodes without a cluster, and a quorum server. pcsd runs on all.
-fn prepare(ctx: &Ctx, engine: &str) -> Result<Lab> {
-    let lab = Lab::up(LabSpec { nodes: 3, links: 1, corosync: Some(CorosyncSpec::default()), ..ctx.spec() })?;
+fn prepare(ctx: &Ctx, name: &str, engine: &str) -> Result<Lab> {
+    let lab = Lab::up(LabSpec {
+        name: ctx.name(name),
+        nodes: 3,
+        links: 1,
+        corosync: Some(CorosyncSpec::default()),
+        ..ctx.spec()
+    })?;
     let machines = || lab.nodes().chain([lab.client()]);
     for node in machines() {
         fs::write(node.root()?.join("run/engine"), engine)?;
