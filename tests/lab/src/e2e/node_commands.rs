@@ -18,6 +18,7 @@ use crate::{Lab, lab::program};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "node_commands/add_and_remove", needs: ALL, timeout: LONG, run: add_and_remove },
+    Test { name: "node_commands/single_node", needs: ALL, timeout: LONG, run: single_node },
     Test { name: "node_commands/replace", needs: ALL, timeout: LONG, run: replace },
 ];
 
@@ -130,14 +131,20 @@ fn add_and_remove(ctx: &mut Ctx) -> Result<()> {
     is_done(lab, &["n1", "n2", "n3"], 3)?;
     ensure!(file("n3")? == before.replace("version = 1", "version = 3"), "{}", file("n3")?);
     ensure!(file("n4").is_err(), "a removed node could start again");
-
-    ctx.step("down to one node, and up to two");
-    cluster(lab, "remove-node n3", 0, "now has the nodes n1, n2.")?;
-    cluster(lab, "remove-node n2", 0, "now has the nodes n1.")?;
-    empty(&lab.node("n4")?.var())?;
-    cluster(lab, "add-node n4", 0, "now has the nodes n1, n4.")?;
     serving.is_undisturbed()?;
     serving.finish()
+}
+
+fn single_node(ctx: &mut Ctx) -> Result<()> {
+    let serving = Serving::start(ctx, 3)?;
+    let lab = &serving.lab;
+    prepare(lab)?;
+    cluster(lab, "remove-node n3", 0, "now has the nodes n1, n2.")?;
+    cluster(lab, "remove-node n2", 0, "now has the nodes n1.")?;
+    empty(&lab.node("n2")?.var())?;
+    cluster(lab, "add-node n2", 0, "now has the nodes n1, n2.")?;
+    serving.is_undisturbed()?;
+    serving.judge()
 }
 
 fn replace(ctx: &mut Ctx) -> Result<()> {

@@ -148,7 +148,7 @@ impl Serving {
     }
 
     /// The prober asks every node, so its answers show a second holder where the gates' logs cannot.
-    fn judge(self) -> Result<()> {
+    pub(super) fn judge(self) -> Result<()> {
         let found = double(&self.watch.prober.answers());
         ensure!(found.is_none(), Broken(format!("two nodes served the address: {found:?}")));
         if self.keeps_gate {

@@ -153,18 +153,15 @@ fn addresses(ctx: &mut Ctx) -> Result<()> {
     let moved = two.replace("10.77.0.2", "10.77.0.22");
     shell(&n2, "echo 1 > /proc/sys/net/ipv4/conf/hb0/promote_secondaries")?;
     shell(&n2, "ip address add 10.77.0.22/24 dev hb0")?;
-    let epoch = status(&n2)?.ring.epoch;
+    let lost = status(&n2)?.ring.lost;
     configure(&n2, |_| moved.clone())?;
     ringbeat(&n2, "reload", 0)?;
     wait("n2 uses it", || Ok(link(&n2, 0)?.address == "10.77.0.22"))?;
-    wait("the ring has lost its token, and found the other link", || {
-        let ring = status(&n2)?.ring;
-        Ok(ring.epoch > epoch && ring.state == "operational")
-    })?;
     apply(
         &n2,
         "[[resource]]\nname = 'idle'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n",
     )?;
+    ensure!(status(&n2)?.ring.lost == lost, "the ring has lost its token before it took the other link");
     is_done(&lab, &NAMES, 3)?;
     for name in ["n1", "n3"] {
         configure(&lab.node(name)?, |_| moved.clone())?;
