@@ -19,9 +19,10 @@ const MAINTAINER: &str = "Ringbeat maintainers <ringbeat@example.org>";
 const DOC: &str = "usr/share/doc/ringbeat";
 
 /// Files of the source tree, and where they are installed.
-const COPIED: [(&str, &str); 10] = [
+const COPIED: [(&str, &str); 11] = [
     ("packaging/ringbeatd.service", "usr/lib/systemd/system/ringbeatd.service"),
     ("packaging/ringbeatd-witness@.service", "usr/lib/systemd/system/ringbeatd-witness@.service"),
+    ("packaging/ringbeat-sbd.service", "usr/lib/systemd/system/ringbeat-sbd.service"),
     ("packaging/corosync/corosync.service.conf", "usr/share/ringbeat/systemd/corosync.service.conf"),
     ("packaging/corosync/ringbeatd.service.conf", "usr/share/ringbeat/systemd/ringbeatd.service.conf"),
     ("packaging/man/ringbeat-corosync.8", "usr/share/man/man8/ringbeat-corosync.8"),
@@ -105,6 +106,7 @@ fn stage(workspace: &Workspace, bin_dir: &Path, tree: &Path) -> Result<()> {
         copy(&root.join(from), &tree.join(to), 0o644)?;
     }
     copy(&root.join("packaging/corosync/ringbeat-corosync"), &tree.join("usr/bin/ringbeat-corosync"), 0o755)?;
+    copy(&root.join("packaging/ringbeat-drbd"), &tree.join("usr/bin/ringbeat-drbd"), 0o755)?;
     let ringbeat = tree.join("usr/bin/ringbeat");
     for (args, to) in GENERATED {
         write(&tree.join(to), &output(Command::new(&ringbeat).args(args))?, 0o644)?;

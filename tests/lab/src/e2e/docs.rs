@@ -7,6 +7,8 @@
 //! Deliberately not here: `cargo xtask` but for what it hands to the lab (a test of xtask parses that), and the
 //! commands of `LEFT`.
 
+mod drbd;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -30,6 +32,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "docs/commands", needs: ALL, timeout: TIMEOUT, run: commands },
     Test { name: "docs/benches", needs: SWEEP, timeout: LONG, run: benches },
     Test { name: "docs/demo", needs: ALL, timeout: TIMEOUT, run: demo },
+    Test { name: "docs/drbd_handler", needs: ALL, timeout: TIMEOUT, run: drbd::handler },
     Test { name: "docs/lab_speaks_json", needs: ALL, timeout: TIMEOUT, run: lab_speaks_json },
 ];
 
