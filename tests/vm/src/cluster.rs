@@ -8,9 +8,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::cache::CacheDirectory;
 use crate::guest::{BootImage, DebianGuest, GuestMedia};
-use crate::host::{self, ScratchDirectory};
+use crate::host::{self, BoundChild, ScratchDirectory};
 use crate::kernel::GuestKernel;
 use crate::network::{FLOATING_IP, TestNetwork};
+use crate::power_switch;
+use crate::qemu::GuestClock;
 
 /// The numbers of the guests n1 to n3.
 pub(crate) const NODES: [usize; 3] = [1, 2, 3];
@@ -22,8 +24,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct TestCluster<'a> {
     guests: Vec<DebianGuest>,
+    _power_switch: BoundChild,
     pub(crate) network: TestNetwork,
     pub(crate) boot: BootImage,
+    /// Applies from the next boot.
+    pub(crate) clock: GuestClock,
     pub(crate) media: &'a GuestMedia,
     pub(crate) logs: PathBuf,
     cache: &'a CacheDirectory,
@@ -42,10 +47,13 @@ impl<'a> TestCluster<'a> {
         let scratch = ScratchDirectory::new(cache.path(), "guests")?;
         host::empty_directory(logs)?;
         let guests = NODES.iter().map(|node| DebianGuest::new(*node, media, scratch.path(), logs));
+        let network = TestNetwork::new(&NODES)?;
         Ok(Self {
             guests: guests.collect::<Result<_>>()?,
-            network: TestNetwork::new(&NODES)?,
+            _power_switch: power_switch::start(&network, &media.busybox, scratch.path())?,
+            network,
             boot: BootImage::new(kernel, media, scratch.path())?,
+            clock: GuestClock::Host,
             media,
             logs: logs.to_owned(),
             cache,
@@ -59,18 +67,27 @@ impl<'a> TestCluster<'a> {
 
     /// Boots the guests that are off, and waits until systemd has started every unit.
     pub(crate) fn power_on(&mut self) -> Result<()> {
-        let off: Vec<usize> = NODES.into_iter().filter(|node| !self.guests[node - 1].is_on()).collect();
+        let off: Vec<usize> =
+            NODES.into_iter().filter(|node| self.guest(*node).ensure_off().is_ok()).collect();
         for node in &off {
-            self.guests[node - 1].power_on(self.media, &self.boot, &self.network)?;
+            self.guests[node - 1].power_on(self.media, &self.boot, &self.network, self.clock)?;
         }
         off.into_iter().try_for_each(|node| self.wait_for_boot(node))
+    }
+
+    /// Boots all guests from new disks.
+    pub(crate) fn replace_guests(&mut self, clock: GuestClock) -> Result<()> {
+        self.clock = clock;
+        self.guests.iter_mut().for_each(DebianGuest::cut_power);
+        self.guests.iter().try_for_each(|guest| guest.replace_disks(self.media))?;
+        self.power_on()
     }
 
     /// Shuts a guest down and boots it with another kernel.
     pub(crate) fn reboot_into(&mut self, node: usize, kernel: &str) -> Result<()> {
         let boot = BootImage::new(GuestKernel::fetch(self.cache, kernel)?, self.media, self.scratch.path())?;
         self.guest(node).power_off_by("systemctl poweroff; sleep infinity")?;
-        self.guests[node - 1].power_on(self.media, &boot, &self.network)?;
+        self.guests[node - 1].power_on(self.media, &boot, &self.network, self.clock)?;
         self.wait_for_boot(node)
     }
 
@@ -87,7 +104,12 @@ impl<'a> TestCluster<'a> {
 
     /// The same on all guests at once.
     pub(crate) fn run_all(&mut self, command: &str) -> Result<Vec<String>> {
-        let sent = NODES.map(|node| (node, self.guest(node).send(command)));
+        self.run_on(NODES, command)
+    }
+
+    /// The same on some guests at once.
+    pub(crate) fn run_on<const N: usize>(&mut self, nodes: [usize; N], command: &str) -> Result<Vec<String>> {
+        let sent = nodes.map(|node| (node, self.guest(node).send(command)));
         // Every answer is read before the first error is returned.
         let outputs = sent.map(|(node, sent)| {
             sent.and_then(|()| self.guest(node).receive()).with_context(|| format!("n{node}: {command}"))
@@ -108,6 +130,16 @@ impl<'a> TestCluster<'a> {
     /// The same for Pacemaker. Under emulation it takes minutes to start, and each of its commands takes seconds.
     pub(crate) fn wait_for_pacemaker<T>(&mut self, check: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
         self.poll(3 * WAIT_TIMEOUT, 5 * POLL_INTERVAL, check)
+    }
+
+    /// Repeats a command until it succeeds, for as long as fencing and a chain of agents may take.
+    pub(crate) fn wait_for_command(&mut self, node: usize, command: &str) -> Result<String> {
+        self.wait_for_pacemaker(|cluster| cluster.run(node, command))
+    }
+
+    /// Waits until a fence device or the watchdog has stopped the guest.
+    pub(crate) fn wait_until_off(&mut self, node: usize) -> Result<()> {
+        self.poll(3 * WAIT_TIMEOUT, POLL_INTERVAL, |cluster| cluster.guest(node).ensure_off())
     }
 
     fn poll<T>(
@@ -167,10 +199,10 @@ impl<'a> TestCluster<'a> {
     }
 
     /// Writes the journal of each guest that answers to the log directory.
-    pub(crate) fn save_journals(&mut self) -> Result<()> {
+    pub(crate) fn save_journals(&mut self, group: &str) -> Result<()> {
         for node in NODES {
             if let Ok(journal) = self.run(node, "journalctl --no-pager --output short-precise") {
-                fs::write(self.logs.join(format!("n{node}.journal")), journal)?;
+                fs::write(self.logs.join(format!("n{node}.{group}.journal")), journal)?;
             }
         }
         Ok(())

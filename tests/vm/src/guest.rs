@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -14,12 +14,16 @@ use crate::initramfs::InitramfsTree;
 use crate::kernel::GuestKernel;
 use crate::kernel_load::EXIT_LINE;
 use crate::network::{self, TestNetwork};
-use crate::qemu::{QemuProgram, option_value};
+use crate::qemu::{GuestClock, QemuProgram, option_value};
 
 /// Longer than the agent's own limit for a command, so it is reached only if the guest hangs.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(660);
+/// The size of `/dev/vdc`, which is a guest's own, and of `/dev/vdd`, which all guests share.
+const BLANK_DISK_BYTES: u64 = 256 << 20;
 /// Files that the initramfs copies to the root disk at each boot.
-const OVERLAY: [(&str, &str); 4] = [
+const OVERLAY: [(&str, &str); 6] = [
+    ("usr/local/lib/vm-fence", include_str!("../guest/fence")),
+    ("usr/local/lib/vm-writer", include_str!("../guest/writer")),
     ("usr/local/lib/vm-agent", include_str!("../guest/agent")),
     ("usr/local/lib/vm-network", include_str!("../guest/network")),
     ("etc/systemd/system/vm-agent.service", include_str!("../guest/vm-agent.service")),
@@ -67,6 +71,9 @@ struct AgentConnection {
 pub(crate) struct DebianGuest {
     node: usize,
     disk: PathBuf,
+    blank_disks: [PathBuf; 2],
+    /// The power switch finds QEMU by this file.
+    pid_file: PathBuf,
     console: PathBuf,
     /// Every command and its output.
     transcript: File,
@@ -77,14 +84,44 @@ pub(crate) struct DebianGuest {
 impl DebianGuest {
     pub(crate) fn new(node: usize, media: &GuestMedia, scratch: &Path, logs: &Path) -> Result<Self> {
         let disk = scratch.join(format!("n{node}.ext4"));
-        host::run(Command::new("cp").arg("--sparse=always").args([&media.root_image, &disk]))?;
+        let blank_disks = [scratch.join(format!("n{node}.disk")), scratch.join("shared.disk")];
+        let pid_file = scratch.join(format!("n{node}.pid"));
         let transcript = File::create(logs.join(format!("n{node}.commands")))?;
         let console = logs.join(format!("n{node}.console"));
-        Ok(Self { node, disk, console, transcript, created: Instant::now(), agent: None })
+        let created = Instant::now();
+        let guest = Self { node, disk, blank_disks, pid_file, console, transcript, created, agent: None };
+        guest.replace_disks(media)?;
+        Ok(guest)
     }
 
-    pub(crate) fn is_on(&self) -> bool {
-        self.agent.is_some()
+    /// All guests must be off, because this also erases the shared disk.
+    pub(crate) fn replace_disks(&self, media: &GuestMedia) -> Result<()> {
+        host::run(Command::new("cp").arg("--sparse=always").args([&media.root_image, &self.disk]))?;
+        Ok(self.blank_disks.iter().try_for_each(|disk| File::create(disk)?.set_len(BLANK_DISK_BYTES))?)
+    }
+
+    pub(crate) fn cut_power(&mut self) {
+        self.agent = None;
+    }
+
+    /// Fails unless the guest has been powered off or reset. QEMU exits in both cases.
+    pub(crate) fn ensure_off(&mut self) -> Result<()> {
+        if let Some(agent) = &self.agent {
+            let end = std::iter::repeat_with(|| agent.output.try_recv()).find_map(Result::err);
+            ensure!(end == Some(TryRecvError::Disconnected), "n{} still has power", self.node);
+        }
+        self.agent = None;
+        Ok(())
+    }
+
+    /// Panics the kernel. The guest hangs until it is fenced.
+    pub(crate) fn crash(&mut self) -> Result<()> {
+        self.send("echo 0 > /proc/sys/kernel/panic; echo c > /proc/sysrq-trigger")
+    }
+
+    /// The console output of all boots.
+    pub(crate) fn console(&self) -> Result<String> {
+        Ok(String::from_utf8_lossy(&fs::read(&self.console)?).into_owned())
     }
 
     /// Starts QEMU. The agent answers once it is up, as if to a command: call [`Self::receive`] next.
@@ -93,6 +130,7 @@ impl DebianGuest {
         media: &GuestMedia,
         boot: &BootImage,
         network: &TestNetwork,
+        clock: GuestClock,
     ) -> Result<()> {
         let mut command = network.command();
         let options = format!("rw systemd.show_status=error NODE={}", self.node);
@@ -103,8 +141,13 @@ impl DebianGuest {
         command
             .args(["-drive", &drive(&self.disk, "cache=unsafe")])
             .args(["-drive", &drive(&media.home_archive, "readonly=on")])
+            .args(["-drive", &drive(&self.blank_disks[0], "cache=unsafe")])
+            .args(["-drive", &drive(&self.blank_disks[1], "cache=unsafe,file.locking=off")])
+            .args(["-device", "i6300esb", "-pidfile"])
+            .arg(&self.pid_file)
             .args(["-device", "virtio-serial-pci", "-chardev", "stdio,id=agent,signal=off"])
             .args(["-device", "virtserialport,chardev=agent,nr=1"])
+            .args(clock.options())
             .args(network::nic_options(self.node))
             .stderr(File::options().create(true).append(true).open(&self.console)?);
         let mut qemu = BoundChild::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
@@ -152,7 +195,7 @@ impl DebianGuest {
         }
         // A late answer would be taken for that of the next command.
         self.agent = None;
-        let console = host::tail(&fs::read_to_string(&self.console).unwrap_or_default());
+        let console = host::tail(&self.console().unwrap_or_default());
         bail!("n{} crashed or hangs; its console:\n{console}", self.node)
     }
 

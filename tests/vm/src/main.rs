@@ -10,6 +10,8 @@ mod initramfs;
 mod kernel;
 mod kernel_load;
 mod network;
+mod page;
+mod power_switch;
 mod qemu;
 mod report;
 mod root_image;

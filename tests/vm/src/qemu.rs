@@ -12,9 +12,25 @@ use crate::{apt, host};
 
 const PROGRAM: &str = "qemu-system-x86_64";
 /// An emulated guest on a busy host stalls for seconds, which must not trip the kernel's own checks. The rest
-/// shortens the boot.
+/// saves time: with random addresses, QEMU translates a program's libraries again at each start.
 const KERNEL_OPTIONS: &str = "console=ttyS0 loglevel=5 panic=-1 no_timer_check tsc=reliable nowatchdog \
-     rcupdate.rcu_cpu_stall_suppress=1 mitigations=off cryptomgr.notests init_on_alloc=0";
+     rcupdate.rcu_cpu_stall_suppress=1 mitigations=off cryptomgr.notests init_on_alloc=0 norandmaps";
+
+/// How time passes in an emulated guest. With KVM it is always the host's time.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum GuestClock {
+    #[default]
+    Host,
+    /// An instruction takes 4 ns, and only idle time is the host's. A starved guest then misses none of its own
+    /// timeouts, but the guests' clocks drift apart.
+    Instructions,
+}
+
+impl GuestClock {
+    pub(crate) fn options(self) -> &'static [&'static str] {
+        if matches!(self, Self::Instructions) && !has_kvm() { &["-icount", "shift=2"] } else { &[] }
+    }
+}
 
 /// A QEMU for x86-64 guests.
 #[derive(Debug)]

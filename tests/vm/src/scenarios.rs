@@ -2,9 +2,13 @@
 
 mod bench;
 mod corosync;
+mod drbd;
+mod gfs2;
 mod links;
 mod package;
+mod sbd;
 mod service;
+mod storage;
 mod tutorial;
 
 use std::io;
@@ -17,7 +21,7 @@ use crate::cache::CacheDirectory;
 use crate::cluster::TestCluster;
 use crate::guest::GuestMedia;
 use crate::host::ScratchDirectory;
-use crate::qemu::QemuProgram;
+use crate::qemu::{GuestClock, QemuProgram};
 use crate::report::TestReport;
 use crate::{home_archive, initramfs, root_image};
 
@@ -27,14 +31,17 @@ type TestStep = fn(&mut TestCluster) -> Result<()>;
 /// Scenarios that share one installation, because each new one costs minutes under emulation.
 struct ScenarioGroup {
     name: &'static str,
+    /// Boot from new disks with this clock, instead of reusing the guests of the last group.
+    new_guests: Option<GuestClock>,
     /// Starts from guests without Ringbeat, and is a scenario itself.
     set_up: TestStep,
     scenarios: &'static [(&'static str, TestStep)],
 }
 
-const GROUPS: [ScenarioGroup; 5] = [
+const GROUPS: [ScenarioGroup; 8] = [
     ScenarioGroup {
         name: "tutorial",
+        new_guests: None,
         set_up: tutorial::follow,
         scenarios: &[
             ("xdp", tutorial::uses_xdp),
@@ -50,9 +57,10 @@ const GROUPS: [ScenarioGroup; 5] = [
             ("purge", package::purge),
         ],
     },
-    ScenarioGroup { name: "tarball", set_up: package::tarball, scenarios: &[] },
+    ScenarioGroup { name: "tarball", new_guests: None, set_up: package::tarball, scenarios: &[] },
     ScenarioGroup {
         name: "links",
+        new_guests: None,
         set_up: links::set_up,
         scenarios: &[
             ("virtio", links::virtio),
@@ -72,9 +80,10 @@ const GROUPS: [ScenarioGroup; 5] = [
             ("realtime-kernel", links::realtime_kernel),
         ],
     },
-    // Last, because they leave Corosync and Pacemaker enabled.
+    // A purge does not undo these two: they leave Corosync and Pacemaker enabled.
     ScenarioGroup {
         name: "corosync3",
+        new_guests: None,
         set_up: corosync::recipe_3,
         scenarios: &[
             ("corosync3-units", corosync::units),
@@ -85,11 +94,40 @@ const GROUPS: [ScenarioGroup; 5] = [
     },
     ScenarioGroup {
         name: "corosync1",
+        new_guests: None,
         set_up: corosync::recipe_1,
         scenarios: &[
             ("corosync1-crash", corosync::pacemaker_crash),
             ("corosync1-reboot", corosync::reboot),
             ("corosync1-remove", corosync::remove),
+        ],
+    },
+    ScenarioGroup {
+        name: "drbd",
+        new_guests: Some(GuestClock::Instructions),
+        set_up: drbd::set_up,
+        scenarios: &[
+            ("drbd-switch-over", drbd::switch_over),
+            ("drbd-crash", drbd::crash),
+            ("drbd-stale-peer", drbd::stale_peer),
+        ],
+    },
+    ScenarioGroup {
+        name: "gfs2",
+        new_guests: Some(GuestClock::Instructions),
+        set_up: gfs2::set_up,
+        scenarios: &[("gfs2-crash", gfs2::crash)],
+    },
+    ScenarioGroup {
+        name: "sbd",
+        // SBD relies on clocks that run at the same rate.
+        new_guests: Some(GuestClock::Host),
+        set_up: sbd::set_up,
+        scenarios: &[
+            ("sbd-units", sbd::units),
+            ("sbd-poison-pill", sbd::poison_pill),
+            ("sbd-watchdog", sbd::watchdog),
+            ("sbd-required", sbd::required),
         ],
     },
 ];
@@ -106,12 +144,26 @@ pub(crate) struct ScenarioOptions {
     /// 6.1, 6.12 or the name of a Debian kernel package; may be repeated
     #[arg(long, default_values = ["6.1", "6.12"])]
     kernel: Vec<String>,
-    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1) or scenarios, separated by commas
+    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd) or scenarios, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
     /// Keep the guests running at the end, and run lines such as `n1 ringbeat status` from standard input
     #[arg(long)]
     interactive: bool,
+}
+
+impl ScenarioOptions {
+    fn is_chosen(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|only| only == name)
+    }
+
+    /// The groups that have to be set up.
+    fn groups(&self) -> impl Iterator<Item = &'static ScenarioGroup> {
+        let possible = GROUPS.iter().filter(|group| group.name != "tarball" || self.tarball.is_some());
+        possible.filter(|group| {
+            self.is_chosen(group.name) || group.scenarios.iter().any(|(name, _)| self.is_chosen(name))
+        })
+    }
 }
 
 fn names() -> Vec<&'static str> {
@@ -134,6 +186,7 @@ pub(crate) fn run(cache: &CacheDirectory, options: &ScenarioOptions, report: &mu
     for kernel in &options.kernel {
         let logs = cache.path().join("logs").join(kernel.replace('/', "_"));
         let mut cluster = TestCluster::new(cache, &media, kernel, &logs)?;
+        cluster.clock = options.groups().next().and_then(|group| group.new_guests).unwrap_or_default();
         println!("Linux {}, logs in {}", cluster.boot.kernel.release, logs.display());
         if report.record(&format!("{kernel} boot"), cluster.power_on()) {
             run_groups(&mut cluster, kernel, options, report)?;
@@ -151,15 +204,17 @@ fn run_groups(
     options: &ScenarioOptions,
     report: &mut TestReport,
 ) -> Result<()> {
-    let is_chosen = |name: &str| options.only.is_empty() || options.only.iter().any(|only| only == name);
     let mut is_used = false;
-    for group in GROUPS.iter().filter(|group| group.name != "tarball" || options.tarball.is_some()) {
-        let chosen = group.scenarios.iter().filter(|(name, _)| is_chosen(group.name) || is_chosen(name));
-        let chosen: Vec<_> = chosen.collect();
-        if chosen.is_empty() && !is_chosen(group.name) {
-            continue;
-        }
-        let reset = if is_used { reset(cluster) } else { Ok(()) };
+    for group in options.groups() {
+        let chosen = group
+            .scenarios
+            .iter()
+            .filter(|(name, _)| options.is_chosen(group.name) || options.is_chosen(name));
+        let reset = match group.new_guests {
+            _ if !is_used => Ok(()),
+            Some(clock) => cluster.replace_guests(clock),
+            None => reset(cluster),
+        };
         is_used = true;
         let is_ready =
             report.record(&format!("{kernel} {}", group.name), reset.and_then(|()| (group.set_up)(cluster)));
@@ -168,7 +223,7 @@ fn run_groups(
                 if is_ready { scenario(cluster) } else { Err(anyhow!("not run: {} failed", group.name)) };
             report.record(&format!("{kernel} {name}"), result);
         }
-        cluster.save_journals()?;
+        cluster.save_journals(group.name)?;
     }
     Ok(())
 }
@@ -181,7 +236,7 @@ fn reset(cluster: &mut TestCluster) -> Result<()> {
 
 fn interact(cluster: &mut TestCluster) -> Result<()> {
     println!(
-        "enter `n1 COMMAND`, `all COMMAND`, `client COMMAND` or the name of a scenario; Ctrl-D ends the guests"
+        "enter `n1 COMMAND`, `all COMMAND`, `client COMMAND`, `on` or the name of a scenario; Ctrl-D ends the guests"
     );
     for line in io::stdin().lines() {
         let line = line?;
@@ -193,6 +248,7 @@ fn interact(cluster: &mut TestCluster) -> Result<()> {
             ("n2", _) => cluster.run(2, command),
             ("n3", _) => cluster.run(3, command),
             ("all", _) => cluster.run_all(command).map(|outputs| outputs.join("\n---\n")),
+            ("on", _) => cluster.power_on().map(|()| "ok".to_owned()),
             ("client", _) => cluster.run_client(command),
             _ => Err(anyhow!("{target} is neither a machine nor a scenario")),
         };

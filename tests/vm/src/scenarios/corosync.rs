@@ -27,7 +27,7 @@ const LEFT_AFTER_PACEMAKER: &str = r#"journalctl --sync
         grep -B1 leaving | tail -n 2 | grep 'Shutdown complete'"#;
 
 /// The classic recipe, up to the start of the service.
-fn prepare(cluster: &mut TestCluster, conf: &str) -> Result<()> {
+pub(super) fn prepare(cluster: &mut TestCluster, conf: &str) -> Result<()> {
     cluster.run_all(STAGGER)?;
     cluster.run_all(FRESH)?;
     cluster
@@ -69,7 +69,7 @@ pub(super) fn recipe_1(cluster: &mut TestCluster) -> Result<()> {
 }
 
 /// Waits until each node's Pacemaker shows all three online with quorum, and checks the engine below.
-fn wait_online(cluster: &mut TestCluster, engine: &str) -> Result<()> {
+pub(super) fn wait_online(cluster: &mut TestCluster, engine: &str) -> Result<()> {
     for node in NODES {
         cluster.wait_for_pacemaker(|cluster| {
             let status = cluster.run(node, "systemctl is-active pacemaker; crm_mon --one-shot")?;
