@@ -11,6 +11,7 @@ const SERVERS: [usize; 2] = [1, 2];
 /// The page assumes that fencing is set up.
 const FENCING: &str = r#"[cluster]
 stonith_action = "off"
+grace_period_ms = 10000
 operation_timeout_ms = 180000
 
 [[fence_device]]

@@ -7,9 +7,10 @@ use anyhow::{Result, ensure};
 use super::{corosync, storage};
 use crate::cluster::{NODES, TestCluster, other_than};
 
-/// The lowest node id, which coordinates the ring and DLM's fencing.
-const VICTIM: usize = 1;
-const SURVIVORS: [usize; 2] = [2, 3];
+/// The survivors' clocks drift, so one detects the loss first. With a lower id the victim would win the tie against
+/// that survivor, which would form a view alone. `dlm_controld` kills both daemons when they merge again.
+const VICTIM: usize = 3;
+const SURVIVORS: [usize; 2] = [1, 2];
 /// The links that udev would make.
 const DLM_DEVICES: &str = "mkdir /dev/misc; ln -s ../dlm-control ../dlm-monitor ../dlm_plock /dev/misc";
 
@@ -42,7 +43,10 @@ pub(super) fn crash(cluster: &mut TestCluster) -> Result<()> {
     for node in SURVIVORS {
         synced.push((node, storage::wait_for_writes(cluster, node)?));
     }
-    cluster.run_on(SURVIVORS, "dlm_tool ls | grep -E '^members +2 3 *$'")?;
+    cluster.run_on(
+        SURVIVORS,
+        &format!("dlm_tool ls | grep -E '^members +{} {} *$'", SURVIVORS[0], SURVIVORS[1]),
+    )?;
     let log = cluster.run_on(SURVIVORS, "dmesg | grep gfs2")?.join("\n");
     ensure!(log.contains("Replaying journal"), "no survivor has replayed the journal:\n{log}");
 
