@@ -153,7 +153,7 @@ pub fn notify_ready(status: &str) {
 }
 
 fn notify_status(text: &str) {
-    notify(NotifyState::Status(&printable(text).to_string()));
+    notify(NotifyState::Status(&printable(text)));
 }
 
 /// Keeps systemd from killing a stalled daemon for which the peers would still wait.

@@ -65,6 +65,8 @@ pub(super) fn recipe_1(cluster: &mut TestCluster) -> Result<()> {
     cluster.wait_for_pacemaker(|cluster| cluster.run(1, "ringbeat cluster confirm --nodes 3"))?;
     wait_online(cluster, "ringbeatd")?;
     cluster.run_all("systemctl status corosync | grep 'Status: .quorate, 3 of 3 votes'")?;
+    // The log's advice works without a restart.
+    cluster.run(1, "mv /etc/corosync.conf /etc/corosync/; systemctl reload corosync")?;
     add_address(cluster)
 }
 
