@@ -90,7 +90,7 @@ impl Edge {
         if event.from != self.word {
             // A timer's stamp is from the scan's beginning, and may lie behind the frame that came after it; a cell that
             // was heard cannot be late anew before a deadline has passed.
-            let slack_ns = if event.to & state::HEARD != 0 { deadline_ns / 2 } else { 0 };
+            let slack_ns = if event.to & !event.from & state::HEARD != 0 { deadline_ns / 2 } else { 0 };
             let until_ns = event.stamp_ns + slack_ns;
             self.gap = Some(Gap { from: self.word, to: event.from, until_ns });
         }
@@ -175,6 +175,15 @@ mod tests {
         assert!(!edge.take(&event(HEARD, SILENT, 101), 20 * MS));
         assert_eq!(edge.word, HEARD);
         assert!(edge.take(&event(HEARD, SILENT, 30 * MS), 20 * MS), "the next one is news");
+    }
+
+    #[test]
+    fn a_lost_event_does_not_hide_the_end_of_a_stall() {
+        const STALLED: u64 = HEARD | state::STALLED;
+        let mut edge = Edge { word: STALLED, ..Edge::default() };
+        assert!(edge.take(&event(HEARD, STALLED, 100), 4000 * MS));
+        assert!(edge.take(&event(STALLED, HEARD, 100 * MS), 4000 * MS));
+        assert_eq!(edge.word, HEARD);
     }
 
     #[test]

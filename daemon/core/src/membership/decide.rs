@@ -78,7 +78,7 @@ impl Membership {
         if now_ns < self.may_propose_ns() && self.choice != self.everybody && self.is_waiting() {
             return;
         }
-        if self.waits_for_company() {
+        if self.waits_for_company() || self.awaits_slower_peer(now_ns) {
             return;
         }
         // Left out by nodes that are heard: that may be news on their way.
@@ -127,6 +127,18 @@ impl Membership {
             self.lost.agreed_anew(installed, now_ns);
         }
         self.announce(Announcement { view, owners });
+    }
+
+    /// Whether this node would leave its view for a minority, only because a peer has yet to miss the same node. A long timeout
+    /// ends at different times on each node, and DLM takes even a brief split for fatal. The wait ends once that peer moves on.
+    fn awaits_slower_peer(&self, now_ns: u64) -> bool {
+        let (view, heard) = (self.installed.view, self.own_row().heard);
+        let is_slower = |row: &Row| {
+            row.installed == view && row.hears(self.config.own) && row.heard & view.members & !heard != 0
+        };
+        now_ns < self.choice_since_ns + self.ring_check.blip_timeout_ns / 4
+            && !self.quorum.voters().is_majority(self.choice)
+            && bits(heard & view.members & !self.choice).filter_map(|slot| self.row(slot)).any(is_slower)
     }
 
     /// Whether a daemon that has just started may still hear of nodes that it should not leave out.

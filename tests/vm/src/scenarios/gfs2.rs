@@ -7,10 +7,10 @@ use anyhow::{Result, ensure};
 use super::{corosync, storage};
 use crate::cluster::{NODES, TestCluster, other_than};
 
-/// The survivors' clocks drift, so one detects the loss first. With a lower id the victim would win the tie against
-/// that survivor, which would form a view alone. `dlm_controld` kills both daemons when they merge again.
-const VICTIM: usize = 3;
-const SURVIVORS: [usize; 2] = [1, 2];
+/// The survivors' clocks drift, so one detects the loss first. The lowest id wins the tie against that survivor,
+/// which must not form a view alone.
+const VICTIM: usize = 1;
+const SURVIVORS: [usize; 2] = [2, 3];
 /// The links that udev would make.
 const DLM_DEVICES: &str = "mkdir /dev/misc; ln -s ../dlm-control ../dlm-monitor ../dlm_plock /dev/misc";
 

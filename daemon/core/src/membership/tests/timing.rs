@@ -83,3 +83,24 @@ fn what_comes_to_nothing_is_given_up_after_a_consensus() {
     };
     assert_eq!((gives_up_after_ms(300), gives_up_after_ms(900)), (300, 900));
 }
+
+#[test]
+fn survivors_stay_together_when_a_long_timeout_ends_at_different_times() {
+    for (dead, early, late) in [(0, 1, 2), (0, 2, 1), (1, 2, 0)] {
+        let mut cluster = Cluster::new(3, 1);
+        cluster.up();
+        cluster.run(1000);
+        cluster
+            .machines
+            .values_mut()
+            .for_each(|it| it.set_pace(it.config.interval_ns, 31_000 * MS, 30_000 * MS));
+        cluster.machines.remove(&dead);
+        let (before, rest) = (cluster.installed.len(), 1 << early | 1 << late);
+        for slot in [early, late] {
+            cluster.give(slot, Input::Row { heard: rest });
+            cluster.run(1000);
+        }
+        let views: Vec<u64> = cluster.installed[before..].iter().map(|(_, it)| it.view.members).collect();
+        assert!(!views.is_empty() && views.iter().all(|members| *members == rest), "{views:?}");
+    }
+}
