@@ -167,7 +167,10 @@ fn restart_signal(ctx: &Ctx, features: &str) -> Result<()> {
     // The watchdog's 400 ms are extended by `daemon_stall_ms`, for which the peers wait.
     for wanted in ["READY=1\n", "WATCHDOG_USEC=1400000\n", "WATCHDOG=1\n"] {
         let mut said = [0; 64];
-        let length = manager.recv(&mut said)?;
+        let mut length = manager.recv(&mut said)?;
+        while said.starts_with(b"STATUS=") {
+            length = manager.recv(&mut said)?;
+        }
         ensure!(&said[..length] == wanted.as_bytes(), "{:?}, not {wanted:?}", String::from_utf8_lossy(&said));
     }
     drop(managers);
