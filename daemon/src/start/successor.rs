@@ -98,7 +98,9 @@ impl SuccessorCheck {
             |refusal: Refusal| format!("ringbeatd would refuse to start again: {}", refusal.message);
         let (next, keys, text) = load(&self.path).map_err(refused)?;
         sysrq(&next).map_err(refused)?;
-        if std::env::var_os("START").is_some() && is_start_disabled(&StateFile::volatile(DEFAULTS).text()) {
+        // corosync.service takes START from another file.
+        let has_condition = next.corosync().is_none() && std::env::var_os("START").is_some();
+        if has_condition && is_start_disabled(&StateFile::volatile(DEFAULTS).text()) {
             return Err(format!("no daemon would start again: set START=yes in {DEFAULTS}"));
         }
         let running = self.running.load_full();
