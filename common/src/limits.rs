@@ -53,3 +53,5 @@ pub const STALL_TOLD_US: u32 = 100_000;
 pub const fn cell(link: u8, slot: u8) -> usize {
     ((link as usize) & (LINKS_MAX - 1)) * NODES_MAX + ((slot as usize) & (NODES_MAX - 1))
 }
+/// Floating IPs with a virtual MAC address in one cluster.
+pub const VIRTUAL_MACS_MAX: usize = 512;

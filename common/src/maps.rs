@@ -138,6 +138,19 @@ pub const fn ipv4_key(network_order: u32) -> AddressKey {
     [0, 0, 0xffff_u32.to_be(), network_order]
 }
 
+/// A key of `MACS`, which has two entries for a floating IP with a virtual MAC address: from the one to the other, and back.
+#[inline(always)]
+pub const fn on_interface(key: AddressKey, ifindex: u32) -> [u32; 5] {
+    [key[0], key[1], key[2], key[3], ifindex]
+}
+
+/// A MAC address in `MACS`, from its three halfwords in network order. It reads as an IPv6 multicast address, so no floating IP
+/// equals it.
+#[inline(always)]
+pub const fn mac_key(mac: [u16; 3]) -> AddressKey {
+    [u32::MAX, mac[0] as u32, mac[1] as u32, mac[2] as u32]
+}
+
 /// A value of `DESIRED`: the gate of an address of the desired state, and where the node holds it, so that a daemon
 /// which takes over finds it there. The gate's number stands lowest, the prefix's length above it, the interface in the
 /// upper half.

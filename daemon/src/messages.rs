@@ -11,7 +11,7 @@ use ringbeat_config::Config;
 use ringbeat_control::{BuildReport, ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, Question};
-use ringbeat_core::node::controller::CheckResult;
+use ringbeat_core::node::controller::{CheckResult, ClaimResult};
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::policy::desired::Alert;
@@ -118,6 +118,8 @@ pub enum FailoverMessage {
     Committed(Arc<Entry>),
     /// The running `[[track]]` check `id` has a result.
     Tracked { id: u64, result: CheckResult },
+    /// The command `id` for a provider has ended.
+    Claimed { id: u64, result: ClaimResult },
     /// The running notify script of this resource has ended.
     ScriptEnded { resource: String },
     /// A graceful restart is announced until this time, in ns.

@@ -174,6 +174,7 @@ fn start_daemon(
     let door = FailoverDoor(door);
     let in_force = electorate.outgoing().map(|(before, _)| before);
     let (restart_files, saved, store_role) = RestartFiles::take(config.cluster().control(), incarnation);
+    let may_presume = saved.may_presume;
     let spec = ring::Spec {
         config: &config,
         in_force,
@@ -307,6 +308,7 @@ fn start_daemon(
         support,
         incarnation,
         adopted,
+        may_presume,
         pins,
         cgroups,
         warnings,

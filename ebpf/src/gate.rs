@@ -23,24 +23,24 @@ use ringbeat_common::maps::{AddressKey, Desired, Latch, ipv4_key};
 
 use crate::{atomic, clock, maps};
 
-const ETHERNET_BYTES: u32 = 14;
+pub(crate) const ETHERNET_BYTES: u32 = 14;
 const IPV4: u16 = 0x0800;
-const ARP: u16 = 0x0806;
-const IPV6: u16 = 0x86dd;
+pub(crate) const ARP: u16 = 0x0806;
+pub(crate) const IPV6: u16 = 0x86dd;
 /// Offset of an IPv4 header's two addresses.
 const IPV4_ADDRESSES: u32 = ETHERNET_BYTES + 12;
 /// Offset of an IPv6 header's two addresses.
-const IPV6_ADDRESSES: u32 = ETHERNET_BYTES + 8;
-const IPV6_NEXT_HEADER: u32 = ETHERNET_BYTES + 6;
-const IPV6_BYTES: u32 = 40;
-const ICMPV6: u8 = 58;
+pub(crate) const IPV6_ADDRESSES: u32 = ETHERNET_BYTES + 8;
+pub(crate) const IPV6_NEXT_HEADER: u32 = ETHERNET_BYTES + 6;
+pub(crate) const IPV6_BYTES: u32 = 40;
+pub(crate) const ICMPV6: u8 = 58;
 /// Type of a neighbour advertisement (RFC 4861, section 4.4).
-const ADVERTISEMENT: u8 = 136;
+pub(crate) const ADVERTISEMENT: u8 = 136;
 /// Where it names the address that it speaks for.
-const ADVERTISED: u32 = ETHERNET_BYTES + IPV6_BYTES + 8;
+pub(crate) const ADVERTISED: u32 = ETHERNET_BYTES + IPV6_BYTES + 8;
 /// Offset of an ARP packet's operation (RFC 826), of IPv4 over Ethernet.
-const ARP_OPERATION: u32 = ETHERNET_BYTES + 6;
-const ARP_REQUEST: u16 = 1;
+pub(crate) const ARP_OPERATION: u32 = ETHERNET_BYTES + 6;
+pub(crate) const ARP_REQUEST: u16 = 1;
 
 /// An ARP packet from its operation on.
 #[derive(Clone, Copy)]
@@ -80,7 +80,7 @@ pub(crate) fn passes_local(ctx: &TcContext) -> bool {
 
 /// Whether a leaving packet has come from another host.
 #[inline(always)]
-fn is_forwarded(ctx: &TcContext) -> bool {
+pub(crate) fn is_forwarded(ctx: &TcContext) -> bool {
     // SAFETY: the kernel keeps the context for the program's run.
     unsafe { (*ctx.skb.skb).ingress_ifindex != 0 }
 }
@@ -167,14 +167,14 @@ fn spoken_to(ctx: &TcContext) -> Option<AddressKey> {
 }
 
 #[inline(always)]
-fn ethertype(ctx: &TcContext) -> u16 {
+pub(crate) fn ethertype(ctx: &TcContext) -> u16 {
     // SAFETY: the kernel keeps the context for the program's run.
     u16::from_be(unsafe { (*ctx.skb.skb).protocol } as u16)
 }
 
 /// A value of the packet; none if it ends before.
 #[inline(always)]
-fn read<T: Copy>(ctx: &TcContext, offset: u32) -> Option<T> {
+pub(crate) fn read<T: Copy>(ctx: &TcContext, offset: u32) -> Option<T> {
     let mut value = mem::MaybeUninit::<T>::zeroed();
     // SAFETY: the helper fills the value whole, or nothing of it.
     unsafe {
@@ -205,6 +205,14 @@ fn passes(address: &AddressKey, is_received: bool) -> bool {
         },
     };
     passes_gate(gate, now_ns, is_received.then_some(address))
+}
+
+/// Whether this node holds an address resource, and its gate is open.
+#[inline(always)]
+pub(crate) fn serves(address: &AddressKey) -> bool {
+    let now_ns = clock::now_ns();
+    let Some(entry) = desired(address).filter(|_| is_alive(now_ns)) else { return false };
+    entry.is_fenced() || maps::lease().is_some_and(|words| lease::is_open(&words, entry.gate(), now_ns))
 }
 
 /// Whether an address is one that needs no lease. Asked a second time, for the first place may have been given to another

@@ -18,6 +18,7 @@ mod maps;
 mod obituary;
 mod packet;
 mod test_session;
+mod virtual_mac;
 
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action};
 use aya_ebpf::macros::{cgroup_skb, classifier, raw_tracepoint, xdp};
@@ -75,12 +76,17 @@ pub(crate) fn egress(ctx: TcContext) -> i32 {
 /// The gate of leased addresses, towards the wire.
 #[classifier]
 pub(crate) fn gate_out(ctx: TcContext) -> i32 {
-    if gate::passes_out(&ctx) { TCX_NEXT } else { TC_ACT_SHOT }
+    if !gate::passes_out(&ctx) {
+        return TC_ACT_SHOT;
+    }
+    virtual_mac::rewrite(&ctx);
+    TCX_NEXT
 }
 
 /// The same gate, from the wire.
 #[classifier]
 pub(crate) fn gate_in(ctx: TcContext) -> i32 {
+    virtual_mac::accept(&ctx);
     if gate::passes_in(&ctx) { TCX_NEXT } else { TC_ACT_SHOT }
 }
 

@@ -12,7 +12,7 @@ use ringbeat_common::event::{Event, LEASE_CELL};
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{
     DESIRED_FIRST_MAX, DESIRED_MORE_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX,
-    SLOTS_MAX,
+    SLOTS_MAX, VIRTUAL_MACS_MAX,
 };
 use ringbeat_common::maps::{
     AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips, Watches,
@@ -79,6 +79,9 @@ pub(crate) static DESIRED: HashMap<AddressKey, u64, DESIRED_FIRST_MAX> = HashMap
 /// The same, once that is full. An entry never moves between the two.
 #[btf_map]
 pub(crate) static DESIRED_MORE: HashMap<AddressKey, u64, DESIRED_MORE_MAX> = HashMap::new();
+/// Virtual MAC addresses: see `on_interface`.
+#[btf_map]
+pub(crate) static MACS: HashMap<[u32; 5], AddressKey, { 2 * VIRTUAL_MACS_MAX }> = HashMap::new();
 /// To the daemon.
 #[btf_map]
 pub(crate) static EVENTS: RingBuf<Event, EVENT_RING_BYTES> = RingBuf::new();

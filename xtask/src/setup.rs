@@ -129,7 +129,7 @@ const THINGS: [Thing; 3] = [
 ];
 
 /// What tests of agents need beside these: the real agents, and what they look after.
-const AGENTS: [Thing; 17] = [
+const AGENTS: [Thing; 18] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
@@ -143,6 +143,7 @@ const AGENTS: [Thing; 17] = [
     agents("systemd", "its units are resources in the tests", "systemctl"),
     agents("dbus-daemon", "the bus of systemd, played or real", "dbus-daemon"),
     agents("nftables", "a firewall blocks the ring's port in the tests", "nft"),
+    agents("iputils-ping", "tests reach link-local addresses with it", "ping"),
     agents("kmod", "an OCF agent asks it for file systems", "modprobe"),
     agents("curl", "an OCF agent asks nginx with it", "curl"),
     agents("python3", "a service that tests run", "python3"),

@@ -3,12 +3,15 @@
 //! An error refuses the change, unless somebody insists. What was so before, and what nobody can know, is a warning. Deliberately not
 //! here: what is looked at; the daemons know that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_control::{FindingReport, InspectionReport, NEEDS_OPTIONAL_INTERFACE};
 use ringbeat_core::policy::desired::{Desired, Kind, Location, Notes, Properties, Resource, ResourcePattern};
 use ringbeat_core::policy::score::Score;
 use serde::Serialize;
+
+/// The first line of a text for `inspect` that release 0.2 would accept and then be unable to run. It refuses this unknown key.
+pub const NEEDS_RELEASE_0_3: &str = "needs_release_0_3 = true\n";
 
 /// Something that is not as it would have to be.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -49,10 +52,15 @@ pub fn request(
     };
     let arms_watchdog =
         after.cluster.stonith_watchdog_timeout_ms > before.cluster.stonith_watchdog_timeout_ms;
-    if !is_whole && !arms_watchdog && wanted == Desired::default() {
+    let is_newer = needs_release_0_3(after) && !needs_release_0_3(before);
+    if !is_whole && !arms_watchdog && !is_newer && wanted == Desired::default() {
         return Ok(None);
     }
-    text_of(&wanted, &after.cluster).map(Some)
+    Ok(Some(format!(
+        "{}{}",
+        if is_newer { NEEDS_RELEASE_0_3 } else { "" },
+        text_of(&wanted, &after.cluster)?
+    )))
 }
 
 /// As the nodes read it. What the properties of the cluster are anyway is left out: an older build may not know all of them.
@@ -113,7 +121,18 @@ pub fn needs_upgraded_nodes(before: &Desired, after: &Desired) -> bool {
             || !it.notify_scripts.is_empty()
             || it.resources.iter().any(|resource| has_later_parameters(&it.whole(resource)))
     };
-    !uses(before) && uses(after)
+    !uses(before) && uses(after) || !needs_release_0_3(before) && needs_release_0_3(after)
+}
+
+fn needs_release_0_3(desired: &Desired) -> bool {
+    let mut seen = BTreeSet::new();
+    desired.metas().any(|meta| meta.failback_delay_ms.is_some())
+        || desired.resources.iter().map(|it| desired.whole(it)).any(|resource| {
+            let has_later = ["rules", "mac", "conflict_probes", "claim"]
+                .iter()
+                .any(|it| resource.parameters.contains_key(*it));
+            resource.address().is_some_and(|address| has_later || !seen.insert(address))
+        })
 }
 
 /// Parameters of built-in kinds that came after the first release.
@@ -149,7 +168,7 @@ pub fn remarks(report: InspectionReport, before: &Desired, after: &Desired) -> V
         if !nodes.is_empty() {
             let is_error = needs_upgraded_nodes(before, after);
             let hint = if is_error {
-                "release 0.1.0 runs no resources once there is an [[alert]], a [[track]] or another new key, so make sure that the node is upgraded"
+                "an older release runs no resources once the configuration has a key that it does not know, so make sure that the node is upgraded"
             } else {
                 "run `ringbeat doctor` there later"
             };

@@ -9,7 +9,9 @@ use ringbeat_control::{ActReport, FailedAction, FailoverReport, FenceDeviceRepor
 use ringbeat_core::policy::desired::{Action, Desired, Fence};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::plan::{Placement, Plan, Step, Task};
-use ringbeat_core::policy::status::{Instance, Migration, NodeState, Status};
+use ringbeat_core::policy::status::{
+    CLAIMED_PREFIX, Instance, Migration, NodeState, ROUTING_ERROR_PREFIX, Status,
+};
 use serde::Serialize;
 
 use crate::outlook::{is_felt, named};
@@ -94,7 +96,7 @@ pub struct Row {
     pub within: Vec<String>,
     /// The node.
     pub node: Option<String>,
-    /// `started`, `unpromoted`, `promoted`, `stopped`; `failed`; `failing`: its node is restarting it; `gated`: it runs behind a closed gate;
+    /// `started`, `unpromoted`, `promoted`, `stopped`; `failed`; `failing`: its node is restarting it; `gated`: it runs behind a closed gate, or is not claimed yet;
     /// `lost`: it may still run on a lost node; `unknown`.
     pub state: &'static str,
     /// Since the last cleanup.
@@ -335,8 +337,23 @@ impl Scene<'_> {
             if !self.is_left_alone(node) {
                 row.why.clear();
             }
+            self.mark_address(&mut row, node);
         }
         row
+    }
+
+    /// A started address may still lack its claim or its routes.
+    fn mark_address(&self, row: &mut Row, node: &str) {
+        let Some(node) = self.status.nodes.iter().find(|it| it.name == node) else { return };
+        let attribute = |prefix: &str| node.attributes.get(&format!("{prefix}{}", self.name));
+        let has_claim =
+            self.index.resource(self.name).is_some_and(|it| self.desired.whole(it).claim().is_some());
+        if has_claim && attribute(CLAIMED_PREFIX).is_none() {
+            (row.state, row.is_well) = ("gated", false);
+            "not serving: it is not claimed at the provider yet".clone_into(&mut row.why);
+        } else if let Some(error) = attribute(ROUTING_ERROR_PREFIX) {
+            (row.why, row.is_well) = (error.to_string(), false);
+        }
     }
 
     fn row(

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use crate::process::Exit;
-use crate::run::{Command, End, PATH, run};
+use crate::run::{Command, End, Ended, PATH, run};
 use crate::service::account;
 
 /// A script with its environment. It inherits nothing from the daemon.
@@ -25,11 +25,7 @@ pub struct Script {
 }
 
 impl Script {
-    /// Runs it. Needs a [`tokio::task::LocalSet`].
-    ///
-    /// # Errors
-    /// How it failed, with the last line of its standard error.
-    pub async fn run(self) -> Result<(), String> {
+    async fn execute(self, cancelled: impl Future<Output = ()>) -> Result<Ended, String> {
         let Self { path, mut arguments, mut environment, user, group, timeout } = self;
         if !environment.iter().any(|(name, _)| name == "PATH") {
             environment.push(("PATH".to_owned(), PATH.to_owned()));
@@ -37,7 +33,29 @@ impl Script {
         let identity = account::find(user.as_deref(), group.as_deref())?;
         arguments.insert(0, path);
         let command = Command { arguments, environment, identity, drains_output: true, ..Command::default() };
-        let ended = run(&command, None, timeout, pending()).await.map_err(|error| error.to_string())?;
+        run(&command, None, timeout, cancelled).await.map_err(|error| error.to_string())
+    }
+
+    /// Runs it until it ends or is `cancelled`, and returns its exit status. Its output is dropped, because it may hold credentials.
+    ///
+    /// # Errors
+    /// Why it has no exit status.
+    pub async fn status(self, cancelled: impl Future<Output = ()>) -> Result<i32, String> {
+        let timeout = self.timeout;
+        match self.execute(cancelled).await?.end {
+            End::Exit(Exit::Exited(status)) => Ok(status),
+            End::Exit(exit) => Err(exit.to_string()),
+            End::TimedOut | End::CalledOff => Err(format!("timed out after {} ms", timeout.as_millis())),
+        }
+    }
+
+    /// Runs it. Needs a [`tokio::task::LocalSet`].
+    ///
+    /// # Errors
+    /// How it failed, with the last line of its standard error.
+    pub async fn run(self) -> Result<(), String> {
+        let timeout = self.timeout;
+        let ended = self.execute(pending()).await?;
         let how = match ended.end {
             End::Exit(Exit::Exited(0)) => return Ok(()),
             End::Exit(exit) => exit.to_string(),

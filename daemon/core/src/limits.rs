@@ -13,6 +13,9 @@ pub const DAMPING_MIN_NS: u64 = 10_000_000;
 pub const DAMPING_MAX_NS: u64 = 5_000_000_000;
 /// The longest damping of a peer that was down. A long timeout says when a node is lost, and not when it is back.
 pub const REJOIN_DAMPING_MAX_NS: u64 = 400_000_000;
+/// With availability first, a node that was cut off listens for so long before it presumes its peer down, in ns. That covers one
+/// repeated ARP request and [`REJOIN_DAMPING_MAX_NS`].
+pub const LISTEN_NS: u64 = 2_000_000_000;
 /// A flap doubles the damping for this long, in ns.
 pub const FLAP_MEMORY_NS: u64 = 60_000_000_000;
 /// Flaps remembered for each edge: enough to double the shortest damping to the longest.

@@ -259,4 +259,12 @@ pub enum Mutation {
     RingLossMissed,
     /// Scripts go on waiting for a restart that was refused.
     HoldKept,
+    /// With availability first, a node does not listen after it has booted or got its carrier back.
+    PresumedAtOnce,
+    /// With availability first, a node that boots alone waits for its peer.
+    LoneBootWaits,
+    /// An address is claimed at the provider without the supervisor's permission.
+    ClaimedWithoutLease,
+    /// A claim that has held once is not checked again.
+    ClaimUnchecked,
 }

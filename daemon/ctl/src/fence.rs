@@ -126,7 +126,8 @@ fn confirm(cluster: &Cluster<'_>, node: &str, is_off: bool) -> Result<(), Failur
     if is_off {
         let is_short = cluster.client()?.state(None).is_ok_and(|state| state.standing == SHORT_OF_VOTES);
         let recovery = if is_short {
-            "Once all absent nodes are confirmed, the cluster continues without them, as after `ringbeat cluster recover`.\n"
+            "Once all absent nodes are confirmed, the cluster continues without them, as after `ringbeat cluster recover`.\n\
+             Configuration changes that only they stored are discarded.\n"
         } else {
             ""
         };

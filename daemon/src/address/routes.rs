@@ -1,72 +1,156 @@
-//! The netlink calls for the routes of floating IPs.
+//! The netlink calls for the routes, rules and virtual MAC addresses of floating IPs.
 //!
 //! Routes are added and deleted with Ringbeat's protocol number, so the kernel never deletes an equal route of the host.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState};
 use netlink_packet_route::route::{
     RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use ringbeat_core::policy::desired::{Route, RouteKind};
+use ringbeat_core::node::floating::RoutingEntry;
+use ringbeat_core::policy::desired::{Route, RouteKind, RoutingRule};
 
 use crate::netlink::{Netlink, NetlinkError};
 use crate::sys::socket::interface_index;
 
 /// `ip route` shows it as `proto 114`. Addresses are marked with the same number.
 const PROTOCOL: u8 = 0x72;
+/// A list of the IPv6 routes is used for so long.
+const LIST_AGE: Duration = Duration::from_secs(5);
 
 /// Adds and deletes routes.
 #[derive(Default)]
 pub(super) struct RouteWriter {
-    /// Routes whose failure was logged.
-    failing: BTreeSet<Route>,
+    listed: Option<(Instant, Vec<RouteMessage>)>,
 }
 
 impl RouteWriter {
-    /// Adds the missing routes of an address, in their order. A failure is logged once.
-    pub(super) fn add(&mut self, address: IpAddr, routes: &[(Route, String)], netlink: &mut Netlink) {
-        for (route, text) in routes {
-            match change(route, true, netlink) {
-                Ok(()) => drop(self.failing.remove(route)),
-                Err(error) if self.failing.insert(route.clone()) => {
-                    tracing::warn!(%address, route = text, error, "cannot add a route; retrying every second");
-                }
-                Err(_) => {}
+    /// Adds the missing entries of an address, in their order. Returns the first failure.
+    pub(super) fn add(
+        &mut self,
+        entries: &[(RoutingEntry, String)],
+        netlink: &mut Netlink,
+    ) -> Option<String> {
+        let mut failure = None;
+        for (entry, text) in entries {
+            match change(entry, true, netlink) {
+                Ok(is_new) => drop(self.listed.take_if(|_| is_new)),
+                Err(error) => drop(failure.get_or_insert_with(|| format!("cannot add {text}: {error}"))),
             }
         }
+        failure
     }
 
-    /// Returns whether the route is gone.
-    pub(super) fn delete(&mut self, route: &Route, netlink: &mut Netlink) -> bool {
-        self.failing.remove(route);
-        change(route, false, netlink)
-            .inspect_err(|error| tracing::warn!(?route, error, "cannot delete a route"))
+    /// Finds an IPv6 route that the kernel has dropped as a duplicate of one of the host's, or has merged into that.
+    pub(super) fn verify(&mut self, entries: &[(RoutingEntry, String)]) -> Option<String> {
+        self.listed.take_if(|(at, _)| at.elapsed() > LIST_AGE);
+        entries.iter().find_map(|(entry, text)| match entry {
+            RoutingEntry::Route(route) if route.destination.is_ipv6() => {
+                if self.listed.is_none() {
+                    self.listed = Some((Instant::now(), Netlink::ipv6_routes(PROTOCOL.into()).ok()?));
+                }
+                let wanted = message_of(route, None);
+                let is_there = self.listed.as_ref()?.1.iter().any(|found| is_same(&wanted, found));
+                (!is_there).then(|| format!("{text} collides with another route; give it its own `metric`"))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns whether the entry is gone.
+    pub(super) fn delete(&mut self, entry: &RoutingEntry, netlink: &mut Netlink) -> bool {
+        self.listed = None;
+        change(entry, false, netlink)
+            .inspect_err(|error| tracing::warn!(?entry, error, "cannot delete a route"))
             .is_ok()
     }
 }
 
-/// Adds or deletes a route. It is no error if that has been done already.
-fn change(route: &Route, is_added: bool, netlink: &mut Netlink) -> Result<(), String> {
-    let ifindex = match route.interface.as_deref().map(interface_index).transpose() {
+/// Gateways are not compared, because the kernel lists several routes to one destination as one.
+fn is_same(wanted: &RouteMessage, found: &RouteMessage) -> bool {
+    use RouteAttribute::{Destination, PrefSource, Priority, Table};
+    let mut compared = wanted
+        .attributes
+        .iter()
+        .filter(|it| matches!(it, Table(_) | Destination(_) | PrefSource(_) | Priority(1..)));
+    wanted.header.destination_prefix_length == found.header.destination_prefix_length
+        && compared.all(|it| found.attributes.contains(it))
+}
+
+/// Adds or deletes an entry. Returns false if that had been done already.
+fn change(entry: &RoutingEntry, is_added: bool, netlink: &mut Netlink) -> Result<bool, String> {
+    use RouteNetlinkMessage::{DelNeighbour, DelRoute, DelRule, NewNeighbour, NewRoute, NewRule};
+    let interface = match entry {
+        RoutingEntry::Mac(interface, _) => Some(interface.as_str()),
+        RoutingEntry::Route(route) => route.interface.as_deref(),
+        RoutingEntry::Rule(_) => None,
+    };
+    let ifindex = match interface.map(interface_index).transpose() {
         Ok(ifindex) => ifindex,
         Err(error) if is_added => return Err(error.to_string()),
         // Routes disappear with their interface.
-        Err(_) => return Ok(()),
+        Err(_) => return Ok(false),
     };
-    let message = message_of(route, ifindex);
-    let (request, flags, done_already) = if is_added {
-        (RouteNetlinkMessage::NewRoute(message), NLM_F_ACK | NLM_F_CREATE, libc::EEXIST)
-    } else {
-        (RouteNetlinkMessage::DelRoute(message), NLM_F_ACK, libc::ESRCH)
+    let exclusive = NLM_F_CREATE | NLM_F_EXCL;
+    let (request, flags, done_already) = match (entry, is_added) {
+        (RoutingEntry::Mac(_, mac), true) => {
+            (NewNeighbour(mac_message(*mac, ifindex)), exclusive, libc::EEXIST)
+        }
+        (RoutingEntry::Mac(_, mac), false) => (DelNeighbour(mac_message(*mac, ifindex)), 0, libc::ENOENT),
+        (RoutingEntry::Route(route), true) => {
+            (NewRoute(message_of(route, ifindex)), NLM_F_CREATE, libc::EEXIST)
+        }
+        (RoutingEntry::Route(route), false) => (DelRoute(message_of(route, ifindex)), 0, libc::ESRCH),
+        (RoutingEntry::Rule(rule), true) => (NewRule(rule_message(rule)), exclusive, libc::EEXIST),
+        (RoutingEntry::Rule(rule), false) => (DelRule(rule_message(rule)), 0, libc::ENOENT),
     };
     netlink.pace();
-    match netlink.exchange(request, flags, |_| Ok(())) {
-        Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(done_already) => Ok(()),
-        result => result.map(drop).map_err(|error| error.to_string()),
+    match netlink.exchange(request, NLM_F_ACK | flags, |_| Ok(())) {
+        Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(done_already) => Ok(false),
+        result => result.map(|_| true).map_err(|error| error.to_string()),
     }
+}
+
+/// As `bridge fdb add MAC dev INTERFACE self`, which sets the NIC's unicast filter.
+fn mac_message(mac: [u8; 6], ifindex: Option<u32>) -> NeighbourMessage {
+    let mut message = NeighbourMessage::default();
+    let header = &mut message.header;
+    (header.family, header.ifindex) = (AddressFamily::Bridge, ifindex.unwrap_or(0));
+    (header.state, header.flags) = (NeighbourState::Permanent, NeighbourFlags::Own);
+    message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
+    message
+}
+
+fn rule_message(rule: &RoutingRule) -> RuleMessage {
+    let mut message = RuleMessage::default();
+    let header = &mut message.header;
+    header.family = if rule.is_ipv6 == Some(true) { AddressFamily::Inet6 } else { AddressFamily::Inet };
+    [header.src_len, header.dst_len] =
+        [rule.source, rule.destination].map(|net| net.map_or(0, |it| it.prefix_len()));
+    header.action = match rule.kind {
+        RouteKind::Unicast => RuleAction::ToTable,
+        RouteKind::Blackhole => RuleAction::Blackhole,
+        RouteKind::Unreachable => RuleAction::Unreachable,
+        RouteKind::Prohibit => RuleAction::Prohibit,
+    };
+    header.flags.set(RuleFlags::Invert, rule.is_inverted);
+    let attributes = [
+        Some(RuleAttribute::Protocol(PROTOCOL.into())),
+        Some(RuleAttribute::Priority(rule.priority)),
+        (rule.kind == RouteKind::Unicast).then_some(RuleAttribute::Table(rule.table)),
+        rule.source.map(|it| RuleAttribute::Source(it.addr())),
+        rule.destination.map(|it| RuleAttribute::Destination(it.addr())),
+        rule.incoming.clone().map(RuleAttribute::Iifname),
+        rule.outgoing.clone().map(RuleAttribute::Oifname),
+        rule.mark.map(|(mark, _)| RuleAttribute::FwMark(mark)),
+        rule.mark.map(|(_, mask)| RuleAttribute::FwMask(mask)),
+    ];
+    message.attributes.extend(attributes.into_iter().flatten());
+    message
 }
 
 fn message_of(route: &Route, ifindex: Option<u32>) -> RouteMessage {

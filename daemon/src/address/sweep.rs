@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use ringbeat_core::node::floating::scope;
+use ringbeat_core::policy::desired::is_link_local;
 
 use super::promotion::remove_alone;
 use crate::netlink::{Found, Netlink, NetlinkError};
@@ -35,8 +37,13 @@ impl Sweep {
             IpNet::new(found.address, found.prefix_len)
                 .is_ok_and(|it| self.added.contains(&(it, found.ifindex)))
         };
-        self.gone.contains(&found.address)
+        // The interface of a link-local address may have been renamed.
+        let is_kept = |(address, ifindex): &(IpAddr, u32)| {
+            (scope::plain(*address), *ifindex) == (found.address, found.ifindex)
+        };
+        (names_of(found).iter().any(|it| self.gone.contains(it)) || is_added())
             && !self.kept.contains(&(found.address, found.ifindex))
+            && !(is_link_local(found.address) && self.kept.iter().any(is_kept))
             && (self.interfaces.is_floating(found) || is_added())
     }
 
@@ -46,7 +53,7 @@ impl Sweep {
         if left.is_empty() { Ok(()) } else { Err(left.join("; ")) }
     }
 
-    /// The same, with where and why for each address that is left. An error: the interfaces cannot be listed.
+    /// The same, with where and why for each plain address that is left. An error: the interfaces cannot be listed.
     pub(super) fn remove(&self, netlink: &mut Netlink) -> Result<BTreeMap<IpAddr, String>, String> {
         let list = |netlink: &mut Netlink| {
             let there = netlink.addresses();
@@ -72,6 +79,12 @@ impl Sweep {
         };
         Ok(left.iter().map(|found| (found.address, describe(found))).collect())
     }
+}
+
+/// The names that an address on an interface may have in commands.
+fn names_of(found: &Found) -> [IpAddr; 3] {
+    let interface = is_link_local(found.address).then(|| name_of(found.ifindex));
+    scope::names_on(found.address, &interface.unwrap_or_default())
 }
 
 /// The name of an interface, or its number where it has gone.

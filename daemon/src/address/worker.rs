@@ -5,7 +5,8 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ringbeat_core::node::floating::{Addition, Command, Placement, Presence, Removal, Report, Ticket};
+use ringbeat_core::node::floating::{Addition, Command, Placement, Presence, Removal, Report, Ticket, scope};
+use ringbeat_core::policy::desired::is_link_local;
 use ringbeat_mailbox::{Mailbox, Sender};
 use tokio::io::unix::AsyncFd;
 
@@ -90,7 +91,7 @@ impl<'a> Worker<'a> {
                     let used: BTreeSet<u32> = worker.watched.values().map(|it| it.ifindex).collect();
                     used.into_iter().filter(|it| changes.has(*it)).for_each(|it| reporter.send(Report::LinkChanged(it)));
                 }
-                claim = next_claim(&ears) => worker.report_claim(claim),
+                (claim, ifindex) = next_claim(&ears) => worker.report_claim(claim, ifindex),
             }
         }
     }
@@ -123,7 +124,9 @@ impl<'a> Worker<'a> {
                 }
             }
             Job::Command(Command::AddRoutes(address, routes)) => {
-                self.routes.add(address, &routes, &mut self.netlink)
+                let error =
+                    self.routes.add(&routes, &mut self.netlink).or_else(|| self.routes.verify(&routes));
+                self.reporter.send(Report::Routed(address, error));
             }
             Job::Command(Command::DeleteRoute(route)) => {
                 if !self.routes.delete(&route, &mut self.netlink) {
@@ -164,7 +167,7 @@ impl<'a> Worker<'a> {
     }
 
     fn finish_adding(&mut self, addition: &Addition) {
-        let (address, ifindex) = (addition.placement.address.addr(), addition.placement.ifindex);
+        let (address, ifindex) = (addition.ticket.address, addition.placement.ifindex);
         if addition.is_announced {
             self.announce(address, ifindex, false);
         }
@@ -182,7 +185,9 @@ impl<'a> Worker<'a> {
         {
             tracing::warn!(%address, %error, "cannot listen for address conflicts");
         }
-        self.routes.add(address, &addition.routes, &mut self.netlink);
+        if let error @ Some(_) = self.routes.add(&addition.routes, &mut self.netlink) {
+            self.reporter.send(Report::Routed(address, error));
+        }
     }
 
     fn remove(&mut self, removals: &[Removal]) {
@@ -192,14 +197,15 @@ impl<'a> Worker<'a> {
         let sweep = Sweep { gone, kept: BTreeSet::new(), added, interfaces: self.interfaces.clone() };
         let left = sweep.remove(&mut self.netlink);
         let results = removals.iter().map(|Removal { ticket, .. }| {
-            let why = left.as_ref().map_or_else(Some, |left| left.get(&ticket.address));
+            let why = left.as_ref().map_or_else(Some, |left| left.get(&scope::plain(ticket.address)));
             (*ticket, why.cloned().map_or(Ok(()), Err))
         });
         self.reporter.send(Report::Removed { results: results.collect(), stamp_ns: boot_ns() });
     }
 
     /// The loopback interface has no neighbours.
-    fn announce(&mut self, address: IpAddr, ifindex: u32, has_probe: bool) {
+    fn announce(&mut self, scoped: IpAddr, ifindex: u32, has_probe: bool) {
+        let address = scope::plain(scoped);
         if ifindex == LOOPBACK {
             return self.resets.announced(address, ifindex);
         }
@@ -209,7 +215,7 @@ impl<'a> Worker<'a> {
             self.resets.announced(address, ifindex);
         }
         if sent.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
-            self.reporter.send(Report::Congested(address));
+            self.reporter.send(Report::Congested(scoped));
         } else if has_probe {
             sent = sent.and(self.lines.probe(address, ifindex));
         }
@@ -250,15 +256,24 @@ impl<'a> Worker<'a> {
     }
 
     /// The sockets that receive claims to the watched addresses.
-    fn ears(&self) -> Vec<Arc<AsyncFd<Ear>>> {
+    fn ears(&self) -> Vec<(Arc<AsyncFd<Ear>>, u32)> {
         let lines: BTreeMap<_, _> =
             self.watched.iter().map(|(address, it)| ((it.ifindex, address.is_ipv6()), *address)).collect();
-        let ears = lines.into_iter().filter_map(|((ifindex, _), address)| self.lines.ear(address, ifindex));
-        ears.cloned().collect()
+        let ears = lines.into_iter().filter_map(|((ifindex, _), address)| {
+            Some((Arc::clone(self.lines.ear(address, ifindex)?), ifindex))
+        });
+        ears.collect()
     }
 
-    fn report_claim(&mut self, Claim { address, mac }: Claim) {
-        let Some(watched) = self.watched.get_mut(&address).filter(|it| it.claims < CLAIMS_MAX) else {
+    fn report_claim(&mut self, Claim { address, mac }: Claim, ifindex: u32) {
+        let found = if is_link_local(address) {
+            self.watched
+                .iter_mut()
+                .find(|(name, it)| scope::plain(**name) == address && it.ifindex == ifindex)
+        } else {
+            self.watched.range_mut(address..=address).next()
+        };
+        let Some((&address, watched)) = found.filter(|(_, it)| it.claims < CLAIMS_MAX) else {
             return;
         };
         // Linux answers ARP for an address on each of its interfaces in that network.
@@ -276,15 +291,14 @@ async fn next_changes(notes: Option<&Notes>) -> LinkChanges {
     }
 }
 
-async fn next_claim(ears: &[Arc<AsyncFd<Ear>>]) -> Claim {
+async fn next_claim(ears: &[(Arc<AsyncFd<Ear>>, u32)]) -> (Claim, u32) {
     let mut waiting = tokio::task::JoinSet::new();
-    for ear in ears {
-        let ear = Arc::clone(ear);
+    for (ear, ifindex) in ears.iter().cloned() {
         waiting.spawn(async move {
             loop {
                 let Ok(mut ready) = ear.readable().await else { std::future::pending().await };
                 if let Ok(Ok(Some(claim))) = ready.try_io(|ear| ear.get_ref().hear()) {
-                    return claim;
+                    return (claim, ifindex);
                 }
             }
         });

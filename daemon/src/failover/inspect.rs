@@ -182,6 +182,7 @@ impl Inspector {
 
 /// The state that somebody wants, or what of it this build does not know.
 fn read(subject: &str) -> Result<Desired, Finding> {
+    let subject = subject.strip_prefix(ringbeat_admin::inspection::NEEDS_RELEASE_0_3).unwrap_or(subject);
     let subject = subject.strip_prefix(ringbeat_control::NEEDS_OPTIONAL_INTERFACE).unwrap_or(subject);
     parse(subject).map_err(|error| Finding {
         is_error: true,

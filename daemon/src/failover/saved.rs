@@ -30,6 +30,8 @@ struct GracefulRestart {
     until_ns: u64,
     store: StoreRole,
     failover: SavedState,
+    #[serde(default)]
+    may_presume: bool,
 }
 
 /// The files.
@@ -50,10 +52,15 @@ impl RestartFiles {
         if graceful.take_if(|it| boot_ns() >= it.until_ns).is_some() {
             running.attributes.clear();
         }
-        let (store, failover) =
-            graceful.filter(|it| it.incarnation == incarnation).map(|it| (it.store, it.failover)).unzip();
-        let state =
-            RestartState { running, checks: parse_checks(&checks.text()).unwrap_or_default(), failover };
+        graceful.take_if(|it| it.incarnation != incarnation);
+        let may_presume = graceful.as_ref().is_some_and(|it| it.may_presume);
+        let (store, failover) = graceful.map(|it| (it.store, it.failover)).unzip();
+        let state = RestartState {
+            running,
+            checks: parse_checks(&checks.text()).unwrap_or_default(),
+            failover,
+            may_presume,
+        };
         checks.remove();
         (Self { restart, checks, incarnation }, state, store.unwrap_or_default())
     }
@@ -76,7 +83,7 @@ impl RestartFiles {
     /// The daemon exits for a graceful restart that ends at `until_ns`.
     pub(super) fn save(
         &self,
-        RestartState { running, checks, failover }: RestartState,
+        RestartState { running, checks, failover, may_presume }: RestartState,
         store: StoreRole,
         until_ns: u64,
     ) {
@@ -86,6 +93,7 @@ impl RestartFiles {
             until_ns,
             store,
             failover,
+            may_presume,
         });
         self.write(&Content { running, graceful });
     }
@@ -126,7 +134,7 @@ mod tests {
             state.checks.attributes.insert("pingd".to_owned(), "3".to_owned());
             state.checks.notified.insert("ip".to_owned(), NotifyState::Master);
             take().0.save(state, StoreRole::default(), until_ns);
-            let RestartState { running, checks, failover } = take().1;
+            let RestartState { running, checks, failover, .. } = take().1;
             let sizes = [
                 running.attributes.len(),
                 checks.attributes.len(),

@@ -1,10 +1,10 @@
-//! The thread that runs `[[track]]` checks and `[[notify]]` scripts. It exists only once there is one.
+//! The thread that runs `[[track]]` checks, `[[notify]]` scripts and the commands for providers. It exists only once there is one.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use ringbeat_core::node::controller::CheckResult;
+use ringbeat_core::node::controller::{CheckResult, ClaimResult, ClaimRun};
 use ringbeat_core::policy::desired::{NotifyScript, NotifyState, STATE_PLACEHOLDER, Track};
 use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
 use tokio::sync::watch;
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::carrier;
 use crate::messages::{FailoverDoor, FailoverMessage};
+use crate::sys::clock::boot_ns;
 use ringbeat_agents::Script;
 
 enum Job {
@@ -22,6 +23,7 @@ enum Job {
         track: Track,
         cancelled: watch::Receiver<()>,
     },
+    Claim(ClaimRun, watch::Receiver<()>),
     Notify {
         resource: String,
         script: Script,
@@ -32,24 +34,38 @@ enum Job {
 pub(super) struct Scripts {
     door: FailoverDoor,
     thread: Option<Sender<Job>>,
-    tracks: BTreeMap<u64, watch::Sender<()>>,
+    /// The tracks and claims that can be cancelled.
+    running: BTreeMap<u64, watch::Sender<()>>,
 }
 
 impl Scripts {
     pub(super) const fn new(door: FailoverDoor) -> Self {
-        Self { door, thread: None, tracks: BTreeMap::new() }
+        Self { door, thread: None, running: BTreeMap::new() }
     }
 
     /// Answers with [`FailoverMessage::Tracked`] after each run.
     pub(super) fn start_track(&mut self, id: u64, track: Track) {
         let (cancel, cancelled) = watch::channel(());
-        self.tracks.insert(id, cancel);
+        self.running.insert(id, cancel);
         self.send(Job::Track { id, track, cancelled });
     }
 
-    /// Returns whether `id` was a track's.
-    pub(super) fn stop_track(&mut self, id: u64) -> bool {
-        self.tracks.remove(&id).is_some()
+    /// Answers with [`FailoverMessage::Claimed`].
+    pub(super) fn claim(&mut self, run: ClaimRun) {
+        let (id, (cancel, cancelled)) = (run.id, watch::channel(()));
+        self.running.insert(id, cancel);
+        self.send(Job::Claim(run, cancelled));
+        if self.thread.is_none() {
+            self.door.tell(FailoverMessage::Claimed {
+                id,
+                result: ClaimResult::Failed("cannot start a thread".to_owned()),
+            });
+        }
+    }
+
+    /// Returns whether `id` was that of a track or a claim.
+    pub(super) fn stop(&mut self, id: u64) -> bool {
+        self.running.remove(&id).is_some()
     }
 
     /// Answers with [`FailoverMessage::ScriptEnded`].
@@ -89,6 +105,7 @@ fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
                 Job::Track { id, track, cancelled } => {
                     spawn_local(repeat(id, track, cancelled, door.clone()))
                 }
+                Job::Claim(run, cancelled) => spawn_local(claim(run, cancelled, door.clone())),
                 Job::Notify { resource, script } => spawn_local(notify(resource, script, door.clone())),
             };
         }
@@ -104,6 +121,24 @@ async fn notify(resource: String, script: Script, door: FailoverDoor) {
         tracing::warn!(resource, path, "the notify script failed: {error}");
     }
     door.tell(FailoverMessage::ScriptEnded { resource });
+}
+
+async fn claim(run: ClaimRun, mut cancelled: watch::Receiver<()>, door: FailoverDoor) {
+    let result = if run.begin_by_ns.is_some_and(|by_ns| boot_ns() > by_ns) || cancelled.has_changed().is_err()
+    {
+        ClaimResult::Expired
+    } else {
+        let environment = vec![
+            ("RINGBEAT_ADDRESS".to_owned(), run.address.to_string()),
+            ("RINGBEAT_NODE".to_owned(), run.node),
+        ];
+        let script = Script { environment, ..script_of(&run.command, None, None, run.timeout_ms) };
+        script
+            .status(async { _ = cancelled.changed().await })
+            .await
+            .map_or_else(ClaimResult::Failed, ClaimResult::Exited)
+    };
+    door.tell(FailoverMessage::Claimed { id: run.id, result });
 }
 
 async fn repeat(id: u64, track: Track, mut cancelled: watch::Receiver<()>, door: FailoverDoor) {

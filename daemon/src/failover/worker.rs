@@ -16,7 +16,8 @@ use ringbeat_core::failover::{Input, Key, Version};
 use ringbeat_core::limits::WITNESS_ENTRIES_MAX;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::{
-    self, Check, Controller, FIRST_DEVICE_ORDER, InheritedAddress, Output, PendingCleanup, StoreCondition,
+    self, Check, ClaimEvent, Controller, FIRST_DEVICE_ORDER, InheritedAddress, Output, PendingCleanup,
+    StoreCondition,
 };
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
@@ -122,8 +123,9 @@ impl Worker {
         let notes: Notes = toml::from_str(Notes::split(&text).1).unwrap_or_default();
         self.controller.recall_failures(&notes, boot_ns());
         // Else it would be given something to do before it hears that again.
-        if let (partial, Some(why)) = reading::read(&text) {
-            self.misread(version_of(last), partial, &why, false);
+        match reading::read(&text) {
+            (partial, Some(why)) => self.misread(version_of(last), partial, &why, false),
+            (desired, None) => self.controller.recall_configuration(version_of(last), desired),
         }
     }
 
@@ -135,8 +137,7 @@ impl Worker {
         // Most changes are of the notes behind them.
         texts.dedup();
         let history: Vec<Desired> = texts.iter().map(|text| reading::in_part(text)).collect();
-        let kept = inherited.iter().filter(|it| self.controller.inherit(it, &history, boot_ns()));
-        kept.map(|it| it.address.addr()).collect()
+        inherited.iter().filter_map(|it| self.controller.inherit(it, &history, boot_ns())).collect()
     }
 
     /// Runs until the main loop has gone.
@@ -223,6 +224,10 @@ impl Worker {
             FailoverMessage::Tracked { id, result } => {
                 self.controller.check_ended(id, result, boot_ns());
             }
+            FailoverMessage::Claimed { id, result } => {
+                self.scripts.stop(id);
+                self.controller.claim_ended(id, result, boot_ns());
+            }
             FailoverMessage::ScriptEnded { resource } => self.controller.script_ended(&resource),
             // Whoever has made the change waits for the disks anyway, and not for this after them.
             FailoverMessage::Pending(entry) => self.reader.begin(entry),
@@ -306,8 +311,25 @@ impl Worker {
                 Output::StartCheck { id, check: Check::Ping(reach) } => {
                     self.runner.agents.order(orders::ping_order(id, &reach))
                 }
-                Output::StopCheck(id) if self.scripts.stop_track(id) => {}
+                Output::StopCheck(id) if self.scripts.stop(id) => {}
                 Output::StopCheck(id) => self.runner.agents.cancel(id),
+                Output::Claim(run) => self.scripts.claim(run),
+                Output::CancelClaim(id) => drop(self.scripts.stop(id)),
+                Output::ClaimEvent { resource, event } => {
+                    self.main.send(MainMessage::Noted {
+                        event: claim_event(event),
+                        resource,
+                        stamp_ns: boot_ns(),
+                    });
+                }
+                Output::Unconfirmed(desired) => {
+                    tracing::warn!(
+                        "availability_first: the peer is not heard, so this node runs the configuration on its own disk"
+                    );
+                    self.runner.outdate();
+                    self.main.send(MainMessage::AddressOptions(AddressOptions::of(&desired)));
+                    self.main.send(MainMessage::Alerts(desired.alerts.clone()));
+                }
                 Output::Draining(until_ns) => self.main.send(MainMessage::BusyUntil(until_ns)),
                 Output::Told(told) => {
                     let exit_code = self.health.note_told(&told, &self.controller, wall_ms());
@@ -455,6 +477,17 @@ impl Worker {
             tracing::error!(%error, "cannot reset this machine through sysrq");
         }
         std::process::abort();
+    }
+}
+
+fn claim_event(event: ClaimEvent) -> Event {
+    let action = "claim".to_owned();
+    match event {
+        ClaimEvent::Pending(why) => {
+            Event::Ordered { action, target: None, reason: format!("{why}; not serving until it is claimed") }
+        }
+        ClaimEvent::Held => Event::Done { action },
+        ClaimEvent::Failed(reason) => Event::ResourceFailed { action: Some(action), reason, exit_code: None },
     }
 }
 

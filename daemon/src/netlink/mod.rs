@@ -7,7 +7,7 @@ mod subscription;
 
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,7 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, CacheInfo,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
+use netlink_packet_route::route::{RouteMessage, RouteProtocol};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
@@ -160,6 +161,24 @@ impl Netlink {
         Err(NetlinkError::Unanswered(format!(
             "the addresses changed during each of {DUMPS_MAX} attempts to list them"
         )))
+    }
+
+    /// The IPv6 routes with this protocol. The kernel leaves out the others, of which a router may have a great many.
+    pub fn ipv6_routes(protocol: RouteProtocol) -> Result<Vec<RouteMessage>, NetlinkError> {
+        let (mut netlink, mut request, mut found) = (Self::open()?, RouteMessage::default(), Vec::new());
+        netlink
+            .socket
+            .iter()
+            .try_for_each(|it| crate::sys::socket::filter_dumps(it.as_fd()))
+            .map_err(NetlinkError::Gone)?;
+        (request.header.address_family, request.header.protocol) = (AddressFamily::Inet6, protocol);
+        netlink.exchange(RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP, |bytes| {
+            if let RouteNetlinkMessage::NewRoute(route) = read(bytes)? {
+                found.push(route);
+            }
+            Ok(())
+        })?;
+        Ok(found)
     }
 
     /// Puts a marked address on an interface. One that is there already is updated if `replaces`, and else refused with EEXIST.

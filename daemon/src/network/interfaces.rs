@@ -1,6 +1,6 @@
 //! A snapshot of this machine's interfaces and addresses, and the searches in it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_DUMP, NlasIterator};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::LinkMessage;
+use ringbeat_core::node::floating::scope;
 
 use crate::netlink::{Found, Netlink, NetlinkError};
 
@@ -47,7 +48,7 @@ pub struct Interfaces {
     /// Each address with its prefix, and the index of its interface.
     pub(super) addresses: Vec<(IpNet, u32)>,
     /// Those without Ringbeat's mark.
-    pub(super) unmarked: BTreeMap<IpAddr, u32>,
+    pub(super) unmarked: BTreeSet<(IpAddr, u32)>,
 }
 
 impl Interfaces {
@@ -87,7 +88,8 @@ impl Interfaces {
 
     /// The host's own addresses on interfaces by which packets leave, each with the interface's name.
     pub fn own_networks(&self) -> Vec<(IpNet, String)> {
-        let own = self.addresses.iter().filter(|(net, _)| self.unmarked.contains_key(&net.addr()));
+        let own =
+            self.addresses.iter().filter(|(net, ifindex)| self.unmarked.contains(&(net.addr(), *ifindex)));
         let own = own.filter_map(|(net, ifindex)| Some((*net, self.by_index(*ifindex)?)));
         own.filter(|(_, interface)| !interface.is_local).map(|(net, it)| (net, it.name.clone())).collect()
     }
@@ -175,9 +177,34 @@ impl InterfaceTable {
     /// # Errors
     /// An interface has it, and Ringbeat has not added it.
     pub fn check_free(&self, address: IpAddr) -> Result<(), String> {
+        self.check_free_of(address, |_| true)
+    }
+
+    /// The same for a resource: see [`Host::check_free_on`](ringbeat_core::node::floating::Host::check_free_on).
+    ///
+    /// # Errors
+    /// As above.
+    pub fn check_free_on(&self, address: IpAddr, interface: &str) -> Result<(), String> {
+        let plain = scope::plain(address);
+        self.check_free_of(plain, |it| {
+            let is_apart =
+                if it.is_local { interface != "lo" } else { plain != address && !interface.is_empty() };
+            it.name == interface || !is_apart
+        })
+    }
+
+    /// Whether the host has the address as its own on a loopback or dummy interface.
+    pub fn is_on_loopback(&self, address: IpAddr) -> bool {
+        self.check_free_of(address, |it| it.is_local).is_err()
+    }
+
+    fn check_free_of(&self, address: IpAddr, counts: impl Fn(&Interface) -> bool) -> Result<(), String> {
         let interfaces = self.0.load();
-        let ifindex = interfaces.unmarked.get(&address).filter(|_| !self.is_adopted(address));
-        match ifindex.and_then(|ifindex| interfaces.by_index(*ifindex)) {
+        let own = interfaces
+            .unmarked
+            .range((address, 0)..=(address, u32::MAX))
+            .filter(|_| !self.is_adopted(address));
+        match own.filter_map(|(_, ifindex)| interfaces.by_index(*ifindex)).find(|it| counts(it)) {
             Some(Interface { name, .. }) => {
                 Err(format!("address conflict: {address} is this node's own address on {name}"))
             }
@@ -197,7 +224,7 @@ impl InterfaceTable {
     pub fn choose(&self, configured: Option<&str>, address: IpAddr) -> Result<String, String> {
         match configured.filter(|name| !name.is_empty()) {
             Some(name) => Ok(name.to_owned()),
-            None => self.0.load().for_address(address).map(str::to_owned),
+            None => self.0.load().for_address(scope::plain(address)).map(str::to_owned),
         }
     }
 }

@@ -10,6 +10,8 @@ use std::net::IpAddr;
 use aya::maps::{HashMap, MapData, MapError};
 use ringbeat_common::limits::{DESIRED_FIRST_MAX, SERVICE_GATE};
 use ringbeat_common::maps::{AddressKey, Desired};
+use ringbeat_core::node::floating::scope;
+use ringbeat_core::policy::desired::is_link_local;
 
 use super::gates::key_of;
 use super::pins::{Pins, address_of};
@@ -39,6 +41,33 @@ impl DesiredAddresses {
 
     /// Points an address at a gate. Its last octet has been named.
     pub(super) fn point(&mut self, address: IpAddr, desired: Desired) -> Result<(), MapError> {
+        self.set(address, Some(desired))
+    }
+
+    /// Forgets an address that is on no interface any more.
+    pub(super) fn forget(&mut self, address: IpAddr) -> Result<(), MapError> {
+        self.set(address, None)
+    }
+
+    /// The entry of a plain link-local address follows those of its scoped ones.
+    fn set(&mut self, address: IpAddr, entry: Option<Desired>) -> Result<(), MapError> {
+        let plain = scope::plain(address);
+        if plain != address {
+            self.write(address, entry)?;
+        }
+        self.write(plain, self.shared_entry(plain).or(entry))
+    }
+
+    fn shared_entry(&self, plain: IpAddr) -> Option<Desired> {
+        let all = is_link_local(plain)
+            .then_some(&self.there)?
+            .iter()
+            .map(|(key, entry)| (address_of(*key), *entry));
+        scope::shared_entry(all.filter(|(it, _)| *it != plain && scope::plain(*it) == plain).map(|it| it.1))
+    }
+
+    fn write(&mut self, address: IpAddr, entry: Option<Desired>) -> Result<(), MapError> {
+        let Some(desired) = entry else { return self.remove(address) };
         let key = key_of(address);
         let is_in_more = match self.there.get(&key) {
             Some(there) if *there == desired => return Ok(()),
@@ -56,8 +85,7 @@ impl DesiredAddresses {
         Ok(())
     }
 
-    /// Forgets an address that is on no interface any more.
-    pub(super) fn forget(&mut self, address: IpAddr) -> Result<(), MapError> {
+    fn remove(&mut self, address: IpAddr) -> Result<(), MapError> {
         let key = key_of(address);
         if self.in_more.contains(&key) {
             self.more.remove(&key)?;
@@ -80,9 +108,10 @@ impl DesiredAddresses {
         self.there.keys().copied().map(address_of).collect()
     }
 
-    /// All addresses, each with its entry.
+    /// All addresses, each with its entry, except those that only follow scoped ones.
     pub fn entries(&self) -> Vec<(IpAddr, Desired)> {
-        self.there.iter().map(|(key, desired)| (address_of(*key), *desired)).collect()
+        let all = self.there.iter().map(|(key, desired)| (address_of(*key), *desired));
+        all.filter(|(address, _)| self.shared_entry(*address).is_none()).collect()
     }
 
     /// Those that this node holds, or its former daemon held, each with its place.

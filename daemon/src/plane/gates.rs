@@ -21,6 +21,7 @@ use super::features::{Feature, KernelSupport};
 use super::lease::{LeaseCells, LeaseMemory};
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, Loaded, chain};
 use super::logs::GateLogs;
+use super::macs::MacTable;
 use super::pins::{GATE_CGROUP, MARKED, Pins};
 use crate::carrier::LOOPBACK;
 use crate::sys::bpf::Hook;
@@ -76,6 +77,8 @@ pub struct KernelGates {
     logs: GateLogs,
     addresses: HashMap<MapData, AddressKey, u64>,
     desired: DesiredAddresses,
+    /// The virtual MAC addresses.
+    pub macs: MacTable,
     /// The keys in `addresses`, as this daemon has named them.
     own_addresses: Vec<AddressKey>,
     programs: Result<Arc<GatePrograms>, String>,
@@ -125,6 +128,9 @@ impl KernelGates {
             },
             addresses: HashMap::try_from(loaded.take("ADDRESSES")?).map_err(map_error("ADDRESSES"))?,
             desired: DesiredAddresses::new(first, more, pins).map_err(map_error("DESIRED"))?,
+            macs: HashMap::try_from(loaded.take("MACS")?)
+                .and_then(MacTable::new)
+                .map_err(map_error("MACS"))?,
             own_addresses: Vec::new(),
             programs,
             gated: (Vec::new(), 0),

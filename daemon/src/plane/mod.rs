@@ -18,6 +18,7 @@ pub mod link_set;
 pub mod link_table;
 pub mod load;
 pub mod logs;
+mod macs;
 pub mod others;
 pub mod pins;
 pub mod probe;

@@ -16,7 +16,7 @@ use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use ringbeat_agents::Former;
 use ringbeat_common::limits::{
     DESIRED_FIRST_MAX, DESIRED_MORE_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX,
-    SLOTS_MAX,
+    SLOTS_MAX, VIRTUAL_MACS_MAX,
 };
 use ringbeat_common::maps::{
     ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick,
@@ -45,7 +45,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 20] = [
+const LAYOUT: [(&str, usize, usize); 21] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -63,6 +63,7 @@ const LAYOUT: [(&str, usize, usize); 20] = [
     ("ADDRESSES", 8, GATES_MAX),
     ("DESIRED", 8, DESIRED_FIRST_MAX),
     ("DESIRED_MORE", 8, DESIRED_MORE_MAX),
+    ("MACS", size_of::<AddressKey>(), 2 * VIRTUAL_MACS_MAX),
     ("TESTS", size_of::<TestRow>(), TEST_ROWS),
     ("EVENTS", 0, EVENT_RING_BYTES),
     ("ALARM", 16, 1),

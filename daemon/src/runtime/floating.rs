@@ -9,7 +9,9 @@ use ringbeat_common::maps::Desired;
 use ringbeat_config::{Config, NodeAddress, Service, unusable};
 use ringbeat_control::Event;
 use ringbeat_core::failover::has_lease;
-use ringbeat_core::node::floating::{AddressEvent, Attach, ConfiguredAddress, Host, THREAD_EXITED};
+use ringbeat_core::node::floating::{
+    AddressEvent, Attach, ConfiguredAddress, Host, THREAD_EXITED, VirtualMac,
+};
 use ringbeat_core::node::messages::AddressError;
 
 use super::KernelPort;
@@ -139,6 +141,20 @@ impl Host for ThisHost<'_> {
 
     fn check_free(&self, address: IpAddr) -> Result<(), String> {
         self.port.interfaces.check_free(address)
+    }
+
+    fn check_free_on(&self, address: IpAddr, interface: &str) -> Result<(), String> {
+        self.port.interfaces.check_free_on(address, interface)
+    }
+
+    fn is_on_loopback(&self, address: IpAddr) -> bool {
+        self.port.interfaces.is_on_loopback(address)
+    }
+
+    fn set_macs(&mut self, macs: &[VirtualMac]) {
+        if let Ok(Err(error)) = self.kernel.plane.gates_mut().map(|gates| gates.macs.set(macs)) {
+            tracing::error!(%error, "cannot update the virtual MAC addresses; floating IPs use the interface's own");
+        }
     }
 
     fn check_prefix(&self, address: IpNet, interface: &str) -> Result<(), String> {

@@ -93,6 +93,8 @@ pub struct NodeInfo {
     pub incarnation: u64,
     /// Whether it is that of a daemon that handed over.
     pub adopted: bool,
+    /// The previous daemon has handed over that this node may presume its peer down.
+    pub may_presume: bool,
     /// Where the pins are.
     pub pins: Option<Pins>,
     /// Where resources have their cgroups, if there are any.
@@ -188,8 +190,14 @@ impl Runtime {
         let watchdog = WatchdogDevice::new(config);
         let store = threads.ring.state().now().role;
         let recovery = recovery::read(config.cluster().state());
-        let startup =
-            Startup { keys: keys.held(), store, recovery, armed_watchdog: watchdog.left_armed(), handover };
+        let startup = Startup {
+            keys: keys.held(),
+            store,
+            recovery,
+            may_presume: info.may_presume,
+            armed_watchdog: watchdog.left_armed(),
+            handover,
+        };
         let settings = files.supervisor_config(&info, keys.used.cluster_id);
         kernel.addresses = AddressTable::new(config.services());
         let carrier = Subscription::new(GROUP_LINK).inspect_err(

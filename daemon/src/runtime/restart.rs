@@ -77,6 +77,7 @@ impl Runtime {
         let state = self.threads.ring.state().now();
         state.standing == Standing::Short(Short::Votes)
             && state.committed.is_some()
+            && !self.supervisor.membership().has_presumed_peer_down()
             && self.quorum_report().quorate
     }
 

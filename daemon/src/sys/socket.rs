@@ -8,13 +8,22 @@ use socket2::SockAddr;
 
 /// SO_NO_CHECK: UDP over IPv4 without a checksum (RFC 768: zero means none).
 pub fn no_checksum(socket: BorrowedFd<'_>) -> io::Result<()> {
+    enable(socket, libc::SOL_SOCKET, libc::SO_NO_CHECK)
+}
+
+/// Has the kernel filter a netlink dump by the fields of its request.
+pub fn filter_dumps(socket: BorrowedFd<'_>) -> io::Result<()> {
+    enable(socket, libc::SOL_NETLINK, libc::NETLINK_GET_STRICT_CHK)
+}
+
+fn enable(socket: BorrowedFd<'_>, level: libc::c_int, option: libc::c_int) -> io::Result<()> {
     let on: libc::c_int = 1;
     // SAFETY: a valid descriptor and an int of the size that is said.
     let set = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
-            libc::SOL_SOCKET,
-            libc::SO_NO_CHECK,
+            level,
+            option,
             (&raw const on).cast(),
             size_of_val(&on) as libc::socklen_t,
         )

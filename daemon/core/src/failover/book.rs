@@ -18,7 +18,6 @@
 //! counts here. Rules that let fewer be a quorum do so once the lives of the others are over, and whose life is over
 //! has forgotten.
 
-use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_common::view::View;
@@ -407,11 +406,10 @@ impl Book {
             .filter(|(_, it)| it.is_active())
     }
 
-    /// Another member than this one may hold an address, under whatever name.
-    pub(super) fn is_held_beside(&self, own: u8, address: IpAddr) -> bool {
-        let others = self.nodes.iter().filter(|(slot, _)| **slot != own && self.view.has(**slot));
-        let mut records = others.flat_map(|(_, node)| node.records.values());
-        records.any(|record| record.is_active() && record.addresses.contains(&address))
+    /// What the other members than this one may run.
+    pub(super) fn active_beside(&self, own: u8) -> impl Iterator<Item = (&Key, &Record)> {
+        let others = self.nodes.iter().filter(move |(slot, _)| **slot != own && self.view.has(**slot));
+        others.flat_map(|(_, node)| &node.records).filter(|(_, record)| record.is_active())
     }
 
     /// An order stands: it may be under way from now on.

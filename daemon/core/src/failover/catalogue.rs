@@ -22,6 +22,11 @@ pub struct Version {
 }
 super::codec::wire_struct!(Version { view, index });
 
+impl Version {
+    /// Stands for the configuration on a node's own disk, which no majority has confirmed. Every committed version is later.
+    pub const UNCONFIRMED: Self = Self { view: View::NONE, index: 1 };
+}
+
 /// One desired state.
 #[derive(Clone, Debug)]
 pub(super) struct Catalogue {
@@ -274,7 +279,9 @@ pub(super) fn digest_of(resource: &Resource, fence: Fence, without: &[String]) -
     digest.add(resource.agent.as_deref().unwrap_or_default().as_bytes());
     // These take effect while the address is held.
     let is_idle = |name: &str| {
-        resource.kind == Some(Kind::Address) && matches!(name, "hot_standby" | "reset_connections")
+        resource.kind == Some(Kind::Address)
+            && (matches!(name, "hot_standby" | "reset_connections" | "conflict_probes")
+                || name.starts_with("claim"))
     };
     for (name, value) in
         resource.parameters.iter().filter(|(name, _)| !without.contains(name) && !is_idle(name))

@@ -38,10 +38,7 @@ fn is_doubled(member: &Member) -> bool {
         member.own.records.iter().filter(|(key, record)| record.is_active() && is_gated(key, record));
     here.any(|(key, record)| {
         // An address is one thing under whatever name.
-        let mut addresses = record.addresses.iter();
-        if member.mutation != Mutation::NameAlone
-            && addresses.any(|address| member.book.is_held_beside(member.config.own, *address))
-        {
+        if member.mutation != Mutation::NameAlone && member.shares_address(key, record) {
             return true;
         }
         if member.book.has_other_shape(member.config.own, key) {

@@ -72,6 +72,7 @@ mod codec;
 mod delivery;
 mod desire;
 mod executor;
+mod failback;
 mod gate;
 pub mod inspection;
 mod interface;
@@ -107,6 +108,7 @@ pub use self::catalogue::{Version, known_as, on_death};
 pub use self::interface::{Act, Config, Input, Output, Peer};
 pub use self::member::Member;
 use self::memory::StatusSource;
+pub(crate) use self::own::ATTRIBUTE_BYTES_MAX;
 pub use self::record::{Ended, Key};
 pub use self::restart::{SavedState, StoredAbsence, StoredReport};
 pub use self::start_note::StartNote;
@@ -132,7 +134,7 @@ enum Timer {
     Recheck,
     /// A lost node has been ended by its watchdog.
     Watchdog,
-    /// A grace period or a takeover delay is over.
+    /// A grace period, a takeover delay or a failback delay is over.
     Grace,
     /// What is to be remembered is written down.
     Remember,
@@ -499,8 +501,13 @@ impl Failover {
         if self.member.own.traits.unread == Version::default() && unread > catalogue.version {
             return;
         }
-        self.watch.watch(&mut self.member, &catalogue, now_ns);
-        self.past.remember(&mut self.member, &catalogue, now_ns);
+        if catalogue.version != Version::UNCONFIRMED {
+            self.watch.watch(&mut self.member, &catalogue, now_ns);
+            self.past.remember(&mut self.member, &catalogue, now_ns);
+        } else if self.member.view.members.count_ones() > 1 {
+            // The peer may have a later configuration. The stores are about to agree on one.
+            return;
+        }
         let source = StatusSource { past: &self.past, absences: &self.absences };
         self.desk.advance(&mut self.member, source, &mut self.takeovers, &catalogue, now_ns);
     }

@@ -29,7 +29,7 @@ mod reload;
 
 /// Attributes of a node that agents may set, and the bytes of one with its name.
 const ATTRIBUTES_MAX: usize = 1024;
-const ATTRIBUTE_BYTES_MAX: usize = 256;
+pub(crate) const ATTRIBUTE_BYTES_MAX: usize = 256;
 
 /// Attributes by which agents say how much they want to be promoted, as `crm_master` writes them.
 const PROMOTION: [&str; 2] = ["master-", "promotion-"];

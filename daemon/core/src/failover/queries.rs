@@ -1,5 +1,6 @@
 //! What the controller may ask about this node and its resources.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use super::catalogue::Version;
 use super::member::Member;
 use super::record::{Key, Record};
 use crate::mutation::Mutation;
-use crate::policy::desired::{Fence, Resource, Role};
+use crate::policy::desired::{Action, Fence, Resource, Role};
 
 impl Member {
     /// Slots and names of the configured nodes that are no witnesses.
@@ -52,9 +53,38 @@ impl Member {
 
     /// Whether another member holds an address that this node has reported, under any name.
     pub fn is_held_elsewhere(&self, key: &Key) -> bool {
-        let mut addresses = self.own.records.get(key).into_iter().flat_map(|record| &record.addresses);
         self.runs_elsewhere(key)
-            || self.book.is_whole() && addresses.any(|it| self.book.is_held_beside(self.config.own, *it))
+            || self.book.is_whole()
+                && self.own.records.get(key).is_some_and(|it| self.shares_address(key, it))
+    }
+
+    /// Whether another member may hold an address of this record on the same link.
+    pub(super) fn shares_address(&self, key: &Key, record: &Record) -> bool {
+        let configured = |key: &Key, record: &Record| {
+            self.catalogue
+                .as_ref()
+                .filter(|it| it.digest(&key.resource) == record.definition)?
+                .resource(&key.resource)
+        };
+        record.addresses.iter().any(|address| {
+            let mut others =
+                self.book.active_beside(self.config.own).filter(|(_, it)| it.addresses.contains(address));
+            others.any(|(other, theirs)| {
+                configured(key, record)
+                    .zip(configured(other, theirs))
+                    .is_none_or(|(one, two)| !one.is_on_other_link(two))
+            })
+        })
+    }
+
+    /// Whether something has started on this node that runs on only one.
+    pub fn is_holder(&self) -> bool {
+        let lone =
+            |key: &Key| self.catalogue.as_ref().map_or(Some(Role::Started), |it| it.lone(&key.resource));
+        self.own
+            .records
+            .iter()
+            .any(|(key, record)| self.is_started(key) && lone(key).is_some_and(|it| record.reaches(it)))
     }
 
     /// The attributes that this node has, and tells the others.
@@ -76,6 +106,20 @@ impl Member {
     /// The resource has started on this node, and has not failed.
     pub fn is_started(&self, key: &Key) -> bool {
         self.own.records.get(key).is_some_and(|record| record.role.is_active() && record.failed.is_none())
+    }
+
+    /// The same for a resource with this address that is not being stopped.
+    pub fn holds(&self, key: &Key, address: IpAddr) -> bool {
+        let has_it = |it: &Record| it.in_flight != Some(Action::Stop) && it.addresses.contains(&address);
+        self.is_started(key) && self.own.records.get(key).is_some_and(has_it)
+    }
+
+    /// Whether another member can run resources: it is no witness, and neither in standby nor in maintenance.
+    pub fn has_other_node(&self) -> bool {
+        let nodes = || self.catalogue.iter().flat_map(|known| &known.desired.nodes);
+        let mut others =
+            self.resource_nodes().filter(|(slot, _)| *slot != self.config.own && self.view.has(*slot));
+        others.any(|(_, name)| !nodes().any(|it| it.name == name && (it.standby || it.maintenance)))
     }
 
     /// What may run on this node.

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::book::News;
 use super::catalogue::Catalogue;
 use super::executor::{fence_failures, who_fences};
+use super::failback::FailbackTimers;
 use super::load::Load;
 use super::member::Member;
 use super::memory::StatusSource;
@@ -145,14 +146,16 @@ pub(super) struct Desk {
     pub(super) once_more: BTreeMap<u8, u32>,
     /// What was told to have no place, and why.
     nowhere: BTreeMap<String, String>,
+    failbacks: FailbackTimers,
 }
 
 impl Desk {
     /// A view begins. What no node can run was told already, if this node has coordinated until now.
     pub(super) fn begin(&mut self, has_coordinated: bool) {
-        let nowhere = std::mem::take(&mut self.nowhere);
-        let nowhere = if has_coordinated { nowhere } else { BTreeMap::new() };
-        *self = Self { nowhere, ..Self::default() };
+        let Self { nowhere, failbacks, .. } = std::mem::take(self);
+        if has_coordinated {
+            (self.nowhere, self.failbacks) = (nowhere, failbacks);
+        }
     }
 
     pub(super) fn plan(&self) -> Option<&Plan> {
@@ -295,7 +298,7 @@ impl Desk {
         let (Some(plan), Some(status)) = (self.plan(), source.status(member, catalogue, now_ns)) else {
             return true;
         };
-        placement_of(plan) != placement_of(&crate::policy::plan(&catalogue.desired, &status))
+        placement_of(plan) != placement_of(&self.failbacks.plan(&catalogue.desired, &status, now_ns))
     }
 
     fn plan_anew(
@@ -307,7 +310,7 @@ impl Desk {
         now_ns: u64,
     ) {
         let Some(status) = source.status(member, catalogue, now_ns) else { return };
-        let plan = crate::policy::plan(&catalogue.desired, &status);
+        let plan = self.failbacks.plan(&catalogue.desired, &status, now_ns);
         (self.is_stale, self.is_outdated) = (false, false);
         takeovers.outdate();
         self.rounds = if plan.is_idle() { 0 } else { self.rounds + 1 };
@@ -319,10 +322,10 @@ impl Desk {
             Timer::Recheck,
             now_ns + 1_000_000_000 * next_change_s(&catalogue.desired, &status, &member.book.losses),
         );
-        match plan.waits.iter().map(|wait| wait.remaining_ms).min() {
-            Some(wait_ms) => {
-                member.timers.set(Timer::Grace, now_ns.saturating_add(wait_ms.saturating_mul(1_000_000)))
-            }
+        let waits =
+            plan.waits.iter().map(|wait| now_ns.saturating_add(wait.remaining_ms.saturating_mul(1_000_000)));
+        match waits.chain(self.failbacks.follow(&plan, now_ns)).min() {
+            Some(at_ns) => member.timers.set(Timer::Grace, at_ns),
             None => member.timers.cancel(Timer::Grace),
         }
         self.tell_plan(member, &plan);
@@ -638,10 +641,8 @@ fn is_alone(transition: &Transition, order: &Order, catalogue: &Catalogue) -> bo
 
 /// In how many seconds something may have to be done because time has passed.
 fn next_change_s(desired: &Desired, status: &Status, losses: &BTreeMap<u8, Losses>) -> u64 {
-    let metas = desired.resources.iter().chain(&desired.templates).map(|found| &found.meta);
-    let metas = metas.chain(desired.groups.iter().map(|found| &found.meta));
-    let metas = metas.chain(desired.clones.iter().map(|found| &found.meta)).chain([&desired.defaults]);
-    let mut timeouts_s: Vec<u64> = metas
+    let mut timeouts_s: Vec<u64> = desired
+        .metas()
         .filter_map(|meta| meta.failure_timeout_ms)
         .map(|timeout_ms| timeout_ms.div_ceil(1000))
         .collect();

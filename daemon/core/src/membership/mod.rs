@@ -134,9 +134,14 @@ pub enum Input {
     /// What this node's store may do without the others.
     Store(StoreRole),
     /// The first input: the store's role, and the last [`Output::Recovery`] that was persisted.
-    Stored(StoreRole, RecoveryMark),
+    /// Last comes whether the previous daemon has handed over [`Input::AvailabilityFirst`].
+    Stored(StoreRole, RecoveryMark, bool),
     /// Whether one of two nodes takes over from a peer that is only silent.
     AvailabilityFirst(bool),
+    /// Whether this node runs a resource that runs on only one node.
+    Holder(bool),
+    /// One of this node's links has its carrier back.
+    LinkUp,
     /// An administrator has confirmed that all other nodes are off.
     Recover {
         /// The members of the view in which that was confirmed.
@@ -490,8 +495,13 @@ impl Membership {
             Input::RingAnswered { slot } => self.ring_check.answered(slot),
             Input::Ended { slot, incarnation } => self.peer_ended(slot, incarnation),
             Input::Store(role) => self.survivor.store = role,
-            Input::Stored(role, recovery) => (self.survivor.store, self.recovery) = (role, recovery),
+            Input::Stored(role, recovery, may_presume) => {
+                (self.survivor.store, self.recovery) = (role, recovery);
+                self.survivor.is_availability_first = may_presume;
+            }
             Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
+            Input::Holder(is_holder) => self.survivor.is_idle = !is_holder,
+            Input::LinkUp => self.listen(now_ns),
             Input::Recover { members } => self.recover(members),
             Input::CancelWait { members } => self.quorum.confirm_absent(members),
             Input::Renew { view } => self.lost.renew(view),
@@ -514,7 +524,7 @@ impl Membership {
         self.look_at_electorate(now_ns);
         self.check_ring(now_ns);
         self.look_around(now_ns);
-        self.look_at_survivors();
+        self.look_at_survivors(now_ns);
         self.decide(now_ns);
         self.tell_quorum();
         self.send(now_ns);
@@ -534,6 +544,7 @@ impl Membership {
             self.settle_ns(),
             self.yield_ns(),
             self.again_ns(),
+            self.survivor.listen_until_ns,
         ];
         let times = times.into_iter().chain(self.lost.again_ns()).chain(self.quorum.next_timeout());
         let times = times.chain(self.ring_check.next_timeout());

@@ -18,6 +18,7 @@ use ringbeat_common::view::View;
 use super::choice::bits;
 use super::electorate::Electorate;
 use super::{Membership, Output, Row};
+use crate::limits::LISTEN_NS;
 use crate::mutation::Mutation;
 use crate::state::StoreRole;
 
@@ -31,6 +32,10 @@ const RANK_SECONDS: u64 = 16;
 pub(super) struct Survivor {
     pub(super) store: StoreRole,
     pub(super) is_availability_first: bool,
+    /// The controller has said that no resource depends on a presumption.
+    pub(super) is_idle: bool,
+    /// It presumes nothing before this time, because it has only just become able to hear.
+    pub(super) listen_until_ns: u64,
     /// The other node's incarnation whose gates are closed for good.
     ended: Option<u64>,
     /// The first epoch of a recovery.
@@ -97,8 +102,21 @@ impl Membership {
         }
     }
 
+    /// A link is back, so the peer's silence may have been this node's fault. A node that serves goes on: on a direct cable the
+    /// carrier also returns when the peer boots.
+    pub(super) fn listen(&mut self, now_ns: u64) {
+        let is_idle = self.survivor.is_idle && self.own_row().holds == 0;
+        if self.survivor.has_presumed && is_idle && self.mutation != Mutation::PresumedAtOnce {
+            // It has nothing to keep, so the peer's gate is to stay open when they meet.
+            self.front = 0;
+        } else if now_ns >= self.survivor.listen_until_ns {
+            return;
+        }
+        self.survivor.listen_until_ns = now_ns + LISTEN_NS + self.config.interval_ns;
+    }
+
     /// Brings the own row and the quorum rule up to date.
-    pub(super) fn look_at_survivors(&mut self) {
+    pub(super) fn look_at_survivors(&mut self, now_ns: u64) {
         let partner = self.partner();
         let presumes = |slot: u8| self.hears >> slot & 1 == 0 || self.survivor.has_presumed;
         let Survivor { store, ended, recovery_epoch, is_availability_first, .. } = self.survivor;
@@ -108,7 +126,8 @@ impl Membership {
             recovery_epoch.is_some() || (store.is_sole || has_outlived) && self.store_votes_here();
         // The latest recovery ranks highest, and a presumption lowest.
         let rank = if is_proven { 1 + store.recovered_s / RANK_SECONDS } else { 0 };
-        let has_presumed = is_availability_first && !is_proven && partner.is_some_and(presumes);
+        let may_presume = is_availability_first && now_ns >= self.survivor.listen_until_ns;
+        let has_presumed = may_presume && !is_proven && partner.is_some_and(presumes);
         let known = self.survivor.known_recoveries.unwrap_or(self.own_row().floor / RECOVERY_EPOCHS);
         self.survivor.known_recoveries = is_proven.then_some(known);
         let stays = !self.is_outranked(rank) && !self.was_removed();
@@ -185,7 +204,7 @@ impl Membership {
         if let Some(slot) = self.partner().filter(|slot| view.has(*slot)) {
             let life = self.announced_lives[usize::from(slot)];
             self.survivor.ended = self.survivor.ended.filter(|ended| *ended == life);
-            self.survivor.has_presumed = false;
+            (self.survivor.has_presumed, self.survivor.listen_until_ns) = (false, 0);
         }
     }
 

@@ -48,6 +48,8 @@ pub enum ToSupervisor {
     Released,
     /// Whether this node, as one of two, may take over from a peer that is only silent.
     AvailabilityFirst(bool),
+    /// With availability first: whether this node runs a resource that runs on only one node.
+    Holder(bool),
     /// An administrator has confirmed that all nodes but these members are off.
     Recover(u64),
     /// The same where these members need no recovery.
@@ -94,6 +96,8 @@ pub enum ToController {
     Address { id: u64, result: Result<AddressState, AddressError> },
     /// An address is no longer on its interface, or the interface is down. It is retried until it is released.
     AddressLost { address: IpNet, why: String },
+    /// Why a route or a rule of an address is not installed; none once all are.
+    RoutingError { address: IpNet, error: Option<String> },
     /// The answer to [`ToSupervisor::Withdraw`], if its view was still installed.
     Withdrawn(View),
     /// These prepared starts have begun. Each gets a [`ToController::Address`].

@@ -17,6 +17,8 @@ pub struct RestartState {
     pub checks: CheckState,
     /// Counts only if the daemon has exited for a graceful restart, because it is outdated by any later input.
     pub failover: Option<SavedState>,
+    /// Counts like `failover`: with availability first, this node may go on without its peer.
+    pub may_presume: bool,
 }
 
 /// What describes the resources that a daemon may leave behind. It is saved whenever it changes.

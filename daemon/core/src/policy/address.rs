@@ -24,6 +24,18 @@ impl Board<'_> {
         })
     }
 
+    /// The other units that may hold the address of `unit` on the same link, and where.
+    fn rivals(&self, unit: UnitId, address: IpAddr) -> impl Iterator<Item = (UnitId, HostId)> + '_ {
+        self.holders(address).filter(move |(other, host)| {
+            let is_as_configured =
+                self.record(*other, *host).is_some_and(|it| it.role.is_active() && it.changed.is_none());
+            let both = self.units[unit].resource.zip(self.units[*other].resource);
+            let is_apart =
+                both.is_some_and(|(one, two)| self.resources[one].is_on_other_link(&self.resources[two]));
+            *other != unit && !(is_as_configured && is_apart)
+        })
+    }
+
     /// The address that a unit is to hold.
     fn address(&self, unit: UnitId) -> Option<IpAddr> {
         self.resources[self.units[unit].resource?].address()
@@ -78,8 +90,8 @@ impl Board<'_> {
                 continue;
             };
             let other = self
-                .holders(address)
-                .find(|(other, host)| *other != unit && !self.lets_go(*other, *host, &courses[*other]));
+                .rivals(unit, address)
+                .find(|(other, host)| !self.lets_go(*other, *host, &courses[*other]));
             if let Some((other, _)) = other {
                 changed |= bar(&mut courses[unit], Some(other), false);
                 courses[unit].is_taken = true;
@@ -111,8 +123,7 @@ impl Drawing<'_, '_> {
             else {
                 continue;
             };
-            let others: Vec<UnitId> =
-                self.board.holders(address).map(|(other, _)| other).filter(|other| *other != unit).collect();
+            let others: Vec<UnitId> = self.board.rivals(unit, address).map(|(other, _)| other).collect();
             for other in others {
                 for stop in self.deeds[other].stops.clone() {
                     for start in self.deeds[unit].starts.clone() {

@@ -147,6 +147,7 @@ pub(super) struct Unit {
     pub(super) failure_timeout_ms: u64,
     pub(super) fence: Fence,
     pub(super) takeover_delay_ms: Option<u64>,
+    pub(super) failback_delay_ms: u64,
     /// It has a takeover delay, or something that must run with it has one.
     pub(super) costly: bool,
     pub(super) multiple: MultipleActive,
@@ -223,6 +224,8 @@ pub(super) enum Cause {
     Location(usize),
     /// A location reads a `[[track]]` that has no result yet.
     PendingTrack,
+    FailbackDelay,
+    NoGateway,
     Health,
     Stickiness,
     Unmanaged,

@@ -240,6 +240,7 @@ impl<'a> Board<'a> {
             failure_timeout_ms: meta.failure_timeout_ms.unwrap_or(0),
             fence: Fence::Required,
             takeover_delay_ms: meta.takeover_delay_ms,
+            failback_delay_ms: meta.failback_delay_ms.unwrap_or(0),
             costly: false,
             multiple: meta.multiple_active.unwrap_or(MultipleActive::StopStart),
             migrates: meta.allow_migrate.unwrap_or(false),

@@ -34,6 +34,7 @@ impl Board<'_> {
             }
         }
         self.apply_discovery();
+        self.apply_gateways();
     }
 
     /// The hosts that a location is about, with their scores. `expand` gives the real name of an attribute.

@@ -176,6 +176,10 @@ impl Board<'_> {
             Cause::NotConfigured => "its agent rejected its configuration".to_string(),
             Cause::GivenUp => "failed, and on_fail is stop".to_string(),
             Cause::Undiscovered => "resource discovery is exclusive to other nodes".to_string(),
+            Cause::FailbackDelay => {
+                "another node is preferred, but failback_delay_ms has not passed".to_string()
+            }
+            Cause::NoGateway => "the node reaches none of the gateways".to_string(),
             Cause::PendingTrack => "a tracked check has no result yet".to_string(),
             Cause::Lock => "locked to a node that was shut down".to_string(),
             Cause::Follows(number) => {

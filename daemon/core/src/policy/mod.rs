@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `board`, `build` | which nodes and resources are there, and what became of them? |
 //! | `grace` | which resources wait for an unreachable node? |
-//! | `criteria` | what speaks for each node? |
+//! | `criteria`, `gateways`, `failback` | what speaks for each node? |
 //! | `bond`, `inherit`, `merge` | what do resources want of one another? |
 //! | `place`, `copies`, `capacity`, `promotion` | where does each go, and in which role? |
 //! | `turn`, `course` | who waits for whom, and can it be done? |
@@ -33,6 +33,8 @@ mod course;
 mod criteria;
 pub mod desired;
 mod explain;
+mod failback;
+mod gateways;
 mod grace;
 mod graph;
 mod inherit;
@@ -56,7 +58,7 @@ use course::Course;
 use desired::Desired;
 pub(crate) use explain::is_wish;
 pub(crate) use grace::REJOIN_MS;
-pub use plan::{Placement, Plan, Step, Task};
+pub use plan::{Failback, Placement, Plan, Step, Task};
 pub use score::Score;
 pub use status::Status;
 use steps::Drawing;
@@ -64,8 +66,13 @@ use turn::Turn;
 
 /// Plans for a desired state without [faults](Desired::check) from what is true now.
 pub fn plan(desired: &Desired, status: &Status) -> Plan {
+    plan_with(desired, status, &|_| false)
+}
+
+/// The same for the coordinator, which knows the failbacks whose delay has passed.
+pub fn plan_with(desired: &Desired, status: &Status, is_due: &dyn Fn(&Failback) -> bool) -> Plan {
     let desired = &*utilization::effective(desired, status);
-    let (mut board, turns, courses) = place(desired, status);
+    let (mut board, turns, courses, failbacks) = place(desired, status, is_due);
     let (steps, broken) = Drawing::new(&board, &courses).finish(&turns);
     for constraint in broken {
         let name = desired.orders.get(constraint).map(|order| order.name.as_str());
@@ -89,6 +96,7 @@ pub fn plan(desired: &Desired, status: &Status) -> Plan {
         locks: board.locks,
         waits: board.waits,
         remarks: board.remarks,
+        failbacks,
     }
 }
 
@@ -96,22 +104,35 @@ pub fn plan(desired: &Desired, status: &Status) -> Plan {
 /// and where they come from. No lines: there is no such resource.
 pub fn explain(desired: &Desired, status: &Status, resource: &str) -> Vec<String> {
     let desired = &*utilization::effective(desired, status);
-    let (board, _, courses) = place(desired, status);
+    let (board, _, courses, _) = place(desired, status, &|_| false);
     board.explain(resource, &courses)
 }
 
-fn place<'a>(desired: &'a Desired, status: &'a Status) -> (Board<'a>, Vec<Turn>, Vec<Course>) {
+fn place<'a>(
+    desired: &'a Desired,
+    status: &'a Status,
+    is_due: &dyn Fn(&Failback) -> bool,
+) -> (Board<'a>, Vec<Turn>, Vec<Course>, Vec<Failback>) {
     // Whether a migration can go on shows only once all are placed. Each further round has one fewer at the least.
-    let mut stranded = Vec::new();
+    let (mut stranded, mut delayed, mut failbacks) = (Vec::new(), Vec::new(), Vec::new());
     loop {
         let mut board = Board::new(desired, status, &stranded);
         board.apply_criteria();
+        delayed.iter().for_each(|unit| board.delay_failback(*unit));
         board.place_all();
+        let count = delayed.len();
+        for (unit, failback) in board.failbacks() {
+            delayed.extend((!is_due(&failback) && !delayed.contains(&unit)).then_some(unit));
+            failbacks.push(failback);
+        }
+        if delayed.len() > count {
+            continue;
+        }
         let turns = board.turns();
         let courses = board.courses(&turns);
         let more = board.stranded(&courses);
         if more.is_empty() {
-            return (board, turns, courses);
+            return (board, turns, courses, failbacks);
         }
         stranded.extend(more);
     }

@@ -30,6 +30,20 @@ pub struct Plan {
     pub waits: Vec<Wait>,
     /// What could not be done as it is wanted, and why.
     pub remarks: Vec<String>,
+    /// The moves to which `failback_delay_ms` applies, whether they are due or not.
+    #[serde(skip)]
+    pub failbacks: Vec<Failback>,
+}
+
+/// A move of a healthy resource to a node that it prefers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Failback {
+    /// The resource.
+    pub resource: String,
+    /// The preferred node.
+    pub node: String,
+    /// Its `failback_delay_ms`.
+    pub delay_ms: u64,
 }
 
 /// A node whose grace period, or the takeover delay of one of its resources, is not over.

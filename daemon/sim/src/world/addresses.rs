@@ -213,6 +213,9 @@ impl World {
         let host = &mut self.upper.machines[usize::from(slot)].host;
         host.outages = if is_up { host.outages.saturating_sub(1) } else { host.outages + 1 };
         let ifindex = host.ifindex;
+        if self.upper.story.has_one_cable {
+            self.tell_main(slot, ringbeat_core::node::supervisor::Input::OwnLink { link: 0, up: is_up });
+        }
         self.tell_addresses(slot, Input::CheckInterfaces);
         self.tell_addresses(slot, Input::Report(Report::LinkChanged(ifindex)));
     }

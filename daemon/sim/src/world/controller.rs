@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use ringbeat_core::failover::{self, Ended, Version};
 use ringbeat_core::fencing::Answer;
-use ringbeat_core::node::controller::{ActionResult, Check, CheckResult, Output, StoreCondition};
+use ringbeat_core::node::controller::{
+    ActionResult, Check, CheckResult, ClaimResult, Output, StoreCondition,
+};
 use ringbeat_core::node::floating::{self, AddressOptions};
 use ringbeat_core::node::messages::{ToController, ToSupervisor};
 use ringbeat_core::node::supervisor;
@@ -50,6 +52,7 @@ pub(crate) enum Job {
         id: u64,
         result: CheckResult,
     },
+    Claimed(u64, ClaimResult),
     /// The notify script of this resource has ended.
     ScriptEnded(String),
     /// A fence device has answered.
@@ -117,6 +120,7 @@ impl World {
             Job::Checked { id, result } => {
                 controller.check_ended(id, result, now_ns);
             }
+            Job::Claimed(id, result) => controller.claim_ended(id, result, now_ns),
             Job::ScriptEnded(resource) => controller.script_ended(&resource),
             Job::Device { id, answer } => controller.device_answered(id, answer, &reason, now_ns),
         }
@@ -196,6 +200,15 @@ impl World {
                 self.after(wait_ns, Event::Above(Happening::Checks { slot, session, id }));
             }
             Output::StopCheck(id) => drop(self.daemon(slot).checks.remove(&id)),
+            Output::Claim(run) => self.call_provider(slot, &run),
+            // The request is on its way all the same.
+            Output::CancelClaim(_) => {}
+            Output::ClaimEvent { resource, event } => {
+                self.note(|| format!("{slot}: claim of {resource}: {event:?}"))
+            }
+            Output::Unconfirmed(desired) => {
+                self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(&desired)))
+            }
             Output::Draining(Some(_)) => self.note(|| format!("{slot} waits for its actions")),
             Output::Draining(None) if self.upper.story.refusal_ns.is_some() => {
                 self.tell_main(slot, supervisor::Input::Stop)

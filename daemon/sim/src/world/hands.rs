@@ -248,8 +248,7 @@ impl World {
             .map(|it| Desired::clone(it))
             .collect();
         let inherited = inherited(&machine.host.entries(), |ifindex| machine.host.interface_name(ifindex));
-        let kept = inherited.iter().filter(|it| controller.inherit(it, &history, now_ns));
-        kept.map(|it| it.address.addr()).collect()
+        inherited.iter().filter_map(|it| controller.inherit(it, &history, now_ns)).collect()
     }
 
     /// The supervisor has admitted an order for an address.

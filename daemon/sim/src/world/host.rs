@@ -7,9 +7,8 @@ use ipnet::IpNet;
 use ringbeat_common::lease::{GATES, Words as _};
 use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_common::maps::Desired as GateEntry;
-use ringbeat_core::node::floating::{self, Attach};
+use ringbeat_core::node::floating::{self, Attach, RoutingEntry, VirtualMac};
 use ringbeat_core::node::messages::AddressError;
-use ringbeat_core::policy::desired::Route;
 
 use super::plan::MS;
 use crate::kernel::Kernel;
@@ -34,14 +33,15 @@ pub(crate) struct Host {
     pub(crate) gated: Option<(u32, u64)>,
     /// Each with whether it has Ringbeat's mark.
     pub(crate) addresses: BTreeMap<IpAddr, bool>,
-    pub(crate) routes: BTreeSet<Route>,
+    pub(crate) routes: BTreeSet<RoutingEntry>,
+    pub(crate) macs: Vec<VirtualMac>,
     pub(crate) table: BTreeMap<IpAddr, GateEntry>,
 }
 
 impl Default for Host {
     fn default() -> Self {
-        let (addresses, routes, table) = Default::default();
-        Self { ifindex: 2, outages: 0, gated: None, addresses, routes, table }
+        let (addresses, routes, macs, table) = Default::default();
+        Self { ifindex: 2, outages: 0, gated: None, addresses, routes, macs, table }
     }
 }
 
@@ -133,6 +133,18 @@ impl floating::Host for HostView<'_> {
 
     fn check_free(&self, _address: IpAddr) -> Result<(), String> {
         Ok(())
+    }
+
+    fn check_free_on(&self, _address: IpAddr, _interface: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn is_on_loopback(&self, _address: IpAddr) -> bool {
+        false
+    }
+
+    fn set_macs(&mut self, macs: &[VirtualMac]) {
+        self.host.macs = macs.to_vec();
     }
 
     fn check_prefix(&self, _address: IpNet, _interface: &str) -> Result<(), String> {

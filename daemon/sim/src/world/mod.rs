@@ -16,6 +16,7 @@ pub(crate) mod node;
 pub(crate) mod plan;
 mod programs;
 pub(crate) mod promises;
+mod provider;
 mod reload;
 pub(crate) mod resources;
 mod service;
@@ -222,6 +223,10 @@ impl World {
 
     /// Runs it to its end: until all is well again, or something is wrong.
     pub(crate) fn run(&mut self) {
+        for (at_ns, slot) in self.upper.story.holders.clone() {
+            self.run_until(BEGIN_NS + at_ns);
+            self.wrong.extend(promises::floating::not_held_by(self, slot));
+        }
         self.run_until(BEGIN_NS + self.plan.trouble_ns);
         if self.upper.story.must_fence && self.upper.met.fenced == 0 {
             self.wrong.push(("fenced_in_time", "the lost node is still waited for".to_owned()));

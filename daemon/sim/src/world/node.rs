@@ -28,7 +28,7 @@ use ringbeat_core::quorum::Voters;
 use ringbeat_core::srp::{Params, Ring};
 use ringbeat_core::state::{self, Replica, StoreRole};
 
-use super::controller::Job;
+use super::controller::{Job, version_of};
 use super::group_log::GroupLog;
 use super::plan::{MS, Plan};
 use super::programs::Programs;
@@ -166,6 +166,7 @@ pub(crate) fn startup() -> Startup {
         keys: Held { used: 1, next: None, former: None },
         store: StoreRole::default(),
         recovery: RecoveryMark::default(),
+        may_presume: false,
         armed_watchdog: None,
         handover: None,
     }
@@ -361,10 +362,11 @@ impl World {
         let mut controller = Controller::new(controller, self.mutation);
         let store_view = replication.replica().last_view();
         controller.recall_absent(StoredAbsence { store_view, report: Some(disk.absent.clone()), off: 0 });
-        if let Some(desired) =
-            machine.record.history.head().and_then(|it| story.read(it)).filter(|_| !is_witness)
+        if let Some(head) = machine.record.history.head().filter(|_| !is_witness)
+            && let Some(desired) = story.read(head)
         {
             controller.recall_failures(&desired.notes, now_ns);
+            controller.recall_configuration(version_of(head), desired);
         }
         let has_table = matches!(found, Found::Pins | Found::Handover);
         let earlier = EarlierLeases { has_table, is_clean: found == Found::Clean, longest_ns: deadline_ns };
@@ -377,6 +379,7 @@ impl World {
             store,
             recovery: disk.recovery,
             armed_watchdog,
+            may_presume: found == Found::Handover && machine.saved.may_presume,
             handover: (found == Found::Handover).then(|| kernel.adopt(now_ns)),
             ..startup()
         };

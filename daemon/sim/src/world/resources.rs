@@ -13,6 +13,7 @@ use super::plan::{MS, Plan};
 use super::promises::agreed_status::Statuses;
 use super::promises::fresh_plan::PlanLog;
 use super::promises::notified::ScriptRun;
+use super::provider::{Provider, ProviderCall};
 use super::story::{Deed, Story, Trap};
 use super::{Event, World, promises};
 use crate::adversaries::state::log::Log;
@@ -49,6 +50,8 @@ pub(crate) enum Happening {
         session: u32,
         resource: String,
     },
+    /// A request reaches the provider.
+    Provider(ProviderCall),
     /// A monitor looks.
     Looks {
         slot: u8,
@@ -134,6 +137,7 @@ pub(crate) struct Upper {
     pub(crate) plans: PlanLog,
     pub(crate) statuses: Statuses,
     pub(crate) scripts: Vec<ScriptRun>,
+    pub(crate) provider: Provider,
     pub(crate) met: Met,
 }
 
@@ -153,6 +157,7 @@ impl Upper {
             plans: PlanLog::default(),
             statuses: Statuses::new(),
             scripts: Vec::new(),
+            provider: Provider::default(),
             met: Met::default(),
             story,
         }
@@ -187,6 +192,7 @@ impl World {
             Happening::First => return self.first_of_all(),
             Happening::Deed(number) => return self.deed(*number),
             Happening::Plugged(slot) => return self.set_carrier(*slot, true),
+            Happening::Provider(call) => return self.answer_call(*call),
             Happening::Apply { version } => return self.apply(*version),
             Happening::GivenUp { slot, session, number } => return self.give_up(*slot, *session, *number),
             Happening::Acted { slot, boot, .. } | Happening::Switched { slot, boot, .. } => {

@@ -181,6 +181,7 @@ impl World {
     /// Once nothing has changed for a while.
     pub(crate) fn look_at_service(&mut self) {
         self.look_at_ring();
+        self.note_holders();
         if self.plan.resources == 0 || !self.has_quorum() {
             return;
         }

@@ -149,6 +149,12 @@ pub(crate) struct Story {
     pub(crate) leaver: Option<u8>,
     /// Some node has to be fenced before the trouble ends.
     pub(crate) must_fence: bool,
+    /// Availability comes first, so two nodes may serve an address.
+    pub(crate) may_split: bool,
+    /// Heartbeats use the cable of the service interface.
+    pub(crate) has_one_cable: bool,
+    /// At each of these times this node, and no other, serves every address resource.
+    pub(crate) holders: Vec<(u64, u8)>,
 }
 
 impl fmt::Display for Story {

@@ -16,7 +16,7 @@ use ringbeat_core::node::controller::place_of;
 /// Probes the network for each address but those of `in_use`, for which a node of the cluster may answer. This takes a while.
 pub(super) fn conflicts(wanted: &Desired, host: &Host, in_use: &BTreeSet<IpAddr>) -> Vec<Finding> {
     let mut by_interface: BTreeMap<u32, BTreeMap<IpAddr, &Resource>> = BTreeMap::new();
-    for resource in &wanted.resources {
+    for resource in wanted.resources.iter().filter(|it| it.has_conflict_probes()) {
         let Some(address) = resource.address().filter(|address| !in_use.contains(address)) else { continue };
         let interface =
             place_of(resource).and_then(|(_, named)| host.interfaces.choose(Some(&named), address));

@@ -40,12 +40,18 @@ fn file(resource: &Resource, host: &Host) -> Option<Finding> {
     match resource.kind? {
         Kind::Address => {
             let (address, named) = place_of(resource).ok()?;
-            if let Err(why) = host.interfaces.check_free(address.addr()) {
+            if let Err(why) = host.interfaces.check_free_on(address.addr(), &named) {
                 let hint = "choose another address, or remove it from the node's network configuration";
                 return Some(error(&resource.name, why, hint));
             }
             if let Err(why) = check_prefix(address, &named) {
                 return Some(error(&resource.name, why, "correct its prefix"));
+            }
+            let missing = |name: &str| {
+                program_at(&resource.name, parameter(name)?.list().first()?, &format!("its {name} command"))
+            };
+            if let Some(finding) = ["claim", "claim_check"].into_iter().find_map(missing) {
+                return Some(finding);
             }
             let Some(interface) = parameter("interface").and_then(|it| it.text()).filter(|it| !it.is_empty())
             else {

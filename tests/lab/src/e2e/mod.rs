@@ -24,6 +24,7 @@ mod fencing;
 mod floating;
 mod forge;
 mod frame;
+mod gateways;
 mod grace;
 mod groups;
 mod heirs;
@@ -188,6 +189,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         address::TESTS,
         strangers::TESTS,
         floating::TESTS,
+        gateways::TESTS,
         resets::TESTS,
         takeover::TESTS,
         rings::TESTS,

@@ -55,7 +55,8 @@ impl CrashLoops {
         (ended, interval_ms): (Ended, u64),
         now: Moment,
     ) -> bool {
-        let is_unverified = matches!(resource.kind, Some(Kind::Service | Kind::Systemd | Kind::Lsb));
+        let is_unverified = matches!(resource.kind, Some(Kind::Service | Kind::Systemd | Kind::Lsb))
+            || resource.kind == Some(Kind::Address) && ended == Ended::Unable && interval_ms == 0;
         let is_ruled = resource.meta.migration_threshold.is_none() && resource.meta.is_managed != Some(false);
         if !is_unverified || !is_ruled || self.is_off {
             return false;
@@ -65,7 +66,7 @@ impl CrashLoops {
         let last = self.starts.entry(key.clone()).or_insert(long_ago);
         let is_early = now.0.saturating_sub(last.at.0) <= EARLY_S + interval_ms.div_ceil(1000);
         last.early_failures = if is_early { last.early_failures + 1 } else { 0 };
-        // The supervisor of a service has restarted it several times already.
+        // A service has been restarted, or an address claimed, several times already.
         let is_exhausted = ended == Ended::Unable && interval_ms == 0;
         last.has_failed = true;
         is_exhausted || last.early_failures >= EARLY_FAILURES_MAX

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use ringbeat_common::view::View;
 
 use crate::failover::{Act, Ended, Failover, Key, PreparedStart, known_as};
+use crate::node::floating::scope;
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState};
 use crate::policy::desired::{Desired, Fence, Kind, Resource};
 use crate::policy::plan::Task;
@@ -33,7 +34,8 @@ impl InheritedAddress {
         let is_it = |resource: &Resource| {
             resource.kind == Some(Kind::Address)
                 && place_of(resource).is_ok_and(|(address, interface)| {
-                    address == self.address && (interface.is_empty() || interface == self.interface)
+                    (address == self.address || scope::plain_net(address) == self.address)
+                        && (interface.is_empty() || interface == self.interface)
                 })
         };
         known_as(
@@ -120,15 +122,19 @@ pub(super) fn ended_by(result: Result<AddressState, AddressError>) -> (Ended, St
     }
 }
 
-/// The address of a resource and the name of its interface, which is empty if it names none.
+/// The [scoped](scope) address of a resource and the name of its interface, which is empty if it names none.
 pub fn place_of(resource: &Resource) -> Result<(IpNet, String), String> {
     let parameter =
         |name: &str| resource.parameters.get(name).and_then(|value| value.text()).unwrap_or_default();
     let address = parameter("address");
-    let parsed = address
+    let parsed: IpNet = address
         .parse()
         .map_err(|_| format!("{address:?} is not an IP address with a prefix length, such as 10.0.0.7/24"))?;
-    Ok((parsed, parameter("interface").to_owned()))
+    let interface = resource.interface();
+    Ok((
+        IpNet::new_assert(scope::scoped(parsed.addr(), interface), parsed.prefix_len()),
+        interface.to_owned(),
+    ))
 }
 
 #[cfg(test)]

@@ -2,12 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use super::checks::{CheckResult, CheckStep, GATEWAYS};
+use ipnet::IpNet;
+
+use super::checks::{CheckResult, CheckStep};
 use super::ledger::Ledger;
 use super::{Controller, Output};
-use crate::failover::Input;
+use crate::failover::{ATTRIBUTE_BYTES_MAX, Input};
 use crate::policy::desired::Desired;
+use crate::policy::status::{GATEWAYS_ATTRIBUTE, ROUTING_ERROR_PREFIX};
 use crate::policy::utilization;
+
+/// Routing errors leave room for the attributes of agents.
+const ROUTING_ERRORS_MAX: usize = 64;
 
 /// What an agent's attribute belongs to, and how long it lasts.
 #[derive(Clone, Debug)]
@@ -56,13 +62,34 @@ impl Controller {
         self.checks.has(id)
     }
 
+    /// Sets an attribute of this node, if that changes it.
+    pub(super) fn publish(&mut self, name: &str, value: Option<String>) {
+        if self.machine.member().attributes().get(name) != value.as_ref() {
+            self.give(Input::Attribute { name: name.to_owned(), value });
+        }
+    }
+
+    /// Lets every node show that a route or a rule is missing.
+    pub(super) fn publish_routing_error(&mut self, address: IpNet, mut error: Option<String>) {
+        let Some(key) = self.addresses.0.get(&address) else { return };
+        let name = format!("{ROUTING_ERROR_PREFIX}{}", key.resource);
+        error.iter_mut().for_each(|it| {
+            it.truncate(it.floor_char_boundary(ATTRIBUTE_BYTES_MAX.saturating_sub(name.len())))
+        });
+        let known =
+            self.machine.member().attributes().keys().filter(|it| it.starts_with(ROUTING_ERROR_PREFIX));
+        if error.is_none() || known.count() < ROUTING_ERRORS_MAX {
+            self.publish(&name, error);
+        }
+    }
+
     pub(super) fn follow_checks(&mut self, steps: impl IntoIterator<Item = CheckStep>) {
         for step in steps {
             match step {
                 CheckStep::Start(id, check) => self.outputs.push_back(Output::StartCheck { id, check }),
                 CheckStep::Stop(id) => self.outputs.push_back(Output::StopCheck(id)),
-                CheckStep::Set(name, Some(value)) if name == GATEWAYS => {
-                    self.survival.has_gateway = value != "0"
+                CheckStep::Set(name, Some(value)) if name == GATEWAYS_ATTRIBUTE => {
+                    self.presumption.gateways.iter_mut().for_each(|it| it.set(value != "0", self.now_ns));
                 }
                 CheckStep::Set(name, value) => self.give(Input::Attribute { name, value }),
             }

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::policy::desired::{Desired, Reach, Track};
+use crate::policy::status::{CLAIMED_PREFIX, GATEWAYS_ATTRIBUTE, ROUTING_ERROR_PREFIX};
 
-/// The name of the ping check of the gateways. No attribute has a space in its name.
-pub(super) const GATEWAYS: &str = "the gateways";
 /// The ids of checks begin here, far above those of actions.
 const FIRST_CHECK: u64 = 1 << 60;
 
@@ -108,11 +107,11 @@ impl Checks {
     /// The checks of a node.
     pub(super) fn of(desired: &Desired, node: &str, needs_gateway: bool) -> Vec<Check> {
         let gateways = needs_gateway.then(|| Reach {
-            name: GATEWAYS.to_owned(),
+            name: GATEWAYS_ATTRIBUTE.to_owned(),
             addresses: desired.cluster.gateways.clone(),
             interval_ms: 250,
             timeout_ms: 600,
-            dampen_ms: 1000,
+            dampen_ms: 0,
             ..Reach::default()
         });
         let tracks = desired.tracks.iter().filter(|track| track.runs_on(node)).cloned().map(Check::Track);
@@ -170,7 +169,8 @@ impl Checks {
 
     /// Whether a check sets this attribute.
     pub(super) fn sets(&self, name: &str) -> bool {
-        name.starts_with("#health") || self.running.contains_key(name)
+        ["#health", CLAIMED_PREFIX, ROUTING_ERROR_PREFIX].iter().any(|it| name.starts_with(it))
+            || self.running.contains_key(name)
     }
 
     pub(super) fn take_result(&mut self, id: u64, result: CheckResult, now_ns: u64) -> Option<CheckStep> {

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::checks::Check;
+use super::claims::{ClaimEvent, ClaimRun};
 use super::devices::DeviceOrder;
 use super::ledger::Proposal;
 use crate::failover::{Act, Ended, Key, Peer, StoredReport, Told};
 use crate::node::messages::{ToReplication, ToSupervisor};
 use crate::node::restart::RunningState;
-use crate::policy::desired::{Fence, NotifyScript, NotifyState, Resource};
+use crate::policy::desired::{Desired, Fence, NotifyScript, NotifyState, Resource};
 
 /// The nodes of one node configuration.
 #[derive(Clone, Debug, Default)]
@@ -74,6 +75,14 @@ pub enum Output {
     StartCheck { id: u64, check: Check },
     /// Ends a check.
     StopCheck(u64),
+    /// Runs a command for the provider. Its result goes to [`Controller::claim_ended`](super::Controller::claim_ended).
+    Claim(ClaimRun),
+    /// Ends that command.
+    CancelClaim(u64),
+    /// The claim of an address has changed.
+    ClaimEvent { resource: String, event: ClaimEvent },
+    /// This configuration from the node's own disk is in force from here on, although no majority has confirmed it.
+    Unconfirmed(Arc<Desired>),
     /// A graceful restart has to wait for actions that time out by this time, in ns; none once it need not wait any more.
     Draining(Option<u64>),
     /// An event.

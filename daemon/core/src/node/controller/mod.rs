@@ -7,12 +7,14 @@ mod actions;
 mod addresses;
 mod attributes;
 mod checks;
+mod claims;
 mod devices;
 mod drain;
 mod interface;
 mod ledger;
 mod notifications;
 mod outages;
+mod presumption;
 mod queries;
 mod requests;
 mod restart;
@@ -37,6 +39,8 @@ pub use self::addresses::{InheritedAddress, place_of};
 pub use self::attributes::AttributeScope;
 use self::checks::Checks;
 pub use self::checks::{Check, CheckResult};
+use self::claims::ProviderClaims;
+pub use self::claims::{ClaimEvent, ClaimResult, ClaimRun};
 use self::devices::DeviceStep;
 pub use self::devices::{
     DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, parameters_for,
@@ -47,6 +51,7 @@ pub use self::ledger::{ActionResult, Ledger, PendingCleanup, Proposal};
 use self::notifications::NodeFacts;
 pub use self::notifications::Notifications;
 use self::outages::Outages;
+use self::presumption::Presumption;
 pub use self::requests::RequestError;
 pub use self::resumption::UnmanagedAddress;
 use self::resumption::{Removals, Resumptions};
@@ -66,7 +71,7 @@ use crate::membership::choice::bits;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
 use crate::policy::plan::Task;
-use crate::policy::status::HardError;
+use crate::policy::status::{GATEWAYS_ATTRIBUTE, HardError};
 use crate::state::Standing;
 
 /// The supervisor's permission to begin holds for so long, in ns. An action that was queued or stalled for longer asks again.
@@ -96,6 +101,8 @@ pub struct Controller {
     devices: FenceDevices,
     unfencing: Unfencing,
     survival: Survival,
+    presumption: Presumption,
+    claims: ProviderClaims,
     /// The last regular configuration of the ring, and whether it has ended.
     view: View,
     is_apart: bool,
@@ -140,6 +147,8 @@ impl Controller {
             devices: FenceDevices::new(names.clone()),
             unfencing: Unfencing::default(),
             survival: Survival::default(),
+            presumption: Presumption::default(),
+            claims: ProviderClaims::new(mutation),
             view: View::NONE,
             is_apart: true,
             version: None,
@@ -168,6 +177,9 @@ impl Controller {
             }
             ToController::Quorum(quorate) => self.give(Input::Quorum { quorate }),
             ToController::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
+            ToController::MayBegin { id, may, at_ns } if claims::IDS.contains(&id) => {
+                self.outputs.extend(self.claims.permit(id, may.then_some(at_ns + PERMISSION_NS), now_ns));
+            }
             ToController::MayBegin { id, may, at_ns } if may || self.mutation == Mutation::ViewUnchecked => {
                 self.actions.running.entry(id).and_modify(|running| running.waits = false);
                 self.dispatch(id, Some(at_ns + PERMISSION_NS));
@@ -181,6 +193,7 @@ impl Controller {
                     self.give(Input::Changed { key, ended: Ended::Failed, reason: why });
                 }
             }
+            ToController::RoutingError { address, error } => self.publish_routing_error(address, error),
             ToController::Withdrawn(view) => self.give(Input::Withdrawn { view }),
             ToController::TakenOver(starts) => {
                 for act in starts.iter().map(|start| start.act.clone()) {
@@ -202,7 +215,8 @@ impl Controller {
             }
         }
         if self.view.is_some() {
-            self.notifications.follow(&self.machine, self.survival.is_availability_first, now_ns);
+            self.notifications.follow(&self.machine, self.presumption.is_availability_first, now_ns);
+            self.follow_claims();
         }
     }
 
@@ -216,6 +230,10 @@ impl Controller {
     pub fn configure(&mut self, version: Version, desired: &Arc<Desired>, now_ns: u64) {
         (self.now_ns, self.version) = (now_ns, Some(version));
         self.ledger.commit(version, desired);
+        self.apply(version, desired);
+    }
+
+    fn apply(&mut self, version: Version, desired: &Arc<Desired>) {
         self.devices.fencer.configure(Arc::clone(desired));
         self.prepare(desired);
         self.desired = Some(Arc::clone(desired));
@@ -223,12 +241,13 @@ impl Controller {
         let standby = self.hot_standby.configure(&self.machine, self.view);
         self.order_addresses(standby);
         self.adopt_left();
-        self.survival.configure(&desired.cluster, self.latest_roster().is_two_node);
+        self.presumption.configure(&desired.cluster, self.latest_roster().is_two_node);
         if !self.is_witness() {
             let own = self.name(self.config.own);
-            let checks = Checks::of(desired, &own, self.survival.needs_gateway);
+            let checks = Checks::of(desired, &own, self.presumption.gateways.is_some());
             let steps = self.checks.configure(checks, self.machine.member().attributes());
             self.follow_checks(steps);
+            self.claims.configure(desired, &own);
             self.notifications.configure(desired, own);
         }
         self.save_addresses();
@@ -245,6 +264,7 @@ impl Controller {
     ) {
         self.now_ns = now_ns;
         if is_committed {
+            self.presumption.stored = None;
             self.ledger.commit(version, &partial);
             self.prepare(&partial);
         } else {
@@ -350,6 +370,7 @@ impl Controller {
         self.run_devices();
         self.update_survival();
         self.run_resumptions();
+        self.run_claims();
         self.run_notifications();
         self.save_attributes();
         self.run_drain();
@@ -373,6 +394,8 @@ impl Controller {
             self.outages.next_timeout(),
             self.notifications.next_timeout(self.now_ns),
             self.checks.next_timeout(),
+            self.presumption.next_timeout(),
+            self.claims.next_timeout(),
             self.ledger.next_timeout(self.now_ns),
             self.drain.next_timeout(self.now_ns),
             fencing,
@@ -638,8 +661,22 @@ impl Controller {
 
     /// Tells the supervisor whether this node may presume its peer down, and records which absent nodes run nothing.
     fn update_survival(&mut self) {
-        let may = self.survival.changed_presumption();
-        self.outputs.extend(may.map(|may| Output::Supervisor(ToSupervisor::AvailabilityFirst(may))));
+        let is_alone = self.view.members == 1 << self.config.own
+            && !self.is_leaving()
+            && self.machine.member().is_even_pair();
+        let waits = self.mutation != Mutation::PresumedAtOnce;
+        if let Some((version, desired)) = self.presumption.take_stored(is_alone, waits, self.now_ns) {
+            self.version = Some(version);
+            self.outputs.push_back(Output::Unconfirmed(Arc::clone(&desired)));
+            self.apply(Version::UNCONFIRMED, &desired);
+        }
+        if let Some(gateways) = &mut self.presumption.gateways {
+            let present = self.machine.member().attributes().get(GATEWAYS_ATTRIBUTE).map(String::as_str);
+            let value = gateways.poll(present, self.now_ns).map(str::to_owned);
+            self.publish(GATEWAYS_ATTRIBUTE, value);
+        }
+        let changes = self.presumption.changes(self.machine.member());
+        self.outputs.extend(changes.into_iter().flatten().map(Output::Supervisor));
         self.outputs.extend(self.machine.changed_absence().map(Output::Absent));
     }
 

@@ -38,7 +38,7 @@ pub(super) struct Outages {
 
 impl Outages {
     /// A start has ended; if it `was_down`, for its interface.
-    fn start_ended(&mut self, key: Key, was_down: bool) {
+    pub(super) fn start_ended(&mut self, key: Key, was_down: bool) {
         if was_down {
             self.otherwise.remove(&key);
             self.awaited.insert(key, None);

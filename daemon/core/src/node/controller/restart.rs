@@ -1,9 +1,10 @@
 //! What a controller takes from the previous daemon before its first view, what it leaves for the next, and when it can end without harm.
 
+use core::net::IpAddr;
 use std::sync::Arc;
 
-use super::{Controller, InheritedAddress, Output};
-use crate::failover::{Input, Key, StoredAbsence};
+use super::{Controller, InheritedAddress, Output, place_of};
+use crate::failover::{Input, Key, StoredAbsence, Version};
 use crate::mutation::Mutation;
 use crate::node::restart::{CheckState, RestartState, RunningState};
 use crate::policy::desired::{Desired, Notes, Resource};
@@ -23,6 +24,13 @@ impl Controller {
         }
     }
 
+    /// Takes the newest configuration on this node's disk. With availability first, a node that stays alone runs it.
+    pub fn recall_configuration(&mut self, version: Version, desired: Arc<Desired>) {
+        let applies = desired.cluster.is_availability_first(self.latest_roster().is_two_node)
+            && self.mutation != Mutation::LoneBootWaits;
+        self.presumption.stored = applies.then_some((version, desired));
+    }
+
     /// Reports a resource that the previous daemon left running. This must precede the first view: a node that hears that nothing
     /// runs here may start it elsewhere.
     pub fn found(
@@ -37,21 +45,27 @@ impl Controller {
         self.handle(Input::Left { key, is_gated, definition, is_unfinished }, now_ns);
     }
 
-    /// The same for an address. `history` has the configurations on disk, newest first. If this returns false, the address
-    /// must be removed.
-    pub fn inherit(&mut self, inherited: &InheritedAddress, history: &[Desired], now_ns: u64) -> bool {
+    /// The same for an address. `history` has the configurations on disk, newest first. Returns the name under which the address
+    /// goes on; none if it must be removed.
+    pub fn inherit(
+        &mut self,
+        inherited: &InheritedAddress,
+        history: &[Desired],
+        now_ns: u64,
+    ) -> Option<IpAddr> {
         let Some(resource) = inherited.resource(history) else {
             tracing::info!(address = %inherited.address, "a floating IP kept over the restart matches no known resource, and is not adopted");
-            return false;
+            return None;
         };
+        let (address, _) = place_of(&resource).ok()?;
         let (key, is_gated) = (Key { resource: resource.name.clone(), copy: None }, inherited.is_leased);
         self.actions.fenced.extend((!is_gated).then(|| key.clone()));
-        self.addresses.0.insert(inherited.address, key.clone());
+        self.addresses.0.insert(address, key.clone());
         self.handle(
             Input::Left { key, is_gated, definition: Some(Arc::new(resource)), is_unfinished: false },
             now_ns,
         );
-        true
+        Some(address.addr())
     }
 
     pub(super) fn adopt_left(&mut self) {
@@ -68,7 +82,12 @@ impl Controller {
     }
 
     /// Takes what the previous daemon has saved. It comes last, because it adds to the resources that were found.
-    pub fn restore(&mut self, RestartState { mut running, mut checks, failover }: RestartState, now_ns: u64) {
+    pub fn restore(
+        &mut self,
+        RestartState { mut running, mut checks, failover, may_presume }: RestartState,
+        now_ns: u64,
+    ) {
+        self.presumption.restore(may_presume);
         match self.mutation {
             Mutation::ScoresForgotten => running.attributes.clear(),
             Mutation::ChecksForgotten => checks = CheckState::default(),
@@ -97,6 +116,7 @@ impl Controller {
             running: RunningState { attributes, addresses: self.saved.addresses.clone() },
             checks: CheckState { attributes: checked, notified },
             failover: Some(self.machine.save()),
+            may_presume: self.presumption.may_presume,
         }
     }
 

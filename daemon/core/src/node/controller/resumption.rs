@@ -68,7 +68,7 @@ impl Resumptions {
     }
 }
 
-fn is_unmanaged(resource: &Resource) -> bool {
+pub(super) fn is_unmanaged(resource: &Resource) -> bool {
     resource.meta.maintenance == Some(true) || resource.meta.is_managed == Some(false)
 }
 

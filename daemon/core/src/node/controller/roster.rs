@@ -13,7 +13,7 @@ impl Controller {
         let nodes = Input::Nodes { peers: roster.peers.clone(), is_pair: roster.is_pair };
         self.config.roster = roster;
         if let Some(desired) = &self.desired {
-            self.survival.configure(&desired.cluster, self.config.roster.is_two_node);
+            self.presumption.configure(&desired.cluster, self.config.roster.is_two_node);
         }
         self.give(nodes);
     }

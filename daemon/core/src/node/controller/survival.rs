@@ -1,4 +1,4 @@
-//! What lets this node go on without the others: an administrator's confirmation, or the availability-first choice.
+//! What lets this node go on without the others: an administrator's confirmation.
 //!
 //! Membership decides whether it does go on.
 
@@ -6,7 +6,6 @@ use ringbeat_common::view::View;
 
 use crate::membership::choice::bits;
 use crate::node::messages::ToSupervisor;
-use crate::policy::desired::Properties;
 use crate::state::{RECOVERY_PROTOCOL, Short, Standing, StoreRole};
 
 /// The condition of this node's configuration store.
@@ -22,11 +21,6 @@ pub struct StoreCondition {
 
 #[derive(Debug, Default)]
 pub(super) struct Survival {
-    pub(super) is_availability_first: bool,
-    pub(super) needs_gateway: bool,
-    pub(super) has_gateway: bool,
-    /// What the supervisor was last told.
-    may_presume: bool,
     /// The nodes that were confirmed off, and the members at that time.
     confirmed: u64,
     members: u64,
@@ -51,12 +45,6 @@ pub enum RecoveryError {
 }
 
 impl Survival {
-    pub(super) fn configure(&mut self, cluster: &Properties, is_two_node: bool) {
-        self.is_availability_first = cluster.is_availability_first(is_two_node);
-        self.needs_gateway = self.is_availability_first && !cluster.gateways.is_empty();
-        self.has_gateway &= self.needs_gateway;
-    }
-
     /// A view begins, and this node has not reported in it yet.
     pub(super) const fn enter(&mut self, view: View, protocol: u8) {
         if view.members != self.members {
@@ -64,12 +52,6 @@ impl Survival {
             (self.confirmed, self.vouched, self.members) = (0, 0, view.members);
         }
         self.protocol = protocol;
-    }
-
-    /// Whether this node may presume its peer down, once after each change.
-    pub(super) fn changed_presumption(&mut self) -> Option<bool> {
-        let may = self.is_availability_first && (self.has_gateway || !self.needs_gateway);
-        (std::mem::replace(&mut self.may_presume, may) != may).then_some(may)
     }
 
     /// A node that is heard, although the confirmation of `slot` would rest on its being off.

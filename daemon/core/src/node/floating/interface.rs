@@ -7,10 +7,9 @@ use ipnet::IpNet;
 use ringbeat_common::maps::Desired as GateEntry;
 use thiserror::Error;
 
-use super::routes::AddressOptions;
+use super::routes::{AddressOptions, RoutingEntry};
 use crate::node::messages::{AddressError, AddressOrder, ToController};
 use crate::node::supervisor::{self, GateChange};
-use crate::policy::desired::Route;
 
 /// The kernel's gate table, and the facts about interfaces.
 ///
@@ -51,6 +50,16 @@ pub trait Host {
     /// # Errors
     /// An interface has it, and Ringbeat has not added it.
     fn check_free(&self, address: IpAddr) -> Result<(), String>;
+    /// The same for a resource on the interface with this name, which may be empty. The host may have the address on `lo`, and
+    /// a link-local one on another link.
+    ///
+    /// # Errors
+    /// It has it elsewhere.
+    fn check_free_on(&self, address: IpAddr, interface: &str) -> Result<(), String>;
+    /// Whether the host has the address on `lo`, as a server behind a load balancer with direct routing does.
+    fn is_on_loopback(&self, address: IpAddr) -> bool;
+    /// Replaces the table of virtual MAC addresses.
+    fn set_macs(&mut self, macs: &[VirtualMac]);
     /// Refuses a prefix for which the kernel would answer past the gate.
     ///
     /// # Errors
@@ -60,6 +69,17 @@ pub trait Host {
     fn is_listed(&self, address: IpAddr) -> bool;
     /// What else the address is, if it cannot be that of a resource.
     fn reserved_as(&self, address: IpNet) -> Option<&'static str>;
+}
+
+/// The MAC address under which neighbours know a floating IP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VirtualMac {
+    /// The plain address.
+    pub address: IpAddr,
+    /// Its interface.
+    pub ifindex: u32,
+    /// The MAC address.
+    pub mac: [u8; 6],
 }
 
 /// How missing gates are attached.
@@ -141,7 +161,7 @@ pub enum AddressEvent {
 /// An address on an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
-    /// The address.
+    /// The [plain](super::scope::plain) address.
     pub address: IpNet,
     /// The interface.
     pub ifindex: u32,
@@ -171,7 +191,7 @@ pub struct Addition {
     /// Other hosts that claim it are reported from then on.
     pub is_watched: bool,
     /// These are added last, each with its text.
-    pub routes: Vec<(Route, String)>,
+    pub routes: Vec<(RoutingEntry, String)>,
 }
 
 /// Removes an address from all interfaces, except where it is the host's own.
@@ -197,10 +217,10 @@ pub enum Command {
     Verify(Vec<(Ticket, Placement)>),
     /// Marks an address as added by Ringbeat.
     Mark(Placement),
-    /// Adds those of an address's routes that are missing.
-    AddRoutes(IpAddr, Vec<(Route, String)>),
+    /// Adds those of an address's routes that are missing. Answered by [`Report::Routed`].
+    AddRoutes(IpAddr, Vec<(RoutingEntry, String)>),
     /// Deletes a route.
-    DeleteRoute(Route),
+    DeleteRoute(RoutingEntry),
     /// Sets the addresses with `reset_connections`.
     ResetConnections(BTreeSet<IpAddr>),
     /// This node no longer serves one of those.
@@ -230,8 +250,10 @@ pub enum Report {
     Verified(Result<Vec<(Ticket, Presence)>, String>),
     /// An announcement did not fit into the socket's buffer.
     Congested(IpAddr),
+    /// Why a route or a rule of an address is not installed; none if all are.
+    Routed(IpAddr, Option<String>),
     /// A route could not be deleted.
-    RouteLeft(Route),
+    RouteLeft(RoutingEntry),
     /// The host's addresses have changed. This is reported once between two [`Command::Verify`].
     AddressesChanged,
     /// An interface has a new MAC address, another active bond member or its carrier back.

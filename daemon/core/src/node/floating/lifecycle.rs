@@ -8,13 +8,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::announcements::{Claims, Schedule, Turn};
 use super::interface::{
-    Addition, AddressEvent, Command, Host, Output, Placement, Presence, Removal, Report, Ticket,
+    Addition, AddressEvent, Command, Host, Output, Placement, Presence, Removal, Report, Ticket, VirtualMac,
 };
 use super::record::{FloatingIp, Kind, Phase};
 use super::routes::{AddressOptions, Routes};
 use super::verification::Verification;
-use super::{MS, SECOND};
+use super::{MS, SECOND, scope};
 use crate::mutation::Mutation;
+use crate::node::messages::ToController;
+use crate::policy::desired::is_link_local;
 
 /// The pause before a command that has failed is repeated.
 const RETRY_NS: u64 = 100 * MS;
@@ -48,6 +50,8 @@ pub(super) struct Lifecycle {
     removing: usize,
     routes: Routes,
     verification: Verification,
+    /// Whether the table of virtual MAC addresses is out of date; none until the cluster configuration is known.
+    are_macs_outdated: Option<bool>,
     /// Nothing is due before; 0 after a change.
     next_ns: u64,
 }
@@ -73,6 +77,9 @@ impl Lifecycle {
     fn change(&mut self, address: IpAddr, phase: Phase) -> Option<&mut FloatingIp> {
         let record = self.records.get_mut(&address)?;
         self.last_serial += 1;
+        if self.routes.options.macs.contains_key(&address) {
+            self.are_macs_outdated = Some(true);
+        }
         self.next_ns = 0;
         record.phase = phase;
         record.since_ns = self.now_ns;
@@ -156,9 +163,13 @@ impl Lifecycle {
         let (was_announced, is_resource) = (record.announcements.take().is_some(), record.kind.is_resource());
         let removal = record.removal();
         record.claims = Claims::default();
+        if let Some(Err(_)) = record.routing.take() {
+            let address = record.address;
+            self.outputs.push_back(Output::Controller(ToController::RoutingError { address, error: None }));
+        }
         self.removals.push(removal);
-        if was_announced && self.routes.options.resetting.contains(&address) {
-            self.outputs.push_back(Output::Command(Command::EndResets(address)));
+        if was_announced && self.routes.options.resetting.contains(&scope::plain(address)) {
+            self.outputs.push_back(Output::Command(Command::EndResets(scope::plain(address))));
         }
         if let Err(why) = self.point(address, host)
             && is_resource
@@ -190,7 +201,7 @@ impl Lifecycle {
         self.next_ns = 0;
         for (_, record) in self.records.range_mut(range).filter(|(_, it)| it.is_held() && is_chosen(it)) {
             record.announcements = Some(Schedule::new(self.now_ns));
-            self.outputs.extend(announcement(record, Turn::default(), self.now_ns));
+            self.outputs.extend(announcement(record, &self.routes.options, Turn::default(), self.now_ns));
         }
     }
 
@@ -199,10 +210,40 @@ impl Lifecycle {
             let added = &options.resetting - &self.routes.options.resetting;
             self.outputs.push_back(Output::Command(Command::ResetConnections(options.resetting.clone())));
             // After a graceful restart, the configuration may come later than the announcements that resets wait for.
-            self.announce(|it| it.announcements.is_some() && added.contains(&it.address.addr()), ..);
+            self.announce(
+                |it| it.announcements.is_some() && added.contains(&scope::plain(it.address.addr())),
+                ..,
+            );
         }
         self.routes.configure(options);
+        self.are_macs_outdated = Some(true);
         self.delete_unwanted_routes();
+    }
+
+    /// To be called after each input, so that an address has its virtual MAC address before it is added or announced.
+    pub(super) fn update_macs(&mut self, host: &mut impl Host) {
+        if self.are_macs_outdated.as_mut().is_some_and(std::mem::take) {
+            let held = self.routes.options.macs.iter().filter_map(|(address, mac)| {
+                let record = self.records.get(address).filter(|it| it.is_held())?;
+                Some(VirtualMac { address: scope::plain(*address), ifindex: record.ifindex, mac: *mac })
+            });
+            host.set_macs(&held.collect::<Vec<VirtualMac>>());
+        }
+    }
+
+    /// The other records that may have the same link-local address on an interface. They share one gate.
+    pub(super) fn siblings(&self, address: IpAddr) -> impl Iterator<Item = &FloatingIp> {
+        let plain = scope::plain(address);
+        let all = is_link_local(plain).then_some(&self.records).into_iter().flatten();
+        all.filter(move |(other, it)| {
+            **other != address && scope::plain(**other) == plain && it.phase != Phase::Released
+        })
+        .map(|it| it.1)
+    }
+
+    /// Whether an address cannot count on a closed gate, because a sibling may open it.
+    pub(super) fn shares_gate(&self, address: IpAddr) -> bool {
+        self.routes.options.shared.contains(&scope::plain(address)) || self.siblings(address).next().is_some()
     }
 
     /// The commands for an exit, and the addresses that must be gone before their gates are.
@@ -228,7 +269,7 @@ impl Lifecycle {
         let count = self.records.values().filter(|it| it.is_wanted()).count() as u64;
         let (mut number, mut additions) = (0, Vec::new());
         for record in self.records.values_mut() {
-            self.outputs.extend(announcement(record, Turn { number, count }, now_ns));
+            self.outputs.extend(announcement(record, &self.routes.options, Turn { number, count }, now_ns));
             number += u64::from(record.is_wanted());
             match record.retry_ns.take_if(|at_ns| *at_ns <= now_ns) {
                 Some(_) if record.is_wanted() => {
@@ -297,7 +338,10 @@ impl Lifecycle {
                 for record in self.records.values_mut().filter(|it| is_blind && it.phase == Phase::Present) {
                     record.phase = Phase::Adding;
                     record.retry_ns = Some(now_ns + RETRY_NS);
-                    let why = format!("cannot check whether {} is still configured: {error}", record.address);
+                    let why = format!(
+                        "cannot check whether {} is still configured: {error}",
+                        scope::plain_net(record.address)
+                    );
                     note(record.address.addr(), Some(AddressEvent::Failed(why)), now_ns);
                 }
             }
@@ -305,6 +349,7 @@ impl Lifecycle {
                 let announcements = self.records.get_mut(&address).and_then(|it| it.announcements.as_mut());
                 announcements.into_iter().for_each(|it| it.resend(now_ns));
             }
+            Report::Routed(address, error) => self.routed(address, error),
             Report::RouteLeft(route) => drop(self.routes.present.insert(route)),
             Report::AddressesChanged => self.verification.hurry(),
             Report::LinkChanged(ifindex) => {
@@ -316,11 +361,21 @@ impl Lifecycle {
         outcomes
     }
 
+    fn routed(&mut self, address: IpAddr, error: Option<String>) {
+        let Some(record) = self.records.get_mut(&address).filter(|it| it.is_held()) else { return };
+        let result = error.clone().map_or(Ok(()), Err);
+        if record.routing.replace(result.clone()) != Some(result) {
+            let message = ToController::RoutingError { address: record.address, error: error.clone() };
+            self.outputs.push_back(Output::Controller(message));
+            error.into_iter().for_each(|why| self.emit(address, AddressEvent::Failed(why), self.now_ns));
+        }
+    }
+
     fn added(&mut self, ticket: Ticket, result: Result<(), String>) -> Option<AddressEvent> {
         let (now_ns, was_staged) = (self.now_ns, self.staging.remove(&ticket.serial));
         let record = self.current(ticket)?;
         if let Err(why) = result {
-            let why = format!("{} on {}: {why}", record.address, record.interface);
+            let why = format!("{} on {}: {why}", scope::plain_net(record.address), record.interface);
             if record.announcements.is_some() || was_staged && record.is_held() {
                 record.announcements = Some(Schedule::new(now_ns));
             }
@@ -328,7 +383,7 @@ impl Lifecycle {
         }
         let was_removed = std::mem::replace(&mut record.phase, Phase::Present) == Phase::Restoring;
         record.since_ns = now_ns;
-        record.added = Some((record.address, record.ifindex));
+        record.added = Some((scope::plain_net(record.address), record.ifindex));
         record.failure = None;
         if was_staged && record.is_held() {
             self.activate(ticket.address);
@@ -353,7 +408,8 @@ impl Lifecycle {
         let was_unmarked = std::mem::replace(&mut record.is_unmarked, presence == Presence::Unmarked);
         // The next daemon would take it for the host's own. A kernel that does not take the mark is asked only once.
         if record.is_unmarked && !was_unmarked {
-            let placement = Placement { address: record.address, ifindex: record.ifindex, label: None };
+            let placement =
+                Placement { address: scope::plain_net(record.address), ifindex: record.ifindex, label: None };
             self.outputs.push_back(Output::Command(Command::Mark(placement)));
             return None;
         }
@@ -367,7 +423,8 @@ impl Lifecycle {
         is_endless.then(|| {
             AddressEvent::Failed(format!(
                 "{} on {}: another program keeps removing the address; check the network manager",
-                record.address, record.interface
+                scope::plain_net(record.address),
+                record.interface
             ))
         })
     }
@@ -377,29 +434,39 @@ impl Lifecycle {
             self.records.get_mut(&address).filter(|it| it.phase == Phase::Present && it.is_held())?;
         record.announcements.iter_mut().for_each(|it| it.postpone_refresh(self.now_ns));
         // Behind a closed gate, the claim is that of the node which has taken the address over.
-        let counts = record.kind != Kind::Leased || host.is_serving();
+        let counts = (record.kind != Kind::Leased || host.is_serving())
+            && !self.routes.options.unprobed.contains(&address);
         (counts && record.claims.add(mac, record.since_ns, self.now_ns))
             .then_some(AddressEvent::Conflict(mac))
     }
 
     pub(super) fn emit(&mut self, address: IpAddr, event: AddressEvent, stamp_ns: u64) {
         let record = self.records.get(&address);
-        self.outputs.extend(record.map(|it| Output::Event { address: it.address, event, stamp_ns }));
+        self.outputs.extend(record.map(|it| Output::Event {
+            address: scope::plain_net(it.address),
+            event,
+            stamp_ns,
+        }));
     }
 }
 
 fn placement(record: &FloatingIp, options: &AddressOptions) -> Placement {
     let label = options.labels.get(&record.address.addr()).cloned();
-    Placement { address: record.address, ifindex: record.ifindex, label }
+    Placement { address: scope::plain_net(record.address), ifindex: record.ifindex, label }
 }
 
-fn announcement(record: &mut FloatingIp, turn: Turn, now_ns: u64) -> Option<Output> {
+fn announcement(
+    record: &mut FloatingIp,
+    options: &AddressOptions,
+    turn: Turn,
+    now_ns: u64,
+) -> Option<Output> {
     // The gate of an `[[address]]` often opens before its addition is reported. The command then queues behind that addition.
     let is_queued = (record.kind, record.phase, record.retry_ns) == (Kind::Configured, Phase::Adding, None)
         && record.ifindex != 0
         && record.failure.is_none();
     let schedule = record.announcements.as_mut().filter(|_| record.phase == Phase::Present || is_queued)?;
-    let has_probe = schedule.take(turn, now_ns)?;
+    let has_probe = schedule.take(turn, now_ns)? && !options.unprobed.contains(&record.address.addr());
     Some(Output::Command(Command::Announce {
         address: record.address.addr(),
         ifindex: record.ifindex,

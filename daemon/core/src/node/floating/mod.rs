@@ -12,6 +12,7 @@ mod lifecycle;
 mod record;
 mod resources;
 mod routes;
+pub mod scope;
 mod standby;
 mod verification;
 
@@ -24,12 +25,12 @@ use ringbeat_common::maps::Desired as GateEntry;
 use self::configured::ConfiguredList;
 pub use self::interface::{
     Addition, AddressEvent, AddressInUse, Attach, Command, ConfiguredAddress, Host, Input, Output, Placement,
-    Presence, Removal, Report, Ticket,
+    Presence, Removal, Report, Ticket, VirtualMac,
 };
 use self::lifecycle::Lifecycle;
 use self::record::Phase;
 use self::resources::Resources;
-pub use self::routes::AddressOptions;
+pub use self::routes::{AddressOptions, RoutingEntry};
 use super::controller::InheritedAddress;
 use super::supervisor::Supervisor;
 use crate::mutation::Mutation;
@@ -94,7 +95,10 @@ impl FloatingIps {
                 table.announce(|_| true, ..)
             }
             Input::Members { .. } => {}
-            Input::Options(options) => table.configure(options),
+            Input::Options(options) => {
+                table.configure(options);
+                resources.update_standby(table, host);
+            }
             Input::CheckInterfaces => {
                 list.check(table, supervisor, host);
                 resources.check(table, host);
@@ -117,6 +121,7 @@ impl FloatingIps {
                 table.tick();
             }
         }
+        table.update_macs(host);
     }
 
     /// The next output, until there is none.
@@ -143,7 +148,7 @@ impl FloatingIps {
         address: IpAddr,
         check_free: impl FnOnce() -> Result<(), String>,
     ) -> Result<(), AddressInUse> {
-        match self.table.records.get(&address) {
+        match self.table.siblings(address).next().or_else(|| self.table.records.get(&address)) {
             Some(record) if record.kind == record::Kind::Configured => Ok(()),
             Some(record) if record.kind.is_resource() && record.phase != Phase::Released => {
                 Err(AddressInUse::Resource(address))
@@ -171,7 +176,7 @@ impl FloatingIps {
     pub fn conflicts(&self, now_ns: u64) -> impl Iterator<Item = (IpAddr, [u8; 6])> {
         self.table.records.values().filter(|it| it.kind.is_resource()).filter_map(move |record| {
             let (mac, at_ns) = record.claims.reported?;
-            (now_ns < at_ns + CONFLICT_SHOWN_NS).then_some((record.address.addr(), mac))
+            (now_ns < at_ns + CONFLICT_SHOWN_NS).then_some((scope::plain(record.address.addr()), mac))
         })
     }
 }

@@ -77,6 +77,8 @@ pub(super) struct FloatingIp {
     /// Why clients cannot use it on this node.
     pub(super) error: Option<String>,
     pub(super) backoff: Backoff,
+    /// The last [`Report::Routed`](super::Report::Routed).
+    pub(super) routing: Option<Result<(), String>>,
     /// A reload has added it or changed its interface, so its gates are attached in the background.
     pub(super) is_new: bool,
     /// It is removed only in case the previous daemon has left it, which is no event.
@@ -105,6 +107,7 @@ impl FloatingIp {
             removals: RemovalCount::default(),
             error: None,
             backoff: Backoff::default(),
+            routing: None,
             is_new: false,
             is_leftover: false,
             waiting: Vec::new(),

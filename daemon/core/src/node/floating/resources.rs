@@ -10,13 +10,14 @@ use ipnet::IpNet;
 use ringbeat_common::limits::{DESIRED_MAX, SERVICE_GATE};
 use ringbeat_common::maps::Desired as GateEntry;
 
-use super::THREAD_EXITED;
 use super::interface::{AddressEvent, Attach, Host, Output};
 use super::lifecycle::{Lifecycle, Outcome};
 use super::record::{FloatingIp, Kind, Phase};
 use super::standby::StandbySet;
+use super::{THREAD_EXITED, scope};
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState, ToController};
 use crate::node::supervisor;
+use crate::policy::desired::is_link_local;
 
 /// What becomes of an order that has not failed.
 enum Progress {
@@ -43,7 +44,14 @@ impl Resources {
         table: &mut Lifecycle,
         host: &mut impl Host,
     ) {
-        for (address, entry) in entries {
+        for (mut address, entry) in entries {
+            // An older release has left a link-local address without its scope.
+            if let Some(scoped) =
+                kept.iter().filter(|_| is_link_local(address)).find(|it| scope::plain(**it) == address)
+                && host.point(*scoped, entry).is_ok()
+            {
+                address = *scoped;
+            }
             let (net, is_held) = (IpNet::new(address, entry.prefix_len()), entry.gate() == SERVICE_GATE);
             let net = net.ok().filter(|_| is_held).unwrap_or_else(|| address.into());
             // The node configuration may have it by now.
@@ -133,8 +141,9 @@ impl Resources {
     }
 
     /// Adds and removes standby addresses. One that cannot be added is left to its start, which reports why.
-    fn update_standby(&mut self, table: &mut Lifecycle, host: &mut impl Host) {
-        let wanted = self.standby.all(host);
+    pub(super) fn update_standby(&mut self, table: &mut Lifecycle, host: &mut impl Host) {
+        let mut wanted = self.standby.all(host);
+        wanted.retain(|address, _| !table.shares_gate(*address));
         let is_placed =
             |it: &FloatingIp| wanted.get(&it.address.addr()).is_some_and(|(at, on)| it.is_at(*at, on));
         for address in select(table, |it| it.kind == Kind::Standby && it.is_wanted() && !is_placed(it)) {
@@ -142,7 +151,8 @@ impl Resources {
         }
         let mut gates = GateCache::default();
         for (address, named) in wanted.into_values() {
-            if active(address.addr(), table).is_some() || host.check_free(address.addr()).is_err() {
+            if active(address.addr(), table).is_some() || host.check_free_on(address.addr(), &named).is_err()
+            {
                 continue;
             }
             let Ok(interface) = check_place(address, &named, table, host) else { continue };
@@ -192,6 +202,8 @@ impl Resources {
                 _ => {}
             }
         }
+        // The host may have added one of them to `lo`, or removed it there.
+        select(table, is_released).into_iter().for_each(|address| point_released(address, table, host));
         self.update_standby(table, host);
     }
 
@@ -229,8 +241,13 @@ impl Resources {
             AddressEvent::Failed(why) => remove(address, AddressError::Failed(why), table, host),
             // Behind the closed gate it is as good as removed, and the removal is retried.
             AddressEvent::Stuck(why) => {
-                let result = table.point(address, host).map(|()| AddressState::Gone);
-                settle(address, &result.map_err(|_| AddressError::Failed(why)), table);
+                let is_shut =
+                    table.point(address, host).is_ok() && !table.siblings(address).any(FloatingIp::is_held);
+                settle(
+                    address,
+                    &is_shut.then_some(AddressState::Gone).ok_or(AddressError::Failed(why)),
+                    table,
+                );
             }
             AddressEvent::Conflict(_) => {}
         }
@@ -285,16 +302,23 @@ fn hold(
         // The gate may have stayed open while other nodes held the addresses.
         host.open_gate_log();
     }
+    if table.siblings(address).any(|it| !it.is_held()) {
+        // This one would open its gate.
+        return Ok(Progress::Deferred);
+    }
     if activate(&new, table, host) {
         return Ok(wait(id, address, table));
     }
     new.follows_renames = new.interface.is_empty();
     new.interface = check_place(new.address, &new.interface, table, host)?;
     match active(address, table) {
-        None => host.check_free(address).map_err(AddressError::Conflict)?,
+        None => host.check_free_on(address, &new.interface).map_err(AddressError::Conflict)?,
         Some(old) if old.phase == Phase::Removing => {}
         Some(old) if old.kind != new.kind || !old.is_at(new.address, &new.interface) => {
-            return Err(AddressError::Elsewhere { address: old.address, interface: old.interface.clone() });
+            return Err(AddressError::Elsewhere {
+                address: scope::plain_net(old.address),
+                interface: old.interface.clone(),
+            });
         }
         Some(old) if is_there(old) => return Ok(Progress::Done(AddressState::Here)),
         Some(_) => return Ok(wait(id, address, table)),
@@ -380,6 +404,7 @@ fn check_place(
     host: &impl Host,
 ) -> Result<String, AddressError> {
     let interface = interface_for(address, named, table, host)?;
+    let address = scope::plain_net(address);
     if let Some(why) = host.reserved_as(address) {
         return Err(AddressError::Unsuited { address, why });
     }
@@ -403,6 +428,7 @@ fn interface_for(
         record.follows_renames = true;
         return Ok(record.interface.clone());
     }
+    let address = scope::plain_net(address);
     let why = "no interface is in its network";
     host.interface_for(address.addr()).map_err(|_| AddressError::Down { interface: address.to_string(), why })
 }
@@ -440,7 +466,10 @@ fn lose(address: IpAddr, why: String, table: &mut Lifecycle) {
 }
 
 fn point_released(address: IpAddr, table: &Lifecycle, host: &mut impl Host) {
-    if let Err(why) = table.point(address, host) {
+    // The host answers from that address for connections that the holder passes on to it.
+    if host.is_on_loopback(address) && table.records.get(&address).is_some_and(is_released) {
+        host.forget(address);
+    } else if let Err(why) = table.point(address, host) {
         tracing::warn!(%address, why, "cannot update the gate table; packets of this floating IP are not forwarded");
     }
 }

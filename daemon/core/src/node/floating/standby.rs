@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 
 use super::interface::Host;
+use super::scope;
 
 /// Addresses, each with the name of its interface.
 type Places = BTreeMap<IpAddr, (IpNet, String)>;
@@ -44,11 +45,14 @@ impl StandbySet {
     pub(super) fn all(&mut self, host: &impl Host) -> Places {
         let own = if self.hot.is_empty() { Vec::new() } else { host.own_networks() };
         let is_suited = |(_, (address, named)): &(IpAddr, (IpNet, String))| {
-            own.iter().any(|(net, name)| (named.is_empty() || name == named) && is_covered(*address, *net))
+            !host.is_on_loopback(address.addr())
+                && own.iter().any(|(net, name)| {
+                    (named.is_empty() || name == named) && is_covered(scope::plain_net(*address), *net)
+                })
         };
         let (mut all, refused): (Places, Places) = self.hot.clone().into_iter().partition(is_suited);
         for address in refused.keys().filter(|address| !self.refused.contains_key(address)) {
-            tracing::warn!(%address, "hot_standby has no effect here: the interface has no address of its own with the same subnet and prefix length");
+            tracing::warn!(address = %scope::plain(*address), "hot_standby has no effect here: the address is on lo, or the interface has no address of its own with the same subnet and prefix length");
         }
         self.refused = refused;
         all.extend(self.staged.clone());

@@ -85,6 +85,8 @@ pub struct Startup {
     pub store: StoreRole,
     /// The last [`membership::Output::Recovery`] on disk.
     pub recovery: membership::RecoveryMark,
+    /// See [`RestartState::may_presume`](crate::node::restart::RestartState::may_presume).
+    pub may_presume: bool,
     /// The watchdog was left armed with this timeout in seconds, and whether it is the configured device.
     pub armed_watchdog: Option<(u32, bool)>,
     /// Present in a graceful restart.

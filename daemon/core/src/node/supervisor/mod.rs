@@ -161,7 +161,8 @@ impl Supervisor {
             supervisor.apply_timing(kernel);
         }
         // First, or a sole survivor would give up its view in a graceful restart.
-        supervisor.update_views(membership::Input::Stored(startup.store, startup.recovery), kernel, now_ns);
+        let stored = membership::Input::Stored(startup.store, startup.recovery, startup.may_presume);
+        supervisor.update_views(stored, kernel, now_ns);
         for (slot, incarnation) in supervisor.accepted() {
             supervisor.outputs.push_back(Output::Accepted { slot, incarnation });
             supervisor.update_views(membership::Input::Accepted { slot, incarnation }, kernel, now_ns);
@@ -188,6 +189,9 @@ impl Supervisor {
             Input::Kernel(event) => self.detector.handle(detector::Input::Cell(event), now_ns),
             Input::OwnLink { link, up } => {
                 self.detector.handle(detector::Input::OwnLink { link, up, stamp_ns: now_ns }, now_ns);
+                if up {
+                    self.update_views(membership::Input::LinkUp, kernel, now_ns);
+                }
             }
             Input::Handshake { link, frame } => {
                 self.handshake.handle(handshake::Input::Frame { link, frame }, now_ns)
@@ -300,6 +304,7 @@ impl Supervisor {
             ToSupervisor::AvailabilityFirst(is_on) => {
                 self.update_views(membership::Input::AvailabilityFirst(is_on), kernel, now_ns);
             }
+            ToSupervisor::Holder(is) => self.update_views(membership::Input::Holder(is), kernel, now_ns),
             ToSupervisor::Recover(members) => {
                 self.update_views(membership::Input::Recover { members }, kernel, now_ns)
             }

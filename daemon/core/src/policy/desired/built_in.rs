@@ -15,7 +15,22 @@ pub const NODE_ADDRESSES_MAX: usize = 1024;
 const _: () = assert!(super::RESOURCES_MAX <= ringbeat_common::limits::DESIRED_MAX);
 
 /// All that an address can be told.
-const ADDRESS: [&str; 6] = ["address", "interface", "label", "routes", "reset_connections", "hot_standby"];
+const ADDRESS: [&str; 14] = [
+    "address",
+    "interface",
+    "label",
+    "routes",
+    "reset_connections",
+    "hot_standby",
+    "rules",
+    "mac",
+    "conflict_probes",
+    "claim",
+    "claim_check",
+    "claim_interval_ms",
+    "claim_timeout_ms",
+    "claim_attempts",
+];
 /// All that a service can be told.
 pub const SERVICE_PARAMETERS: [&str; 16] = [
     "command",
@@ -68,19 +83,11 @@ impl Check<'_> {
     /// An address is on one node: it belongs to one resource, and that has no copies.
     pub(super) fn addresses(&mut self) {
         let desired = self.desired;
-        let mut owners: BTreeMap<IpAddr, &str> = BTreeMap::new();
+        self.address_owners();
         let mut names: BTreeMap<&str, IpAddr> = BTreeMap::new();
         for resource in &desired.resources {
             let Some(address) = desired.whole(resource).address() else { continue };
             names.insert(&resource.name, address);
-            if let Some(other) = owners.insert(address, &resource.name) {
-                let place = format!("resource {}", resource.name);
-                self.fault(
-                    &place,
-                    format!("`{other}` already uses {address}"),
-                    "use each address in one resource only",
-                );
-            }
         }
         // A state that is in force is checked without nodes.
         if !self.nodes.is_empty() && names.len() > NODE_ADDRESSES_MAX * self.nodes.len() {

@@ -7,9 +7,11 @@
 //!
 //! Deliberately not here: formats that do not tell their types, for scores, values and what is left out need them.
 
+mod address;
 mod alert;
 mod built_in;
 mod check;
+mod claim;
 mod constraint;
 mod device;
 mod memory;
@@ -20,6 +22,7 @@ mod property;
 mod reach;
 mod resource;
 mod route;
+mod routing_rule;
 mod rule;
 mod time_zone;
 mod track;
@@ -27,12 +30,14 @@ mod value;
 
 use serde::{Deserialize, Serialize};
 
+pub use address::{VIRTUAL_MACS_MAX, is_link_local};
 pub use alert::{ALERTS_MAX, Alert, AlertClass, RECIPIENTS_MAX};
 pub use built_in::{NODE_ADDRESSES_MAX, SERVICE_PARAMETERS};
 pub use check::{
     CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Fault, MEMBERS_MAX, NAME_BYTES_MAX, OPERATIONS_MAX,
     RESOURCES_MAX, RULE_DEPTH_MAX, VALUE_BYTES_MAX, VALUES_MAX,
 };
+pub use claim::{CLAIMS_MAX, ProviderClaim};
 pub use constraint::{Colocation, Discovery, Location, Order, OrderKind, ResourceSet};
 pub use device::{FenceDevice, FenceLevel};
 pub use memory::{FAILURES_MAX, FENCINGS_MAX, Failures, Fencing, Losses, Memory};
@@ -47,6 +52,7 @@ pub use resource::{
     Action, Clone, Fence, Group, Kind, Meta, MultipleActive, OnFail, Operation, Resource, Role, Tag,
 };
 pub use route::{ROUTES_MAX, Route, RouteKind};
+pub use routing_rule::RoutingRule;
 pub use rule::{AttributeTest, CalendarTest, Comparison, Condition, Facts, Period, Rule, ValueKind};
 pub use time_zone::TimeZone;
 pub use track::{TRACKS_MAX, Track};

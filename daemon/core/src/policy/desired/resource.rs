@@ -187,6 +187,9 @@ pub struct Meta {
     /// else `grace_period_ms`. Fencing never comes before the grace period is over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover_delay_ms: Option<u64>,
+    /// How long another node must have been preferred before it moves there, in ms. Default: 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failback_delay_ms: Option<u64>,
 }
 
 /// What keeps a resource from running twice when its node is lost.
@@ -323,6 +326,7 @@ impl Meta {
             allow_unhealthy_nodes: self.allow_unhealthy_nodes.or(outer.allow_unhealthy_nodes),
             fence: self.fence.or(outer.fence),
             takeover_delay_ms: self.takeover_delay_ms.or(outer.takeover_delay_ms),
+            failback_delay_ms: self.failback_delay_ms.or(outer.failback_delay_ms),
         }
     }
 }
@@ -347,12 +351,17 @@ impl Desired {
         said.filter(fits).unwrap_or(usual)
     }
 
-    /// The grace period or the longest takeover delay, in ms.
-    pub fn longest_delay_ms(&self) -> u64 {
+    /// The meta attributes of all resources, templates, groups and clones, and the defaults.
+    pub fn metas(&self) -> impl Iterator<Item = &Meta> {
         let metas = self.resources.iter().chain(&self.templates).map(|it| &it.meta);
         let metas =
             metas.chain(self.groups.iter().map(|it| &it.meta)).chain(self.clones.iter().map(|it| &it.meta));
-        let delays = metas.chain([&self.defaults]).filter_map(|meta| meta.takeover_delay_ms);
+        metas.chain([&self.defaults])
+    }
+
+    /// The grace period or the longest takeover delay, in ms.
+    pub fn longest_delay_ms(&self) -> u64 {
+        let delays = self.metas().filter_map(|meta| meta.takeover_delay_ms);
         delays.fold(self.cluster.grace_period_ms, u64::max)
     }
 

@@ -1,16 +1,14 @@
-//! The `routes` and the `label` of an `address` resource. A route is written as for `ip route add`.
+//! The `routes` of an `address` resource. A route is written as for `ip route add`.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::str::FromStr;
 
-use super::Resource;
-use super::check::Check;
-use super::track::{INTERFACE_BYTES_MAX, is_interface_name};
+use super::track::is_interface_name;
 
 /// Routes of one address.
 pub const ROUTES_MAX: usize = 256;
 /// The number of the main routing table.
-const MAIN_TABLE: u32 = 254;
+pub(super) const MAIN_TABLE: u32 = 254;
 
 /// What a route does with packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,12 +82,7 @@ impl FromStr for Route {
                 "dev" => route.interface = Some(value()?.to_owned()),
                 "metric" => route.metric = Some(parse(value()?, "a number")?),
                 "mtu" => route.mtu = Some(parse(value()?, "a number")?),
-                "table" => {
-                    route.table = match value()? {
-                        "main" => MAIN_TABLE,
-                        number => parse::<core::num::NonZeroU32>(number, "the number of a table")?.get(),
-                    }
-                }
+                "table" => route.table = parse_table(value()?)?,
                 "scope" => {
                     route.scope = Some(match value()? {
                         "global" => 0,
@@ -149,35 +142,13 @@ impl Route {
     }
 }
 
-fn parse<T: FromStr>(text: &str, expected: &str) -> Result<T, String> {
+pub(super) fn parse<T: FromStr>(text: &str, expected: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("`{text}` is not {expected}"))
 }
 
-impl Check<'_> {
-    /// The optional parameters of an address, with the values of its template.
-    pub(super) fn address_options(&mut self, place: &str, address: &Resource) {
-        if let Some(label) = address.parameters.get("label") {
-            if !label.text().is_some_and(|label| is_interface_name(label, true)) {
-                let hint = format!("use up to {INTERFACE_BYTES_MAX} characters, as in \"eth0:web\"");
-                self.fault(place, "`label` is not a valid label", hint);
-            } else if address.address().is_some_and(|address| address.is_ipv6()) {
-                self.fault(place, "an IPv6 address cannot have a label", "remove `label`");
-            }
-        }
-        for name in ["reset_connections", "hot_standby"] {
-            if address.parameters.get(name).is_some_and(|it| !matches!(it.text(), Some("true" | "false"))) {
-                self.fault(place, format!("`{name}` is not a boolean"), "write true or false");
-            }
-        }
-        let routes = address.parameters.get("routes").map_or(&[][..], |routes| routes.list());
-        if routes.len() > ROUTES_MAX {
-            self.fault(place, format!("{} routes", routes.len()), format!("the limit is {ROUTES_MAX}"));
-        }
-        for text in routes.iter().take(ROUTES_MAX) {
-            if let Err(why) = text.parse::<Route>() {
-                let hint = "write it as in \"192.0.2.0/24 via 10.0.0.1 dev eth0\"";
-                self.fault(place, format!("the route {text:?} is invalid: {why}"), hint);
-            }
-        }
+pub(super) fn parse_table(text: &str) -> Result<u32, String> {
+    match text {
+        "main" => Ok(MAIN_TABLE),
+        number => Ok(parse::<core::num::NonZeroU32>(number, "the number of a table")?.get()),
     }
 }

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use ringbeat_core::policy::desired::Route;
+use ringbeat_core::node::floating::{RoutingEntry, VirtualMac};
 
 use crate::invariants::Broken;
 use crate::world::World;
@@ -16,7 +16,7 @@ pub(crate) fn broken(world: &World, slot: u8) -> Option<Broken> {
         if !host.has_gate(*address, kernel) {
             return Some(("gated", format!("{address} is on the interface of {slot} without a gate")));
         }
-        let other = holders(world, *address).find(|other| *other != slot)?;
+        let other = holders(world, *address).find(|other| *other != slot && !world.upper.story.may_split)?;
         world
             .serves_address(slot, *address)
             .then(|| ("single_active", format!("{slot} and {other} serve {address}")))
@@ -25,6 +25,15 @@ pub(crate) fn broken(world: &World, slot: u8) -> Option<Broken> {
 
 pub(crate) fn holders(world: &World, address: IpAddr) -> impl Iterator<Item = u8> {
     (0..world.plan.nodes).filter(move |slot| world.serves_address(*slot, address))
+}
+
+/// A directed history expects this node to serve.
+pub(crate) fn not_held_by(world: &World, slot: u8) -> Option<Broken> {
+    world.upper.story.desired[0].resources.iter().find_map(|resource| {
+        let found: Vec<u8> = holders(world, resource.address()?).collect();
+        (found != [slot] && world.wrong.is_empty())
+            .then(|| ("expected_holder", format!("{found:?} serve {}, and not {slot} alone", resource.name)))
+    })
 }
 
 /// What a settled cluster has yet to put right.
@@ -45,8 +54,23 @@ pub(crate) fn unsettled(world: &World) -> Option<Broken> {
         let desired = world.nodes[usize::from(slot)].daemon.controller.desired()?;
         let held =
             desired.resources.iter().filter(|it| served().any(|(address, _)| it.address() == Some(*address)));
-        let texts = held.filter_map(|it| it.parameters.get("routes")).flat_map(|it| it.list().to_vec());
-        let wanted = texts.filter_map(|text| text.parse::<Route>().ok()).collect();
+        let ifindex = machine.host.ifindex;
+        let mut macs: Vec<_> = held
+            .clone()
+            .filter_map(|it| Some(VirtualMac { address: it.address()?, ifindex, mac: it.mac()? }))
+            .collect();
+        macs.sort_by_key(|it| it.address);
+        if machine.host.macs != macs {
+            return Some(("virtual_mac", format!("{slot} has {:?}", machine.host.macs)));
+        }
+        let mut claimed = held.clone().filter(|it| it.claim().is_some()).filter_map(|it| it.address());
+        if let Some(address) = claimed.find(|it| world.upper.provider.target(*it) != Some(slot)) {
+            return Some((
+                "claimed",
+                format!("{slot} serves {address}, and the provider sends it elsewhere"),
+            ));
+        }
+        let wanted = held.flat_map(RoutingEntry::of).map(|it| it.0).collect();
         (machine.host.routes != wanted)
             .then(|| ("routes", format!("{slot} has the routes {:?}", machine.host.routes)))
     })
