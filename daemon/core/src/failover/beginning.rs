@@ -26,7 +26,7 @@ impl Beginning {
         }
         let is_valid = if self.is_leased {
             // On what was carried over a former holder may live, too.
-            lease::admits::<Whole, _>(words, &self.view, now_ns)
+            lease::admits::<Whole, _>(words, &self.view, now_ns) && has_lease(words, now_ns)
         } else {
             has_lease(words, now_ns) || !membership.quorum().verdict().majority
         };

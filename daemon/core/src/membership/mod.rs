@@ -140,8 +140,8 @@ pub enum Input {
     AvailabilityFirst(bool),
     /// Whether this node runs a resource that runs on only one node.
     Holder(bool),
-    /// One of this node's links has its carrier back.
-    LinkUp,
+    /// A link, an interface or a check of this node has recovered.
+    Listen,
     /// An administrator has confirmed that all other nodes are off.
     Recover {
         /// The members of the view in which that was confirmed.
@@ -501,7 +501,7 @@ impl Membership {
             }
             Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
             Input::Holder(is_holder) => self.survivor.is_idle = !is_holder,
-            Input::LinkUp => self.listen(now_ns),
+            Input::Listen => self.listen(now_ns),
             Input::Recover { members } => self.recover(members),
             Input::CancelWait { members } => self.quorum.confirm_absent(members),
             Input::Renew { view } => self.lost.renew(view),

@@ -102,7 +102,7 @@ impl Membership {
         }
     }
 
-    /// A link is back, so the peer's silence may have been this node's fault. A node that serves goes on: on a direct cable the
+    /// This node has recovered, so the peer's silence may have been its own fault. A node that serves goes on: on a direct cable the
     /// carrier also returns when the peer boots.
     pub(super) fn listen(&mut self, now_ns: u64) {
         let is_idle = self.survivor.is_idle && self.own_row().holds == 0;

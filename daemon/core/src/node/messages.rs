@@ -50,6 +50,8 @@ pub enum ToSupervisor {
     AvailabilityFirst(bool),
     /// With availability first: whether this node runs a resource that runs on only one node.
     Holder(bool),
+    /// With availability first: an interface or a check has recovered. The heartbeat links may be about to.
+    Listen,
     /// An administrator has confirmed that all nodes but these members are off.
     Recover(u64),
     /// The same where these members need no recovery.

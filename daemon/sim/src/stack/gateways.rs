@@ -33,12 +33,19 @@ fn expect(mut seed: Seed, slot: u8, times_ms: impl IntoIterator<Item = u64>) -> 
     seed
 }
 
-/// The backup's only cable is pulled. Heartbeats need a second longer than the carrier to come back.
+/// The backup's cables are pulled. Heartbeats need a second longer than the carrier to come back.
 fn replugged(number: u64) -> Seed {
     let (mut seed, master, backup) = pair(number);
-    seed.story.has_one_cable = true;
+    seed.story.has_one_cable = number % 8 < 4;
     seed.story.deeds.push((1500 * MS, Deed::Unplug(backup, 2000)));
     expect(seed.with([(1500, 3000, Fault::Parted(1))]), master, (2000..6000).step_by(50))
+}
+
+/// The same while the master is off.
+fn replugged_alone(number: u64) -> Seed {
+    let (mut seed, master, backup) = pair(number);
+    seed.story.deeds.push((1500 * MS, Deed::Unplug(backup, 2000)));
+    expect(seed.with([(2000, 9000, Fault::Crash(master))]), backup, [6500])
 }
 
 /// The backup boots, and hears the master only two seconds later.
@@ -104,7 +111,7 @@ fn claimed(number: u64) -> Seed {
 
 #[test]
 fn a_node_that_was_deaf_listens_first() {
-    [replugged, slow_port].into_iter().for_each(|seed| holds(12, seed));
+    [replugged, replugged_alone, slow_port].into_iter().for_each(|seed| holds(12, seed));
 }
 
 #[test]

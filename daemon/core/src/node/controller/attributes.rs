@@ -91,7 +91,12 @@ impl Controller {
                 CheckStep::Set(name, Some(value)) if name == GATEWAYS_ATTRIBUTE => {
                     self.presumption.gateways.iter_mut().for_each(|it| it.set(value != "0", self.now_ns));
                 }
-                CheckStep::Set(name, value) => self.give(Input::Attribute { name, value }),
+                CheckStep::Set(name, value) => {
+                    let has_failed =
+                        self.machine.member().attributes().get(&name).is_some_and(|it| it == "0");
+                    self.outputs.extend(self.presumption.listen().filter(|_| has_failed));
+                    self.give(Input::Attribute { name, value });
+                }
             }
         }
     }

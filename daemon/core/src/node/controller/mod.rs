@@ -331,6 +331,7 @@ impl Controller {
     pub fn check_interfaces(&mut self, is_up: impl FnMut(IpAddr, &str) -> bool, now_ns: u64) {
         for Key { resource, .. } in self.outages.due(&self.machine, is_up, now_ns) {
             tracing::info!(resource, "its interface is up: it may be started here again");
+            self.outputs.extend(self.presumption.listen());
             self.handle(Input::Cleanup { resource: Some(resource), slot: Some(self.config.own) }, now_ns);
         }
     }

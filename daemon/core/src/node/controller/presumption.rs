@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::Output;
 use crate::failover::{Member, Version};
 use crate::limits::LISTEN_NS;
 use crate::node::messages::ToSupervisor;
@@ -92,6 +93,11 @@ impl Presumption {
             (std::mem::replace(&mut self.may_presume, may) != may)
                 .then_some(ToSupervisor::AvailabilityFirst(may)),
         ]
+    }
+
+    /// To be sent before this node acts on a recovery.
+    pub(super) fn listen(&self) -> Option<Output> {
+        self.may_presume.then_some(Output::Supervisor(ToSupervisor::Listen))
     }
 
     pub(super) fn next_timeout(&self) -> Option<u64> {

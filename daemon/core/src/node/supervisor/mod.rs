@@ -190,7 +190,7 @@ impl Supervisor {
             Input::OwnLink { link, up } => {
                 self.detector.handle(detector::Input::OwnLink { link, up, stamp_ns: now_ns }, now_ns);
                 if up {
-                    self.update_views(membership::Input::LinkUp, kernel, now_ns);
+                    self.update_views(membership::Input::Listen, kernel, now_ns);
                 }
             }
             Input::Handshake { link, frame } => {
@@ -305,6 +305,7 @@ impl Supervisor {
                 self.update_views(membership::Input::AvailabilityFirst(is_on), kernel, now_ns);
             }
             ToSupervisor::Holder(is) => self.update_views(membership::Input::Holder(is), kernel, now_ns),
+            ToSupervisor::Listen => self.update_views(membership::Input::Listen, kernel, now_ns),
             ToSupervisor::Recover(members) => {
                 self.update_views(membership::Input::Recover { members }, kernel, now_ns)
             }
