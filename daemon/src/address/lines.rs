@@ -9,16 +9,19 @@ use std::collections::btree_map::Entry;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tokio::io::unix::AsyncFd;
 
 use super::ear::Ear;
 use super::wire;
 use crate::sys::packet::PacketSocket;
-use crate::sys::socket::is_interface;
+use crate::sys::socket::{interface_name, is_interface};
 
 /// What has piled up while nobody listened; more than a socket's room holds.
 const STALE_MAX: usize = 4096;
+/// Addresses that are announced together share one reading of the `forwarding` sysctl.
+const FORWARDING_VALID: Duration = Duration::from_millis(2);
 
 /// By the numbers of the interfaces.
 #[derive(Default)]
@@ -28,6 +31,21 @@ struct Line {
     voice: PacketSocket,
     /// For IPv4 and for IPv6.
     ears: [Option<Arc<AsyncFd<Ear>>>; 2],
+    /// Whether the interface forwards IPv6, and when that was read.
+    forwarding: Option<(bool, Instant)>,
+}
+
+impl Line {
+    /// The kernel sets the Router flag of its own advertisements by the same sysctl.
+    fn is_router(&mut self, ifindex: u32) -> bool {
+        if self.forwarding.is_none_or(|(_, at)| at.elapsed() >= FORWARDING_VALID)
+            && let Some(name) = interface_name(ifindex)
+            && let Ok(value) = std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/forwarding"))
+        {
+            self.forwarding = Some((value != b"0\n", Instant::now()));
+        }
+        self.forwarding.is_some_and(|(is_on, _)| is_on)
+    }
 }
 
 impl Lines {
@@ -36,15 +54,17 @@ impl Lines {
             Entry::Occupied(place) => Ok(place.into_mut()),
             Entry::Vacant(place) => {
                 let voice = PacketSocket::open(ifindex, 0)?;
-                Ok(place.insert(Line { voice, ears: [None, None] }))
+                Ok(place.insert(Line { voice, ears: [None, None], forwarding: None }))
             }
         }
     }
 
     /// Tells the neighbours on the interface that the address is here.
     pub(super) fn announce(&mut self, address: IpAddr, ifindex: u32) -> io::Result<()> {
-        let voice = &self.line(ifindex)?.voice;
-        wire::announcements(address, voice.mac()?).iter().try_for_each(|frame| voice.send(frame))
+        let line = self.line(ifindex)?;
+        let is_router = address.is_ipv6() && line.is_router(ifindex);
+        let voice = &line.voice;
+        wire::announcements(address, voice.mac()?, is_router).iter().try_for_each(|frame| voice.send(frame))
     }
 
     /// Asks whether another host on the interface uses the address.

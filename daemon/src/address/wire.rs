@@ -21,6 +21,7 @@ const ICMPV6: u8 = 58;
 pub const SOLICITATION: u8 = 135;
 /// Type of a neighbour advertisement (RFC 4861, section 4.4).
 pub const ADVERTISEMENT: u8 = 136;
+const ROUTER: u32 = 1 << 31;
 const OVERRIDE: u32 = 1 << 29;
 const SOURCE_LINK_LAYER: u8 = 1;
 const TARGET_LINK_LAYER: u8 = 2;
@@ -36,18 +37,29 @@ pub struct Claim {
     pub mac: [u8; 6],
 }
 
-/// The frames that say "this address is at this MAC address now".
-pub fn announcements(address: IpAddr, mac: [u8; 6]) -> Vec<Vec<u8>> {
+/// The frames that say "this address is at this MAC address now". A host drops its routes through an IPv6 address that is
+/// advertised without `is_router` (RFC 4861, section 7.2.5).
+///
+/// DEVIATION: RFC 5227, section 2.3 has two requests 2 s apart, and RFC 4861, section 7.2.6 at most three advertisements 1 s apart.
+/// These are sent sooner and then periodically, because each lost one prolongs an outage. The ARP reply is for stacks that
+/// ignore the request.
+pub fn announcements(address: IpAddr, mac: [u8; 6], is_router: bool) -> Vec<Vec<u8>> {
     match address {
         IpAddr::V4(address) => {
             [REQUEST, REPLY].into_iter().map(|operation| arp(operation, address, mac)).collect()
         }
-        IpAddr::V6(address) => vec![advertisement(address, mac)],
+        IpAddr::V6(address) => vec![advertisement(address, mac, is_router)],
     }
 }
 
 /// A frame that the user of an address answers, and that changes no neighbour cache: an ARP probe (RFC 5227, section 2.1.1),
 /// or a neighbour solicitation from the unspecified address (RFC 4862, section 5.4.2).
+///
+/// DEVIATION: RFC 5227, section 2.1 and RFC 4862, section 5.4 probe for seconds before each use of an address, and not periodically.
+/// A takeover cannot wait, so a new address is probed briefly when it is configured, and then for as long as it is held.
+///
+/// DEVIATION: RFC 5227, section 2.4 gives up or defends an address in a conflict. It is only reported: otherwise any host could stop
+/// the service, or start an exchange of broadcasts.
 pub fn probe(address: IpAddr, mac: [u8; 6]) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => {
@@ -78,14 +90,15 @@ fn arp(operation: u16, address: Ipv4Addr, mac: [u8; 6]) -> Vec<u8> {
     frame.extend(operation.to_be_bytes());
     frame.extend(mac);
     frame.extend(address.octets());
-    frame.extend(if operation == REPLY { EVERYBODY } else { [0; 6] });
+    // Linux takes a reply for gratuitous only if both hardware addresses are equal.
+    frame.extend(if operation == REPLY { mac } else { [0; 6] });
     frame.extend(address.octets());
     frame
 }
 
-fn advertisement(address: Ipv6Addr, mac: [u8; 6]) -> Vec<u8> {
+fn advertisement(address: Ipv6Addr, mac: [u8; 6], is_router: bool) -> Vec<u8> {
     let mut icmp = vec![ADVERTISEMENT, 0, 0, 0];
-    icmp.extend(OVERRIDE.to_be_bytes());
+    icmp.extend((OVERRIDE | if is_router { ROUTER } else { 0 }).to_be_bytes());
     icmp.extend(address.octets());
     icmp.extend([TARGET_LINK_LAYER, 1]);
     icmp.extend(mac);
@@ -170,11 +183,11 @@ mod tests {
         #[test]
         fn what_is_announced_is_claimed(four in 1u32.., six in 1u128.., mac in any::<[u8; 6]>()) {
             let address = IpAddr::V4(four.into());
-            for frame in announcements(address, mac) {
+            for frame in announcements(address, mac, false) {
                 prop_assert_eq!(arp_claim(&frame), Some(Claim { address, mac }));
             }
             let address = IpAddr::V6(six.into());
-            for frame in announcements(address, mac) {
+            for frame in announcements(address, mac, false) {
                 prop_assert_eq!(neighbour_claim(six.into(), &frame[54..]), Some(Claim { address, mac }));
             }
         }
@@ -195,7 +208,7 @@ mod tests {
 
     #[test]
     fn arp_is_byte_for_byte() {
-        let frames = announcements("10.78.0.100".parse().expect("an address"), MAC);
+        let frames = announcements("10.78.0.100".parse().expect("an address"), MAC, false);
         let request = [
             0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2, 0x72, 0x62, 0x80, 0, 1, 8, 6, // Ethernet
             0, 1, 8, 0, 6, 4, 0, 1, // request
@@ -203,7 +216,7 @@ mod tests {
             0, 0, 0, 0, 0, 0, 10, 78, 0, 100, // target
         ];
         assert_eq!(frames[0], request);
-        assert_eq!((frames[1][21], &frames[1][32..38]), (2, &[0xff; 6][..]));
+        assert_eq!((frames[1][21], &frames[1][32..38]), (2, &MAC[..]));
         let address = "10.78.0.100".parse().expect("an address");
         assert_eq!(arp_claim(&frames[0]), Some(Claim { address, mac: MAC }));
         assert_eq!(arp_claim(&frames[0][..41]), None);
@@ -214,7 +227,7 @@ mod tests {
 
     #[test]
     fn an_advertisement_sums_up() {
-        let frames = announcements("fd78::100".parse().expect("an address"), MAC);
+        let frames = announcements("fd78::100".parse().expect("an address"), MAC, false);
         let frame = &frames[0];
         assert_eq!(frame.len(), 14 + 40 + 32);
         assert_eq!(frame[..6], ALL_NODES_MAC);
@@ -228,7 +241,7 @@ mod tests {
     fn neighbours_claim_what_they_advertise_or_ask_in_the_name_of() {
         let address: IpAddr = "fd78::100".parse().expect("an address");
         let [asker, nobody]: [Ipv6Addr; 2] = ["fd78::7", "::"].map(|text| text.parse().expect("an address"));
-        let said = announcements(address, MAC).remove(0).split_off(54);
+        let said = announcements(address, MAC, false).remove(0).split_off(54);
         assert_eq!(neighbour_claim(asker, &said), Some(Claim { address, mac: MAC }));
         assert_eq!(neighbour_claim(asker, &said[..OPTIONS]), None, "nobody knows where");
         let mut asks = said.clone();
