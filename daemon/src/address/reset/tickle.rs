@@ -18,10 +18,20 @@ use crate::netlink::{Netlink, read};
 
 const TCP: u8 = 6;
 const TCP_BYTES: u8 = 20;
+/// Two no-operations, then kind and length of the timestamps option (RFC 7323, section 3.2).
+const TIMESTAMPS: [u8; 4] = [1, 1, 8, 10];
 const ACK: u8 = 0x10;
 const HOP_LIMIT: u8 = 64;
 /// Room for a full list, because packets that wait for a dead neighbour count against the socket.
-const SEND_BUFFER_BYTES: usize = 8 << 20;
+const SEND_BUFFER_BYTES: usize = 16 << 20;
+
+/// The timestamp of each tickle ACK that a connection gets in one round.
+///
+/// Most clients answer a bare one. Others drop a segment without a timestamp (RFC 7323, section 3.2), or with an older one than the
+/// last (section 5.3). That value is unknown, but of two that are half the number space apart, one is not older.
+pub(super) const fn timestamps(is_first: bool) -> &'static [Option<u32>] {
+    if is_first { &[None] } else { &[Some(1), Some(1 + (1 << 31))] }
+}
 
 /// Sends the tickle ACKs of one floating IP.
 pub(super) struct TickleSocket {
@@ -42,9 +52,9 @@ impl TickleSocket {
         Ok(Self { socket, address, ifindex })
     }
 
-    pub(super) fn send(&self, connection: Connection) -> io::Result<()> {
+    pub(super) fn send(&self, connection: Connection, timestamp: Option<u32>) -> io::Result<()> {
         self.socket
-            .send_to(&packet(self.address, connection), &scoped(connection.client, self.ifindex))
+            .send_to(&packet(self.address, connection, timestamp), &scoped(connection.client, self.ifindex))
             .map(drop)
     }
 }
@@ -75,21 +85,25 @@ pub(super) fn lacks_local_route(address: IpAddr, ifindex: u32) -> bool {
 }
 
 /// The kernel fills in the identification and the checksum of an IPv4 header.
-fn packet(address: IpAddr, connection: Connection) -> Vec<u8> {
+fn packet(address: IpAddr, connection: Connection, timestamp: Option<u32>) -> Vec<u8> {
     let mut addresses = Vec::new();
     put_address(&mut addresses, address);
     put_address(&mut addresses, connection.client);
-    let mut segment = [0; TCP_BYTES as usize];
+    let mut segment = vec![0; TCP_BYTES.into()];
+    if let Some(timestamp) = timestamp {
+        segment.extend([TIMESTAMPS, timestamp.to_be_bytes(), [0; 4]].as_flattened());
+    }
+    let length = segment.len() as u8;
     segment[..2].copy_from_slice(&connection.port.to_be_bytes());
     segment[2..4].copy_from_slice(&connection.client_port.to_be_bytes());
     // Header length, flags, and a window of 1024.
-    segment[12..16].copy_from_slice(&[(TCP_BYTES / 4) << 4, ACK, 4, 0]);
+    segment[12..16].copy_from_slice(&[(length / 4) << 4, ACK, 4, 0]);
     // The pseudo-headers of both families have the same sum.
-    let checksum = internet_checksum(&[&addresses[..], &[0, TCP, 0, TCP_BYTES], &segment].concat());
+    let checksum = internet_checksum(&[&addresses[..], &[0, TCP, 0, length], &segment].concat());
     segment[16..18].copy_from_slice(&checksum.to_be_bytes());
     let header: &[u8] = match address {
-        IpAddr::V4(_) => &[0x45, 0, 0, 20 + TCP_BYTES, 0, 0, 0, 0, HOP_LIMIT, TCP, 0, 0],
-        IpAddr::V6(_) => &[0x60, 0, 0, 0, 0, TCP_BYTES, TCP, HOP_LIMIT],
+        IpAddr::V4(_) => &[0x45, 0, 0, 20 + length, 0, 0, 0, 0, HOP_LIMIT, TCP, 0, 0],
+        IpAddr::V6(_) => &[0x60, 0, 0, 0, 0, length, TCP, HOP_LIMIT],
     };
     [header, &addresses, &segment].concat()
 }
@@ -100,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_tickle_is_a_bare_ack() {
-        let packet = packet(IpAddr::from([192, 0, 2, 1]), Connection::from_port(0x1234));
+        let packet = packet(IpAddr::from([192, 0, 2, 1]), Connection::from_port(0x1234), None);
         assert_eq!(packet[12..20], [192, 0, 2, 1, 192, 0, 2, 9]);
         assert_eq!(packet[20..36], [0, 80, 0x12, 0x34, 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 0x10, 4, 0]);
         assert_eq!(internet_checksum(&[&packet[12..], &[0, 6, 0, 20]].concat()), 0);

@@ -13,7 +13,7 @@ use super::Notice;
 use super::group::{GroupEvent, ListGroup};
 use super::list::{ConnectionList, limit_for};
 use super::message::{Connection, ListUpdate, Operation};
-use super::tickle::{TickleSocket, lacks_local_route};
+use super::tickle::{TickleSocket, lacks_local_route, timestamps};
 use crate::sys::realtime::thread_cpu_ns;
 
 /// Between two periodic scans, at least.
@@ -231,14 +231,17 @@ impl ResetWorker {
         let Some(tracked) = self.addresses.get_mut(&address) else { return };
         let due = tracked.list.take_tickles(now);
         let result = TickleSocket::open(address, ifindex).and_then(|socket| {
-            let send = |(index, (connection, _)): (usize, &(Connection, bool))| {
+            let send = |(index, (connection, timestamp)): (usize, _)| {
                 if index > 0 && index % BURST_TICKLES == 0 {
                     std::thread::sleep(BURST_PAUSE);
                 }
-                socket.send(*connection)
+                socket.send(connection, timestamp)
             };
+            let tickles = due
+                .iter()
+                .flat_map(|(connection, is_first)| timestamps(*is_first).iter().map(|it| (*connection, *it)));
             // An unreachable client must not keep the others waiting.
-            due.iter().enumerate().map(send).fold(Ok(()), Result::and)
+            tickles.enumerate().map(send).fold(Ok(()), Result::and)
         });
         let connections = due.iter().filter(|(_, is_first)| *is_first).count();
         if connections > 0 {

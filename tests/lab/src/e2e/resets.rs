@@ -23,6 +23,7 @@ use crate::{
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "resets/crash", needs: ALL, timeout: TIMEOUT, run: crash },
+    Test { name: "resets/timestamps", needs: ALL, timeout: TIMEOUT, run: timestamps },
     Test { name: "resets/planned_move", needs: ALL, timeout: TIMEOUT, run: planned_move },
     Test { name: "resets/same_holder", needs: ALL, timeout: TIMEOUT, run: same_holder },
     Test { name: "resets/slow_service", needs: ALL, timeout: TIMEOUT, run: slow_service },
@@ -204,6 +205,19 @@ fn crash(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("the connections that were reset leave the list");
     has_lists(&lab.node("n3")?, &RESETTING, 1)?;
+    lab.down()
+}
+
+/// Linux accepts segments without a timestamp, so a filter drops them. Linux itself checks their age, from a random origin.
+fn timestamps(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, &[])?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    let sessions = Session::open(&lab, &n1, &RESETTING)?;
+    let rules = "add table inet strict; add chain inet strict input { type filter hook input priority 0; }; \
+        add rule inet strict input tcp flags & rst == 0 tcp option timestamp missing drop";
+    shell(&lab.client(), &format!("nft '{rules}'"))?;
+    has_lists(&n2, &RESETTING, 1)?;
+    all_reset(ctx, &lab, &sessions, &n2, || lab.crash("n1").map(drop))?;
     lab.down()
 }
 
