@@ -29,7 +29,7 @@ pub struct BoundInterface {
 pub struct LinkPath {
     /// The link.
     pub id: u8,
-    /// None: the own address is on a loopback or dummy interface, and the routing table chooses the way.
+    /// None: the own address is on a loopback or dummy interface or on the ports of a mesh, and the routing table chooses the way.
     pub interface: Option<BoundInterface>,
     /// This node's address.
     pub own: IpAddr,
@@ -137,7 +137,11 @@ impl LinkSockets {
             Some(it) if (it.ifindex, it.port, it.broadcast.is_ipv4()) == (ifindex, port, own.is_ipv4()) => {
                 it.everyone.try_clone().map_err(fail("cannot duplicate a socket", ""))?
             }
-            _ => bind(scoped(unspecified(own.ip()), port, 0), false)?,
+            _ => {
+                // A socket without an interface overlaps with the link's previous one.
+                let overlaps = before.is_some_and(|it| it.port == port && (it.ifindex == 0 || ifindex == 0));
+                bind(scoped(unspecified(own.ip()), port, 0), overlaps)?
+            }
         };
         let sockets = Self {
             own: bind(own, true)?,

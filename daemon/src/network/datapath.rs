@@ -1,5 +1,6 @@
-//! Keeps the kernel programs on one link's interface, in the best mode that works: native XDP, generic XDP, or the socket.
+//! Keeps the kernel programs on one link's interfaces, in the best mode that works: native XDP, generic XDP, or the socket.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,8 +28,89 @@ pub(super) struct LinkDatapath {
     link: u8,
     wanted: Datapath,
     relay: Arc<FrameRelay>,
-    /// Index and MTU of the interface at the last update.
-    interface: Option<(u32, u32)>,
+    /// By interface index.
+    ports: BTreeMap<u32, PortDatapath>,
+    repairs: (u32, String),
+}
+
+impl LinkDatapath {
+    pub(super) fn new(link: u8, wanted: Datapath, relay: Arc<FrameRelay>) -> Self {
+        Self { link, wanted, relay, ports: BTreeMap::new(), repairs: Default::default() }
+    }
+
+    /// Brings the programs in line with the interfaces, and treats a symptom. Returns the state of the one in the worst mode.
+    pub(super) fn update(&mut self, interfaces: &[&Interface], symptom: Option<Symptom>) -> DatapathState {
+        let (suited, unsuited): (Vec<&Interface>, Vec<_>) =
+            interfaces.iter().partition(|it| it.is_ethernet && !it.is_local);
+        self.ports.retain(|ifindex, _| suited.iter().any(|it| it.ifindex == *ifindex));
+        let prefix = format!("xdp-{}-", self.link);
+        let is_used = |rest: &str| suited.iter().any(|it| rest.starts_with(&format!("{}-", it.ifindex)));
+        self.relay.heartbeat.retain(|pin| pin.strip_prefix(&prefix).is_none_or(is_used));
+        for interface in &suited {
+            self.update_port(interface, symptom);
+        }
+        // The egress program knows one interface for each link.
+        let has_egress =
+            self.attach_egress(suited.first().filter(|_| interfaces.len() == 1).map(|it| it.ifindex));
+        let worst = self
+            .ports
+            .values()
+            .max_by_key(|it| (it.state.mode == Mode::Socket, it.state.mode == Mode::Generic));
+        let state = match unsuited.first() {
+            Some(it) => DatapathState::socket(Some(format!("{} is not an Ethernet interface", it.name))),
+            None => worst.map(|it| it.state.clone()).unwrap_or_default(),
+        };
+        DatapathState { has_egress, repairs: self.repairs.clone(), ..state }
+    }
+
+    /// Whether XDP runs in this interface's driver.
+    pub(super) fn is_native(&self, ifindex: u32) -> bool {
+        self.ports.get(&ifindex).is_some_and(|port| port.state.mode == Mode::Native)
+    }
+
+    fn update_port(&mut self, &Interface { ifindex, mtu, .. }: &Interface, symptom: Option<Symptom>) {
+        if let Some(port) = self.ports.get_mut(&ifindex) {
+            let has_new_mtu = std::mem::replace(&mut port.mtu, mtu) != mtu;
+            port.maintain(ifindex, has_new_mtu, symptom);
+            if let (count @ 1.., why) = std::mem::take(&mut port.state.repairs) {
+                self.repairs = (self.repairs.0 + count, why);
+            }
+            return;
+        }
+        let mut port = PortDatapath {
+            link: self.link,
+            wanted: self.wanted,
+            relay: Arc::clone(&self.relay),
+            mtu,
+            modes: Vec::new(),
+            retry_at: Instant::now(),
+            repaired_at: None,
+            state: DatapathState::default(),
+        };
+        port.begin(ifindex);
+        self.ports.insert(ifindex, port);
+    }
+
+    /// Leaves the egress program on this interface alone. Returns whether it is attached.
+    fn attach_egress(&self, ifindex: Option<u32>) -> bool {
+        let pin = ifindex.map(|ifindex| format!("tcx-{}-{ifindex}", self.link));
+        self.relay.egress.detach(&format!("tcx-{}-", self.link), pin.as_deref());
+        let Some((pin, ifindex)) = pin.zip(ifindex) else { return false };
+        let attached = self.relay.egress.attach(&pin, ifindex, Hook::Egress);
+        if let Err(error) = &attached {
+            tracing::debug!(link = self.link, %error, "cannot attach the egress program; heartbeats are completed in user space");
+        }
+        attached.is_ok()
+    }
+}
+
+/// The XDP program on one interface of a link.
+struct PortDatapath {
+    link: u8,
+    wanted: Datapath,
+    relay: Arc<FrameRelay>,
+    /// At the last update.
+    mtu: u32,
     /// The modes that are still worth trying there, the best first.
     modes: Vec<Mode>,
     retry_at: Instant,
@@ -36,45 +118,7 @@ pub(super) struct LinkDatapath {
     state: DatapathState,
 }
 
-impl LinkDatapath {
-    pub(super) fn new(link: u8, wanted: Datapath, relay: Arc<FrameRelay>) -> Self {
-        let (retry_at, state) = (Instant::now(), DatapathState::socket(None));
-        Self { link, wanted, relay, interface: None, modes: Vec::new(), retry_at, repaired_at: None, state }
-    }
-
-    /// Brings the programs in line with the interface, and treats a symptom.
-    pub(super) fn update(
-        &mut self,
-        interface: Option<&Interface>,
-        symptom: Option<Symptom>,
-    ) -> DatapathState {
-        let Some(interface) = interface.filter(|it| it.is_ethernet && !it.is_local) else {
-            self.detach_xdp(None);
-            self.relay.egress.detach(&format!("tcx-{}-", self.link), None);
-            let why = interface.map(|it| format!("{} is not an Ethernet interface", it.name));
-            self.interface = None;
-            self.state = DatapathState { repairs: self.state.repairs.clone(), ..DatapathState::socket(why) };
-            return self.state.clone();
-        };
-        let ifindex = interface.ifindex;
-        self.attach_egress(ifindex);
-        match self.interface.replace((ifindex, interface.mtu)) {
-            Some((known, mtu)) if known == ifindex => self.maintain(ifindex, mtu != interface.mtu, symptom),
-            _ => self.begin(ifindex),
-        }
-        self.state.clone()
-    }
-
-    fn attach_egress(&mut self, ifindex: u32) {
-        let pin = format!("tcx-{}-{ifindex}", self.link);
-        self.relay.egress.detach(&format!("tcx-{}-", self.link), Some(&pin));
-        let attached = self.relay.egress.attach(&pin, ifindex, Hook::Egress);
-        if let Err(error) = &attached {
-            tracing::debug!(link = self.link, %error, "cannot attach the egress program; heartbeats are completed in user space");
-        }
-        self.state.has_egress = attached.is_ok();
-    }
-
+impl PortDatapath {
     /// A new interface. What an earlier daemon left there goes on in its mode, because trying another would reset the NIC.
     fn begin(&mut self, ifindex: u32) {
         self.modes = match self.wanted {
@@ -82,10 +126,9 @@ impl LinkDatapath {
             Datapath::Generic => vec![Mode::Generic],
             Datapath::Auto | Datapath::Socket => vec![Mode::Native, Mode::Generic],
         };
-        self.repaired_at = None;
         let left = self.modes.iter().find(|mode| self.relay.heartbeat.take_over(&self.pin(ifindex, **mode)));
         let Some(mode) = left.copied() else { return self.attach_xdp(ifindex, None) };
-        self.detach_xdp(Some(&self.pin(ifindex, mode)));
+        self.detach_xdp(ifindex, Some(&self.pin(ifindex, mode)));
         self.state.mode = mode;
         self.state.fallback = (mode != self.modes[0])
             .then(|| "kept from the previous daemon; stop and start ringbeatd to try native".to_owned());
@@ -138,7 +181,7 @@ impl LinkDatapath {
 
     /// Tries the modes in turn. `reason` says why a better one is not among them.
     fn attach_xdp(&mut self, ifindex: u32, reason: Option<String>) {
-        self.detach_xdp(None);
+        self.detach_xdp(ifindex, None);
         let mut refusals: Vec<String> = reason.into_iter().collect();
         self.state.mode = Mode::Socket;
         for mode in &self.modes {
@@ -160,8 +203,8 @@ impl LinkDatapath {
         self.state.fallback = (!refusals.is_empty()).then(|| refusals.join("; "));
     }
 
-    fn detach_xdp(&self, kept: Option<&str>) {
-        self.relay.heartbeat.detach(&format!("xdp-{}-", self.link), kept);
+    fn detach_xdp(&self, ifindex: u32, kept: Option<&str>) {
+        self.relay.heartbeat.detach(&format!("xdp-{}-{ifindex}-", self.link), kept);
     }
 
     fn pin(&self, ifindex: u32, mode: Mode) -> String {

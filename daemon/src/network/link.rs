@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use ringbeat_config::{Config, Link, NodeAddress};
 
 use super::interfaces::{Interface, Interfaces};
+use super::mesh::{self, PeerPorts};
 use super::resolver::{HostAnswers, is_local};
 use super::{BoundInterface, LinkBinding, LinkPath};
 use crate::sockets::{LinkSockets, SocketError};
@@ -21,14 +22,15 @@ pub(super) struct LinkSetup {
     peers: Vec<(u8, NodeAddress)>,
     /// The interface that was found last.
     ifindex: Option<u32>,
+    ports: PeerPorts,
     /// The sockets on that interface, and what they were opened with.
     sockets: Option<(SocketSettings, Arc<LinkSockets>)>,
     /// Each slot's last address. It stands in for a host name from a reload until the first lookup succeeds.
     last: BTreeMap<u8, IpAddr>,
 }
 
-/// The own address and port, and the configured network.
-type SocketSettings = (SocketAddr, Option<IpNet>);
+/// The own address and port, the configured network, and the interface if the sockets are bound to one.
+type SocketSettings = (SocketAddr, Option<IpNet>, Option<u32>);
 
 impl LinkSetup {
     pub(super) fn new(config: &Config, index: usize) -> Self {
@@ -39,6 +41,7 @@ impl LinkSetup {
             own: config.own().address_on(index).clone(),
             peers: others.map(|node| (node.slot(), node.address_on(index).clone())).collect(),
             ifindex: None,
+            ports: PeerPorts::default(),
             sockets: None,
             last: BTreeMap::new(),
         }
@@ -48,11 +51,13 @@ impl LinkSetup {
     pub(super) fn reconfigure(&mut self, config: &Config, index: usize) {
         let before = std::mem::replace(self, Self::new(config, index));
         (self.ifindex, self.sockets, self.last) = (before.ifindex, before.sockets, before.last);
+        self.ports = before.ports;
         self.last.retain(|slot, _| config.nodes().iter().any(|node| node.slot() == *slot));
     }
 
-    pub(super) const fn ifindex(&self) -> Option<u32> {
-        self.ifindex
+    /// The indexes of its interfaces; several only in a mesh.
+    pub(super) fn ifindexes(&self) -> &[u32] {
+        if self.ports.mesh().is_empty() { self.ifindex.as_slice() } else { self.ports.mesh() }
     }
 
     /// Finds the interface and opens the sockets. `taken` are the interfaces of other links, with their ids. The error is
@@ -65,37 +70,45 @@ impl LinkSetup {
     ) -> (LinkBinding, Option<SocketError>) {
         let mut unresolved = Vec::new();
         let own = self.address_of(self.own_slot, &self.own.clone(), answers, &mut unresolved);
-        let settings =
-            own.as_ref().ok().map(|own| (SocketAddr::new(*own, self.link.port()), self.link.network()));
+        let mut peers = Vec::new();
+        if let Ok(own) = own {
+            for (slot, address) in self.peers.clone() {
+                match self.address_of(slot, &address, answers, &mut unresolved) {
+                    Ok(address) => peers.push((slot, address)),
+                    Err(why) => unresolved.push(why),
+                }
+            }
+            let candidates = self.candidates(interfaces, own, taken);
+            self.ports.update(&candidates, || mesh::routed_by(own, peers.iter().map(|(_, peer)| *peer)));
+        }
         let interface = self.locate(interfaces, own.as_ref().ok().copied(), taken);
-        let ifindex = interface.as_ref().ok().map(|interface| interface.ifindex);
-        let has_moved = std::mem::replace(&mut self.ifindex, ifindex) != ifindex;
-        let before = self.sockets.take_if(|(opened, _)| has_moved || settings != Some(*opened));
+        self.ifindex = interface.as_ref().ok().map(|interface| interface.ifindex);
+        let names = self.ifindexes().iter().filter_map(|it| Some(interfaces.by_index(*it)?.name.as_str()));
+        let name = names.collect::<Vec<_>>().join(",");
         let mut binding = LinkBinding {
-            interface: interface
-                .as_ref()
-                .ok()
-                .map(|it| BoundInterface { name: it.name.clone(), ifindex: it.ifindex }),
+            interface: self.ifindex.map(|ifindex| BoundInterface { name, ifindex }),
+            mesh_ports: self.ports.mesh().to_vec(),
             unresolved,
             ..LinkBinding::default()
         };
         let (own, interface) = match own.and_then(|own| Ok((own, interface?))) {
             Ok(found) => found,
-            Err(fault) => return (LinkBinding { fault: Some(fault), ..binding }, None),
+            Err(fault) => {
+                self.sockets = None;
+                return (LinkBinding { fault: Some(fault), ..binding }, None);
+            }
         };
-        let is_routed = interface.is_local && self.link.interface().is_none();
-        let mut path = LinkPath {
+        let is_within_host = own.is_loopback() && self.link.interface().is_some();
+        let is_routed = interface.is_local && !is_within_host || !binding.mesh_ports.is_empty();
+        let bound_to = self.ifindex.filter(|_| !is_routed);
+        let settings = (SocketAddr::new(own, self.link.port()), self.link.network(), bound_to);
+        let before = self.sockets.take_if(|(opened, _)| *opened != settings);
+        let path = LinkPath {
             id: self.link.id(),
             interface: binding.interface.clone().filter(|_| !is_routed),
             own,
-            peers: Vec::new(),
+            peers,
         };
-        for (slot, address) in self.peers.clone() {
-            match self.address_of(slot, &address, answers, &mut binding.unresolved) {
-                Ok(address) => path.peers.push((slot, address)),
-                Err(why) => binding.unresolved.push(why),
-            }
-        }
         let mut lasting = None;
         match interfaces.holders(own).next() {
             // Sockets that are bound to it work again when it is back.
@@ -104,7 +117,7 @@ impl LinkSetup {
                 let network = self.link.network().unwrap_or(network);
                 let own = SocketAddr::new(own, self.link.port());
                 match LinkSockets::open(&path, network, own, before.as_ref().map(|(_, sockets)| &**sockets)) {
-                    Ok(sockets) => self.sockets = Some(((own, self.link.network()), Arc::new(sockets))),
+                    Ok(sockets) => self.sockets = Some((settings, Arc::new(sockets))),
                     Err(error) => {
                         binding.fault = Some(error.to_string());
                         lasting = Some(error).filter(|error| !error.is_of_network());
@@ -120,7 +133,17 @@ impl LinkSetup {
         (binding, lasting)
     }
 
-    /// The configured interface; else the one with the own address, so that renaming it does no harm; else the last one.
+    /// The interfaces among which the routes to the peers choose: those with the own address, unless one is configured.
+    fn candidates(&self, interfaces: &Interfaces, own: IpAddr, taken: &[(u32, u8)]) -> Vec<u32> {
+        let is_local = |name| interfaces.all.iter().any(|it| it.name == name && it.is_local);
+        let mut ports = mesh::candidates(interfaces, own);
+        ports.retain(|port| {
+            self.link.interface().is_none_or(is_local) && taken.iter().all(|(other, _)| other != port)
+        });
+        ports
+    }
+
+    /// The port that leads to the peers; else the configured interface; else the one with the own address, so that renaming it does no harm; else the last one.
     fn locate<'a>(
         &self,
         interfaces: &'a Interfaces,
@@ -136,7 +159,8 @@ impl LinkSetup {
         let holders = own.into_iter().flat_map(|own| interfaces.holders(own)).map(|(interface, _)| interface);
         // An address can be on several interfaces, as on a tunnel and on the loopback interface.
         let holder = || holders.min_by_key(|it| (Some(it.ifindex) != self.ifindex, it.is_local));
-        let found = named.or_else(holder).or_else(|| interfaces.by_index(self.ifindex?));
+        let port = self.ports.first().and_then(|port| interfaces.by_index(port));
+        let found = port.or(named).or_else(holder).or_else(|| interfaces.by_index(self.ifindex?));
         let interface = found.ok_or_else(|| match (self.link.interface(), own) {
             (None, Some(own)) => format!("no interface has the address {own}"),
             _ => "no such interface".to_owned(),

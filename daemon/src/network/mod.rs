@@ -7,6 +7,7 @@
 mod datapath;
 mod interfaces;
 mod link;
+mod mesh;
 mod reload_check;
 mod resolver;
 pub mod selfcheck;

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use ringbeat_config::{Config, LinkMode, Node};
 
 use super::interfaces::Interfaces;
+use super::mesh;
 
 /// `heard_on` gives the links on which a slot is heard now, a bit for each id. Each such peer needs one that stays usable.
 ///
@@ -78,7 +79,15 @@ fn interruption(
     let name = after.interface().filter(|name| before.interface() != Some(name))?;
     let is_same = own.ip().is_none_or(|own| interfaces.holders(own).any(|(it, _)| it.name == name));
     let exists = interfaces.all.iter().any(|it| it.name == name);
-    (!is_same || !exists).then(|| format!("link {id} moves to the interface {name}"))
+    let is_other_port = own.ip().is_some_and(|own| {
+        let ports = mesh::candidates(interfaces, own);
+        let named = interfaces
+            .all
+            .iter()
+            .find(|it| it.name == name && ports.len() > 1 && ports.contains(&it.ifindex));
+        named.is_some_and(|it| mesh::routed_by(own, peer.address_on(at).ip()) != [it.ifindex])
+    });
+    (!is_same || !exists || is_other_port).then(|| format!("link {id} moves to the interface {name}"))
 }
 
 #[cfg(test)]

@@ -184,7 +184,7 @@ impl NetworkWatcher {
             link.publish(LinkBinding::default());
             if let (Some(datapath), Some((_, table))) = (&mut link.datapath, &self.kernel) {
                 table.set_interface(link.shared.id, 0);
-                datapath.update(None, None);
+                datapath.update(&[], None);
             }
         }
     }
@@ -195,28 +195,33 @@ impl NetworkWatcher {
         let (mut lasting, mut lower) = (None, Vec::new());
         for index in 0..self.links.len() {
             let others = self.links.iter().enumerate().filter(|(other, _)| *other != index);
-            let taken: Vec<(u32, u8)> =
-                others.filter_map(|(_, link)| Some((link.setup.ifindex()?, link.shared.id))).collect();
+            let taken: Vec<(u32, u8)> = others
+                .flat_map(|(_, link)| link.setup.ifindexes().iter().map(|it| (*it, link.shared.id)))
+                .collect();
             let link = &mut self.links[index];
             let (mut binding, error) = link.setup.update(&interfaces, &answers, &taken);
             lasting = lasting.or(error);
             binding.datapath = DatapathState::socket(self.socket_reason.clone());
             if let (Some(datapath), Some((_, table))) = (&mut link.datapath, &self.kernel) {
-                let interface = link.setup.ifindex().and_then(|ifindex| interfaces.by_index(ifindex));
-                let ifindex = interface.map_or(0, |interface| interface.ifindex);
+                let ports: Vec<_> =
+                    link.setup.ifindexes().iter().filter_map(|it| interfaces.by_index(*it)).collect();
+                let ifindex = ports.first().map_or(0, |interface| interface.ifindex);
                 table.set_interface(link.shared.id, ifindex);
-                binding.datapath = datapath.update(interface, super::take_symptom(&link.shared));
-                if binding.datapath.mode == Mode::Native {
-                    let members = interfaces.all.iter().filter(|member| member.master == Some(ifindex));
-                    lower.extend(members.map(|member| (member.ifindex, ifindex)));
-                }
+                binding.datapath = datapath.update(&ports, super::take_symptom(&link.shared));
+                // To the XDP program, the further ports of a mesh are members of the first.
+                let members = interfaces
+                    .all
+                    .iter()
+                    .filter(|it| it.master.is_some_and(|master| datapath.is_native(master)));
+                lower
+                    .extend(members.chain(ports.into_iter().skip(1)).map(|member| (member.ifindex, ifindex)));
             }
             if link.publish(binding) {
                 self.wake.signal();
             }
         }
         if let Some(Err(error)) = self.kernel.as_ref().map(|(_, table)| table.set_lower(&lower)) {
-            tracing::debug!(%error, "cannot register the bond members; the link will fall back to another datapath");
+            tracing::debug!(%error, "cannot register the bond members or mesh ports; the link will fall back to another datapath");
         }
         lasting
     }
@@ -240,6 +245,7 @@ impl WatchedLink {
         let old = self.shared.binding();
         let is_same = (&old.interface, &old.path, &old.datapath, &old.fault, &old.unresolved)
             == (&new.interface, &new.path, &new.datapath, &new.fault, &new.unresolved)
+            && old.mesh_ports == new.mesh_ports
             && old.sockets.as_ref().map(Arc::as_ptr) == new.sockets.as_ref().map(Arc::as_ptr);
         if !is_same {
             // What was seen meanwhile is about the datapath before.

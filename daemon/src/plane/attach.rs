@@ -76,7 +76,11 @@ impl InterfaceProgram {
 
     /// Detaches the attachments whose names begin with `prefix`, except `kept`.
     pub fn detach(&self, prefix: &str, kept: Option<&str>) {
-        let stays = |pin: &str| !pin.starts_with(prefix) || Some(pin) == kept;
+        self.retain(|pin| !pin.starts_with(prefix) || Some(pin) == kept);
+    }
+
+    /// Detaches the attachments, of any program, whose names `stays` rejects.
+    pub fn retain(&self, stays: impl Fn(&str) -> bool) {
         self.unpinned.lock().unwrap_or_else(PoisonError::into_inner).retain(|pin, _| stays(pin));
         if let Some(pins) = &self.pins
             && let Ok(_open) = pins.hold_open()

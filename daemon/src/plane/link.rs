@@ -38,6 +38,8 @@ impl Default for DatapathState {
 pub struct LinkBinding {
     /// None while the link has no interface.
     pub interface: Option<BoundInterface>,
+    /// The indexes of its interfaces, if it is a mesh. `interface` then has the first index and all names.
+    pub mesh_ports: Vec<u32>,
     /// Some exactly if there are sockets.
     pub path: Option<LinkPath>,
     /// Its sockets.

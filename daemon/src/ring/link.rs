@@ -142,7 +142,8 @@ impl Link {
             let address = in_scope(group, spec.own.port(), spec.ifindex);
             Ok::<_, io::Error>(Multicast { address, group: Group::default() })
         });
-        let multicast = multicast.transpose()?;
+        // A link without an interface, such as a mesh, may have no route for the group. It uses unicast then.
+        let multicast = multicast.filter(|joined| joined.is_ok() || spec.ifindex != 0).transpose()?;
         let any =
             if spec.own.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let own = if multicast.is_some() { any } else { spec.own.ip() };

@@ -268,12 +268,12 @@ impl Links {
         let mut changes = Vec::new();
         for (shared, view) in self.network.links.iter().zip(&mut self.all) {
             // By its index: it may have been renamed a moment ago.
-            let name = view
-                .binding
-                .interface
-                .as_ref()
-                .map(|it| interface_name(it.ifindex).ok_or("no such interface"));
-            let carrier = name.and_then(|name| name.map_or_else(Some, |name| carrier::fault(&name)));
+            let fault_of = |ifindex| {
+                interface_name(ifindex).map_or(Some("no such interface"), |name| carrier::fault(&name))
+            };
+            let carrier = view.binding.interface.as_ref().and_then(|it| fault_of(it.ifindex));
+            let carrier =
+                carrier.filter(|_| view.binding.mesh_ports.iter().all(|port| fault_of(*port).is_some()));
             let fault = carrier.or(view.binding.fault.as_deref()).or(view.is_refused.then_some(REFUSED));
             if fault.is_some() != view.fault.is_some() {
                 changes.push(Input::OwnLink { link: shared.id, up: fault.is_none() });
