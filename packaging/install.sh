@@ -34,7 +34,7 @@ install_files() {
     mkdir -p /etc/ringbeat
     [ -e /etc/default/ringbeat ] || install -D -m 0644 etc/default/ringbeat /etc/default/ringbeat
     systemd daemon-reload
-    systemd try-restart 'ringbeatd-witness@*.service'
+    systemd try-restart 'ringbeatd-witness@*.service' ringbeat-routes.service
     if serves_corosync_clients; then
         echo "ringbeatd is not restarted, because that would stop Pacemaker. Restart it on one node at a time."
     elif systemctl --quiet is-active ringbeatd.service 2>/dev/null && ! "$prefix/bin/ringbeatd" --check; then
@@ -57,8 +57,8 @@ remove_files() {
         systemd disable corosync.service pacemaker.service || true
         echo "Once no node runs Ringbeat, run 'systemctl enable --now corosync pacemaker'." >&2
     fi
-    systemd stop ringbeatd.service 'ringbeatd-witness@*.service'
-    systemd disable ringbeatd.service ringbeatd-witness@.service
+    systemd stop ringbeatd.service 'ringbeatd-witness@*.service' ringbeat-routes.service
+    systemd disable ringbeatd.service ringbeatd-witness@.service ringbeat-routes.service
     # A clean shutdown leaves an idle XDP program attached. A witness instance has a state directory.
     for config in /etc/ringbeat/*.toml; do
         name=$(basename "$config" .toml)

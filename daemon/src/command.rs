@@ -16,7 +16,7 @@ use crate::exit::{Exit, Refusal};
 use crate::plane::features;
 use crate::source;
 use crate::sys::{realtime, resident};
-use crate::{corosync_conf, logging, start, state, witness};
+use crate::{corosync_conf, logging, route_export, start, state, witness};
 
 /// A disk with less room is full, in bytes: a new store needs about as much.
 const ROOM_BYTES_MIN: u64 = 2 << 20;
@@ -61,6 +61,11 @@ struct Arguments {
     /// A running daemon is not disturbed.
     #[arg(long, conflicts_with_all = ["clear_pins", "probe"])]
     check: bool,
+    /// Run beside the daemon, and keep a route in this routing table for each floating IP on lo whose gate is open.
+    ///
+    /// A routing daemon announces the routes of that table. ringbeat-routes.service runs this.
+    #[arg(long, value_name = "TABLE", value_parser = route_export::parse_table, conflicts_with_all = ["clear_pins", "probe", "check", "witness"])]
+    export_routes: Option<u32>,
     /// The daemon's own child process, which validates one proposal.
     #[arg(long, hide = true)]
     validate_proposal: bool,
@@ -90,7 +95,7 @@ pub fn run() -> ExitCode {
         return report(start::check(path));
     }
     // The one-off commands report to whoever runs them.
-    let is_daemon = !arguments.probe && !arguments.clear_pins;
+    let is_daemon = !arguments.probe && !arguments.clear_pins && arguments.export_routes.is_none();
     let log = logging::start(&if is_daemon { source::logging(path) } else { LoggingConfig::default() });
     if arguments.probe {
         return probe();
@@ -110,6 +115,8 @@ pub fn run() -> ExitCode {
     let ended = is_meant.and_then(|()| {
         if arguments.clear_pins {
             start::clear_pins(path).map(|()| Ending::Exit)
+        } else if let Some(table) = arguments.export_routes {
+            route_export::run(path, table).map(|()| Ending::Exit)
         } else {
             discovery::run(path, |has_started| {
                 let runtime = start::start(path)?;

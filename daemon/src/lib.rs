@@ -32,6 +32,7 @@ pub mod protocol;
 pub mod reload;
 pub mod reserve;
 pub mod ring;
+mod route_export;
 pub mod runtime;
 pub(crate) mod scheduling;
 pub mod sockets;

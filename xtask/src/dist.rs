@@ -19,9 +19,10 @@ const MAINTAINER: &str = "Ringbeat maintainers <ringbeat@example.org>";
 const DOC: &str = "usr/share/doc/ringbeat";
 
 /// Files of the source tree, and where they are installed.
-const COPIED: [(&str, &str); 11] = [
+const COPIED: [(&str, &str); 12] = [
     ("packaging/ringbeatd.service", "usr/lib/systemd/system/ringbeatd.service"),
     ("packaging/ringbeatd-witness@.service", "usr/lib/systemd/system/ringbeatd-witness@.service"),
+    ("packaging/ringbeat-routes.service", "usr/lib/systemd/system/ringbeat-routes.service"),
     ("packaging/ringbeat-sbd.service", "usr/lib/systemd/system/ringbeat-sbd.service"),
     ("packaging/corosync/corosync.service.conf", "usr/share/ringbeat/systemd/corosync.service.conf"),
     ("packaging/corosync/ringbeatd.service.conf", "usr/share/ringbeat/systemd/ringbeatd.service.conf"),

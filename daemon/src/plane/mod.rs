@@ -8,6 +8,7 @@ pub mod attach;
 pub mod desired;
 pub mod features;
 mod filter;
+pub mod gate_reader;
 pub mod gates;
 pub mod inbox;
 pub mod kernel;

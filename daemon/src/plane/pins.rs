@@ -183,6 +183,16 @@ impl Pins {
         Ok(pins)
     }
 
+    /// The folder of a cluster's pins, for a process that only reads them; none if no daemon has made them.
+    pub(super) fn find(bpffs: &Path, cluster: &str) -> Result<Option<PathBuf>, PinError> {
+        let home = home(bpffs, cluster);
+        let folder = home.join(format!("abi{ABI}"));
+        match fs::metadata(&home).map(|it| it.uid()) {
+            Ok(owner) if owner != geteuid().as_raw() => Err(PinError::Owner { path: home, owner }),
+            _ => check_layout(&folder).map(|()| folder.join("LATCH").exists().then_some(folder)),
+        }
+    }
+
     /// Refuses a path that is no BPF file system.
     pub fn check_mounted(bpffs: &Path) -> Result<(), PinError> {
         if is_bpffs(bpffs) { Ok(()) } else { Err(PinError::NoBpffs(bpffs.display().to_string())) }
