@@ -129,7 +129,7 @@ const THINGS: [Thing; 3] = [
 ];
 
 /// What tests of agents need beside these: the real agents, and what they look after.
-const AGENTS: [Thing; 18] = [
+const AGENTS: [Thing; 19] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
@@ -144,6 +144,7 @@ const AGENTS: [Thing; 18] = [
     agents("dbus-daemon", "the bus of systemd, played or real", "dbus-daemon"),
     agents("nftables", "a firewall blocks the ring's port in the tests", "nft"),
     agents("iputils-ping", "tests reach link-local addresses with it", "ping"),
+    agents("conntrackd", "a test follows the page for a firewall pair", "conntrackd"),
     agents("kmod", "an OCF agent asks it for file systems", "modprobe"),
     agents("curl", "an OCF agent asks nginx with it", "curl"),
     agents("python3", "a service that tests run", "python3"),
@@ -189,7 +190,7 @@ const fn library(name: &'static str) -> Thing {
 }
 
 /// Packages with the service that Debian may start when it installs them. No test needs the machine's own instance.
-const SERVICES: [(&str, &str); 12] = [
+const SERVICES: [(&str, &str); 13] = [
     ("mariadb-server", "mariadb"),
     ("nginx-light", "nginx"),
     ("postgresql", "postgresql"),
@@ -202,6 +203,7 @@ const SERVICES: [(&str, &str); 12] = [
     ("corosync-qnetd", "corosync-qnetd"),
     ("keepalived", "keepalived"),
     ("bird2", "bird"),
+    ("conntrackd", "conntrackd"),
 ];
 
 /// What the fuzzer needs beside these: whoever does not fuzz does without it.

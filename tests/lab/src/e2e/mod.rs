@@ -57,6 +57,7 @@ mod resets;
 mod restarts;
 mod ring_links;
 mod rings;
+mod routing;
 mod series;
 mod services;
 mod sheet;
@@ -181,6 +182,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         blips::TESTS,
         corosync_conf::TESTS,
         network::TESTS,
+        routing::TESTS,
         kernels::TESTS,
         hostile::TESTS,
         keys::TESTS,

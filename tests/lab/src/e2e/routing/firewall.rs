@@ -1,0 +1,123 @@
+//! Follows `docs/how-to/firewall.md`. n3 is the witness, n4 a host inside, and the lab's client a server outside.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{NO_FENCING, follow, make_private, node_file, output, require};
+use crate::bench::failover::services::apply;
+use crate::e2e::{
+    Ctx,
+    expect::{PATIENCE, wait},
+    page::Page,
+    services::{holder, is_at_rest, runs_on},
+    state::shell,
+};
+use crate::{Lab, LabSpec, Node, StartOptions};
+
+const CONNTRACKD: &str = "/usr/sbin/conntrackd";
+/// Enough for two retransmissions.
+const SILENCE: Duration = Duration::from_millis(800);
+
+/// Both ends of a connection through the firewall.
+struct NatConnection {
+    inner: TcpStream,
+    outer: TcpStream,
+}
+
+impl NatConnection {
+    fn open(lab: &Lab) -> Result<Self> {
+        let listener = lab.client().in_network(|| TcpListener::bind("10.78.0.250:0"))??;
+        let server = listener.local_addr()?;
+        let inner = lab.node("n4")?.in_network(|| TcpStream::connect_timeout(&server, PATIENCE))??;
+        let (outer, from) = listener.accept()?;
+        ensure!(from.ip().to_string() == "10.78.0.100", "the server sees {from}");
+        let connection = Self { inner, outer };
+        connection.exchange(PATIENCE)?;
+        Ok(connection)
+    }
+
+    /// Data in both directions, from the outside first: that needs the translation.
+    fn exchange(&self, timeout: Duration) -> io::Result<()> {
+        let mut block = [0; 8192];
+        for (mut from, mut to) in [(&self.outer, &self.inner), (&self.inner, &self.outer)].repeat(20) {
+            from.set_nodelay(true)?;
+            to.set_read_timeout(Some(timeout))?;
+            from.write_all(&block)?;
+            to.read_exact(&mut block)?;
+        }
+        Ok(())
+    }
+
+    fn reaches(&self, node: &Node<'_>) -> Result<()> {
+        let port = format!("sport={} ", self.inner.local_addr()?.port());
+        wait(&format!("{} has the connection", node.name()), || {
+            let table = output(node, "cat /proc/net/nf_conntrack")?;
+            Ok(table.lines().any(|it| it.contains(&port) && it.contains("ESTABLISHED")))
+        })
+    }
+}
+
+fn set_up(page: &Page, node: &Node<'_>) -> Result<()> {
+    make_private(node, "/etc/conntrackd")?;
+    for heading in ["Load the rules", "Copy the connection table"] {
+        follow(page, heading, node, |unit| node.start_program(unit, &[CONNTRACKD]).map(drop))?;
+    }
+    wait("conntrackd answers", || output(node, "conntrackd -s").map(|_| true))?;
+    node.start(&StartOptions::default()).map(drop)
+}
+
+fn crash(lab: &Lab, holder: &Node<'_>, next: &Node<'_>) -> Result<()> {
+    wait("the cluster is at rest", || Ok(is_at_rest(next)? && runs_on(next, "inside")? == [holder.name()]))?;
+    lab.turn_off(holder.name())?;
+    wait("the other node takes over", || Ok(runs_on(next, "inside")?.iter().any(|it| it == next.name())))
+}
+
+pub(super) fn survives_crashes(ctx: &mut Ctx) -> Result<()> {
+    [CONNTRACKD, "/usr/sbin/nft"].into_iter().try_for_each(require)?;
+    let config = Some(node_file("", "count = 40", "10.77.0.") + "witness = true\n");
+    let lab = Lab::up(LabSpec { nodes: 4, config, ..ctx.spec() })?;
+    let in_lab = [
+        ("wan0", "svc0"),
+        ("lan0", "hb1"),
+        ("sync0", "hb0"),
+        ("10.0.", "10.77."),
+        ("/etc/nftables", "/run/nftables"),
+        ("/etc/sysctl.d/", "/run/sysctl-"),
+        ("/etc/modules-load.d/", "/run/modules-"),
+    ];
+    let page =
+        in_lab.iter().fold(Page::read("firewall.md")?, |page, (shown, real)| page.replace(shown, real));
+    shell(&lab.node("n4")?, "ip link set svc0 down && ip route add default via 10.77.1.100")?;
+    lab.node("n3")?.start(&StartOptions::default())?;
+    lab.nodes().take(2).try_for_each(|node| set_up(&page, &node))?;
+    let text = NO_FENCING.to_owned() + &page.blocks("Configure the cluster", "toml")?;
+    wait("the configuration is accepted", || apply(&lab.node("n1")?, &text).map(|_| true))?;
+    let first = lab.node(&holder(&lab, "inside")?.0)?;
+    let second = lab.node(if first.name() == "n1" { "n2" } else { "n1" })?;
+    let connection = NatConnection::open(&lab)?;
+    connection.reaches(&second)?;
+    let shown = follow(&page, "Check the result", &first, |_| Ok(()))?;
+    ensure!(shown.contains("ESTABLISHED src=10.77.1.4"), "{shown}");
+
+    ctx.step("the holder crashes");
+    crash(&lab, &first, &second)?;
+    connection.exchange(PATIENCE).context("after the first crash")?;
+
+    ctx.step("it boots, and receives the connection");
+    lab.boot(first.name())?;
+    set_up(&page, &first)?;
+    connection.reaches(&first)?;
+
+    ctx.step("the other node crashes: only a connection that was opened without conntrackd is lost");
+    shell(&second, "conntrackd -k")?;
+    wait("conntrackd has ended", || Ok(!second.root()?.join("run/conntrackd.lock").exists()))?;
+    let uncopied = NatConnection::open(&lab)?;
+    crash(&lab, &second, &first)?;
+    connection.exchange(PATIENCE).context("after the second crash")?;
+    (&uncopied.inner).write_all(b"x")?;
+    ensure!(uncopied.exchange(SILENCE).is_err(), "a connection survives without conntrackd");
+    lab.down()
+}
