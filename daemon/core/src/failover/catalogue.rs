@@ -24,7 +24,7 @@ super::codec::wire_struct!(Version { view, index });
 
 impl Version {
     /// Stands for the configuration on a node's own disk, which no majority has confirmed. Every committed version is later.
-    pub const UNCONFIRMED: Self = Self { view: View::NONE, index: 1 };
+    pub const UNCONFIRMED: Self = Self { view: View::NONE, index: u64::MAX };
 }
 
 /// One desired state.
