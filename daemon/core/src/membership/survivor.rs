@@ -72,6 +72,16 @@ impl Membership {
         self.survivor.has_presumed && self.survivor.installed.is_some()
     }
 
+    /// Whether the installed view's lease waits for what was promised to absent nodes. For a holder that presumes, the wait would
+    /// be an outage and protect nothing: a peer that lives presumes too.
+    pub fn waits_for_promises(&self) -> bool {
+        !self.has_presumed_peer_down() || self.is_idle()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.survivor.is_idle && self.own_row().holds == 0
+    }
+
     /// Whether this node is the sole survivor, and not merely by presumption.
     pub fn is_proven_survivor(&self) -> bool {
         self.own_row().is_survivor() && !self.survivor.has_presumed
@@ -105,8 +115,7 @@ impl Membership {
     /// This node has recovered, so the peer's silence may have been its own fault. A node that serves goes on: on a direct cable the
     /// carrier also returns when the peer boots.
     pub(super) fn listen(&mut self, now_ns: u64) {
-        let is_idle = self.survivor.is_idle && self.own_row().holds == 0;
-        if self.survivor.has_presumed && is_idle && self.mutation != Mutation::PresumedAtOnce {
+        if self.survivor.has_presumed && self.is_idle() && self.mutation != Mutation::PresumedAtOnce {
             // It has nothing to keep, so the peer's gate is to stay open when they meet.
             self.front = 0;
         } else if now_ns >= self.survivor.listen_until_ns {

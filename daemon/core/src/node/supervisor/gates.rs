@@ -200,7 +200,7 @@ impl Gates {
     pub(super) fn install(
         &mut self,
         (view, ballot, own): (View, &Ballot, u8),
-        (owned, keeps): (u64, bool),
+        (owned, keeps, waits): (u64, bool, bool),
         kernel: &mut impl Kernel,
         out: &mut VecDeque<Output>,
     ) {
@@ -209,7 +209,8 @@ impl Gates {
         self.ungated = owned & !self.usable();
         let (positions, owned) = (owned & !self.ungated, self.in_kernel(owned));
         // Once more, because a promise may have ended since the announcement. None has grown.
-        let not_before_ns = kernel.announce(&view, owned);
+        let promised_ns = kernel.announce(&view, owned);
+        let not_before_ns = if waits { promised_ns } else { promised_ns.min(kernel.now_ns()) };
         let is_new = |gate: &usize| self.all.get(*gate).is_some_and(|gate| !gate.owned);
         let gained: Vec<usize> = bits(positions).map(usize::from).filter(is_new).collect();
         gained

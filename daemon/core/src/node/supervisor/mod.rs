@@ -515,8 +515,9 @@ impl Supervisor {
 
     fn install(&mut self, view: View, owned: u64, keeps: bool, kernel: &mut impl Kernel) {
         let (ballot, own) = (self.membership.ballot(&view), self.config.membership.own);
+        let waits = self.membership.waits_for_promises();
         // The addresses come first, because clients wait for them.
-        self.gates.install((view, &ballot, own), (owned, keeps), kernel, &mut self.outputs);
+        self.gates.install((view, &ballot, own), (owned, keeps, waits), kernel, &mut self.outputs);
         if ballot.has_quorum(view.members) && self.mutation != Mutation::ContinuityAssumed {
             self.continuity.install(view.members, |slots| ballot.has_quorum(slots));
         }

@@ -76,7 +76,7 @@ fn change_to(list: &[u8], failures: u64) {
     lease::adopt_closed(&kernel);
     let (mut gates, mut out) = (Gates::new(4), VecDeque::new());
     let ballot = Ballot::majority(&std::array::from_fn(|slot| u8::from(slot == 0)));
-    gates.install((View::new(1, 0, 1, 5000, 1), &ballot, 0), (0b101, true), &mut kernel, &mut out);
+    gates.install((View::new(1, 0, 1, 5000, 1), &ballot, 0), (0b101, true, true), &mut kernel, &mut out);
     let sources: Vec<_> = list.iter().map(|name| b"abcd".iter().position(|old| old == name)).collect();
     gates.change_list(&sources, &kernel, &mut out);
     let held: Vec<u8> = b"ac".iter().copied().filter(|name| list.contains(name)).collect();
@@ -86,7 +86,7 @@ fn change_to(list: &[u8], failures: u64) {
         assert!(kernel.passing(&kernel.stale).iter().all(|name| held.contains(name)), "{list:?}");
         let view = View::new(epoch, 0, 1, 5000, 2);
         gates.announce(view, owned, &mut kernel, &mut out);
-        gates.install((view, &ballot, 0), (owned, true), &mut kernel, &mut out);
+        gates.install((view, &ballot, 0), (owned, true, true), &mut kernel, &mut out);
         (kernel.now_ns, kernel.stale) = (kernel.now_ns + STEP_NS, kernel.entries.clone());
         gates.step(&mut kernel);
     }
@@ -118,6 +118,6 @@ fn an_address_without_a_gate_is_not_served() {
     let (mut gates, mut out) = (Gates::new(1), VecDeque::new());
     gates.change_list(&[None], &kernel, &mut out);
     let ballot = Ballot::majority(&std::array::from_fn(|slot| u8::from(slot == 0)));
-    gates.install((View::new(1, 0, 1, 5000, 1), &ballot, 0), (1, true), &mut kernel, &mut out);
+    gates.install((View::new(1, 0, 1, 5000, 1), &ballot, 0), (1, true, true), &mut kernel, &mut out);
     assert_eq!((lease::owned(&kernel), gates.all[0].owned, gates.usable() & 1), (0, false, 0));
 }
