@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringbeat_admin::overview::is_idle;
+use ringbeat_admin::overview::{has_pending_claim, is_idle};
 use ringbeat_control::{ActReport, ErrorReply, FailoverReport, FencingReport, code};
 use ringbeat_core::node::controller::{Controller, DeviceReport};
 use ringbeat_core::policy::desired::{Desired, Fencing};
@@ -72,7 +72,9 @@ impl Reporter<'_> {
     /// Nothing is under way, and nothing would be planned: asked of the planner itself, for the plan that is carried out is known
     /// to the coordinator alone, and may be of the desired state before.
     fn is_idle(&self, status: &Status) -> bool {
-        self.controller.desired().is_some_and(|desired| is_idle(status, || policy::plan(desired, status)))
+        self.controller.desired().is_some_and(|desired| {
+            !has_pending_claim(desired, status) && is_idle(status, || policy::plan(desired, status))
+        })
     }
 
     /// What is true where nobody has said yet what is wanted: nothing runs.

@@ -169,6 +169,10 @@ pub fn remarks(report: InspectionReport, before: &Desired, after: &Desired) -> V
             let is_error = needs_upgraded_nodes(before, after);
             let hint = if is_error {
                 "an older release runs no resources once the configuration has a key that it does not know, so make sure that the node is upgraded"
+            } else if before.cluster.is_availability_first(false)
+                && !after.cluster.is_availability_first(false)
+            {
+                "it still has availability_first, and would run all resources if it booted alone; start it only with working heartbeat links"
             } else {
                 "run `ringbeat doctor` there later"
             };

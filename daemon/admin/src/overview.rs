@@ -10,7 +10,7 @@ use ringbeat_core::policy::desired::{Action, Desired, Fence};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::plan::{Placement, Plan, Step, Task};
 use ringbeat_core::policy::status::{
-    CLAIMED_PREFIX, Instance, Migration, NodeState, ROUTING_ERROR_PREFIX, Status,
+    CLAIMED_PREFIX, Instance, Migration, NodeState, NodeStatus, ROUTING_ERROR_PREFIX, Status,
 };
 use serde::Serialize;
 
@@ -346,9 +346,7 @@ impl Scene<'_> {
     fn mark_address(&self, row: &mut Row, node: &str) {
         let Some(node) = self.status.nodes.iter().find(|it| it.name == node) else { return };
         let attribute = |prefix: &str| node.attributes.get(&format!("{prefix}{}", self.name));
-        let has_claim =
-            self.index.resource(self.name).is_some_and(|it| self.desired.whole(it).claim().is_some());
-        if has_claim && attribute(CLAIMED_PREFIX).is_none() {
+        if is_unclaimed(self.desired, self.index, self.name, node) {
             (row.state, row.is_well) = ("gated", false);
             "not serving: it is not claimed at the provider yet".clone_into(&mut row.why);
         } else if let Some(error) = attribute(ROUTING_ERROR_PREFIX) {
@@ -409,6 +407,23 @@ impl Scene<'_> {
         self.index.is_unmanaged(self.name)
             || self.desired.nodes.iter().any(|wanted| wanted.name == node && wanted.maintenance)
     }
+}
+
+/// Whether a resource that runs on this node waits for its claim. Nothing is claimed in maintenance.
+fn is_unclaimed(desired: &Desired, index: &ResourceIndex<'_>, name: &str, node: &NodeStatus) -> bool {
+    index.resource(name).is_some_and(|it| desired.whole(it).claim().is_some())
+        && !node.attributes.contains_key(&format!("{CLAIMED_PREFIX}{name}"))
+        && !index.is_unmanaged(name)
+        && !desired.nodes.iter().any(|it| it.name == node.name && it.maintenance)
+}
+
+/// Whether a member is claiming an address at its provider.
+pub fn has_pending_claim(desired: &Desired, status: &Status) -> bool {
+    let index = ResourceIndex::new(desired);
+    status.instances.iter().filter(|it| it.role.is_active() && !it.addresses.is_empty()).any(|instance| {
+        let node = status.nodes.iter().find(|it| it.name == instance.node && it.state == NodeState::Online);
+        node.is_some_and(|node| is_unclaimed(desired, &index, &instance.resource, node))
+    })
 }
 
 /// How many resources run on a node.

@@ -10,6 +10,7 @@ mod notes;
 mod promotion;
 mod reset;
 mod routes;
+mod rules;
 mod sweep;
 pub mod wire;
 mod worker;

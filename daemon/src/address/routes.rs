@@ -4,21 +4,21 @@
 
 use std::time::{Duration, Instant};
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState};
 use netlink_packet_route::route::{
     RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use ringbeat_core::node::floating::RoutingEntry;
-use ringbeat_core::policy::desired::{Route, RouteKind, RoutingRule};
+use ringbeat_core::policy::desired::{Route, RouteKind};
 
+use super::rules::RuleList;
 use crate::netlink::{Netlink, NetlinkError};
 use crate::sys::socket::interface_index;
 
 /// `ip route` shows it as `proto 114`. Addresses are marked with the same number.
-const PROTOCOL: u8 = 0x72;
+pub(super) const PROTOCOL: u8 = 0x72;
 /// A list of the IPv6 routes is used for so long.
 const LIST_AGE: Duration = Duration::from_secs(5);
 
@@ -35,9 +35,9 @@ impl RouteWriter {
         entries: &[(RoutingEntry, String)],
         netlink: &mut Netlink,
     ) -> Option<String> {
-        let mut failure = None;
+        let (mut failure, mut rules) = (None, RuleList::default());
         for (entry, text) in entries {
-            match change(entry, true, netlink) {
+            match change(entry, true, &mut rules, netlink) {
                 Ok(is_new) => drop(self.listed.take_if(|_| is_new)),
                 Err(error) => drop(failure.get_or_insert_with(|| format!("cannot add {text}: {error}"))),
             }
@@ -64,7 +64,7 @@ impl RouteWriter {
     /// Returns whether the entry is gone.
     pub(super) fn delete(&mut self, entry: &RoutingEntry, netlink: &mut Netlink) -> bool {
         self.listed = None;
-        change(entry, false, netlink)
+        change(entry, false, &mut RuleList::default(), netlink)
             .inspect_err(|error| tracing::warn!(?entry, error, "cannot delete a route"))
             .is_ok()
     }
@@ -81,9 +81,14 @@ fn is_same(wanted: &RouteMessage, found: &RouteMessage) -> bool {
         && compared.all(|it| found.attributes.contains(it))
 }
 
-/// Adds or deletes an entry. Returns false if that had been done already.
-fn change(entry: &RoutingEntry, is_added: bool, netlink: &mut Netlink) -> Result<bool, String> {
-    use RouteNetlinkMessage::{DelNeighbour, DelRoute, DelRule, NewNeighbour, NewRoute, NewRule};
+/// Adds or deletes an entry. Returns whether that has changed the routes.
+fn change(
+    entry: &RoutingEntry,
+    is_added: bool,
+    rules: &mut RuleList,
+    netlink: &mut Netlink,
+) -> Result<bool, String> {
+    use RouteNetlinkMessage::{DelNeighbour, DelRoute, NewNeighbour, NewRoute};
     let interface = match entry {
         RoutingEntry::Mac(interface, _) => Some(interface.as_str()),
         RoutingEntry::Route(route) => route.interface.as_deref(),
@@ -95,23 +100,25 @@ fn change(entry: &RoutingEntry, is_added: bool, netlink: &mut Netlink) -> Result
         // Routes disappear with their interface.
         Err(_) => return Ok(false),
     };
-    let exclusive = NLM_F_CREATE | NLM_F_EXCL;
     let (request, flags, done_already) = match (entry, is_added) {
+        // A bridge has learned the address from the previous holder.
         (RoutingEntry::Mac(_, mac), true) => {
-            (NewNeighbour(mac_message(*mac, ifindex)), exclusive, libc::EEXIST)
+            (NewNeighbour(mac_message(*mac, ifindex)), NLM_F_CREATE | NLM_F_REPLACE, libc::EEXIST)
         }
         (RoutingEntry::Mac(_, mac), false) => (DelNeighbour(mac_message(*mac, ifindex)), 0, libc::ENOENT),
         (RoutingEntry::Route(route), true) => {
             (NewRoute(message_of(route, ifindex)), NLM_F_CREATE, libc::EEXIST)
         }
         (RoutingEntry::Route(route), false) => (DelRoute(message_of(route, ifindex)), 0, libc::ESRCH),
-        (RoutingEntry::Rule(rule), true) => (NewRule(rule_message(rule)), exclusive, libc::EEXIST),
-        (RoutingEntry::Rule(rule), false) => (DelRule(rule_message(rule)), 0, libc::ENOENT),
+        (RoutingEntry::Rule(rule), _) => {
+            let result = if is_added { rules.add(rule, netlink) } else { RuleList::delete(rule, netlink) };
+            return result.map(|()| false).map_err(|error| error.to_string());
+        }
     };
     netlink.pace();
     match netlink.exchange(request, NLM_F_ACK | flags, |_| Ok(())) {
         Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(done_already) => Ok(false),
-        result => result.map(|_| true).map_err(|error| error.to_string()),
+        result => result.map(|_| matches!(entry, RoutingEntry::Route(_))).map_err(|error| error.to_string()),
     }
 }
 
@@ -122,34 +129,6 @@ fn mac_message(mac: [u8; 6], ifindex: Option<u32>) -> NeighbourMessage {
     (header.family, header.ifindex) = (AddressFamily::Bridge, ifindex.unwrap_or(0));
     (header.state, header.flags) = (NeighbourState::Permanent, NeighbourFlags::Own);
     message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
-    message
-}
-
-fn rule_message(rule: &RoutingRule) -> RuleMessage {
-    let mut message = RuleMessage::default();
-    let header = &mut message.header;
-    header.family = if rule.is_ipv6 == Some(true) { AddressFamily::Inet6 } else { AddressFamily::Inet };
-    [header.src_len, header.dst_len] =
-        [rule.source, rule.destination].map(|net| net.map_or(0, |it| it.prefix_len()));
-    header.action = match rule.kind {
-        RouteKind::Unicast => RuleAction::ToTable,
-        RouteKind::Blackhole => RuleAction::Blackhole,
-        RouteKind::Unreachable => RuleAction::Unreachable,
-        RouteKind::Prohibit => RuleAction::Prohibit,
-    };
-    header.flags.set(RuleFlags::Invert, rule.is_inverted);
-    let attributes = [
-        Some(RuleAttribute::Protocol(PROTOCOL.into())),
-        Some(RuleAttribute::Priority(rule.priority)),
-        (rule.kind == RouteKind::Unicast).then_some(RuleAttribute::Table(rule.table)),
-        rule.source.map(|it| RuleAttribute::Source(it.addr())),
-        rule.destination.map(|it| RuleAttribute::Destination(it.addr())),
-        rule.incoming.clone().map(RuleAttribute::Iifname),
-        rule.outgoing.clone().map(RuleAttribute::Oifname),
-        rule.mark.map(|(mark, _)| RuleAttribute::FwMark(mark)),
-        rule.mark.map(|(_, mask)| RuleAttribute::FwMask(mask)),
-    ];
-    message.attributes.extend(attributes.into_iter().flatten());
     message
 }
 

@@ -21,6 +21,7 @@ use netlink_packet_route::address::{
 };
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_route::route::{RouteMessage, RouteProtocol};
+use netlink_packet_route::rule::RuleMessage;
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
@@ -175,6 +176,19 @@ impl Netlink {
         netlink.exchange(RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP, |bytes| {
             if let RouteNetlinkMessage::NewRoute(route) = read(bytes)? {
                 found.push(route);
+            }
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// The routing rules of all families, except those that cannot be parsed.
+    pub fn rules(&mut self) -> Result<Vec<RuleMessage>, NetlinkError> {
+        let mut found = Vec::new();
+        self.pace();
+        self.exchange(RouteNetlinkMessage::GetRule(RuleMessage::default()), NLM_F_DUMP, |bytes| {
+            if let Ok(RouteNetlinkMessage::NewRule(rule)) = read(bytes) {
+                found.push(rule);
             }
             Ok(())
         })?;

@@ -64,7 +64,7 @@ impl Runtime {
         Some(if membership.has_presumed_peer_down() && !self.threads.ring.state().now().role.is_current {
             format!(
                 "availability_first: {name} has started without {absent}, which may run the same resources and may have a \
-                 later configuration. Changes are refused until it is back. If it is gone for good, run `ringbeat cluster recover`"
+                 later configuration. Changes fail until it is back. If it is gone for good, run `ringbeat cluster recover`"
             )
         } else if membership.has_presumed_peer_down() {
             format!(

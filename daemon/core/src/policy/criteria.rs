@@ -34,7 +34,6 @@ impl Board<'_> {
             }
         }
         self.apply_discovery();
-        self.apply_gateways();
     }
 
     /// The hosts that a location is about, with their scores. `expand` gives the real name of an attribute.

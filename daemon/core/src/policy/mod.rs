@@ -115,17 +115,20 @@ fn place<'a>(
 ) -> (Board<'a>, Vec<Turn>, Vec<Course>, Vec<Failback>) {
     // Whether a migration can go on shows only once all are placed. Each further round has one fewer at the least.
     let (mut stranded, mut delayed, mut failbacks) = (Vec::new(), Vec::new(), Vec::new());
+    let mut exempt = Vec::new();
     loop {
         let mut board = Board::new(desired, status, &stranded);
         board.apply_criteria();
+        board.apply_gateways(&exempt);
         delayed.iter().for_each(|unit| board.delay_failback(*unit));
         board.place_all();
-        let count = delayed.len();
+        let count = delayed.len() + exempt.len();
+        exempt.extend(board.stranded_by_gateways());
         for (unit, failback) in board.failbacks() {
             delayed.extend((!is_due(&failback) && !delayed.contains(&unit)).then_some(unit));
             failbacks.push(failback);
         }
-        if delayed.len() > count {
+        if delayed.len() + exempt.len() > count {
             continue;
         }
         let turns = board.turns();

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::failover::Failover;
 use crate::policy::desired::{Action, Desired, OnFail, Role};
+use crate::policy::status::NodeState;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The pause before the first new attempt, and the longest one, in ns.
@@ -79,7 +80,14 @@ impl Retries {
         };
         let mut due = Vec::new();
         resources.retain(|name, retry| {
-            let mut instances = status.instances.iter().filter(|it| it.resource == *name);
+            let is_online =
+                |node: &str| status.nodes.iter().any(|it| it.name == node && it.state == NodeState::Online);
+            let mut instances =
+                status.instances.iter().filter(|it| it.resource == *name && is_online(&it.node));
+            // Claims have a back-off of their own.
+            if machine.member().definition(name).is_some_and(|(it, _)| it.claim().is_some()) {
+                retry.pause_ns = SECOND_NS;
+            }
             let is_stranded = desired.is_some_and(|desired| may_retry(desired, name))
                 && instances.clone().any(|it| it.start_failed)
                 && instances.all(|it| !it.role.is_active() && it.in_flight.is_none());

@@ -51,7 +51,6 @@ pub(super) fn lone_boot(ctx: &mut Ctx) -> Result<()> {
     start(&n2)?;
     wait("n2 serves", || answers(&lab.client(), BARE))?;
     shows(&n2, 1, "started without n1")?;
-    ctx.step(&output(&n2, "ringbeat mon -1; ringbeat resources 2>&1")?);
     ensure!(command(&n2, &["node", "standby", "n1"])?.0 != 0, "a change was accepted");
 
     ctx.step("a graceful restart changes nothing");

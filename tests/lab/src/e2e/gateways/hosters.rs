@@ -68,7 +68,7 @@ pub(super) fn hetzner(ctx: &mut Ctx) -> Result<()> {
     let (n1, n2, n3) = (lab.node("n1")?, lab.node("n2")?, lab.node("n3")?);
     let mock = MockProvider::install(&lab, "Hetzner Cloud", "slow-n1")?;
     shows(&n3, 2, "not claimed")?;
-    ctx.step(&output(&n3, "ringbeat mon -1")?);
+    shell(&n3, "ringbeat resources | grep 'cluster: working'")?;
     shell(&n1, "ringbeat events | grep 'not serving'")?;
     shell(&n3, "ringbeat metrics | grep 'public.*gated.* 1$'")?;
 
@@ -81,14 +81,14 @@ pub(super) fn hetzner(ctx: &mut Ctx) -> Result<()> {
     wait("n2 claims after the partition", || mock.has_seen(&["n1", "n2", "n2", "n2"]))?;
     shows(&n3, 0, "public")?;
 
-    ctx.step("a graceful restart and an outage of the API change nothing");
+    ctx.step("restarts and an outage of the API change nothing");
     hand_over(&n2)?;
     stays(1, "no claim", || mock.has_seen(&["n1", "n2", "n2", "n2"]))?;
     mock.set("down")?;
+    shell(&n2, "ringbeat resource set public label=svc0:web --wait")?;
     stays(2, "n2 serves", || {
         Ok(shell(&n3, "ringbeat resources | grep public | grep n2 | grep started").is_ok())
     })?;
-    ctx.step(&output(&n2, "ringbeat events | grep claim; ringbeat why public")?);
     lab.down()
 }
 
@@ -101,5 +101,10 @@ pub(super) fn aws(ctx: &mut Ctx) -> Result<()> {
     shows(&n1, 1, "could not be claimed")?;
     let logs = fs::read_to_string(n1.log_path())? + &output(&n1, "ringbeat events; ringbeat mon -1")?;
     ensure!(logs.contains("exit status 1") && !logs.contains(SECRET), "{logs}");
+
+    ctx.step("the node that has failed tries again when no other is left");
+    mock.clear("deny-n1")?;
+    lab.node("n2")?.kill()?;
+    wait("n1 claims", || mock.has_seen(&["n1", "n1", "n2", "n1"]))?;
     lab.down()
 }

@@ -25,7 +25,8 @@ pub(super) fn routes_and_rules(ctx: &mut Ctx) -> Result<()> {
     let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
     shell(&n1, "ip route add fd99::/64 dev svc0; ip rule add from 10.9.0.0/24 table 7 priority 16384")?;
     let more = ", routes = ['default via 10.99.0.1 table 7', 'fd99::/64 dev svc0 mtu 1300'], \
-                rules = ['from 10.9.0.0/24 table 7', 'not to fd00::/8 fwmark 0x1/0xf iif eth9 priority 40000 prohibit']";
+                rules = ['from 10.9.0.0/24 to 10.8.0.0/16 table 7', 'from 10.9.0.0/24 table 7', \
+                'not to fd00::/8 fwmark 0x1/0xf iif eth9 priority 40000 prohibit']";
     apply(&n1, &(resource("ip", ADDRESS, more) + &prefers_n1("ip")))?;
     shows(&n2, 1, "cannot add the route")?;
     shell(&n1, "ip route add 10.99.0.0/24 dev svc0")?;
@@ -36,9 +37,9 @@ pub(super) fn routes_and_rules(ctx: &mut Ctx) -> Result<()> {
     let rules =
         |node: &Node<'_>| output(node, "ip rule; ip -6 rule").map(|it| it.matches("proto 114").count());
     hand_over(&n1)?;
-    stays(1, "each rule is there once", || Ok(rules(&n1)? == 2))?;
+    stays(1, "each rule is there once", || Ok(rules(&n1)? == 3))?;
     n1.kill()?;
-    wait("n2 has the rules", || Ok(rules(&n2)? == 2))?;
+    wait("n2 has the rules", || Ok(rules(&n2)? == 3))?;
     wait("n1 is in standby", || Ok(shell(&n2, "ringbeat node standby n1").is_ok()))?;
     start(&n1)?;
     wait("n1 deletes its rules", || Ok(rules(&n1)? == 0))?;
@@ -94,6 +95,10 @@ pub(super) fn virtual_mac(ctx: &mut Ctx) -> Result<()> {
         &format!("ip address replace fd78::fa/64 dev svc0 nodad; ip route add 10.99.0.1 via {BARE}"),
     )?;
     lab.nodes().try_for_each(|node| shell(&node, "ip address add 10.99.0.1/32 dev lo"))?;
+    // The successors have it on a bridge, which learns the MAC address from the first holder.
+    let bridge = "ip link set svc0 down; ip address flush svc0; ip link set svc0 name port0; \
+                  ip link add svc0 up type bridge mcast_snooping 0; ip link set port0 master svc0 up";
+    lab.nodes().skip(1).try_for_each(|node| shell(&node, bridge))?;
     let mac = format!(", mac = '{MAC}'");
     let both = resource("four", ADDRESS, &mac) + &resource("six", "fd78::100/64", &mac) + &prefers_n1("both");
     apply(

@@ -1,4 +1,4 @@
-//! The cluster of a series: an address with a notify script, a database, a promotable clone and a power switch.
+//! The cluster of a series: an address with a claim and a notify script, a database, a promotable clone and a power switch.
 
 use std::fs;
 use std::path::PathBuf;
@@ -131,7 +131,12 @@ resource_stickiness = 100
 [[resource]]
 name = "address"
 kind = "address"
-parameters = {{ address = "{ADDRESS}/24", interface = "svc0" }}
+[resource.parameters]
+address = "{ADDRESS}/24"
+interface = "svc0"
+rules = ["from {ADDRESS} table 7"]
+claim = ["/bin/sh", "-c", "echo $RINGBEAT_NODE > {log}.claim"]
+claim_check = ["/bin/sh", "-c", "grep -x $RINGBEAT_NODE {log}.claim"]
 [[notify]]
 resource = "address"
 command = ["/bin/sh", "-c", "echo $(uname -n) notify $0 >> {log}", "{{state}}"]
@@ -322,7 +327,10 @@ agent = {fence:?}
             Some(holder) if !self.log.has_notified(&holder, &workers) => {
                 Some(format!("{holder} holds the address"))
             }
-            Some(_) => None,
+            Some(holder) => {
+                let claimed = fs::read_to_string(self.log_path.with_extension("claim")).unwrap_or_default();
+                (claimed.trim() != holder).then(|| format!("{holder} has not claimed the address"))
+            }
         })
     }
 

@@ -58,7 +58,7 @@ pub(super) struct ClaimAttempts {
 }
 
 impl ClaimAttempts {
-    /// `is_held`: the previous daemon has handed that over.
+    /// `is_held`: it was so before a restart of the daemon or of the resource.
     pub(super) const fn new(is_held: bool) -> Self {
         let step = if is_held { Step::Check } else { Step::Claim };
         Self { is_held, due_ns: 0, step, failures: 0, pause_ns: RECHECK_NS, is_unanswered: false }

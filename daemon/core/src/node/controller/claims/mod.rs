@@ -55,6 +55,8 @@ struct ClaimedAddress {
     running: Option<u64>,
     /// The members when this node last served it.
     members: Option<u64>,
+    /// Its claim held when it stopped here, and no other node has had it since.
+    was_held: bool,
 }
 
 impl ClaimedAddress {
@@ -90,8 +92,18 @@ impl ProviderClaims {
         self.addresses.values_mut().for_each(|it| it.claim = None);
         for resource in desired.resources.iter().map(|it| desired.whole(it)) {
             let Some((address, claim)) = resource.address().zip(resource.claim()) else { continue };
-            let new = ClaimedAddress { address, claim: None, attempts: None, running: None, members: None };
+            let new = ClaimedAddress {
+                address,
+                claim: None,
+                attempts: None,
+                running: None,
+                members: None,
+                was_held: false,
+            };
             let entry = self.addresses.entry(Key::of(&resource.name)).or_insert(new);
+            if entry.address != address {
+                (entry.attempts, entry.was_held) = (None, false);
+            }
             (entry.address, entry.claim) = (address, Some(claim));
         }
     }
@@ -114,9 +126,11 @@ impl ProviderClaims {
                 entry.members = entry.members.map(|_| 0);
             }
             if !is_holder {
-                entry.attempts = None;
+                let was_held = entry.attempts.take().map_or(entry.was_held, |it| it.is_held);
+                entry.was_held = was_held && member.is_serving() && !member.runs_elsewhere(key);
             } else if entry.attempts.is_none() {
-                let is_held = member.attributes().contains_key(&attribute_of(key));
+                let is_held = std::mem::take(&mut entry.was_held)
+                    || member.attributes().contains_key(&attribute_of(key));
                 entry.attempts = Some(ClaimAttempts::new(is_held));
                 let event = ClaimEvent::Pending("it has started here");
                 out.extend((!is_held).then(|| Output::ClaimEvent { resource: key.name(), event }));
