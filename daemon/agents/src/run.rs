@@ -38,6 +38,7 @@ const FLOOD_PAUSE: Duration = Duration::from_millis(2);
 /// The label of a cgroup whose run has not ended.
 pub(crate) const AT_WORK: &str = "at work";
 const LEFT: &str = "left";
+const SHELL: &str = "/bin/sh";
 const CAT: &str = "/bin/cat";
 /// Where agents and services find programs, whatever the daemon's own environment is.
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -117,7 +118,13 @@ pub(crate) async fn run(
     if let Some(cgroup) = &cgroup {
         cgroup.set_label(AT_WORK)?;
     }
-    let started = start(command, cgroup.as_ref(), timeout).await;
+    let mut started = start(command, cgroup.as_ref(), timeout).await;
+    // A script without a `#!` line, as in execvp(3).
+    if started.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::ENOEXEC)) {
+        let mut by_shell = command.clone();
+        by_shell.arguments.insert(0, SHELL.to_owned());
+        started = start(&by_shell, cgroup.as_ref(), timeout).await;
+    }
     let (process, mut output, mut errors) = match started {
         Ok(started) => started,
         Err(error) => {

@@ -162,6 +162,10 @@ pub(crate) fn spawn(program: &Program) -> io::Result<Spawned> {
         rustix::process::WaitIdOptions::EXITED,
     );
     let error = io::Error::from_raw_os_error(number);
+    // The caller may try a shell, and no `ErrorKind` stands for this error.
+    if number == libc::ENOEXEC {
+        return Err(error);
+    }
     Err(io::Error::new(error.kind(), format!("{}: {error}", step.name())))
 }
 
