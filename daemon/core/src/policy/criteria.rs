@@ -54,7 +54,9 @@ impl Board<'_> {
                 let name = expand(name);
                 let value = host.attributes.get(name.as_str()).cloned();
                 is_undecided.set(is_undecided.get() || value.is_none() && self.is_pending(&name, number));
-                value.or_else(|| self.fail_count_attribute(&name, number))
+                value
+                    .or_else(|| self.fail_count_attribute(&name, number))
+                    .or_else(|| self.holder_attribute(&name, number))
             };
             let holds = rule.holds(&Facts { attribute: &attribute, now: self.status.now });
             let own = || rule.score_attribute.as_ref().and_then(|name| attribute(name)?.parse().ok());
@@ -108,6 +110,12 @@ impl Board<'_> {
         let records = records.filter(|record| !self.is_forgotten(unit.failure_timeout_ms, record.instance));
         let count: u64 = records.map(|record| u64::from(record.instance.fail_count)).sum();
         (count > 0).then(|| count.to_string())
+    }
+
+    /// `#holds-RESOURCE`. Like stickiness, it favours no host of a resource that runs twice.
+    fn holder_attribute(&self, name: &str, host: HostId) -> Option<String> {
+        let unit = *self.named(name.strip_prefix("#holds-")?).first()?;
+        (self.units[*self.singles(unit).first()?].active == [host]).then(|| "1".to_owned())
     }
 
     fn apply_location(&mut self, number: usize) {
