@@ -325,7 +325,7 @@ impl Check<'_> {
             return Err(ConfigError::BadName {
                 key: "node.name",
                 value: name.clone(),
-                rule: "use a host name: 1 to 63 letters, digits, '-' and '.', with a letter or digit \
+                rule: "use a host name: 1 to 63 letters, digits, '-', '_' and '.', with a letter or digit \
                  at both ends",
                 at: self.place(raw.name.span(), "not a valid host name"),
             });
@@ -513,7 +513,7 @@ fn is_node_name(name: &str) -> bool {
     bytes.len() <= NODE_NAME_MAX
         && ends(bytes.first())
         && ends(bytes.last())
-        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))
+        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
 
 /// The kernel's own rule (`dev_valid_name`), and no '%', which it would take for a pattern.
