@@ -131,7 +131,8 @@ fn convert_pacemaker(files: &[InputFile]) -> Result<Imported, ImportError> {
                 ("node", conf.replace(parsed).is_some())
             }
             Format::Cib => {
-                let parsed = Cib::parse(&file.text, &file.name, &CibOptions::of_this_host())?;
+                let mut parsed = Cib::parse(&file.text, &file.name, &CibOptions::of_this_host())?;
+                parsed.keep_lone_node_serving();
                 ("cluster", cib.replace(parsed).is_some())
             }
             Format::Keepalived | Format::HaCf | Format::Haresources => {

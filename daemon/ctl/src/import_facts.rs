@@ -6,7 +6,7 @@ use std::process::Command;
 
 use clap::Args;
 use ipnet::IpNet;
-use ringbeat_import::{ClusterFacts, NameResolver, NamedNode};
+use ringbeat_import::{ClusterFacts, HostFiles, NameResolver, NamedNode};
 
 const LOOKUP_TIMEOUT: &str = "5s";
 /// The exit code of `timeout` for a command that took too long.
@@ -46,6 +46,7 @@ impl FactOptions {
             hostname: rustix::system::uname().nodename().to_str().ok().map(str::to_owned),
             interfaces: crate::setup::local_networks(),
             has_script_account: accounts.any(|line| line.starts_with(b"keepalived_script:")),
+            files: Some(HostFiles::new("/")),
         }
     }
 }

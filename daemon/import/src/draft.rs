@@ -48,7 +48,10 @@ impl Findings {
 
     /// The result cannot be used until the user has supplied this.
     pub(crate) fn open(&mut self, at: &Location, message: impl Into<String>, help: impl Into<String>) {
-        self.open.push(at.error("import.incomplete", message, help));
+        let message = message.into();
+        if self.seen.insert((at.clone(), message.clone())) {
+            self.open.push(at.error("import.incomplete", message, help));
+        }
     }
 
     fn first_time(&mut self, at: &Location, key: &str, text: String) -> Option<Note> {
@@ -127,7 +130,13 @@ impl Draft {
     }
 
     /// Writes and validates both texts. `engine` is the former engine's name, and `at` its first file.
-    pub(crate) fn finish(mut self, engine: &str, at: &Location, facts: &ClusterFacts) -> Imported {
+    pub(crate) fn finish(
+        mut self,
+        engine: &str,
+        at: &Location,
+        facts: &ClusterFacts,
+    ) -> Result<Imported, ImportError> {
+        self.check_limits(at)?;
         self.choose_quorum(engine, at, facts);
         let title = format!("Converted from {} ({engine}).", at.file);
         let body = self.node_text(engine, facts);
@@ -151,7 +160,32 @@ impl Draft {
             .for_each(|it| node.comment(&format!("{}: {}: not needed: {}", it.at, it.key, it.text)));
         node.append(body);
         let cluster = cluster_text(&self.desired, &title, &notes, &open);
-        Imported { node: Some(node.text()), cluster: Some(cluster), notes, open }
+        Ok(Imported { node: Some(node.text()), cluster: Some(cluster), notes, open })
+    }
+
+    /// No value that the user fills in makes such a result valid.
+    fn check_limits(&self, at: &Location) -> Result<(), ImportError> {
+        let (it, split) = (&self.desired, "divide the configuration among several clusters");
+        let untrack =
+            "track fewer; with dont_track_primary, an address still leaves a node whose interface is down";
+        let addresses = it.resources.iter().filter(|resource| resource.kind == Some(Kind::Address)).count();
+        for (count, limit, what, help) in [
+            (it.tracks.len(), desired::TRACKS_MAX, "tracked interfaces and scripts", untrack),
+            (it.resources.len(), desired::RESOURCES_MAX, "resources", split),
+            // After a failure one node holds them all.
+            (addresses, desired::NODE_ADDRESSES_MAX, "floating IPs", split),
+            (it.notify_scripts.len(), desired::NOTIFY_SCRIPTS_MAX, "notify scripts", split),
+            (it.reaches.len(), desired::REACHES_MAX, "ping groups", "merge some of them"),
+        ] {
+            if count > limit {
+                return Err(at.error(
+                    "import.too_large",
+                    format!("there are {count} {what}; the limit is {limit}"),
+                    help,
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Two nodes alone cannot both fail over and prevent split brain, so that choice is the user's.
@@ -166,6 +200,12 @@ impl Draft {
                 resource.name
             );
             self.findings.note(at, "stonith", text);
+        }
+        if self.nodes.len() > 2 {
+            let text = format!(
+                "the resources stop without a majority of the nodes, whereas {engine} needs only one"
+            );
+            self.findings.note(at, "quorum", text);
         }
         let cluster = &mut self.desired.cluster;
         if is_pair && cluster.stonith_enabled && !facts.availability_first {

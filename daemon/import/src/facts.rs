@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
+use crate::host_files::HostFiles;
+
 /// Facts about the cluster. The default knows nothing, and makes a conversion depend on the files alone.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterFacts {
@@ -24,6 +26,8 @@ pub struct ClusterFacts {
     pub interfaces: Vec<(String, IpNet)>,
     /// Whether this host has the account `keepalived_script`, as which keepalived then runs scripts.
     pub has_script_account: bool,
+    /// This host's files, in which scripts are inspected.
+    pub files: Option<HostFiles>,
 }
 
 /// `NAME` or `NAME=ADDRESS[,ADDRESS...]`.
@@ -87,7 +91,7 @@ impl ClusterFacts {
 pub(crate) fn is_host_name(name: &str) -> bool {
     (1..=63).contains(&name.len())
         && name.starts_with(|it: char| it.is_ascii_alphanumeric())
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-.".contains(it))
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it))
 }
 
 pub(crate) fn short_name(name: &str) -> &str {

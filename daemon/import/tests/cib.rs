@@ -395,3 +395,18 @@ fn a_resource_that_needs_pacemaker_is_left_to_fill_in() {
         assert_eq!(cib(&text, "").expect("a CIB").imported().open.len(), open, "{agent} {parameters}");
     }
 }
+
+#[test]
+fn a_pair_that_ignores_quorum_still_serves_alone_or_is_listed() {
+    for (policy, fencing, expected) in
+        [("ignore", false, (Some(true), 0)), ("ignore", true, (None, 1)), ("stop", false, (None, 0))]
+    {
+        let properties = format!(
+            r#"<crm_config><cluster_property_set><nvpair name="no-quorum-policy" value="{policy}"/>
+               <nvpair name="stonith-enabled" value="{fencing}"/></cluster_property_set></crm_config>"#
+        );
+        let mut cib = cib(&properties, "").expect("a CIB");
+        cib.keep_lone_node_serving();
+        assert_eq!((cib.desired.cluster.availability_first, cib.notes.len()), expected, "{policy} {fencing}");
+    }
+}

@@ -165,3 +165,15 @@ fn broken_files_are_refused_with_a_line() {
         assert!(error.to_string().starts_with(expected), "{error}");
     }
 }
+
+#[test]
+fn a_host_name_may_have_an_underscore() {
+    for nodes in [&[][..], &["web_1=192.0.2.1", "web_2=192.0.2.2"]] {
+        let facts =
+            ClusterFacts { nodes: nodes.iter().map(|it| it.parse().expect("a node")).collect(), ..facts() };
+        let imported =
+            import("node web_1 web_2\nbcast eth0", "web_1 192.0.2.77/24", &facts).expect("an import");
+        assert_eq!(imported.open, []);
+        assert_eq!(desired(&imported).locations[0].node.as_deref(), Some("web_1"));
+    }
+}

@@ -1,6 +1,10 @@
 //! keepalived.conf: what it is converted to, and where the planner then puts the addresses.
 
+mod keywords;
+mod scripts;
+
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use ringbeat_config::Config;
 use ringbeat_core::policy::desired::{Desired, NotifyState};
@@ -40,6 +44,10 @@ fn nodes(imported: &Imported, own: &str) -> Vec<String> {
 
 fn notes(imported: &Imported) -> Vec<String> {
     imported.notes.iter().map(|note| format!("{} {}", note.at, note.key)).collect()
+}
+
+fn listed(imported: &Imported) -> String {
+    imported.notes.iter().map(|note| note.text.as_str()).collect::<Vec<_>>().join("\n")
 }
 
 fn instance(lines: &str) -> String {
@@ -228,16 +236,19 @@ fn includes_are_relative_to_their_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("a file");
     fs::create_dir(directory.path().join("conf.d")).expect("a directory");
-    write("keepalived.conf", "include conf.d/*.conf\ninclude missing.conf\n");
+    write("keepalived.conf", "\ninclude {conf.d/*,missing}.conf\n");
     write("conf.d/web.conf", &instance("include common"));
-    write("conf.d/common", "\npreempt_delay 5\n");
+    write("conf.d/common", "\nsmtp_alert\n");
     let import =
         || keepalived::import(&[InputFile::read(&directory.path().join("keepalived.conf"))?], &facts());
     let listed = notes(&import().expect("an import")).join("\n");
-    assert!(listed.contains("conf.d/common:2 vrrp_instance web: preempt_delay"), "{listed}");
+    assert!(listed.contains("conf.d/common:2 vrrp_instance web: smtp_alert"), "{listed}");
     assert!(listed.contains("keepalived.conf:2 include"), "{listed}");
     write("conf.d/common", "include common\n");
     assert_eq!(import().expect_err("a loop").code, "import.too_deep");
+    fs::set_permissions(directory.path().join("conf.d/common"), fs::Permissions::from_mode(0o755))
+        .expect("a mode");
+    assert!(self::listed(&import().expect("an import")).contains("it is executable"));
 }
 
 #[test]
@@ -263,13 +274,13 @@ fn the_encoding_changes_nothing() {
 
 #[test]
 fn every_other_setting_is_listed_with_its_line() {
-    let lines = "prority 3\nvirtual_rules {\n from 192.0.2.0/24 table 2\n}\nvirtual_routes {\n\
+    let lines = "prority 3\nvirtual_rules {\n from 192.0.2.0/24 goto 2\n}\nvirtual_routes {\n\
                  10.0.0.0/8 via 192.0.2.8 or 192.0.2.9\n}\ntrack_script { none }\n\
                  virtual_ipaddress_excluded {\n192.0.2.11 scope link\n}";
     let listed = notes(&import(&[instance(lines), instance(lines)]));
     let expected = [
         (3, "prority"),
-        (4, "virtual_rules"),
+        (5, "virtual_rules"),
         (8, "virtual_routes"),
         (10, "track_script"),
         (12, "virtual_ipaddress"),
@@ -280,17 +291,11 @@ fn every_other_setting_is_listed_with_its_line() {
 #[test]
 fn unsupported_and_broken_files_are_refused_with_a_line() {
     for (text, code, line, cause) in [
-        (format!("{}virtual_server 192.0.2.10 80 {{\n}}", instance("")), "unsupported", 8, "LVS"),
-        (instance("use_vmac"), "unsupported", 3, "use_vmac"),
-        (instance("virtual_ipaddress { 192.0.2.9 use_vmac }"), "unsupported", 3, "use_vmac"),
-        (instance("priority 256"), "invalid", 3, "priority"),
-        (instance("advert_int NaN"), "invalid", 3, "advert_int"),
-        (instance("virtual_ipaddress { 192.0.2./24 }"), "invalid", 3, "not an IP address"),
-        (instance("track_interface { eth1 weight }"), "invalid", 3, "weight"),
-        (instance("notify \"/bin/log"), "invalid", 3, "quote"),
-        (instance("track_script {"), "invalid", 1, "not closed"),
-        (instance("}"), "invalid", 7, "closes no block"),
-        (instance("").repeat(2), "invalid", 8, "has this name"),
+        (instance("vrf blue"), "unsupported", 3, "vrf"),
+        (instance("use_vmac"), "invalid", 3, "virtual_router_id"),
+        (instance("priority"), "invalid", 3, "no value"),
+        (instance("track_script {"), "invalid", 4, "cannot contain a block"),
+        (format!("global_defs {{\n{}", instance("")), "invalid", 1, "not closed"),
         (instance(&"a {".repeat(100)), "too_deep", 3, "nested"),
         (instance("$A=${A}\npriority $A"), "too_deep", 4, "itself"),
         (instance("~SEQ(A, 2000000000) ~SEQ(B, 2000000000) @none x"), "too_large", 3, "expands"),

@@ -23,7 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, FenceDevice, Meta, Moment, NAME_BYTES_MAX, Value};
+use ringbeat_core::policy::desired::{
+    Desired, FenceDevice, Meta, Moment, NAME_BYTES_MAX, NoQuorumPolicy, Value,
+};
 
 use self::pairs::Pairs;
 use self::rules::RuleScope;
@@ -130,6 +132,25 @@ impl Cib {
             faults,
             file,
         })
+    }
+
+    /// Under `no-quorum-policy=ignore`, Pacemaker serves on a node that boots alone. Keeps that, or lists the difference.
+    pub fn keep_lone_node_serving(&mut self) {
+        let cluster = &mut self.desired.cluster;
+        if cluster.no_quorum_policy != NoQuorumPolicy::Ignore || self.desired.nodes.len() == 1 {
+            return;
+        }
+        if self.desired.nodes.len() == 2 && !cluster.stonith_enabled {
+            cluster.availability_first = Some(true);
+        } else {
+            let text =
+                "running nodes continue without quorum, but a node that boots without it starts no resources";
+            self.notes.push(Note {
+                at: self.file.clone(),
+                key: "no-quorum-policy".to_owned(),
+                text: text.to_owned(),
+            });
+        }
     }
 
     /// The cluster configuration as text, with each `description` as a comment.

@@ -81,7 +81,7 @@ pub fn import(files: &[InputFile], facts: &ClusterFacts) -> Result<Imported, Imp
     draft.nodes = nodes::find(&settings, facts, &at, &mut draft.findings)?;
     stonith::convert(&settings.stonith, &mut draft);
     haresources::convert(&resources[0], &settings, facts, &mut draft)?;
-    Ok(draft.finish("Heartbeat", &at, facts))
+    draft.finish("Heartbeat", &at, facts)
 }
 
 fn is_same(one: &InputFile, other: &InputFile) -> bool {

@@ -4,38 +4,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::policy::desired::{
-    Comparison, Kind, NOTIFY_SCRIPTS_MAX, NotifyScript, RESOURCES_MAX, Resource, Rule, STATE_PLACEHOLDER,
-    TRACKS_MAX, Track, Value,
-};
+use ringbeat_core::policy::desired::{Comparison, NotifyScript, Rule, STATE_PLACEHOLDER, Track};
 use ringbeat_core::policy::score::Score;
 
-use super::model::{Address, Instance, Notify, Tracked};
+use super::model::{Instance, Notify, OWNER_PRIORITY, Tracked};
+use super::preemption::{NOPREEMPT_STICKINESS, Preemption};
+use super::resources::resources;
 use super::units::{Merged, Unit};
 use crate::draft::{Draft, Findings, Names, attribute_is};
 
 const SCORE_PER_PRIORITY: i64 = 10;
-/// Outweighs all priorities and weights, but no fault.
-const NOPREEMPT_STICKINESS: i64 = 100_000;
 /// keepalived keeps an effective priority within these bounds, except for the address owner's.
 const PRIORITY_MIN: i64 = 1;
 const PRIORITY_MAX: i64 = 254;
 
 /// One node's claim to a unit.
-struct Candidate<'a> {
-    node: usize,
+pub(super) struct Candidate<'a> {
+    pub(super) node: usize,
     /// The unit's first instance, whose priority counts.
-    first: &'a Instance,
-    preempts: bool,
+    pub(super) first: &'a Instance,
+    pub(super) preempts: bool,
+    pub(super) preempt_delay_ms: u64,
     tracked: Vec<Tracked>,
 }
 
 impl Candidate<'_> {
-    fn lowest(&self) -> i64 {
+    pub(super) fn lowest(&self) -> i64 {
         self.first.priority + self.tracked.iter().map(|it| it.delta().min(0)).sum::<i64>()
     }
 
-    fn highest(&self) -> i64 {
+    pub(super) fn highest(&self) -> i64 {
         self.first.priority + self.tracked.iter().map(|it| it.delta().max(0)).sum::<i64>()
     }
 }
@@ -46,26 +44,26 @@ struct Converter<'a> {
     track_names: Names,
     /// Each distinct check as it was read, with its unique name and its nodes.
     tracks: Vec<(Track, String, BTreeSet<usize>)>,
+    /// The indexes in `tracks` of each name that was read.
+    indexes: BTreeMap<String, Vec<usize>>,
 }
 
-pub(super) fn convert(units: &[Unit<'_>], draft: &mut Draft) {
+/// Returns the name of each unit's resource or group.
+pub(super) fn convert(units: &[Unit<'_>], draft: &mut Draft) -> Vec<String> {
     let names = draft.nodes.iter().map(|node| node.name.clone()).collect();
-    let mut converter = Converter { draft, names, track_names: Names::default(), tracks: Vec::new() };
-    for unit in units {
-        // The validation reports these limits; going on would only take long.
-        let desired = &converter.draft.desired;
-        if desired.resources.len() > RESOURCES_MAX
-            || desired.notify_scripts.len() > NOTIFY_SCRIPTS_MAX
-            || converter.tracks.len() > TRACKS_MAX
-        {
-            break;
-        }
-        converter.unit(unit);
-    }
+    let mut converter = Converter {
+        draft,
+        names,
+        track_names: Names::default(),
+        tracks: Vec::new(),
+        indexes: BTreeMap::new(),
+    };
+    let resources = units.iter().map(|unit| converter.unit(unit)).collect();
     for (track, name, nodes) in std::mem::take(&mut converter.tracks) {
         let nodes = converter.unless_all(&nodes);
         converter.draft.desired.tracks.push(Track { name, nodes, ..track });
     }
+    resources
 }
 
 impl Converter<'_> {
@@ -78,14 +76,20 @@ impl Converter<'_> {
             .collect()
     }
 
-    fn unit(&mut self, unit: &Unit<'_>) {
+    fn unit(&mut self, unit: &Unit<'_>) -> String {
         let findings = &mut self.draft.findings;
         let candidates: Vec<_> =
             (0..self.names.len()).filter_map(|node| candidate(unit, node, findings)).collect();
         note_differences(unit, &candidates, findings);
-        let preempts = preempts(&candidates, findings);
-        let members = unit.instances.iter().flat_map(|instance| resources(instance, findings)).collect();
-        let name = self.draft.add_group(unit.name, members, if preempts { 1 } else { NOPREEMPT_STICKINESS });
+        let preemption = Preemption::of(&candidates, &self.names, findings);
+        let mut members: Vec<_> =
+            unit.instances.iter().flat_map(|instance| resources(instance, findings)).collect();
+        for member in &mut members {
+            member.meta.failback_delay_ms = Some(preemption.delay_ms).filter(|ms| *ms > 0);
+        }
+        let name =
+            self.draft.add_group(unit.name, members, if preemption.is_on { 1 } else { NOPREEMPT_STICKINESS });
+        self.keep_on(&name, &preemption.exempt);
 
         // A negative score would ban the node, whereas a low priority does not.
         let offset = (PRIORITY_MIN - candidates.iter().map(Candidate::lowest).min().unwrap_or(0)).max(0);
@@ -94,8 +98,23 @@ impl Converter<'_> {
             let score = priority.map_or(Score::MINUS_INFINITY, |it| Score::new(it * SCORE_PER_PRIORITY));
             self.draft.add_preference(&name, node_name, score);
         }
-        self.rules(&name, &candidates, preempts);
+        self.rules(&name, &candidates, preemption.is_on);
         self.notify_scripts(&name, unit, &candidates);
+        name
+    }
+
+    /// A stickiness that only these nodes have.
+    fn keep_on(&mut self, resource: &str, nodes: &BTreeSet<usize>) {
+        if nodes.is_empty() {
+            return;
+        }
+        let all = vec![attribute_is(&format!("#holds-{resource}"), Comparison::Defined, None)];
+        let any = nodes
+            .iter()
+            .map(|node| attribute_is("#uname", Comparison::Eq, Some(&self.names[*node])))
+            .collect();
+        let rule = Rule { score: Some(Score::new(NOPREEMPT_STICKINESS)), all, any, ..Rule::default() };
+        self.draft.add_rule(resource, "nopreempt", rule);
     }
 
     fn rules(&mut self, resource: &str, candidates: &[Candidate<'_>], preempts: bool) {
@@ -103,25 +122,24 @@ impl Converter<'_> {
         for candidate in candidates {
             for tracked in &candidate.tracked {
                 let track = self.register(&tracked.track, candidate.node);
-                uses.entry((track, tracked.weight, tracked.is_reversed)).or_default().insert(candidate.node);
+                uses.entry((track, tracked.delta(), tracked.applies_while_up()))
+                    .or_default()
+                    .insert(candidate.node);
             }
         }
-        for ((track, weight, is_reversed), nodes) in uses {
+        for ((track, delta, applies_while_up), nodes) in uses {
             let (definition, name, _) = &self.tracks[track];
-            let delta = if is_reversed { -weight } else { weight };
-            // A positive weight applies while the check passes; any other, while it fails.
-            let applies_while_up = if weight == 0 { is_reversed } else { weight > 0 };
             let (applying, other) = if applies_while_up { ("1", "0") } else { ("0", "1") };
             // A node without a result must not preempt, nor start while a script may yet ban it. Otherwise the priorities
             // choose the first holder.
-            let may_ban = weight == 0 && definition.interface.is_none();
+            let may_ban = delta == 0 && definition.interface.is_none();
             let condition = if delta <= 0 && (may_ban || preempts || definition.start_failed) {
                 attribute_is(name, Comparison::Ne, Some(other))
             } else {
                 attribute_is(name, Comparison::Eq, Some(applying))
             };
             let score =
-                if weight == 0 { Score::MINUS_INFINITY } else { Score::new(delta * SCORE_PER_PRIORITY) };
+                if delta == 0 { Score::MINUS_INFINITY } else { Score::new(delta * SCORE_PER_PRIORITY) };
             let nodes = if nodes.len() < candidates.len() { self.unless_all(&nodes) } else { Vec::new() };
             let any = nodes.iter().map(|node| attribute_is("#uname", Comparison::Eq, Some(node))).collect();
             let rule = Rule { score: Some(score), all: vec![condition], any, ..Rule::default() };
@@ -131,8 +149,11 @@ impl Converter<'_> {
 
     /// The index of a check that this node is to run.
     fn register(&mut self, track: &Track, node: usize) -> usize {
-        let index = self.tracks.iter().position(|(known, ..)| known == track).unwrap_or(self.tracks.len());
+        let known = self.indexes.entry(track.name.clone()).or_default();
+        let index =
+            known.iter().copied().find(|index| self.tracks[*index].0 == *track).unwrap_or(self.tracks.len());
         if index == self.tracks.len() {
+            known.push(index);
             self.tracks.push((track.clone(), self.track_names.unique(&track.name), BTreeSet::new()));
         }
         self.tracks[index].2.insert(node);
@@ -148,7 +169,7 @@ impl Converter<'_> {
             let instances = instances.map(|it| (&it.scripts, "INSTANCE", &it.name, it.priority));
             let group = unit.groups.get(&node).map(|it| (&it.scripts, "GROUP", &it.name, 0));
             for (scripts, kind, name, priority) in instances.chain(group) {
-                for Notify { at, script, is_generic } in scripts {
+                for Notify { at, script, is_generic, .. } in scripts {
                     let mut script = NotifyScript { resource: resource.to_owned(), ..script.clone() };
                     if *is_generic {
                         let arguments = [kind, name, STATE_PLACEHOLDER, &priority.to_string()];
@@ -180,6 +201,17 @@ fn candidate<'a>(unit: &Unit<'a>, node: usize, findings: &mut Findings) -> Optio
     let instances: Option<Vec<&Instance>> = unit.instances.iter().map(|it| it.get(&node).copied()).collect();
     let (instances, group) = (instances?, unit.groups.get(&node));
     let mut all: Vec<Tracked> = group.map(|group| group.tracked.clone()).unwrap_or_default();
+    if instances.iter().any(|instance| instance.priority == OWNER_PRIORITY) {
+        for tracked in all.iter_mut().filter(|tracked| tracked.weight != 0) {
+            let text = "keepalived ignores the weight if a member has priority 255, so a failure is a fault";
+            findings.note(
+                &tracked.at,
+                &format!("vrrp_sync_group {}: {}", unit.name, tracked.track.name),
+                text,
+            );
+            tracked.weight = 0;
+        }
+    }
     for instance in &instances {
         let is_owner = instance.priority > PRIORITY_MAX;
         let is_synced = group.is_some_and(|group| !group.allows_weights);
@@ -202,20 +234,8 @@ fn candidate<'a>(unit: &Unit<'a>, node: usize, findings: &mut Findings) -> Optio
     let mut seen = BTreeSet::new();
     all.retain(|tracked| seen.insert((tracked.track.name.clone(), tracked.track.command.clone())));
     let preempts = instances.iter().all(|instance| instance.preempts);
-    Some(Candidate { node, first: instances.first()?, preempts, tracked: all })
-}
-
-/// `nopreempt` matters only on nodes that can outrank another. Where those disagree, the highest priority decides.
-fn preempts(candidates: &[Candidate<'_>], findings: &mut Findings) -> bool {
-    let can_outrank = |it: &&Candidate<'_>| {
-        candidates.iter().any(|other| other.node != it.node && it.highest() > other.lowest())
-    };
-    let Some(best) = candidates.iter().rev().max_by_key(|it| it.first.priority) else { return true };
-    if let Some(other) = candidates.iter().filter(can_outrank).find(|it| it.preempts != best.preempts) {
-        let text = "the nodes differ in nopreempt; all follow the one with the highest priority";
-        findings.note(&other.first.at, &other.first.key("nopreempt"), text);
-    }
-    best.preempts
+    let preempt_delay_ms = instances.iter().map(|instance| instance.preempt_delay_ms).max()?;
+    Some(Candidate { node, first: instances.first()?, preempts, preempt_delay_ms, tracked: all })
 }
 
 fn note_differences(unit: &Unit<'_>, candidates: &[Candidate<'_>], findings: &mut Findings) {
@@ -239,71 +259,4 @@ fn note_differences(unit: &Unit<'_>, candidates: &[Candidate<'_>], findings: &mu
             findings.note(&instance.at, &instance.key("priority"), text);
         }
     }
-}
-
-/// The addresses of an instance. The last one has the routes, because those may need any of the others.
-fn resources(merged: &Merged<'_>, findings: &mut Findings) -> Vec<Resource> {
-    let Some(first) = merged.values().next() else { return Vec::new() };
-    let (mut addresses, mut indexes): (Vec<(Address, usize)>, BTreeMap<_, usize>) = Default::default();
-    let key = first.key("virtual_ipaddress");
-    for address in merged.values().flat_map(|instance| &instance.addresses) {
-        let index = *indexes.entry(address.network.addr()).or_insert(addresses.len());
-        let Some((known, count)) = addresses.get_mut(index) else {
-            addresses.push((address.clone(), 1));
-            continue;
-        };
-        *count += 1;
-        if known.interface != address.interface {
-            known.interface = None;
-            let text = "the nodes name different interfaces, so each uses the one in the address's subnet";
-            findings.note(&address.at, &key, text);
-        }
-        if (known.network, &known.label) != (address.network, &address.label) {
-            findings.note(
-                &address.at,
-                &key,
-                format!("the prefix or label differs from {}, which counts", known.at),
-            );
-        }
-    }
-    let mut resources = Vec::new();
-    for (address, count) in addresses {
-        if count < merged.len() {
-            findings.note(&address.at, &key, "not every node lists this address; now every node can hold it");
-        }
-        let values = [
-            ("address", Some(address.network.to_string())),
-            ("interface", address.interface),
-            ("label", address.label),
-        ];
-        let parameters =
-            values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), Value::Text(value?))));
-        resources.push(Resource {
-            name: format!("{}-{}", first.name, address.network.addr()),
-            kind: Some(Kind::Address),
-            parameters: parameters.collect(),
-            ..Resource::default()
-        });
-    }
-    let is_kept =
-        |route: &String| !resources.is_empty() && first.routes.iter().any(|(known, _)| known == route);
-    for (_, at) in merged.values().flat_map(|instance| &instance.routes).filter(|(route, _)| !is_kept(route))
-    {
-        let text = "the route is left out, because the first node lacks it or the instance has no address";
-        findings.note(at, &first.key("virtual_routes"), text);
-    }
-    let routes: Vec<String> = first.routes.iter().map(|(route, _)| route.clone()).collect();
-    match resources.last_mut() {
-        Some(_) if routes.is_empty() => {}
-        Some(last) => drop(last.parameters.insert("routes".to_owned(), Value::List(routes))),
-        // An instance without addresses only elects a master for its notify scripts.
-        None => resources.push(Resource {
-            name: first.name.clone(),
-            kind: Some(Kind::Service),
-            parameters: [("command".to_owned(), Value::List(vec!["/bin/sleep".into(), "infinity".into()]))]
-                .into(),
-            ..Resource::default()
-        }),
-    }
-    resources
 }

@@ -16,20 +16,8 @@ enum Fate {
 
 /// Keywords, their fate and the reason. A `*` matches any prefix or suffix. The first match counts.
 const KEYWORDS: &[(&str, Fate, &str)] = &[
-    (
-        "virtual_server virtual_server_group lvs_sync_daemon lvs_sync_daemon_interface",
-        Fate::Refused(
-            "import a copy without the LVS settings, and keep them in a keepalived that has no vrrp_instance",
-        ),
-        "Ringbeat has no LVS load balancer",
-    ),
-    (
-        "use_vmac use_vmac_addr use_ipvlan",
-        Fate::Refused(
-            "remove it if the neighbours accept gratuitous ARP, and correct what names its interface",
-        ),
-        "a floating IP uses the MAC address of its node, not a virtual one",
-    ),
+    ("virtual_server virtual_server_group", Fate::Unneeded, "keepalived still reads this block itself"),
+    ("use_ipvlan", Fate::Noted, "the addresses go on the parent interface; correct what names the ipvlan"),
     (
         "net_namespace vrf",
         Fate::Refused("remove it, and start ringbeatd in that namespace or VRF"),
@@ -73,20 +61,18 @@ const KEYWORDS: &[(&str, Fate, &str)] = &[
     (
         "enable_script_security",
         Fate::Noted,
-        "script permissions are not checked; let only root write to them",
+        "only the import checks the permissions of scripts; let only root write to them",
     ),
     (
         "static_ipaddress static_routes static_rules track_group",
         Fate::Noted,
         "move these to the host's network configuration, because keepalived removes them when it stops",
     ),
-    ("virtual_rules", Fate::Noted, "add the rules permanently, or from a [[notify]] script"),
     (
         "track_file vrrp_track_file track_bfd bfd_instance track_src_ip",
         Fate::Noted,
         "this kind of tracking is not converted; write a [[track]] with a command",
     ),
-    ("preempt_delay", Fate::Noted, "a node with a higher priority takes over as soon as its checks pass"),
     (
         "startup_script* shutdown_script* vrrp_startup_delay",
         Fate::Noted,

@@ -1,16 +1,23 @@
 //! keepalived.conf, converted to a node configuration and a cluster configuration.
 //!
 //! `preprocess` expands a file for one node, `syntax` parses it and `reader` picks out the VRRP settings. `nodes` matches
-//! files to nodes, `units` merges their instances, and `convert` writes resources and constraints.
+//! files to nodes, `scripts` drops the scripts that keepalived has disabled, `units` merges the instances, and
+//! `convert` writes resources and constraints.
 
 mod convert;
 mod keys;
+mod lvs;
 mod model;
 mod nodes;
+mod preemption;
 mod preprocess;
 mod reader;
+mod resources;
+mod script_text;
+mod scripts;
 mod syntax;
 mod units;
+mod virtual_mac;
 
 use crate::draft::Draft;
 use crate::error::{ImportError, Location};
@@ -32,12 +39,14 @@ pub(crate) fn is_keepalived(text: &str) -> bool {
 pub fn import(files: &[InputFile], facts: &ClusterFacts) -> Result<Imported, ImportError> {
     let at = Location::of_file(files.first().map_or("keepalived.conf", |file| &file.name));
     let mut draft = Draft::default();
-    let (nodes, configs) = nodes::read(files, facts, &at, &mut draft.findings)?;
+    let (nodes, mut configs) = nodes::read(files, facts, &at, &mut draft.findings)?;
+    scripts::inspect(&mut configs, &nodes, facts, &mut draft.findings);
     let instances = configs.iter().flat_map(|config| &config.instances);
     draft.timeout_ms = instances.map(model::Instance::timeout_ms).min().unwrap_or_default();
     draft.desired.cluster.stonith_enabled = false;
     draft.nodes = nodes;
     let units = units::merge(&configs, &mut draft.findings);
-    convert::convert(&units, &mut draft);
-    Ok(draft.finish("keepalived", &at, facts))
+    let names = convert::convert(&units, &mut draft);
+    lvs::add_checker(&configs, &names, facts, &mut draft);
+    draft.finish("keepalived", &at, facts)
 }

@@ -27,7 +27,7 @@ pub(super) fn read(
     check_count(sources.len().max(facts.nodes.len()), at)?;
     let mut configs = Vec::new();
     for (file, id) in &sources {
-        let statements = syntax::parse(preprocess::expand(file, id, findings)?.lines)?;
+        let statements = syntax::parse(preprocess::expand(file, id, findings)?.lines, findings)?;
         let config = reader::read(&statements, facts, findings)?;
         if config.instances.is_empty() {
             let help = "name the main keepalived.conf, and check the paths of its `include` lines";
@@ -143,7 +143,9 @@ fn guess(
         let address =
             address_of(index, configs).or_else(|| local_address(config, facts).filter(|_| ids.len() == 1));
         let hostname = facts.hostname.as_deref().filter(|_| address.is_some_and(|it| facts.is_local(it)));
-        let candidates = [hostname, Some(*id), config.router_id.as_deref()].into_iter().flatten();
+        // LVS_DEVEL and its like come from sample files.
+        let router_id = config.router_id.as_deref().filter(|id| !id.contains('_'));
+        let candidates = [hostname, Some(*id), router_id].into_iter().flatten();
         let mut usable =
             candidates.filter(|name| is_host_name(name) && nodes.iter().all(|it| it.name != *name));
         let name = usable.next().map_or_else(|| format!("node{}", index + 1), str::to_owned);

@@ -1,6 +1,7 @@
 //! Expands a file for one node: comments, `include`, `@id` conditions, `$NAME` parameters, `~SEQ` and `~LST`.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::draft::Findings;
@@ -138,8 +139,11 @@ impl Expander<'_> {
                 Some(braced) => braced,
                 None => part.split_at(part.find(char::is_whitespace).unwrap_or(part.len())),
             };
-            if name.starts_with("_RANDOM") {
-                return Err(at.invalid("${_RANDOM} has no fixed value", "replace it with a number"));
+            if let Some(bounds) = name.strip_prefix("_RANDOM") {
+                let least = bounds.split_whitespace().next().unwrap_or("0");
+                self.findings.note(at, "${_RANDOM}", format!("its lowest value, {least}, is used"));
+                out.extend([least, rest]);
+                continue;
             }
             match self.value_of(name) {
                 Some(value) => {
@@ -216,12 +220,13 @@ impl Expander<'_> {
                 at.invalid("`include` needs the file's directory", "name the file instead of piping it")
             );
         };
-        if pattern.contains('{') {
-            return Err(
-                at.invalid("`include` with braces is not supported", "write one `include` for each name")
-            );
+        self.spend(FILE_COST + pattern.len(), at)?;
+        if let Some((head, tail)) = pattern.split_once('}')
+            && let Some((head, choices)) = head.rsplit_once('{')
+        {
+            let mut lines = choices.split(',').map(|choice| format!("{keyword} {head}{choice}{tail}"));
+            return lines.try_for_each(|line| self.line(&line, at, depth + 1));
         }
-        self.spend(FILE_COST, at)?;
         // In glob(3), `**` does not descend into subdirectories.
         let parts = pattern.split('/').map(|part| if part == "**" { "*" } else { part });
         let base = PathBuf::from(glob::Pattern::escape(&directory.to_string_lossy()));
@@ -234,7 +239,11 @@ impl Expander<'_> {
             self.spend(FILE_COST, at)?;
             let path =
                 path.map_err(|it| Location::of_file(&it.path().to_string_lossy()).unreadable(it.error()))?;
-            if path.is_file() {
+            if path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0) {
+                let text =
+                    format!("{} is skipped, as in keepalived, because it is executable", path.display());
+                self.findings.note(at, keyword, text);
+            } else if path.is_file() {
                 let name = path.to_string_lossy();
                 let text = decode(&read_bytes(&path)?, &name)?;
                 self.spend(text.len(), at)?;

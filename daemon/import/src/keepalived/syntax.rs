@@ -1,6 +1,7 @@
 //! Splits expanded lines into words, and nests them by their braces.
 
 use super::preprocess::Line;
+use crate::draft::Findings;
 use crate::error::{ImportError, Location};
 
 /// Levels of blocks. keepalived's own grammar has five.
@@ -12,11 +13,17 @@ pub(super) struct Statement {
     /// Never empty.
     pub(super) words: Vec<String>,
     pub(super) block: Vec<Statement>,
+    /// The opening brace touches a word, as in `group{`. To keepalived it is then part of that word.
+    pub(super) has_glued_brace: bool,
 }
 
 impl Statement {
     pub(super) fn keyword(&self) -> &str {
         self.words.first().map_or("", String::as_str)
+    }
+
+    fn is_section(&self) -> bool {
+        super::SECTIONS.contains(&self.keyword())
     }
 
     pub(super) fn argument(&self) -> Result<&str, ImportError> {
@@ -29,44 +36,98 @@ impl Statement {
 /// A word, and whether any part of it was quoted.
 type Word = (String, bool);
 
-pub(super) fn parse(lines: Vec<Line>) -> Result<Vec<Statement>, ImportError> {
-    let (mut open, mut level): (Vec<Vec<Statement>>, Vec<Statement>) = (Vec::new(), Vec::new());
+/// The statements so far.
+#[derive(Default)]
+struct BlockStack {
+    /// The levels around the current one. The last statement of each owns the next level.
+    outer: Vec<Vec<Statement>>,
+    level: Vec<Statement>,
+}
+
+impl BlockStack {
+    fn open(&mut self, at: &Location) -> Result<(), ImportError> {
+        if self.outer.len() == DEPTH_MAX {
+            let message = format!("blocks are nested more than {DEPTH_MAX} deep");
+            return Err(at.error("import.too_deep", message, "check for missing `}`"));
+        }
+        self.outer.push(std::mem::take(&mut self.level));
+        Ok(())
+    }
+
+    /// The statement whose block has ended; none at the top of the file.
+    fn close(&mut self) -> Option<&Statement> {
+        let block = std::mem::replace(&mut self.level, self.outer.pop()?);
+        let owner = self.level.last_mut()?;
+        owner.block.extend(block);
+        Some(owner)
+    }
+
+    /// The end of the file closes all blocks, as in keepalived. A block that has swallowed another section is refused,
+    /// because keepalived mixes the settings of the two.
+    fn finish(mut self, findings: &mut Findings) -> Result<Vec<Statement>, ImportError> {
+        while let Some(owner) = self.close() {
+            if let Some(inner) = owner.block.iter().find(|it| it.is_section()) {
+                let message = format!("the block of `{}` is not closed", owner.keyword());
+                return Err(owner.at.invalid(message, format!("add `}}` before {}", inner.at)));
+            }
+            findings.note(&owner.at, owner.keyword(), "the block is not closed, so it ends with the file");
+        }
+        Ok(self.level)
+    }
+}
+
+pub(super) fn parse(lines: Vec<Line>, findings: &mut Findings) -> Result<Vec<Statement>, ImportError> {
+    let (mut blocks, mut awaits_brace) = (BlockStack::default(), false);
     for Line { at, text } in lines {
-        let is_script = text.starts_with("notify") || text.split_whitespace().next() == Some("script");
-        let words = split(&text, is_script);
-        let words = words.ok_or_else(|| at.invalid("a quote is not closed", "close it on the same line"))?;
+        let keyword = text.split_whitespace().next().unwrap_or_default();
+        let Some(words) = split(&text, keyword.starts_with("notify") || keyword == "script") else {
+            findings.note(&at, keyword, "the line is ignored, because a quote is not closed");
+            continue;
+        };
+        if awaits_brace && !text.starts_with('{') {
+            findings.note(
+                &at,
+                keyword,
+                "a `{` is missing before this line, and is assumed, as in keepalived",
+            );
+            blocks.open(&at)?;
+        }
         let mut continues = false;
-        for (word, is_quoted) in words.into_iter().flat_map(detach_braces) {
-            let is_brace = !is_quoted && matches!(word.as_str(), "{" | "}");
-            match level.last_mut() {
-                Some(last) if !is_brace && continues => last.words.push(word),
-                _ if !is_brace => {
-                    level.push(Statement { at: at.clone(), words: vec![word], block: Vec::new() })
-                }
-                _ if word == "}" => {
-                    let outer =
-                        open.pop().ok_or_else(|| at.invalid("this `}` closes no block", "remove it"))?;
-                    let block = std::mem::replace(&mut level, outer);
-                    if let Some(owner) = level.last_mut() {
-                        owner.block.extend(block);
+        for parts in words.into_iter().map(detach_braces) {
+            let is_glued = parts.len() > 1;
+            for (word, is_quoted) in parts {
+                let is_brace = !is_quoted && matches!(word.as_str(), "{" | "}");
+                match blocks.level.last_mut() {
+                    Some(last) if !is_brace && continues => last.words.push(word),
+                    _ if !is_brace => {
+                        let (at, words) = (at.clone(), vec![word]);
+                        blocks.level.push(Statement { at, words, block: Vec::new(), has_glued_brace: false });
+                    }
+                    _ if word == "}" => {
+                        if blocks.close().is_none() {
+                            findings.note(&at, "}", "ignored, as in keepalived, because it closes no block");
+                        }
+                    }
+                    None => {
+                        findings.note(&at, "{", "ignored, as in keepalived, because it follows no keyword")
+                    }
+                    Some(owner) => {
+                        owner.has_glued_brace = is_glued;
+                        if is_glued && owner.words.len() == 1 {
+                            let text = "keepalived needs spaces around `{`, so it has misread this block and the \
+                                        rest of the section; check that you want these settings";
+                            findings.note(&at, owner.keyword(), text);
+                        }
+                        blocks.open(&at)?;
                     }
                 }
-                None => return Err(at.invalid("this `{` follows no keyword", "remove it")),
-                Some(_) if open.len() == DEPTH_MAX => {
-                    let message = format!("blocks are nested more than {DEPTH_MAX} deep");
-                    return Err(at.error("import.too_deep", message, "check for missing `}`"));
-                }
-                Some(_) => open.push(std::mem::take(&mut level)),
+                continues = !is_brace;
             }
-            continues = !is_brace;
         }
+        awaits_brace =
+            continues && blocks.outer.is_empty() && blocks.level.last().is_some_and(Statement::is_section);
     }
-    match open.last().and_then(|outer| outer.last()) {
-        Some(owner) => {
-            Err(owner.at.invalid(format!("the block of `{}` is not closed", owner.keyword()), "add `}`"))
-        }
-        None => Ok(level),
-    }
+    blocks.finish(findings)
 }
 
 /// People write `group{` and `{eth0}`.

@@ -1,6 +1,6 @@
 //! Merges the nodes' instances and sync groups into units that move as a whole.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::model::{Instance, NodeConfig, SyncGroup};
@@ -21,7 +21,7 @@ pub(super) struct Unit<'a> {
 /// What identifies an instance across files.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Identity<'a> {
-    Address(IpAddr),
+    Address((IpAddr, Option<&'a str>)),
     RouterId(&'a str),
 }
 
@@ -31,7 +31,7 @@ pub(super) fn merge<'a>(configs: &'a [NodeConfig], findings: &mut Findings) -> V
     for (node, config) in configs.iter().enumerate() {
         for instance in &config.instances {
             let mut identities: Vec<_> =
-                instance.addresses.iter().map(|it| Identity::Address(it.network.addr())).collect();
+                instance.addresses.iter().map(|it| Identity::Address(it.identity())).collect();
             if identities.is_empty() {
                 identities.push(Identity::RouterId(instance.router_id.as_deref().unwrap_or(&instance.name)));
             }
@@ -48,12 +48,17 @@ pub(super) fn merge<'a>(configs: &'a [NodeConfig], findings: &mut Findings) -> V
 
     let (mut units, mut unit_of): (Vec<Unit<'a>>, BTreeMap<usize, usize>) = Default::default();
     for (node, config) in configs.iter().enumerate() {
+        let mut grouped = BTreeSet::new();
         for group in &config.groups {
             let key = format!("vrrp_sync_group {}", group.name);
             let mut members = Vec::new();
             for name in &group.members {
                 match by_name.get(&(node, name.as_str())) {
-                    Some(index) => members.push(*index),
+                    Some(index) if grouped.insert(*index) => members.push(*index),
+                    Some(_) => {
+                        let text = format!("{name} stays in the first group that lists it, as in keepalived");
+                        findings.note(&group.at, &key, text);
+                    }
                     None => findings.note(&group.at, &key, format!("there is no vrrp_instance {name}")),
                 }
             }

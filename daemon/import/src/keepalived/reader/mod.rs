@@ -1,21 +1,25 @@
 //! Reads the VRRP settings of one node from its statements, and lists all others.
+//!
+//! The model is keepalived 2.2.7. It reads a file once from the top, and logs and skips most mistakes. A running cluster may
+//! rely on that, so the reader takes the same fallback, and lists it.
+
+mod addresses;
+mod checks;
+mod instance;
+mod values;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::ops::RangeInclusive;
 
-use ipnet::IpNet;
-use ringbeat_core::policy::desired::{NotifyScript, NotifyState, Route, Track};
+use ringbeat_core::policy::desired::{NotifyScript, NotifyState};
 
 use super::keys::unconverted;
-use super::model::{Address, Instance, NodeConfig, Notify, SyncGroup, Tracked};
+use super::model::{NodeConfig, Notify, SyncGroup, Tracked};
 use super::syntax::{Statement, command_words};
+use super::{lvs, virtual_mac};
 use crate::draft::Findings;
 use crate::error::{ImportError, Location};
 use crate::facts::ClusterFacts;
 
-/// The priority of the router that owns the address.
-const OWNER_PRIORITY: i64 = 255;
 /// Instances, and sync groups, of one node.
 const INSTANCES_MAX: usize = 1024;
 /// Lines in one block, and tracks of one node.
@@ -25,18 +29,25 @@ const WORD_BYTES_MAX: usize = 1024;
 
 /// The longest that the configuration allows, because keepalived has no limit.
 const NOTIFY_TIMEOUT_MS: u64 = 86_400_000;
+const SCRIPT_ACCOUNT: &str = "keepalived_script";
 
 /// A user and a group.
 type Account = (Option<String>, Option<String>);
 
 struct Reader<'a> {
+    facts: &'a ClusterFacts,
     findings: &'a mut Findings,
+    config: NodeConfig,
+    /// The block that is being read, for notes. Empty at the top of the file.
+    section: String,
     account: Account,
     default_interface: Option<String>,
     down_adverts: u64,
     /// `vrrp_script` and `vrrp_track_process` blocks, by the keyword that uses them and their name.
     definitions: BTreeMap<(&'static str, String), Tracked>,
     tracks_read: usize,
+    /// IPv4 and IPv6 rules without a priority.
+    unnumbered_rules: [u32; 2],
 }
 
 pub(super) fn read(
@@ -45,37 +56,29 @@ pub(super) fn read(
     findings: &mut Findings,
 ) -> Result<NodeConfig, ImportError> {
     check_sizes(statements)?;
-    let account = (facts.has_script_account.then(|| "keepalived_script".to_owned()), None);
-    let definitions = BTreeMap::new();
-    let mut reader =
-        Reader { findings, account, default_interface: None, down_adverts: 3, definitions, tracks_read: 0 };
-    let mut config = NodeConfig::default();
-    // Definitions may follow their uses.
-    for statement in statements.iter().filter(|it| it.keyword() == "global_defs") {
-        reader.globals(statement, &mut config)?;
-    }
-    for statement in statements {
-        match statement.keyword() {
-            "vrrp_script" => reader.script(statement)?,
-            "vrrp_track_process" => reader.process(statement)?,
-            "global_defs" | "vrrp_instance" | "vrrp_sync_group" => {}
-            _ => unconverted("", statement, reader.findings)?,
-        }
-    }
-    for statement in statements {
-        match statement.keyword() {
-            "vrrp_instance" if config.instances.iter().any(|it| statement.words.get(1) == Some(&it.name)) => {
-                let help = "rename one, or give each node's file as an argument of its own";
-                return Err(statement.at.invalid("another vrrp_instance has this name", help));
-            }
-            "vrrp_instance" => config.instances.push(reader.instance(statement)?),
-            "vrrp_sync_group" => config.groups.push(reader.group(statement)?),
-            _ => {}
-        }
-        if config.instances.len().max(config.groups.len()) > INSTANCES_MAX {
-            return Err(too_large(&statement.at, INSTANCES_MAX, "instances or sync groups"));
-        }
-    }
+    let virtual_server =
+        statements.iter().find(|it| it.keyword() == "virtual_server").map(|it| it.at.clone());
+    let mut reader = Reader {
+        facts,
+        findings,
+        config: NodeConfig { virtual_server, ..NodeConfig::default() },
+        section: String::new(),
+        account: (facts.has_script_account.then(|| SCRIPT_ACCOUNT.to_owned()), None),
+        default_interface: None,
+        down_adverts: 3,
+        definitions: BTreeMap::new(),
+        tracks_read: 0,
+        unnumbered_rules: [0; 2],
+    };
+    statements.iter().try_for_each(|statement| reader.top_level(statement))?;
+    // These defaults also apply to the instances above `global_defs`.
+    let globals = statements.iter().filter(|it| it.keyword() == "global_defs").flat_map(|it| &it.block);
+    let global = |keyword: &str| globals.clone().rfind(|it| it.keyword() == keyword);
+    let value = |keyword: &str| global(keyword).and_then(|it| it.words.get(1)).map(String::as_str);
+    let (is_strict, is_version_3) = (global("vrrp_strict").is_some(), value("vrrp_version") == Some("3"));
+    let mut config = std::mem::take(&mut reader.config);
+    config.instances.iter_mut().for_each(|instance| reader.complete(instance, is_strict, is_version_3));
+    virtual_mac::assign(&mut config, value("vmac_prefix").unwrap_or("vrrp"), findings)?;
     Ok(config)
 }
 
@@ -96,372 +99,165 @@ fn too_large(at: &Location, limit: usize, what: &str) -> ImportError {
 }
 
 impl Reader<'_> {
-    fn globals(&mut self, section: &Statement, config: &mut NodeConfig) -> Result<(), ImportError> {
-        for line in &section.block {
-            match line.keyword() {
-                "script_user" => {
-                    self.account = (Some(line.argument()?.to_owned()), line.words.get(2).cloned())
-                }
-                "default_interface" => self.default_interface = Some(line.argument()?.to_owned()),
-                "vrrp_down_timer_adverts" => self.down_adverts = number(line, 1..=100)?.unsigned_abs(),
-                keyword => {
-                    if keyword == "router_id" {
-                        config.router_id = line.words.get(1).cloned();
-                    }
-                    unconverted("global_defs", line, self.findings)?;
-                }
+    fn top_level(&mut self, statement: &Statement) -> Result<(), ImportError> {
+        self.section = statement.words.join(" ");
+        let (config, name) = (&self.config, statement.words.get(1));
+        let is_repeated = match statement.keyword() {
+            "vrrp_instance" => config.instances.iter().any(|it| Some(&it.name) == name),
+            "vrrp_sync_group" => config.groups.iter().any(|it| Some(&it.name) == name),
+            _ => false,
+        };
+        match statement.keyword() {
+            "vrrp_instance" | "vrrp_sync_group" if statement.words.len() != 2 => {
+                self.ignore_block(statement, "the name is not one word");
             }
+            _ if is_repeated => self.ignore_block(statement, "an earlier block has this name"),
+            "global_defs" => self.globals(statement)?,
+            "vrrp_script" => self.script(statement)?,
+            "vrrp_track_process" => self.process(statement)?,
+            "vrrp_instance" => self.instance(statement)?,
+            "vrrp_sync_group" => self.group(statement)?,
+            _ => unconverted("", statement, self.findings)?,
+        }
+        if self.config.instances.len().max(self.config.groups.len()) > INSTANCES_MAX {
+            return Err(too_large(&statement.at, INSTANCES_MAX, "instances or sync groups"));
         }
         Ok(())
     }
 
-    fn script(&mut self, section: &Statement) -> Result<(), ImportError> {
-        let name = section.argument()?;
-        let (user, group) = self.account.clone();
-        let track = Track { name: name.to_owned(), user, group, ..Track::default() };
-        let mut script = Tracked { at: section.at.clone(), track, weight: 0, is_reversed: false };
-        let title = format!("vrrp_script {name}");
-        for line in &section.block {
-            let track = &mut script.track;
-            match line.keyword() {
-                "script" => {
-                    track.command = self.command(&title, line)?;
-                    if line.words.len() > 2 {
-                        let text =
-                            "keepalived ignores the arguments of an unquoted script, and so does the import";
-                        self.findings.note(&line.at, &format!("{title}: script"), text);
-                    }
-                }
-                "interval" => track.interval_ms = Some(milliseconds(line)?).filter(|ms| *ms > 0),
-                "timeout" => track.timeout_ms = Some(milliseconds(line)?).filter(|ms| *ms > 0),
-                "rise" => track.rise = u32::try_from(number(line, 1..=10_000)?).unwrap_or(1),
-                "fall" => track.fall = u32::try_from(number(line, 1..=10_000)?).unwrap_or(1),
-                "user" => {
-                    (track.user, track.group) =
-                        (Some(line.argument()?.to_owned()), line.words.get(2).cloned())
-                }
-                "init_fail" => track.start_failed = true,
-                "weight" => read_weight(&mut script, &line.words, &line.at)?,
-                _ => unconverted(&title, line, self.findings)?,
-            }
-        }
-        if script.track.command.is_empty() {
-            return Err(section
-                .at
-                .invalid(format!("{title} has no `script`"), "add one, or remove the block"));
-        }
-        self.definitions.insert(("track_script", name.to_owned()), script);
-        Ok(())
+    fn note(&mut self, at: &Location, keyword: &str, text: impl Into<String>) {
+        self.findings.note(at, &format!("{}: {keyword}", self.section), text);
     }
 
-    /// keepalived follows the kernel's process events. Here pgrep(1) polls.
-    fn process(&mut self, section: &Statement) -> Result<(), ImportError> {
-        let name = section.argument()?;
-        let track = Track { name: name.to_owned(), ..Track::default() };
-        let mut process = Tracked { at: section.at.clone(), track, weight: 0, is_reversed: false };
-        let (title, mut pattern) = (format!("vrrp_track_process {name}"), name);
+    fn ignore(&mut self, at: &Location, keyword: &str, why: &str) {
+        self.note(at, keyword, format!("ignored, as in keepalived, because {why}"));
+    }
+
+    fn ignore_block(&mut self, block: &Statement, why: &str) {
+        self.findings.note(&block.at, &self.section, format!("ignored, as in keepalived, because {why}"));
+    }
+
+    fn list(&mut self, line: &Statement) -> Result<(), ImportError> {
+        if line.keyword().starts_with("lvs_sync_daemon") {
+            if let Some(text) = lvs::sync_difference(line, self.config.virtual_server.is_some()) {
+                self.note(&line.at, line.keyword(), text);
+            }
+            return Ok(());
+        }
+        unconverted(&self.section, line, self.findings)
+    }
+
+    fn globals(&mut self, section: &Statement) -> Result<(), ImportError> {
         for line in &section.block {
             match line.keyword() {
-                "process" if line.words.len() == 2 => pattern = line.argument()?,
-                "weight" => read_weight(&mut process, &line.words, &line.at)?,
-                keyword => {
-                    pattern = if keyword == "process" { line.argument()? } else { pattern };
-                    let text = "the check only tests that one process has this name; adapt its [[track]]";
-                    self.findings.note(&line.at, &format!("{title}: {keyword}"), text);
+                "script_user" => self.account = (line.words.get(1).cloned(), line.words.get(2).cloned()),
+                "default_interface" => self.default_interface = line.words.get(1).cloned(),
+                "vrrp_down_timer_adverts" => self.down_adverts = self.number(line, 1..=100)?.unwrap_or(3),
+                "enable_script_security" => {
+                    // There is then no fallback to root.
+                    self.account.0.get_or_insert_with(|| SCRIPT_ACCOUNT.to_owned());
+                    self.config.has_script_security = true;
+                    self.list(line)?;
                 }
+                "router_id" => {
+                    self.config.router_id = line.words.get(1).cloned();
+                    self.list(line)?;
+                }
+                _ => self.list(line)?,
             }
         }
-        process.track.command = ["/usr/bin/pgrep", "-x", pattern].map(str::to_owned).to_vec();
-        self.definitions.insert(("track_process", name.to_owned()), process);
         Ok(())
     }
 
     /// The first argument of a line as a command that starts with an absolute path.
-    fn command(&mut self, section: &str, line: &Statement) -> Result<Vec<String>, ImportError> {
-        let text = line.argument()?;
+    fn command(&mut self, line: &Statement) -> Option<Vec<String>> {
+        let text = line.words.get(1).map_or("", String::as_str);
         if text.starts_with('<') {
             // A redirection alone, as in `</dev/tcp/127.0.0.1/80`, is the one case that keepalived gives to a shell.
-            return Ok(["/bin/bash", "-c", text].map(str::to_owned).to_vec());
+            return Some(["/bin/bash", "-c", text].map(str::to_owned).to_vec());
         }
-        let words = command_words(text).filter(|words| !words.is_empty());
-        let mut words = words
-            .ok_or_else(|| line.at.invalid("the command is empty, or a quote is not closed", "correct it"))?;
-        if words.iter().any(|it| ["|", "||", "&&", ";", "&"].contains(&it.as_str()) || it.starts_with('>')) {
+        let Some(mut words) = command_words(text).filter(|words| !words.is_empty()) else {
+            self.ignore(&line.at, line.keyword(), "the command is empty, or a quote is not closed");
+            return None;
+        };
+        let is_operator = |word: &String| {
+            let starts = ["|", "&", ">", "1>", "2>", "$(", "`"].iter().any(|it| word.starts_with(it));
+            !word.contains(' ') && (starts || word.ends_with(';'))
+        };
+        if words.iter().any(is_operator) {
             let text = "shell operators are passed as plain arguments, as in keepalived 2; if you need a shell, \
                         use [\"/bin/sh\", \"-c\", ...]";
-            self.findings.note(&line.at, &format!("{section}: {}", line.keyword()), text);
+            self.note(&line.at, line.keyword(), text);
         }
         if !words[0].starts_with('/') {
-            words.insert(0, "/usr/bin/env".to_owned());
+            words.insert(0, super::scripts::PATH_SEARCH.to_owned());
         }
-        Ok(words)
+        Some(words)
     }
 
     /// Reads a keyword that instances and sync groups share, or lists it.
     fn shared(
         &mut self,
-        section: &str,
         line: &Statement,
         tracked: &mut Vec<Tracked>,
         scripts: &mut Vec<Notify>,
     ) -> Result<(), ImportError> {
         let on = match line.keyword() {
-            "track_interface" => return self.tracks("track_interface", section, line, tracked),
-            "track_script" => return self.tracks("track_script", section, line, tracked),
-            "track_process" => return self.tracks("track_process", section, line, tracked),
+            "track_interface" => return self.tracks("track_interface", line, tracked),
+            "track_script" => return self.tracks("track_script", line, tracked),
+            "track_process" => return self.tracks("track_process", line, tracked),
             "notify_master" => vec![NotifyState::Master],
             "notify_backup" => vec![NotifyState::Backup],
             "notify_fault" => vec![NotifyState::Fault],
             "notify_stop" => vec![NotifyState::Stop],
             "notify" => NotifyState::ALL.to_vec(),
-            _ => return unconverted(section, line, self.findings),
+            _ => return self.list(line),
         };
         if scripts.iter().any(|known| known.script.on == on) {
-            let key = format!("{section}: {}", line.keyword());
-            self.findings.note(&line.at, &key, "only the first one counts, as in keepalived");
+            self.ignore(&line.at, line.keyword(), "only the first one counts");
             return Ok(());
         }
+        let Some(command) = self.command(line) else { return Ok(()) };
         let named = line.words.get(2).map(|user| (Some(user.clone()), line.words.get(3).cloned()));
         let (user, group) = named.unwrap_or_else(|| self.account.clone());
         let is_generic = on.len() > 1;
-        let script = NotifyScript {
-            on,
-            command: self.command(section, line)?,
-            user,
-            group,
-            timeout_ms: NOTIFY_TIMEOUT_MS,
-            ..Default::default()
-        };
+        let script =
+            NotifyScript { on, command, user, group, timeout_ms: NOTIFY_TIMEOUT_MS, ..Default::default() };
         // The generic script runs after the specific one.
         let place = if is_generic { scripts.len() } else { 0 };
-        scripts.insert(place, Notify { at: line.at.clone(), script, is_generic });
+        let key = format!("{}: {}", self.section, line.keyword());
+        scripts.insert(place, Notify { at: line.at.clone(), key, script, is_generic });
         Ok(())
     }
 
-    fn tracks(
-        &mut self,
-        keyword: &'static str,
-        section: &str,
-        list: &Statement,
-        tracked: &mut Vec<Tracked>,
-    ) -> Result<(), ImportError> {
-        for line in entries(list)? {
-            self.tracks_read += 1;
-            if self.tracks_read > ENTRIES_MAX {
-                return Err(too_large(&line.at, ENTRIES_MAX, "tracked scripts and interfaces"));
-            }
-            let name = line.keyword();
-            let mut entry = match self.definitions.get(&(keyword, name.to_owned())) {
-                _ if keyword == "track_interface" => Tracked::interface(&line.at, name),
-                Some(definition) => Tracked { at: line.at.clone(), ..definition.clone() },
-                None => {
-                    let text = format!("`{name}` is not defined, so it is not tracked");
-                    self.findings.note(&line.at, &format!("{section}: {keyword}"), text);
-                    continue;
-                }
-            };
-            read_weight(&mut entry, &line.words[1..], &line.at)?;
-            tracked.push(entry);
-        }
-        Ok(())
-    }
-
-    fn group(&mut self, section: &Statement) -> Result<SyncGroup, ImportError> {
+    fn group(&mut self, section: &Statement) -> Result<(), ImportError> {
         let name = section.argument()?.to_owned();
-        let title = format!("vrrp_sync_group {name}");
         let (mut members, mut tracked, mut scripts) = (Vec::new(), Vec::new(), Vec::new());
         let mut allows_weights = false;
         for line in &section.block {
             match line.keyword() {
-                "group" => members.extend(entries(line)?.iter().flat_map(|it| it.words.clone())),
+                "group" if !members.is_empty() => self.ignore(&line.at, "group", "only the first one counts"),
+                "group" => members.extend(self.entries(line)?.iter().flat_map(|it| it.words.clone())),
                 "sync_group_tracking_weight" | "global_tracking" => allows_weights = true,
-                _ => self.shared(&title, line, &mut tracked, &mut scripts)?,
+                _ => self.shared(line, &mut tracked, &mut scripts)?,
             }
         }
-        Ok(SyncGroup { at: section.at.clone(), name, members, allows_weights, tracked, scripts })
-    }
-
-    fn instance(&mut self, section: &Statement) -> Result<Instance, ImportError> {
-        let mut it =
-            Instance { down_adverts: self.down_adverts, ..Instance::new(&section.at, section.argument()?) };
-        let title = format!("vrrp_instance {}", it.name);
-        let (mut priority_at, mut nopreempt_at) = (&section.at, &section.at);
-        for line in &section.block {
-            match line.keyword() {
-                "interface" => it.interface = Some(line.argument()?.to_owned()),
-                "dont_track_primary" => it.tracks_interface = false,
-                "state" => it.starts_as_master = line.argument()? == "MASTER",
-                "priority" => (it.priority, priority_at) = (number(line, 1..=OWNER_PRIORITY)?, &line.at),
-                "nopreempt" => (it.preempts, nopreempt_at) = (false, &line.at),
-                "preempt" => it.preempts = true,
-                "advert_int" => it.advert_ms = milliseconds(line)?,
-                "down_timer_adverts" => it.down_adverts = number(line, 1..=100)?.unsigned_abs(),
-                "unicast_src_ip" | "mcast_src_ip" => it.source = Some(ip(line.argument()?, &line.at)?),
-                "unicast_peer" => {
-                    for peer in entries(line)? {
-                        it.peers.push((ip(peer.keyword(), &peer.at)?, peer.at.clone()));
-                    }
-                }
-                "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
-                    entries(line)?.iter().try_for_each(|line| self.address(line, &mut it))?;
-                }
-                "virtual_routes" => entries(line)?.iter().for_each(|line| self.route(line, &mut it)),
-                keyword => {
-                    if keyword == "virtual_router_id" {
-                        it.router_id = line.words.get(1).cloned();
-                    }
-                    self.shared(&title, line, &mut it.tracked, &mut it.scripts)?;
-                }
-            }
-        }
-        if it.priority == 0 {
-            it.priority = if it.starts_as_master { OWNER_PRIORITY } else { 100 };
-        }
-        if it.priority == OWNER_PRIORITY {
-            let text = "255 marks the address owner of VRRP; a floating IP must not be one of the host's own addresses";
-            self.findings.note(priority_at, &it.key("priority"), text);
-        }
-        if !it.preempts && (it.starts_as_master || it.priority == OWNER_PRIORITY) {
-            it.preempts = true;
-            let text = "keepalived ignores it with `state MASTER` or priority 255, and so does the import";
-            self.findings.note(nopreempt_at, &it.key("nopreempt"), text);
-        }
-        self.track_interfaces(&mut it);
-        Ok(it)
-    }
-
-    /// An instance also faults with its own interface, and with those of its addresses.
-    fn track_interfaces(&self, instance: &mut Instance) {
-        let own = instance.interface.as_ref();
-        let mut names: Vec<String> = own.filter(|_| instance.tracks_interface).cloned().into_iter().collect();
-        for address in &mut instance.addresses {
-            address.interface =
-                address.interface.take().or_else(|| own.or(self.default_interface.as_ref()).cloned());
-            let name = address.interface.as_ref().filter(|name| address.is_tracked && Some(*name) != own);
-            names.extend(name.filter(|name| !names.contains(name)).cloned());
-        }
-        instance.tracked.extend(names.iter().map(|name| Tracked::interface(&instance.at, name)));
-    }
-
-    fn address(&mut self, line: &Statement, instance: &mut Instance) -> Result<(), ImportError> {
-        let (text, key) = (line.keyword(), instance.key("virtual_ipaddress"));
-        let network = match text.parse::<IpNet>() {
-            Ok(network) => network,
-            Err(_) => ip(text, &line.at)?.into(),
-        };
-        let mut address =
-            Address { at: line.at.clone(), network, interface: None, label: None, is_tracked: true };
-        let mut words = line.words[1..].iter();
-        while let Some(word) = words.next() {
-            let mut value = || {
-                let missing = || line.at.invalid(format!("`{word}` has no value"), "add one");
-                words.next().cloned().ok_or_else(missing)
-            };
-            match word.as_str() {
-                "dev" => address.interface = Some(value()?),
-                "label" => address.label = Some(value()?),
-                "no_track" => address.is_tracked = false,
-                "use_vmac" => {
-                    let alone =
-                        Statement { at: line.at.clone(), words: vec![word.clone()], block: Vec::new() };
-                    unconverted("", &alone, self.findings)?;
-                }
-                "scope" | "brd" | "broadcast" | "peer" | "preferred_lft" | "metric" => {
-                    let value = value()?;
-                    if !["global", "+", "0"].contains(&value.as_str())
-                        && value != network.broadcast().to_string()
-                    {
-                        self.findings.note(&line.at, &key, format!("`{word} {value}` is not supported"));
-                    }
-                }
-                _ => self.findings.note(&line.at, &key, format!("`{word}` is not supported")),
-            }
-        }
-        if instance.addresses.len() == ENTRIES_MAX {
-            return Err(too_large(&line.at, ENTRIES_MAX, "addresses"));
-        }
-        if instance.addresses.iter().any(|known| known.network.addr() == network.addr()) {
-            self.findings.note(
-                &line.at,
-                &key,
-                format!("{} is listed twice; the first one counts", network.addr()),
-            );
-        } else {
-            instance.addresses.push(address);
-        }
+        let at = section.at.clone();
+        self.config.groups.push(SyncGroup { at, name, members, allows_weights, tracked, scripts });
         Ok(())
     }
 
-    fn route(&mut self, line: &Statement, instance: &mut Instance) {
-        let words = line.words.iter().filter(|word| !["no_track", "inet", "inet6"].contains(&word.as_str()));
-        let words = words.map(|word| match word.as_str() {
-            "gw" => "via",
-            "priority" | "preference" => "metric",
-            "default6" => "::/0",
-            word => word,
-        });
-        let text = words.collect::<Vec<_>>().join(" ");
-        match text.parse::<Route>() {
-            Ok(route) => {
-                let tracked = route.interface.filter(|_| !line.words.iter().any(|word| word == "no_track"));
-                instance.tracked.extend(tracked.map(|name| Tracked::interface(&line.at, &name)));
-                instance.routes.push((text, line.at.clone()));
-            }
-            Err(why) => {
-                let text = format!("the route is left out, because {why}; add it from a [[notify]] script");
-                self.findings.note(&line.at, &instance.key("virtual_routes"), text);
-            }
+    /// The lines of a list such as `track_script { ... }`.
+    fn entries<'b>(&mut self, list: &'b Statement) -> Result<&'b [Statement], ImportError> {
+        let keyword = list.keyword();
+        if let Some(line) = list.block.iter().find(|line| !line.block.is_empty()) {
+            return Err(line
+                .at
+                .invalid(format!("`{keyword}` cannot contain a block"), "check for a missing `}`"));
         }
-    }
-}
-
-/// The lines of a list such as `track_script { ... }`.
-fn entries(list: &Statement) -> Result<&[Statement], ImportError> {
-    let keyword = list.keyword();
-    match list.block.iter().find(|line| !line.block.is_empty()) {
-        Some(line) => {
-            Err(line.at.invalid(format!("`{keyword}` cannot contain a block"), "check for a missing `}`"))
+        if let Some(word) = list.words.get(1) {
+            self.ignore(&list.at, &format!("{keyword} {word}"), "the entries belong between braces");
         }
-        None if list.words.len() > 1 => Err(list
-            .at
-            .invalid(format!("`{keyword}` takes a block"), format!("write it as `{keyword} {{ ... }}`"))),
-        None => Ok(&list.block),
+        Ok(&list.block)
     }
-}
-
-/// `[weight NUMBER [reverse|noreverse]]`
-fn read_weight(tracked: &mut Tracked, words: &[String], at: &Location) -> Result<(), ImportError> {
-    let invalid =
-        || at.invalid("the weight is invalid", "write it as `weight -253..253 [reverse]`, one entry a line");
-    let (weight, direction) = match words {
-        [] => return Ok(()),
-        [keyword, weight, direction @ ..] if keyword == "weight" => (weight, direction),
-        _ => return Err(invalid()),
-    };
-    tracked.weight = weight.parse().ok().filter(|it| (-254..=254).contains(it)).ok_or_else(invalid)?;
-    match direction {
-        [] => {}
-        [word] if word == "reverse" => tracked.is_reversed = true,
-        [word] if word == "noreverse" || word == "no_reverse" => tracked.is_reversed = false,
-        _ => return Err(invalid()),
-    }
-    Ok(())
-}
-
-fn number(line: &Statement, range: RangeInclusive<i64>) -> Result<i64, ImportError> {
-    let help = format!("use a whole number from {} to {}", range.start(), range.end());
-    let number = line.argument()?.parse().ok().filter(|number| range.contains(number));
-    number.ok_or_else(|| line.at.invalid(format!("the value of `{}` is invalid", line.keyword()), help))
-}
-
-/// Seconds with an optional fraction, up to a day.
-fn milliseconds(line: &Statement) -> Result<u64, ImportError> {
-    let seconds = line.argument()?.parse().ok().filter(|it: &f64| (0.0..=86_400.0).contains(it));
-    let invalid =
-        || line.at.invalid(format!("the value of `{}` is invalid", line.keyword()), "use 0 to 86400 seconds");
-    seconds.map(|seconds| (seconds * 1000.0).round() as u64).ok_or_else(invalid)
-}
-
-fn ip(text: &str, at: &Location) -> Result<IpAddr, ImportError> {
-    text.parse().map_err(|_| at.invalid(format!("{text:?} is not an IP address"), "write it as in 10.0.0.7"))
 }
