@@ -1,6 +1,6 @@
 //! The pages on migrating from keepalived and Heartbeat: their files are imported by their commands, and fail over.
 //!
-//! The former engine is played by an address that its `systemctl disable` removes.
+//! keepalived is Debian's. Heartbeat is played by an address that its `systemctl disable` removes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,11 +13,24 @@ use crate::bench::prober::Prober;
 use crate::e2e::expect::{client, wait, wait_for};
 use crate::e2e::services::double;
 use crate::e2e::views::all_quorate;
-use crate::e2e::{Broken, Ctx};
+use crate::e2e::{Broken, Ctx, Skip};
 use crate::web::ADDRESS;
-use crate::{Cut, Lab, LabSpec, Links, StartOptions};
+use crate::{Cut, Lab, LabSpec, Links, Node, ProcessId, StartOptions};
 
 const SOON: Duration = Duration::from_secs(20);
+const KEEPALIVED: &str = "/usr/sbin/keepalived";
+
+pub(super) fn start_keepalived(node: &Node<'_>, conf: &Path) -> Result<ProcessId> {
+    ensure!(
+        Path::new(KEEPALIVED).exists(),
+        Skip("keepalived is missing; run `cargo xtask setup`".to_owned())
+    );
+    let file = format!("--use-file={}", conf.display());
+    node.start_program(
+        "keepalived",
+        &[KEEPALIVED, "--dont-fork", "--vrrp", "--log-console", "--no-syslog", &file],
+    )
+}
 
 /// A lab, and a directory that all its nodes see.
 struct Migration {
@@ -32,12 +45,16 @@ impl Migration {
         let lab = Lab::up(LabSpec { nodes, addresses: Vec::new(), ..ctx.spec() })?;
         let directory = lab.dir().join("migration");
         fs::create_dir_all(directory.join("resource.d"))?;
+        // As after the installation of the package.
+        lab.nodes().try_for_each(|node| fs::remove_file(node.etc().join("authkey")))?;
+        fs::write(directory.join("default"), "START=no\n")?;
         let path = directory.display().to_string();
         let page =
             fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/how-to").join(page))?
                 .replace("192.0.2.", "10.78.0.")
                 .replace("eth0", "svc0")
                 .replace("/usr/local/bin", &path)
+                .replace("/etc/default/ringbeat", &format!("{path}/default"))
                 .replace("/etc/ha.d", &path)
                 .replace("10.78.0.254", &lab.client().service_address()?);
         Ok(Self { lab, directory, page })
@@ -55,8 +72,7 @@ impl Migration {
     }
 
     fn run(&self, node: &str, script: &str) -> Result<String> {
-        let systemctl = format!("systemctl() {{ ip address flush dev svc0 to {ADDRESS}; }}");
-        let script = format!("cd {}; {systemctl}; exec 2>&1; {script}", self.directory.display());
+        let script = format!("cd {}; exec 2>&1; {script}", self.directory.display());
         let output = self.lab.node(node)?.output("sh", &["-c", &script])?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         ensure!(output.status.success(), "{node}: `{script}` failed: {text}");
@@ -75,16 +91,40 @@ impl Migration {
         for line in self.block(heading, "console")?.lines() {
             let (prompt, script) = line.split_once("# ").context("a line without a prompt")?;
             for node in self.lab.nodes().filter(|node| ["all", node.name()].contains(&prompt)) {
-                self.run(node.name(), script)?;
+                self.command(&node, script)?;
             }
         }
         Ok(())
     }
 
+    /// The nodes have neither systemd nor sshd.
+    fn command(&self, node: &Node<'_>, line: &str) -> Result<()> {
+        let script = match line.split(' ').collect::<Vec<_>>()[..] {
+            ["systemctl", "enable", "--now", "ringbeatd"] => {
+                self.run(node.name(), "grep -x START=yes default")?;
+                node.start(&StartOptions::default())?;
+                return node.wait_ready(SOON);
+            }
+            ["systemctl", "disable", "--now", "keepalived"] => {
+                "pid=$(cat /run/keepalived.pid) && kill $pid && while kill -0 $pid; do sleep 0.05; done"
+                    .to_owned()
+            }
+            ["systemctl", "disable", "--now", "heartbeat"] => {
+                format!("ip address flush dev svc0 to {ADDRESS}")
+            }
+            ["scp", "-p", file, target] => {
+                let peer = target.strip_suffix(":/etc/ringbeat/").context("an unknown target of scp")?;
+                format!("cp -p {file} {}", self.lab.node(peer)?.etc().display())
+            }
+            _ => line.to_owned(),
+        };
+        self.run(node.name(), &script).map(drop)
+    }
+
     fn switch_over(&self) -> Result<()> {
         self.follow("Start the cluster")?;
-        self.lab.start_all()?;
         all_quorate(&self.lab)?;
+        wait_for(SOON, "the former engine serves", || self.has_address("n1"))?;
         self.follow("Switch over")
     }
 
@@ -111,10 +151,14 @@ pub(super) fn keepalived(ctx: &mut Ctx) -> Result<()> {
     let (lab, conf) = (&it.lab, it.block("Convert the files", "text")?);
     it.write("n1.conf", &conf)?;
     it.write("n2.conf", &conf.replace("MASTER", "BACKUP").replace("priority 150", "priority 100"))?;
-    it.script("check-proxy", "! test -e $node.down")?;
+    // It has no `#!` line.
+    it.write("check-proxy", "! test -e ${0%/*}/$(uname -n).down\n")?;
     let found = "$(ip -o address show label svc0:web | wc -l) $(ip route show 198.51.100.0/24 | wc -l)";
     it.script("on-change", &format!("echo \"$* {found}\" >> $node.log"))?;
-    it.run("n1", &format!("ip address add {ADDRESS}/24 dev svc0"))?;
+    it.run("n1", "chmod -x n1.conf n2.conf")?;
+    for node in ["n1", "n2"] {
+        start_keepalived(&lab.node(node)?, &it.directory.join(format!("{node}.conf")))?;
+    }
     it.follow("Convert the files")?;
     it.switch_over()?;
     it.logs("n1", "INSTANCE web MASTER 150 1 1")?;
