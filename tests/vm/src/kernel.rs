@@ -14,7 +14,7 @@ use crate::{apt, host};
 const MODULES: &str = "virtio_pci virtio_blk virtio_console ext4 crc32c_generic autofs4 \
      virtio_net e1000 vmxnet3 bonding 8021q ipip veth bridge dummy \
      sch_ingress cls_bpf inet_diag tcp_diag udp_diag unix_diag \
-     drbd nfsd nfsv4 dlm sctp gfs2 i6300esb";
+     drbd nfsd nfsv4 dlm sctp gfs2 i6300esb ip_vs ip_vs_rr";
 
 /// A kernel in the cache.
 #[derive(Debug)]

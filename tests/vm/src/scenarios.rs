@@ -5,6 +5,7 @@ mod corosync;
 mod drbd;
 mod gfs2;
 mod links;
+mod lvs;
 mod package;
 mod sbd;
 mod service;
@@ -38,7 +39,7 @@ struct ScenarioGroup {
     scenarios: &'static [(&'static str, TestStep)],
 }
 
-const GROUPS: [ScenarioGroup; 8] = [
+const GROUPS: [ScenarioGroup; 9] = [
     ScenarioGroup {
         name: "tutorial",
         new_guests: None,
@@ -130,6 +131,16 @@ const GROUPS: [ScenarioGroup; 8] = [
             ("sbd-required", sbd::required),
         ],
     },
+    ScenarioGroup {
+        name: "lvs",
+        new_guests: Some(GuestClock::Host),
+        set_up: lvs::set_up,
+        scenarios: &[
+            ("lvs-real-server", lvs::real_server),
+            ("lvs-checker-crash", lvs::checker_crash),
+            ("lvs-failover", lvs::failover),
+        ],
+    },
 ];
 
 /// The options of a run with Debian guests.
@@ -144,7 +155,7 @@ pub(crate) struct ScenarioOptions {
     /// 6.1, 6.12 or the name of a Debian kernel package; may be repeated
     #[arg(long, default_values = ["6.1", "6.12"])]
     kernel: Vec<String>,
-    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd) or scenarios, separated by commas
+    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, lvs) or scenarios, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
     /// Keep the guests running at the end, and run lines such as `n1 ringbeat status` from standard input
