@@ -3,14 +3,18 @@
 //! Whoever is left serves once the other one is off, not before, and never beside it. Clients ask the address all the time,
 //! and the nodes lose one another on their heartbeat links alone, so that both could answer.
 
+mod comparison;
 mod imports;
 
-use std::{net::Ipv4Addr, time::Instant};
+use std::{
+    net::Ipv4Addr,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    ALL, Broken, Ctx, SWEEP, Test,
     expect::{all_up, client, wait, wait_or_broken},
     fencing::Fence,
     services::{LONG, WATCH, answers, double, stays},
@@ -30,6 +34,12 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "two_nodes/with_a_quorum_device", needs: ALL, timeout: LONG, run: with_a_device },
     Test { name: "two_nodes/from_keepalived", needs: ALL, timeout: LONG, run: imports::keepalived },
     Test { name: "two_nodes/from_heartbeat", needs: ALL, timeout: LONG, run: imports::heartbeat },
+    Test {
+        name: "two_nodes/like_keepalived",
+        needs: SWEEP,
+        timeout: Duration::from_mins(15),
+        run: comparison::same_events,
+    },
 ];
 
 const NODES: [&str; 2] = ["n1", "n2"];
