@@ -17,7 +17,8 @@ use crate::e2e::views::all_quorate;
 use crate::{Cut, Lab, LabSpec, Links, ProcessId, StartOptions};
 
 /// `soft` is a check with a weight, and `hard` one without. `uplink` is a tracked interface, and `cable` carries the
-/// heartbeats and the addresses. `frames` are dropped by the switch, with the carrier up.
+/// heartbeats and the addresses. `frames` are dropped by the switch, with the carrier up. That comes last, because the
+/// holders may differ afterwards.
 const EVENTS: &str = "
     n1 soft down, n1 soft up, n2 soft down, n1 soft down, n2 soft up, n1 soft up,
     n1 hard down, n2 hard down, n1 hard up, n2 hard up,
@@ -28,7 +29,7 @@ const EVENTS: &str = "
     n2 power down, n1 daemon down, n1 daemon up, n1 hard down, n1 hard up, n1 power down, n2 power up, n1 power up,
     n1 soft down, n2 cable down, n2 cable up, n1 soft up,
     n2 hard down, n1 daemon down, n2 daemon down, n2 daemon up, n1 daemon up, n2 hard up,
-    n2 frames down, n2 frames up, n1 frames down, n1 frames up";
+    n1 uplink down, n1 uplink up, n2 frames down, n2 frames up";
 /// Longer than keepalived takes for a check, the preempt delay and three adverts.
 const QUIET: Duration = Duration::from_millis(4500);
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -129,28 +130,42 @@ impl EnginePair {
     }
 }
 
-/// Removes the differences that the migration page explains.
-fn essential(mut states: Vec<String>) -> Vec<String> {
-    if states.len() > 1 && states[0] == "BACKUP" {
-        states.remove(0);
+/// Either node may win a partition, as the migration page explains. Each instance must still end with one holder and one
+/// backup, and those that preempt with the same ones.
+fn after_partition(outcome: Outcome) -> Outcome {
+    let mut ends = Outcome::new();
+    for (key, values) in outcome {
+        let (node, subject) = key.split_once(' ').unwrap_or_default();
+        let last = values.last().filter(|state| *state != "MASTER").map(|state| format!("{subject} {state}"));
+        for fact in if subject == "holds" { values } else { Vec::from_iter(last) } {
+            let stays = ["staying", ".202/", "mixed", ".203/"].iter().any(|it| fact.contains(it));
+            ends.entry(fact).or_default().push(if stays { "one node" } else { node }.to_owned());
+        }
     }
-    states
+    ends
+}
+
+/// VRRP passes through BACKUP on its way to MASTER, which the migration page also explains.
+fn without_backup(states: &[String]) -> &[String] {
+    if states == ["BACKUP", "MASTER"] { &states[1..] } else { states }
 }
 
 /// Waits until both engines agree and are quiet. Returns the differences, if there are any at the timeout.
-fn differences(keepalived: &EnginePair, ringbeat: &EnginePair) -> Result<Vec<String>> {
+fn differences(keepalived: &EnginePair, ringbeat: &EnginePair, event: &str) -> Result<Vec<String>> {
     let start = Instant::now();
     sleep(QUIET);
     let mut before = None;
     loop {
-        let (expected, found) = (keepalived.outcome()?, ringbeat.outcome()?);
+        let outcomes = [keepalived.outcome()?, ringbeat.outcome()?];
+        let [expected, found] =
+            if event.ends_with("frames up") { outcomes.map(after_partition) } else { outcomes };
         let keys = expected.keys().chain(found.keys().filter(|key| !expected.contains_key(*key)));
         let differences: Vec<String> = keys
             .filter_map(|key| {
                 let [expected, found] =
                     [&expected, &found].map(|it| it.get(key).cloned().unwrap_or_default());
                 let text = format!("{key}: keepalived {expected:?}, Ringbeat {found:?}");
-                (essential(expected) != essential(found)).then_some(text)
+                (expected != found && without_backup(&expected) != found).then_some(text)
             })
             .collect();
         let now = Some((expected, found));
@@ -174,7 +189,7 @@ pub(super) fn same_events(ctx: &mut Ctx) -> Result<()> {
     ringbeat.lab.start_all()?;
     all_quorate(&ringbeat.lab)?;
     ringbeat.run("n1", "ringbeat config apply converted/cluster.toml --wait")?;
-    let at_start = differences(&keepalived, &ringbeat)?;
+    let at_start = differences(&keepalived, &ringbeat, "start")?;
     ensure!(at_start.is_empty(), "the engines differ at their start: {at_start:#?}");
     let outcome = keepalived.outcome()?;
     ensure!(outcome["n1 holds"].len() == 6 && outcome.contains_key("n2 GROUP gateway"), "{outcome:?}");
@@ -184,7 +199,7 @@ pub(super) fn same_events(ctx: &mut Ctx) -> Result<()> {
         ctx.step(&format!("{number}: {event}"));
         keepalived.apply(event)?;
         ringbeat.apply(event)?;
-        let found = differences(&keepalived, &ringbeat)?;
+        let found = differences(&keepalived, &ringbeat, event)?;
         found.iter().for_each(|difference| ctx.step(&format!("    {difference}")));
         differing.extend((!found.is_empty()).then_some(number));
     }
