@@ -211,7 +211,7 @@ impl ScriptInspector<'_> {
                 ),
                 Dependency::Uses => ("refers to keepalived, which no longer runs VRRP", "correct the script"),
                 Dependency::Interface => {
-                    ("names a virtual MAC's interface, which is renamed", "correct the script")
+                    ("names a virtual MAC's interface, which no longer exists", "correct the script")
                 }
             };
             if is_check && dependency == Dependency::Stops {

@@ -50,7 +50,7 @@ pub(super) fn assign(
         let mut names = named.into_iter().chain(infixes.map(|infix| format!("{prefix}{infix}.{id}")));
         let name = names.find(|name| !interfaces.contains_key(name)).unwrap_or_default();
         let text = format!(
-            "the virtual MAC's interface is no longer named {name}; correct firewall rules and daemons that use this name"
+            "the virtual MAC is now on {parent} itself; correct firewall rules and daemons that name {name}"
         );
         findings.note(instance.line_of("use_vmac"), &instance.key("use_vmac"), text);
         interfaces.insert(name, VirtualInterface { parent, mac: mac(is_ipv6) });
@@ -89,32 +89,18 @@ fn rename(config: &mut NodeConfig, interfaces: &BTreeMap<String, VirtualInterfac
                 (address.interface, address.mac) = (Some(found.parent.clone()), Some(found.mac.clone()));
             }
         }
-        let named_in = |text: &str| text.split(' ').find_map(|word| interfaces.get_key_value(word));
-        for (route, at) in &mut instance.routes {
-            if let Some((name, VirtualInterface { parent, .. })) = named_in(route) {
-                // The gateway's subnet may be on the new macvlan alone, so the kernel chooses.
-                let has_gateway =
-                    route.contains("via ") && !route.contains("via fe80:") && !route.contains("onlink");
-                let device = if has_gateway { String::new() } else { format!("dev {parent}") };
-                *route = route
-                    .replace(&format!("dev {name}"), &device)
-                    .split_whitespace()
-                    .collect::<Vec<_>>()
-                    .join(" ");
-                findings.note(
-                    at,
-                    &routes_key,
-                    format!("{name} no longer exists, so the route is now `{route}`"),
-                );
-            }
-        }
-        for (rule, at) in &instance.rules {
-            if let Some((name, _)) = named_in(rule) {
-                findings.note(
-                    at,
-                    &rules_key,
-                    format!("{name} no longer exists, so the rule matches nothing"),
-                );
+        for (key, entries) in [(routes_key, &mut instance.routes), (rules_key, &mut instance.rules)] {
+            for (text, at) in entries {
+                let words = text.split(' ').map(|word| interfaces.get(word).map_or(word, |it| &it.parent));
+                let renamed = words.collect::<Vec<_>>().join(" ");
+                if renamed != *text {
+                    findings.note(
+                        at,
+                        &key,
+                        format!("the virtual MAC has no interface of its own, so this is now `{renamed}`"),
+                    );
+                    *text = renamed;
+                }
             }
         }
     }

@@ -102,11 +102,11 @@ fn virtual_macs_follow_the_router_id_and_the_family() {
     }
     let text = instance(
         "use_vmac\nvirtual_router_id 51\ntrack_interface { vrrp.51 }\nvirtual_ipaddress { 192.0.2.9 dev vrrp.51 }\n\
-         virtual_routes {\n10.0.0.0/8 dev vrrp.51\ndefault via 192.0.2.254 dev vrrp.51\n}",
+         virtual_routes {\n10.0.0.0/8 dev vrrp.51\n}\nvirtual_rules { iif vrrp.51 table 7 }",
     );
     let cluster = converted(&text);
     assert!(!cluster.contains("vrrp.51"), "{cluster}");
-    assert!(cluster.contains(r#"["10.0.0.0/8 dev eth0", "default via 192.0.2.254"]"#), "{cluster}");
+    assert!(cluster.contains("10.0.0.0/8 dev eth0") && cluster.contains("iif eth0 table 7"), "{cluster}");
 }
 
 #[test]
