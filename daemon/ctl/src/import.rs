@@ -169,7 +169,8 @@ fn convert_pacemaker(files: &[InputFile]) -> Result<Imported, ImportError> {
 }
 
 fn check_complete(imported: &Imported, file: &InputFile) -> Result<(), ImportError> {
-    let places = imported.notes.iter().map(|note| &note.at).chain(imported.open.iter().map(|open| &open.at));
+    let notes = imported.notes.iter().filter(|note| note.key != ringbeat_import::LOSS_OF_QUORUM);
+    let places = notes.map(|note| &note.at).chain(imported.open.iter().map(|open| &open.at));
     let Some(first) = places.clone().next() else { return Ok(()) };
     let message = match places.count() {
         1 => "1 setting was not converted".to_owned(),

@@ -205,7 +205,7 @@ impl Draft {
             let text = format!(
                 "the resources stop without a majority of the nodes, whereas {engine} needs only one"
             );
-            self.findings.note(at, "quorum", text);
+            self.findings.note(at, crate::LOSS_OF_QUORUM, text);
         }
         let cluster = &mut self.desired.cluster;
         if is_pair && cluster.stonith_enabled && !facts.availability_first {

@@ -67,9 +67,19 @@ impl HostFiles {
         Ok(ScriptIdentity { user: field("/etc/passwd", user, 2)?, group: group? })
     }
 
-    /// The file and the directories above it, as far as they are visible.
+    pub(crate) fn has_remote_accounts(&self) -> bool {
+        let text = self.text("/etc/nsswitch.conf").unwrap_or_default();
+        let mut sources =
+            text.lines().filter_map(|line| line.strip_prefix("passwd:")).flat_map(str::split_whitespace);
+        sources.any(|it| ["sss", "ldap", "winbind", "nis"].contains(&it))
+    }
+
+    /// The file and the directories above it, as far as they are visible. For a link, those of its target too.
     fn chain(&self, path: &str) -> Vec<Metadata> {
-        let parts = Path::new(path.trim_start_matches('/')).ancestors().filter(|it| it.parent().is_some());
+        let target = fs::canonicalize(self.path(path)).unwrap_or_default();
+        let paths =
+            target.strip_prefix(&self.root).into_iter().chain([Path::new(path.trim_start_matches('/'))]);
+        let parts = paths.flat_map(Path::ancestors).filter(|it| it.parent().is_some());
         parts.filter_map(|part| fs::metadata(self.root.join(part)).ok()).collect()
     }
 

@@ -29,3 +29,6 @@ pub use crate::host_files::HostFiles;
 pub use crate::imported::{Imported, InputFile, Note};
 pub use crate::node_names::{CibNode, FoundName, NameResolver};
 pub use crate::text::{FILE_BYTES_MAX, decode, read_bytes};
+
+/// The key of a note about the cluster as a whole. It stands for no unconverted setting, so `--strict` does not count it.
+pub const LOSS_OF_QUORUM: &str = "loss of quorum";

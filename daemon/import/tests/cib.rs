@@ -399,7 +399,7 @@ fn a_resource_that_needs_pacemaker_is_left_to_fill_in() {
 #[test]
 fn a_pair_that_ignores_quorum_still_serves_alone_or_is_listed() {
     for (policy, fencing, expected) in
-        [("ignore", false, (Some(true), 0)), ("ignore", true, (None, 1)), ("stop", false, (None, 0))]
+        [("ignore", false, (Some(true), 1)), ("ignore", true, (None, 1)), ("stop", false, (None, 0))]
     {
         let properties = format!(
             r#"<crm_config><cluster_property_set><nvpair name="no-quorum-policy" value="{policy}"/>

@@ -47,7 +47,8 @@ fn notes(imported: &Imported) -> Vec<String> {
 }
 
 fn listed(imported: &Imported) -> String {
-    imported.notes.iter().map(|note| note.text.as_str()).collect::<Vec<_>>().join("\n")
+    let open = imported.open.iter().map(|open| open.message.as_str());
+    imported.notes.iter().map(|note| note.text.as_str()).chain(open).collect::<Vec<_>>().join("\n")
 }
 
 fn instance(lines: &str) -> String {

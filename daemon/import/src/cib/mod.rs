@@ -140,17 +140,17 @@ impl Cib {
         if cluster.no_quorum_policy != NoQuorumPolicy::Ignore || self.desired.nodes.len() == 1 {
             return;
         }
-        if self.desired.nodes.len() == 2 && !cluster.stonith_enabled {
+        let text = if self.desired.nodes.len() == 2 && !cluster.stonith_enabled {
             cluster.availability_first = Some(true);
+            "availability_first is set: as under Pacemaker, a partition runs every resource twice; use fencing for shared data"
         } else {
-            let text =
-                "running nodes continue without quorum, but a node that boots without it starts no resources";
-            self.notes.push(Note {
-                at: self.file.clone(),
-                key: "no-quorum-policy".to_owned(),
-                text: text.to_owned(),
-            });
-        }
+            "running nodes continue without quorum, but a node that boots without it starts no resources"
+        };
+        self.notes.push(Note {
+            at: self.file.clone(),
+            key: crate::LOSS_OF_QUORUM.to_owned(),
+            text: text.to_owned(),
+        });
     }
 
     /// The cluster configuration as text, with each `description` as a comment.

@@ -17,7 +17,11 @@ enum Fate {
 /// Keywords, their fate and the reason. A `*` matches any prefix or suffix. The first match counts.
 const KEYWORDS: &[(&str, Fate, &str)] = &[
     ("virtual_server virtual_server_group", Fate::Unneeded, "keepalived still reads this block itself"),
-    ("use_ipvlan", Fate::Noted, "the addresses go on the parent interface; correct what names the ipvlan"),
+    (
+        "use_ipvlan",
+        Fate::Noted,
+        "the addresses go on the parent interface; correct each [[track]] and script that names the ipvlan",
+    ),
     (
         "net_namespace vrf",
         Fate::Refused("remove it, and start ringbeatd in that namespace or VRF"),

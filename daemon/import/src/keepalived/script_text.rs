@@ -6,8 +6,17 @@ use crate::host_files::HostFiles;
 
 /// Files that are searched for one command.
 const FILES_MAX: usize = 32;
-const NAMES: [&str; 6] =
-    ["keepalived", "keepalived.service", "keepalived.pid", "keepalived.data", "keepalived.json", "vrrp.pid"];
+const NAMES: [&str; 8] = [
+    "keepalived",
+    // As patterns of pkill(1), and of `grep [k]eepalived`.
+    "keepalive",
+    "eepalived",
+    "keepalived.service",
+    "keepalived.pid",
+    "keepalived.data",
+    "keepalived.json",
+    "vrrp.pid",
+];
 const STOP_WORDS: [&str; 7] = ["stop", "restart", "disable", "kill", "killall", "pkill", "killproc"];
 /// With these, a kill only tests the process, or makes it write its state.
 const HARMLESS_SIGNALS: [&str; 3] = ["-0", "-USR1", "-USR2"];
@@ -79,9 +88,10 @@ fn classify(line: &str, interfaces: &[String]) -> Option<Dependency> {
     };
     let words: Vec<&str> =
         line.split([';', '&', '|']).filter(|part| !is_message(part)).flat_map(words).collect();
-    let has = |known: &[&str]| words.iter().any(|word| known.contains(&base_name(word)));
+    let has = |part: &str, known: &[&str]| self::words(part).any(|word| known.contains(&base_name(word)));
     if words.iter().any(|word| is_name(word)) {
-        return Some(if has(&STOP_WORDS) && !has(&HARMLESS_SIGNALS) {
+        let mut commands = line.split([';', '&', '|']).filter(|part| !is_message(part));
+        return Some(if commands.any(|it| has(it, &STOP_WORDS) && !has(it, &HARMLESS_SIGNALS)) {
             Dependency::Stops
         } else {
             Dependency::Uses

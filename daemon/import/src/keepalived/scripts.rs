@@ -20,6 +20,8 @@ const IF_INSTALLED: [&str; 3] = [
     "-c",
     r#"p=$(command -v "$0"); case $p in ''|*/*) test -x "$p" || exit 0; esac; exec "$0" "$@""#,
 ];
+const LOCAL_ACCOUNT: &str =
+    "if it comes from a directory service, write the numeric ids as `user` and `group`";
 
 /// What keepalived does with a script on this machine.
 enum ScriptFate {
@@ -29,6 +31,8 @@ enum ScriptFate {
     NotInstalled(String),
     /// Its account is missing, or its permissions are unsafe.
     Refused(String),
+    /// keepalived may find its account in a directory service, which Ringbeat does not ask.
+    RemoteAccount(String),
     /// execve(2) fails, which keepalived counts as a success.
     NoInterpreter(String),
 }
@@ -85,6 +89,7 @@ impl ScriptInspector<'_> {
         let (files, program) = (self.files?, without_search(command).first()?);
         let identity = match files.identity(user, group) {
             Ok(identity) => identity,
+            Err(why) if files.has_remote_accounts() => return Some(ScriptFate::RemoteAccount(why)),
             Err(why) => return Some(ScriptFate::Refused(why)),
         };
         let Some(path) = files.find(program) else {
@@ -117,6 +122,9 @@ impl ScriptInspector<'_> {
         let words = without_search(&track.command).to_vec();
         match self.fate(&track.command, track.user.as_deref(), track.group.as_deref()) {
             None => {}
+            Some(ScriptFate::RemoteAccount(why)) => {
+                self.findings.open(&at, format!("{key}: {why}"), LOCAL_ACCOUNT)
+            }
             Some(ScriptFate::Runs(path)) => {
                 self.note_format(&path, &at, &key);
                 // `config apply` warns of a node that lacks an absolute path.
@@ -145,7 +153,9 @@ impl ScriptInspector<'_> {
                 }
             }
             Some(ScriptFate::Refused(why) | ScriptFate::NoInterpreter(why)) => {
-                self.note_unknown(&why, &at, &key)
+                let help = "if the node is the same, remove the check from the result, or it may fail on every node; run the import \
+                            on the node to find out";
+                self.findings.open(&at, format!("{key}: {why} on this machine"), help);
             }
         }
         self.note_dependencies(&words, true, &at, &key);
@@ -155,6 +165,9 @@ impl ScriptInspector<'_> {
     fn keeps_notify(&mut self, Notify { at, key, script, .. }: &Notify) -> bool {
         match self.fate(&script.command, script.user.as_deref(), script.group.as_deref()) {
             None => {}
+            Some(ScriptFate::RemoteAccount(why)) => {
+                self.findings.open(at, format!("{key}: {why}"), LOCAL_ACCOUNT)
+            }
             Some(ScriptFate::Runs(path)) => self.note_format(&path, at, key),
             Some(
                 ScriptFate::NotInstalled(why) | ScriptFate::Refused(why) | ScriptFate::NoInterpreter(why),
@@ -214,7 +227,7 @@ impl ScriptInspector<'_> {
                     ("names a virtual MAC's interface, which no longer exists", "correct the script")
                 }
             };
-            if is_check && dependency == Dependency::Stops {
+            if is_check {
                 self.findings.open(at, format!("{key}: {place} {what}"), help);
             } else {
                 self.findings.note(at, key, format!("{place} {what}; {help}"));

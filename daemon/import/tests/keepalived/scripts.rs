@@ -60,6 +60,13 @@ fn a_script_that_keepalived_has_disabled_is_left_out() {
 }
 
 #[test]
+fn an_assignment_is_no_program() {
+    let imported = import_on("lb1", "", "PGPASSWORD=s3cret check", "#!/bin/sh\n", 0o755);
+    assert!(check_of(&imported).is_empty());
+    assert!(listed(&imported).contains("not a program") && !listed(&imported).contains("s3cret"));
+}
+
+#[test]
 fn a_check_that_could_not_be_inspected_counts_where_it_is_installed() {
     for (command, expected) in [
         ("no-such-program", true),
@@ -95,6 +102,9 @@ fn a_script_that_relies_on_keepalived_is_reported() {
         "kill $(cat /run/keepalived.pid)",
         "ps ax | grep keepalived | cut -c1-5 | xargs /bin/kill",
         "/bin/give-up",
+        "killall -0 nginx || systemctl stop keepalived",
+        "pkill keepalive",
+        "ps ax | grep [k]eepalived | xargs kill",
     ] {
         let imported = with(line);
         assert!(imported.open[0].message.contains(":2 stops keepalived"), "{line}");

@@ -194,6 +194,9 @@ impl ProcessMatch<'_> {
             _ => ("-xf", ""),
         };
         pattern += end;
+        if pattern.starts_with('-') {
+            pattern.replace_range(..1, "[-]");
+        }
         let least = self.least.unwrap_or(u16::from(self.most != Some(0)));
         let most = self.most.unwrap_or(u16::MAX);
         if (least, most) == (1, u16::MAX) {

@@ -190,6 +190,14 @@ impl Reader<'_> {
             self.note(&line.at, line.keyword(), text);
         }
         if !words[0].starts_with('/') {
+            if words[0].contains('=') || words[0].starts_with('-') {
+                self.ignore(
+                    &line.at,
+                    line.keyword(),
+                    "its first word is not a program, and no shell is used",
+                );
+                return None;
+            }
             words.insert(0, super::scripts::PATH_SEARCH.to_owned());
         }
         Some(words)

@@ -36,7 +36,7 @@ impl MockProvider {
                 format!("MOCK={path} HCLOUD_TOKEN={SECRET} FLOATING_IP=web SERVER_ID={name} ENI={name}"),
             )?;
             fs::write(node.etc().join("mock"), include_str!("provider.sh"))?;
-            fs::write(node.etc().join("floating-ip"), page.blocks(section, "sh")?)?;
+            fs::write(node.etc().join("floating-ip"), page.blocks(section, "shell")?)?;
             shell(&node, "cd /etc/ringbeat; chmod +x mock floating-ip")?;
         }
         let resource = page.blocks("Add the address", "toml")?;
