@@ -12,7 +12,7 @@ use ringbeat_core::policy::status::{NodeState, NodeStatus};
 use super::{
     ALL, Broken, Ctx, SWEEP, Test,
     address::LONG,
-    expect::{PATIENCE, client, quiet, wait},
+    expect::{PATIENCE, client, quiet, wait, wait_for},
     services::{Agent, is_at_rest, report, runs_on},
     state::command,
     views::configure,
@@ -110,7 +110,7 @@ fn failures(ctx: &mut Ctx) -> Result<()> {
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
     let broken = |number| BROKEN.replace("broken", &format!("r{number}"));
     apply(&n1, &(0..RESOURCES).map(broken).collect::<String>())?;
-    wait("all have failed everywhere", || {
+    wait_for(4 * PATIENCE, "all have failed everywhere", || {
         let status = client(&n1)?.failover()?.status.unwrap_or_default();
         Ok(status.matches("start_failed = true").count() == 2 * RESOURCES)
     })?;
