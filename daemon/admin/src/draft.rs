@@ -56,16 +56,16 @@ impl Draft {
         Some(text_at(clone, "name").to_owned())
     }
 
-    /// Sets or removes a key of `[cluster]`.
-    pub(crate) fn set_property(&mut self, key: &str, value: Option<Value>) {
+    /// Sets or removes a key of `[cluster]` or `[defaults]`.
+    pub(crate) fn set_property(&mut self, section: &str, key: &str, value: Option<Value>) {
         let root = self.document.as_table_mut();
         match value {
             Some(value) => {
-                root.entry("cluster").or_insert_with(toml_edit::table);
-                set(root, &["cluster", key], value);
+                root.entry(section).or_insert_with(toml_edit::table);
+                set(root, &[section, key], value);
             }
             // Comments above the table would go with it.
-            None => match root.get_mut("cluster").and_then(Item::as_table_mut) {
+            None => match root.get_mut(section).and_then(Item::as_table_mut) {
                 Some(table)
                     if table
                         .decor()
@@ -75,7 +75,7 @@ impl Draft {
                 {
                     table.remove(key);
                 }
-                _ => unset(root, &["cluster", key]),
+                _ => unset(root, &[section, key]),
             },
         }
     }

@@ -3,7 +3,10 @@
 //! Where a value would only repeat what holds anyway, it is taken away instead. Deliberately not here: whether the result makes
 //! sense; it is checked as a whole afterwards.
 
+pub mod fence_devices;
+pub mod groups;
 mod operations;
+pub mod properties;
 
 use ringbeat_core::policy::desired::{Desired, Meta, Moment, Role};
 use toml_edit::{Array, TableLike, Value};
@@ -72,17 +75,7 @@ pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
         set(entry, &["meta", "target_role"], "stopped".into());
     }
     if let Some(group) = fresh.group {
-        match draft.entry("group", group) {
-            Some(entry) => {
-                if let Some(members) = entry.get_mut("members").and_then(toml_edit::Item::as_array_mut) {
-                    members.push(fresh.name);
-                }
-            }
-            None => {
-                let members: Array = [fresh.name].into_iter().collect();
-                draft.add("group", [("name", group.into()), ("members", members.into())]);
-            }
-        }
+        groups::append(draft, group, fresh.name);
     }
     if fresh.is_cloned {
         ensure_clone(draft, fresh.group.unwrap_or(fresh.name))?;
@@ -117,6 +110,15 @@ pub fn remove(draft: &mut Draft, name: &str) -> Result<(), EditError> {
 
 /// Sets or removes values of a resource, group or clone.
 pub fn configure(draft: &mut Draft, name: &str, settings: &[Setting]) -> Result<(), EditError> {
+    if let Some(list @ ("group" | "clone")) = draft.list_of(name)
+        && let Some(Setting { key, .. }) =
+            settings.iter().find(|it| it.table == "parameters" && it.value.is_some())
+    {
+        return Err(EditError::Refused {
+            what: format!("{name} is a {list}, and has no parameters"),
+            help: format!("for a meta attribute write meta.{key}=VALUE; for a parameter name the resource"),
+        });
+    }
     write_settings(owner(draft, name)?, settings);
     write_clone_settings(draft, name, settings)
 }
@@ -210,7 +212,7 @@ pub fn flag_node(draft: &mut Draft, node: &str, flag: &str, is_set: bool) {
 
 /// Turns maintenance mode of the whole cluster on or off. Off also ends the maintenance of single nodes.
 pub fn set_maintenance_mode(draft: &mut Draft, ground: &Ground, is_on: bool) {
-    draft.set_property("maintenance_mode", is_on.then(|| true.into()));
+    draft.set_property("cluster", "maintenance_mode", is_on.then(|| true.into()));
     for node in ground.desired.nodes.iter().filter(|node| node.maintenance && !is_on) {
         flag_node(draft, &node.name, "maintenance", false);
     }

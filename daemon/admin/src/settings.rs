@@ -29,9 +29,13 @@ impl FromStr for Setting {
             tables.iter().find_map(|table| Some((*table, key.strip_prefix(table)?.strip_prefix('.')?)));
         let (table, key) = within.unwrap_or(("parameters", key));
         if key.is_empty() {
-            return Err(
-                "write KEY=VALUE, meta.KEY=VALUE, clone.KEY=VALUE or utilization.KEY=VALUE".to_owned()
-            );
+            let help = match text {
+                "op" => "write an operation as in --op monitor:interval=10s",
+                "clone" | "promotable" => "write --clone or --promotable",
+                _ if text.starts_with('/') => "put `--` before the command of a service",
+                _ => "write KEY=VALUE, meta.KEY=VALUE, clone.KEY=VALUE or utilization.KEY=VALUE",
+            };
+            return Err(help.to_owned());
         }
         let mut setting =
             Self { table, key: key.to_owned(), value: (!value.is_empty()).then(|| value.to_owned()) };
@@ -76,7 +80,7 @@ impl FromStr for Attribute {
             Some((name, value)) if !name.is_empty() => {
                 Ok(Self { name: name.to_owned(), value: (!value.is_empty()).then(|| value.to_owned()) })
             }
-            _ => Err("write NAME=VALUE, or NAME= to remove the attribute".to_owned()),
+            _ => Err("write NAME=VALUE, or NAME= to remove it".to_owned()),
         }
     }
 }
@@ -130,7 +134,7 @@ pub fn role(text: &str) -> Result<Role, String> {
 }
 
 /// A number alone is in the unit of the key's suffix, and without a suffix in seconds, as for `pcs`.
-fn ms(key: &str, text: &str) -> Result<i64, String> {
+pub(crate) fn ms(key: &str, text: &str) -> Result<i64, String> {
     let key = key.to_ascii_lowercase();
     let unit = key
         .rsplit(['_', '-'])
@@ -146,7 +150,7 @@ pub fn plain(text: &str) -> Value {
 }
 
 /// Text as it is given, `007` and `1.10` too; a list in brackets is a list.
-fn parameter(text: &str) -> Value {
+pub(crate) fn parameter(text: &str) -> Value {
     let list = text.starts_with('[').then(|| text.parse::<Value>().ok()).flatten();
     list.filter(Value::is_array).unwrap_or_else(|| text.into())
 }

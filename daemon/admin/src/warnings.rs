@@ -1,12 +1,47 @@
 //! Warnings about a cluster configuration that is valid, but unlikely to work as intended.
 
-use ringbeat_core::policy::desired::{Action, Desired, Role};
+use ringbeat_core::policy::desired::{Action, Desired, Fence, Resource, Role};
 
+use crate::edits::effective;
 use crate::inspection::Remark;
+
+/// The most resources that one warning names.
+const NAMES_MAX: usize = 3;
+
+/// Names the resources that start elsewhere only after fencing, even with a majority. `None` if there are none.
+pub(crate) fn needing_fencing(desired: &Desired) -> Option<String> {
+    let needs_it = |it: &&Resource| {
+        desired.fence(desired.whole(it).kind, effective(desired, &it.name).fence, false) == Fence::Required
+    };
+    // Newest first, so that an edit is warned of the resource that it adds.
+    let mut names = desired.resources.iter().rev().filter(needs_it).map(|it| it.name.as_str());
+    let first: Vec<&str> = names.by_ref().take(NAMES_MAX).collect();
+    (!first.is_empty()).then(|| first.join(", ") + names.next().map_or("", |_| " and others"))
+}
+
+fn missing_fencing(desired: &Desired) -> Option<Remark> {
+    let cluster = &desired.cluster;
+    if !cluster.stonith_enabled
+        || cluster.stonith_watchdog_timeout_ms > 0
+        || !desired.fence_devices.is_empty()
+    {
+        return None;
+    }
+    Some(Remark {
+        is_error: false,
+        of: None,
+        what: format!(
+            "there is no fence device, so {} cannot fail over from a lost node",
+            needing_fencing(desired)?
+        ),
+        hint: "add one for each node with `ringbeat stonith add`".to_owned(),
+        nodes: vec!["all nodes".to_owned()],
+    })
+}
 
 /// All warnings about `desired`.
 pub fn warnings(desired: &Desired) -> Vec<Remark> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(missing_fencing(desired));
     for clone in desired.clones.iter().filter(|clone| clone.promotable) {
         let group = desired.groups.iter().find(|group| group.name == clone.of);
         let members = group.map_or(std::slice::from_ref(&clone.of), |group| &group.members);

@@ -1,4 +1,4 @@
-//! Programs that belong to no resource: another daemon that this one starts or stops, and an OCF agent's `meta-data`.
+//! Programs that belong to no resource: another daemon that this one starts or stops, and an agent's metadata.
 
 use std::fs::{self, File};
 use std::future::pending;
@@ -73,8 +73,22 @@ pub fn describe_ocf_agent(root: &Path, path: &Path, instance: &str) -> Option<Me
         environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
         ..Command::default()
     };
+    describe(&command)
+}
+
+/// Runs the `metadata` action of the fence agent at `path`, and blocks meanwhile.
+pub fn describe_fence_agent(path: &Path) -> Option<Metadata> {
+    describe(&Command {
+        arguments: vec![path.to_str()?.to_owned()],
+        environment: vec![("PATH".to_owned(), PATH.to_owned())],
+        input: "action=metadata\n".to_owned(),
+        ..Command::default()
+    })
+}
+
+fn describe(command: &Command) -> Option<Metadata> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    let ended = tokio::task::LocalSet::new().block_on(&runtime, run(&command, None, TIMEOUT, pending()));
+    let ended = tokio::task::LocalSet::new().block_on(&runtime, run(command, None, TIMEOUT, pending()));
     runtime.shutdown_background();
     Metadata::parse(&ended.ok()?.output).ok()
 }

@@ -49,7 +49,7 @@ use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 pub use self::cgroup::{CgroupError, Former, Tree};
 pub use self::check::{Check, REACH_MAX};
 pub use self::checksum::internet_checksum;
-pub use self::foreign::{ForeignDaemon, describe_ocf_agent};
+pub use self::foreign::{ForeignDaemon, describe_fence_agent, describe_ocf_agent};
 pub use self::order::{
     Action, Agent, Attribute, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role, Scope, TIMEOUT,
 };

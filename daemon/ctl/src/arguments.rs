@@ -6,6 +6,7 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
+use crate::agent::AgentVerb;
 use crate::attribute::AttributeVerb;
 use crate::bench::BenchOptions;
 use crate::bench::tune::TuneOptions;
@@ -21,10 +22,13 @@ use crate::history::why::WhyOptions;
 use crate::key::KeyVerb;
 use crate::mon::MonOptions;
 use crate::node::NodeVerb;
+use crate::property::PropertyVerb;
 use crate::resource::ResourceVerb;
 use crate::setup::ClusterVerb;
 use crate::simulate::SimulateVerb;
 use crate::simulate::failover::Source;
+use crate::stonith::StonithVerb;
+use crate::{equivalents, help};
 
 /// Where the cluster's key is, unless told otherwise.
 pub(crate) const KEY_PATH: &str = "/etc/ringbeat/authkey";
@@ -32,7 +36,7 @@ pub(crate) const KEY_PATH: &str = "/etc/ringbeat/authkey";
 /// Monitor, configure and control a Ringbeat high-availability cluster.
 #[derive(Debug, Parser)]
 #[command(name = "ringbeat", version = ringbeat_version::VERSION)]
-#[command(after_help = Exit::chapter(), arg_required_else_help = true)]
+#[command(after_long_help = Exit::chapter(), arg_required_else_help = true)]
 pub(crate) struct Arguments {
     /// Output format: text or json.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Text, hide_possible_values = true)]
@@ -53,7 +57,10 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Parses the command line. Without `--config`, finds the file that this node runs from.
     pub(crate) fn from_command_line() -> Result<Self, clap::Error> {
-        let matches = Self::command().try_get_matches()?;
+        let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+        let matches = help::grouped(Self::command())
+            .try_get_matches()
+            .map_err(|error| equivalents::suggest(error, words))?;
         let mut arguments =
             Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
         let writes_it = matches!(&arguments.verb, Verb::Config { verb: ConfigVerb::Restore(it) } if it.local);
@@ -128,6 +135,23 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: Option<AttributeVerb>,
     },
+    /// Show and set cluster properties.
+    ///
+    /// Example: ringbeat property set stonith-action=off
+    Property {
+        #[command(subcommand)]
+        verb: Option<PropertyVerb>,
+    },
+    /// List and describe OCF and fence agents.
+    Agent {
+        #[command(subcommand)]
+        verb: Option<AgentVerb>,
+    },
+    /// Show, add, change and remove fence devices.
+    Stonith {
+        #[command(subcommand)]
+        verb: Option<StonithVerb>,
+    },
     /// Fence a node (power it off or reboot it).
     ///
     /// Example: ringbeat fence n2 --reason "hangs, no answer over ssh"
@@ -191,7 +215,7 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: ConfigVerb,
     },
-    /// Convert the configuration of Corosync, Pacemaker, keepalived or Heartbeat.
+    /// Convert files of Corosync, Pacemaker, keepalived or Heartbeat.
     ///
     /// The format is recognised by the contents. A corosync.conf gives the node configuration, and the output of
     /// `cibadmin --query` gives the cluster configuration. The keepalived.conf of each node gives both, and so does ha.cf
@@ -298,7 +322,7 @@ mod tests {
 
     #[test]
     fn the_help_fits_a_terminal() {
-        let mut command = Arguments::command().term_width(80);
+        let mut command = help::grouped(Arguments::command()).term_width(80);
         command.build();
         fits(&mut command);
     }
@@ -312,7 +336,7 @@ mod tests {
 
     #[test]
     fn the_help_has_every_exit_code() {
-        let help = Arguments::command().render_long_help().to_string();
+        let help = help::grouped(Arguments::command()).render_long_help().to_string();
         for line in ["   0  success", "   3  cannot reach the daemon", "  64  invalid command line"] {
             assert!(help.contains(line), "{help}");
         }

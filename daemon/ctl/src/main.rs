@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod agent;
 mod arguments;
 mod attribute;
 mod bench;
@@ -19,11 +20,14 @@ mod cpg;
 mod desired;
 mod discovery;
 mod doctor;
+mod equivalents;
 mod escape;
 mod exit;
 mod failed_actions;
 mod failure;
 mod fence;
+mod group;
+mod help;
 mod history;
 mod import;
 mod import_facts;
@@ -34,6 +38,7 @@ mod node;
 mod node_config;
 mod output;
 mod overview;
+mod property;
 mod recover;
 #[cfg(test)]
 mod reference;
@@ -43,6 +48,7 @@ mod resource;
 mod setup;
 mod simulate;
 mod stale;
+mod stonith;
 mod table;
 mod top;
 mod verbs;

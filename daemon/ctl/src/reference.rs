@@ -5,10 +5,11 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Args, Command, CommandFactory};
 use ringbeat_control::{Event, Severity};
 
 use crate::arguments::Arguments;
+use crate::desired::change::Manner;
 
 /// Everything below this line of a page is generated.
 const MARK: &str =
@@ -48,6 +49,13 @@ fn option(argument: &Arg) -> String {
     format!("| `{short}{}` | {help} |\n", argument.to_string().replace('|', "\\|"))
 }
 
+/// The rows of the options that all commands share that change the cluster configuration.
+fn change_options() -> String {
+    let mut command = Manner::augment_args(Command::new("change")).disable_help_flag(true);
+    command.build();
+    command.get_arguments().map(option).collect()
+}
+
 fn describe(command: &mut Command, depth: usize, page: &mut String) {
     let name = command.get_bin_name().unwrap_or(command.get_name()).to_owned();
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
@@ -64,6 +72,11 @@ fn describe(command: &mut Command, depth: usize, page: &mut String) {
     let is_own =
         |it: &&Arg| !it.is_hide_set() && it.get_id() != "help" && (depth == 0 || !it.is_global_set());
     let options: String = command.get_arguments().filter(is_own).map(option).collect();
+    let shared = change_options();
+    if options.contains(&shared) {
+        page.push_str("\nTakes the [change options](#change-options).\n");
+    }
+    let options = options.replace(&shared, "");
     if !options.is_empty() {
         let _ = write!(page, "\n| Argument | Meaning |\n|---|---|\n{options}");
     }
@@ -78,6 +91,7 @@ fn the_command_reference_is_current() {
     command.build();
     let mut page = String::new();
     describe(&mut command, 0, &mut page);
+    let _ = write!(page, "\n## Change options\n\n| Argument | Meaning |\n|---|---|\n{}", change_options());
     check_page("commands.md", &page);
 }
 

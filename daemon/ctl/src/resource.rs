@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ringbeat_admin::draft::Draft;
+use ringbeat_admin::edits::properties::Section;
 use ringbeat_admin::edits::{self, Fresh, Ground};
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::marks::{self, Wish};
@@ -21,7 +22,9 @@ use crate::desired::{STORED, invalid};
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
+use crate::group::{self, GroupVerb};
 use crate::overview::{Overview, Row, rows};
+use crate::property::{self, PropertyVerb};
 use crate::render;
 use crate::table::Screen;
 
@@ -31,6 +34,7 @@ const RESTART_PATIENCE: Span = Span(Duration::from_secs(300));
 #[derive(Debug, Subcommand)]
 pub(crate) enum ResourceVerb {
     /// List resources, their nodes, and why any is stopped (the default).
+    #[command(alias = "status")]
     List,
     /// Show a resource's status, configuration and constraints.
     Show {
@@ -40,6 +44,8 @@ pub(crate) enum ResourceVerb {
     /// Add a resource.
     ///
     /// Example: ringbeat resource add ip address address=10.0.0.9/24
+    ///
+    /// Example: ringbeat resource add db ocf:heartbeat:pgsql --op monitor:interval=10s
     #[command(visible_alias = "create")]
     #[command(override_usage = "ringbeat resource add NAME AGENT [KEY=VALUE]... [-- PROGRAM ARG...]")]
     Add(AddCase),
@@ -51,7 +57,18 @@ pub(crate) enum ResourceVerb {
     /// Change a resource's settings; KEY= removes one.
     ///
     /// Example: ringbeat resource set web port=81 meta.priority=5
+    #[command(visible_alias = "update")]
     Set(SetCase),
+    /// Put existing resources into a group, or take them out.
+    #[command(subcommand)]
+    Group(GroupVerb),
+    /// Show and set the meta attributes that all resources inherit.
+    ///
+    /// Example: ringbeat resource defaults set resource-stickiness=1
+    Defaults {
+        #[command(subcommand)]
+        verb: Option<PropertyVerb>,
+    },
     /// Move a resource to a node, until `clear` or for a duration.
     Move(PlaceCase),
     /// Ban a resource from a node, until `clear` or for a duration.
@@ -59,8 +76,10 @@ pub(crate) enum ResourceVerb {
     /// Remove the constraints created by `move` and `ban`.
     Clear(NameCase),
     /// Allow a resource to run.
+    #[command(visible_alias = "start")]
     Enable(NameCase),
     /// Stop a resource, until `enable`.
+    #[command(visible_alias = "stop")]
     Disable(NameCase),
     /// Let the cluster manage a resource again.
     Manage(NameCase),
@@ -184,6 +203,8 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
         Some(ResourceVerb::Show { name }) => show(&cluster, name),
         Some(ResourceVerb::Add(case)) => add(cluster, case),
         Some(ResourceVerb::Set(case)) => set(cluster, case),
+        Some(ResourceVerb::Group(verb)) => group::run(cluster, verb),
+        Some(ResourceVerb::Defaults { verb }) => property::run(cluster, Section::Defaults, verb.as_ref()),
         Some(ResourceVerb::Move(case)) => place(cluster, "move", case, marks::move_to),
         Some(ResourceVerb::Ban(case)) => place(cluster, "ban", case, marks::ban),
         Some(ResourceVerb::Remove(case)) => {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory;
 use clap_complete::Shell;
+use ringbeat_admin::edits::properties::Section;
 use ringbeat_admin::snapshot::metrics;
 use ringbeat_config::{AuthKey, CONFIG_BYTES_MAX, Config, KEY_BYTES_MADE};
 use ringbeat_control::DiscoveryStep;
@@ -41,6 +42,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Node { verb } => node::run(cluster, verb.as_ref()),
         Verb::Constraint { verb } => constraint::run(cluster, verb.as_ref()),
         Verb::Attribute { verb } => attribute::run(cluster, verb.as_ref()),
+        Verb::Property { verb } => crate::property::run(cluster, Section::Cluster, verb.as_ref()),
+        Verb::Stonith { verb } => crate::stonith::run(cluster, verb.as_ref()),
+        Verb::Agent { verb } => crate::agent::run(output, verb.as_ref()),
         Verb::Fence(case) => fence::run(&cluster, case),
         Verb::Config { verb: ConfigVerb::Apply { file, manner } } => desired::apply(cluster, file, manner),
         Verb::Config { verb: ConfigVerb::Rollback { version, manner } } => {
@@ -108,6 +112,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
             Ok(())
         }
         Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
+        Verb::Property { .. } | Verb::Stonith { .. } | Verb::Agent { .. } => Ok(()),
         Verb::Import(_) | Verb::Reload { .. } => Ok(()),
         Verb::Metrics => output.raw(metrics::encode(cluster.client()?.snapshot()?.into()).as_bytes()),
         Verb::Link { id } => links(arguments, output, *id),

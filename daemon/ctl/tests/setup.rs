@@ -309,3 +309,11 @@ fn output_only_writes_the_files() {
     assert_eq!(fs::read(out("authkey")).unwrap(), key);
     nodes.assert_untouched(&NAMES);
 }
+
+#[test]
+fn a_fenced_pair_gets_two_node() {
+    let nodes = TestNodes::new();
+    assert_has(&nodes.setup("web n1 n2 n3 --two-node", 1), &["needs two nodes, not 3"]);
+    assert_has(&nodes.setup("web n1 n2 --two-node", 0), &["ringbeat stonith add"]);
+    assert_has(&nodes.text("n2", CONFIG), &["[quorum]\ntwo_node = true\n"]);
+}

@@ -6,17 +6,40 @@ use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy};
 
 use super::{Finding, Health};
 use crate::edits::effective;
+use crate::warnings::needing_fencing;
 
 /// Checks the node configuration, with the cluster configuration if it is known.
 pub fn safety_findings(config: &Config, desired: Option<&Desired>) -> Vec<Finding> {
     let suicide = desired.and_then(|desired| of_suicide(config, desired));
-    [of_quorum(config)].into_iter().chain(of_fencing(config, desired)).chain(suicide).collect()
+    let takeover = of_single_loss(config, desired).unwrap_or_else(|| of_quorum(config));
+    [takeover].into_iter().chain(of_fencing(config, desired)).chain(suicide).collect()
 }
 
 /// Whether a lease that has run out is always enough to take over.
 fn is_majority(config: &Config) -> bool {
     let voters = config.voters();
     config.quorum().least(&voters) > voters.all() / 2
+}
+
+/// The nodes without which the others have no majority.
+fn of_single_loss(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
+    let (rule, voters) = (config.quorum(), config.voters());
+    if !is_majority(config) || rule.device.is_some() || config.nodes().len() < 2 {
+        return None;
+    }
+    if config.is_even_pair() && desired.is_some_and(|it| it.cluster.is_availability_first(rule.two_node)) {
+        return Some(Finding::good("takeover", "with availability_first, either node continues alone"));
+    }
+    let spare = voters.all().saturating_sub(rule.least(&voters));
+    let needed = config.nodes().iter().filter(|node| u64::from(node.votes()) > u64::from(spare));
+    let needed: Vec<&str> = needed.map(|node| node.name()).collect();
+    let found = format!("if {} vanishes, quorum is lost and nothing fails over", needed.join(" or "));
+    let advice = if config.is_even_pair() {
+        "add a witness, or use fence devices with two_node = true in [quorum]"
+    } else {
+        "add a witness, or change the votes so that a majority remains without any one node"
+    };
+    (!needed.is_empty()).then(|| Finding::new("takeover", Health::Warning, found, advice))
 }
 
 /// What the rule promises.
@@ -77,7 +100,7 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
     Some(if bare.is_empty() && config.quorum().two_node && !has_lead(config, desired) {
         let found =
             "both nodes are fenced with the same delay, so after a partition they can fence each other";
-        let advice = "set delay_ms on one node's device to more than fencing takes, or add a witness";
+        let advice = "give one node's device a delay longer than fencing takes (`ringbeat stonith set NAME --delay 10s`), or add a witness";
         Finding::new("fencing", Health::Warning, found, advice)
     } else if bare.is_empty() {
         Finding::good("fencing", "each node has a fence device")
@@ -97,12 +120,25 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
             format!("no fence device for {}: they rely on self-fencing by their watchdogs", bare.join(", "));
         Finding::new("fencing", Health::Warning, found, "set `watchdog` in ringbeat.toml on each of them")
     } else {
-        let found = format!(
-            "no fence device for {}: resources that need fencing cannot fail over from there",
-            bare.join(", ")
-        );
-        Finding::new("fencing", short, found, "configure a [[fence_device]] for each node")
+        of_missing_devices(config, desired, &bare.join(", "))
     })
+}
+
+/// What cannot fail over from `nodes`, which have no fence device.
+fn of_missing_devices(config: &Config, desired: &Desired, nodes: &str) -> Finding {
+    let (health, resources) = match needing_fencing(desired) {
+        Some(names) if is_majority(config) => (Health::Warning, names),
+        None if is_majority(config) => {
+            return Finding::good("fencing", "no configured resource needs a fence device to fail over");
+        }
+        // A new cluster cannot have devices yet.
+        _ if desired.resources.is_empty() && config.addresses().is_empty() => {
+            (Health::Warning, "resources".to_owned())
+        }
+        _ => (Health::Bad, "resources".to_owned()),
+    };
+    let found = format!("no fence device for {nodes}: {resources} cannot fail over from there");
+    Finding::new("fencing", health, found, "add one for each node with `ringbeat stonith add`")
 }
 
 /// What the availability-first choice risks.
@@ -193,6 +229,19 @@ mod tests {
     }
 
     #[test]
+    fn no_failover_is_promised_if_one_loss_ends_quorum() {
+        let takeover = |quorum, nodes, desired| {
+            let desired: Desired = toml::from_str(desired).expect("a desired state");
+            safety_findings(&config(quorum, nodes), Some(&desired)).remove(0)
+        };
+        assert!(takeover("", 2, "").found.starts_with("if n1 or n2 vanishes, quorum is lost"));
+        assert_eq!(takeover("[quorum]\nexpected_votes = 5", 3, "").health, Health::Warning);
+        assert_eq!(takeover("", 3, "").health, Health::Good);
+        let available = "[cluster]\nstonith_enabled = false\navailability_first = true";
+        assert_eq!(takeover("", 2, available).health, Health::Good);
+    }
+
+    #[test]
     fn fence_devices_are_told_as_they_are() {
         let (alone, three) = (config("[quorum]\ntwo_node = true", 2), config("", 3));
         let find = |config: &Config, desired: &str| {
@@ -202,10 +251,14 @@ mod tests {
         };
         let device = "[[fence_device]]\nname = \"ipmi\"\nagent = \"fence_ipmilan\"\n";
         assert_eq!(find(&three, device).0, Health::Good);
-        let (health, found) = find(&alone, &format!("{device}nodes = [\"n1\"]"));
+        let unit = "[[resource]]\nname = 'mail'\nkind = 'systemd'\nagent = 'mail.service'\n";
+        assert_eq!(find(&three, "[[resource]]\nname = 'ip'\nkind = 'address'").0, Health::Good);
+        assert_eq!(find(&three, &format!("{unit}meta.fence = 'none'")).0, Health::Good);
+        assert_eq!(find(&alone, "").0, Health::Warning);
+        let (health, found) = find(&alone, &format!("{unit}{device}nodes = [\"n1\"]"));
         assert!(health == Health::Bad && found.contains("no fence device for n2:"), "{found}");
-        let (health, found) = find(&three, "");
-        assert!(health == Health::Warning && found.contains("for n1, n2, n3:"), "{found}");
+        let (health, found) = find(&three, unit);
+        assert!(health == Health::Warning && found.contains("for n1, n2, n3: mail cannot"), "{found}");
         let (health, found) = find(&alone, "[cluster]\nstonith_watchdog_timeout_ms = 10000");
         assert!(health == Health::Bad && found.contains("never armed"), "{found}");
         let (health, found) = find(&three, "[cluster]\nstonith_watchdog_timeout_ms = 10000");

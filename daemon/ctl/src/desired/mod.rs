@@ -54,7 +54,9 @@ fn prepare(cluster: &Cluster<'_>, text: &str, name: &str, manner: &Manner) -> Re
     })?;
     validate::check(&desired, &cluster.nodes()?).map_err(invalid(name))?;
     // A failed `config show >FILE` or a full disk leaves such a file.
-    if desired == Desired::default() && !manner.force {
+    let has_no_keys = || text.parse::<toml::Table>().is_ok_and(|table| table.is_empty());
+    let has_nothing_to_lose = || cluster.desired().is_ok_and(|present| present.resources.is_empty());
+    if desired == Desired::default() && !manner.force && (has_no_keys() || !has_nothing_to_lose()) {
         return Err(refuse(
             "the file is empty, and would stop and remove every resource; add --force if you mean that",
         ));

@@ -26,6 +26,9 @@ pub(super) fn generate(options: &SetupOptions, nodes: &[NodeFacts], links: &[Pla
         lines
             .push(format!("daemon_stall_ms = {}", STALL_LEAST.max(timeout * TIMEOUTS_PER_STALL).as_millis()));
     }
+    if options.two_node {
+        lines.push("\n[quorum]\ntwo_node = true".to_owned());
+    }
     for (id, link) in links.iter().enumerate() {
         lines.push(format!("\n[[link]]\nid = {id}"));
         lines.extend(link.interface().map(|name| format!("interface = {}", Value::from(name))));

@@ -98,6 +98,12 @@ pub(crate) fn run(output: Output, options: &SetupOptions) -> Result<Exit, Failur
 }
 
 fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure> {
+    if options.two_node && options.nodes.len() != 2 {
+        return Err(Failure::Wish {
+            what: format!("--two-node needs two nodes, not {}", options.nodes.len()),
+            help: "leave it out".to_owned(),
+        });
+    }
     let mut shells = connect(output, options)?;
     let survey = if options.directory.is_some() { survey::network } else { survey::installation };
     let nodes = on_all(&mut shells, |_, shell| survey(shell))?;

@@ -27,6 +27,8 @@ pub(crate) enum ClusterVerb {
     /// for quorum and runs doctor. Safe to repeat. Never overwrites an existing cluster.
     ///
     /// Example: ringbeat cluster setup web n1 n2 n3
+    ///
+    /// For a fenced pair, add --two-node, and then a device for each node with `ringbeat stonith add`.
     Setup(SetupOptions),
     #[command(flatten)]
     Change(NodeChangeVerb),
@@ -79,6 +81,9 @@ pub(crate) struct SetupOptions {
     /// Failure detection timeout, 2s at most; for virtual machines on busy hosts.
     #[arg(long, value_name = "TIME", conflicts_with = "profile", value_parser = detection_timeout)]
     pub(super) timeout: Option<Duration>,
+    /// For two nodes with fence devices: one node keeps quorum, and takes over after fencing the other.
+    #[arg(long)]
+    pub(super) two_node: bool,
     /// How long to wait for quorum with all nodes.
     #[arg(long, value_name = "TIME", default_value = "2m")]
     pub(super) wait: Span,

@@ -123,7 +123,7 @@ impl SetupPlan {
             links: (0..).zip(links).map(link_plan).collect(),
             key_from: None,
             files: Vec::new(),
-            notes: notes(nodes.len(), links.len()),
+            notes: notes(nodes.len(), links.len(), options.two_node),
             config,
         }
     }
@@ -184,13 +184,18 @@ impl SetupPlan {
     }
 }
 
-fn notes(nodes: usize, links: usize) -> Vec<&'static str> {
+fn notes(nodes: usize, links: usize, two_node: bool) -> Vec<&'static str> {
     let notes = [
         (nodes == 1, "a cluster of one node cannot fail over"),
-        (nodes > 1 && links == 1, "only one link: if that network fails, the cluster loses quorum"),
+        (two_node && links == 1, "only one link: if that network fails, a node is fenced"),
+        (two_node, "add a fence device for each node with `ringbeat stonith add`, one of them with --delay"),
         (
-            nodes == 2,
-            "two nodes need a witness, fencing or availability_first to fail over from a node that vanishes",
+            nodes > 1 && links == 1 && !two_node,
+            "only one link: if that network fails, the cluster loses quorum",
+        ),
+        (
+            nodes == 2 && !two_node,
+            "two nodes need a witness, --two-node with fencing, or availability_first to fail over from a node that vanishes",
         ),
         (
             nodes > 2 && nodes.is_multiple_of(2),

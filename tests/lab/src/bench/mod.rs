@@ -1,7 +1,7 @@
 //! Benches in the lab: how fast faults are told, how calm the cluster is without any, what the datapath costs.
 //!
 //! Each prints its result once, with the machine's load, stolen time and stalls beside it: an outlier has a name.
-//! Deliberately not here: any judgement of times. The figures to reach stand in docs/reference/benchmarks.md.
+//! Deliberately not here: any judgement of times.
 
 mod awake;
 mod bulk;

@@ -160,8 +160,9 @@ fn helps(
     let text = text_of(&said.stdout);
     let words = text.split(|char: char| !char.is_ascii_alphanumeric() && char != '-');
     known.extend(words.filter(|word| word.starts_with('-')).map(str::to_owned));
-    let below =
-        text.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let is_list =
+        |part: &&str| part.lines().next().is_some_and(|it| it.to_lowercase().ends_with("commands:"));
+    let below = text.split("\n\n").filter(is_list).flat_map(|part| part.lines().skip(1));
     // Folded text stands further in.
     let below = below.filter(|line| !line.starts_with("   "));
     for verb in below.filter_map(|line| line.split_whitespace().next()).filter(|verb| *verb != "help") {

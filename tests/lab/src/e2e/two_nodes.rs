@@ -3,6 +3,7 @@
 //! Whoever is left serves once the other one is off, not before, and never beside it. Clients ask the address all the time,
 //! and the nodes lose one another on their heartbeat links alone, so that both could answer.
 
+mod commands;
 mod comparison;
 mod imports;
 
@@ -28,6 +29,8 @@ use crate::{
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "two_nodes/crashed", needs: ALL, timeout: LONG, run: crashed },
+    Test { name: "two_nodes/built_by_commands", needs: ALL, timeout: LONG, run: commands::fenced_pair },
+    Test { name: "two_nodes/edited_by_commands", needs: ALL, timeout: LONG, run: commands::edits },
     Test { name: "two_nodes/parted", needs: ALL, timeout: LONG, run: parted },
     Test { name: "two_nodes/left_in_order", needs: ALL, timeout: LONG, run: left_in_order },
     Test { name: "two_nodes/changed_alone", needs: ALL, timeout: LONG, run: changed_alone },

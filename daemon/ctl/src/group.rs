@@ -1,0 +1,45 @@
+//! `ringbeat resource group`: puts existing resources into groups, and takes them out.
+
+use clap::{Args, Subcommand};
+use ringbeat_admin::edits::groups;
+
+use crate::cluster::Cluster;
+use crate::desired::change::{Change, Manner};
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupVerb {
+    /// Append resources to a group, which is created if necessary.
+    ///
+    /// Members run on one node and start in this order.
+    Add(Members),
+    /// Take resources out of a group; they stay configured.
+    ///
+    /// An empty group is removed with its constraints.
+    #[command(visible_alias = "delete")]
+    Remove(Members),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Members {
+    /// The group.
+    group: String,
+    /// The resources.
+    #[arg(required = true, value_name = "RESOURCE")]
+    names: Vec<String>,
+    #[command(flatten)]
+    manner: Manner,
+}
+
+pub(crate) fn run(cluster: Cluster<'_>, verb: &GroupVerb) -> Result<Exit, Failure> {
+    let (word, Members { group, names, manner }) = match verb {
+        GroupVerb::Add(members) => ("add", members),
+        GroupVerb::Remove(members) => ("remove", members),
+    };
+    let words = format!("resource group {word} {group} {}", names.join(" "));
+    Change { cluster, manner, words, about: names.clone() }.edit(|draft, ground| match verb {
+        GroupVerb::Add(_) => groups::add(draft, &ground.desired, group, names),
+        GroupVerb::Remove(_) => groups::remove(draft, group, names),
+    })
+}
