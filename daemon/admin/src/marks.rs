@@ -11,8 +11,8 @@ use crate::error::EditError;
 use crate::span::Span;
 
 /// What the names begin with.
-const MOVE: &str = "move-";
-const BAN: &str = "ban-";
+pub(crate) const MOVE: &str = "move-";
+pub(crate) const BAN: &str = "ban-";
 
 /// A wish about one resource and one node.
 #[derive(Clone, Copy, Debug)]

@@ -33,6 +33,7 @@ pub(crate) fn examine(config: &Path, socket: &Path) -> Vec<Finding> {
         }
         Err(error) => vec![failed("config", error)],
     };
+    findings.extend(desired.iter().flat_map(doctor::placement_findings));
     match ask_cluster(socket, desired.as_ref()) {
         Ok(found) => findings.extend(found),
         Err(error) => {

@@ -4,6 +4,7 @@ use ringbeat_control::{
     ClusterSnapshot, ErrorReply, HealthLevel, MemberState, NodeSnapshot, Problem, Status,
 };
 
+use super::reachability::{isolation, ports, slow_link};
 use super::{Finding, Health};
 
 /// Resources that get a finding of their own. The snapshot's problems count the rest.
@@ -12,7 +13,8 @@ const RESOURCES_MAX: usize = 20;
 /// Checks the cluster as one node sees it.
 pub fn cluster_findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let absent = snapshot.nodes.iter().filter(|node| !node.state.is_member());
-    let mut findings: Vec<Finding> = absent.map(|node| absent_node(snapshot, node)).collect();
+    let mut findings = Vec::from_iter(isolation(snapshot));
+    findings.extend(absent.map(|node| absent_node(snapshot, node)));
     findings.extend(snapshot.problems.iter().filter_map(|problem| of_problem(snapshot, problem)));
     findings.extend(resource_details(snapshot).take(RESOURCES_MAX));
     let resources = snapshot.failover.resources.len() + snapshot.failover.resources_omitted as usize;
@@ -57,33 +59,51 @@ pub fn quorum_only(status: &Status, refusal: &ErrorReply) -> [Finding; 2] {
 fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> Finding {
     let name = &node.name;
     let peer = snapshot.peers.iter().find(|peer| peer.id == node.id);
+    if let Some(finding) = peer.and_then(|peer| slow_link(&snapshot.links, peer)) {
+        return finding;
+    }
     let start = format!("run `systemctl start ringbeatd` on {name}");
     let (health, found, advice) = match peer.map_or("unknown", |peer| peer.state.as_str()) {
         "left" | "leaving" => (Health::Warning, "was shut down cleanly".to_owned(), start),
-        "gone" => (Health::Bad, "is up, but its daemon exited".to_owned(), format!("read `journalctl -u ringbeatd` there, then {start}")),
-        "stalled" | "failed" => {
-            (Health::Bad, "is up, but its daemon is stalled".to_owned(), format!("check CPU, memory and disks on {name}"))
-        }
+        "gone" => (
+            Health::Bad,
+            "is up, but its daemon exited".to_owned(),
+            format!("read `journalctl -u ringbeatd` there, then {start}"),
+        ),
+        "stalled" | "failed" => (
+            Health::Bad,
+            "is up, but its daemon is stalled".to_owned(),
+            format!("check CPU, memory and disks on {name}"),
+        ),
         "up" | "handover" => match peer.and_then(|peer| peer.config_version) {
             Some(theirs) if theirs != snapshot.status.config_version => (
                 Health::Bad,
-                format!("runs version {theirs} of ringbeat.toml, and this node runs version {}", snapshot.status.config_version),
+                format!(
+                    "runs version {theirs} of ringbeat.toml, and this node runs version {}",
+                    snapshot.status.config_version
+                ),
                 "copy the same file to all nodes, and run `ringbeat reload` on each".to_owned(),
             ),
             _ => (
                 Health::Bad,
                 "answers heartbeats, but is not a member".to_owned(),
-                "compare ringbeat.toml on both nodes (nodes, votes, lease and addresses must be equal), and open the ring's UDP \
-                 port in both firewalls"
-                    .to_owned(),
+                format!(
+                    "compare ringbeat.toml on both nodes (nodes, votes, lease and addresses must be equal), and open UDP port {} and \
+                     the ring's port in both firewalls: XDP answers heartbeats even if they are closed",
+                    ports(&snapshot.links)
+                ),
             ),
         },
-        _ if node.state == MemberState::Fenced => {
-            (Health::Bad, "was fenced".to_owned(), format!("`ringbeat why {name}` shows the cause; fix it, then power {name} on"))
-        }
+        _ if node.state == MemberState::Fenced => (
+            Health::Bad,
+            "was fenced".to_owned(),
+            format!("`ringbeat why {name}` shows the cause; fix it, then power {name} on"),
+        ),
         "unknown" => {
-            let ports: Vec<String> = snapshot.links.iter().map(|link| link.port.to_string()).collect();
-            let advice = format!("{start}; if it runs, check the cables, the authkey and that UDP port {} is open", ports.join(", "));
+            let advice = format!(
+                "{start}; if it runs, check the cables, the authkey and that UDP port {} is open",
+                ports(&snapshot.links)
+            );
             (Health::Bad, "has not answered since this daemon started".to_owned(), advice)
         }
         _ => (
@@ -105,6 +125,10 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem) -> Option<Finding> 
         | "link_down"
         | "link_degraded"
         | "daemon_warning" => return None,
+        "no_quorum" if isolation(snapshot).is_some() => (
+            "quorum",
+            "run `ringbeat mon -1` on another node first: the others may have quorum; `ringbeat cluster recover --help` covers nodes that are gone for good",
+        ),
         "no_quorum" => (
             "quorum",
             "bring the absent nodes back; `ringbeat cluster recover --help` covers nodes that are gone for good",
@@ -123,7 +147,7 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem) -> Option<Finding> 
             "check the fence device; if the node is certainly off, run `ringbeat fence NODE --reason WHY --confirm`",
         ),
         "maintenance_mode" => {
-            ("resources", "when the work is done, remove maintenance_mode with `ringbeat config edit`")
+            ("resources", "when the work is done, run `ringbeat property unset maintenance_mode`")
         }
         "node_standby" => ("nodes", "when the work is done, run `ringbeat node unstandby NODE`"),
         "node_maintenance" => ("nodes", "when the work is done, run `ringbeat node unmaintenance NODE`"),

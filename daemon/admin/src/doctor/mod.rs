@@ -5,6 +5,8 @@ mod devices;
 mod kernel;
 mod node;
 mod nodes;
+mod placement;
+mod reachability;
 mod safety;
 
 use serde::Serialize;
@@ -14,6 +16,7 @@ pub use self::devices::device_findings;
 pub use self::kernel::kernel_findings;
 pub use self::node::NodeCheck;
 pub use self::nodes::{NODE_CHECK_REQUEST, node_findings};
+pub use self::placement::placement_findings;
 pub use self::safety::safety_findings;
 
 /// The result of a check.

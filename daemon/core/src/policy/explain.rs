@@ -94,6 +94,7 @@ impl Board<'_> {
                 let (source, at) = (self.hosts[from].name, source_state(self, from));
                 let place = self.hosts[host].name;
                 if at.is_empty() {
+                    let reason = self.move_cause(unit, course, (from, host)).unwrap_or(reason);
                     format!("from {source} to {place}: {reason}")
                 } else {
                     format!("{source} {at}")
@@ -109,6 +110,38 @@ impl Board<'_> {
                 _ => reason,
             },
         }
+    }
+
+    /// What counts most for the destination of a move and against its source. The unit's [`Reason`] says only how the
+    /// destination was chosen among the remaining hosts.
+    fn move_cause(&self, unit: UnitId, course: &Course, (from, to): (HostId, HostId)) -> Option<String> {
+        let found = &self.units[unit];
+        let is_by_score = matches!(self.reason_of(unit, course), Reason::Best | Reason::Only | Reason::Even);
+        if !is_by_score || found.scores[from] >= found.scores[to] {
+            return None;
+        }
+        let mut gains: Vec<(Cause, i64)> = Vec::new();
+        for entry in &found.ledger {
+            let gain = match entry.host {
+                // A ban outweighs any preference.
+                Some(host) if host == from && entry.score.is_never() => {
+                    return Some(format!(
+                        "cannot stay on {} ({})",
+                        self.hosts[from].name,
+                        self.cause_text(entry.cause)
+                    ));
+                }
+                Some(host) if host == from => -i64::from(entry.score.value()),
+                Some(host) if host == to => i64::from(entry.score.value()),
+                _ => continue,
+            };
+            match gains.iter_mut().find(|(cause, _)| *cause == entry.cause) {
+                Some((_, sum)) => *sum += gain,
+                None => gains.push((entry.cause, gain)),
+            }
+        }
+        let (cause, _) = gains.into_iter().filter(|(_, gain)| *gain > 0).max_by_key(|(_, gain)| *gain)?;
+        Some(format!("higher score ({})", self.cause_text(cause)))
     }
 
     /// The lines of `ringbeat explain`.

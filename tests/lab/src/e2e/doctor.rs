@@ -44,6 +44,13 @@ fn other_nodes(ctx: &mut Ctx) -> Result<()> {
     finds(&n2, 0, &["links: warning: on n3: link 1 (hb1) gets no heartbeats from n1"])?;
     lab.heal(None)?;
 
+    ctx.step("a node that is cut off suspects itself");
+    lab.cut(&Cut::node("n3"))?;
+    finds(&n3, 1, &["nodes: bad: this node hears no peer"])?;
+    ensure!(!command(&n2, &["doctor"])?.1.contains("hears no peer"), "n2 suspects itself");
+    lab.heal(None)?;
+    all_quorate(&lab)?;
+
     ctx.step("a setting that differs");
     configure(&n3, |text| text.replacen("[[link]]", "[ring]\nlink_mode = \"active\"\n\n[[link]]", 1))?;
     restart(&n3)?;
@@ -54,6 +61,7 @@ fn other_nodes(ctx: &mut Ctx) -> Result<()> {
     for node in ["n2", "n3"] {
         ensure!(command(&n2, &["resource", "ban", "web", node])?.0 == 0, "web is not banned from {node}");
     }
+    finds(&n2, 0, &["placement: warning: a ban keeps web off n3"])?;
     lab.crash("n1")?;
     finds(&n2, 1, &["nodes: bad: n1 is down", "resources: bad: resource not running: web"])?;
     lab.down()
