@@ -96,7 +96,7 @@ fn mac_of(ctx: &TcContext, address: AddressKey) -> Option<Mac> {
 #[inline(always)]
 fn find(ctx: &TcContext, key: AddressKey) -> Option<AddressKey> {
     // SAFETY: the kernel keeps the context for the program's run, and the value is copied at once.
-    unsafe { maps::MACS.get(&on_interface(key, (*ctx.skb.skb).ifindex)).copied() }
+    unsafe { maps::MACS.get(on_interface(key, (*ctx.skb.skb).ifindex)).copied() }
 }
 
 #[inline(always)]
