@@ -132,7 +132,7 @@ fn of_missing_devices(config: &Config, desired: &Desired, nodes: &str) -> Findin
             return Finding::good("fencing", "no configured resource needs a fence device to fail over");
         }
         // A new cluster cannot have devices yet.
-        _ if desired.resources.is_empty() && config.addresses().is_empty() => {
+        _ if desired.resources.is_empty() && config.services().is_empty() => {
             (Health::Warning, "resources".to_owned())
         }
         _ => (Health::Bad, "resources".to_owned()),
