@@ -19,7 +19,8 @@ pub(super) fn ports(links: &[LinkReport]) -> String {
 /// One fault here is more likely than a fault on each of several peers.
 pub(super) fn isolation(snapshot: &ClusterSnapshot) -> Option<Finding> {
     let is_unexplained = |peer: &PeerReport| is_silent(peer) && slow_link(&snapshot.links, peer).is_none();
-    if snapshot.status.quorate || snapshot.peers.len() < 2 || !snapshot.peers.iter().all(is_unexplained) {
+    let mut peers = snapshot.peers.iter().filter(|peer| !peer.own);
+    if snapshot.status.quorate || peers.clone().count() < 2 || !peers.all(is_unexplained) {
         return None;
     }
     let interfaces: Vec<&str> = snapshot.links.iter().map(|link| link.interface.as_str()).collect();

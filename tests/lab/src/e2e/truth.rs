@@ -240,6 +240,7 @@ esac
         Ok(events.iter().any(|event| event.kind == kind && event.resource.as_deref() == Some("reset")))
     };
     wait("doctor is content", || Ok(run(&n1, "doctor")?.1.contains("each one has passed its last test")))?;
+    says(&n1, "stonith", 0, &["reset all - ok"])?;
     fs::write(&dead, "")?;
     wait("the dead device is an event", || has_event("fence_device_failed"))?;
     says(
@@ -248,6 +249,7 @@ esac
         0,
         &["reset fails its test from n1", "exit code 1: Connection timed out"],
     )?;
+    says(&n1, "stonith", 0, &["fails on n", "Connection timed out"])?;
     says(&n1, "doctor", 1, &["reset fails its test from n1"])?;
     ensure!(n1.log_tail(50)?.contains("fence device reset failed its test"), "the log does not say it");
     fs::remove_file(&dead)?;

@@ -45,7 +45,8 @@ pub(super) fn fenced_pair(ctx: &mut Ctx) -> Result<()> {
     expect(&lab, &format!("stonith create power-n1 {agent} --node n1 --delay 1s"), 0, "is stored")?;
     expect(&lab, &format!("stonith create power-n2 {agent} --node n2"), 0, "is stored")?;
     expect(&lab, "property set stonith-action=off grace-period=1s --wait", 0, "is stored")?;
-    wait("the devices are tested", || Ok(expect(&lab, "stonith", 0, "n1 1s ok").is_ok()))?;
+    // This agent has no monitor action.
+    expect(&lab, "stonith", 0, "n1 1s not tested")?;
 
     let (held, other) = holder(&lab, "db")?;
     lab.crash(&held)?;
