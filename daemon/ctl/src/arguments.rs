@@ -36,7 +36,7 @@ pub(crate) const KEY_PATH: &str = "/etc/ringbeat/authkey";
 /// Monitor, configure and control a Ringbeat high-availability cluster.
 #[derive(Debug, Parser)]
 #[command(name = "ringbeat", version = ringbeat_version::VERSION)]
-#[command(after_long_help = Exit::chapter(), arg_required_else_help = true)]
+#[command(after_help = Exit::chapter(), arg_required_else_help = true)]
 pub(crate) struct Arguments {
     /// Output format: text or json.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Text, hide_possible_values = true)]
@@ -330,7 +330,8 @@ mod tests {
     fn fits(command: &mut clap::Command) {
         let help = command.render_help().to_string();
         let wide = help.lines().find(|line| line.chars().count() > 80);
-        assert!(wide.is_none() && help.lines().count() < 55, "{wide:?}\n{help}");
+        let lines_max = if command.get_name() == "ringbeat" { 62 } else { 55 };
+        assert!(wide.is_none() && help.lines().count() < lines_max, "{wide:?}\n{help}");
         command.get_subcommands_mut().for_each(fits);
     }
 

@@ -9,7 +9,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("cluster stop", "`systemctl stop ringbeatd` on each node"),
     ("cluster enable", "`systemctl enable ringbeatd` on each node"),
     ("cluster disable", "`systemctl disable ringbeatd` on each node"),
-    ("cluster init", "`ringbeat cluster setup NAME n1 n2 n3`"),
+    ("cluster init", "`ringbeat cluster setup web n1 n2 n3`"),
     ("cluster join", "`ringbeat cluster add-node NODE` on a member"),
     ("cluster node add", "`ringbeat cluster add-node NODE`"),
     ("cluster node remove", "`ringbeat cluster remove-node NODE`"),
