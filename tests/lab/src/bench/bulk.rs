@@ -74,8 +74,12 @@ pub(super) struct BulkResult {
     runs: u16,
     /// Resources that left the crashed node, in the last run.
     moved: usize,
-    /// From the crash until the last of them was announced or started.
+    /// From the crash until the last of them was announced or started. Each announcement takes 35 to 60 µs,
+    /// because the lab's switch floods it in the sender's context. Each service needs a control group and a
+    /// round trip on the ring, and a node runs at most `node_action_limit` actions at once.
     moved_ms: Quantiles,
+    /// The same for one address, or the time that two threads take to spawn as many `sleep` processes,
+    /// without control groups.
     reference_ms: Quantiles,
     /// The median of `moved_ms` divided by that of `reference_ms`.
     ratio: f64,

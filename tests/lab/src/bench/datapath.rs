@@ -63,7 +63,8 @@ struct Packets {
     answered_net_ns: f64,
     /// The same while no view is installed: without the lease.
     answered_without_view_ns: Quantiles,
-    /// The same in a view of 64 nodes, from 63 peers in turn, each with one vote.
+    /// The same in a view of 64 nodes, from 63 peers in turn, each with one vote. It costs more because a
+    /// grant that extends the lease sums all votes.
     answered_of_64_ns: Quantiles,
     /// An answer taken in, its grant counted.
     taken_ns: Quantiles,
@@ -79,7 +80,7 @@ struct Packets {
     gate_unleased_ns: Gated,
     /// The same of a packet of a leased address whose gate is open.
     gate_leased_ns: Gated,
-    /// One core's worth.
+    /// Computed from `answered_net_ns`.
     probes_per_s_per_core: f64,
 }
 

@@ -54,6 +54,7 @@ pub(super) struct Detected {
     profile: String,
     load: usize,
     runs: usize,
+    /// Runs without a detection in 3 s. The quantiles exclude them.
     missed: usize,
     /// From the fault to the kernel's stamp.
     verdict_ms: Quantiles,

@@ -77,7 +77,7 @@ pub(super) struct MachineReport {
     steal_pct: f64,
     stalls: usize,
     stall_max_ms: f64,
-    /// Softirqs that were put off for so long, where that is watched.
+    /// Softirqs that were delayed by 2 ms or more. Only `calm` watches them.
     softirq_stalls: Option<usize>,
     softirq_stall_max_ms: Option<f64>,
     /// The longest ones of both.

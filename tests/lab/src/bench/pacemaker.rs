@@ -42,7 +42,9 @@ pub(super) struct Comparison {
 #[derive(Debug, Default, Serialize)]
 struct EngineResult {
     token_ms: u32,
+    /// From the crash until the slower survivor's Pacemaker logs it.
     notified_ms: Quantiles,
+    /// Crashes that were not logged in 5 s.
     missed: usize,
     /// How often a survivor's Pacemaker lost a node that had not crashed.
     false_losses: usize,

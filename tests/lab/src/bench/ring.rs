@@ -47,23 +47,32 @@ const STREAM: Duration = Duration::from_millis(1);
 pub(super) struct Measured {
     profile: String,
     cipher: &'static str,
+    /// Throughput by message size.
     one_sender: BTreeMap<usize, Rate>,
+    /// The same while all nodes send.
     three_senders: BTreeMap<usize, Rate>,
+    /// Round trips of 1 KiB through a client on another node, back to back.
     echo_rtt_us: Rounds,
+    /// The same after 20 ms of idleness.
     echo_rtt_after_idle_us: Rounds,
+    /// Until a sender receives its own message.
     own_delivery_us: Rounds,
     /// The same ways and wakes as an echo's, with nothing done in them.
     relay_rtt_us: Quantiles,
     relay_rtt_after_idle_us: Quantiles,
     /// By how much the same is faster without a cipher, the mean of one sender's sizes.
     encryption_cost_pct: f64,
+    /// Throughput by message size, without encryption.
     without_cipher: BTreeMap<usize, Rate>,
     /// The longest of all cuts.
     link_cut_gap_ms: f64,
+    /// The gaps in delivery when one link is cut.
     link_cut_gaps_ms: Quantiles,
     /// Those of twice the median and more, with the machine's stall in them, if there was one.
     long_gaps: Vec<LongGap>,
+    /// From a daemon crash to an operational ring.
     view_after_kill_ms: Quantiles,
+    /// From that daemon's next start to an operational ring.
     rejoin_ms: Quantiles,
     runs: usize,
     cuts: usize,

@@ -49,7 +49,7 @@ pub(super) struct Scaled {
     ring_after_kill_ms: Quantiles,
     /// From that daemon's next start until the ring of all turns on the slowest of the others.
     rejoin_ms: Quantiles,
-    /// From a crash of the address's holder until a client gets an answer from another node.
+    /// From a crash of the address's holder until a client gets an answer from another node; at most ten runs.
     address_after_crash_ms: Quantiles,
     runs: usize,
     machine: MachineReport,

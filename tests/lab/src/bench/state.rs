@@ -64,6 +64,7 @@ pub(super) struct Measured {
     durable_on_three_with_resources_ms: Quantiles,
     /// Of both kinds, the changes that were durable later than 5 ms beyond the median of `three_fdatasync_ms`.
     outliers: Vec<Outlier>,
+    /// Changes in each series, 20 ms apart.
     runs: usize,
     machine: MachineReport,
 }

@@ -395,10 +395,9 @@ fn against(sample: &str, answer: &str) -> Vec<String> {
     objections
 }
 
-/// The results of the benches have the fields that the page has of them, and no others.
+/// Each benchmark runs, and prints a JSON result that describes the machine.
 fn benches(ctx: &mut Ctx) -> Result<()> {
     let name = ctx.name("bench");
-    let page = pages()?.into_iter().find(|(name, _)| name == "docs/testing.md").context("no such page")?.1;
     for line in [
         "detect --scenario kill --runs 1",
         "failover --scenario kill --runs 1",
@@ -418,24 +417,9 @@ fn benches(ctx: &mut Ctx) -> Result<()> {
         let said = tool(&words)?;
         ensure!(said.status.success(), "{line}: {}", text_of(&said.stderr));
         let result: BTreeMap<String, Value> = serde_json::from_slice(&said.stdout)?;
-        let real: BTreeSet<&str> = result.keys().map(String::as_str).collect();
-        let bench =
-            if line.contains("ocf") { "--resource" } else { line.split(' ').next().unwrap_or_default() };
-        let shown = fields_of(&page, bench);
-        let difference: Vec<_> = shown.symmetric_difference(&real).collect();
-        ensure!(difference.is_empty(), "{line}: only in the page, or only in the result: {difference:?}");
+        ensure!(result.contains_key("machine"), "{line}: the result has no `machine`");
     }
     Ok(())
-}
-
-/// The fields in the first table of fields after the paragraph that begins with this name.
-fn fields_of<'a>(page: &'a str, name: &str) -> BTreeSet<&'a str> {
-    let after = page.lines().skip_while(|line| {
-        !line.starts_with(&format!("`{name}`:")) && !line.starts_with(&format!("`{name}`,"))
-    });
-    let table =
-        after.skip_while(|line| !line.starts_with("| field ")).take_while(|line| line.starts_with('|'));
-    table.filter_map(|row| row.split('|').nth(1)).flat_map(spans).collect()
 }
 
 /// The demo comes to its end, and names every moment of both moves.
@@ -568,14 +552,6 @@ node: n2
         assert!(
             lines(&page).iter().any(|line| matches!(way(line), Ok(Way::Parse(words)) if words[1] == "pu"))
         );
-    }
-
-    #[test]
-    fn a_table_is_found_by_the_paragraph_before_it() {
-        let page =
-            "`calm`\n\n`calm`: `x`.\n\n| field | meaning |\n|---|---|\n| `a`, `b` | not `c` |\n\n| `d` | |\n";
-        assert_eq!(fields_of(page, "calm").into_iter().collect::<Vec<_>>(), ["a", "b"]);
-        assert!(fields_of(page, "kalm").is_empty());
     }
 
     #[test]

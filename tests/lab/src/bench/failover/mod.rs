@@ -55,7 +55,7 @@ pub(crate) struct Failover {
     load: usize,
     runs: usize,
     skewed: bool,
-    /// Runs in which nobody else answered, where somebody had to.
+    /// Runs without a required takeover in 3 s.
     pub(crate) missed: usize,
     /// Runs in which another node answered, where none had to.
     pub(crate) moved: usize,
@@ -69,12 +69,16 @@ pub(crate) struct Failover {
     pub(crate) longest_unanswered_ms: Quantiles,
     /// The longest time in a run from a request to the next answer: late answers count, too.
     longest_wait_ms: Quantiles,
-    /// The longest time in a run in which the client did not come to ask.
+    /// The longest time in a run in which the client could not send. It runs below the daemons' priority,
+    /// except in the scenario `other`.
     longest_unasked_ms: Quantiles,
     /// From the last packet that passed the former holder's gate to the first that passed the next one's.
     gate_gap_ms: Quantiles,
+    /// Packets that the gates dropped.
     gate_dropped: u64,
+    /// Leases that expired and returned.
     lease_lapses: u64,
+    /// Answers that were checked.
     answers: usize,
     /// Requests to each node, in a second.
     asked_per_s: f64,

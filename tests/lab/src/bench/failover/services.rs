@@ -63,7 +63,7 @@ pub(crate) struct Services {
     profile: String,
     runs: usize,
     skewed: bool,
-    /// Runs in which it did not come back in time.
+    /// Runs without a recovery in 3 s, or in 6 s with `--default-grace`.
     pub(crate) missed: usize,
     /// From the fault to the first connection that was accepted again; of an agent, to the end of its start.
     pub(crate) back_ms: Quantiles,

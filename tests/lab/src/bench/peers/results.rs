@@ -18,7 +18,10 @@ pub(super) struct EngineResult {
     pub(super) crash: Option<FaultSeries>,
     pub(super) kill: Option<FaultSeries>,
     pub(super) loaded_crash: Option<FaultSeries>,
+    /// With two busy loops per core. One stall can cause six reports from Ringbeat or BIRD, so counts above
+    /// zero do not rank the engines.
     pub(super) under_load: Option<FalseAlarms>,
+    /// With a `SCHED_FIFO` 50 loop on each core, without the warming loops. The client has a higher priority.
     pub(super) under_hogs: Option<FalseAlarms>,
     /// Each field is the median of the turns.
     pub(super) idle: Option<IdleCost>,

@@ -31,7 +31,8 @@ const POLL: Duration = Duration::from_millis(500);
 /// The cost of one node.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct IdleCost {
-    /// The machine's busy time less its baseline, in percent of a core.
+    /// The machine's busy time less its baseline, in percent of a core, without the warming loops; at least
+    /// `threads_pct`.
     pub(super) cpu_pct: f64,
     /// The time of the engine's threads alone, without interrupts and short-lived processes.
     pub(super) threads_pct: f64,
