@@ -193,6 +193,13 @@ impl LinkSockets {
         self.send_to(to, bytes)
     }
 
+    /// Sends to a node, and tells the kernel that its neighbour entry for that node is still valid.
+    pub fn send_confirmed(&self, slot: u8, bytes: &[u8]) -> io::Result<()> {
+        let to = self.address_of(slot).ok_or(io::ErrorKind::NotFound)?;
+        sendto(&self.own, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL | SendFlags::CONFIRM, &to)?;
+        Ok(())
+    }
+
     /// Sends to an address.
     pub fn send_to(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
         sendto(&self.own, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL, &to)?;

@@ -8,6 +8,7 @@ mod datapath;
 mod interfaces;
 mod link;
 mod mesh;
+pub mod neighbours;
 mod reload_check;
 mod resolver;
 pub mod selfcheck;

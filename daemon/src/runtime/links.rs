@@ -17,6 +17,7 @@ use super::kernel::KernelPort;
 use crate::agreed::config_id;
 use crate::carrier;
 use crate::keys::Keys;
+use crate::network::neighbours::{ECHO_INTERVAL_NS, ECHO_REPLY, ECHO_REQUEST};
 use crate::network::selfcheck::{self, LinkCheck, Symptom};
 use crate::network::{LinkBinding, Network, check_reload};
 use crate::plane::inbox::{self, Datagram};
@@ -42,6 +43,10 @@ pub(super) struct LinkView {
     is_refused: bool,
     /// Refusals and probes that left, at the last look.
     flow: (u64, u64),
+    /// When the next echo requests are due.
+    echo_ns: u64,
+    /// The peers whose neighbour entry the next message confirms.
+    echoed: u64,
 }
 
 /// The links, and the envelopes of the messages on them.
@@ -203,6 +208,15 @@ impl Links {
                 self.apart.remove(&opened.from);
                 match selfcheck::reported_link(&opened.message) {
                     Some(link) => self.take_answer_report(opened.from, link, kernel),
+                    None if opened.message == ECHO_REQUEST => {
+                        self.send_on(Some(link), 1 << opened.from, ECHO_REPLY, supervisor);
+                    }
+                    None if opened.message == ECHO_REPLY => {
+                        let views = self.network.links.iter().zip(&mut self.all);
+                        views
+                            .filter(|(it, _)| it.id == link)
+                            .for_each(|(_, it)| it.echoed |= 1 << opened.from);
+                    }
                     None => return Some((opened.from, opened.incarnation, opened.message)),
                 }
             }
@@ -220,12 +234,28 @@ impl Links {
     }
 
     pub(super) fn send(&mut self, to: u64, bytes: &[u8], supervisor: &Supervisor) {
+        self.send_on(None, to, bytes, supervisor);
+    }
+
+    /// Sends on one link, or on all.
+    fn send_on(&mut self, only: Option<u8>, to: u64, bytes: &[u8], supervisor: &Supervisor) {
         let number = self.office.number();
         for slot in bits(to) {
             let Some(life) = supervisor.detector().incarnation(slot) else { continue };
-            for (link, view) in self.network.links.iter().map(|link| link.id).zip(&self.all) {
-                let Some(sockets) = &view.binding.sockets else { continue };
-                if let Err(error) = sockets.send(slot, &self.office.seal(number, slot, life, link, bytes)) {
+            for (link, view) in self.network.links.iter().map(|link| link.id).zip(&mut self.all) {
+                let Some(sockets) =
+                    view.binding.sockets.as_ref().filter(|_| only.is_none_or(|it| it == link))
+                else {
+                    continue;
+                };
+                let sealed = self.office.seal(number, slot, life, link, bytes);
+                let sent = if view.echoed >> slot & 1 != 0 {
+                    sockets.send_confirmed(slot, &sealed)
+                } else {
+                    sockets.send(slot, &sealed)
+                };
+                view.echoed &= !(1 << slot);
+                if let Err(error) = sent {
                     tracing::trace!(link, slot, %error, "cannot send a membership message");
                 }
             }
@@ -281,6 +311,17 @@ impl Links {
             view.fault = fault.map(str::to_owned);
         }
         changes
+    }
+
+    /// Sends the echo requests that are due.
+    pub(super) fn request_echoes(&mut self, kernel: &KernelPort, supervisor: &Supervisor, now_ns: u64) {
+        for (index, link) in kernel.links.iter().enumerate() {
+            if now_ns >= self.all[index].echo_ns {
+                self.all[index].echo_ns = now_ns + ECHO_INTERVAL_NS;
+                let peers = supervisor.peers().fold(0, |set, slot| set | 1 << slot);
+                self.send_on(Some(link.id), peers, ECHO_REQUEST, supervisor);
+            }
+        }
     }
 
     /// Reports to the peers whose probes arrive while their answers do not.

@@ -342,6 +342,7 @@ impl Runtime {
             if self.links.look_at_flow(&self.kernel, &self.supervisor) {
                 self.look_at_carriers();
             }
+            self.links.request_echoes(&self.kernel, &self.supervisor, self.now_ns);
             self.links.check_answers(&self.kernel, &self.supervisor, self.now_ns);
             self.continue_rotation();
             self.follow_version();

@@ -11,12 +11,14 @@ use anyhow::{Result, ensure};
 use super::{
     ALL, Broken, Ctx, Test,
     address::LONG,
-    expect::{status, wait},
+    expect::{cluster, status, wait},
     rings::{GROUP, joined, members, message, of},
+    state::shell,
 };
 use crate::{Cut, Direction, Lab, LabSpec, Node};
 
 pub(super) const TESTS: &[Test] = &[
+    Test { name: "blips/neighbour_entries_stay_valid", needs: ALL, timeout: LONG, run: neighbour_entries },
     Test { name: "blips/long_timeout", needs: ALL, timeout: LONG, run: |ctx| blips(ctx, None) },
     Test {
         name: "blips/long_timeout_socket",
@@ -37,6 +39,38 @@ fn set_links(node: &Node<'_>, state: &str) -> Result<()> {
         ensure!(set.status.success(), "{}", String::from_utf8_lossy(&set.stderr));
     }
     Ok(())
+}
+
+/// The daemons keep a peer's neighbour entry valid without ARP, and a wrong entry is still replaced.
+fn neighbour_entries(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, LabSpec { nodes: 2, ..ctx.spec() })?;
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    let entry = || -> Result<String> {
+        Ok(String::from_utf8(n1.output("ip", &["-4", "neighbour", "show", "dev", "hb0"])?.stdout)?)
+    };
+    let first = entry()?;
+    let [address, _, mac, ..] = first.split_whitespace().collect::<Vec<_>>()[..] else {
+        anyhow::bail!("n1 has no entry for n2: {first}");
+    };
+    let set =
+        |mac: &str| shell(&n1, &format!("ip neighbour replace {address} dev hb0 lladdr {mac} nud stale"));
+    shell(
+        &n1,
+        "cd /proc/sys/net/ipv4/neigh/hb0 && echo 3 >delay_first_probe_time && echo 100 >retrans_time_ms \
+         && echo 1000 >base_reachable_time_ms",
+    )?;
+    shell(&n2, "sysctl net.ipv4.conf.hb0.arp_ignore=8")?;
+    set(mac)?;
+    for _ in 0..20 {
+        thread::sleep(Duration::from_millis(200));
+        ensure!(entry()?.contains(mac), "the entry has expired: {}", entry()?);
+    }
+
+    ctx.step("a wrong entry, while n2 is still heard");
+    shell(&n2, "sysctl net.ipv4.conf.hb0.arp_ignore=0")?;
+    set("02:00:00:00:00:99")?;
+    wait("the entry is right again", || Ok(entry()?.contains(mac)))?;
+    lab.down()
 }
 
 fn view_size(node: &Node<'_>) -> Result<usize> {
