@@ -115,7 +115,7 @@ pub use self::start_note::StartNote;
 pub use self::takeover::PreparedStart;
 pub use self::told::Told;
 use self::transition::Desk;
-pub use self::watchdog::{WATCHDOG_FEEDS, is_watchdog_extended, watchdog_timeout_s};
+pub use self::watchdog::{WATCHDOG_FEEDS, is_watchdog_extended, watchdog_timeout_s, watchdog_wait_ms};
 use self::wire::Message;
 pub use self::wire::is_of_failover;
 use crate::mutation::Mutation;

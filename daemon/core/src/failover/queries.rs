@@ -16,6 +16,13 @@ impl Member {
         self.config.peers.iter().filter(|(_, peer)| !peer.is_witness).map(|(slot, peer)| (*slot, &*peer.name))
     }
 
+    /// The names of the nodes whose watchdogs are armed.
+    pub fn armed_nodes(&self) -> impl Iterator<Item = &str> {
+        let is_armed =
+            |slot: &u8| self.book.nodes.get(slot).is_some_and(|node| node.standing.traits.is_armed);
+        self.resource_nodes().filter(move |(slot, _)| is_armed(slot)).map(|(_, name)| name)
+    }
+
     /// Somebody works on this node: what runs here is to be left alone, whatever is said of it.
     pub fn is_maintained(&self) -> bool {
         let known = self.known();

@@ -101,7 +101,7 @@ impl Watch {
         let extension_ms =
             if member.mutation == Mutation::ExtensionUnawaited { 0 } else { self.extension_ms };
         let longest_ms = timeout_ms.max(self.timeout_ms).saturating_add(extension_ms);
-        let wait_ns = longer(longest_ms.saturating_mul(1_000_000)).saturating_add(MARGIN_NS);
+        let wait_ns = wait_ns(longest_ms);
         let mut next_ns: Option<u64> = None;
         for (slot, since_ns) in self.since.clone() {
             let Some(node) = member.book.nodes.get(&slot).filter(|_| !self.told.contains(&slot)) else {
@@ -149,6 +149,15 @@ pub(super) fn extension_ms(cluster: &Properties) -> u64 {
 /// Whether a node whose lease was last seen valid at `leased_ns` may still feed its watchdog.
 pub fn is_watchdog_extended(leased_ns: Option<u64>, extension_ms: u64, now_ns: u64) -> bool {
     leased_ns.is_some_and(|leased_ns| now_ns.saturating_sub(leased_ns) / 1_000_000 < extension_ms)
+}
+
+/// How long after the end of its lease a node counts as reset by its watchdog, in ms.
+pub fn watchdog_wait_ms(cluster: &Properties) -> u64 {
+    wait_ns(cluster.stonith_watchdog_timeout_ms.saturating_add(extension_ms(cluster))) / 1_000_000
+}
+
+fn wait_ns(longest_ms: u64) -> u64 {
+    longer(longest_ms.saturating_mul(1_000_000)).saturating_add(MARGIN_NS)
 }
 
 /// What another clock may take for this time.

@@ -137,6 +137,12 @@ impl Membership {
         found.map(|(_, owner)| *owner).filter(|owner| *owner != NOBODY)
     }
 
+    /// The members that could hold the address at this position. The first one that remains takes it over.
+    pub fn candidates_for(&self, position: usize) -> impl Iterator<Item = u8> {
+        let rows = super::choice::bits(self.installed.view.members).filter_map(|slot| self.row(slot));
+        rows.filter(move |row| self.translate(row.config, row.able) >> position & 1 != 0).map(|row| row.slot)
+    }
+
     /// The addresses of the list in force.
     pub(super) fn resources(&self) -> &[ResourceConfig] {
         let outgoing = self.terms.as_ref().filter(|_| self.underway.is_some());

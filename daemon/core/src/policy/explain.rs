@@ -1,5 +1,7 @@
 //! Why a resource is where it is: its scores on each node, and where they come from.
 
+use std::collections::BTreeMap;
+
 use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
 use super::course::Course;
 use super::desired::NODE_ADDRESSES_MAX;
@@ -24,7 +26,10 @@ impl Board<'_> {
             Reason::Nothing => "it was not placed",
             Reason::Best => "highest score",
             Reason::Stays => "equal scores; already running there",
-            Reason::Only => "the only node that can run it",
+            Reason::Only => match self.leader_of(unit) {
+                Some(leader) => return format!("it runs with {leader}"),
+                None => "the only node that can run it",
+            },
             Reason::Serves => "it serves there, and its gate is closed on the other nodes",
             Reason::Bound => "it is migrating there",
             Reason::Even => match self.desired.cluster.placement_strategy {
@@ -32,7 +37,7 @@ impl Board<'_> {
                     "equal scores; most free capacity, then fewest resources, then node name"
                 }
                 PlacementStrategy::Minimal => "equal scores; first by node name",
-                _ => "equal scores; fewest resources, then node name",
+                _ => "equal scores; this node has the fewest resources",
             },
             Reason::Unmanaged => "it is not managed",
             Reason::Blocked => found.blocked.unwrap_or("it is blocked"),
@@ -128,7 +133,7 @@ impl Board<'_> {
                     return Some(format!(
                         "cannot stay on {} ({})",
                         self.hosts[from].name,
-                        self.cause_text(entry.cause)
+                        self.cause_on(entry.cause, from)
                     ));
                 }
                 Some(host) if host == from => -i64::from(entry.score.value()),
@@ -141,7 +146,53 @@ impl Board<'_> {
             }
         }
         let (cause, _) = gains.into_iter().filter(|(_, gain)| *gain > 0).max_by_key(|(_, gain)| *gain)?;
-        Some(format!("higher score ({})", self.cause_text(cause)))
+        Some(format!("higher score ({})", self.cause_on(cause, from)))
+    }
+
+    /// The resource that a unit has to run with.
+    fn leader_of(&self, unit: UnitId) -> Option<&str> {
+        self.units[unit].ledger.iter().find_map(|entry| match entry.cause {
+            Cause::Follows(bond) if self.bonds[bond].score.is_always() => {
+                Some(self.units[self.bonds[bond].leader].name.as_str())
+            }
+            _ => None,
+        })
+    }
+
+    /// See [`super::exclusions`].
+    pub(super) fn exclusions(&self, courses: &[Course]) -> BTreeMap<String, Vec<(String, String)>> {
+        let unplaced = self.units.iter().zip(courses).enumerate().filter(|(unit, (found, course))| {
+            found.shape == Shape::Single && self.reason_of(*unit, course) == Reason::Nowhere
+        });
+        let exclusions = unplaced.map(|(_, (unit, _))| {
+            let members = (0..self.hosts.len()).filter(|host| self.is_here(*host));
+            let why = |host: HostId| {
+                let entries = unit.ledger.iter().filter(|entry| entry.host.is_none_or(|it| it == host));
+                let worst = entries.filter(|entry| entry.score < Score::ZERO).min_by_key(|entry| entry.score);
+                match (source_state(self, host), worst) {
+                    ("", Some(entry)) => self.cause_on(entry.cause, host),
+                    ("", None) => "no location allows it".to_string(),
+                    (state, _) => format!("the node {state}"),
+                }
+            };
+            (unit.name.clone(), members.map(|host| (self.hosts[host].name.to_string(), why(host))).collect())
+        });
+        exclusions.collect()
+    }
+
+    /// A cause, with the failing check behind it.
+    fn cause_on(&self, cause: Cause, host: HostId) -> String {
+        let text = self.cause_text(cause);
+        let Cause::Location(number) = cause else { return text };
+        let read =
+            self.desired.locations[number].rule.as_ref().map(|rule| rule.attributes()).unwrap_or_default();
+        let tracks = self.desired.tracks.iter().map(|it| ("track", it.name.as_str()));
+        let mut checks = tracks.chain(self.desired.reaches.iter().map(|it| ("ping check", it.name.as_str())));
+        let fails = |name: &str| self.hosts[host].attributes.get(name).is_some_and(|value| value == "0");
+        match checks.find(|(_, name)| read.contains(name) && fails(name)) {
+            Some((kind, name)) => format!("{text}: {kind} {name} fails"),
+            None => text,
+        }
     }
 
     /// The lines of `ringbeat explain`.
@@ -185,7 +236,7 @@ impl Board<'_> {
         let entries = found.ledger.iter().filter(|entry| entry.host.is_none_or(|entry| entry == host));
         let parts: Vec<String> = entries
             .filter(|entry| entry.score != Score::ZERO)
-            .map(|entry| format!("{} {}", entry.score, self.cause_text(entry.cause)))
+            .map(|entry| format!("{} {}", entry.score, self.cause_on(entry.cause, host)))
             .collect();
         let state = source_state(self, host);
         let state = if state.is_empty() { String::new() } else { format!("; it {state}") };
@@ -196,7 +247,7 @@ impl Board<'_> {
     fn cause_text(&self, cause: Cause) -> String {
         let bond = |number: usize| match self.bonds[number].constraint {
             Some(constraint) => format!("colocation {}", self.desired.colocations[constraint].name),
-            None => "its group".to_string(),
+            None => "grouped".to_string(),
         };
         match cause {
             Cause::Location(number) => format!("location {}", self.desired.locations[number].name),
@@ -219,7 +270,7 @@ impl Board<'_> {
                 format!("{} with {}", bond(number), self.units[self.bonds[number].leader].name)
             }
             Cause::Leads(number) => {
-                format!("{} of {}", bond(number), self.units[self.bonds[number].follower].name)
+                format!("{} with {}", bond(number), self.units[self.bonds[number].follower].name)
             }
             Cause::Promotion => "promotion score".to_string(),
             Cause::Capacity => "not enough capacity".to_string(),

@@ -53,6 +53,8 @@ mod steps;
 mod turn;
 pub mod utilization;
 
+use std::collections::BTreeMap;
+
 use board::{Board, Shape};
 use course::Course;
 use desired::Desired;
@@ -106,6 +108,13 @@ pub fn explain(desired: &Desired, status: &Status, resource: &str) -> Vec<String
     let desired = &*utilization::effective(desired, status);
     let (board, _, courses, _) = place(desired, status, &|_| false);
     board.explain(resource, &courses)
+}
+
+/// By resource without a node: each member, and what keeps the resource from it.
+pub fn exclusions(desired: &Desired, status: &Status) -> BTreeMap<String, Vec<(String, String)>> {
+    let desired = &*utilization::effective(desired, status);
+    let (board, _, courses, _) = place(desired, status, &|_| false);
+    board.exclusions(&courses)
 }
 
 fn place<'a>(

@@ -336,6 +336,11 @@ impl Quorum {
         self.judge(0, members, Answer::Asked)
     }
 
+    /// What would be said once a member is lost, if the quorum device keeps its answer.
+    pub fn after_loss(&self, slot: u8) -> Verdict {
+        self.judge(0, self.own().members & !(1 << slot), self.answer)
+    }
+
     fn view(&mut self, epoch: u64, members: u64, now_ns: u64) {
         self.confirmed_members.take_if(|confirmed| *confirmed != members);
         // The same nodes under another view are the same partition to the device.

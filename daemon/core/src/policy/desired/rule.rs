@@ -149,6 +149,20 @@ pub struct Facts<'a> {
 }
 
 impl Rule {
+    /// The names of the node attributes that it reads.
+    pub fn attributes(&self) -> Vec<&str> {
+        let mut names = Vec::from_iter(self.score_attribute.as_deref());
+        let mut open: Vec<&Condition> = self.all.iter().chain(&self.any).collect();
+        while let Some(condition) = open.pop() {
+            match condition {
+                Condition::All(inner) | Condition::Any(inner) => open.extend(inner),
+                Condition::Attribute(test) => names.push(&test.name),
+                Condition::Period(_) | Condition::Calendar(_) => {}
+            }
+        }
+        names
+    }
+
     /// Whether it holds.
     pub fn holds(&self, facts: &Facts<'_>) -> bool {
         let all = self.all.iter().all(|condition| condition.holds(facts));
