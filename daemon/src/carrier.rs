@@ -34,11 +34,14 @@ impl Downcheck {
     }
 }
 
+/// The [`fault`] of an interface that is up.
+pub const NO_CARRIER: &str = "no carrier";
+
 /// Why the interface cannot send, if it cannot.
 pub fn fault(interface: &str) -> Option<&'static str> {
     match interface_flags(interface) {
         Ok(flags) if flags & libc::IFF_UP == 0 => Some("administratively down"),
-        Ok(flags) if flags & libc::IFF_RUNNING == 0 => Some("no carrier"),
+        Ok(flags) if flags & libc::IFF_RUNNING == 0 => Some(NO_CARRIER),
         Ok(_) => None,
         Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Some("no such interface"),
         // What cannot be told is not held against the link.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringbeat_adapters::report::FailoverSample;
+use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
@@ -50,6 +51,8 @@ pub enum MainMessage {
     Told { told: Told, exit_code: Option<i32> },
     /// An event of a resource on this node that other nodes need not know.
     Noted { event: Event, resource: String, stamp_ns: u64 },
+    /// A track or a notify script has a result.
+    Script(ScriptNotice),
     /// An [`Event::ConfigChanged`].
     ConfigChanged(Event),
     /// The alerts of the cluster configuration.
@@ -117,11 +120,13 @@ pub enum FailoverMessage {
     /// A cluster configuration is committed.
     Committed(Arc<Entry>),
     /// The running `[[track]]` check `id` has a result.
-    Tracked { id: u64, result: CheckResult },
+    Tracked { id: u64, name: String, result: CheckResult },
     /// The command `id` for a provider has ended.
     Claimed { id: u64, result: ClaimResult },
     /// The running notify script of this resource has ended.
-    ScriptEnded { resource: String },
+    ScriptEnded { resource: String, script: String, result: Result<(), String> },
+    /// The resources that could not start on this node have changed. Each has its reason.
+    Obstacles(std::collections::BTreeMap<String, String>),
     /// A graceful restart is announced until this time, in ns.
     HandOver(u64),
     /// A request of the control socket.

@@ -197,6 +197,7 @@ fn start_daemon(
         interfaces: network.interfaces.clone(),
         support: support.clone(),
         control: config.cluster().control().to_owned(),
+        state: config.cluster().state().to_owned(),
     };
     let seat = Seat {
         config: &config,

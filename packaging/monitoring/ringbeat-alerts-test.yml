@@ -45,3 +45,14 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingbeatDaemonDown", job="shop"}', value: 1}
           - {labels: '{alertname="RingbeatNoQuorum", job="shop"}', value: 1}
+  - name: a node without a standby alerts once
+    interval: 1m
+    input_series:
+      - {series: 'ringbeat_failover_ready{job="shop", instance="n1", node="n1"}', values: 0x10}
+      - {series: 'ringbeat_failover_ready{job="shop", instance="n2", node="n1"}', values: 0x10}
+      - {series: 'ringbeat_failover_ready{job="shop", instance="n1", node="n2"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RingbeatFailoverNotReady", node="n1"}', value: 1}

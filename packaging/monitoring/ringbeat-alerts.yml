@@ -44,6 +44,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} cannot recover resources"
           description: "Fencing has failed, or a node cannot read the cluster configuration. Run `ringbeat mon -1`."
+      - alert: RingbeatFailoverNotReady
+        expr: min by (job, node) (ringbeat_failover_ready) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} would not survive the loss of {{ $labels.node }}"
+          description: "Run `ringbeat doctor` for the resources and the cause."
       - alert: RingbeatStoreError
         expr: ringbeat_problem{code="store_error"} > 0
         for: 1m

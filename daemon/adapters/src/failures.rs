@@ -64,10 +64,10 @@ impl Failures {
                 let failure = self.latest.iter_mut().find(|it| it.resource == *resource).filter(is_fresh);
                 failure.map(|failure| failure.output.clone_from(output)).is_some()
             }
-            Report::Died { resource, exit, .. } => {
+            Report::Died { resource, exit, why, .. } => {
                 let evidence = self.evidence.entry(resource.clone()).or_default();
                 evidence.exit_code = if let Exit::Exited(code) = exit { Some(*code) } else { None };
-                evidence.death = Some(exit.to_string());
+                evidence.death = Some(why.clone());
                 false
             }
             Report::Restarted { resource, .. } => {
@@ -139,7 +139,13 @@ mod tests {
         let (mut failures, resource) = (Failures::default(), || "web".to_owned());
         let log = |text: &str| Report::Log { resource: resource(), text: text.to_owned(), dropped: 0 };
         failures.supervised(&log("one\ntwo\n\nthree\n"), 0);
-        let died = Report::Died { resource: resource(), exit: Exit::Exited(3), again_in: None, at_ns: 0 };
+        let died = Report::Died {
+            resource: resource(),
+            exit: Exit::Exited(3),
+            why: Exit::Exited(3).to_string(),
+            again_in: None,
+            at_ns: 0,
+        };
         failures.supervised(&died, 1000);
         assert!(failures.supervised(&Report::Failing { resource: resource(), is_failing: true }, 1000));
         assert!(failures.supervised(&log("three\nfatal\n"), 1002));

@@ -1,4 +1,5 @@
-//! Health reports: each node sends its build, the details of its failures and the results of its fence device tests to all members.
+//! Health reports: each node sends its build, the details of its failures, the results of its tracks and fence device tests,
+//! and the resources that it could not start, to all members.
 //!
 //! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node; no decision depends on them. A report is JSON, is sent whole
 //! when it changes and after each view change, and is not persisted.
@@ -11,14 +12,15 @@ use ringbeat_common::view::View;
 use ringbeat_control::{BuildReport, Event, FailedAction, FenceDeviceReport, NodeBuild};
 use ringbeat_core::failover::inspection::{health_message, health_report};
 use ringbeat_core::failover::{Told, Version};
-use ringbeat_core::node::controller::Controller;
+use ringbeat_core::node::controller::{CheckResult, Controller};
 use ringbeat_core::policy::plan::Task;
 use serde::{Deserialize, Serialize};
 
 use super::descriptions::Descriptions;
 use super::device_monitor::DeviceMonitor;
-use super::failures::Failures;
+use super::failures::{Failures, cut};
 use super::orders::agent_of;
+use super::scripts::{ScriptNotice, track_notices};
 
 const MS: u64 = 1_000_000;
 /// The least time between two reports, and between a view change and the next one: a failover goes first. In ns.
@@ -34,6 +36,26 @@ struct NodeReport {
     devices: Vec<FenceDeviceReport>,
     /// Releases before 0.3.0 neither send nor read it.
     build: Option<NodeBuild>,
+    checks: NodeChecks,
+}
+
+/// The results of a node's repeated checks.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct NodeChecks {
+    /// By track: its error, if it fails.
+    tracks: BTreeMap<String, Option<String>>,
+    /// By resource: why it could not start there.
+    obstacles: BTreeMap<String, String>,
+}
+
+/// The events that a report causes.
+#[derive(Default)]
+pub struct HealthEvents {
+    /// Each with its fence device.
+    pub devices: Vec<(Event, String)>,
+    /// Those of tracks.
+    pub tracks: Vec<ScriptNotice>,
 }
 
 /// What a round of [`Health::report`] asks for.
@@ -52,6 +74,8 @@ pub struct HealthWork {
 pub struct Health {
     build: Option<NodeBuild>,
     own: Failures,
+    own_checks: NodeChecks,
+    checks: BTreeMap<u8, NodeChecks>,
     monitor: DeviceMonitor,
     /// The view and the desired state by which devices were assigned to this node.
     assigned: (View, Option<Version>),
@@ -83,6 +107,33 @@ impl Health {
 
     pub(crate) fn fence_devices(&self) -> Vec<FenceDeviceReport> {
         self.devices.values().flatten().cloned().collect()
+    }
+
+    /// By resource and node: why it could not start there.
+    pub(crate) fn obstacles(&self, controller: &Controller) -> BTreeMap<(String, String), String> {
+        let all = self.checks.iter().flat_map(|(slot, checks)| checks.obstacles.iter().map(|it| (*slot, it)));
+        all.map(|(slot, (resource, why))| ((resource.clone(), controller.name(slot)), why.clone())).collect()
+    }
+
+    /// Takes the resources that could not start on this node.
+    pub fn set_obstacles(&mut self, obstacles: BTreeMap<String, String>) {
+        self.own_checks.obstacles =
+            obstacles.into_iter().map(|(resource, why)| (resource, cut(&why).to_owned())).collect();
+        self.is_changed = true;
+    }
+
+    /// Takes a result of a track after the controller has. It counts once `rise` or `fall` have changed the attribute.
+    pub fn note_track(&mut self, name: String, result: &CheckResult, controller: &Controller) {
+        let error = match (controller.machine().member().attributes().get(&name).map(String::as_str), result)
+        {
+            (Some("0"), CheckResult::Failed(error)) => Some(cut(error).to_owned()),
+            (Some("1"), CheckResult::Passed) => None,
+            _ => return,
+        };
+        if self.own_checks.tracks.get(&name).map(Option::is_some) != Some(error.is_some()) {
+            self.own_checks.tracks.insert(name, error);
+            self.is_changed = true;
+        }
     }
 
     /// The build of each member.
@@ -145,7 +196,8 @@ impl Health {
             return None;
         }
         let (failures, devices) = (self.own.latest().to_vec(), self.monitor.reports());
-        let report = NodeReport { failures, devices, build: self.build.clone() };
+        let report =
+            NodeReport { failures, devices, build: self.build.clone(), checks: self.own_checks.clone() };
         let is_news = self.sent.as_ref() != Some(&report);
         let text = is_news.then(|| serde_json::to_vec(&report).ok()).flatten()?;
         (self.sent, self.not_before_ns) = (Some(report), now_ns + PAUSE_NS);
@@ -163,10 +215,12 @@ impl Health {
         if std::mem::replace(&mut self.assigned, (view, controller.version())).0 != view {
             self.expire(|slot| !view.has(slot));
             self.sent = None;
+            self.checks.retain(|slot, _| view.has(*slot));
             self.not_before_ns = now_ns + PAUSE_NS;
         }
         self.is_changed = true;
         let Some(desired) = controller.desired() else { return Vec::new() };
+        self.own_checks.tracks.retain(|name, _| desired.tracks.iter().any(|it| it.name == *name));
         let nodes = controller.machine().member().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
         let own = controller.names().get(&controller.own()).map_or("", String::as_str);
         self.monitor.assign(desired, own, &nodes.collect::<Vec<_>>());
@@ -178,19 +232,19 @@ impl Health {
         agents.filter_map(ask).collect()
     }
 
-    /// Takes a message of the ring. If it is a health report, returns its events, each with its device.
-    pub fn hear(
-        &mut self,
-        from: u8,
-        message: &[u8],
-        controller: &Controller,
-    ) -> Option<Vec<(Event, String)>> {
-        let (text, mut events) = (health_report(message)?, Vec::new());
+    /// Takes a message of the ring. If it is a health report, returns its events.
+    pub fn hear(&mut self, from: u8, message: &[u8], controller: &Controller) -> Option<HealthEvents> {
+        let (text, mut events) = (health_report(message)?, HealthEvents::default());
         let report = (!controller.is_witness()).then(|| serde_json::from_slice::<NodeReport>(text).ok());
-        let Some(NodeReport { failures, mut devices, build }) = report.flatten() else { return Some(events) };
+        let Some(NodeReport { failures, mut devices, build, checks }) = report.flatten() else {
+            return Some(events);
+        };
         self.builds.extend(build.map(|build| (from, (controller.view(), build))));
         let (node, before) = (controller.name(from), self.devices.remove(&from).unwrap_or_default());
         self.expire(|slot| slot == from);
+        let known = self.checks.entry(from).or_default();
+        events.tracks = track_notices((from, &node), &known.tracks, &checks.tracks);
+        *known = checks;
         for failure in failures {
             self.insert(from, FailedAction { node: node.clone(), ..failure });
         }
@@ -204,7 +258,7 @@ impl Health {
                 None if had_failed => Event::FenceDeviceRecovered { tested_from },
                 _ => continue,
             };
-            events.push((event, device));
+            events.devices.push((event, device));
         }
         self.devices.insert(from, devices);
         Some(events)

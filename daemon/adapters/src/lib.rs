@@ -13,3 +13,4 @@ pub mod orders;
 pub mod outcomes;
 pub mod report;
 pub mod requests;
+pub mod scripts;

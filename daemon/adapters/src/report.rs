@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ringbeat_admin::overview::{has_pending_claim, is_idle};
+use ringbeat_admin::readiness::StandbyFacts;
 use ringbeat_control::{ActReport, ErrorReply, FailoverReport, FencingReport, code};
 use ringbeat_core::node::controller::{Controller, DeviceReport};
 use ringbeat_core::policy::desired::{Desired, Fencing};
@@ -26,6 +27,8 @@ pub struct FailoverSample {
     pub desired: Option<Arc<Desired>>,
     /// The state of nodes and resources, once all members have reported.
     pub status: Option<Status>,
+    /// What a takeover would meet.
+    pub facts: StandbyFacts,
 }
 
 /// What reports are made of.
@@ -172,6 +175,11 @@ impl Reporter<'_> {
             ..FailoverReport::default()
         };
         FailoverSample {
+            facts: StandbyFacts {
+                obstacles: self.health.obstacles(self.controller),
+                armed: self.controller.machine().member().armed_nodes().map(str::to_owned).collect(),
+                device_tests: StandbyFacts::device_tests(&report.fence_devices),
+            },
             report,
             fencing_error: self.unfenced(),
             desired: self.controller.desired().cloned(),

@@ -3,6 +3,7 @@
 //! `events.jsonl` is the newest file, `events.1.jsonl` the one before it. A crash or a full disk may leave half a line, which
 //! readers skip. The command reads the files itself, so the log can be read while the daemon is down.
 
+use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -98,6 +99,18 @@ impl LogWriter {
 /// # Errors
 /// A file cannot be read.
 pub fn read(directory: &Path) -> io::Result<Vec<EventRecord>> {
+    read_latest(directory, usize::MAX, |_| true)
+}
+
+/// The last `count` records that are wanted, oldest first.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn read_latest(
+    directory: &Path,
+    count: usize,
+    is_wanted: impl Fn(&EventRecord) -> bool,
+) -> io::Result<Vec<EventRecord>> {
     // Opened before any is read, so that a rotation during the read changes nothing.
     let mut files = Vec::new();
     for age in (0..FILES).rev() {
@@ -107,11 +120,14 @@ pub fn read(directory: &Path) -> io::Result<Vec<EventRecord>> {
             Err(error) => return Err(error),
         }
     }
-    let mut records = Vec::new();
+    let mut records = VecDeque::new();
     for line in files.into_iter().flat_map(|file| BufReader::new(file).split(b'\n')) {
-        records.extend(serde_json::from_slice::<EventRecord>(&line?).ok());
+        records.extend(serde_json::from_slice::<EventRecord>(&line?).ok().filter(&is_wanted));
+        if records.len() > count {
+            records.pop_front();
+        }
     }
-    Ok(records)
+    Ok(records.into())
 }
 
 /// Completes the log with the events that the running daemon has in memory, which a full disk may have kept out of the log.

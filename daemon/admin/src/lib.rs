@@ -16,6 +16,7 @@ pub mod inspection;
 pub mod marks;
 pub mod outlook;
 pub mod overview;
+pub mod readiness;
 pub mod redact;
 pub mod resource_index;
 pub mod settings;

@@ -50,22 +50,27 @@ fn snapshot_of(desired: &Desired, status: &Status) -> ClusterSnapshot {
         nodes: (1..).zip(NODES).map(node).collect(),
         ..QuorumReport::default()
     };
-    let (peers, links, stats, timings) = Default::default();
+    let (peers, links, stats, timings, membership, facts, mut cache) = Default::default();
     let version = Some("1.1.1".to_owned());
-    snapshot::build(SnapshotInputs {
-        time_ms: 0,
-        node: NodeSample { status: daemon, quorum, peers, links, stats, timings },
-        store: StateReport {
-            standing: "settled".to_owned(),
-            version: version.clone(),
-            ..StateReport::default()
+    snapshot::build(
+        SnapshotInputs {
+            time_ms: 0,
+            node: NodeSample { status: daemon, quorum, peers, links, stats, timings, membership },
+            store: StateReport {
+                standing: "settled".to_owned(),
+                version: version.clone(),
+                ..StateReport::default()
+            },
+            report: FailoverReport { standing: "working".to_owned(), version, ..FailoverReport::default() },
+            fencing_error: None,
+            desired: Some(desired),
+            status: Some(status.clone()),
+            events: EventCounter::default(),
+            facts,
         },
-        report: FailoverReport { standing: "working".to_owned(), version, ..FailoverReport::default() },
-        fencing_error: None,
-        desired: Some(desired),
-        status: Some(status.clone()),
-        events: EventCounter::default(),
-    })
+        &mut cache,
+    )
+    .0
 }
 
 fn codes(snapshot: &ClusterSnapshot) -> Vec<&str> {
@@ -127,7 +132,7 @@ fn series_are_unique_and_labels_hold_no_control_characters_or_parameters() {
     for status in [status, beginning(NODES)] {
         let mut snapshot = snapshot_of(&desired, &status);
         snapshot.status.cluster = "a\"b\x1b[2J\nc".to_owned();
-        let text = metrics::encode(Arc::new(snapshot));
+        let text = metrics::encode(Arc::new(snapshot), snapshot::SnapshotDetails::default());
         assert!(text.contains(r#"ringbeat_info{cluster="a\"b\\u001b[2J\\nc","#), "{text}");
         assert!(!text.contains("/bin/secret") && text.contains("resource=\"worker:5\""), "{text}");
         let mut seen = BTreeSet::new();

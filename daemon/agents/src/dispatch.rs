@@ -340,8 +340,11 @@ impl Desk {
                 action => Err((Code::Unimplemented, format!("a service does not support {}", action.name()))),
             }
         };
-        let outcome = self.finish(order, done, recalled).await;
+        let mut outcome = self.finish(order, done, recalled).await;
         if order.action == Action::Start && matches!(outcome.code, Code::TimedOut | Code::Cancelled) {
+            if let (Code::TimedOut, Some(why)) = (outcome.code, &keeper.not_ready) {
+                outcome.reason = format!("{} ({why})", outcome.reason);
+            }
             let _ = keeper.stop(service.stop_patience).await;
         }
         *lane.keeper.borrow_mut() = Some(keeper);

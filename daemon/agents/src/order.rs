@@ -312,6 +312,8 @@ pub enum Report {
         resource: String,
         /// How.
         exit: Exit,
+        /// The same in words, with the error of a failed check.
+        why: String,
         /// How long until it is started again; None: it stays down.
         again_in: Option<Duration>,
         /// When that was known.

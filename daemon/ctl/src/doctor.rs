@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use ringbeat_admin::doctor::{self, Finding, Health, NODE_CHECK_REQUEST, NodeCheck};
+use ringbeat_admin::snapshot::SnapshotDetails;
+use ringbeat_config::Config;
 use ringbeat_control::{Client, ClientError, KernelFeature};
 use ringbeat_core::policy::desired::Desired;
 
@@ -26,15 +28,13 @@ pub(crate) fn examine(config: &Path, socket: &Path) -> Vec<Finding> {
         Finding::new(check, Health::Bad, failure.message(), failure.help().unwrap_or_default())
     };
     let desired = desired(socket);
-    let mut findings = match crate::node_config::load(config) {
-        Ok(config) => {
-            [vec![Finding::good("config", "valid")], doctor::safety_findings(&config, desired.as_ref())]
-                .concat()
-        }
-        Err(error) => vec![failed("config", error)],
+    let (config, mut findings) = match crate::node_config::load(config) {
+        Ok(config) => (Some(config), vec![Finding::good("config", "valid")]),
+        Err(error) => (None, vec![failed("config", error)]),
     };
+    findings.extend(config.iter().flat_map(|config| doctor::safety_findings(config, desired.as_ref())));
     findings.extend(desired.iter().flat_map(doctor::placement_findings));
-    match ask_cluster(socket, desired.as_ref()) {
+    match ask_cluster(socket, config.as_ref(), desired.as_ref()) {
         Ok(found) => findings.extend(found),
         Err(error) => {
             findings.push(failed("daemon", error.into()));
@@ -50,7 +50,11 @@ fn desired(socket: &Path) -> Option<Desired> {
     toml::from_str(&report.value.unwrap_or_default()).ok()
 }
 
-fn ask_cluster(socket: &Path, desired: Option<&Desired>) -> Result<Vec<Finding>, ClientError> {
+fn ask_cluster(
+    socket: &Path,
+    config: Option<&Config>,
+    desired: Option<&Desired>,
+) -> Result<Vec<Finding>, ClientError> {
     let mut client = Client::connect(socket)?;
     // Every node watches its links for a moment, so all do that at once.
     let (own, others) = std::thread::scope(|scope| {
@@ -61,9 +65,13 @@ fn ask_cluster(socket: &Path, desired: Option<&Desired>) -> Result<Vec<Finding>,
     let status = &own.status;
     let mut findings = vec![Finding::good("daemon", format!("{}, version {}", status.state, status.version))];
     findings.extend(doctor::kernel_findings(&status.kernel));
+    let mut readiness = Vec::new();
     match client.snapshot() {
         Ok(snapshot) => {
-            findings.extend(doctor::cluster_findings(&snapshot));
+            findings.extend(doctor::cluster_findings(&snapshot, config));
+            findings.extend(desired.and_then(|desired| doctor::client_network_finding(&snapshot, desired)));
+            readiness =
+                doctor::readiness_findings(&snapshot, &SnapshotDetails::fetch(&mut client)?.readiness);
             if let Some(desired) = desired.filter(|it| it.cluster.stonith_enabled && snapshot.failover.known)
             {
                 findings.extend(doctor::device_findings(desired, &snapshot.failover.fence_devices));
@@ -73,6 +81,7 @@ fn ask_cluster(socket: &Path, desired: Option<&Desired>) -> Result<Vec<Finding>,
         Err(error) => return Err(error),
     }
     findings.extend(doctor::node_findings(&own, others));
+    findings.extend(readiness);
     Ok(findings)
 }
 

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use clap::{Arg, Args, Command, CommandFactory};
-use ringbeat_control::{Event, Severity};
+use ringbeat_control::{EventKind, Severity};
 
 use crate::arguments::Arguments;
 use crate::desired::change::Manner;
@@ -98,7 +98,7 @@ fn the_command_reference_is_current() {
 #[test]
 fn the_event_reference_is_current() {
     let mut page = "\n| Kind | Meaning | What to do | Fields of `details` |\n|---|---|---|---|\n".to_owned();
-    for kind in Event::KINDS {
+    for kind in EventKind::all() {
         let level = if kind.severity == Severity::Warning { " (WARN)" } else { "" };
         let fields: Vec<String> = kind.fields.iter().map(|field| format!("`{field}`")).collect();
         let _ = writeln!(

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::CommandFactory;
 use clap_complete::Shell;
 use ringbeat_admin::edits::properties::Section;
-use ringbeat_admin::snapshot::metrics;
+use ringbeat_admin::snapshot::{SnapshotDetails, metrics};
 use ringbeat_config::{AuthKey, CONFIG_BYTES_MAX, Config, KEY_BYTES_MADE};
 use ringbeat_control::DiscoveryStep;
 use ringbeat_control::{Client, SOCKET_PATH};
@@ -114,7 +114,12 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Cluster { .. } | Verb::Mon(_) | Verb::Top | Verb::Bench(_) | Verb::Tune(_) => Ok(()),
         Verb::Property { .. } | Verb::Stonith { .. } | Verb::Agent { .. } => Ok(()),
         Verb::Import(_) | Verb::Reload { .. } => Ok(()),
-        Verb::Metrics => output.raw(metrics::encode(cluster.client()?.snapshot()?.into()).as_bytes()),
+        Verb::Metrics => {
+            let mut client = cluster.client()?;
+            output.raw(
+                metrics::encode(client.snapshot()?.into(), SnapshotDetails::fetch(&mut client)?).as_bytes(),
+            )
+        }
         Verb::Link { id } => links(arguments, output, *id),
         Verb::Peers => output.value(connect(arguments)?.peers()?.as_slice(), render::peers),
         Verb::Events(options) => crate::history::events::run(cluster, options),

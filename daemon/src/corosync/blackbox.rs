@@ -55,8 +55,7 @@ fn record(event: &EventRecord) -> Vec<u8> {
     let sized = |text: String| (text.len() as u32).to_ne_bytes().into_iter().chain(text.into_bytes());
     let time: jiff::Timestamp = event.wall.parse().unwrap_or_default();
     let text = printable(&event.message().to_string()).into_owned();
-    let priority =
-        if event.details.severity() == Severity::Warning { libc::LOG_WARNING } else { libc::LOG_INFO };
+    let priority = if event.severity() == Severity::Warning { libc::LOG_WARNING } else { libc::LOG_INFO };
     let mut bytes: Vec<u8> = [event.seq as u32, 0].into_iter().flat_map(u32::to_ne_bytes).collect();
     bytes.push(priority as u8);
     bytes.extend(sized(format!("{}\0", event.kind)));

@@ -5,15 +5,20 @@
 
 mod conflicts;
 mod files;
+mod history;
 mod node_check;
+mod obstacles;
+mod state_disk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringbeat_adapters::descriptions::Descriptions;
 use ringbeat_adapters::looks::Looks;
 use ringbeat_admin::doctor::NODE_CHECK_REQUEST;
+use ringbeat_admin::why::HISTORY_REQUEST;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
 use ringbeat_core::failover::inspection::{self, Finding, Inspection};
 use ringbeat_core::policy::desired::Desired;
@@ -34,6 +39,7 @@ pub(super) struct Inspector {
     pub(super) host: Host,
     /// For threads that look at files.
     door: FailoverDoor,
+    obstacles: obstacles::ObstacleWatch,
 }
 
 impl Inspector {
@@ -44,7 +50,13 @@ impl Inspector {
             inspecting: BTreeMap::new(),
             host,
             door,
+            obstacles: obstacles::ObstacleWatch::default(),
         }
+    }
+
+    /// From now on, checks whether the resources of this configuration could start here.
+    pub(super) fn watch(&mut self, desired: &Arc<Desired>) {
+        self.obstacles.configure(desired, &self.host, &self.door);
     }
 
     /// Asks all members what only they can know of a state.
@@ -105,11 +117,14 @@ impl Inspector {
                     self.answer_inspection(number, findings, controller)
                 }
                 inspection::Output::Look { question, subject } if subject == NODE_CHECK_REQUEST => {
-                    node_check::start(self.host.control.clone(), self.door.clone(), question);
+                    node_check::start(self.host.clone(), self.door.clone(), question);
                 }
                 // A witness carries out nothing.
                 inspection::Output::Look { question, .. } if controller.is_witness() => {
                     self.inspect(inspection::Input::Looked { question, findings: Vec::new() });
+                }
+                inspection::Output::Look { question, subject } if subject.starts_with(HISTORY_REQUEST) => {
+                    history::start(self.host.clone(), self.door.clone(), question, subject);
                 }
                 inspection::Output::Look { question, subject } => {
                     let wanted = match read(&subject) {

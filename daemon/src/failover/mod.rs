@@ -56,6 +56,8 @@ pub struct Host {
     pub support: KernelSupport,
     /// Its daemon's control socket.
     pub control: PathBuf,
+    /// Its state directory.
+    pub state: PathBuf,
 }
 
 /// All that the thread needs.

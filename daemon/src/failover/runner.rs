@@ -21,7 +21,7 @@ use super::starts::Starts;
 use crate::sys::clock::boot_ns;
 
 /// Where the agents of Debian's packages are.
-const OCF_ROOT: &str = "/usr/lib/ocf";
+pub(super) const OCF_ROOT: &str = "/usr/lib/ocf";
 /// The status that agents can query is at most this old, in ns, and never older than an action other than a probe.
 const STATUS_AGE_NS: u64 = 100_000_000;
 /// Orders for what the previous daemon left have ids from here on, between those of resources and of fence devices.

@@ -26,6 +26,8 @@ enum Job {
     Claim(ClaimRun, watch::Receiver<()>),
     Notify {
         resource: String,
+        /// The path and the state, for the event.
+        name: String,
         script: Script,
     },
 }
@@ -73,12 +75,15 @@ impl Scripts {
         let NotifyScript { resource, command, user, group, timeout_ms, .. } = script;
         let words: Vec<String> =
             command.iter().map(|word| word.replace(STATE_PLACEHOLDER, state.word())).collect();
+        let name = format!("{} ({})", command.first().map_or("", String::as_str), state.word());
         self.send(Job::Notify {
+            name: name.clone(),
             resource: resource.clone(),
             script: script_of(&words, user, group, timeout_ms),
         });
         if self.thread.is_none() {
-            self.door.tell(FailoverMessage::ScriptEnded { resource });
+            let result = Err("cannot start a thread".to_owned());
+            self.door.tell(FailoverMessage::ScriptEnded { resource, script: name, result });
         }
     }
 
@@ -106,7 +111,9 @@ fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
                     spawn_local(repeat(id, track, cancelled, door.clone()))
                 }
                 Job::Claim(run, cancelled) => spawn_local(claim(run, cancelled, door.clone())),
-                Job::Notify { resource, script } => spawn_local(notify(resource, script, door.clone())),
+                Job::Notify { resource, name, script } => {
+                    spawn_local(notify(resource, name, script, door.clone()))
+                }
             };
         }
     };
@@ -115,12 +122,8 @@ fn start(door: FailoverDoor) -> io::Result<Sender<Job>> {
     Ok(sender)
 }
 
-async fn notify(resource: String, script: Script, door: FailoverDoor) {
-    let path = script.path.clone();
-    if let Err(error) = script.run().await {
-        tracing::warn!(resource, path, "the notify script failed: {error}");
-    }
-    door.tell(FailoverMessage::ScriptEnded { resource });
+async fn notify(resource: String, name: String, script: Script, door: FailoverDoor) {
+    door.tell(FailoverMessage::ScriptEnded { resource, script: name, result: script.run().await });
 }
 
 async fn claim(run: ClaimRun, mut cancelled: watch::Receiver<()>, door: FailoverDoor) {
@@ -146,7 +149,7 @@ async fn repeat(id: u64, track: Track, mut cancelled: watch::Receiver<()>, door:
         let next = Instant::now() + Duration::from_millis(track.interval_ms());
         // A running script is not interrupted, so that its timeout ends it and it is reaped.
         let result = check(&track).await.map_or_else(CheckResult::Failed, |()| CheckResult::Passed);
-        door.tell(FailoverMessage::Tracked { id, result });
+        door.tell(FailoverMessage::Tracked { id, name: track.name.clone(), result });
         tokio::select! {
             biased;
             _ = cancelled.changed() => return,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ringbeat_adapters::health::Health;
 use ringbeat_adapters::report::Reporter;
+use ringbeat_adapters::scripts::notify_notice;
 use ringbeat_adapters::{orders, outcomes, requests};
 use ringbeat_agents::{Outcome, Report};
 use ringbeat_control::{Event, FailoverReport, NodeBuild};
@@ -221,14 +222,25 @@ impl Worker {
         }
         match message {
             FailoverMessage::Node(message) => self.receive(message),
-            FailoverMessage::Tracked { id, result } => {
-                self.controller.check_ended(id, result, boot_ns());
+            FailoverMessage::Obstacles(obstacles) => self.health.set_obstacles(obstacles),
+            FailoverMessage::Tracked { id, name, result } => {
+                if self.controller.check_ended(id, result.clone(), boot_ns()) {
+                    self.health.note_track(name, &result, &self.controller);
+                }
             }
             FailoverMessage::Claimed { id, result } => {
                 self.scripts.stop(id);
                 self.controller.claim_ended(id, result, boot_ns());
             }
-            FailoverMessage::ScriptEnded { resource } => self.controller.script_ended(&resource),
+            FailoverMessage::ScriptEnded { resource, script, result } => {
+                self.controller.script_ended(&resource);
+                self.main.send(MainMessage::Script(notify_notice(
+                    resource,
+                    &script,
+                    result,
+                    &self.controller,
+                )));
+            }
             // Whoever has made the change waits for the disks anyway, and not for this after them.
             FailoverMessage::Pending(entry) => self.reader.begin(entry),
             FailoverMessage::Committed(entry) => {
@@ -273,7 +285,8 @@ impl Worker {
             && let Some(events) = self.health.hear(*from, bytes, &self.controller)
         {
             let noted = |(event, resource)| MainMessage::Noted { event, resource, stamp_ns: boot_ns() };
-            return events.into_iter().map(noted).for_each(|it| self.main.send(it));
+            let tracks = events.tracks.into_iter().map(MainMessage::Script);
+            return events.devices.into_iter().map(noted).chain(tracks).for_each(|it| self.main.send(it));
         }
         match &message {
             ToController::Deliver { from, bytes } if is_of_inspection(bytes) => {
@@ -367,6 +380,9 @@ impl Worker {
             config_events(self.controller.desired().map(Arc::as_ref), &desired, entry)
                 .for_each(|it| self.main.send(it));
             self.trouble = None;
+            if !self.controller.is_witness() {
+                self.inspector.watch(&desired);
+            }
             self.controller.configure(version_of(entry), &desired, boot_ns());
             self.runner.share_metadata(&mut self.controller);
         }
@@ -408,9 +424,9 @@ impl Worker {
                     .into_iter()
                     .for_each(|it| outcomes::set_attribute(it, &mut self.controller, boot_ns()));
             }
-            Report::Died { resource, exit, again_in, at_ns } => {
+            Report::Died { resource, why, again_in, at_ns, .. } => {
                 let restart_in_ms = again_in.map(|pause| pause.as_millis() as u64);
-                let event = Event::ServiceDied { exit: exit.to_string(), restart_in_ms };
+                let event = Event::ServiceDied { exit: why, restart_in_ms };
                 self.main.send(MainMessage::Noted { event, resource, stamp_ns: at_ns });
             }
             Report::Changed { resource, code, reason } => {

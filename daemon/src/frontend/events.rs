@@ -29,7 +29,7 @@ const BATCH: usize = 64;
 
 /// What the main loop sends.
 pub(crate) enum Entry {
-    /// An event whose `kind`, `text` and `wall` are still empty.
+    /// An event whose `wall` is still empty, as are `kind` and `text` if they follow from its details.
     Event { record: Box<EventRecord>, wall_ns: u64 },
     /// The alerts for the events that follow.
     Alerts(Vec<Alert>),
@@ -121,8 +121,10 @@ impl Publisher {
         };
         let time = Timestamp::from_nanosecond(wall_ns.into()).unwrap_or_default();
         record.wall = format!("{time:.3}");
-        record.kind = record.details.kind().to_owned();
-        record.text = record.details.text(record.node.as_deref().unwrap_or_default());
+        if record.kind.is_empty() {
+            record.kind = record.details.kind().to_owned();
+            record.text = record.details.text(record.node.as_deref().unwrap_or_default());
+        }
         let record = Arc::new(record);
         if self.kept.len() == self.kept_max {
             self.kept.pop_front();

@@ -43,10 +43,11 @@ impl Journal {
     }
 
     fn log(&self, record: EventRecord, wall_ns: u64) {
-        let (kind, message) = (record.details.kind(), record.message());
+        let kind = if record.kind.is_empty() { record.details.kind() } else { &record.kind };
+        let message = record.message();
         let (node, link, view) = (record.node.as_deref(), record.link, record.view.as_deref());
         let (resource, address) = (record.resource.as_deref(), record.address.as_deref());
-        match record.details.severity() {
+        match record.severity() {
             Severity::Info => tracing::info!(node, link, view, resource, address, "{kind}: {message}"),
             Severity::Warning => tracing::warn!(node, link, view, resource, address, "{kind}: {message}"),
         }

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringbeat_adapters::report::FailoverSample;
-use ringbeat_admin::snapshot::{self, EventCounter, NodeSample, SnapshotInputs};
+use ringbeat_admin::readiness::ReadinessCache;
+use ringbeat_admin::snapshot::{
+    self, EventCounter, FullSnapshot, NodeSample, SnapshotDetails, SnapshotInputs,
+};
 use ringbeat_control::{
     ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
 };
@@ -41,6 +44,7 @@ const QUEUE_MAX: usize = 128;
 pub struct PublishedSnapshot {
     /// The snapshot.
     pub snapshot: Arc<ClusterSnapshot>,
+    details: SnapshotDetails,
     /// Rises when the cluster's state changes, and not for counters.
     pub revision: u64,
     /// Counts all snapshots.
@@ -52,14 +56,20 @@ pub struct PublishedSnapshot {
 impl PublishedSnapshot {
     /// The body of `/metrics`, encoded on first use.
     pub fn metrics(&self) -> Bytes {
-        self.metrics.get_or_init(|| snapshot::metrics::encode(Arc::clone(&self.snapshot)).into()).clone()
+        self.metrics
+            .get_or_init(|| {
+                snapshot::metrics::encode(Arc::clone(&self.snapshot), self.details.clone()).into()
+            })
+            .clone()
     }
 
     /// The answer line for the control socket, encoded on first use.
     pub fn line(&self) -> &[u8] {
         self.line.get_or_init(|| {
-            let fitting = |snapshot: &ClusterSnapshot| {
-                let mut line = serde_json::to_vec(&Response::Ok(snapshot)).ok()?;
+            let fitting = |cluster: &ClusterSnapshot| {
+                let mut line =
+                    serde_json::to_vec(&Response::Ok(FullSnapshot { cluster, details: &self.details }))
+                        .ok()?;
                 line.push(b'\n');
                 (line.len() <= RESPONSE_BYTES_MAX).then_some(line)
             };
@@ -136,6 +146,7 @@ pub struct SnapshotPublisher {
     /// No snapshot is taken before this.
     not_before: Instant,
     unconfirmed: Option<(Place, Option<Arc<Desired>>)>,
+    readiness: ReadinessCache,
 }
 
 impl SnapshotPublisher {
@@ -156,6 +167,7 @@ impl SnapshotPublisher {
             expires: now,
             not_before: now,
             unconfirmed: None,
+            readiness: ReadinessCache::default(),
         }
     }
 
@@ -235,13 +247,14 @@ impl SnapshotPublisher {
             |thread| ErrorReply::new(code::INTERNAL, format!("the daemon's {thread} does not answer"));
         let node = timeout(SAMPLE_TIMEOUT, sample).await.map_err(|_| silent("main loop"))??;
         let failover = tokio::time::timeout_at(deadline, self.failover.sample()).await;
-        let FailoverSample { report, fencing_error, desired, status } =
+        let FailoverSample { report, fencing_error, desired, status, facts } =
             failover.ok().flatten().ok_or_else(|| silent("failover thread"))?;
         let state = self.state.now();
         self.version = state.committed.as_ref().map(|entry| entry.version);
         let is_witness = node.quorum.nodes.iter().any(|it| it.id == node.status.node_id && it.witness);
         let (counter, last, mut unconfirmed) =
             (self.counter.clone(), self.last.clone(), self.unconfirmed.take());
+        let mut readiness = std::mem::take(&mut self.readiness);
         let built = tokio::task::spawn_blocking(move || {
             let desired = match desired {
                 _ if is_witness => None,
@@ -251,7 +264,7 @@ impl SnapshotPublisher {
                     Some(desired)
                 }
             };
-            let snapshot = snapshot::build(SnapshotInputs {
+            let inputs = SnapshotInputs {
                 time_ms: wall_ns() / 1_000_000,
                 node,
                 store: state::summary(&state),
@@ -260,16 +273,18 @@ impl SnapshotPublisher {
                 desired: desired.as_deref(),
                 status,
                 events: counter,
-            });
+                facts,
+            };
+            let (snapshot, details) = snapshot::build(inputs, &mut readiness);
             let (revision, serial) = last.map_or((0, 0), |last| {
                 (last.revision + u64::from(snapshot::has_changed(&last.snapshot, &snapshot)), last.serial + 1)
             });
             let (snapshot, line, metrics) = (Arc::new(snapshot), OnceLock::new(), OnceLock::new());
-            (PublishedSnapshot { snapshot, revision, serial, line, metrics }, unconfirmed)
+            (PublishedSnapshot { snapshot, details, revision, serial, line, metrics }, unconfirmed, readiness)
         });
-        let (published, unconfirmed) =
+        let (published, unconfirmed, readiness) =
             built.await.map_err(|error| ErrorReply::new(code::INTERNAL, error.to_string()))?;
-        self.unconfirmed = unconfirmed;
+        (self.unconfirmed, self.readiness) = (unconfirmed, readiness);
         Ok(Arc::new(published))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_control::{Event, EventRecord, Evidence, LinkUpCause, ViewReport, incarnation_text};
@@ -97,6 +98,17 @@ impl EventWriter {
             ViewEvent::RingFormed => Event::RingFormed,
             ViewEvent::RingLost => Event::RingLost,
         }
+    }
+
+    pub(super) fn tell_script(&mut self, ScriptNotice { event, slot, resource, text }: ScriptNotice) {
+        self.journal.tell(EventRecord {
+            kind: event.kind().name.to_owned(),
+            node: Some(self.name_of(slot)),
+            node_id: Some(slot + 1),
+            resource,
+            text: Some(text),
+            ..record(Event::Unknown, boot_ns())
+        });
     }
 
     pub(super) fn tell_failover(&mut self, told: failover::Told, exit_code: Option<i32>) {

@@ -407,6 +407,7 @@ impl Runtime {
                     EventRecord { resource: Some(resource), ..self.events.own_record(event, stamp_ns) };
                 self.events.journal.tell(event);
             }
+            MainMessage::Script(notice) => self.events.tell_script(notice),
             MainMessage::ConfigChanged(event) => self.events.journal.tell(record(event, boot_ns())),
             MainMessage::Reloaded(event) => self.events.tell_reload(event),
             MainMessage::Alerts(alerts) => self.events.journal.set_alerts(alerts),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_admin::readiness::MembershipFacts;
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_common::drops::Drop;
 use ringbeat_common::limits::STALL_TOLD_US;
@@ -100,11 +101,17 @@ fn sample(runtime: &Runtime) -> NodeSample {
             });
         }
     }
+    let (status, links) = (status(runtime), links(runtime));
+    let timeout_us = links.iter().map(|link| link.deadline_us).max().unwrap_or_default();
+    let addresses = status.addresses.iter().map(|it| it.address.clone());
     NodeSample {
-        status: status(runtime),
+        membership: MembershipFacts::new(runtime.supervisor.membership(), addresses, timeout_us, |slot| {
+            name(runtime, slot)
+        }),
+        status,
         quorum: runtime.quorum_report(),
         peers: peers(runtime),
-        links: links(runtime),
+        links,
         stats: stats(runtime),
         timings,
     }

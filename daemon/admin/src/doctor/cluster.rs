@@ -1,21 +1,23 @@
 //! The checks of a snapshot: quorum, nodes, resources and fencing.
 
+use ringbeat_config::Config;
 use ringbeat_control::{
     ClusterSnapshot, ErrorReply, HealthLevel, MemberState, NodeSnapshot, Problem, Status,
 };
 
-use super::reachability::{isolation, ports, slow_link};
+use super::reachability::{isolation, ports, ring_ports, slow_link};
 use super::{Finding, Health};
 
 /// Resources that get a finding of their own. The snapshot's problems count the rest.
 const RESOURCES_MAX: usize = 20;
 
-/// Checks the cluster as one node sees it.
-pub fn cluster_findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+/// Checks the cluster as one node sees it. Only the node configuration has the ring's ports.
+pub fn cluster_findings(snapshot: &ClusterSnapshot, config: Option<&Config>) -> Vec<Finding> {
+    let ring = config.map_or_else(String::new, |config| format!(" ({})", ring_ports(config)));
     let absent = snapshot.nodes.iter().filter(|node| !node.state.is_member());
     let mut findings = Vec::from_iter(isolation(snapshot));
-    findings.extend(absent.map(|node| absent_node(snapshot, node)));
-    findings.extend(snapshot.problems.iter().filter_map(|problem| of_problem(snapshot, problem)));
+    findings.extend(absent.map(|node| absent_node(snapshot, node, &ring)));
+    findings.extend(snapshot.problems.iter().filter_map(|problem| of_problem(snapshot, problem, &ring)));
     findings.extend(resource_details(snapshot).take(RESOURCES_MAX));
     let resources = snapshot.failover.resources.len() + snapshot.failover.resources_omitted as usize;
     for (check, found) in [
@@ -56,7 +58,7 @@ pub fn quorum_only(status: &Status, refusal: &ErrorReply) -> [Finding; 2] {
     ]
 }
 
-fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> Finding {
+fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> Finding {
     let name = &node.name;
     let peer = snapshot.peers.iter().find(|peer| peer.id == node.id);
     if let Some(finding) = peer.and_then(|peer| slow_link(&snapshot.links, peer)) {
@@ -89,7 +91,7 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> Finding {
                 "answers heartbeats, but is not a member".to_owned(),
                 format!(
                     "compare ringbeat.toml on both nodes (nodes, votes, lease and addresses must be equal), and open UDP port {} and \
-                     the ring's port in both firewalls: XDP answers heartbeats even if they are closed",
+                     the ring's port{ring} in both firewalls: XDP answers heartbeats even if they are closed",
                     ports(&snapshot.links)
                 ),
             ),
@@ -116,7 +118,9 @@ fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> Finding {
 }
 
 /// None for the problems that other checks report in more detail.
-fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem) -> Option<Finding> {
+fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Option<Finding> {
+    let open_ring =
+        format!("open the ring's UDP port{ring} on all nodes, and check that `cipher` is the same on all");
     let (check, advice) = match problem.code.as_str() {
         "node_lost"
         | "node_fenced"
@@ -124,6 +128,7 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem) -> Option<Finding> 
         | "fence_device_failed"
         | "link_down"
         | "link_degraded"
+        | "failover_not_ready"
         | "daemon_warning" => return None,
         "no_quorum" if isolation(snapshot).is_some() => (
             "quorum",
@@ -133,9 +138,7 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem) -> Option<Finding> 
             "quorum",
             "bring the absent nodes back; `ringbeat cluster recover --help` covers nodes that are gone for good",
         ),
-        "ring_not_operational" => {
-            ("ring", "open the ring's UDP port on all nodes, and check that `cipher` is the same on all")
-        }
+        "ring_not_operational" => ("ring", open_ring.as_str()),
         "store_unavailable" => (
             "store",
             snapshot.configuration.store_hint.as_deref().unwrap_or("run doctor again in a few seconds"),

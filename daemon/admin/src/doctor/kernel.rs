@@ -12,7 +12,11 @@ pub fn kernel_findings(features: &[KernelFeature]) -> Vec<Finding> {
     let finding = |KernelFeature { name, available, detail, without }: &KernelFeature| {
         let (health, found, advice) = match (available, name.as_str()) {
             (true, _) => (Health::Good, format!("{name}: available"), String::new()),
-            (false, TCX) => (Health::Good, format!("{name}: missing; {without}"), String::new()),
+            (false, TCX) => (
+                Health::Good,
+                format!("{name}: missing, so tc filters are used"),
+                "do not delete the clsact qdisc of an interface".to_owned(),
+            ),
             (false, _) => {
                 (Health::Warning, format!("{name}: missing, so {without}"), format!("the cause: {detail}"))
             }

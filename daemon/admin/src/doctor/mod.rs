@@ -7,6 +7,7 @@ mod node;
 mod nodes;
 mod placement;
 mod reachability;
+mod readiness;
 mod safety;
 
 use serde::Serialize;
@@ -15,8 +16,9 @@ pub use self::cluster::{cluster_findings, quorum_only};
 pub use self::devices::device_findings;
 pub use self::kernel::kernel_findings;
 pub use self::node::NodeCheck;
-pub use self::nodes::{NODE_CHECK_REQUEST, node_findings};
+pub use self::nodes::{NODE_CHECK_REQUEST, STATE_DISK, node_findings};
 pub use self::placement::placement_findings;
+pub use self::readiness::{client_network_finding, readiness_findings};
 pub use self::safety::safety_findings;
 
 /// The result of a check.
@@ -40,7 +42,7 @@ pub struct Finding {
     pub health: Health,
     /// What was found.
     pub found: String,
-    /// How to fix it; empty if it is good.
+    /// How to fix it; a good finding with advice is a note.
     pub advice: String,
 }
 

@@ -160,7 +160,7 @@ impl NodeCheck {
             } else if missed > 2 {
                 warn(
                     "links",
-                    format!("{name} to {} missed its deadline {missed} times in the last hour", peer.name),
+                    format!("{name} to {} missed its timeout {missed} times in the last hour", peer.name),
                     lossy,
                 );
             }
@@ -176,7 +176,7 @@ impl NodeCheck {
             .fold(self.stats.tick_late_max_us, f64::max);
         (longest_us > deadline_us / 2.0).then(|| {
             let found = format!(
-                "the machine has stalled for up to {:.1} ms since the daemon started; the heartbeat deadline is {:.1} ms",
+                "the machine has stalled for up to {:.1} ms since the daemon started; the heartbeat timeout is {:.1} ms",
                 longest_us / 1000.0,
                 deadline_us / 1000.0
             );

@@ -9,6 +9,9 @@ use super::{Finding, Health};
 /// with an error that has no subject.
 pub const NODE_CHECK_REQUEST: &str = "doctor = true\n";
 
+/// The check that only a daemon makes, because a hung disk would hang the command.
+pub const STATE_DISK: &str = "state disk";
+
 /// The findings of all nodes. One that several nodes have is listed once. `others` is none if they could not be asked.
 pub fn node_findings(own: &NodeCheck, others: Option<InspectionReport>) -> Vec<Finding> {
     let name = &own.status.node_name;
@@ -24,7 +27,7 @@ pub fn node_findings(own: &NodeCheck, others: Option<InspectionReport>) -> Vec<F
 fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) -> Vec<Finding> {
     let unchecked =
         |found: &str| Finding::new("nodes", Health::Warning, found, "run `ringbeat doctor` on that node");
-    for report in others.findings.into_iter().filter(|report| report.node != own) {
+    for report in others.findings.into_iter().filter(|report| report.node != own || report.of == STATE_DISK) {
         let health = if report.is_error { Health::Bad } else { Health::Warning };
         let finding = match report.of.as_str() {
             "" => unchecked("the daemon is too old to be checked from here"),
@@ -64,7 +67,7 @@ fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) ->
     for (check, found) in [
         ("links", "redundant and without loss"),
         ("datapath", "as configured"),
-        ("stalls", "none longer than half a heartbeat deadline"),
+        ("stalls", "none longer than half a heartbeat timeout"),
         (SETTINGS, "equal"),
     ] {
         if findings.iter().all(|finding| finding.check != check) {

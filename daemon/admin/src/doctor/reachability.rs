@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_config::Config;
 use ringbeat_control::{ClusterSnapshot, LinkReport, PeerReport};
 
 use super::{Finding, Health};
@@ -13,6 +14,12 @@ fn is_silent(peer: &PeerReport) -> bool {
 /// The heartbeat ports, each once.
 pub(super) fn ports(links: &[LinkReport]) -> String {
     let ports: BTreeSet<u16> = links.iter().map(|link| link.port).collect();
+    ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// The ring's ports, each once.
+pub(super) fn ring_ports(config: &Config) -> String {
+    let ports: BTreeSet<u16> = config.links().iter().map(|link| config.ring().port_on(link.id())).collect();
     ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ")
 }
 

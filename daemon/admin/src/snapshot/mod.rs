@@ -1,5 +1,6 @@
 //! Builds a [`ClusterSnapshot`] from the values that the daemon's threads hand out.
 
+mod details;
 mod event_counter;
 pub mod metrics;
 mod problems;
@@ -15,8 +16,10 @@ use ringbeat_core::policy::desired::{Desired, Kind, Location};
 use ringbeat_core::policy::plan;
 use ringbeat_core::policy::status::{NodeState, Status};
 
+pub use self::details::{FullSnapshot, SnapshotDetails};
 pub use self::event_counter::EventCounter;
 use crate::overview::{self, Overview, Row, Stale};
+use crate::readiness::{MembershipFacts, ReadinessCache, StandbyFacts};
 use crate::resource_index::ResourceIndex;
 
 /// The main loop's values, all from one iteration.
@@ -34,6 +37,8 @@ pub struct NodeSample {
     pub stats: Stats,
     /// The heartbeat histograms.
     pub timings: Vec<PeerTimings>,
+    /// What the loss of each member would do to quorum.
+    pub membership: MembershipFacts,
 }
 
 /// Everything that a snapshot is built from.
@@ -55,12 +60,15 @@ pub struct SnapshotInputs<'a> {
     pub status: Option<Status>,
     /// What this daemon's events add up to.
     pub events: EventCounter,
+    /// What a takeover would meet.
+    pub facts: StandbyFacts,
 }
 
-/// Builds the snapshot. This runs the planner once, so keep it off the real-time threads.
-pub fn build(inputs: SnapshotInputs<'_>) -> ClusterSnapshot {
-    let SnapshotInputs { time_ms, node, store, mut report, fencing_error, desired, status, events } = inputs;
-    let NodeSample { status: daemon, quorum, peers, links, stats, timings } = node;
+/// Builds the snapshot. This runs the planner, so keep it off the real-time threads.
+pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (ClusterSnapshot, SnapshotDetails) {
+    let SnapshotInputs { time_ms, node, store, mut report, fencing_error, desired, status, events, facts } =
+        inputs;
+    let NodeSample { status: daemon, quorum, peers, links, stats, timings, membership } = node;
     let stale = Stale::of(quorum.quorate, &store);
     let configuration = configuration(store, desired);
     let empty = Desired::default();
@@ -96,6 +104,13 @@ pub fn build(inputs: SnapshotInputs<'_>) -> ClusterSnapshot {
     if quorum.quorate {
         failover.resources.iter_mut().for_each(forget_recovered);
     }
+    let details = if failover.known && quorum.quorate {
+        let blank = Status::default();
+        let status = status.as_ref().unwrap_or(&blank);
+        SnapshotDetails::new(desired, status, cache.update(desired, status, &facts, &membership))
+    } else {
+        SnapshotDetails::default()
+    };
     let nodes = quorum.nodes.iter().map(|node| {
         let peer = peers.iter().find(|peer| peer.id == node.id).map_or("", |peer| &peer.state);
         let mut node = member(node, peer, desired, status.as_ref());
@@ -125,9 +140,9 @@ pub fn build(inputs: SnapshotInputs<'_>) -> ClusterSnapshot {
         timings,
         events: events.totals.clone(),
     };
-    snapshot.problems = problems::find(&snapshot);
+    snapshot.problems = problems::find(&snapshot, &details.readiness);
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);
-    snapshot
+    (snapshot, details)
 }
 
 /// Whether two snapshots differ in more than times, measurements and counters.

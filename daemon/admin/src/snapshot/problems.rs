@@ -6,6 +6,8 @@ use ringbeat_control::{
     NodeSnapshot, Problem, ResourceSnapshot,
 };
 
+use crate::readiness::LossForecast;
+
 /// A problem lists at most this many names, so that it stays one line.
 const NAMES_MAX: usize = 5;
 
@@ -37,7 +39,7 @@ impl ProblemList {
 }
 
 /// All problems, critical ones first.
-pub(super) fn find(snapshot: &ClusterSnapshot) -> Vec<Problem> {
+pub(super) fn find(snapshot: &ClusterSnapshot, forecasts: &[LossForecast]) -> Vec<Problem> {
     let mut list = ProblemList::default();
     cluster(snapshot, &mut list);
     nodes(snapshot, &mut list);
@@ -45,6 +47,9 @@ pub(super) fn find(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     fencing(snapshot, &mut list);
     links(snapshot, &mut list);
     snapshot.status.warnings.iter().for_each(|warning| list.add(Warning, "daemon_warning", warning));
+    if snapshot.configuration.maintenance_mode != Some(true) {
+        readiness(forecasts, &mut list);
+    }
     list.0.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     list.0
 }
@@ -138,6 +143,18 @@ fn fencing(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
     list.add_all(Warning, "fencing_pending", "fencing pending", pending.map(|it| &it.node));
     let failing = failover.fence_devices.iter().filter(|test| test.error.is_some());
     list.add_all(Warning, "fence_device_failed", "fence device fails its test", failing.map(|it| &it.device));
+}
+
+/// One problem, with the first outage as its example. `doctor` lists all.
+fn readiness(forecasts: &[LossForecast], list: &mut ProblemList) {
+    let mut outages = forecasts
+        .iter()
+        .flat_map(|it| it.effects.iter().map(move |effect| (&it.node, effect)))
+        .filter(|(_, it)| it.is_outage());
+    if let Some((node, effect)) = outages.next() {
+        let more = outages.next().map_or("", |_| " (`ringbeat doctor` lists more)");
+        list.add(Warning, "failover_not_ready", format!("if {node} fails, {effect}{more}"));
+    }
 }
 
 fn links(snapshot: &ClusterSnapshot, list: &mut ProblemList) {

@@ -1,15 +1,17 @@
 //! `ringbeat why`: the changes of a resource or a node, each as a timeline from the evidence to the action.
 //!
-//! Everything is derived from one node's events, so the answer is what that node saw, by its own clock.
+//! Each timeline is derived from one node's events, by its own clock. `members` joins the timelines of all nodes.
 
+mod members;
 mod node;
 mod resource;
 #[cfg(test)]
 mod tests;
 
 use ringbeat_control::{Event, EventRecord};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+pub use self::members::{HISTORY_REQUEST, HistoryQuery, NodeHistory, join};
 pub use self::node::node_changes;
 pub use self::resource::resource_changes;
 use crate::event_log::time_of;
@@ -17,11 +19,18 @@ use crate::event_log::time_of;
 /// Evidence older than this, in ms, is not what caused a change of membership.
 const EVIDENCE_AGE_MAX_MS: f64 = 30_000.0;
 
+/// The cause of a change whose beginning a node has not seen.
+const NO_CAUSE: &str = "no cause was recorded";
+
 /// One change, with its cause.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
     /// When it began, in RFC 3339.
     pub time: String,
+    /// When its last step was recorded.
+    pub ended: String,
+    /// The node that recorded it.
+    pub seen_from: String,
     /// The outcome.
     pub summary: String,
     /// What set it off.
@@ -31,7 +40,7 @@ pub struct Change {
 }
 
 /// One line of a timeline.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
     /// Since the first step.
     pub offset_ms: f64,
@@ -65,7 +74,8 @@ impl Change {
         }
         // The kernel stamps some events before the daemon records others.
         timeline.sort_by(|one, other| one.offset_ms.total_cmp(&other.offset_ms));
-        Self { time: first.wall.clone(), summary, cause, timeline }
+        let ended = events[steps[steps.len() - 1]].wall.clone();
+        Self { time: first.wall.clone(), ended, seen_from: String::new(), summary, cause, timeline }
     }
 }
 

@@ -46,7 +46,14 @@ fn peer_change(events: &[EventRecord], at: usize, node: &str) -> Option<Change> 
         _ => "was lost",
     };
     let then = if back.is_some() { "has rejoined" } else { "has not rejoined" };
-    Some(Change::new(events, steps, format!("{node} {how} and {then}"), events[cause].message().to_string()))
+    let cause = if cause == at {
+        format!(
+            "{node} answered heartbeats, but could not stay a member; check the firewalls, and its links to the other nodes"
+        )
+    } else {
+        events[cause].message().to_string()
+    };
+    Some(Change::new(events, steps, format!("{node} {how} and {then}"), cause))
 }
 
 /// A node sees its own absence as a start of its daemon, or as the loss of quorum.
@@ -98,10 +105,7 @@ fn own_change(events: &[EventRecord], at: usize) -> Option<Change> {
     let text = match cause {
         Some(cause) => events[cause].message().to_string(),
         None if at == 0 => "the log begins with this start".to_owned(),
-        None => {
-            "the daemon before it did not shut down cleanly (a crash, a reset or fencing); ask another node"
-                .to_owned()
-        }
+        None => "the daemon before it did not shut down cleanly (a crash, a reset or fencing)".to_owned(),
     };
     Some(Change::new(events, [at].into_iter().chain(cause).chain(gained).collect(), summary, text))
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringbeat_control::{Event, EventRecord};
+use ringbeat_control::{Event, EventRecord, ScriptEvent};
 
-use super::{Change, elapsed_ms, evidence, takeover_steps};
+use super::{Change, NO_CAUSE, elapsed_ms, evidence, takeover_steps};
 use crate::event_filter::is_of_resource;
 
 /// The coordinator acts within this time, in ms, of the event that it reacts to.
@@ -48,6 +48,7 @@ fn is_start(event: &Event) -> bool {
 fn is_shown(event: &Event) -> bool {
     match event {
         Event::Ordered { action, .. } | Event::Done { action } => !action.starts_with("notify"),
+        Event::Unknown => false,
         _ => true,
     }
 }
@@ -104,6 +105,10 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
     let mut steps = episode.events.clone();
     let cause = if is_failure(&events[first].details) {
         Some(first)
+    } else if let Some((at, reason)) = failed_track(events, episode) {
+        steps.push(at);
+        let cause = format!("{}; {reason}", events[at].message());
+        return Change::new(events, steps, events[last].message().to_string(), cause);
     } else if let Some((install, node)) = lost_node(events, episode) {
         let evidence = evidence(events, install, node).unwrap_or(install);
         steps.extend(takeover_steps(events, (evidence, install, last), node));
@@ -115,9 +120,24 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
     let cause = match (cause, &events[first].details) {
         (Some(at), _) => events[at].message().to_string(),
         (None, Event::Ordered { reason, .. } | Event::ResourceNowhere { reason }) => reason.clone(),
-        (None, _) => "this node recorded no cause; ask another node".to_owned(),
+        (None, _) => NO_CAUSE.to_owned(),
     };
     Change::new(events, steps, events[last].message().to_string(), cause)
+}
+
+/// The failure of the track that the first action names, with that action's reason. The two reports travel separately.
+fn failed_track<'e>(events: &'e [EventRecord], episode: &Episode) -> Option<(usize, &'e str)> {
+    let first = &events[episode.events[0]];
+    let is_near = |at: &usize| elapsed_ms(first, &events[*at]).abs() < REACTION_MS;
+    let failures = (episode.after..events.len())
+        .filter(|at| ScriptEvent::of(&events[*at]) == Some(ScriptEvent::TrackFailed));
+    failures.filter(|at| events[*at].node == first.node).filter(is_near).find_map(|at| {
+        let (failure, _) = events[at].text.as_ref()?.split_once(" on ")?;
+        episode.events.iter().find_map(|step| match &events[*step].details {
+            Event::Ordered { reason, .. } if reason.contains(failure) => Some((at, reason.as_str())),
+            _ => None,
+        })
+    })
 }
 
 /// The loss of a node that set the change off, with the index of the membership without it.

@@ -61,6 +61,22 @@ pub enum Check {
     },
 }
 
+/// Without arguments and query, which may hold secrets.
+impl std::fmt::Display for Check {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Process { pid_file } => write!(out, "pidfile:{}", pid_file.display()),
+            Self::Tcp(address) => write!(out, "tcp:{address}"),
+            Self::Http { address, path, .. } => {
+                write!(out, "http://{address}{}", path.split('?').next().unwrap_or_default())
+            }
+            Self::Unix(path) => write!(out, "unix:{}", path.display()),
+            Self::Program(words) => out.write_str(words.first().map_or("", String::as_str)),
+            Self::Reach { .. } => out.write_str("ping"),
+        }
+    }
+}
+
 /// More are not asked at once.
 pub const REACH_MAX: usize = 32;
 

@@ -86,6 +86,8 @@ pub(crate) struct Keeper {
     is_gated: bool,
     /// It was started by a former daemon, as it was configured then.
     is_outdated: bool,
+    /// The last error of the check that a start waits for.
+    pub(crate) not_ready: Option<String>,
 }
 
 impl Keeper {
@@ -139,6 +141,7 @@ impl Keeper {
             home,
             is_gated,
             is_outdated,
+            not_ready: None,
         }
     }
 
@@ -171,6 +174,7 @@ impl Keeper {
     /// Comes back when it runs and its check succeeds, or with what went wrong; it is down then. Whoever drops this before has to
     /// stop it. What starts it again after its death gives it `patience` to succeed.
     pub(crate) async fn start(&mut self, patience: Duration) -> Result<(), (Code, String)> {
+        self.not_ready = None;
         let is_up = matches!(self.answer.borrow().state, State::Up(_));
         if !is_up || self.is_outdated {
             self.stop(self.service.stop_patience).await?;
@@ -213,6 +217,7 @@ impl Keeper {
     async fn ready(&mut self, pid: i32) -> Result<(), (Code, String)> {
         let Some(check) = &self.service.check else { return Ok(()) };
         let (mut pause, mut timeout) = (READY_FIRST, READY_LOOK);
+        self.not_ready = Some(format!("check {check}: no answer"));
         loop {
             tokio::select! {
                 changed = self.answer.wait_for(|answer| answer.state != State::Up(pid)) => {
@@ -228,6 +233,7 @@ impl Keeper {
                     if seen.code == Code::TimedOut {
                         timeout = (timeout * 2).min(self.service.check_patience / 2).max(READY_LOOK);
                     }
+                    self.not_ready = Some(seen.reason);
                 }
             }
             tokio::time::sleep(pause).await;
@@ -575,7 +581,7 @@ impl Task {
                 );
                 self.tell(State::Ending);
                 if self.end(Some(process), self.service.stop_patience).await {
-                    self.died(pid, Exit::Unanswering, wish);
+                    self.died_of(pid, Exit::Unanswering, format!("{} ({why})", Exit::Unanswering), wish);
                 } else {
                     self.tell(State::Stuck);
                     self.start_at = Instant::now() + NEVER;
@@ -605,6 +611,10 @@ impl Task {
     }
 
     fn died(&mut self, pid: i32, exit: Exit, wish: Wish) {
+        self.died_of(pid, exit, exit.to_string(), wish);
+    }
+
+    fn died_of(&mut self, pid: i32, exit: Exit, why: String, wish: Wish) {
         let care = *self.care.borrow_and_update();
         let backoff = care.backoff().filter(|_| matches!(wish, Wish::Up(_)));
         if backoff.is_some_and(|backoff| self.up_since.elapsed() >= backoff.forgiven_after) {
@@ -624,16 +634,22 @@ impl Task {
         });
         let again_in = backoff.filter(|_| !is_given_up).map(|backoff| backoff.pause(self.deaths));
         self.start_at = Instant::now() + again_in.unwrap_or(NEVER);
-        self.tell(State::Failed(exit.to_string()));
+        self.tell(State::Failed(why.clone()));
         let at_ns = (self.settings.clock)();
-        self.teller.tell(Report::Died { resource: self.resource.clone(), exit, again_in, at_ns });
+        self.teller.tell(Report::Died {
+            resource: self.resource.clone(),
+            exit,
+            why: why.clone(),
+            again_in,
+            at_ns,
+        });
         // Without a check only a repeated early end shows that a restart has failed.
         let is_in_doubt = self.is_checked() || self.failed_starts > 0 && self.deaths > 1;
         self.set_failing(again_in.is_some() && is_in_doubt);
         if is_given_up {
-            self.tell_change(Code::Installed, format!("{exit}, and its restarts keep failing"));
+            self.tell_change(Code::Installed, format!("{why}, and its restarts keep failing"));
         } else if again_in.is_none() {
-            self.tell_change(Code::NotRunning, exit.to_string());
+            self.tell_change(Code::NotRunning, why);
         }
     }
 

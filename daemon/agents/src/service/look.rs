@@ -31,6 +31,21 @@ pub(super) async fn look(
     is_gated: bool,
     timeout: Duration,
 ) -> Seen {
+    let seen = unnamed(check, service, home, is_gated, timeout).await;
+    if seen.code == Code::Success {
+        seen
+    } else {
+        Seen { reason: format!("check {check}: {}", seen.reason), ..seen }
+    }
+}
+
+async fn unnamed(
+    check: &Check,
+    service: &Service,
+    home: &Rc<Home>,
+    is_gated: bool,
+    timeout: Duration,
+) -> Seen {
     let Check::Program(arguments) = check else { return check.look(timeout).await };
     let timeout = service.check_patience / 2;
     let (code, reason) = match ask(arguments, service, home, is_gated, timeout).await {
@@ -38,11 +53,11 @@ pub(super) async fn look(
             End::Exit(Exit::Exited(0)) => (Code::Success, String::new()),
             End::Exit(exit) => {
                 let told = last_line(&ended.errors, &ended.output);
-                (Code::Generic, if told.is_empty() { format!("its check {exit}") } else { told })
+                (Code::Generic, if told.is_empty() { exit.to_string() } else { told })
             }
             End::TimedOut | End::CalledOff => (Code::TimedOut, format!("no answer within {timeout:?}")),
         },
-        Err(error) => (Code::Generic, format!("its check: {error}")),
+        Err(error) => (Code::Generic, error.to_string()),
     };
     Seen { code, reason, reached: Vec::new() }
 }
@@ -101,7 +116,7 @@ mod tests {
         service.environment.insert("COLOUR".to_owned(), "green".to_owned());
         service.check_patience = patience;
         let check = Check::Program(words.iter().map(|word| (*word).to_owned()).collect());
-        let seen = look(&check, &service, home, false, Duration::ZERO).await;
+        let seen = unnamed(&check, &service, home, false, Duration::ZERO).await;
         (seen.code, seen.reason)
     }
 
@@ -111,14 +126,14 @@ mod tests {
         let all = async {
             assert_eq!(told(&home, &["/bin/true"], PATIENCE).await, (Code::Success, String::new()));
             for (words, reason) in [
-                (&["/bin/false"][..], "its check exited with 1"),
+                (&["/bin/false"][..], "exited with 1"),
                 (&["/bin/sh", "-c", "echo one; echo $COLOUR $1; exit 7", "sh", "a b"], "green a b"),
-                (&["/bin/sh", "-c", "kill -9 $$"], "its check terminated by signal 9"),
+                (&["/bin/sh", "-c", "kill -9 $$"], "terminated by signal 9"),
             ] {
                 assert_eq!(told(&home, words, PATIENCE).await, (Code::Generic, reason.to_owned()));
             }
             let (code, reason) = told(&home, &["/no/such/program"], PATIENCE).await;
-            assert!(code == Code::Generic && reason.starts_with("its check: exec: No such file"), "{reason}");
+            assert!(code == Code::Generic && reason.starts_with("exec: No such file"), "{reason}");
             let late = told(&home, &["/bin/sh", "-c", "sleep 1000"], Duration::from_secs(1)).await;
             assert_eq!(late, (Code::TimedOut, "no answer within 500ms".to_owned()));
         };

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::{Event, LinkUpCause};
+use super::{Event, LinkUpCause, ScriptEvent};
 use crate::EventRecord;
 
 /// Displays an event as one sentence. It may quote users' text, so a terminal needs it escaped.
@@ -51,7 +51,7 @@ impl Display for Message<'_> {
                 write!(f, "uses key {used} and accepts {}", accepted.join(", "))
             }
 
-            Event::LinkLate => write!(f, "{node} missed the heartbeat deadline on link {link}"),
+            Event::LinkLate => write!(f, "{node} missed the heartbeat timeout on link {link}"),
             Event::LinkDown => write!(f, "link {link} to {node} is down"),
             Event::LinkUp { cause: LinkUpCause::First } => write!(f, "link {link} to {node} is up"),
             Event::LinkUp { .. } => write!(f, "link {link} to {node} is up again"),
@@ -156,7 +156,7 @@ impl Display for Message<'_> {
                 write!(f, "changed the node configuration from version {from} to {to}")
             }
             Event::SoleSurvivor { warning } => f.write_str(warning),
-            Event::LeaseGained => write!(f, "earlier leases are over; {node} holds its lease"),
+            Event::LeaseGained => write!(f, "{node} holds its lease and may serve"),
             Event::LeaseLost => {
                 write!(
                     f,
@@ -226,6 +226,9 @@ impl Display for Message<'_> {
             }
             Event::WatchdogDisarmed => f.write_str("watchdog disarmed"),
 
+            Event::Unknown if ScriptEvent::of(record).is_some() => {
+                f.write_str(record.text.as_deref().unwrap_or_default())
+            }
             Event::Unknown => {
                 f.write_str(&record.kind)?;
                 let subjects = [&record.node, &record.resource, &record.address, &record.view];

@@ -4,11 +4,13 @@
 //! below is also the source of docs/reference/events.md.
 
 mod message;
+mod script;
 mod text;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::message::Message;
+pub use self::script::ScriptEvent;
 
 /// The log level of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +57,7 @@ macro_rules! events {
         #[expect(missing_docs, reason = "the description of each kind covers its fields")]
         pub enum Event {
             $(#[doc = $meaning] #[serde(rename = $name)] $variant $({ $($field: $type),+ })?,)+
-            /// An event of another release: only `kind` and `text` of the record describe it.
+            /// An event of another release, or a [`ScriptEvent`]: only `kind` and `text` of the record describe it.
             #[default]
             #[serde(other, rename = "unknown")]
             Unknown,
@@ -107,9 +109,9 @@ events! {
         "This node uses or accepts different keys.", "";
 
     LinkLate = "link_late", Info,
-        "One link to the peer missed its deadline; another link works.", "If it repeats, check that network for loss.";
+        "One link to the peer missed its timeout; another link works.", "If it repeats, check that network for loss.";
     LinkDown = "link_down", Info,
-        "The link missed a second deadline.", "Check the cable, the switch and both interfaces.";
+        "The link missed a second timeout.", "Check the cable, the switch and both interfaces.";
     LinkUp { cause: LinkUpCause } = "link_up", Info,
         "The link to the peer is in use.", "";
     OwnLinkDown = "own_link_down", Info,

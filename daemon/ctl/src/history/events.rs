@@ -6,7 +6,7 @@ use clap::Args;
 use jiff::Timestamp;
 use ringbeat_admin::event_filter::EventFilter;
 use ringbeat_control::text::printable;
-use ringbeat_control::{Event, EventRecord, Severity};
+use ringbeat_control::{EventKind, EventRecord, Severity};
 
 use super::{load, local_time, parse_time, resources_of};
 use crate::cluster::Cluster;
@@ -61,7 +61,7 @@ fn parse_since(text: &str) -> Result<Since, String> {
 
 fn parse_kind(text: &str) -> Result<String, String> {
     let wanted = text.to_lowercase().replace('-', "_");
-    let nearest = Event::KINDS.iter().min_by_key(|kind| strsim::osa_distance(kind.name, &wanted));
+    let nearest = EventKind::all().min_by_key(|kind| strsim::osa_distance(kind.name, &wanted));
     match nearest.map_or("", |kind| kind.name) {
         name if name == wanted => Ok(wanted),
         name => Err(format!("there is no such kind of event; the nearest is {name}")),
@@ -126,7 +126,7 @@ fn follow(
 
 /// The local time, the kind and a sentence.
 pub(crate) fn readable(record: &EventRecord, screen: Screen) -> String {
-    let tone = match record.details.severity() {
+    let tone = match record.severity() {
         Severity::Warning => Tone::Bad,
         Severity::Info => Tone::of_state(record.kind.rsplit('_').next().unwrap_or_default()),
     };

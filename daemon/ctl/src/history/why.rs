@@ -1,11 +1,11 @@
 //! `ringbeat why`: the last changes of a resource or a node, as timelines.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
 use jiff::Timestamp;
-use ringbeat_admin::event_log::time_of;
-use ringbeat_admin::why::{Change, node_changes, resource_changes};
+use ringbeat_admin::why::{Change, HISTORY_REQUEST, HistoryQuery, NodeHistory, join};
 use ringbeat_control::text::printable;
 use ringbeat_control::{Event, EventRecord};
 use serde::Serialize;
@@ -31,6 +31,9 @@ pub(crate) struct WhyOptions {
     /// NAME is a node, though a resource has the same name.
     #[arg(long)]
     node: bool,
+    /// Read only this node's event log.
+    #[arg(long)]
+    local: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -38,8 +41,12 @@ struct Answer<'a> {
     name: &'a str,
     /// `resource` or `node`.
     subject: &'static str,
-    /// The node whose events these are.
+    /// The node that was asked.
     seen_from: String,
+    /// The nodes whose logs were read.
+    logs: Vec<String>,
+    /// The nodes whose logs are missing.
+    missing: Vec<String>,
     /// Newest first.
     changes: Vec<Change>,
     /// The node that has prepared the takeover of this floating IP.
@@ -47,22 +54,64 @@ struct Answer<'a> {
     successor: Option<String>,
 }
 
+impl Answer<'_> {
+    /// This node's own `events` count where the members cannot be asked, and where they reach further back than their answers.
+    fn search(&mut self, query: &HistoryQuery, events: &[EventRecord], members: Option<&Cluster<'_>>) {
+        let request = format!("{HISTORY_REQUEST}{}", serde_json::json!(query));
+        let report = members.and_then(|it| it.client().ok()?.inspect(&request).ok()).unwrap_or_default();
+        self.missing = [report.silent, report.away].concat();
+        let mut histories: BTreeMap<String, NodeHistory> = BTreeMap::new();
+        for finding in report.findings {
+            match serde_json::from_str(&finding.what) {
+                Ok(history) => drop(histories.insert(finding.node, history)),
+                Err(_) => self.missing.push(finding.node),
+            }
+        }
+        if histories.is_empty() {
+            histories.insert(self.seen_from.clone(), NodeHistory::default());
+        }
+        if let Some(own) = histories.get_mut(&self.seen_from) {
+            let events: Vec<EventRecord> = events.iter().filter(|it| query.needs(it)).cloned().collect();
+            own.changes.extend(query.answer(&events, &self.seen_from).into_iter().skip(own.changes.len()));
+        }
+        self.missing.retain(|node| !histories.contains_key(node));
+        self.logs = histories.keys().cloned().collect();
+        self.changes = join(query, histories);
+    }
+}
+
 pub(crate) fn run(cluster: &Cluster<'_>, options: &WhyOptions) -> Result<(), Failure> {
-    let mut events = load(cluster)?;
+    let events = load(cluster)?;
     let is_start = |event: &&EventRecord| matches!(event.details, Event::DaemonStarted { .. });
     let own = events.iter().rfind(is_start).and_then(|event| event.node.clone());
     let own = own.map_or_else(|| cluster.own(), Ok)?;
-    events.retain(|event| options.until.is_none_or(|until| time_of(event) <= until));
     let (name, count) = (options.name.as_str(), usize::from(options.changes) + EARLIER);
-    let mut answer =
-        Answer { name, subject: "resource", seen_from: own, changes: Vec::new(), successor: None };
+    let mut answer = Answer {
+        name,
+        subject: "resource",
+        seen_from: own,
+        logs: Vec::new(),
+        missing: Vec::new(),
+        changes: Vec::new(),
+        successor: None,
+    };
+    let query = HistoryQuery {
+        count,
+        until_ms: options.until.map(|it| it.as_millisecond()),
+        ..HistoryQuery::default()
+    };
+    let members = (!options.local).then_some(cluster);
     if !options.node {
-        answer.changes = resource_changes(&events, &resources_of(cluster, name), count);
+        answer.search(
+            &HistoryQuery { resources: resources_of(cluster, name), ..query.clone() },
+            &events,
+            members,
+        );
         // The events can be read while the daemon is down.
         answer.successor = cluster.present().ok().and_then(|(mut report, _)| report.successors.remove(name));
     }
     if answer.changes.is_empty() {
-        answer.changes = node_changes(&events, name, &answer.seen_from, count);
+        answer.search(&HistoryQuery { node: Some(name.to_owned()), ..query }, &events, members);
         let nodes = cluster.nodes().unwrap_or_default();
         if !answer.changes.is_empty() || nodes.iter().any(|node| node == name) {
             answer.subject = "node";
@@ -90,19 +139,26 @@ fn check_resource(cluster: &Cluster<'_>, name: &str, nodes: &[String]) -> Result
 }
 
 fn render(answer: &Answer<'_>, timelines: usize, screen: Screen) -> String {
-    let (name, own) = (printable(answer.name), printable(&answer.seen_from));
+    let name = printable(answer.name);
+    let missing = if answer.missing.is_empty() {
+        String::new()
+    } else {
+        format!(" Not read: {}.", answer.missing.join(", "))
+    };
+    let source = format!("As recorded on {}.{missing}", answer.logs.join(", "));
+    let source = printable(&source);
     if answer.changes.is_empty() {
-        return format!(
-            "The event log of {own} has no change of {name}. Another node may have recorded one.\n"
-        );
+        return format!("There is no change of {name}. {source}\n");
     }
+    // The summary of a resource's change is its last step.
+    let time =
+        |change: &Change| local_time(if answer.subject == "node" { &change.time } else { &change.ended });
     let (detailed, earlier) = answer.changes.split_at(timelines.min(answer.changes.len()));
     let mut text = String::new();
     // Writing to a string does not fail.
     for change in detailed {
         let cause = screen.paint.apply(Tone::Warning, &printable(&change.cause));
-        let _ =
-            writeln!(text, "{}  {}\nCause: {cause}\n", local_time(&change.time), printable(&change.summary));
+        let _ = writeln!(text, "{}  {}\nCause: {cause}\n", time(change), printable(&change.summary));
         for step in &change.timeline {
             let _ = writeln!(text, "  {:>+10.1} ms  {}", step.offset_ms, printable(&step.message));
         }
@@ -113,10 +169,10 @@ fn render(answer: &Answer<'_>, timelines: usize, screen: Screen) -> String {
     }
     for change in earlier {
         let (summary, cause) = (printable(&change.summary), printable(&change.cause));
-        let _ = writeln!(text, "  {}  {summary}; cause: {cause}", local_time(&change.time));
+        let _ = writeln!(text, "  {}  {summary}; cause: {cause}", time(change));
     }
     if let Some(successor) = &answer.successor {
         let _ = writeln!(text, "{} has prepared the takeover of {name}.", printable(successor));
     }
-    text + &format!("As recorded on {own}.\n")
+    text + &format!("{source}\n")
 }

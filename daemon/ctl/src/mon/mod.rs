@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use ringbeat_admin::snapshot::has_changed;
+use ringbeat_admin::snapshot::{FullSnapshot, SnapshotDetails, has_changed};
 use ringbeat_control::{Client, ClientError, ClusterSnapshot, HealthLevel, code};
 use serde::Serialize;
 use serde_json::json;
@@ -55,7 +55,13 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &MonOptions) -> Result<Exit, F
 
 fn once(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let snapshot = cluster.client()?.snapshot()?;
-    match cluster.output.value(&snapshot, |snapshot, screen| Page::of(snapshot, None).whole(screen.paint)) {
+    let details = if cluster.output.is_text() {
+        SnapshotDetails::default()
+    } else {
+        SnapshotDetails::fetch(&mut cluster.client()?)?
+    };
+    let whole = FullSnapshot { cluster: &snapshot, details: &details };
+    match cluster.output.value(&whole, |_, screen| Page::of(&snapshot, None).whole(screen.paint)) {
         // `mon -1 | head -1` still needs the right code.
         Ok(()) | Err(Failure::ReaderGone) => {}
         Err(failure) => return Err(failure),

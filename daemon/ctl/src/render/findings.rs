@@ -15,7 +15,8 @@ pub(crate) fn findings(findings: &[Finding], screen: Screen) -> String {
         let word = screen.paint.apply(tone, word);
         text.push_str(&format!("{}: {word}: {}\n", one_line(&finding.check), one_line(&finding.found)));
         if !finding.advice.is_empty() {
-            text.push_str(&format!("  help: {}\n", one_line(&finding.advice)));
+            let label = if finding.health == Health::Good { "note" } else { "help" };
+            text.push_str(&format!("  {label}: {}\n", one_line(&finding.advice)));
         }
     }
     text

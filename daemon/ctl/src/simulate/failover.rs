@@ -19,6 +19,7 @@ use ringbeat_import::cib::{Cib, CibOptions};
 use ringbeat_import::{Format, InputFile};
 use serde::{Deserialize, Serialize};
 
+use super::blocked::drop_blocked;
 use super::electorate::{Electorate, Judgement};
 use super::quorum::configured;
 use crate::cluster::Cluster;
@@ -64,6 +65,9 @@ struct Prospect {
     plans: Vec<Plan>,
     /// None as long as nobody goes.
     quorum: Option<Judgement>,
+    /// Fencings that would fail. The plans lack them, and all that waits for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    blocked: Vec<String>,
 }
 
 /// Prints the plans that follow, until nothing is left to do.
@@ -110,7 +114,10 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<Exit, Fa
     if [&case.kill, &case.leave, &case.standby, &case.fail].iter().all(|names| names.is_empty()) {
         plans.splice(..0, due.drain(..));
     }
-    cluster.output.value(&Prospect { due, plans, quorum }, |prospect, _| text(prospect))?;
+    let tests =
+        if case.source.file.is_none() { cluster.client()?.failover()?.fence_devices } else { Vec::new() };
+    let blocked = drop_blocked(&desired, &tests, &mut plans);
+    cluster.output.value(&Prospect { due, plans, quorum, blocked }, |prospect, _| text(prospect))?;
     if case.source.file.is_none() { cluster.end_listing() } else { Ok(Exit::Fine) }
 }
 
@@ -126,8 +133,14 @@ fn text(prospect: &Prospect) -> String {
     if !prospect.due.is_empty() {
         text = format!("due now:\n{}after the simulated event:\n", plans_text(&prospect.due));
     }
-    text + &plans_text(&prospect.plans)
-        + &prospect.quorum.as_ref().map(ToString::to_string).unwrap_or_default()
+    let has_no_quorum = prospect.quorum.as_ref().is_some_and(|it| !it.quorate);
+    if has_no_quorum && prospect.plans.is_empty() {
+        text.push_str("nothing fails over\n");
+    } else {
+        text.push_str(&plans_text(&prospect.plans));
+    }
+    text.extend(prospect.blocked.iter().map(|line| format!("{line}\n")));
+    text + &prospect.quorum.as_ref().map(ToString::to_string).unwrap_or_default()
 }
 
 fn plans_text(plans: &[Plan]) -> String {

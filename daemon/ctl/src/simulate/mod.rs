@@ -1,5 +1,6 @@
 //! `ringbeat simulate`: what if, by the very code that decides in a cluster.
 
+mod blocked;
 mod electorate;
 pub(crate) mod failover;
 pub(crate) mod quorum;

@@ -267,7 +267,7 @@ fn events(frame: &mut Frame<'_>, model: &mut TopModel, area: Rect) {
         pane(frame, model, (Pane::Events, "Events: newest first"), area, total, |height| height);
     let lines = model.events.range(window).map(|event| {
         let time = event.wall.parse::<jiff::Timestamp>().unwrap_or_default().as_millisecond().unsigned_abs();
-        let tone = if event.details.severity() == Severity::Warning { Tone::Warning } else { Tone::Plain };
+        let tone = if event.severity() == Severity::Warning { Tone::Warning } else { Tone::Plain };
         Line::from(vec![
             plain(words::local_time(time, "%H:%M:%S%.3f ")).dim(),
             span((tone, event.message().to_string())),

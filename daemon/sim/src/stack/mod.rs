@@ -4,6 +4,7 @@ mod coordinator;
 mod gateways;
 mod grace;
 mod mutants;
+mod readiness;
 mod restarts;
 mod scenes;
 mod scripts;

@@ -309,6 +309,7 @@ impl World {
             DeviceAction::Status if fate != Fate::Well => return Answer::Failed,
             DeviceAction::Status if self.nodes[usize::from(target)].is_up => return Answer::IsOn,
             DeviceAction::Status => return Answer::IsOff,
+            _ if self.upper.story.keeps_power_off && !self.nodes[usize::from(target)].is_up => {}
             DeviceAction::Off if is_done => self.befall(OFF_NS, Fault::Crash(target)),
             DeviceAction::On | DeviceAction::OnAgain if is_done => {
                 let is_off = |fault: &&usize| self.plan.faults[**fault].2 == Fault::Crash(target);

@@ -24,7 +24,7 @@ mod store;
 pub(crate) mod story;
 pub(crate) mod strain;
 mod threads;
-mod wanted;
+pub(crate) mod wanted;
 mod wires;
 
 use bytes::Bytes;

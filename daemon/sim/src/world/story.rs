@@ -151,6 +151,8 @@ pub(crate) struct Story {
     pub(crate) must_fence: bool,
     /// Availability comes first, so two nodes may serve an address.
     pub(crate) may_split: bool,
+    /// A node that is fenced does not come back.
+    pub(crate) keeps_power_off: bool,
     /// Heartbeats use the cable of the service interface.
     pub(crate) has_one_cable: bool,
     /// At each of these times this node, and no other, serves every address resource.

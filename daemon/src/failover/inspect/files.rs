@@ -23,7 +23,7 @@ pub(super) fn files(wanted: &Desired, host: &Host) -> Vec<Finding> {
 }
 
 /// A resource that needs a gate which this node does not have.
-fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding> {
+pub(super) fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding> {
     let is_leased = wanted.fence(resource.kind, resource.meta.fence, false) == Fence::Lease;
     let (feature, what) = match resource.kind? {
         Kind::Address => (Feature::AddressGate, "hold a floating IP"),
@@ -35,7 +35,7 @@ fn ungated(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding
     Some(error(&resource.name, format!("this node cannot {what}: {why}"), hint))
 }
 
-fn file(resource: &Resource, host: &Host) -> Option<Finding> {
+pub(super) fn file(resource: &Resource, host: &Host) -> Option<Finding> {
     let parameter = |name: &str| resource.parameters.get(name);
     match resource.kind? {
         Kind::Address => {
@@ -83,7 +83,7 @@ fn file(resource: &Resource, host: &Host) -> Option<Finding> {
     }
 }
 
-fn program_at(of: &str, path: &str, what: &str) -> Option<Finding> {
+pub(super) fn program_at(of: &str, path: &str, what: &str) -> Option<Finding> {
     let hint = "install it, or ban the resource from this node";
     match fs::metadata(path) {
         _ if !path.starts_with('/') => Some(error(

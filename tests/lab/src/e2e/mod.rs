@@ -15,6 +15,7 @@ mod codes;
 mod corosync_conf;
 mod daemons;
 mod databases;
+mod diagnoses;
 mod discovery;
 mod docs;
 mod doctor;
@@ -235,6 +236,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         truth::TESTS,
         history::TESTS,
         doctor::TESTS,
+        diagnoses::TESTS,
         stops::TESTS,
         kinds::TESTS,
         moves::TESTS,

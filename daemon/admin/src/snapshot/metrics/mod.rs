@@ -3,10 +3,11 @@
 //! Each metric is one table entry with its name, labels, help text and collector. docs/reference/metrics.md is generated from
 //! the same tables.
 
+mod details;
 mod exporter;
 mod native;
 
-use std::fmt::{self, Display, Write as _};
+use std::fmt::{self, Display};
 use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
@@ -16,25 +17,27 @@ use prometheus_client::registry::Registry;
 use ringbeat_control::text::printable;
 use ringbeat_control::{ClusterSnapshot, TimeBuckets};
 
+use super::SnapshotDetails;
+
 /// The media type of [`encode`].
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
-struct MetricFamily {
+struct MetricFamily<T = ClusterSnapshot> {
     name: &'static str,
     kind: MetricType,
     labels: &'static [&'static str],
     help: &'static str,
-    collect: Collect,
+    collect: Collect<T>,
 }
 
-type Collect = fn(&ClusterSnapshot, &mut SampleWriter<'_>);
+type Collect<T = ClusterSnapshot> = fn(&T, &mut SampleWriter<'_>);
 
-const fn gauge(
+const fn gauge<T>(
     name: &'static str,
     labels: &'static [&'static str],
     help: &'static str,
-    collect: Collect,
-) -> MetricFamily {
+    collect: Collect<T>,
+) -> MetricFamily<T> {
     MetricFamily { name, kind: MetricType::Gauge, labels, help, collect }
 }
 
@@ -98,27 +101,40 @@ impl SampleWriter<'_> {
     }
 }
 
+impl<T> MetricFamily<T> {
+    fn encode(&self, source: &T, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        // The encoder appends the suffix of a counter.
+        let suffix = if matches!(self.kind, MetricType::Counter) { "_total" } else { "" };
+        let name = self.name.strip_suffix(suffix).ok_or(fmt::Error)?;
+        let encoder = encoder.encode_descriptor(name, self.help, None, self.kind)?;
+        let mut writer = SampleWriter { encoder, labels: self.labels, result: Ok(()) };
+        (self.collect)(source, &mut writer);
+        writer.result
+    }
+
+    /// Its row in the reference.
+    fn row(&self) -> String {
+        let Self { name, kind, labels, help, .. } = self;
+        let kind = if matches!(kind, MetricType::Unknown) { "untyped" } else { kind.as_str() };
+        format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", "))
+    }
+}
+
 #[derive(Debug)]
-struct SnapshotCollector(Arc<ClusterSnapshot>);
+struct SnapshotCollector(Arc<ClusterSnapshot>, SnapshotDetails);
 
 impl Collector for SnapshotCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        native::FAMILIES.iter().chain(exporter::FAMILIES).try_for_each(|family| {
-            // The encoder appends the suffix of a counter.
-            let suffix = if matches!(family.kind, MetricType::Counter) { "_total" } else { "" };
-            let name = family.name.strip_suffix(suffix).ok_or(fmt::Error)?;
-            let encoder = encoder.encode_descriptor(name, family.help, None, family.kind)?;
-            let mut writer = SampleWriter { encoder, labels: family.labels, result: Ok(()) };
-            (family.collect)(&self.0, &mut writer);
-            writer.result
-        })
+        native::FAMILIES.iter().try_for_each(|family| family.encode(&self.0, &mut encoder))?;
+        details::FAMILIES.iter().try_for_each(|family| family.encode(&self.1, &mut encoder))?;
+        exporter::FAMILIES.iter().try_for_each(|family| family.encode(&self.0, &mut encoder))
     }
 }
 
 /// All metrics of a snapshot.
-pub fn encode(snapshot: Arc<ClusterSnapshot>) -> String {
+pub fn encode(snapshot: Arc<ClusterSnapshot>, details: SnapshotDetails) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(SnapshotCollector(snapshot)));
+    registry.register_collector(Box::new(SnapshotCollector(snapshot, details)));
     // Writing to a string does not fail.
     let _ = prometheus_text::encode(&mut text, &registry);
     text
@@ -127,12 +143,8 @@ pub fn encode(snapshot: Arc<ClusterSnapshot>) -> String {
 /// The text of docs/reference/metrics.md.
 pub fn reference() -> String {
     let table = |families: &[MetricFamily]| {
-        let mut table = "| metric | type | labels | meaning |\n|---|---|---|---|\n".to_owned();
-        for MetricFamily { name, kind, labels, help, .. } in families {
-            let kind = if matches!(kind, MetricType::Unknown) { "untyped" } else { kind.as_str() };
-            let _ = writeln!(table, "| `{name}` | {kind} | {} | {help} |", labels.join(", "));
-        }
-        table
+        let rows: String = families.iter().map(MetricFamily::row).collect();
+        format!("| metric | type | labels | meaning |\n|---|---|---|---|\n{rows}")
     };
     format!(
         "# Metrics
@@ -158,7 +170,7 @@ These have the names and labels of ha_cluster_exporter's Pacemaker and Corosync 
 `ha_cluster_pacemaker_node_attributes` is not exported, because attribute values can be secrets. There are no SBD or DRBD
 metrics.
 ",
-        table(native::FAMILIES),
+        table(native::FAMILIES) + &details::FAMILIES.iter().map(MetricFamily::row).collect::<String>(),
         table(exporter::FAMILIES)
     )
 }

@@ -173,6 +173,9 @@ impl Cluster {
 
     /// Crashes a node, and boots it once it has been fenced.
     fn crash(&self, node: &str) -> Result<()> {
+        let metrics = || self.shell(node, true, "ringbeat metrics");
+        let ready = format!("ringbeat_failover_ready{{node=\"{node}\"}} 1");
+        wait_for(SERVER, "the failover is foretold", || Ok(metrics()?.contains(&ready)))?;
         self.lab.crash(node)?;
         self.step(&format!("{node} has crashed"));
         wait_for(SERVER, &format!("{node} is fenced"), || {

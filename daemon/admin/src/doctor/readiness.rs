@@ -1,0 +1,52 @@
+//! The readiness table, and the failures that no check would notice.
+
+use ringbeat_control::ClusterSnapshot;
+use ringbeat_core::policy::desired::{Desired, Kind};
+
+use super::{Finding, Health};
+use crate::readiness::LossForecast;
+
+/// One finding for each effect of each member's loss.
+pub fn readiness_findings(snapshot: &ClusterSnapshot, forecasts: &[LossForecast]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let members = snapshot.nodes.iter().filter(|node| node.state.is_member() && !forecasts.is_empty());
+    for node in members.map(|node| &node.name) {
+        let row = |health: Health, text: &str, advice: &str| {
+            Finding::new("readiness", health, format!("if {node} fails, {text}"), advice)
+        };
+        let Some(forecast) = forecasts.iter().find(|it| it.node == *node) else {
+            findings.push(row(Health::Warning, "the outcome is not computed yet", "run doctor again"));
+            continue;
+        };
+        findings.extend(forecast.effects.is_empty().then(|| row(Health::Good, "no resource would move", "")));
+        findings.extend(forecast.effects.iter().map(|effect| {
+            row(if effect.is_outage() { Health::Warning } else { Health::Good }, &effect.to_string(), "")
+        }));
+    }
+    if let Some(last) = findings.iter_mut().rfind(|it| it.health != Health::Good && it.advice.is_empty()) {
+        "remove the cause; `ringbeat explain NAME` shows a resource's scores".clone_into(&mut last.advice);
+    }
+    findings
+}
+
+/// Heartbeats on another network go on when the holder's client network fails behind its switch port.
+pub fn client_network_finding(snapshot: &ClusterSnapshot, desired: &Desired) -> Option<Finding> {
+    let resources = || desired.resources.iter().map(|it| desired.whole(it));
+    let rules = desired.locations.iter().filter_map(|it| it.rule.as_ref());
+    let is_watched =
+        rules.flat_map(|rule| rule.attributes()).any(|name| desired.reaches.iter().any(|it| it.name == name))
+            || !desired.cluster.gateways.is_empty()
+            || resources().any(|it| it.agent.as_deref().is_some_and(|agent| agent.ends_with(":ping")));
+    let mut addresses = resources().filter(|it| it.kind == Some(Kind::Address) && !is_watched);
+    let address = addresses.find(|address| match &snapshot.links[..] {
+        [_] if address.interface().is_empty() => false,
+        links => links.iter().any(|link| link.interface != address.interface()),
+    })?;
+    let found = format!(
+        "no ping check watches the network of {}, so only a lost carrier there moves it",
+        address.name
+    );
+    let advice =
+        "to move it after other faults there, add a [[reach]] for the gateway and a location rule on it";
+    Some(Finding::new("client network", Health::Good, found, advice))
+}

@@ -1,0 +1,54 @@
+//! Keeps forecasts from one snapshot to the next. All of them may cost seconds in a large cluster.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ringbeat_core::policy::Status;
+use ringbeat_core::policy::desired::{Desired, Moment};
+
+use super::{Forecaster, LossForecast, MembershipFacts, StandbyFacts};
+
+/// One snapshot begins no further forecast after this time. The next one goes on with the oldest.
+const BUDGET: Duration = Duration::from_millis(300);
+/// Rules and failures depend on the time.
+const AGE_MAX: Duration = Duration::from_secs(60);
+
+/// The last forecast for each member.
+#[derive(Debug, Default)]
+pub struct ReadinessCache {
+    inputs: (Desired, Status, StandbyFacts, MembershipFacts),
+    changed: Option<Instant>,
+    forecasts: BTreeMap<String, (Instant, LossForecast)>,
+}
+
+impl ReadinessCache {
+    /// The forecasts in the order of the members. One that the budget has never allowed for is missing.
+    pub fn update(
+        &mut self,
+        desired: &Desired,
+        status: &Status,
+        facts: &StandbyFacts,
+        membership: &MembershipFacts,
+    ) -> Vec<LossForecast> {
+        let began = Instant::now();
+        let inputs =
+            (desired.clone(), Status { now: Moment(0), ..status.clone() }, facts.clone(), membership.clone());
+        if inputs != self.inputs {
+            (self.inputs, self.changed) = (inputs, Some(began));
+            self.forecasts.retain(|node, _| membership.losses.iter().any(|it| it.node == *node));
+        }
+        let made = |node: &str| self.forecasts.get(node).map(|(at, _)| *at);
+        let mut due: Vec<_> = membership.losses.iter().map(|loss| (made(&loss.node), loss)).collect();
+        due.retain(|(at, _)| *at < self.changed || at.is_none_or(|at| at.elapsed() > AGE_MAX));
+        due.sort_by_key(|(at, _)| *at);
+        let forecaster = LazyCell::new(|| Forecaster::new(desired, status, facts, membership));
+        for (_, loss) in due {
+            self.forecasts.insert(loss.node.clone(), (Instant::now(), forecaster.forecast(loss)));
+            if began.elapsed() > BUDGET {
+                break;
+            }
+        }
+        membership.losses.iter().filter_map(|loss| Some(self.forecasts.get(&loss.node)?.1.clone())).collect()
+    }
+}

@@ -1,0 +1,61 @@
+//! The fields of a snapshot's JSON that [`ClusterSnapshot`] lacks. That type cannot grow without breaking its users.
+
+use std::collections::BTreeMap;
+
+use ringbeat_control::{Client, ClientError, ClusterSnapshot, Request};
+use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::policy::status::{CLAIMED_PREFIX, NodeState, Status};
+use serde::{Deserialize, Serialize};
+
+use crate::readiness::LossForecast;
+
+/// All are empty on a witness, without quorum, and from a daemon before 0.3.0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SnapshotDetails {
+    /// What the loss of each member would do.
+    pub readiness: Vec<LossForecast>,
+    /// By track and node: whether it passes.
+    pub tracks: BTreeMap<String, BTreeMap<String, bool>>,
+    /// By address resource with a `claim`: whether the provider sends it to its holder.
+    pub claims: BTreeMap<String, bool>,
+}
+
+/// The whole answer to `snapshot`.
+#[derive(Debug, Serialize)]
+pub struct FullSnapshot<'a> {
+    /// The released fields.
+    #[serde(flatten)]
+    pub cluster: &'a ClusterSnapshot,
+    /// The others.
+    #[serde(flatten)]
+    pub details: &'a SnapshotDetails,
+}
+
+impl SnapshotDetails {
+    pub(super) fn new(desired: &Desired, status: &Status, readiness: Vec<LossForecast>) -> Self {
+        let members = || status.nodes.iter().filter(|node| node.state == NodeState::Online);
+        let results = |track: &str| {
+            members()
+                .filter_map(|node| Some((node.name.clone(), node.attributes.get(track)?.to_string() == "1")))
+                .collect()
+        };
+        let is_held = |name: &str| {
+            members().any(|node| node.attributes.contains_key(&format!("{CLAIMED_PREFIX}{name}")))
+        };
+        let claimed = desired.resources.iter().filter(|it| desired.whole(it).claim().is_some());
+        Self {
+            readiness,
+            tracks: desired.tracks.iter().map(|it| (it.name.clone(), results(&it.name))).collect(),
+            claims: claimed.map(|it| (it.name.clone(), is_held(&it.name))).collect(),
+        }
+    }
+
+    /// Asks a daemon.
+    ///
+    /// # Errors
+    /// The daemon does not answer.
+    pub fn fetch(client: &mut Client) -> Result<Self, ClientError> {
+        client.ask(Request::Snapshot { follow: false })
+    }
+}

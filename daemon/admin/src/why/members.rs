@@ -1,0 +1,180 @@
+//! Asks every member for its timelines, and joins them so that the answer is the same on all nodes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use ringbeat_control::{Event, EventRecord};
+use serde::{Deserialize, Serialize};
+
+use super::{Change, NO_CAUSE, node_changes, resource_changes};
+use crate::event_filter::is_of_resource;
+use crate::event_log::time_of;
+
+/// Begins the text of an `inspect` request for a [`HistoryQuery`]. An older daemon answers with an error.
+pub const HISTORY_REQUEST: &str = "why ";
+/// Smaller differences between the nodes' clocks are the ring's own delay, in ms.
+const SKEW_MIN_MS: i64 = 200;
+/// A node without quorum notices a partition up to this much earlier or later than the others, in ms.
+const PARTITION_MS: i64 = 5000;
+
+/// What `why` wants to know.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HistoryQuery {
+    /// The node; none if it asks about `resources`.
+    pub node: Option<String>,
+    /// Resources or floating IPs.
+    pub resources: Vec<String>,
+    /// The most changes.
+    pub count: usize,
+    /// Later events are ignored, in ms since 1970.
+    pub until_ms: Option<i64>,
+}
+
+/// One node's answer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeHistory {
+    /// Its clock when the ring delivered the query, in ms since 1970.
+    pub now_ms: i64,
+    /// Newest first.
+    pub changes: Vec<Change>,
+}
+
+impl HistoryQuery {
+    /// Whether an event can be part of the answer.
+    pub fn needs(&self, record: &EventRecord) -> bool {
+        let is_own = || self.resources.iter().any(|name| is_of_resource(record, name));
+        let is_relevant = match &record.details {
+            Event::LinkLate
+            | Event::LinkDown
+            | Event::LinkUp { .. }
+            | Event::PeerStalled
+            | Event::RingFormed => false,
+            Event::ResourceStarted { from: Some(from) } if self.node.as_ref() == Some(from) => true,
+            Event::Ordered { .. }
+            | Event::Done { .. }
+            | Event::ResourceStarted { .. }
+            | Event::ResourceStopped => record.resource.is_none() || is_own(),
+            Event::AddressAdded { .. } | Event::AddressRemoved => is_own(),
+            _ => true,
+        };
+        is_relevant && self.until_ms.is_none_or(|until_ms| time_of(record).as_millisecond() <= until_ms)
+    }
+
+    /// The changes in those events of the node `own` that it [needs](Self::needs).
+    pub fn answer(&self, events: &[EventRecord], own: &str) -> Vec<Change> {
+        let changes = match &self.node {
+            Some(node) => node_changes(events, node, own, self.count),
+            None => resource_changes(events, &self.resources, self.count),
+        };
+        changes.into_iter().map(|change| Change { seen_from: own.to_owned(), ..change }).collect()
+    }
+}
+
+/// A change on the common clock.
+struct Account {
+    change: Change,
+    begin_ms: i64,
+    end_ms: i64,
+    /// Its node had lost quorum.
+    is_minority: bool,
+}
+
+impl Account {
+    fn new(change: Change, skew_ms: i64) -> Self {
+        let ms = |time: &str| {
+            time.parse::<Timestamp>().unwrap_or_default().as_millisecond().saturating_sub(skew_ms)
+        };
+        let is_minority = change.timeline.iter().any(|step| step.kind == "quorum_lost");
+        Self { begin_ms: ms(&change.time), end_ms: ms(&change.ended), is_minority, change }
+    }
+
+    /// Whether two nodes describe one change.
+    fn is_same(&self, other: &Self) -> bool {
+        let gap_ms = (self.begin_ms - other.end_ms).max(other.begin_ms - self.end_ms);
+        self.change.seen_from != other.change.seen_from
+            && (gap_ms <= 0
+                || self.change.summary == other.change.summary && gap_ms <= 2 * SKEW_MIN_MS
+                || (self.is_minority || other.is_minority)
+                    && (self.begin_ms - other.begin_ms).abs() <= PARTITION_MS)
+    }
+}
+
+/// The changes of all nodes, newest first. Each is told by the node that knows most about it.
+pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> Vec<Change> {
+    let base_ms = histories.values().next().map_or(0, |history| history.now_ms);
+    let has_subject = query.node.as_ref().is_some_and(|node| histories.contains_key(node));
+    let mut accounts = Vec::new();
+    for NodeHistory { now_ms, changes } in histories.into_values() {
+        let skew_ms = Some(now_ms.saturating_sub(base_ms)).filter(|it| it.abs() >= SKEW_MIN_MS).unwrap_or(0);
+        accounts.extend(changes.into_iter().map(|change| Account::new(change, skew_ms)));
+    }
+    let is_subject = |it: &Account| query.node.as_ref() == Some(&it.change.seen_from);
+    accounts.sort_by_key(|it| {
+        (is_subject(it), it.is_minority, it.change.cause == NO_CAUSE, Reverse(it.change.timeline.len()))
+    });
+    let mut chosen: Vec<&Account> = Vec::new();
+    for account in &accounts {
+        // To a node that is cut off, all others look lost.
+        let is_illusion = has_subject
+            && account.is_minority
+            && !is_subject(account)
+            && !accounts.iter().any(|it| is_subject(it) && it.is_same(account));
+        if !is_illusion && !chosen.iter().any(|it| it.is_same(account)) {
+            chosen.push(account);
+        }
+    }
+    chosen.sort_by_key(|it| Reverse(it.end_ms));
+    chosen.into_iter().take(query.count).map(|it| it.change.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::why::Step;
+
+    /// Each change has its second, its summary and the kinds of its steps.
+    fn history(node: &str, skew_s: i64, changes: &[(i64, &str, &[&str])]) -> (String, NodeHistory) {
+        let time = |second| Timestamp::from_second(second + skew_s).unwrap().to_string();
+        let step = |kind: &&str| Step { offset_ms: 0.0, kind: (*kind).to_owned(), message: String::new() };
+        let changes = changes.iter().map(|(second, summary, kinds)| Change {
+            time: time(*second),
+            ended: time(*second),
+            seen_from: node.to_owned(),
+            summary: (*summary).to_owned(),
+            cause: String::new(),
+            timeline: kinds.iter().map(step).collect(),
+        });
+        (node.to_owned(), NodeHistory { now_ms: skew_s * 1000, changes: changes.collect() })
+    }
+
+    fn joined(node: Option<&str>, histories: [(String, NodeHistory); 2]) -> Vec<String> {
+        let query = HistoryQuery { node: node.map(str::to_owned), count: 9, ..HistoryQuery::default() };
+        join(&query, histories.into()).iter().map(|it| format!("{}: {}", it.seen_from, it.summary)).collect()
+    }
+
+    #[test]
+    fn each_change_is_told_once_whatever_the_clocks_say() {
+        for skew_s in [0, -3600, 7] {
+            let cut_off = history(
+                "n1",
+                0,
+                &[
+                    (101, "stopped", &["quorum_lost", "a"]),
+                    (50, "restarted", &["a"]),
+                    (10, "started", &["a"]),
+                ],
+            );
+            let majority = history("n2", skew_s, &[(100, "moved", &["a"]), (10, "started", &["a", "b"])]);
+            assert_eq!(joined(None, [cut_off, majority]), ["n2: moved", "n1: restarted", "n2: started"]);
+        }
+    }
+
+    #[test]
+    fn a_node_that_was_cut_off_does_not_blame_a_healthy_one() {
+        let lost = || history("n1", 0, &[(100, "lost", &["quorum_lost"])]);
+        assert_eq!(joined(Some("n2"), [lost(), history("n2", 0, &[(10, "started", &[])])]), ["n2: started"]);
+        assert_eq!(joined(Some("n2"), [lost(), history("n2", 0, &[(100, "started", &[])])]), ["n1: lost"]);
+    }
+}

@@ -1,0 +1,58 @@
+//! The events of tracks and notify scripts. [`Event`] cannot grow without breaking its users, so their records have
+//! [`Event::Unknown`] as `details`, and the sentence as `text`.
+
+use super::{Event, EventKind, Severity};
+use crate::EventRecord;
+
+/// A kind of event that [`Event`] has no variant for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ScriptEvent {
+    /// A `[[track]]` fails on a node.
+    TrackFailed,
+    /// It passes again.
+    TrackPassed,
+    /// A `[[notify]]` script succeeded.
+    NotifyDone,
+    /// It failed.
+    NotifyFailed,
+}
+
+impl ScriptEvent {
+    const ALL: [Self; 4] = [Self::TrackFailed, Self::TrackPassed, Self::NotifyDone, Self::NotifyFailed];
+
+    /// The kind of a record, if it is one of these.
+    pub fn of(record: &EventRecord) -> Option<Self> {
+        Self::ALL.into_iter().find(|event| event.kind().name == record.kind)
+    }
+
+    /// Its description.
+    pub const fn kind(self) -> EventKind {
+        use Severity::{Info, Warning};
+        let (name, severity, meaning, advice) = match self {
+            Self::TrackFailed => {
+                ("track_failed", Warning, "A `[[track]]` fails on a node.", "Run its command there.")
+            }
+            Self::TrackPassed => ("track_passed", Info, "It passes again.", ""),
+            Self::NotifyDone => ("notify_done", Info, "A notify script on this node succeeded.", ""),
+            Self::NotifyFailed => {
+                ("notify_failed", Warning, "It failed, and is not retried.", "Fix it, and run it by hand.")
+            }
+        };
+        EventKind { name, severity, meaning, advice, fields: &[] }
+    }
+}
+
+impl EventKind {
+    /// Those of [`Event`] and of [`ScriptEvent`].
+    pub fn all() -> impl Iterator<Item = Self> {
+        Event::KINDS.iter().copied().chain(ScriptEvent::ALL.map(ScriptEvent::kind))
+    }
+}
+
+impl EventRecord {
+    /// Its log level.
+    pub fn severity(&self) -> Severity {
+        ScriptEvent::of(self).map_or(self.details.severity(), |event| event.kind().severity)
+    }
+}
