@@ -32,6 +32,8 @@ install_files() {
         esac
     done
     mkdir -p /etc/ringbeat
+    grep -qs '^ringbeat:' /etc/group || groupadd --system ringbeat ||
+        echo "Cannot create the group ringbeat. Only root can query the daemon." >&2
     [ -e /etc/default/ringbeat ] || install -D -m 0644 etc/default/ringbeat /etc/default/ringbeat
     systemd daemon-reload
     systemd try-restart 'ringbeatd-witness@*.service' ringbeat-routes.service

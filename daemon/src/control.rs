@@ -1,9 +1,10 @@
-//! The control socket: root's only, one line a request, every answer from a copy that the main loop hands out.
+//! The control socket: one line a request, every answer from a copy that the main loop hands out.
 //!
 //! It has a thread of its own with normal scheduling. The main loop is asked through a bounded queue and answers with
 //! values; encoding, slow readers and broken ones are this thread's business and cost the loop nothing.
 
 use std::io;
+use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,14 +28,16 @@ use crate::frontend::snapshot::{self, SnapshotPublisher, SnapshotReader};
 use crate::keys::{KeySource, Keys};
 use crate::messages::{FailoverDoor, StateDoor};
 use crate::plane::load::chain;
+use crate::read_only::{self, ReadOnlyAccess};
 use crate::reload::Reloader;
 use crate::state;
 use crate::state::validation::ProposalValidator;
 use crate::stop::SuccessorCheck;
 use crate::sys::listener::listen;
+use crate::sys::socket::peer_groups;
 
-/// Requests that wait for the main loop.
-const QUEUE_MAX: usize = 64;
+/// Requests that wait for the main loop. Read-only clients can fill half of it.
+const QUEUE_MAX: usize = 2 * CONNECTIONS_MAX;
 /// A client that takes no byte for so long is let go.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -140,6 +143,12 @@ struct Door {
     snapshots: SnapshotReader,
 }
 
+struct ClientStream {
+    socket: UnixStream,
+    /// None for root.
+    read_only: Option<Arc<ReadOnlyAccess>>,
+}
+
 /// Opens the socket and starts the thread.
 pub fn start(
     path: &Path,
@@ -152,6 +161,7 @@ pub fn start(
 ) -> io::Result<Asks> {
     let (queue, asked) = mailbox(QUEUE_MAX, Some(wake));
     let listener = listen(path)?;
+    let group = read_only::share_socket(path);
     let (snapshots, readers) = snapshot::channel();
     let publisher = SnapshotPublisher::new(events.news().subscribe(), state.clone(), failover.clone());
     let reloader = reloader.map(Arc::new);
@@ -172,11 +182,11 @@ pub fn start(
     runtime.spawn(async move { publisher.run(readers, || sample(&sampled)).await });
     std::thread::Builder::new()
         .name("ringbeat-ctl".to_owned())
-        .spawn(move || runtime.block_on(serve(listener, door)))?;
+        .spawn(move || runtime.block_on(serve(listener, door, group)))?;
     Ok(Asks { queue: asked, handle, snapshots })
 }
 
-async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
+async fn serve(listener: std::os::unix::net::UnixListener, door: Door, group: Option<u32>) {
     let listener = match UnixListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => {
@@ -191,15 +201,24 @@ async fn serve(listener: std::os::unix::net::UnixListener, door: Door) {
     // Whoever changed the files of keys before there was a socket has told nobody.
     let first = door.clone();
     tokio::spawn(async move { ask(&first, Request::TakeKeys { without: 0 }).await });
-    let places = Connections::default();
+    // Read-only clients have their own places, so that they cannot lock root out.
+    let (places, read_only_places) = (Connections::default(), Connections::default());
+    let access = Arc::new(ReadOnlyAccess::new(door.state.clone()));
     loop {
-        let Ok((mut stream, _)) = listener.accept().await else {
+        let Ok((socket, _)) = listener.accept().await else {
             // Out of descriptors: let some go first.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let door = door.clone();
-        let place = is_root(&stream).then(|| places.admit());
+        let (place, read_only) = if is_root(&socket) {
+            (Some(places.admit()), None)
+        } else if group.is_some_and(|gid| is_in_group(&socket, gid)) {
+            (Some(read_only_places.admit()), Some(Arc::clone(&access)))
+        } else {
+            (None, None)
+        };
+        let mut stream = ClientStream { socket, read_only };
         tokio::spawn(async move {
             let refusal = match place {
                 Some(Some(place)) => {
@@ -226,6 +245,11 @@ fn is_root(stream: &UnixStream) -> bool {
     stream.peer_cred().is_ok_and(|peer| peer.uid() == 0 || peer.uid() == own)
 }
 
+fn is_in_group(socket: &UnixStream, gid: u32) -> bool {
+    socket.peer_cred().is_ok_and(|peer| peer.gid() == gid)
+        || peer_groups(socket.as_fd()).is_ok_and(|groups| groups.contains(&gid))
+}
+
 /// One JSON object. The client library reads it as two types, because a new field would break callers of the first.
 #[derive(serde::Serialize)]
 struct FailoverAnswer {
@@ -235,13 +259,16 @@ struct FailoverAnswer {
     builds: ringbeat_control::BuildReport,
 }
 
-async fn converse(stream: &mut UnixStream, door: &Door, mut place: ConnectionSlot) -> io::Result<()> {
+async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionSlot) -> io::Result<()> {
     let mut lines = RequestLines::new();
     let mut chunk = vec![0; 8192];
     loop {
         loop {
             let request = match lines.next_line() {
                 Ok(None) => break,
+                Ok(Some(line)) if stream.read_only.is_some() => {
+                    parse_request(line).and_then(read_only::permit)
+                }
                 Ok(Some(line)) => parse_request(line),
                 // The rest of an oversized line cannot be told from a request.
                 Err(error) => return write(stream, &Response::<()>::Error(error)).await,
@@ -295,7 +322,13 @@ async fn converse(stream: &mut UnixStream, door: &Door, mut place: ConnectionSlo
                     write(stream, &Response::from(answer)).await?;
                 }
                 Ok(Request::Inspect { wanted }) => {
-                    write(stream, &Response::from(door.failover.inspect(wanted).await)).await?;
+                    let turn = match &stream.read_only {
+                        Some(access) => Some(access.inspection.lock().await),
+                        None => None,
+                    };
+                    let report = door.failover.inspect(wanted).await;
+                    drop(turn);
+                    write(stream, &Response::from(report)).await?;
                 }
                 Ok(Request::Failover) => {
                     let (report, builds) =
@@ -312,7 +345,7 @@ async fn converse(stream: &mut UnixStream, door: &Door, mut place: ConnectionSlo
                 Ok(request) => answer(stream, ask(door, request).await).await?,
             }
         }
-        let Some(length) = place.idle(stream.read(&mut chunk)).await.transpose()? else {
+        let Some(length) = place.idle(stream.socket.read(&mut chunk)).await.transpose()? else {
             return write(stream, &Response::<()>::Error(too_many("control connections"))).await;
         };
         if length == 0 {
@@ -382,7 +415,7 @@ async fn read_keys(door: &Door) -> Result<Keys, ErrorReply> {
     read.map_err(|error| ErrorReply::new(code::WRONG_STATE, format!("{}; {}", chain(&error), error.help())))
 }
 
-async fn answer(stream: &mut UnixStream, reply: Reply) -> io::Result<()> {
+async fn answer(stream: &mut ClientStream, reply: Reply) -> io::Result<()> {
     match reply {
         Reply::Status(value) => write(stream, &Response::Ok(value)).await,
         Reply::Links(value) => write(stream, &Response::Ok(value)).await,
@@ -399,7 +432,7 @@ async fn answer(stream: &mut UnixStream, reply: Reply) -> io::Result<()> {
 
 /// First what is kept, then what comes: subscribed before asking, so nothing falls in between.
 async fn follow(
-    stream: &mut UnixStream,
+    stream: &mut ClientStream,
     door: &Door,
     since: Option<u64>,
     limit: Option<u32>,
@@ -423,7 +456,7 @@ async fn follow(
                 Err(broadcast::error::RecvError::Closed) => return Ok(()),
             },
             // A follower says nothing more; its end of file is its farewell.
-            length = stream.read(&mut nothing) => if length? == 0 { return Ok(()) },
+            length = stream.socket.read(&mut nothing) => if length? == 0 { return Ok(()) },
         }
     }
 }
@@ -437,7 +470,7 @@ async fn sample(door: &Door) -> Result<NodeSample, ErrorReply> {
 }
 
 /// Sends a snapshot now and after each change. A slow reader skips snapshots.
-async fn follow_snapshots(stream: &mut UnixStream, door: &Door) -> io::Result<()> {
+async fn follow_snapshots(stream: &mut ClientStream, door: &Door) -> io::Result<()> {
     let mut answer = door.snapshots.current().await;
     let (mut sent, mut ignored) = (None::<(u64, Instant)>, [0; 64]);
     loop {
@@ -456,18 +489,22 @@ async fn follow_snapshots(stream: &mut UnixStream, door: &Door) -> io::Result<()
         answer = loop {
             tokio::select! {
                 answer = &mut next => break answer,
-                length = stream.read(&mut ignored) => if length? == 0 { return Ok(()) },
+                length = stream.socket.read(&mut ignored) => if length? == 0 { return Ok(()) },
             }
         };
     }
 }
 
-async fn write<T: Serialize>(stream: &mut UnixStream, response: &Response<T>) -> io::Result<()> {
+async fn write<T: Serialize>(stream: &mut ClientStream, response: &Response<T>) -> io::Result<()> {
     write_line(stream, &encode(response)).await
 }
 
-async fn write_line(stream: &mut UnixStream, line: &[u8]) -> io::Result<()> {
-    match tokio::time::timeout(PATIENCE, stream.write_all(line)).await {
+async fn write_line(stream: &mut ClientStream, line: &[u8]) -> io::Result<()> {
+    let line = match &stream.read_only {
+        Some(access) => &access.redact(line.to_vec()).await?,
+        None => line,
+    };
+    match tokio::time::timeout(PATIENCE, stream.socket.write_all(line)).await {
         Ok(written) => written,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }

@@ -29,6 +29,7 @@ pub mod pacemaker;
 pub mod persist;
 pub mod plane;
 pub mod protocol;
+mod read_only;
 pub mod reload;
 pub mod reserve;
 pub mod ring;

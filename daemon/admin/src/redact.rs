@@ -1,7 +1,9 @@
-//! Removes secrets from what goes into a bug report.
+//! Removes secrets from what goes into a bug report, or to a read-only user.
 //!
 //! In a configuration every parameter is hidden unless its name is known to be harmless, and comments are dropped. Free text,
 //! such as logs, cannot be treated that way: there the configured secrets are replaced, and whatever looks like a password.
+
+mod answers;
 
 use std::collections::BTreeSet;
 
@@ -40,9 +42,11 @@ const SECRET_WORDS: [&str; 8] = ["pass", "secret", "token", "key", "community", 
 const SECRET_BYTES_MIN: usize = 3;
 
 /// Learns the secrets of configurations, and removes them from texts.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Redactor {
     secrets: BTreeSet<String>,
+    /// Keep the values that placement and fencing depend on, because commands plan with the result.
+    keeps_policy: bool,
 }
 
 /// Whether a parameter or an option of this name is likely to hold a secret.
@@ -73,7 +77,14 @@ impl Redactor {
     fn hide(&mut self, name: &str, value: &mut Value, is_free_form: bool, is_secret: bool) {
         let is_free_form = is_free_form || FREE_FORM.contains(&name.to_lowercase().as_str());
         let is_secret = is_secret || is_free_form && (is_secret_name(name) || name == "recipients");
+        if self.keeps_policy && !is_secret && answers::is_policy(name) {
+            return;
+        }
         match value {
+            Value::Table(table) if self.keeps_policy && name == "attributes" => {
+                let secrets = table.iter_mut().filter(|(name, _)| is_secret_name(name));
+                secrets.for_each(|(name, value)| self.hide(name, value, true, true));
+            }
             Value::Table(table) => {
                 table.iter_mut().for_each(|(name, value)| self.hide(name, value, is_free_form, is_secret))
             }

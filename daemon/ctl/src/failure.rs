@@ -182,6 +182,9 @@ impl Failure {
     /// What to do about it.
     pub(crate) fn help(&self) -> Option<String> {
         match self {
+            Self::Client(ClientError::Denied { .. }) => {
+                Some("run this as root, or join the group ringbeat for read-only access".to_owned())
+            }
             Self::Client(error) => error.hint().map(str::to_owned),
             Self::Alone { away, .. } => Some(format!(
                 "{away} is unreachable, and may have changed the configuration too. Start it, or \

@@ -33,12 +33,25 @@ pub(crate) fn corosync_conf(path: &Path) -> Result<Option<CorosyncConf>, Failure
     Ok(is_corosync.then(|| CorosyncConf::read(path)).transpose()?)
 }
 
-/// Reads the file and checks the key.
+/// Reads the file and checks the key, unless only root may read that.
 pub(crate) fn load(path: &Path) -> Result<Config, Failure> {
-    load_with_text(path).map(|(config, _)| config)
+    match load_with_text(path) {
+        Err(failure) if is_key_denied(&failure) => match corosync_conf(path)? {
+            Some(conf) => Ok(converted(&conf)?.0),
+            None => {
+                let text = fs::read_to_string(path).map_err(|_| failure)?;
+                Ok(Config::parse(&text, &path.to_string_lossy(), hostname().as_deref())?)
+            }
+        },
+        loaded => Ok(loaded?.0),
+    }
 }
 
-/// As [`load`], with the text as TOML.
+fn is_key_denied(failure: &Failure) -> bool {
+    !rustix::process::geteuid().is_root() && failure.report().code == "key.unreadable"
+}
+
+/// As [`load`], with the text as TOML. The key must be readable.
 pub(crate) fn load_with_text(path: &Path) -> Result<(Config, String), Failure> {
     let Some(conf) = corosync_conf(path)? else {
         let (config, _, text) = Config::load_with_keys(path, hostname().as_deref())?;

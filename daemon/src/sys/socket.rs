@@ -16,6 +16,32 @@ pub fn filter_dumps(socket: BorrowedFd<'_>) -> io::Result<()> {
     enable(socket, libc::SOL_NETLINK, libc::NETLINK_GET_STRICT_CHK)
 }
 
+/// The supplementary groups that the peer of a Unix socket had when it connected.
+pub fn peer_groups(socket: BorrowedFd<'_>) -> io::Result<Vec<libc::gid_t>> {
+    let mut groups: Vec<libc::gid_t> = Vec::new();
+    loop {
+        let mut bytes = size_of_val(groups.as_slice()) as libc::socklen_t;
+        // SAFETY: a valid descriptor, and a buffer of `bytes` bytes.
+        let result = unsafe {
+            libc::getsockopt(
+                socket.as_raw_fd(),
+                libc::SOL_SOCKET,
+                libc::SO_PEERGROUPS,
+                groups.as_mut_ptr().cast(),
+                &raw mut bytes,
+            )
+        };
+        match io::Error::last_os_error() {
+            _ if result == 0 => return Ok(groups),
+            // The kernel has set the size that it needs.
+            error if error.raw_os_error() == Some(libc::ERANGE) => {
+                groups.resize(bytes as usize / size_of::<libc::gid_t>(), 0)
+            }
+            error => return Err(error),
+        }
+    }
+}
+
 fn enable(socket: BorrowedFd<'_>, level: libc::c_int, option: libc::c_int) -> io::Result<()> {
     let on: libc::c_int = 1;
     // SAFETY: a valid descriptor and an int of the size that is said.

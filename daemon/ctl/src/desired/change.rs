@@ -268,7 +268,7 @@ impl Change<'_> {
         let Some(request) = request else { return Ok(Vec::new()) };
         match self.cluster.client()?.inspect(&request) {
             Ok(report) => Ok(inspection::remarks(report, before, after)),
-            Err(ClientError::Refused(reply)) => Ok(vec![Remark {
+            Err(ClientError::Refused(reply)) if reply.code != code::DENIED => Ok(vec![Remark {
                 what: format!("the change was not validated: {}", reply.message),
                 hint: "check the result with `ringbeat resources`".to_owned(),
                 nodes: vec!["all nodes".to_owned()],

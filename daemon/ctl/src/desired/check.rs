@@ -59,7 +59,7 @@ fn check_corosync(cluster: &Cluster<'_>, conf: &CorosyncConf, path: &Path) -> Re
             format!("{}: ok: the file lists no nodes, so ringbeatd will discover them\n", path.display());
         return cluster.output.value(&checked, |_, _| text.clone());
     }
-    cluster.output.value(&node_config::load(path)?, |config, _| render::config(config, path))
+    cluster.output.value(&node_config::load_with_text(path)?.0, |config, _| render::config(config, path))
 }
 
 fn check_cluster(cluster: &Cluster<'_>, text: &str, file: String) -> Result<(), Failure> {

@@ -16,6 +16,7 @@ use std::path::Path;
 
 use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
 use ringbeat_admin::error::InvalidConfig;
+use ringbeat_admin::redact::HIDDEN;
 use ringbeat_admin::validate;
 use ringbeat_config::FileKind;
 use ringbeat_control::text::printable;
@@ -52,6 +53,9 @@ fn prepare(cluster: &Cluster<'_>, text: &str, name: &str, manner: &Manner) -> Re
         ),
         _ => invalid(name)(error),
     })?;
+    if text.contains(&format!("\"{HIDDEN}\"")) && !manner.force {
+        return Err(refuse("it has hidden values; start from the output of `ringbeat config show` as root"));
+    }
     validate::check(&desired, &cluster.nodes()?).map_err(invalid(name))?;
     // A failed `config show >FILE` or a full disk leaves such a file.
     let has_no_keys = || text.parse::<toml::Table>().is_ok_and(|table| table.is_empty());

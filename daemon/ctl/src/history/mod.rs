@@ -46,7 +46,12 @@ pub(crate) fn load(cluster: &Cluster<'_>) -> Result<Vec<EventRecord>, Failure> {
     };
     let logged = directory.map(|directory| {
         event_log::read(&directory).unwrap_or_else(|error| {
-            cluster.output.warn(&format!("cannot read the event log in {}: {error}", directory.display()));
+            cluster.output.warn(&match error.kind() {
+                std::io::ErrorKind::PermissionDenied => {
+                    "only root can read this node's events from before the daemon's start".to_owned()
+                }
+                _ => format!("cannot read the event log in {}: {error}", directory.display()),
+            });
             Vec::new()
         })
     });

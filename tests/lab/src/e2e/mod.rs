@@ -51,6 +51,7 @@ mod pins;
 mod programs;
 mod promotion;
 mod quorum;
+mod read_only;
 mod releases;
 mod reload;
 mod reload_links;
@@ -203,6 +204,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         changes::TESTS,
         reload::TESTS,
         node_commands::TESTS,
+        read_only::TESTS,
         reload_links::TESTS,
         discovery::TESTS,
         witness::TESTS,

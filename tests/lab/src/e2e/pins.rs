@@ -433,7 +433,8 @@ fn others_than_root(ctx: &mut Ctx) -> Result<()> {
     };
     ctx.step("by mode");
     let mode = fs::metadata(n1.socket()?)?.permissions().mode() & 0o777;
-    ensure!(mode == 0o600, "mode {mode:o}");
+    // The machine may have the group ringbeat.
+    ensure!(matches!(mode, 0o600 | 0o660), "mode {mode:o}");
     let (code, said) = as_nobody()?;
     ensure!(code != Some(0), Broken("an unprivileged user has access".to_owned()));
     ensure!(code == Some(1) && said.contains("permission denied on the control socket"), "{code:?}: {said}");
