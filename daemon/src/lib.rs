@@ -8,6 +8,7 @@
 pub mod address;
 pub mod agreed;
 pub mod carrier;
+mod cluster_start;
 pub mod command;
 mod connections;
 pub mod control;

@@ -57,7 +57,7 @@ impl Draft {
     }
 
     /// Sets or removes a key of `[cluster]` or `[defaults]`.
-    pub(crate) fn set_property(&mut self, section: &str, key: &str, value: Option<Value>) {
+    pub fn set_property(&mut self, section: &str, key: &str, value: Option<Value>) {
         let root = self.document.as_table_mut();
         match value {
             Some(value) => {

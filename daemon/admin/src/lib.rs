@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod canonical;
+pub mod cluster_stop;
 pub mod difference;
 pub mod doctor;
 pub mod draft;

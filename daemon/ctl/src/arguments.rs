@@ -205,7 +205,7 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: CpgVerb,
     },
-    /// Set up or recover a cluster; add and remove nodes.
+    /// Set up, start, stop or recover a cluster; change its nodes.
     Cluster {
         #[command(subcommand)]
         verb: ClusterVerb,

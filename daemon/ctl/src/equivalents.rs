@@ -5,8 +5,6 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 /// The first words of a command line, and what to run instead. The first match counts.
 const EQUIVALENTS: &[(&str, &str)] = &[
     ("cluster status", "`ringbeat mon -1`"),
-    ("cluster start", "`systemctl start ringbeatd` on each node"),
-    ("cluster stop", "`systemctl stop ringbeatd` on each node"),
     ("cluster enable", "`systemctl enable ringbeatd` on each node"),
     ("cluster disable", "`systemctl disable ringbeatd` on each node"),
     ("cluster init", "`ringbeat cluster setup web n1 n2 n3`"),

@@ -58,6 +58,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         Verb::Explain { resource, source } => failover::why(&cluster, resource, source),
         Verb::Simulate { verb } => simulate::run(&cluster, verb),
         Verb::Cluster { verb: ClusterVerb::Setup(options) } => setup::run(output, options),
+        Verb::Cluster { verb: ClusterVerb::Lifecycle(verb) } => {
+            setup::lifecycle::run(output, arguments, verb)
+        }
         Verb::Cluster { verb: ClusterVerb::Change(verb) } => setup::node_change::run(output, verb),
         Verb::Cluster { verb: ClusterVerb::Recover(options) } => crate::recover::run(&cluster, options),
         Verb::Cluster { verb: ClusterVerb::Nodes } => discovery::run(&cluster, DiscoveryStep::Show),

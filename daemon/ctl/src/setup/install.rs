@@ -13,6 +13,8 @@ use crate::arguments::KEY_PATH;
 
 /// `systemctl start` returns when the daemon is ready, which takes a minute under emulation.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// As `TimeoutStopSec` of the unit.
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(31 * 60);
 /// An earlier run may have hit the start limit. A unit whose start condition fails is skipped without an error.
 const START: &str = "systemctl reset-failed ringbeatd 2>/dev/null || :
 systemctl start ringbeatd

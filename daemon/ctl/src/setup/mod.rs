@@ -4,7 +4,8 @@
 //! `plan`, `install`, `verify`. Nothing is written until every node has passed the checks, and no daemon starts until
 //! every node has its files. The plan holds only what is missing, so a second run completes a failed one.
 //!
-//! `node_change` adds and removes nodes of a running cluster with the same parts.
+//! `node_change` adds and removes nodes of a running cluster with the same parts, and `lifecycle` starts, stops and
+//! destroys it.
 
 mod addresses;
 mod config_text;
@@ -13,6 +14,7 @@ mod existing;
 mod export;
 mod files;
 mod install;
+pub(crate) mod lifecycle;
 mod links;
 pub(crate) mod node_change;
 mod options;

@@ -12,6 +12,7 @@ use ringbeat_admin::span::Span;
 use ringbeat_common::limits::LEASE_MAX_NS;
 use ringbeat_config::Profile;
 
+use super::lifecycle::LifecycleVerb;
 use super::node_change::NodeChangeVerb;
 use crate::arguments::Format;
 
@@ -30,6 +31,8 @@ pub(crate) enum ClusterVerb {
     ///
     /// For a fenced pair, add --two-node, and then a device for each node with `ringbeat stonith add`.
     Setup(SetupOptions),
+    #[command(flatten)]
+    Lifecycle(LifecycleVerb),
     #[command(flatten)]
     Change(NodeChangeVerb),
     /// Resume service on the remaining nodes after the majority was lost.

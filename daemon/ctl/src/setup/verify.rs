@@ -97,6 +97,18 @@ pub(super) fn query<T: DeserializeOwned>(
     Ok(serde_json::from_str(&output.stdout).map_err(|_| output.stdout + &output.stderr))
 }
 
+/// The answer of a `ringbeat` subcommand, or its error.
+pub(super) fn ask<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Result<T, SetupError> {
+    query(shell, verb)?.map_err(|output| failure(shell, verb, &output))
+}
+
+pub(super) fn failure(shell: &NodeShell, verb: &str, output: &str) -> SetupError {
+    let json = serde_json::from_str::<serde_json::Value>(output).unwrap_or_default();
+    shell
+        .error(&format!("run `ringbeat {verb}`"))
+        .quoting(json["error"]["message"].as_str().unwrap_or(output))
+}
+
 pub(super) fn wait_for_quorum(
     shells: &mut [NodeShell],
     plan: &SetupPlan,

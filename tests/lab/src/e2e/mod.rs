@@ -37,6 +37,7 @@ mod keys;
 mod kinds;
 mod lab;
 mod libraries;
+mod lifecycle;
 mod links;
 mod locks;
 mod memory;
@@ -204,6 +205,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         changes::TESTS,
         reload::TESTS,
         node_commands::TESTS,
+        lifecycle::TESTS,
         read_only::TESTS,
         reload_links::TESTS,
         discovery::TESTS,

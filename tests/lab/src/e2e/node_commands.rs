@@ -35,18 +35,20 @@ case $1 in
 is-enabled) false ;;
 is-active) answers ;;
 start)
+    ! answers || exit 0
+    [ ! -e "$RINGBEAT_SETUP_ROOT/slow" ] || sleep 1.5
     [ ! -e "$RINGBEAT_SETUP_ROOT/broken" ] || exit 1
     setsid ringbeatd >>"$TOOLS/../log/$(uname -n).log" 2>&1 </dev/null 3>&- &
     for _ in $(seq 150); do answers && exit; sleep 0.1; done
     false ;;
-disable)
+disable | stop)
     pid=$(pgrep --oldest --exact ringbeatd) && kill "$pid" || exit 0
     while [ -e "/proc/$pid" ]; do sleep 0.1; done ;;
 esac
 "#;
 
 /// Installs the scripts, and empties the nodes from n4 on.
-fn prepare(lab: &Lab) -> Result<()> {
+pub(super) fn prepare(lab: &Lab) -> Result<()> {
     let tools = lab.dir().join("tools");
     for (path, script) in [("outside/sh", LOGIN), ("outside/ssh", LOGIN), ("inside/systemctl", SYSTEMCTL)] {
         let path = tools.join(path);
@@ -74,7 +76,7 @@ fn empty(folder: &Path) -> Result<()> {
 }
 
 /// Runs `ringbeat cluster` as if on n1. It must exit with `code` and print `words`.
-fn cluster(lab: &Lab, line: &str, code: i32, words: &str) -> Result<()> {
+pub(super) fn cluster(lab: &Lab, line: &str, code: i32, words: &str) -> Result<()> {
     let (tools, ringbeat) = (lab.dir().join("tools"), program("ringbeat")?);
     let node_path = format!("{}:{}", ringbeat.with_file_name("").display(), std::env::var("PATH")?);
     let output = Command::new(ringbeat)

@@ -6,16 +6,13 @@ use std::time::{Duration, Instant};
 use ringbeat_config::{CONFIG_PATH, Config};
 use ringbeat_control::{QuorumReport, ReloadReport, code};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
 use super::super::error::{ErrorKind, SetupError};
 use super::super::files::{self, WriteMode};
-use super::super::install::with_journal;
+use super::super::install::{STOP_TIMEOUT, with_journal};
 use super::super::shell::NodeShell;
-use super::super::verify::query;
+use super::super::verify::{ask, failure, query};
 
-/// As `TimeoutStopSec` of the unit.
-const STOP_TIMEOUT: Duration = Duration::from_secs(31 * 60);
 /// For a daemon to finish the previous change, or to learn that a node has left.
 const RELOAD_RETRY_TIME: Duration = Duration::from_secs(5);
 
@@ -40,18 +37,6 @@ pub(super) struct Member {
     /// Its ringbeat.toml before the change.
     pub(super) text: String,
     pub(super) config: Config,
-}
-
-/// The answer of a `ringbeat` subcommand, or its error.
-pub(super) fn ask<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Result<T, SetupError> {
-    query(shell, verb)?.map_err(|output| failure(shell, verb, &output))
-}
-
-fn failure(shell: &NodeShell, verb: &str, output: &str) -> SetupError {
-    let json = serde_json::from_str::<serde_json::Value>(output).unwrap_or_default();
-    shell
-        .error(&format!("run `ringbeat {verb}`"))
-        .quoting(json["error"]["message"].as_str().unwrap_or(output))
 }
 
 impl Member {

@@ -17,7 +17,7 @@ use ringbeat_control::{ChangedKey, QuorumReport, ReloadReport};
 use serde::Serialize;
 
 use self::edit::NodeListEdit;
-use self::member::{Member, NodeRow, ask};
+use self::member::{Member, NodeRow};
 use self::options::ChangeRequest;
 pub(crate) use self::options::NodeChangeVerb;
 use self::plan::{ChangePlan, refusal};
@@ -27,6 +27,7 @@ use super::options::SshTarget;
 use super::plan::NodeAction;
 use super::shell::NodeShell;
 use super::survey::{self, ExistingConfig, NodeFacts};
+use super::verify::ask;
 use super::{confirm, existing, install};
 use crate::arguments::KEY_PATH;
 use crate::exit::Exit;

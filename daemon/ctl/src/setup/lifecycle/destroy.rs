@@ -1,0 +1,54 @@
+//! Deletes a cluster's files on stopped nodes.
+
+use std::path::Path;
+
+use ringbeat_config::CONFIG_PATH;
+
+use super::nodes::SelectedNodes;
+use crate::arguments::KEY_PATH;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::setup::error::{ErrorKind, SetupError};
+use crate::setup::files::{STATE_PATH, shell_path};
+
+/// Unlike other questions, this one stops a script.
+pub(super) fn confirm(output: Output, nodes: &SelectedNodes, is_all: bool) -> Result<(), Failure> {
+    if !is_all && nodes.config.as_ref().is_some_and(|config| config.nodes().len() > nodes.names.len()) {
+        output.warn(
+            "the other nodes keep counting these votes; to shrink a cluster, use `cluster remove-node`",
+        );
+    }
+    let question = format!(
+        "This stops the cluster on {}, and deletes its configuration, key and state for good.\nType yes to continue: ",
+        nodes.names.join(", ")
+    );
+    if output.ask(&question)?.is_some_and(|answer| answer.eq_ignore_ascii_case("yes")) {
+        return Ok(());
+    }
+    let help = "type yes, or add --yes; `ringbeat config backup` saves the configuration first";
+    Err(SetupError::new(ErrorKind::Declined, "not confirmed; nothing was changed", help).into())
+}
+
+pub(super) fn delete_files(output: Output, nodes: &mut SelectedNodes) -> Result<(), SetupError> {
+    let [config, key, state] = [CONFIG_PATH, KEY_PATH, STATE_PATH].map(shell_path);
+    // The pins are found through the configuration, so that goes last.
+    let clear_pins = if nodes.config.is_some() { "ringbeatd --clear-pins" } else { "" };
+    let script = format!(
+        "if ringbeat peers >/dev/null 2>&1; then echo 'ringbeatd still runs, outside systemd' >&2; exit 1; fi
+systemctl disable ringbeatd
+{clear_pins}
+if [ -d {state} ]; then find {state}/ -xdev -mindepth 1 ! -name lost+found -delete; fi
+rm -f {key} {key}.next {key}.former {config}.removed {config}"
+    );
+    // After a failure this node must still know the others.
+    nodes.shells.sort_by_key(|shell| shell.is_local);
+    for shell in &mut nodes.shells {
+        shell.check("delete the cluster's files", &script)?;
+    }
+    // Another path may be shared with other software.
+    let paths = nodes.config.iter().flat_map(|it| [it.cluster().authkey(), it.cluster().state()]);
+    for path in paths.filter(|path| ![KEY_PATH, STATE_PATH].map(Path::new).contains(path)) {
+        output.warn(&format!("{} is not a default path, and was kept", path.display()));
+    }
+    Ok(())
+}

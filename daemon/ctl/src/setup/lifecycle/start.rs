@@ -1,0 +1,74 @@
+//! Starts daemons, and waits for the whole cluster.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringbeat_admin::cluster_stop::{PROPERTY, START_REASON, pending};
+use ringbeat_control::{FailoverReport, QuorumReport, StateReport};
+use serde_json::Value;
+
+use super::NodeSelection;
+use super::nodes::SelectedNodes;
+use crate::output::Output;
+use crate::setup::error::{ErrorKind, SetupError};
+use crate::setup::install;
+use crate::setup::plan::NodeAction;
+use crate::setup::shell::{NodeShell, on_all};
+use crate::setup::verify::{ask, query};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) fn run(
+    output: Output,
+    nodes: &mut SelectedNodes,
+    selection: &NodeSelection,
+) -> Result<(), SetupError> {
+    output.narrate(|_| format!("Starting {}\n", nodes.names.join(", ")));
+    let (first, others) = nodes.shells.split_at_mut(1);
+    for shells in [first, others] {
+        on_all(shells, |_, shell| install::start(shell, &[NodeAction::Start]))?;
+    }
+    if !selection.all {
+        // The other nodes may be started later, so there may be no quorum to wait for.
+        return Ok(());
+    }
+    output.narrate(|_| "Waiting for quorum and resources\n".to_owned());
+    let deadline = Instant::now() + selection.wait.0;
+    while let Some(problem) = advance(&mut nodes.shells[0], &nodes.names)? {
+        if Instant::now() >= deadline {
+            let message = format!("after {} s, {problem}", selection.wait.0.as_secs());
+            return Err(SetupError::new(
+                ErrorKind::NoQuorum,
+                message,
+                "the daemons keep running; see `ringbeat doctor`",
+            ));
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    let overview: Value = ask(&mut nodes.shells[0], "resources")?;
+    if overview["resources"].as_array().into_iter().flatten().any(|row| row["is_well"] == false) {
+        output.warn("not all resources run as configured; see `ringbeat resources`");
+    }
+    Ok(())
+}
+
+/// What the cluster still lacks. Lets the resources run once all nodes have joined.
+fn advance(shell: &mut NodeShell, names: &[String]) -> Result<Option<String>, SetupError> {
+    let quorum: QuorumReport = ask(shell, "quorum")?;
+    if let Some(node) = quorum.nodes.iter().find(|node| !node.member && names.contains(&node.name)) {
+        return Ok(Some(format!("{} has not joined", node.name)));
+    }
+    let store: StateReport = ask(shell, "config history")?;
+    if store.standing != "settled" {
+        return Ok(Some(format!("the configuration store is {}", store.standing)));
+    }
+    // A daemon does this at its start, but after an interrupted stop none may have started.
+    if pending(&store.changes).is_some() {
+        let _ = query::<Value>(shell, &format!("property unset {PROPERTY} --reason '{START_REASON}'"))?;
+        return Ok(Some(format!("{PROPERTY} is still set")));
+    }
+    let overview: Value = ask(shell, "resources")?;
+    let is_idle = matches!(overview["standing"].as_str(), Some("idle" | "empty" | FailoverReport::UNSEEN))
+        && overview["version"].as_str() == store.version.as_deref();
+    Ok((!is_idle).then(|| "the cluster still has pending actions".to_owned()))
+}

@@ -1,0 +1,122 @@
+//! Stops daemons. If no node remains, resources stop first, in their order and while there is quorum.
+
+use ringbeat_admin::cluster_stop::{PROPERTY, STOP_REASON};
+use ringbeat_admin::span::Span;
+use ringbeat_control::{QuorumReport, StateReport};
+use ringbeat_core::policy::desired::NoQuorumPolicy;
+use serde::Deserialize;
+
+use super::NodeSelection;
+use super::nodes::SelectedNodes;
+use crate::exit::Exit;
+use crate::output::Output;
+use crate::setup::error::{ErrorKind, SetupError};
+use crate::setup::install::STOP_TIMEOUT;
+use crate::setup::shell::{NodeShell, STEP_TIMEOUT, on_all};
+use crate::setup::verify::{ask, query};
+
+/// The needed part of `ringbeat resources`.
+#[derive(Deserialize)]
+struct ResourceList {
+    resources: Vec<ResourceRow>,
+}
+
+#[derive(Deserialize)]
+struct ResourceRow {
+    resource: String,
+    node: Option<String>,
+    state: String,
+    why: String,
+}
+
+pub(super) fn run(
+    output: Output,
+    nodes: &mut SelectedNodes,
+    selection: &NodeSelection,
+    force: bool,
+) -> Result<(), SetupError> {
+    match prepare(output, nodes, selection.wait) {
+        Err(error) if force => output.warn(&error.to_string()),
+        prepared => prepared?,
+    }
+    output.narrate(|_| format!("Stopping {}\n", nodes.names.join(", ")));
+    let (last, others) = nodes.shells.split_at_mut(1);
+    for shells in [others, last] {
+        on_all(shells, |_, shell| {
+            let task = "stop ringbeatd";
+            let stopped = shell.run(task, "systemctl stop ringbeatd", STOP_TIMEOUT)?;
+            if stopped.succeeded { Ok(()) } else { Err(shell.error(task).quoting(&stopped.stderr)) }
+        })?;
+    }
+    Ok(())
+}
+
+/// Checks that the remaining nodes keep quorum, or stops the resources if no node remains to run them.
+fn prepare(output: Output, nodes: &mut SelectedNodes, wait: Span) -> Result<(), SetupError> {
+    let reports = on_all(&mut nodes.shells, |_, shell| query::<QuorumReport>(shell, "quorum"))?;
+    let mut reports = reports.into_iter().enumerate();
+    let Some((index, quorum)) =
+        reports.find_map(|(index, it)| Some((index, it.ok().filter(|it| it.quorate)?)))
+    else {
+        return Ok(());
+    };
+    let members = quorum.nodes.iter().filter(|node| node.member);
+    let (leaving, staying): (Vec<_>, Vec<_>) = members.partition(|node| nodes.names.contains(&node.name));
+    if staying.iter().any(|node| !nodes.is_witness(&node.name)) {
+        let votes = quorum.total_votes.saturating_sub(leaving.iter().map(|node| node.votes).sum());
+        if votes < quorum.quorum {
+            let message = format!(
+                "the remaining nodes would lose quorum, with {votes} of {} votes needed",
+                quorum.quorum
+            );
+            let help = "nothing was changed; use --all for the whole cluster, or add --force";
+            return Err(SetupError::new(ErrorKind::Refused, message, help));
+        }
+    } else if leaving.iter().filter(|node| !nodes.is_witness(&node.name)).count() > 1 {
+        check_policy(&mut nodes.shells[index])?;
+        output.narrate(|_| "Stopping all resources\n".to_owned());
+        stop_resources(&mut nodes.shells[index], wait)?;
+    }
+    Ok(())
+}
+
+/// The last node always loses quorum before it stops.
+fn check_policy(shell: &mut NodeShell) -> Result<(), SetupError> {
+    let text = ask::<StateReport>(shell, "config show")?.value.unwrap_or_default();
+    if crate::desired::parse_stored(&text)
+        .is_ok_and(|it| it.cluster.no_quorum_policy == NoQuorumPolicy::Suicide)
+    {
+        let help = "nothing was changed; first run `ringbeat property set no_quorum_policy=stop`";
+        return Err(SetupError::new(
+            ErrorKind::Refused,
+            "no_quorum_policy is suicide, so the last node would fence itself",
+            help,
+        ));
+    }
+    Ok(())
+}
+
+fn stop_resources(shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {
+    let task = "stop the resources";
+    // An old failure is no reason to give up, so the list below decides.
+    let script = format!(
+        "ringbeat property set {PROPERTY}=true --force --reason '{STOP_REASON}' --wait={}ms || [ $? = {} ]",
+        wait.ms(),
+        Exit::NotAsWanted as u8
+    );
+    let set = shell.run(task, &script, wait.0 + STEP_TIMEOUT)?;
+    if !set.succeeded {
+        return Err(shell.error(task).quoting(&set.stderr));
+    }
+    let rows = ask::<ResourceList>(shell, "resources")?.resources;
+    let active = rows.into_iter().filter(|row| row.state != "stopped");
+    let lines: String = active
+        .filter_map(|row| Some(format!("{} is {} on {}: {}\n", row.resource, row.state, row.node?, row.why)))
+        .collect();
+    if lines.is_empty() {
+        return Ok(());
+    }
+    let help = "no daemon was stopped. Add --force to go on, or start the other resources again with \
+                `ringbeat cluster start --all`";
+    Err(SetupError::new(ErrorKind::NoQuorum, "some resources have not stopped", help).quoting(&lines))
+}
