@@ -45,7 +45,7 @@ pub(crate) fn permit(request: Request) -> Result<Request, ErrorReply> {
         | Request::State { .. }
         | Request::Failover
         | Request::Discovery { step: DiscoveryStep::Show } => Ok(request),
-        // Other inspections run agents that the client names.
+        // Other inspections run agents that the client names, or reload resources.
         Request::Inspect { wanted } if wanted == NODE_CHECK_REQUEST => Ok(request),
         _ => Err(ErrorReply::new(code::DENIED, format!("the group {GROUP} has read-only access"))),
     }

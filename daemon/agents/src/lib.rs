@@ -28,6 +28,7 @@ mod order;
 mod orphans;
 pub mod parameters;
 mod process;
+mod reload_signal;
 mod repeat;
 mod run;
 mod script;
@@ -54,6 +55,7 @@ pub use self::order::{
     Action, Agent, Attribute, Code, Every, Order, Outcome, RESOURCE_NAME_MAX, Report, Role, Scope, TIMEOUT,
 };
 pub use self::process::Exit;
+pub use self::reload_signal::send_reload_signal;
 pub use self::run::OUTPUT_MAX;
 pub use self::script::Script;
 pub use self::service::{Backoff, Care, Limit, Service};

@@ -45,6 +45,7 @@ mod reference;
 mod reload;
 mod render;
 mod resource;
+mod resource_reload;
 mod setup;
 mod simulate;
 mod stale;

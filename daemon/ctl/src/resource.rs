@@ -26,6 +26,7 @@ use crate::group::{self, GroupVerb};
 use crate::overview::{Overview, Row, rows};
 use crate::property::{self, PropertyVerb};
 use crate::render;
+use crate::resource_reload::{self, ReloadOptions};
 use crate::table::Screen;
 
 /// How long a restart waits for the stop, and then for the start, unless told otherwise.
@@ -101,6 +102,10 @@ pub(crate) enum ResourceVerb {
     /// The resource is disabled during the restart. If the command is interrupted, start it with `ringbeat resource
     /// enable`.
     Restart(NameCase),
+    /// Have a running resource read its own configuration files again.
+    ///
+    /// A service gets SIGHUP. A systemd unit, OCF agent or LSB script runs its reload action.
+    Reload(ReloadOptions),
 }
 
 /// A resource, and how to change it.
@@ -227,6 +232,7 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
             cleanup(&cluster, name.as_deref(), node.as_deref(), *wait)
         }
         Some(ResourceVerb::Restart(case)) => restart(cluster, case),
+        Some(ResourceVerb::Reload(options)) => resource_reload::run(&cluster, options),
     }
 }
 

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use ringbeat_adapters::descriptions::Descriptions;
 use ringbeat_adapters::looks::Looks;
 use ringbeat_admin::doctor::NODE_CHECK_REQUEST;
+use ringbeat_admin::resource_reload::ReloadRequest;
 use ringbeat_admin::why::HISTORY_REQUEST;
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
 use ringbeat_core::failover::inspection::{self, Finding, Inspection};
@@ -127,6 +128,12 @@ impl Inspector {
                     history::start(self.host.clone(), self.door.clone(), question, subject);
                 }
                 inspection::Output::Look { question, subject } => {
+                    if let Some(request) = ReloadRequest::parse(&subject) {
+                        let ActionRunner { reloads, agents, descriptions, .. } = runner;
+                        reloads.begin(question, &request, controller, agents, descriptions);
+                        reloads.take_answers().for_each(|answer| self.inspect(answer));
+                        continue;
+                    }
                     let wanted = match read(&subject) {
                         Ok(wanted) => wanted,
                         Err(finding) => {

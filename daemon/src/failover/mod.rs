@@ -9,6 +9,7 @@ mod inspect;
 mod proposer;
 mod read_ahead;
 mod reading;
+mod reloads;
 mod roster;
 mod runner;
 mod saved;

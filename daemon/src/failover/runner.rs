@@ -17,6 +17,7 @@ use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
 use ringbeat_core::policy::plan::Task;
 
 use super::Homes;
+use super::reloads::ResourceReloads;
 use super::starts::Starts;
 use crate::sys::clock::boot_ns;
 
@@ -32,6 +33,7 @@ pub(super) struct ActionRunner {
     pub(super) agents: Agents,
     pub(super) descriptions: Descriptions,
     pub(super) starts: Starts,
+    pub(super) reloads: ResourceReloads,
     /// The resources of [`Self::adopt`], by the ids of their orders.
     adopting: BTreeMap<u64, Key>,
     /// Since when the agents' status may be out of date, in ns.
@@ -43,6 +45,7 @@ pub(super) struct ActionRunner {
 impl ActionRunner {
     /// A witness has no agents.
     pub(super) fn start(config: &Config, homes: Homes, actions_max: usize) -> io::Result<Self> {
+        let reloads = ResourceReloads::new(homes.cgroups.clone());
         let settings = || Settings {
             cgroups: homes.cgroups,
             gate: homes.gate,
@@ -62,6 +65,7 @@ impl ActionRunner {
             },
             descriptions: Descriptions::default(),
             starts: Starts::new(config.cluster().control()),
+            reloads,
             adopting: BTreeMap::new(),
             outdated_ns: None,
             informed: None,
@@ -120,6 +124,7 @@ impl ActionRunner {
 
     pub(super) fn run(&mut self, act: &Act, begin_by_ns: Option<u64>, controller: &mut Controller) {
         self.starts.note(act, None);
+        self.reloads.before(act, &self.agents);
         // An agent that is told of a promotion must find it in the status. Thousands of probes would each cost a status.
         let is_current = self.informed == Some((controller.view(), controller.version()));
         if act.resource.kind == Some(Kind::Ocf) && (act.task != Task::Probe || !is_current) {

@@ -463,6 +463,8 @@ impl Worker {
                 &outcome.reason,
                 boot_ns(),
             );
+        } else if self.runner.reloads.ended(&outcome) {
+            self.runner.reloads.take_answers().for_each(|answer| self.inspector.inspect(answer));
         } else if self.runner.descriptions.heard(&outcome) || self.inspector.looks.heard(&outcome) {
             self.runner.share_metadata(controller);
             self.inspector.end_looks(&self.runner.descriptions);

@@ -57,6 +57,7 @@ mod releases;
 mod reload;
 mod reload_links;
 mod resets;
+mod resource_reload;
 mod restarts;
 mod ring_links;
 mod rings;
@@ -205,6 +206,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         changes::TESTS,
         reload::TESTS,
         node_commands::TESTS,
+        resource_reload::TESTS,
         lifecycle::TESTS,
         read_only::TESTS,
         reload_links::TESTS,

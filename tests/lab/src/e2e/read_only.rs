@@ -65,6 +65,7 @@ fn group(ctx: &mut Ctx) -> Result<()> {
     for line in [
         "resource disable web --force",
         "resource cleanup",
+        "resource reload web",
         "node standby n1",
         "attribute set a=b --until-restart",
         "handover",
