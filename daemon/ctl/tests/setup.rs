@@ -115,7 +115,12 @@ fn all_unreachable_nodes_are_named_and_nothing_is_written() {
     let text = nodes.setup("web n1 n9 admin@n3", 1);
     assert_has(
         &text,
-        &["n9: cannot log in", "No route to host", "admin@n3: cannot log in", "password is required"],
+        &[
+            "n9: cannot log in",
+            "No route to host",
+            "admin@n3: logged in, but sudo failed",
+            "password is required",
+        ],
     );
     assert!(!text.contains(['\x1b', '\r']));
     nodes.remove("n2", "bin/ringbeatd");
@@ -138,7 +143,7 @@ fn another_cluster_is_never_overwritten() {
     ] {
         let nodes = TestNodes::new();
         nodes.write("n3", file, contents);
-        assert_has(&nodes.setup(ALL, 1), &[reason, "systemctl stop ringbeatd"]);
+        assert_has(&nodes.setup(ALL, 1), &[reason, "ringbeat cluster destroy"]);
         assert_eq!(nodes.text("n3", file), contents);
         nodes.assert_untouched(&["n1", "n2"]);
     }

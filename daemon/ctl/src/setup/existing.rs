@@ -39,13 +39,10 @@ pub(super) fn check_nodes(nodes: &[NodeFacts], wanted: &ExistingConfig) -> Resul
 }
 
 fn refuse(nodes: &[NodeFacts], conflict: impl Fn(&NodeFacts) -> Option<String>) -> Result<(), SetupError> {
-    let help = format!(
-        "nothing was changed. To continue an earlier setup, repeat its arguments. To discard the cluster on a node, \
-         run there: systemctl stop ringbeatd; ringbeatd --clear-pins; \
-         rm -rf {CONFIG_PATH} {KEY_PATH}* {STATE_PATH}/*"
-    );
+    let help = "nothing was changed. To continue an earlier setup, repeat its arguments. To discard the cluster on a \
+                node, run `ringbeat cluster destroy` there";
     let results = nodes.iter().map(|node| match conflict(node) {
-        Some(reason) => Err(SetupError::new(ErrorKind::Exists, format!("{}: {reason}", node.name), &help)),
+        Some(reason) => Err(SetupError::new(ErrorKind::Exists, format!("{}: {reason}", node.name), help)),
         None => Ok(()),
     });
     SetupError::collect(results).map(drop)

@@ -14,6 +14,7 @@ use super::options::SshTarget;
 
 const ROOT_SHELL: &str = r#"if [ "$(id -u)" = 0 ]; then exec sh; else exec sudo -n sh; fi"#;
 const USER_SHELL: &str = "exec sh";
+const LOG_IN: &str = "log in";
 const SSH_OPTIONS: [&str; 3] = ["ConnectTimeout=30", "ServerAliveInterval=10", "ServerAliveCountMax=6"];
 /// Separates the output, exit status and error output of a script.
 const MARKER: &str = "--ringbeat-setup--";
@@ -64,7 +65,7 @@ impl NodeShell {
         let (stdout, stderr) = (read_lines(child.stdout.take()), read_lines(child.stderr.take()));
         let mut shell = Self { target: target.clone(), is_local, child, stdout, stderr };
         // An empty script also consumes whatever the login scripts print.
-        shell.run("log in", ":", if can_prompt { PROMPT_TIMEOUT } else { STEP_TIMEOUT })?;
+        shell.run(LOG_IN, ":", if can_prompt { PROMPT_TIMEOUT } else { STEP_TIMEOUT })?;
         Ok(shell)
     }
 
@@ -134,6 +135,9 @@ impl NodeShell {
         let deadline = Instant::now() + EXIT_TIMEOUT;
         let next = || self.stderr.recv_timeout(deadline.checked_duration_since(Instant::now())?).ok();
         let lines: Vec<String> = std::iter::from_fn(next).collect();
+        if task == LOG_IN && lines.iter().any(|line| line.contains("sudo:") || line.contains("sudoers")) {
+            message = format!("{target}: logged in, but sudo failed");
+        }
         SetupError::new(ErrorKind::Unreachable, message, help).quoting(&lines.join("\n"))
     }
 

@@ -50,6 +50,8 @@ pub(super) struct NodeFacts {
     pub(super) key: Option<Vec<u8>>,
     pub(super) defaults: Option<Vec<u8>>,
     pub(super) has_state: bool,
+    /// `remove-node` has renamed its ringbeat.toml.
+    pub(super) was_removed: bool,
     pub(super) is_enabled: bool,
     pub(super) is_running: bool,
 }
@@ -79,8 +81,10 @@ pub(super) fn installation(shell: &mut NodeShell) -> Result<NodeFacts, SetupErro
 done
 if systemctl is-enabled --quiet ringbeatd; then echo enabled; fi
 if systemctl is-active --quiet ringbeatd; then echo running; fi
-if ls -A {} 2>/dev/null | grep -qvxF -e lock -e lost+found; then echo state; fi"#,
-        files::shell_path(STATE_PATH)
+if ls -A {} 2>/dev/null | grep -qvxF -e lock -e lost+found; then echo state; fi
+if [ -e {}.removed ]; then echo removed; fi"#,
+        files::shell_path(STATE_PATH),
+        files::shell_path(CONFIG_PATH)
     );
     let report = shell.check("check the installation", &script)?;
     if let Some(program) = report.trim().strip_prefix("missing ") {
@@ -93,6 +97,7 @@ if ls -A {} 2>/dev/null | grep -qvxF -e lock -e lost+found; then echo state; fi"
         key: files::read(shell, KEY_PATH)?,
         defaults: files::read(shell, DEFAULTS_PATH)?,
         has_state: reports("state"),
+        was_removed: reports("removed"),
         is_enabled: reports("enabled"),
         is_running: reports("running"),
         ..network(shell)?

@@ -143,7 +143,6 @@ fn single_node(ctx: &mut Ctx) -> Result<()> {
     prepare(lab)?;
     cluster(lab, "remove-node n3", 0, "now has the nodes n1, n2.")?;
     cluster(lab, "remove-node n2", 0, "now has the nodes n1.")?;
-    empty(&lab.node("n2")?.var())?;
     cluster(lab, "add-node n2", 0, "now has the nodes n1, n2.")?;
     serving.is_undisturbed()?;
     serving.judge()

@@ -150,3 +150,14 @@ pub(super) fn retire(shell: &mut NodeShell) -> Result<(), SetupError> {
     let script = format!("if [ -e {file} ]; then ringbeatd --clear-pins; mv -f {file} {file}.removed; fi");
     shell.check("retire the node", &script).map(drop)
 }
+
+/// A removed node returns as a new one, because its id and the voters may have changed.
+pub(super) fn set_state_aside(shell: &mut NodeShell) -> Result<(), SetupError> {
+    let script = format!(
+        r#"cd {} || exit 0
+former=$(mktemp -d former-removed-XXXXXX)
+for file in *; do case $file in former-* | lost+found) ;; *) mv -- "$file" "$former" ;; esac; done"#,
+        files::shell_path(files::STATE_PATH)
+    );
+    shell.check("set the former state aside", &script).map(drop)
+}

@@ -56,6 +56,8 @@ struct Newcomer {
     facts: NodeFacts,
     name: String,
     text: String,
+    /// It was removed from this cluster, and still has its state from then.
+    is_returning: bool,
 }
 
 /// A change that has passed all checks.
@@ -141,8 +143,18 @@ impl NodeChange {
         }
 
         let key = files::read(&mut own.shell, KEY_PATH)?.unwrap_or_default();
-        let newcomers = shells.into_iter().zip(machines).zip(&edit.add).map(|((shell, facts), entry)| {
-            Newcomer { shell, facts, name: entry.name.clone(), text: edit::for_node(&text, &entry.name) }
+        let newcomers = shells.into_iter().zip(machines).zip(&edit.add).map(|((shell, mut facts), entry)| {
+            let is_returning = facts.was_removed
+                && facts.config == ExistingConfig::Missing
+                && facts.key.as_ref() == Some(&key);
+            facts.has_state &= !is_returning;
+            Newcomer {
+                shell,
+                facts,
+                is_returning,
+                name: entry.name.clone(),
+                text: edit::for_node(&text, &entry.name),
+            }
         });
         let newcomers: Vec<Newcomer> = newcomers.collect();
         SetupError::collect(newcomers.iter().map(|newcomer| newcomer.check(&next, &key)))?;
@@ -177,10 +189,13 @@ impl NodeChange {
         let newcomers: Vec<&str> = self.newcomers.iter().map(|it| it.name.as_str()).collect();
         let members = self.members.iter().filter(|_| self.needs_reload);
         let members: Vec<&str> = members.map(|(member, _)| member.name.as_str()).collect();
+        let returning: Vec<&str> =
+            self.newcomers.iter().filter(|it| it.is_returning).map(|it| it.name.as_str()).collect();
         let steps = [
             ("move the resources away, then stop and disable ringbeatd", &leavers),
             ("rename ringbeat.toml to ringbeat.toml.removed", &leavers),
             ("write ringbeat.toml", &members),
+            ("set aside the state from before the removal", &returning),
             ("install the key and ringbeat.toml, then enable and start ringbeatd", &newcomers),
             ("reload ringbeatd", &members),
         ];
@@ -249,6 +264,9 @@ impl NodeChange {
             return Err(error);
         }
         self.newcomers.iter_mut().try_for_each(|it| {
+            if it.is_returning {
+                member::set_state_aside(&mut it.shell)?;
+            }
             install::write_files(
                 &mut it.shell,
                 &it.facts,
