@@ -49,7 +49,11 @@ pub(crate) fn enter_probe(
         let mut said = granted.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         said.probe = match (&by_deadline, &by_priority) {
             (Ok(share), _) => {
-                format!("deadline, {} of {} us", share.runtime_ns / 1000, share.period_ns / 1000)
+                format!(
+                    "deadline scheduling, {} us of CPU every {} us",
+                    share.runtime_ns / 1000,
+                    share.period_ns / 1000
+                )
             }
             (Err(error), None | Some(Ok(()))) => format!("fifo {PROBE_PRIORITY}, no deadline: {error}"),
             (Err(_), Some(Err(error))) => {

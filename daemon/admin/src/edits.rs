@@ -58,6 +58,12 @@ pub fn add(draft: &mut Draft, fresh: Fresh<'_>) -> Result<(), EditError> {
             help: "write address, service, systemd:UNIT, ocf:PROVIDER:NAME or lsb:SCRIPT".to_owned(),
         });
     }
+    if let Some(list) = draft.list_of(fresh.name) {
+        return Err(EditError::Refused {
+            what: format!("a {list} named {} exists already", fresh.name),
+            help: "choose another name, or change it with `ringbeat resource set`".to_owned(),
+        });
+    }
     let mut values = vec![("name", Value::from(fresh.name)), ("kind", Value::from(kind))];
     values.extend(agent.map(|agent| ("agent", Value::from(agent))));
     draft.add("resource", values);

@@ -1,10 +1,12 @@
 //! The command line; the help and the completions are made of this.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use ringbeat_admin::span::Span;
 
 use crate::agent::AgentVerb;
 use crate::attribute::AttributeVerb;
@@ -60,6 +62,9 @@ impl Arguments {
         let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
         let matches = help::grouped(Self::command())
             .try_get_matches()
+            .or_else(|_| {
+                help::grouped(Self::command()).try_get_matches_from(with_wait_joined(std::env::args_os()))
+            })
             .map_err(|error| equivalents::suggest(error, words))?;
         let mut arguments =
             Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
@@ -77,6 +82,21 @@ impl Arguments {
         }
         self
     }
+}
+
+/// Turns `--wait 30` into `--wait=30`. The value is optional, so clap would take a following name for it.
+fn with_wait_joined(words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let (mut joined, mut is_command) = (Vec::<OsString>::new(), false);
+    for word in words {
+        is_command |= word == "--";
+        match (joined.last_mut(), word.to_str()) {
+            (Some(last), Some(time)) if last == "--wait" && !is_command && time.parse::<Span>().is_ok() => {
+                last.push(format!("={time}"))
+            }
+            _ => joined.push(word),
+        }
+    }
+    joined
 }
 
 /// How to print.

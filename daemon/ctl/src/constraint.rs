@@ -262,7 +262,7 @@ fn constraints(desired: &Desired) -> Vec<ConstraintRow> {
 }
 
 fn text(rows: &[ConstraintRow], now: Moment, screen: Screen) -> String {
-    let mut table = Table::new([Left("NAME"), Left("KIND"), Right("WEIGHT"), Left("UNTIL"), Left("WHAT")])
+    let mut table = Table::new([Left("NAME"), Left("KIND"), Right("SCORE"), Left("UNTIL"), Left("WHAT")])
         .spare(&["KIND", "UNTIL"]);
     for row in rows {
         let end = row.expires.as_ref();

@@ -185,6 +185,9 @@ impl Failure {
             Self::Client(ClientError::Denied { .. }) => {
                 Some("run this as root, or join the group ringbeat for read-only access".to_owned())
             }
+            Self::Client(ClientError::NoSocket { path }) if crate::node_config::needs_setup(path) => {
+                Some("this node has no cluster yet: run `ringbeat cluster setup NAME NODE...`".to_owned())
+            }
             Self::Client(error) => error.hint().map(str::to_owned),
             Self::Alone { away, .. } => Some(format!(
                 "{away} is unreachable, and may have changed the configuration too. Start it, or \

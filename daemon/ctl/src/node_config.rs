@@ -15,16 +15,24 @@ use crate::verbs::hostname;
 /// The file to use without `--config`: the corosync.conf that the daemon was started from, else ringbeat.toml.
 pub(crate) fn default_path(socket: Option<&Path>) -> PathBuf {
     let in_use = fs::read_link(source_link(socket.unwrap_or(Path::new(SOCKET_PATH)))).ok();
-    // The package installs the example, whose comments differ between releases.
-    let words = |text: &str| without_comments(text).split_whitespace().collect::<String>();
-    let is_unset = || match fs::read_to_string(CONFIG_PATH) {
-        Ok(text) => words(&text) == words(Config::example()),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-    };
     let written =
         || choose_file(Path::new(CONF_PATH)).map_or_else(|_| CONF_PATH.into(), |chosen| chosen.path);
     let corosync = || Some(written()).filter(|path| path.is_file() && is_unset());
     in_use.filter(|path| path.is_file()).or_else(corosync).unwrap_or_else(|| CONFIG_PATH.into())
+}
+
+fn is_unset() -> bool {
+    // The package installs the example, whose comments differ between releases.
+    let words = |text: &str| without_comments(text).split_whitespace().collect::<String>();
+    match fs::read_to_string(CONFIG_PATH) {
+        Ok(text) => words(&text) == words(Config::example()),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    }
+}
+
+/// Whether the daemon of this socket would find no configuration.
+pub(crate) fn needs_setup(socket: &Path) -> bool {
+    socket == Path::new(SOCKET_PATH) && is_unset() && !Path::new(CONF_PATH).exists()
 }
 
 /// The file, if it is a corosync.conf.

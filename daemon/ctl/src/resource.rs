@@ -331,8 +331,14 @@ fn place(
     let wish =
         Wish { resource: &case.name, node: &case.node, lasting: case.lasting, promoted: case.promoted };
     let words = format!("resource {word} {} {}", case.name, case.node);
-    Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }
-        .edit(|draft, ground| edit(draft, ground, wish))
+    let exit = Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }
+        .edit(|draft, ground| edit(draft, ground, wish))?;
+    if case.lasting.is_none() && !case.manner.check && cluster.output.is_text() {
+        cluster
+            .output
+            .narrate(|_| format!("the constraint stays until `ringbeat resource clear {}`\n", case.name));
+    }
+    Ok(exit)
 }
 
 /// What was forgotten, and what came of it.

@@ -186,8 +186,8 @@ pub(crate) fn answer(
     step: &DiscoveryStep,
     quorum: Option<&QuorumReport>,
 ) -> Result<DiscoveryReport, ErrorReply> {
-    let text =
-        "this node's configuration lists its nodes, so there is no discovery; change the nodes in that file";
+    let text = "this node's configuration lists its nodes, so there is no discovery; use `ringbeat node` to \
+         list them, and `ringbeat cluster add-node` or `remove-node` to change them";
     let service = SERVICE.get().ok_or_else(|| ErrorReply::new(code::WRONG_STATE, text))?;
     let mut worker = service.worker();
     commands::execute(&mut worker, step, quorum).map_err(|text| ErrorReply::new(code::WRONG_STATE, text))?;

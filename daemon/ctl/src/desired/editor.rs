@@ -21,20 +21,45 @@ use crate::{output, render};
 /// Without a terminal no user can end the retries, so the editor runs this often at most.
 const UNATTENDED_RUNS_MAX: usize = 3;
 
+/// What the editor shows on a new cluster.
+const TEMPLATE: &str = r#"# The cluster configuration. Uncomment and adapt what you need.
+
+# [defaults]
+# resource_stickiness = 1
+
+# [[resource]]
+# name = "vip"
+# kind = "address"
+# parameters = { address = "192.0.2.100/24" }
+
+# [[resource]]
+# name = "nginx"
+# kind = "service"
+# parameters = { command = ["/usr/sbin/nginx", "-g", "daemon off;"] }
+
+# [[group]]
+# name = "web"
+# members = ["vip", "nginx"]
+"#;
+
+fn or_template(text: &str) -> &str {
+    if text.is_empty() { TEMPLATE } else { text }
+}
+
 /// Opens the configuration in the editor until it is valid, and applies it.
 pub(crate) fn edit(cluster: Cluster<'_>, manner: &Manner) -> Result<Exit, Failure> {
     let (text, _) = current(cluster.socket)?;
     if let Some(stale) = cluster.stale()? {
         cluster.output.warn(&stale.reason());
     }
-    let path = private_file(&text).map_err(|error| Failure::Wish {
+    let path = private_file(or_template(&text)).map_err(|error| Failure::Wish {
         what: format!("cannot write a temporary file: {error}"),
         help: "set TMPDIR to a writable directory".to_owned(),
     })?;
     let change = Change { cluster, manner, words: "config edit".to_owned(), about: Vec::new() };
     let applied = edit_until_valid(&change, &path, &text);
     let is_applied = applied.is_ok() && !manner.check;
-    if is_applied || fs::read(&path).is_ok_and(|edited| edited == text.as_bytes()) {
+    if is_applied || fs::read(&path).is_ok_and(|edited| edited == or_template(&text).as_bytes()) {
         let _ = fs::remove_file(&path);
     } else if path.exists() {
         cluster.output.warn(&format!("your edits are saved in {}", path.display()));
@@ -68,7 +93,7 @@ fn edit_until_valid(change: &Change<'_>, path: &Path, before: &str) -> Result<Ap
 
 fn apply(change: &Change<'_>, path: &Path, before: &str) -> Result<Applied, Failure> {
     let edited = read(path)?;
-    if edited == before {
+    if edited == or_template(before) {
         return Ok(Applied::unchanged());
     }
     let text = prepare(&change.cluster, &edited, &path.to_string_lossy(), change.manner)?;
@@ -118,4 +143,16 @@ fn run_editor(path: &Path) -> Result<(), Failure> {
         what: format!("the editor `{editor}` failed ({cause}); nothing was changed"),
         help: "set VISUAL or EDITOR to the editor's command".to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use ringbeat_admin::validate;
+
+    #[test]
+    fn the_template_is_valid_without_its_comment_marks() {
+        let desired = validate::parse(&super::TEMPLATE.replace("\n# ", "\n")).unwrap();
+        validate::check(&desired, &["n1".to_owned()]).unwrap();
+        assert_eq!(desired.resources.len(), 2);
+    }
 }

@@ -18,7 +18,7 @@ use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
 use ringbeat_admin::error::InvalidConfig;
 use ringbeat_admin::redact::HIDDEN;
 use ringbeat_admin::validate;
-use ringbeat_config::FileKind;
+use ringbeat_config::{Config, FileKind};
 use ringbeat_control::text::printable;
 use ringbeat_control::{Client, StateReport};
 use ringbeat_core::limits::STATE_VALUE_MAX;
@@ -114,7 +114,10 @@ pub(crate) fn show(cluster: &Cluster<'_>, version: Option<&str>) -> Result<Exit,
 
 /// Prints who has changed it.
 pub(crate) fn history(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
-    cluster.output.value(&cluster.client()?.state(None)?, changes)?;
+    let config = crate::node_config::load(cluster.config).ok();
+    cluster
+        .output
+        .value(&cluster.client()?.state(None)?, |report, screen| changes(report, config.as_ref(), screen))?;
     cluster.end_listing()
 }
 
@@ -200,22 +203,23 @@ fn author() -> String {
         .unwrap_or_else(|| format!("uid {}", rustix::process::getuid().as_raw()))
 }
 
-fn changes(report: &StateReport, screen: Screen) -> String {
+fn changes(report: &StateReport, config: Option<&Config>, screen: Screen) -> String {
     let mut table = Table::new([
         Left("VERSION"),
         Left("WHEN"),
         Left("WHO"),
-        Right("NODE"),
+        Left("NODE"),
         Right("BYTES"),
-        Left("WHAT FOR"),
+        Left("CHANGE"),
     ])
     .spare(&["BYTES", "NODE"]);
     for change in &report.changes {
+        let node = config.into_iter().flat_map(Config::nodes).find(|node| node.id() == change.node);
         table.push([
             Cell::from(&change.version),
             Cell::from(Moment(change.time_ms / 1000).to_string()),
             Cell::from(&change.author),
-            Cell::from(change.node.to_string()),
+            Cell::from(node.map_or_else(|| change.node.to_string(), |node| node.name().to_owned())),
             Cell::from(change.bytes.to_string()),
             Cell::from(&change.reason),
         ]);

@@ -13,7 +13,7 @@ pub(crate) fn links(links: &[LinkReport], screen: Screen) -> String {
 
 fn link_table(links: &[LinkReport]) -> Table {
     let mut table = Table::new([
-        Left("RECORD"),
+        Left("TYPE"),
         Right("LINK"),
         Left("INTERFACE"),
         Right("IFINDEX"),
@@ -85,7 +85,7 @@ fn note(link: &LinkReport) -> String {
 
 fn edge_table(links: &[LinkReport]) -> Table {
     let mut table = Table::new([
-        Left("RECORD"),
+        Left("TYPE"),
         Right("LINK"),
         Right("PEER"),
         Left("NAME"),
@@ -139,7 +139,7 @@ fn edge_table(links: &[LinkReport]) -> Table {
 }
 
 fn drop_table(links: &[LinkReport]) -> Table {
-    let mut table = Table::new([Left("RECORD"), Right("LINK"), Left("REASON"), Right("FRAMES")]);
+    let mut table = Table::new([Left("TYPE"), Right("LINK"), Left("REASON"), Right("FRAMES")]);
     for link in links {
         for (reason, frames) in link.drops.iter().filter(|(_, frames)| **frames != 0) {
             table.push([
@@ -174,6 +174,6 @@ mod tests {
     fn without_peers_and_drops_there_are_no_tables_for_them() {
         let text = links(&[], Screen::PIPE);
         assert_eq!(text.lines().count(), 1);
-        assert!(text.starts_with("RECORD  LINK"), "{text}");
+        assert!(text.starts_with("TYPE  LINK"), "{text}");
     }
 }

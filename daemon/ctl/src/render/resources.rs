@@ -57,14 +57,14 @@ pub(crate) fn overview(overview: &Overview, screen: Screen) -> String {
 pub(crate) fn rows(rows: &[Row], screen: Screen) -> String {
     let mut table = Table::new([
         Left("RESOURCE"),
-        Left("WITHIN"),
+        Left("PARENT"),
         Left("NODE"),
         Left("STATE"),
         Right("FAILURES"),
         Left("NEXT"),
         Left("WHY"),
     ])
-    .spare(&["WITHIN", "FAILURES"]);
+    .spare(&["PARENT", "FAILURES"]);
     for row in rows {
         let tone = match row.state {
             "failed" | "failing" | "gated" | "lost" => Tone::Bad,

@@ -40,7 +40,7 @@ pub(crate) fn status(status: &Status, screen: Screen) -> String {
     for address in &status.addresses {
         let holder = address.holder.as_deref().unwrap_or("no node");
         let mut text = format!(
-            "{} on {}, held by {holder}, gate here {}",
+            "{} on {}, held by {holder}, local gate {}",
             address.address, address.interface, address.here
         );
         let mut tone = if address.holder.is_some() { Tone::Good } else { Tone::Bad };
@@ -66,7 +66,7 @@ pub(crate) fn status(status: &Status, screen: Screen) -> String {
     page.plain("probe_thread", &status.realtime.probe);
     page.plain("memory", &status.realtime.memory);
     page.plain("pins", status.pins.as_deref().unwrap_or_default());
-    page.plain("adopted", status.adopted.as_deref().unwrap_or_default());
+    page.plain("adopted", status.adopted.as_deref().unwrap_or("nothing from a previous daemon"));
     for warning in &status.warnings {
         page.line("warning", Tone::Warning, warning);
     }

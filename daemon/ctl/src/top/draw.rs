@@ -155,7 +155,26 @@ fn links(frame: &mut Frame<'_>, model: &mut TopModel, area: Rect, row_height: u1
     let columns = Layout::horizontal(columns).spacing(1);
     let mut areas = inner.rows();
     let Some(heading) = areas.next() else { return };
-    let titles = ["LINK PEER", "STATE", "    RTT", "median", " JITTER", "p99", " MARGIN/DEADLINE", "  LOST"];
+    // The graphs of a column share the scale in its heading.
+    let width = usize::from(columns.split(heading)[3].width);
+    let scale = |name: &str, value: fn(&TimingSample) -> Option<u64>| {
+        let top = model.samples.values().flat_map(|all| all.iter().take(width)).filter_map(value).max();
+        let title = top
+            .map_or_else(|| name.to_owned(), |ns| format!("0-{} {name}", words::duration(ns as f64 / 1e3)));
+        (top.unwrap_or(1), shortened(&title, width))
+    };
+    let (trip_top, trip_title) = scale("median", |it| it.round_trip);
+    let (jitter_top, jitter_title) = scale("p99", |it| it.jitter);
+    let titles = [
+        "LINK PEER",
+        "STATE",
+        "    RTT",
+        &trip_title,
+        " JITTER",
+        &jitter_title,
+        " MARGIN/DEADLINE",
+        "  LOST",
+    ];
     for (title, area) in titles.into_iter().zip(columns.split(heading).iter()) {
         frame.render_widget(Span::from(title).dim(), *area);
     }
@@ -196,21 +215,22 @@ fn links(frame: &mut Frame<'_>, model: &mut TopModel, area: Rect, row_height: u1
                 .right_aligned(),
             margin,
         );
-        text(Line::from(count(peer.lost)).right_aligned(), lost);
-        let mut sparkline = |value: fn(&TimingSample) -> Option<u64>, colour: Color, area: Rect| {
+        let lost_before = model.lost_before.get(&(link.id, peer.name.clone())).copied().unwrap_or_default();
+        text(Line::from(count(peer.lost.saturating_sub(lost_before))).right_aligned(), lost);
+        let mut sparkline = |value: fn(&TimingSample) -> Option<u64>, top: u64, colour: Color, area: Rect| {
             let values: Vec<Option<u64>> = samples().take(area.width.into()).map(value).collect();
             // The smallest value still gets the lowest bar.
-            let least = values.iter().flatten().max().map_or(0, |max| max.div_ceil(8 * u64::from(height)));
+            let least = top.div_ceil(8 * u64::from(height));
             let bars = values.into_iter().map(|value| Some(value?.max(least)));
             let sparkline =
-                Sparkline::default().data(bars).direction(RenderDirection::RightToLeft).fg(colour);
+                Sparkline::default().data(bars).max(top).direction(RenderDirection::RightToLeft).fg(colour);
             frame.render_widget(
                 sparkline.absent_value_symbol(".").absent_value_style(Style::new().red()),
                 area,
             );
         };
-        sparkline(|it| it.round_trip, Color::Cyan, trips);
-        sparkline(|it| it.jitter, Color::Magenta, jitters);
+        sparkline(|it| it.round_trip, trip_top, Color::Cyan, trips);
+        sparkline(|it| it.jitter, jitter_top, Color::Magenta, jitters);
     }
 }
 
@@ -268,10 +288,26 @@ fn events(frame: &mut Frame<'_>, model: &mut TopModel, area: Rect) {
     let lines = model.events.range(window).map(|event| {
         let time = event.wall.parse::<jiff::Timestamp>().unwrap_or_default().as_millisecond().unsigned_abs();
         let tone = if event.severity() == Severity::Warning { Tone::Warning } else { Tone::Plain };
-        Line::from(vec![
-            plain(words::local_time(time, "%H:%M:%S%.3f ")).dim(),
-            span((tone, event.message().to_string())),
-        ])
+        let time = words::local_time(time, "%H:%M:%S%.3f ");
+        let room = usize::from(inner.width).saturating_sub(time.len());
+        Line::from(vec![plain(time).dim(), span((tone, shortened(&event.message().to_string(), room)))])
     });
     frame.render_widget(Paragraph::new(lines.collect::<Vec<_>>()), inner);
+}
+
+/// Cuts after the last whole word that fits, and marks the cut.
+fn shortened(text: &str, columns: usize) -> String {
+    let Some((end, _)) = text.char_indices().nth(columns) else { return text.to_owned() };
+    text[..end].rsplit_once(' ').map_or_else(|| text.to_owned(), |(words, _)| format!("{words}…"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_word_is_cut() {
+        assert_eq!(
+            [10, 9, 6, 5].map(|columns| super::shortened("né is down", columns)),
+            ["né is down", "né is…", "né is…", "né…"]
+        );
+    }
 }

@@ -38,6 +38,8 @@ pub(super) struct TopModel {
     pub(super) samples: BTreeMap<(u8, String), VecDeque<TimingSample>>,
     /// The time and the histograms of the last sample.
     sampled: (u64, Vec<PeerTimings>),
+    /// By link and peer: the heartbeats that were lost before `top` started.
+    pub(super) lost_before: BTreeMap<(u8, String), u64>,
     /// Newest first.
     pub(super) events: VecDeque<EventRecord>,
     pub(super) focus: Pane,
@@ -47,7 +49,12 @@ pub(super) struct TopModel {
 
 impl TopModel {
     pub(super) fn new(snapshot: ClusterSnapshot) -> Self {
+        let lost = snapshot
+            .links
+            .iter()
+            .flat_map(|link| link.peers.iter().map(|peer| ((link.id, peer.name.clone()), peer.lost)));
         Self {
+            lost_before: lost.collect(),
             sampled: (snapshot.time_ms, snapshot.timings.clone()),
             snapshot,
             error: None,
@@ -62,6 +69,7 @@ impl TopModel {
         // A new daemon's histograms start from zero.
         if snapshot.status.incarnation != self.snapshot.status.incarnation {
             self.sampled.1.clear();
+            self.lost_before.clear();
         }
         if snapshot.time_ms.abs_diff(self.sampled.0) >= SAMPLE_MS {
             let none = PeerTimings::default();
