@@ -27,10 +27,10 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(crate) struct LabArgs {
-    /// The lab's name; labs with different names stand side by side
+    /// The lab's name; several labs can run at once
     #[arg(long, global = true, default_value = "lab")]
     name: String,
-    /// How the result is written
+    /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "text")]
     output: Output,
     #[command(subcommand)]
@@ -59,7 +59,7 @@ enum Command {
         /// The datapath to force: native, generic or socket
         #[arg(long)]
         datapath: Option<String>,
-        /// A service address with its prefix, once for each; the first is in place of 10.78.0.100/24
+        /// A floating IP with its prefix; can be repeated [default: 10.78.0.100/24]
         #[arg(long = "address")]
         addresses: Vec<String>,
         /// Run Pacemaker on each node
@@ -83,13 +83,13 @@ enum Command {
         #[arg(last = true, required = true)]
         command: Vec<String>,
     },
-    /// SIGKILL to the daemon
+    /// Kill the daemon with SIGKILL
     Kill { node: String },
-    /// SIGSTOP to the daemon
+    /// Pause the daemon with SIGSTOP
     Pause { node: String },
-    /// SIGCONT to the daemon
+    /// Resume a paused daemon
     Resume { node: String },
-    /// Make a node vanish: all its links dead at once, its daemon killed; `start` boots it anew
+    /// Crash a node: cut all its links and kill its daemon; `start` boots it again
     Crash { node: String },
     /// Drop frames of a node until it is healed
     Cut {
@@ -104,20 +104,20 @@ enum Command {
         #[arg(long)]
         peer: Option<String>,
     },
-    /// Lift the cuts of a node, or all
+    /// Restore the links of one node, or of all
     Heal { node: Option<String> },
     /// Start the daemon, and Pacemaker if the lab has it; a crashed node is booted first
     Start { node: String },
-    /// SIGTERM to the daemon, and wait for its end
+    /// Shut the daemon down cleanly, and wait until it exits
     Stop { node: String },
-    /// Show what the daemon wrote
+    /// Show the daemon's log
     Logs {
         node: String,
-        /// Go on until interrupted
+        /// Keep printing new lines
         #[arg(short, long)]
         follow: bool,
     },
-    /// End the lab, in whatever state it is
+    /// Stop all nodes and remove the lab
     Down,
 }
 

@@ -7,7 +7,7 @@ use std::{path::PathBuf, process::ExitCode};
 use anyhow::Result;
 use clap::{Parser, Subcommand, ValueEnum, error::ErrorKind};
 
-/// Real nodes on one machine.
+/// Run a Ringbeat cluster in namespaces on one machine.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Cli {
@@ -17,11 +17,11 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Build nodes, do things to them, end them
+    /// Create a test cluster, inject faults, and remove it
     Lab(cli::LabArgs),
-    /// Show three nodes that watch each other, and faults that are found
+    /// Demonstrate failure detection and failover on three nodes
     Demo(ringbeat_lab::demo::DemoArgs),
-    /// Measure
+    /// Run benchmarks
     Bench(ringbeat_lab::bench::BenchArgs),
     /// Run the end-to-end tests
     E2e(ringbeat_lab::e2e::E2eArgs),
@@ -60,7 +60,7 @@ enum Command {
 /// How results are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// For people, and for grep
+    /// Plain text
     Text,
     /// One JSON value
     Json,

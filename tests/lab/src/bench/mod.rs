@@ -38,10 +38,10 @@ use serde::Serialize;
 pub struct BenchArgs {
     #[command(subcommand)]
     bench: Bench,
-    /// How the result is written
+    /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "text")]
     output: Format,
-    /// Let idle cores sleep: without this, a loop a core that stands back behind all others keeps them awake
+    /// Let idle cores sleep; by default a lowest-priority loop keeps each awake
     #[arg(long, global = true)]
     cold: bool,
     /// Busy loops for each core
@@ -66,7 +66,7 @@ impl BenchArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// For people
+    /// Plain text
     Text,
     /// One JSON value
     Json,
@@ -74,24 +74,24 @@ enum Format {
 
 #[derive(Debug, Subcommand)]
 enum Bench {
-    /// From a fault to the kernel's verdict and to the daemon's event, on the slowest survivor
+    /// Detection latency in the kernel and in the daemon, on the slowest survivor
     Detect {
-        /// What happens to n2
+        /// The fault to inject on n2
         #[arg(long, value_enum)]
         scenario: detect::Scenario,
-        /// How often
+        /// Number of runs
         #[arg(long, default_value_t = 300)]
         runs: usize,
     },
-    /// From a fault of the holder of an address to the first answer of another node, and whether two ever answered
+    /// Failover time of a floating IP, with a check for split brain
     Failover {
-        /// What the holder holds
+        /// The kind of resource that fails over
         #[arg(long, value_enum, default_value = "address")]
         resource: failover::services::Resource,
-        /// What happens to the holder; of a service it may be left out: its process dies then, and nothing else
+        /// The fault to inject on the active node; for a service, the default kills only its process
         #[arg(long, value_enum, required_unless_present = "resource")]
         scenario: Option<failover::Scenario>,
-        /// How often
+        /// Number of runs
         #[arg(long, default_value_t = 300)]
         runs: usize,
         /// Give the nodes clocks that run 10 % slow and 10 % fast
@@ -106,7 +106,7 @@ enum Bench {
     },
     /// Random outages of 5 ms to 2.5 s, of one node's ports or the whole network; fails on any fencing or needless restart
     Blips {
-        /// How many
+        /// Number of faults
         #[arg(long, default_value_t = 500)]
         runs: usize,
         /// Selects the series
@@ -115,16 +115,16 @@ enum Bench {
     },
     /// Random faults of the node that holds an address; fails if two nodes ever answer, or none takes over
     Faults {
-        /// How many
+        /// Number of faults
         #[arg(long, default_value_t = 300)]
         runs: usize,
         /// Selects the series
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// No fault at all: what is told all the same
+    /// False alarms in a cluster without faults
     Calm {
-        /// For how long
+        /// Duration
         #[arg(long, default_value_t = 60)]
         seconds: u64,
     },
@@ -160,19 +160,19 @@ enum Bench {
     },
     /// Ringbeat, keepalived, Pacemaker and BIRD's BFD in turns: outages, false alarms, idle cost and ordered messages
     Peers(peers::PeersArgs),
-    /// The desired state: how long 64 KiB of it take until they are on the disks
+    /// Time to persist a cluster configuration of 64 KiB
     State {
         /// Changes
         #[arg(long, default_value_t = 300)]
         runs: usize,
     },
-    /// Messages between programs on all nodes, checked by them, under random faults
+    /// Verified messages between CPG clients on all nodes, under random faults
     Soak {
-        /// For how long
+        /// Duration
         #[arg(long, default_value_t = 60)]
         seconds: u64,
     },
-    /// A larger cluster: how soon it forms, how calm it is, and how soon the others agree when a daemon is killed
+    /// A larger cluster: time to form, false alarms, and time to a new membership after a daemon crash
     Scale {
         /// Nodes
         #[arg(long, default_value_t = 16)]

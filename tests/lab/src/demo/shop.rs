@@ -122,8 +122,7 @@ fn happens(
         if (fault_ns.min(last_ns)..=first_ns).contains(&event.stamp_ns)
             && kinds.contains(&event.kind.as_str())
         {
-            let about = [event.resource, event.text].into_iter().flatten().collect::<Vec<_>>().join(": ");
-            moments.push((event.stamp_ns, format!("{next}: {} {about}", event.kind.replace('_', " "))));
+            moments.push((event.stamp_ns, format!("{next}: {}", event.message())));
         }
     }
     moments.sort_by_key(|(at_ns, _)| *at_ns);

@@ -51,10 +51,10 @@ pub struct E2eArgs {
     /// Run every test this often
     #[arg(long, default_value_t = 1)]
     repeat: u32,
-    /// So many tests beside one another; those that need the whole machine come last, one by one
+    /// Number of parallel tests; those that need the whole machine run last, one by one
     #[arg(long, default_value_t = 3)]
     jobs: usize,
-    /// Leave the labs of failed tests standing
+    /// Keep the labs of failed tests running
     #[arg(long)]
     keep: bool,
     /// Show the steps and measurements of tests that pass, too
