@@ -33,7 +33,7 @@ fn inline(text: &str) -> String {
         0 => part.replace('<', "\\<").replace('[', "\\[").replace('*', "\\*"),
         _ => part.to_owned(),
     };
-    text.split('`').enumerate().map(escape).collect::<Vec<_>>().join("`").replace('|', "\\|")
+    text.split('`').enumerate().map(escape).collect::<Vec<_>>().join("`")
 }
 
 fn option(argument: &Arg) -> String {
@@ -41,44 +41,46 @@ fn option(argument: &Arg) -> String {
     let short = short.map_or_else(String::new, |short| format!("-{short}, "));
     let help = argument.get_long_help().or(argument.get_help());
     let mut help = inline(&help.map(ToString::to_string).unwrap_or_default());
+    // "The node" adds nothing to `<NODE>` in the usage.
+    if argument.is_positional() && help.starts_with("The ") && help.split(' ').count() <= 3 {
+        return String::new();
+    }
     let defaults: Vec<_> =
         argument.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
     if argument.get_action().takes_values() && !defaults.is_empty() {
         help = format!("{} (default: {})", help.trim_end_matches('.'), inline(&defaults.join(", ")));
     }
-    format!("| `{short}{}` | {help} |\n", argument.to_string().replace('|', "\\|"))
+    format!("* `{short}{argument}`: {help}\n")
 }
 
-/// The rows of the options that all commands share that change the cluster configuration.
+/// The lines of the options that all commands share that change the cluster configuration.
 fn change_options() -> String {
     let mut command = Manner::augment_args(Command::new("change")).disable_help_flag(true);
     command.build();
     command.get_arguments().map(option).collect()
 }
 
+/// A heading for each top-level command, and a paragraph for each command that can be run.
 fn describe(command: &mut Command, depth: usize, page: &mut String) {
-    let name = command.get_bin_name().unwrap_or(command.get_name()).to_owned();
+    if depth <= 1 {
+        let _ = writeln!(page, "\n## {}", command.get_bin_name().unwrap_or(command.get_name()));
+    }
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
-    let usage = command.render_usage().to_string().replace("Usage: ", "").replace("\n       ", "\n");
-    let _ = write!(page, "\n{} {name}\n\n", "#".repeat(depth.clamp(1, 2) + 1));
-    for paragraph in about.split("\n\n") {
-        let _ = write!(page, "{}\n\n", inline(paragraph));
-    }
-    let aliases: Vec<&str> = command.get_visible_aliases().collect();
-    if !aliases.is_empty() {
-        let _ = write!(page, "Alias: {}.\n\n", aliases.join(", "));
-    }
-    let _ = writeln!(page, "```text\n{usage}\n```");
+    let usage = command.render_usage().to_string().replace("Usage: ", "").replace(" [OPTIONS]", "");
+    let usage = usage.lines().next().unwrap_or_default();
     let is_own =
         |it: &&Arg| !it.is_hide_set() && it.get_id() != "help" && (depth == 0 || !it.is_global_set());
     let options: String = command.get_arguments().filter(is_own).map(option).collect();
     let shared = change_options();
-    if options.contains(&shared) {
-        page.push_str("\nTakes the [change options](#change-options).\n");
-    }
+    let mut notes: Vec<_> = command.get_visible_aliases().map(|alias| format!("alias `{alias}`")).collect();
+    notes.extend(options.contains(&shared).then(|| "[options](#change-options)".to_owned()));
+    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join(", ")) };
+    let paragraphs: Vec<_> = about.split("\n\n").map(inline).collect();
+    let usage = usage.strip_prefix("ringbeat ").filter(|_| depth > 0).unwrap_or(usage);
+    let _ = writeln!(page, "\n**`{usage}`**{notes}: {}", paragraphs.join("\n\n"));
     let options = options.replace(&shared, "");
     if !options.is_empty() {
-        let _ = write!(page, "\n| Argument | Meaning |\n|---|---|\n{options}");
+        let _ = write!(page, "\n{options}");
     }
     for subcommand in command.get_subcommands_mut().filter(|it| !it.is_hide_set()) {
         describe(subcommand, depth + 1, page);
@@ -91,7 +93,7 @@ fn the_command_reference_is_current() {
     command.build();
     let mut page = String::new();
     describe(&mut command, 0, &mut page);
-    let _ = write!(page, "\n## Change options\n\n| Argument | Meaning |\n|---|---|\n{}", change_options());
+    let _ = write!(page, "\n## Change options\n\n{}", change_options());
     check_page("commands.md", &page);
 }
 
