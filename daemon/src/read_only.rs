@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use ringbeat_admin::doctor::NODE_CHECK_REQUEST;
 use ringbeat_admin::redact::Redactor;
+use ringbeat_admin::why::HISTORY_REQUEST;
 use ringbeat_control::{DiscoveryStep, ErrorReply, Request, Response, code, encode};
 use ringbeat_core::policy::desired::Notes;
 use ringbeat_core::state::Place;
@@ -46,7 +47,11 @@ pub(crate) fn permit(request: Request) -> Result<Request, ErrorReply> {
         | Request::Failover
         | Request::Discovery { step: DiscoveryStep::Show } => Ok(request),
         // Other inspections run agents that the client names, or reload resources.
-        Request::Inspect { wanted } if wanted == NODE_CHECK_REQUEST => Ok(request),
+        Request::Inspect { wanted }
+            if wanted == NODE_CHECK_REQUEST || wanted.starts_with(HISTORY_REQUEST) =>
+        {
+            Ok(request)
+        }
         _ => Err(ErrorReply::new(code::DENIED, format!("the group {GROUP} has read-only access"))),
     }
 }

@@ -49,7 +49,7 @@ fn group(ctx: &mut Ctx) -> Result<()> {
         ("attribute", "east"),
         ("metrics", "ringbeat_"),
         ("-o json events", "config_changed"),
-        ("why web", "started"),
+        ("why leaky", "As recorded on n1, n2, n3"),
         ("explain web", "n3"),
         ("simulate failover --kill n1", "web: n"),
         ("doctor", "config: ok"),
