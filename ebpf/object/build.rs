@@ -13,10 +13,10 @@ fn main() {
     }
     println!("cargo:rerun-if-env-changed=RINGBEAT_NO_BPF");
     let arch = env::var("CARGO_CFG_TARGET_ARCH").unwrap_or_default();
-    if arch != "x86_64" {
+    if !["x86_64", "aarch64"].contains(&arch.as_str()) {
         return println!(
-            "cargo::error=ringbeatd builds for x86-64 only, not for {arch}: the lease that prevents split brain needs a \
-             CPU that keeps stores in order (see docs/design/lease.md)"
+            "cargo::error=ringbeatd builds for x86-64 and arm64 only, not for {arch}: the lease that prevents split brain \
+             depends on the order of memory accesses (see docs/design/atomicity.md)"
         );
     }
     if env::var_os("RINGBEAT_NO_BPF").is_some_and(|set| set == "1") {

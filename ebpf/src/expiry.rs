@@ -112,11 +112,7 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
         if late_ns > (*tick).late_max_ns {
             (*tick).late_max_ns = late_ns;
         }
-        if let Some(lease) = maps::lease()
-            && let Some(until_us) = lease::lapsed(&lease, now_ns)
-        {
-            maps::tell_lease(0, now_ns, until_us * 1000, lease::serving(&lease).generation);
-        }
+        check_lease(now_ns);
         let is_late = survey.earliest_ns <= now_ns;
         let earliest_ns = if is_late { scan(cells, now_ns, credit.ns) } else { survey.earliest_ns };
         let interval_ns = atomic::load(addr_of!((*node).interval_min_ns)).clamp(TICK_MIN_NS, TICK_MAX_NS);
@@ -137,6 +133,39 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
         atomic::store(addr_of_mut!((*tick).scan_ns), done_ns - now_ns);
         rearm(alarm, done_ns, next_ns)
     }
+}
+
+#[inline(always)]
+fn check_lease(now_ns: u64) {
+    if let Some(lease) = maps::lease()
+        && let Some(until_us) = lease::lapsed(&lease, now_ns)
+    {
+        maps::tell_lease(0, now_ns, until_us * 1000, lease::serving(&lease).generation);
+    }
+}
+
+/// Checks one thing without a loop: a cell, the lease as step `SLOTS_MAX`, or after it a test cell. Returns when to check it next.
+#[inline(always)]
+pub(crate) fn single_step(step: usize, now_ns: u64, credit_ns: u64) -> u64 {
+    let latest_ns = now_ns + TICK_MAX_NS;
+    if step > SLOTS_MAX {
+        return test_session::expire_one(step - SLOTS_MAX - 1, now_ns, latest_ns);
+    }
+    if step == SLOTS_MAX {
+        check_lease(now_ns);
+    } else if let Some(at) = maps::watch(step) {
+        // SAFETY: a valid cell.
+        unsafe {
+            let watch = read(at, atomic::load(addr_of!((*at).state)));
+            if watch.state & state::HEARD != 0
+                && watch.unanswered_ns != 0
+                && watch.expires_ns(credit_ns) <= now_ns
+            {
+                tell(at, step, &watch, now_ns, credit_ns);
+            }
+        }
+    }
+    latest_ns
 }
 
 /// Checks the test cells, if a test session runs, and starts the timer for their next check or for `next_ns`.

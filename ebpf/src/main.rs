@@ -7,6 +7,7 @@
 #![no_main]
 #![allow(internal_features, reason = "read-modify-write atomics have no other door on this target")]
 #![feature(core_intrinsics)]
+#![cfg_attr(feature = "no-atomics", allow(dead_code, unused_imports, reason = "it has no heartbeats"))]
 
 mod atomic;
 mod clock;
@@ -16,6 +17,7 @@ mod gate;
 mod heartbeat;
 mod maps;
 mod obituary;
+mod ordered;
 mod packet;
 mod test_session;
 mod virtual_mac;
@@ -41,7 +43,9 @@ pub enum Outcome {
 }
 
 /// The receiving end of a link. Drivers take it at a jumbo MTU only with `frags`; a heartbeat is never in fragments.
-#[xdp(frags)]
+#[cfg(not(feature = "no-atomics"))]
+#[cfg_attr(feature = "no-frags", xdp)]
+#[cfg_attr(not(feature = "no-frags"), xdp(frags))]
 pub(crate) fn heartbeat(ctx: XdpContext) -> u32 {
     match heartbeat::receive(&ctx) {
         Outcome::Pass => xdp_action::XDP_PASS,
@@ -55,12 +59,15 @@ pub(crate) fn heartbeat(ctx: XdpContext) -> u32 {
 }
 
 /// Takes the place of `heartbeat` while no daemon runs: many drivers reset the NIC when XDP is attached or detached.
-#[xdp(frags)]
+#[cfg(not(feature = "no-atomics"))]
+#[cfg_attr(feature = "no-frags", xdp)]
+#[cfg_attr(not(feature = "no-frags"), xdp(frags))]
 pub(crate) fn idle(_ctx: XdpContext) -> u32 {
     xdp_action::XDP_PASS
 }
 
 /// The sending end of a link: completes probes.
+#[cfg(not(feature = "no-atomics"))]
 #[classifier]
 pub(crate) fn egress(ctx: TcContext) -> i32 {
     match egress::send(&ctx) {
@@ -103,9 +110,20 @@ pub(crate) fn gate_cgroup(ctx: SkBuffContext) -> i32 {
 }
 
 /// Starts the expiry timer, or hands it to this program after a replacement; run by the daemon, never attached.
+#[cfg(not(feature = "no-atomics"))]
 #[xdp]
 pub(crate) fn arm(_ctx: XdpContext) -> u32 {
     expiry::arm()
+}
+
+/// One step of the timer, where the kernel has none; run by the daemon, never attached. Before Linux 5.16 each test run of an XDP
+/// program would wait for RCU.
+#[cfg(not(feature = "no-atomics"))]
+#[classifier]
+pub(crate) fn timer_step(ctx: TcContext) -> i32 {
+    // Behind an Ethernet header.
+    let Ok([step, now_ns, credit_ns]) = ctx.load::<[u64; 3]>(16) else { return 0 };
+    expiry::single_step(step as usize, now_ns, credit_ns).saturating_sub(now_ns) as i32
 }
 
 /// Registers the calling process as the daemon; run by the daemon, never attached.

@@ -44,7 +44,17 @@ pub(crate) fn expire(now_ns: u64, latest_ns: u64) -> u64 {
     pass.next_ns
 }
 
+/// The same for one cell.
+#[inline(always)]
+pub(crate) fn expire_one(index: usize, now_ns: u64, latest_ns: u64) -> u64 {
+    let Some((session, _)) = test_session::running(&TestMap, now_ns) else { return latest_ns };
+    let mut pass = Pass { session, now_ns, next_ns: latest_ns };
+    check(index as u64, &raw mut pass);
+    pass.next_ns
+}
+
 /// Checks one test cell. 0 goes on.
+#[inline(always)]
 extern "C" fn check(number: u64, pass: *mut Pass) -> i64 {
     let index = number as usize % TEST_CELLS_MAX;
     let Some(row) = TestMap.row(cell_row(index)) else { return 0 };

@@ -16,6 +16,8 @@ use crate::setup;
 
 const TARGET: &str = "bpfel-unknown-none";
 const PROGRAMS: [&str; 3] = ["ringbeat-kernel", "ringbeat-lab-softirqs", "ringbeat-lab-switch"];
+/// The features of which each makes another object of the first program.
+const VARIANTS: [&str; 3] = ["no-frags", "no-atomics", "ordered"];
 const FLAGS: [&str; 4] =
     ["-Cdebuginfo=2", "-Clink-arg=--btf", "-Ctarget-cpu=v3", "--cfg=bpf_target_arch=\"x86_64\""];
 
@@ -23,8 +25,8 @@ const FLAGS: [&str; 4] =
 pub(crate) fn write(workspace: &Workspace) -> Result<()> {
     let (built, objects) = (compile(workspace)?, workspace.root().join(OBJECTS));
     fs::create_dir_all(&objects)?;
-    for name in PROGRAMS {
-        fs::write(objects.join(name).with_extension("o"), fs::read(built.join(name))?)?;
+    for (name, bytes) in built {
+        fs::write(objects.join(name).with_extension("o"), bytes)?;
     }
     fs::write(workspace.root().join(RECORD), checksums::current(workspace.root())?)?;
     eprintln!("wrote {OBJECTS} and {RECORD}; commit them with their sources");
@@ -44,9 +46,9 @@ pub(crate) fn refresh(workspace: &Workspace) -> Result<()> {
 /// Fails unless the sources compile to the very bytes that are in the tree.
 pub(crate) fn reproduce(workspace: &Workspace) -> Result<()> {
     let (built, objects) = (compile(workspace)?, workspace.root().join(OBJECTS));
-    for name in PROGRAMS {
+    for (name, bytes) in built {
         ensure!(
-            fs::read(built.join(name))? == fs::read(objects.join(name).with_extension("o"))?,
+            bytes == fs::read(objects.join(&name).with_extension("o"))?,
             "{OBJECTS}/{name}.o is not what its sources compile to. Run `cargo xtask bpf`"
         );
     }
@@ -66,10 +68,24 @@ pub(crate) fn cargo(workspace: &Workspace, verb: &str) -> Command {
     command
 }
 
-/// Returns the directory of the programs.
-fn compile(workspace: &Workspace) -> Result<PathBuf> {
+/// Returns each object with its name.
+fn compile(workspace: &Workspace) -> Result<Vec<(String, Vec<u8>)>> {
     setup::ensure_bpf(workspace)?;
+    let (built, mut objects) = (compile_variant(workspace, "")?, Vec::new());
+    for name in PROGRAMS {
+        objects.push((name.to_owned(), fs::read(built.join(name))?));
+    }
+    for variant in VARIANTS {
+        let bytes = fs::read(compile_variant(workspace, variant)?.join(PROGRAMS[0]))?;
+        objects.push((format!("{}-{variant}", PROGRAMS[0]), bytes));
+    }
+    Ok(objects)
+}
+
+/// Returns the directory of the programs.
+fn compile_variant(workspace: &Workspace, feature: &str) -> Result<PathBuf> {
     let mut command = cargo(workspace, "build");
+    command.args(["--features", feature]);
     // The objects must be the same on every machine, so they name none of its directories.
     let remaps = local_directories(workspace)?
         .map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display()));

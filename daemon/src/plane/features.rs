@@ -35,10 +35,14 @@ pub enum Feature {
     Pins,
     /// A restart that peers and resources do not notice.
     GracefulRestart,
+    /// XDP on packets that span several buffers.
+    XdpFrags,
+    /// Compare-and-swap.
+    BpfAtomics,
 }
 
 impl Feature {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 10] = [
         Self::Xdp,
         Self::BpfTimer,
         Self::CrashEvidence,
@@ -47,6 +51,8 @@ impl Feature {
         Self::Tcx,
         Self::Pins,
         Self::GracefulRestart,
+        Self::XdpFrags,
+        Self::BpfAtomics,
     ];
 
     /// Its name in reports.
@@ -60,12 +66,16 @@ impl Feature {
             Self::Tcx => "tcx",
             Self::Pins => "pins",
             Self::GracefulRestart => "graceful_restart",
+            Self::XdpFrags => "xdp_frags",
+            Self::BpfAtomics => "bpf_atomics",
         }
     }
 
     const fn without(self) -> &'static str {
         match self {
-            Self::Xdp | Self::BpfTimer => {
+            Self::BpfTimer => "a thread checks the heartbeat timeouts",
+            Self::XdpFrags => "a link with jumbo frames may need generic XDP",
+            Self::Xdp | Self::BpfAtomics => {
                 "heartbeats use sockets: a stalled or dead daemon is detected by timeout, like a dead node"
             }
             Self::CrashEvidence => "a dead daemon is detected by timeout (daemon_stall_ms), not at once",
@@ -114,15 +124,15 @@ impl KernelSupport {
         }
         let needs: &[Feature] = match feature {
             Feature::AddressGate | Feature::ServiceGate => &[Feature::Pins],
-            Feature::GracefulRestart => &[Feature::Pins, Feature::Xdp, Feature::BpfTimer],
+            Feature::GracefulRestart => &[Feature::Pins, Feature::Xdp],
             _ => &[],
         };
         needs.iter().try_for_each(|need| self.has(*need))
     }
 
-    /// Whether the kernel can answer and time heartbeats.
+    /// Whether the kernel can answer heartbeats.
     pub fn has_heartbeats(&self) -> Result<(), String> {
-        self.has(Feature::Xdp).and_then(|()| self.has(Feature::BpfTimer))
+        self.has(Feature::Xdp)
     }
 
     /// Whether everything works; tcx has a full substitute.
@@ -173,7 +183,8 @@ mod tests {
     fn a_missing_feature_costs_only_what_needs_it() {
         assert_eq!(missing_without(Feature::CrashEvidence), ["crash_evidence"]);
         assert_eq!(missing_without(Feature::Tcx), ["tcx"]);
-        assert_eq!(missing_without(Feature::BpfTimer), ["bpf_timer", "graceful_restart"]);
+        assert_eq!(missing_without(Feature::BpfTimer), ["bpf_timer"]);
+        assert_eq!(missing_without(Feature::Xdp), ["xdp", "graceful_restart"]);
         assert_eq!(
             missing_without(Feature::Pins),
             ["address_gate", "service_gate", "pins", "graceful_restart"]

@@ -23,6 +23,7 @@ use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, Loaded, chain};
 use super::logs::GateLogs;
 use super::macs::MacTable;
 use super::pins::{GATE_CGROUP, MARKED, Pins};
+use super::variant;
 use crate::carrier::LOOPBACK;
 use crate::sys::bpf::Hook;
 use crate::sys::clock::boot_ns;
@@ -85,6 +86,7 @@ pub struct KernelGates {
     /// The interfaces that have both gates, as of so many losses.
     gated: (Vec<(String, u32)>, u64),
     has_crash_evidence: bool,
+    pub(super) has_timer: bool,
     /// Whether an earlier daemon left its maps.
     pub(super) found_pins: bool,
 }
@@ -100,10 +102,16 @@ impl KernelGates {
             pins.remove_links(|pin| loaded.has_kept(pin) || is_in_use(pin));
         }
         let mut support = KernelSupport::default();
-        support.note(Feature::Xdp, loaded.has("heartbeat").and_then(|()| loaded.has("egress")));
+        support.note(Feature::Xdp, ["heartbeat", "egress"].into_iter().try_for_each(|name| loaded.has(name)));
+        support.note(Feature::XdpFrags, variant::has_frags());
+        support.note(Feature::BpfAtomics, variant::has_atomics());
         support.note(Feature::BpfTimer, loaded.has("arm"));
-        if wants_heartbeats && support.has_heartbeats().is_ok() {
+        if wants_heartbeats && support.has_heartbeats().and(loaded.has("arm")).is_ok() {
             support.note(Feature::BpfTimer, loaded.arm().map_err(|error| chain(&error)));
+        }
+        let has_timer = support.has(Feature::BpfTimer).is_ok();
+        if !has_timer {
+            support.note(Feature::Xdp, loaded.has("timer_step"));
         }
         let evidence = loaded.attach_obituaries(pins).map_err(|error| chain(&error));
         let has_crash_evidence = evidence.is_ok();
@@ -135,6 +143,7 @@ impl KernelGates {
             programs,
             gated: (Vec::new(), 0),
             has_crash_evidence,
+            has_timer,
             found_pins: loaded.found_pins(),
             pins: pins.cloned(),
             loaded,

@@ -26,6 +26,7 @@ use super::load::{LoadError, Loaded, Tried, chain};
 use super::pins::Pins;
 use super::relay::FrameRelay;
 use super::test_table::{TestTable, support_flag};
+use super::timer_thread::TimerThread;
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
 use crate::agreed::digest_of;
 use crate::sys::bpf;
@@ -41,9 +42,9 @@ pub struct KernelPlane {
     /// The gates, and the loaded object.
     pub gates: KernelGates,
     pub(super) tests: Arc<TestTable>,
-    node: Mapped<Node>,
-    watches: Mapped<Watches>,
-    tick: Mapped<Tick>,
+    node: Arc<Mapped<Node>>,
+    watches: Arc<Mapped<Watches>>,
+    tick: Arc<Mapped<Tick>>,
     counters: Mapped<Counters>,
     trips: Mapped<Trips>,
     drops: Arc<Mapped<Drops>>,
@@ -102,9 +103,9 @@ impl KernelPlane {
         let lower = HashMap::try_from(loaded.take("LOWER")?).map_err(map_error("LOWER"))?;
         let mut plane = Self {
             tests: Arc::new(TestTable::Mapped(mapped(loaded, "TESTS", TEST_ROWS)?)),
-            node: mapped(loaded, "NODE", 1)?,
-            watches: mapped(loaded, "WATCHES", 1)?,
-            tick: mapped(loaded, "TICK", 1)?,
+            node: Arc::new(mapped(loaded, "NODE", 1)?),
+            watches: Arc::new(mapped(loaded, "WATCHES", 1)?),
+            tick: Arc::new(mapped(loaded, "TICK", 1)?),
             counters: mapped(loaded, "COUNTERS", SLOTS_MAX)?,
             trips: mapped(loaded, "TRIPS", SLOTS_MAX)?,
             relay: Arc::new(FrameRelay::new(heartbeat, egress, Arc::clone(&drops))),
@@ -127,6 +128,21 @@ impl KernelPlane {
             });
         }
         Ok(plane)
+    }
+
+    /// Starts the thread that stands in for the kernel's timer, if there is none.
+    pub fn start_timer_thread(&self, realtime: bool) -> std::io::Result<()> {
+        if self.gates.has_timer {
+            return Ok(());
+        }
+        let timer = TimerThread {
+            program: self.gates.program("timer_step").map_err(std::io::Error::other)?,
+            node: Arc::clone(&self.node),
+            watches: Arc::clone(&self.watches),
+            tick: Arc::clone(&self.tick),
+            tests: Arc::clone(&self.tests),
+        };
+        timer.start(realtime)
     }
 
     /// The programs of the links.

@@ -2,13 +2,14 @@
 //!
 //! The rule itself is `ringbeat_common::lease`; here it gets its words, and status its figures.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use ringbeat_common::lease::{self, Ballot, Installation, LEASE_WORDS, Whole, Words};
 use ringbeat_common::limits::{NODES_MAX, SERVICE_GATE};
 use ringbeat_common::maps::LeaseTable;
 use ringbeat_common::view::View;
 
+use super::orderings::{LOAD, STORE, SWAP};
 use crate::sys::clock::boot_ns;
 use crate::sys::mapped::Mapped;
 
@@ -37,15 +38,15 @@ pub struct LeaseCells<'a>(pub &'a [AtomicU64]);
 
 impl Words for LeaseCells<'_> {
     fn load(&self, at: usize) -> u64 {
-        self.0[at].load(Ordering::SeqCst)
+        self.0[at].load(LOAD)
     }
 
     fn store(&self, at: usize, value: u64) {
-        self.0[at].store(value, Ordering::SeqCst);
+        self.0[at].store(value, STORE);
     }
 
     fn swap_if(&self, at: usize, old: u64, new: u64) -> bool {
-        self.0[at].compare_exchange(old, new, Ordering::SeqCst, Ordering::SeqCst).is_ok()
+        self.0[at].compare_exchange(old, new, SWAP, LOAD).is_ok()
     }
 }
 

@@ -90,10 +90,10 @@ const VERIFIER_LOG: &str = "Verifier output";
 /// How the lines of statistics at its end begin.
 const VERIFIER_STATISTICS: [&str; 3] = ["processed ", "verification time", "stack depth"];
 
-/// The kernel programs of this build.
+/// The programs of this build that suit this kernel.
 pub fn object() -> Result<&'static [u8], LoadError> {
     let why = ringbeat_ebpf_object::MISSING.unwrap_or("no reason recorded");
-    ringbeat_ebpf_object::KERNEL.ok_or(LoadError::NotBuilt(why))
+    super::variant::object().ok_or(LoadError::NotBuilt(why))
 }
 
 /// An error with its causes, in one line.

@@ -20,6 +20,7 @@ pub mod link_table;
 pub mod load;
 pub mod logs;
 mod macs;
+mod orderings;
 pub mod others;
 pub mod pins;
 pub mod probe;
@@ -29,6 +30,8 @@ pub mod relay;
 pub mod socket;
 pub mod table;
 pub mod test_table;
+mod timer_thread;
+mod variant;
 
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;

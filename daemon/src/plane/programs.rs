@@ -38,10 +38,11 @@ enum Kind {
 /// The one that takes the verifier longer than all others together.
 const LONGEST: &str = "heartbeat";
 /// All programs, each with the feature that it is part of. One that the kernel refuses costs only that feature.
-const PROGRAMS: [(&str, Kind, Feature); 11] = [
+const PROGRAMS: [(&str, Kind, Feature); 12] = [
     (LONGEST, Kind::Xdp, Feature::Xdp),
     ("idle", Kind::Xdp, Feature::Xdp),
     ("egress", Kind::Classifier, Feature::Xdp),
+    ("timer_step", Kind::Classifier, Feature::Xdp),
     ("arm", Kind::Xdp, Feature::BpfTimer),
     (GATE_OUT, Kind::Classifier, Feature::AddressGate),
     (GATE_IN, Kind::Classifier, Feature::AddressGate),
@@ -182,6 +183,9 @@ fn open(kind: Kind, path: &Path) -> Result<Program, ProgramError> {
 /// Has the verifier read all programs. It works in the thread that asks, and two may ask at once.
 pub(super) fn load(ebpf: &mut Ebpf) -> Result<Refusals, LoadError> {
     let (mut longest, mut others, mut refusals) = (Vec::new(), Vec::new(), Refusals::new());
+    for (name, ..) in PROGRAMS.into_iter().filter(|(name, ..)| ebpf.program(name).is_none()) {
+        refusals.insert(name, format!("program {name} needs compare-and-swap (Linux 5.12)"));
+    }
     for (name, program) in ebpf.programs_mut() {
         match PROGRAMS.into_iter().find(|(known, ..)| *known == name) {
             Some((name, _, feature)) if is_pretended_missing(feature) => {

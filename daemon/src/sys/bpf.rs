@@ -9,7 +9,7 @@ use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use aya_obj::generated::{bpf_attach_type, bpf_attr, bpf_cmd};
+use aya_obj::generated::{bpf_attach_type, bpf_attr, bpf_cmd, bpf_prog_type};
 
 /// XDP_FLAGS_SKB_MODE and XDP_FLAGS_DRV_MODE of linux/if_link.h.
 const XDP_GENERIC: u32 = 1 << 1;
@@ -28,6 +28,18 @@ pub enum Hook {
     Ingress,
     /// tc, for sent packets.
     Egress,
+}
+
+/// Loads instructions as an XDP program.
+pub fn load_xdp(instructions: &[u64], flags: u32) -> io::Result<OwnedFd> {
+    let mut attr = zeroed();
+    attr.__bindgen_anon_3.prog_type = bpf_prog_type::BPF_PROG_TYPE_XDP as u32;
+    attr.__bindgen_anon_3.insn_cnt = instructions.len() as u32;
+    attr.__bindgen_anon_3.insns = instructions.as_ptr() as u64;
+    attr.__bindgen_anon_3.license = c"Dual MIT/GPL".as_ptr() as u64;
+    attr.__bindgen_anon_3.prog_flags = flags;
+    // SAFETY: the instructions outlive the call, which returns a new descriptor.
+    unsafe { call(bpf_cmd::BPF_PROG_LOAD, &mut attr).map(|fd| OwnedFd::from_raw_fd(fd)) }
 }
 
 /// Attaches a program for as long as the returned link is open or pinned.

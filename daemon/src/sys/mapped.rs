@@ -69,7 +69,7 @@ impl<T: Copy> Mapped<T> {
     pub fn copy(&self, index: usize) -> T {
         let mut value = MaybeUninit::<T>::uninit();
         for offset in 0..Self::WORDS {
-            let word = self.word(index, offset * 8).load(Ordering::Relaxed);
+            let word = self.word(index, offset * 8).load(Ordering::Acquire);
             // SAFETY: inside the value, which is `WORDS` words long.
             unsafe { value.as_mut_ptr().cast::<u64>().add(offset).write_unaligned(word) };
         }
@@ -82,7 +82,7 @@ impl<T: Copy> Mapped<T> {
         for offset in 0..Self::WORDS {
             // SAFETY: inside the value.
             let word = unsafe { std::ptr::from_ref(value).cast::<u64>().add(offset).read_unaligned() };
-            self.word(index, offset * 8).store(word, Ordering::Relaxed);
+            self.word(index, offset * 8).store(word, Ordering::Release);
         }
     }
 }

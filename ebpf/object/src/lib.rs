@@ -14,8 +14,20 @@ const fn included(object: &'static Aligned<[u8]>) -> Option<&'static [u8]> {
 }
 
 /// The daemon's programs.
-pub static KERNEL: Option<&'static [u8]> =
-    included(&const { Aligned(*include_bytes!("../compiled/ringbeat-kernel.o")) });
+pub static KERNEL: Option<&'static [u8]> = if cfg!(target_arch = "x86_64") {
+    included(&const { Aligned(*include_bytes!("../compiled/ringbeat-kernel.o")) })
+} else {
+    KERNEL_ORDERED
+};
+/// The same with a barrier after each shared access. All others rely on the ordering of x86-64.
+pub static KERNEL_ORDERED: Option<&'static [u8]> =
+    included(&const { Aligned(*include_bytes!("../compiled/ringbeat-kernel-ordered.o")) });
+/// For kernels without multi-buffer XDP.
+pub static KERNEL_NO_FRAGS: Option<&'static [u8]> =
+    included(&const { Aligned(*include_bytes!("../compiled/ringbeat-kernel-no-frags.o")) });
+/// For kernels without compare-and-swap: only the gates and the latch.
+pub static KERNEL_NO_ATOMICS: Option<&'static [u8]> =
+    included(&const { Aligned(*include_bytes!("../compiled/ringbeat-kernel-no-atomics.o")) });
 /// The lab's watch over softirqs.
 pub static LAB_SOFTIRQS: Option<&'static [u8]> =
     included(&const { Aligned(*include_bytes!("../compiled/ringbeat-lab-softirqs.o")) });

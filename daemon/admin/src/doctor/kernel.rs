@@ -9,6 +9,8 @@ const TCX: &str = "tcx";
 
 /// One finding for each feature that the daemon reports.
 pub fn kernel_findings(features: &[KernelFeature]) -> Vec<Finding> {
+    // A daemon before 0.3.0 has no substitute for the timer.
+    let has_xdp_restart = features.iter().any(|it| it.name == "graceful_restart" && it.available);
     let finding = |KernelFeature { name, available, detail, without }: &KernelFeature| {
         let (health, found, advice) = match (available, name.as_str()) {
             (true, _) => (Health::Good, format!("{name}: available"), String::new()),
@@ -17,6 +19,9 @@ pub fn kernel_findings(features: &[KernelFeature]) -> Vec<Finding> {
                 format!("{name}: missing, so tc filters are used"),
                 "do not delete the clsact qdisc of an interface".to_owned(),
             ),
+            (false, "bpf_timer" | "xdp_frags") if has_xdp_restart => {
+                (Health::Good, format!("{name}: missing, so {without}"), String::new())
+            }
             (false, _) => {
                 (Health::Warning, format!("{name}: missing, so {without}"), format!("the cause: {detail}"))
             }

@@ -26,9 +26,16 @@ macro_rules! test {
     };
 }
 
+/// What these kernels lack.
+const LINUX_5_10: &str = "bpf_atomics,xdp_frags,bpf_timer,tcx";
+const LINUX_5_14: &str = "xdp_frags,bpf_timer,tcx";
+
 pub(super) const TESTS: &[Test] = &[
-    test!("no_timer_holder_killed", |ctx| one_holder(ctx, "bpf_timer", Scenario::Kill)),
-    test!("no_timer_holder_frozen", |ctx| one_holder(ctx, "bpf_timer", Scenario::Freeze)),
+    test!("no_atomics_holder_killed", |ctx| one_holder(ctx, LINUX_5_10, Scenario::Kill)),
+    test!("no_atomics_holder_frozen", |ctx| one_holder(ctx, LINUX_5_10, Scenario::Freeze)),
+    test!("no_timer_holder_cut", |ctx| one_holder(ctx, LINUX_5_14, Scenario::Cut)),
+    test!("no_timer_keeps_xdp", no_timer_keeps_xdp),
+    test!("restart_signal_without_a_timer", |ctx| restart_signal(ctx, LINUX_5_14)),
     test!("no_xdp_no_tcx_holder_cut", |ctx| one_holder(ctx, "xdp,tcx,crash_evidence", Scenario::Cut)),
     test!("no_xdp_holder_restarted_at_once", |ctx| one_holder(ctx, "xdp", Scenario::Restart)),
     test!("no_tcx_holder_killed", |ctx| one_holder(ctx, "tcx", Scenario::Kill)),
@@ -66,6 +73,22 @@ fn one_holder(ctx: &Ctx, features: &str, scenario: Scenario) -> Result<()> {
     ensure!(seen.double_answers == 0, Broken(format!("two nodes served the address: {:?}", seen.wrong)));
     ensure!(seen.missed == 0, "no node took over in {} runs", seen.missed);
     Ok(())
+}
+
+/// A thread finds late peers, a lapsed lease and the faults of a test session.
+fn no_timer_keeps_xdp(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, without(ctx, LINUX_5_14))?;
+    address::whole(&lab)?;
+    let n1 = lab.node("n1")?;
+    ensure!(link(&n1, 0)?.mode.name() == "native", "XDP is lost, too");
+    doctor_says(&n1, "kernel: ok: bpf_timer: missing, so a thread checks")?;
+    let (code, said) = command(&n1, &["bench", "--runs", "3"])?;
+    ensure!(code == 0, "{said}");
+    lab.cut(&Cut::node("n1"))?;
+    for kind in ["peer_down", "lease_lost"] {
+        wait(kind, || Ok(command(&n1, &["events", "--kind", kind])?.1.contains(kind)))?;
+    }
+    lab.down()
 }
 
 /// XDP stays, and a dead daemon is detected as a stalled one is.
