@@ -102,6 +102,9 @@ impl Redactor {
             _ => {
                 let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
                 self.learn(&text);
+                // Options in one string. The first word would be a program, and is skipped.
+                let words: Vec<&str> = std::iter::once("").chain(text.split_whitespace()).collect();
+                self.secrets.extend(secret_arguments(&words).map(str::to_owned));
                 let is_switch = matches!(
                     text.to_lowercase().as_str(),
                     "true" | "false" | "yes" | "off" | "none" | "null"
@@ -193,6 +196,13 @@ fn passwords(text: &str) -> Vec<std::ops::Range<usize>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn options_in_one_parameter_are_searched_like_a_command() {
+        let mut redactor = Redactor::default();
+        redactor.configuration("parameters = { options = '-pFIRST -u me -a SECOND' }");
+        assert_eq!(redactor.text("ran -pFIRST -u me -a SECOND"), "ran -p(hidden) -u me -a (hidden)");
+    }
 
     #[test]
     fn no_secret_of_a_configuration_survives_anywhere() {

@@ -11,8 +11,14 @@ use crate::warnings::needing_fencing;
 /// Checks the node configuration, with the cluster configuration if it is known.
 pub fn safety_findings(config: &Config, desired: Option<&Desired>) -> Vec<Finding> {
     let suicide = desired.and_then(|desired| of_suicide(config, desired));
-    let takeover = of_single_loss(config, desired).unwrap_or_else(|| of_quorum(config));
-    [takeover].into_iter().chain(of_fencing(config, desired)).chain(suicide).collect()
+    let fencing = of_fencing(config, desired);
+    let takeover = if config.quorum().two_node && fencing.as_ref().is_some_and(|it| it.health == Health::Good)
+    {
+        Finding::good("takeover", "either node continues alone once it has fenced the other")
+    } else {
+        of_single_loss(config, desired).unwrap_or_else(|| of_quorum(config))
+    };
+    [takeover].into_iter().chain(fencing).chain(suicide).collect()
 }
 
 /// Whether a lease that has run out is always enough to take over.

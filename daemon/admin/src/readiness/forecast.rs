@@ -190,7 +190,8 @@ impl<'a> Forecaster<'a> {
         let mut ideal = Desired { orders: Vec::new(), ..self.desired.clone() };
         let is_fixed = |name: &&str| *name == "#uname";
         ideal.locations.retain(|it| {
-            !it.name.starts_with(MOVE)
+            !it.name.starts_with("cli-")
+                && !it.name.starts_with(MOVE)
                 && !it.name.starts_with(BAN)
                 && it.rule.iter().all(|rule| rule.attributes().iter().all(is_fixed))
         });
@@ -211,6 +212,10 @@ impl<'a> Forecaster<'a> {
 fn quorum_reason(after: &Rehearsal<'_>) -> Option<&'static str> {
     if after.lacks_gateway {
         Some("the other node reaches none of the gateways")
+    } else if !after.status.nodes.is_empty()
+        && after.status.nodes.iter().all(|it| it.state != NodeState::Online)
+    {
+        Some("no other node would be online")
     } else {
         (!after.status.quorate).then_some("the remaining nodes would have no quorum")
     }

@@ -34,7 +34,7 @@ fn each_outcome_names_its_cause() {
         ("", "service", "start on n2 after 25 ms"),
         ("", "ocf", "be down: n1 has no fence device"),
         (
-            "fence_device = [{ name = 'pdu', agent = 'a', delay_ms = 2000 }]",
+            "fence_device = [{ name = 'pdu', agent = 'a', delay_ms = 1000, parameters = { delay = 1 } }]",
             "ocf",
             "start on n2 after 5.0 s and fencing",
         ),

@@ -39,9 +39,12 @@ impl ProblemList {
 }
 
 /// All problems, critical ones first.
-pub(super) fn find(snapshot: &ClusterSnapshot, forecasts: &[LossForecast]) -> Vec<Problem> {
+pub(super) fn find(snapshot: &ClusterSnapshot, forecasts: &[LossForecast], is_stopped: bool) -> Vec<Problem> {
     let mut list = ProblemList::default();
     cluster(snapshot, &mut list);
+    if is_stopped {
+        list.add(Warning, "resources_stopped", "stop_all_resources is set: no resource runs");
+    }
     nodes(snapshot, &mut list);
     resources(snapshot, &mut list);
     fencing(snapshot, &mut list);
@@ -61,7 +64,8 @@ fn cluster(snapshot: &ClusterSnapshot, list: &mut ProblemList) {
             "no quorum: {} of {} votes, {} needed",
             quorum.total_votes, quorum.expected_votes, quorum.quorum
         );
-        list.add(Critical, "no_quorum", text);
+        let has_votes = quorum.total_votes >= quorum.quorum;
+        list.add(Critical, "no_quorum", if has_votes { format!("no quorum: {}", quorum.why) } else { text });
     } else if status.ring.state != "operational" {
         list.add(
             Warning,

@@ -112,7 +112,12 @@ pub fn join(query: &HistoryQuery, histories: BTreeMap<String, NodeHistory>) -> V
     }
     let is_subject = |it: &Account| query.node.as_ref() == Some(&it.change.seen_from);
     accounts.sort_by_key(|it| {
-        (is_subject(it), it.is_minority, it.change.cause == NO_CAUSE, Reverse(it.change.timeline.len()))
+        (
+            is_subject(it),
+            it.is_minority,
+            it.change.cause == NO_CAUSE,
+            Reverse((it.change.timeline.len(), it.change.summary.len())),
+        )
     });
     let mut chosen: Vec<&Account> = Vec::new();
     for account in &accounts {

@@ -122,7 +122,13 @@ fn explain(events: &[EventRecord], episode: &Episode) -> Change {
         (None, Event::Ordered { reason, .. } | Event::ResourceNowhere { reason }) => reason.clone(),
         (None, _) => NO_CAUSE.to_owned(),
     };
-    Change::new(events, steps, events[last].message().to_string(), cause)
+    // The stop after a failed start only cleans up.
+    let since_start =
+        episode.events.iter().rev().map(|at| &events[*at]).take_while(|it| !is_start(&it.details));
+    let mut failed_starts = since_start.filter(
+        |it| matches!(&it.details, Event::ResourceFailed { action: Some(action), .. } if action == "start"),
+    );
+    Change::new(events, steps, failed_starts.next().unwrap_or(&events[last]).message().to_string(), cause)
 }
 
 /// The failure of the track that the first action names, with that action's reason. The two reports travel separately.

@@ -2,12 +2,15 @@
 //!
 //! It has a thread of its own, because a disk may hang.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ringbeat_adapters::orders::agent_of;
+use ringbeat_admin::event_filter::resources_of;
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_agents::Agent;
 use ringbeat_core::node::controller::place_of;
@@ -15,10 +18,13 @@ use ringbeat_core::policy::desired::{Desired, Kind, Resource};
 
 use super::files::{file, program_at, ungated};
 use crate::carrier;
-use crate::failover::Host;
 use crate::failover::runner::OCF_ROOT;
+use crate::failover::{Host, Starts};
 use crate::messages::{FailoverDoor, FailoverMessage};
 
+const UNIT_DIRECTORIES: &str = "/etc/systemd/system /usr/lib/systemd/system /lib/systemd/system /usr/local/lib/systemd/system \
+    /etc/systemd/system.attached /run/systemd/system /run/systemd/transient /run/systemd/generator \
+    /run/systemd/generator.early /run/systemd/generator.late";
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Added for each resource, so that the share of the CPU has a bound.
 const INTERVAL_STEP: Duration = Duration::from_millis(10);
@@ -58,10 +64,16 @@ fn watch(desired: &ArcSwap<Desired>, host: &Host, door: &FailoverDoor) {
 
 fn obstacles(desired: &Desired, host: &Host) -> BTreeMap<String, String> {
     let index = ResourceIndex::new(desired);
+    let started = LazyCell::new(|| Starts::new(&host.control).read());
     let found = desired.resources.iter().filter_map(|resource| {
         let mut whole = desired.whole(resource).into_owned();
         whole.meta.fence = index.meta(&whole.name).fence;
-        let is_prepared = || has_predecessor(desired, &index, &whole.name);
+        let may_provide = |name: &String| {
+            let is_address =
+                index.resource(name).is_some_and(|it| desired.whole(it).kind == Some(Kind::Address));
+            !is_address && *name != whole.name && !started.contains_key(name)
+        };
+        let is_prepared = || predecessors(desired, &index, &whole.name).iter().any(may_provide);
         let why = ungated(desired, &whole, host)
             .map(|it| it.what)
             .or_else(|| missing(&whole, host, is_prepared))?;
@@ -87,21 +99,41 @@ fn missing(resource: &Resource, host: &Host, is_prepared: impl Fn() -> bool) -> 
         Ok(Agent::Ocf { provider, kind }) => {
             program_at(&resource.name, &format!("{OCF_ROOT}/resource.d/{provider}/{kind}"), "its agent")
         }
+        Ok(Agent::Systemd(unit)) => {
+            return lacks_unit(&unit).then(|| format!("there is no unit {unit}")).filter(|_| !is_prepared());
+        }
         _ => file(resource, host).filter(|_| !is_prepared()),
     };
     finding.map(|it| it.what)
 }
 
-fn has_predecessor(desired: &Desired, index: &ResourceIndex<'_>, name: &str) -> bool {
-    let is_address =
-        |name: &str| index.resource(name).is_some_and(|it| desired.whole(it).kind == Some(Kind::Address));
-    let is_own = |other: &String| other == name || index.containers(name).contains(other);
-    let members = index.group(name).into_iter().flat_map(|group| &group.members);
-    members.take_while(|it| *it != name).any(|it| !is_address(it))
-        || desired.orders.iter().any(|order| {
-            order.then.iter().chain(order.sets.iter().flat_map(|set| &set.resources)).any(is_own)
-                && !order.first.as_deref().is_some_and(is_address)
-        })
+/// Only services are known to need a file.
+fn lacks_unit(unit: &str) -> bool {
+    let stem = unit.strip_suffix(".service").unwrap_or(unit);
+    let template = stem.find('@').map_or(stem, |at| &stem[..=at]);
+    let has = |directory: &str| {
+        [stem, template].iter().any(|it| Path::new(&format!("{directory}/{it}.service")).is_file())
+    };
+    Path::new("/run/systemd/system").exists() && !stem.contains('.') && !UNIT_DIRECTORIES.split(' ').any(has)
+}
+
+/// The resources that start before this one.
+fn predecessors(desired: &Desired, index: &ResourceIndex<'_>, name: &str) -> Vec<String> {
+    let is_own = |other: &&String| *other == name || index.containers(name).contains(other);
+    let group = index.group(name).map(|group| group.members.iter().collect::<Vec<_>>());
+    let orders = desired.orders.iter().map(|order| {
+        order
+            .first
+            .iter()
+            .chain(&order.then)
+            .chain(order.sets.iter().flat_map(|set| &set.resources))
+            .collect()
+    });
+    let earlier = group.into_iter().chain(orders).flat_map(|mut sequence: Vec<&String>| {
+        sequence.truncate(sequence.iter().position(is_own).unwrap_or(0));
+        sequence
+    });
+    earlier.flat_map(|it| resources_of(desired, it)).collect()
 }
 
 #[cfg(test)]

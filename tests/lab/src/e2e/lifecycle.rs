@@ -75,9 +75,12 @@ fn refusals_and_destroy(ctx: &mut Ctx) -> Result<()> {
     cluster(&lab, "stop n3", 0, "stopped on n3.")?;
     wait("all resources run", || Ok(running(&lab)? == 3))?;
 
-    ctx.step("a stop that does not complete is taken back");
+    ctx.step("nothing is left running unwatched");
     ringbeat(&n1, "resource unmanage a", 0)?;
-    cluster(&lab, "stop --all", 5, "a is started on")?;
+    cluster(&lab, "stop --all", 1, "unmanaged resources would keep running")?;
+    ensure!(running(&lab)? == 3, "the refused command has stopped resources");
+    cluster(&lab, "stop --all --force", 0, "stopped")?;
+    cluster(&lab, "destroy --all --yes", 1, "resources may still run on")?;
     cluster(&lab, "start --all", 0, "started on n1, n2, n3")?;
     ensure!(running(&lab)? == 3, "the command has not waited");
     ringbeat(&n1, "resource manage a", 0)?;
@@ -85,7 +88,7 @@ fn refusals_and_destroy(ctx: &mut Ctx) -> Result<()> {
     ctx.step("the administrator's own stop_all_resources stays");
     ringbeat(&n1, "property set stop-all-resources=true", 0)?;
     cluster(&lab, "stop --all", 0, "stopped")?;
-    cluster(&lab, "start --all", 0, "started")?;
+    cluster(&lab, "start --all", 0, "no resource runs until")?;
     ensure!(running(&lab)? == 0, "resources have started");
 
     cluster(&lab, "destroy --all --yes", 0, "destroyed on n1, n2, n3")?;

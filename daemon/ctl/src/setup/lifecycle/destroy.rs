@@ -12,7 +12,7 @@ use crate::setup::error::{ErrorKind, SetupError};
 use crate::setup::files::{STATE_PATH, shell_path};
 
 /// Unlike other questions, this one stops a script.
-pub(super) fn confirm(output: Output, nodes: &SelectedNodes, is_all: bool) -> Result<(), Failure> {
+pub(super) fn confirm(output: Output, nodes: &SelectedNodes, is_all: bool, yes: bool) -> Result<(), Failure> {
     if !is_all && nodes.config.as_ref().is_some_and(|config| config.nodes().len() > nodes.names.len()) {
         output.warn(
             "the other nodes keep counting these votes; to shrink a cluster, use `cluster remove-node`",
@@ -22,21 +22,52 @@ pub(super) fn confirm(output: Output, nodes: &SelectedNodes, is_all: bool) -> Re
         "This stops the cluster on {}, and deletes its configuration, key and state for good.\nType yes to continue: ",
         nodes.names.join(", ")
     );
-    if output.ask(&question)?.is_some_and(|answer| answer.eq_ignore_ascii_case("yes")) {
+    if yes || output.ask(&question)?.is_some_and(|answer| answer.eq_ignore_ascii_case("yes")) {
         return Ok(());
     }
     let help = "type yes, or add --yes; `ringbeat config backup` saves the configuration first";
     Err(SetupError::new(ErrorKind::Declined, "not confirmed; nothing was changed", help).into())
 }
 
+/// The daemon's notes of the resources that it has started and not stopped.
+fn starts_directory(nodes: &SelectedNodes) -> String {
+    let control =
+        nodes.config.as_ref().map_or(Path::new(ringbeat_control::SOCKET_PATH), |it| it.cluster().control());
+    format!(
+        "{}'{}'",
+        shell_path(""),
+        control.with_extension("starts").to_string_lossy().replace('\'', r"'\''")
+    )
+}
+
+/// A daemon that has died, or has stopped in maintenance, leaves resources running.
+pub(super) fn check_stopped(nodes: &mut SelectedNodes) -> Result<(), SetupError> {
+    let script = format!("ls {} 2>/dev/null | sed -n 's/[.]toml$//p'", starts_directory(nodes));
+    for (shell, name) in nodes.shells.iter_mut().zip(&nodes.names) {
+        let running = shell.check("list the running resources", &script)?;
+        if !running.trim().is_empty() {
+            let help = "nothing was deleted; start the cluster and let it stop them, or stop them yourself and add --force";
+            return Err(SetupError::new(
+                ErrorKind::Refused,
+                format!("resources may still run on {name}"),
+                help,
+            )
+            .quoting(&running));
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn delete_files(output: Output, nodes: &mut SelectedNodes) -> Result<(), SetupError> {
     let [config, key, state] = [CONFIG_PATH, KEY_PATH, STATE_PATH].map(shell_path);
+    let starts = starts_directory(nodes);
     // The pins are found through the configuration, so that goes last.
     let clear_pins = if nodes.config.is_some() { "ringbeatd --clear-pins" } else { "" };
     let script = format!(
         "if ringbeat peers >/dev/null 2>&1; then echo 'ringbeatd still runs, outside systemd' >&2; exit 1; fi
 systemctl disable ringbeatd
 {clear_pins}
+rm -f {starts}/*.toml
 if [ -d {state} ]; then find {state}/ -xdev -mindepth 1 ! -name lost+found -delete; fi
 rm -f {key} {key}.next {key}.former {config}.removed {config}"
     );

@@ -81,10 +81,11 @@ pub(crate) fn run(output: Output, arguments: &Arguments, verb: &LifecycleVerb) -
             stop::run(output, &mut nodes, selection, force).map(|()| "stopped")?
         }
         LifecycleVerb::Destroy { force, yes, .. } => {
-            if !yes {
-                destroy::confirm(output, &nodes, selection.all)?;
-            }
+            destroy::confirm(output, &nodes, selection.all, yes)?;
             stop::run(output, &mut nodes, selection, force)?;
+            if !force {
+                destroy::check_stopped(&mut nodes)?;
+            }
             destroy::delete_files(output, &mut nodes).map(|()| "destroyed")?
         }
     };

@@ -49,6 +49,10 @@ pub(super) fn run(
     if overview["resources"].as_array().into_iter().flatten().any(|row| row["is_well"] == false) {
         output.warn("not all resources run as configured; see `ringbeat resources`");
     }
+    let text = ask::<StateReport>(&mut nodes.shells[0], "config show")?.value.unwrap_or_default();
+    if crate::desired::parse_stored(&text).is_ok_and(|it| it.cluster.stop_all_resources) {
+        output.warn(&format!("no resource runs until `ringbeat property unset {PROPERTY}`"));
+    }
     Ok(())
 }
 

@@ -1,9 +1,11 @@
 //! Stops daemons. If no node remains, resources stop first, in their order and while there is quorum.
 
 use ringbeat_admin::cluster_stop::{PROPERTY, STOP_REASON};
+use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::span::Span;
 use ringbeat_control::{QuorumReport, StateReport};
 use ringbeat_core::policy::desired::NoQuorumPolicy;
+use ringbeat_core::policy::{Plan, Task};
 use serde::Deserialize;
 
 use super::NodeSelection;
@@ -54,6 +56,11 @@ pub(super) fn run(
 /// Checks that the remaining nodes keep quorum, or stops the resources if no node remains to run them.
 fn prepare(output: Output, nodes: &mut SelectedNodes, wait: Span) -> Result<(), SetupError> {
     let reports = on_all(&mut nodes.shells, |_, shell| query::<QuorumReport>(shell, "quorum"))?;
+    if let Some(index) =
+        (0..reports.len()).find(|at| reports[*at].is_ok() && !nodes.is_witness(&nodes.names[*at]))
+    {
+        check_managed(&mut nodes.shells[index], &nodes.names)?;
+    }
     let mut reports = reports.into_iter().enumerate();
     let Some((index, quorum)) =
         reports.find_map(|(index, it)| Some((index, it.ok().filter(|it| it.quorate)?)))
@@ -72,10 +79,53 @@ fn prepare(output: Output, nodes: &mut SelectedNodes, wait: Span) -> Result<(), 
             let help = "nothing was changed; use --all for the whole cluster, or add --force";
             return Err(SetupError::new(ErrorKind::Refused, message, help));
         }
+        warn_of_stranded(output, &mut nodes.shells[index], &nodes.names)?;
     } else if leaving.iter().filter(|node| !nodes.is_witness(&node.name)).count() > 1 {
         check_policy(&mut nodes.shells[index])?;
         output.narrate(|_| "Stopping all resources\n".to_owned());
         stop_resources(&mut nodes.shells[index], wait)?;
+    }
+    Ok(())
+}
+
+/// A daemon that stops leaves unmanaged resources running, and nothing would watch them.
+fn check_managed(shell: &mut NodeShell, leaving: &[String]) -> Result<(), SetupError> {
+    let text = query::<StateReport>(shell, "config show")?.ok().and_then(|it| it.value).unwrap_or_default();
+    let (Ok(desired), Ok(list)) =
+        (crate::desired::parse_stored(&text), query::<ResourceList>(shell, "resources")?)
+    else {
+        return Ok(());
+    };
+    let index = ResourceIndex::new(&desired);
+    let lines = list.resources.iter().filter(|row| row.state != "stopped").filter_map(|row| {
+        let node = row.node.as_ref().filter(|node| leaving.contains(node))?;
+        let is_maintained = desired.cluster.maintenance_mode
+            || desired.nodes.iter().any(|it| it.name == *node && it.maintenance);
+        (is_maintained || index.is_unmanaged(row.resource.split(':').next()?))
+            .then(|| format!("{} on {node}\n", row.resource))
+    });
+    let lines: String = lines.collect();
+    let help = "nothing was changed; end the maintenance or manage them again, or add --force";
+    let error = SetupError::new(ErrorKind::Refused, "unmanaged resources would keep running", help);
+    if lines.is_empty() { Ok(()) } else { Err(error.quoting(&lines)) }
+}
+
+fn warn_of_stranded(output: Output, shell: &mut NodeShell, leaving: &[String]) -> Result<(), SetupError> {
+    #[derive(Deserialize)]
+    struct Simulation {
+        plans: Vec<Plan>,
+    }
+    let simulation =
+        query::<Simulation>(shell, &format!("simulate failover --leave '{}'", leaving.join(",")))?;
+    for plan in simulation.iter().filter_map(|it| it.plans.first()) {
+        let stopped = plan
+            .steps
+            .iter()
+            .filter(|step| step.task == Task::Stop)
+            .filter_map(|step| step.resource.as_ref());
+        for name in stopped.filter(|name| plan.of(name).all(|place| place.node.is_none())) {
+            output.warn(&format!("{name} stops, because no remaining node can run it"));
+        }
     }
     Ok(())
 }
@@ -116,7 +166,7 @@ fn stop_resources(shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {
     if lines.is_empty() {
         return Ok(());
     }
-    let help = "no daemon was stopped. Add --force to go on, or start the other resources again with \
+    let help = "no daemon was stopped, and stop_all_resources is still set. Add --force to go on, or start the other resources again with \
                 `ringbeat cluster start --all`";
     Err(SetupError::new(ErrorKind::NoQuorum, "some resources have not stopped", help).quoting(&lines))
 }
