@@ -20,6 +20,7 @@ pub(super) const UNIT: Phase = phase("unit", 120);
 pub(super) const BUILD_TESTS: Phase = phase("build tests", 1050);
 pub(super) const SIMULATIONS: Phase = phase("simulations", 500);
 pub(super) const EXAMPLES: Phase = phase("doc tests", 60);
+pub(super) const ORDERINGS: Phase = phase("orderings", 60);
 pub(super) const LINT: Phase = phase("lint", 500);
 pub(super) const KERNEL: Phase = phase("kernel", 180);
 /// All phases above.

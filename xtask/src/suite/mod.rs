@@ -109,6 +109,7 @@ fn usual_suites(workspace: &Workspace, args: &TestArgs, report: &Report) {
         in_background(scope, || {
             if has_unit_tests() {
                 report.phase(budget::EXAMPLES, || tests.run_examples());
+                report.phase(budget::ORDERINGS, || tests.run_model_check());
             }
             if args.includes(Suite::Lint) {
                 report.phase(budget::LINT, || lint::run(workspace));

@@ -83,8 +83,17 @@ impl<'a> UnitTests<'a> {
 
     /// The examples in documentation comments, which nextest does not run.
     pub(super) fn run_examples(&self) -> Result<Tally> {
+        self.cargo_test("--doc")
+    }
+
+    /// The model check of the memory orderings, which is not part of the common build.
+    pub(super) fn run_model_check(&self) -> Result<Tally> {
+        self.cargo_test("--package=ringbeat-ordering")
+    }
+
+    fn cargo_test(&self, selection: &str) -> Result<Tally> {
         let mut command = self.workspace.cargo();
-        command.args(["test", "--locked", "--quiet", "--doc", "--no-fail-fast"]).args(self.filter);
+        command.args(["test", "--locked", "--quiet", selection, "--no-fail-fast"]).args(self.filter);
         let (mut count, mut output) = (None::<Tally>, String::new());
         let status = process::streamed_with_errors(command, |line| {
             if let Some(counts) = line.strip_prefix("test result: ") {
