@@ -262,6 +262,9 @@ pub(crate) enum Verb {
         /// The shell.
         shell: Shell,
     },
+    /// Print the longest stall of this machine within two seconds, in microseconds.
+    #[command(hide = true)]
+    Stalls,
     /// Write the man pages into a directory.
     #[command(hide = true)]
     Man {

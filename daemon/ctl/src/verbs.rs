@@ -137,6 +137,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Key { verb } => key::run(&arguments.config, cluster.socket, output, verb),
         Verb::Keygen { path } => keygen(output, path),
         Verb::Completions { shell } => completions(output, *shell),
+        Verb::Stalls => output.raw(format!("{}\n", crate::setup::stalls::longest_us()).as_bytes()),
         Verb::Man { directory } => man::write_pages(directory),
     }
 }

@@ -20,6 +20,7 @@ pub(crate) mod node_change;
 mod options;
 mod plan;
 mod shell;
+pub(crate) mod stalls;
 mod survey;
 mod verify;
 
@@ -111,6 +112,15 @@ fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure
     let nodes = on_all(&mut shells, |_, shell| survey(shell))?;
     let plan = make_plan(options, &nodes)?;
     output.narrate(|screen| format!("\n{}", plan.render(screen)));
+    let is_new = options.directory.is_none() && plan.changes_nodes();
+    if is_new
+        && options.timeout.is_none()
+        && output.is_text()
+        && let Some(advice) =
+            stalls::measure(&mut shells, u64::from(options.profile.interval_us() * options.profile.count()))?
+    {
+        output.narrate(|_| advice);
+    }
     let (outcome, doctor) = if options.check {
         (SetupOutcome::Planned, Vec::new())
     } else if let Some(directory) = &options.directory {
