@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::policy::desired::{Desired, Resource};
 use ringbeat_core::policy::scene::apply;
 use ringbeat_core::policy::status::{GATEWAYS_ATTRIBUTE, HardError, NodeState};
-use ringbeat_core::policy::{Plan, Status, Step, Task, plan};
+use ringbeat_core::policy::{Plan, Score, Status, Step, Task, plan};
 
 use super::{FenceMethod, QuorumAfterLoss, StandbyFacts, fence_method};
 
@@ -71,14 +71,30 @@ impl<'a> Rehearsal<'a> {
         for node in status.nodes.iter_mut().filter(|node| node.name == loss.node) {
             (node.state, node.unreachable_ms, node.leaving) = (NodeState::Unclean, Some(0), false);
         }
+        self.elect(&loss.node);
         Self { loss: Some(loss), ..self }
+    }
+
+    /// MariaDB's agent gives a replica a score only once the primary is gone, and only while two of them run.
+    fn elect(&mut self, lost: &str) {
+        let is_elected = |it: &&Resource| {
+            self.desired.whole(it).agent.as_deref().is_some_and(|it| it.ends_with("mariadb"))
+        };
+        for resource in self.desired.resources.iter().filter(is_elected) {
+            let remaining =
+                self.status.instances.iter_mut().filter(|it| it.resource == resource.name && it.node != lost);
+            let running: Vec<_> = remaining.filter(|it| it.role.is_active()).collect();
+            if running.len() > 1 && running.iter().all(|it| it.promotion_score.is_none()) {
+                running.into_iter().for_each(|it| it.promotion_score = Some(Score::new(100)));
+            }
+        }
     }
 
     /// Runs until nothing more would happen.
     pub(super) fn finish(mut self) -> Self {
         for _ in 0..PLANS_MAX {
             let plan = plan(self.desired, &self.status);
-            let has_acted = self.carry_out(&plan);
+            let has_acted = self.carry_out(&plan, BTreeSet::new());
             let waits = plan.waits.iter().map(|wait| wait.remaining_ms);
             let fencings = self.fencings.values().map(|at_ms| at_ms.saturating_sub(self.now.ms));
             let wait_ms = waits.chain(fencings).filter(|ms| *ms > 0).min();
@@ -97,19 +113,22 @@ impl<'a> Rehearsal<'a> {
         clocks.chain([&mut self.now.ms]).for_each(|ms| *ms = ms.saturating_add(wait_ms));
     }
 
-    /// Returns whether the status has changed.
-    fn carry_out(&mut self, plan: &Plan) -> bool {
-        let (mut done, mut has_acted, mut fences) = (BTreeSet::new(), false, Vec::new());
+    /// Returns whether the status has changed. `done` are the steps that were carried out before.
+    fn carry_out(&mut self, plan: &Plan, mut done: BTreeSet<u32>) -> bool {
+        let (mut has_failed, mut has_acted, mut fences) = (false, false, Vec::new());
         for (number, step) in (0u32..).zip(&plan.steps) {
-            if plan.is_deferred(step) || !step.after.iter().all(|it| done.contains(it)) {
+            if done.contains(&number)
+                || plan.is_deferred(step)
+                || !step.after.iter().all(|it| done.contains(it))
+            {
                 continue;
             }
             let place = (step.resource.clone().unwrap_or_default(), step.node.clone());
             if step.task == Task::Fence {
-                fences.push(step);
+                fences.push((number, step));
             } else if step.task == Task::Start && self.facts.obstacles.contains_key(&place) {
                 self.refuse(step);
-                has_acted = true;
+                has_failed = true;
             } else {
                 apply(self.desired, &mut self.status, step);
                 done.insert(number);
@@ -122,7 +141,17 @@ impl<'a> Rehearsal<'a> {
             }
         }
         // A fencing takes longer than all that does not wait for it.
-        has_acted || fences.into_iter().any(|step| self.fence(step))
+        let had_majority = self.status.majority;
+        let Some((number, _)) = fences.into_iter().find(|(_, step)| !has_failed && self.fence(step, plan))
+        else {
+            return has_acted || has_failed;
+        };
+        // The coordinator keeps its plan while a device acts, unless a sole survivor's view follows.
+        if self.now.is_fenced && self.status.majority == had_majority {
+            done.insert(number);
+            self.carry_out(plan, done);
+        }
+        true
     }
 
     fn refuse(&mut self, start: &Step) {
@@ -134,8 +163,8 @@ impl<'a> Rehearsal<'a> {
         }
     }
 
-    /// Returns whether the node is off by now.
-    fn fence(&mut self, step: &Step) -> bool {
+    /// Returns whether the node is off before anything else happens.
+    fn fence(&mut self, step: &Step, plan: &Plan) -> bool {
         let is_suicide = !self.status.quorate && self.loss.is_some_and(|it| it.node != step.node);
         let method = if is_suicide {
             Ok(FenceMethod::Device(0))
@@ -151,16 +180,19 @@ impl<'a> Rehearsal<'a> {
                 return false;
             }
         };
-        if *self.fencings.entry(step.node.clone()).or_insert(due_ms) > self.now.ms {
+        let left_ms = self.fencings.entry(step.node.clone()).or_insert(due_ms).saturating_sub(self.now.ms);
+        let is_device = matches!(method, Ok(FenceMethod::Device(_)));
+        if left_ms > 0 && (!is_device || plan.waits.iter().any(|wait| wait.remaining_ms < left_ms)) {
             return false;
         }
+        self.wait(left_ms);
         apply(self.desired, &mut self.status, step);
         self.status
             .nodes
             .iter_mut()
             .filter(|it| it.name == step.node)
             .for_each(|it| it.unreachable_ms = None);
-        self.now.is_fenced |= matches!(method, Ok(FenceMethod::Device(_)));
+        self.now.is_fenced |= is_device;
         if !self.status.majority && self.loss.is_some_and(|it| it.node == step.node && it.partner.is_some()) {
             (self.status.quorate, self.status.majority, self.majority_at) = (true, true, self.now);
         }
