@@ -58,7 +58,7 @@ pub(super) fn prepare(lab: &Lab) -> Result<()> {
     }
     // The nodes share the machine's /etc/default, so each gets a root with its own.
     for node in lab.nodes() {
-        for parent in ["etc", "var/lib"] {
+        for parent in ["etc", "var/lib", "run"] {
             let folder = tools.join(node.name()).join(parent);
             fs::create_dir_all(&folder)?;
             symlink(format!("/{parent}/ringbeat"), folder.join("ringbeat"))?;
