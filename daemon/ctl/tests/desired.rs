@@ -365,9 +365,9 @@ fn a_witness_counts_for_those_who_are_left() {
     let node = Node::new();
     node.daemon_of(Company::Witness);
     node.says("config apply state.toml --wait");
-    node.says("stonith add power fence_dummy");
     let said = node.says("simulate failover --kill n1");
-    assert!(said.contains("start web on n2"), "{said}");
+    // Only a view with quorum would fence.
+    assert!(said.contains("cannot fence n1: n1 has no fence device"), "{said}");
     assert!(said.contains("nodes: yes, enough votes (2 of 3 votes, 2 needed)\nexit 0"), "{said}");
     let said = node.says("simulate failover --kill n1,n3");
     assert!(said.contains("nothing fails over\nquorum of the remaining nodes: no, too few votes"), "{said}");
