@@ -32,7 +32,8 @@ pub(super) fn routes_and_rules(ctx: &mut Ctx) -> Result<()> {
     shell(&n1, "ip route add 10.99.0.0/24 dev svc0")?;
     shows(&n2, 1, "collides")?;
     shell(&n1, "ip route del fd99::/64 dev svc0")?;
-    shows(&n2, 0, "ip")?;
+    // Only the last warning remains: two nodes without a witness cannot fail over.
+    shows(&n2, 1, "resources running\n  * if n1 fails")?;
 
     let rules =
         |node: &Node<'_>| output(node, "ip rule; ip -6 rule").map(|it| it.matches("proto 114").count());
