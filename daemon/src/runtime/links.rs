@@ -47,6 +47,8 @@ pub(super) struct LinkView {
     echo_ns: u64,
     /// The peers whose neighbour entry the next message confirms.
     echoed: u64,
+    /// The peers that have replied in this interval. The others are asked again, or a series of blips could lose every echo.
+    replied: u64,
 }
 
 /// The links, and the envelopes of the messages on them.
@@ -213,9 +215,10 @@ impl Links {
                     }
                     None if opened.message == ECHO_REPLY => {
                         let views = self.network.links.iter().zip(&mut self.all);
-                        views
-                            .filter(|(it, _)| it.id == link)
-                            .for_each(|(_, it)| it.echoed |= 1 << opened.from);
+                        views.filter(|(it, _)| it.id == link).for_each(|(_, it)| {
+                            it.echoed |= 1 << opened.from;
+                            it.replied |= 1 << opened.from;
+                        });
                     }
                     None => return Some((opened.from, opened.incarnation, opened.message)),
                 }
@@ -318,7 +321,11 @@ impl Links {
         for (index, link) in kernel.links.iter().enumerate() {
             if now_ns >= self.all[index].echo_ns {
                 self.all[index].echo_ns = now_ns + ECHO_INTERVAL_NS;
-                let peers = supervisor.peers().fold(0, |set, slot| set | 1 << slot);
+                self.all[index].replied = 0;
+            }
+            let peers = supervisor.peers().fold(0u64, |set, slot| set | 1 << slot);
+            let peers: u64 = peers & !self.all[index].replied;
+            if peers != 0 {
                 self.send_on(Some(link.id), peers, ECHO_REQUEST, supervisor);
             }
         }
