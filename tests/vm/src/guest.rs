@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+use crate::cache::CacheDirectory;
 use crate::host::{self, BoundChild};
 use crate::initramfs::InitramfsTree;
 use crate::kernel::GuestKernel;
@@ -38,6 +39,13 @@ pub(crate) struct GuestMedia {
     pub(crate) root_image: PathBuf,
     /// A tar archive that is unpacked in /root.
     pub(crate) home_archive: PathBuf,
+}
+
+impl GuestMedia {
+    pub(crate) fn new(cache: &CacheDirectory, _deb: &Path, home_archive: PathBuf) -> Result<Self> {
+        let (qemu, busybox) = (QemuProgram::find(cache)?, crate::initramfs::busybox(cache)?);
+        Ok(Self { qemu, busybox, root_image: crate::root_image::fetch(cache)?, home_archive })
+    }
 }
 
 /// A kernel with the initramfs that starts Debian on it.

@@ -16,6 +16,11 @@ const MODULES: &str = "virtio_pci virtio_blk virtio_console ext4 crc32c_generic 
      sch_ingress cls_bpf inet_diag tcp_diag udp_diag unix_diag \
      drbd nfsd nfsv4 dlm sctp gfs2 i6300esb ip_vs ip_vs_rr";
 
+/// The other groups need packages that only the root image of Debian 12 on x86-64 has.
+pub(crate) fn runs_group(kernel: &str, group: &str) -> bool {
+    group == "tutorial" || !["5.10", "arm64", "mixed"].contains(&kernel)
+}
+
 /// A kernel in the cache.
 #[derive(Debug)]
 pub(crate) struct GuestKernel {

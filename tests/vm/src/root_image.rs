@@ -13,7 +13,8 @@ use crate::{apt, host};
 const SUITE: &str = "bookworm";
 const PACKAGES: &str = "systemd,systemd-sysv,dbus,kmod,iproute2,procps,openssh-server,openssh-client,nginx,bpftool,\
      pacemaker,pacemaker-cli-utils,resource-agents,corosync-notifyd,init-system-helpers,\
-     drbd-utils,nfs-kernel-server,e2fsprogs,psmisc,dlm-controld,gfs2-utils,sbd,fence-agents,keepalived";
+     drbd-utils,nfs-kernel-server,e2fsprogs,psmisc,dlm-controld,gfs2-utils,sbd,fence-agents,keepalived,\
+     rpm,ansible-core";
 const CUSTOMIZE: &str = include_str!("../guest/customize");
 
 /// Returns the ext4 image. Each guest writes to a copy of it.

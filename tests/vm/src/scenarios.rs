@@ -22,9 +22,9 @@ use crate::cache::CacheDirectory;
 use crate::cluster::TestCluster;
 use crate::guest::GuestMedia;
 use crate::host::ScratchDirectory;
-use crate::qemu::{GuestClock, QemuProgram};
+use crate::qemu::GuestClock;
 use crate::report::TestReport;
-use crate::{home_archive, initramfs, root_image};
+use crate::{home_archive, kernel};
 
 /// A check, or a step that prepares checks.
 type TestStep = fn(&mut TestCluster) -> Result<()>;
@@ -152,7 +152,7 @@ pub(crate) struct ScenarioOptions {
     /// The tarball to test; with --deb and without this, the tarball is not tested
     #[arg(long, value_name = "FILE", requires = "deb")]
     tarball: Option<PathBuf>,
-    /// 6.1, 6.12 or the name of a Debian kernel package; may be repeated
+    /// 5.10, 6.1, 6.12, arm64, mixed or the name of a Debian kernel package; may be repeated
     #[arg(long, default_values = ["6.1", "6.12"])]
     kernel: Vec<String>,
     /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, lvs) or scenarios, separated by commas
@@ -188,12 +188,8 @@ pub(crate) fn run(cache: &CacheDirectory, options: &ScenarioOptions, report: &mu
     let wants_tarball = options.only.iter().any(|name| name == "tarball");
     anyhow::ensure!(options.tarball.is_some() || !wants_tarball, "--only tarball needs --tarball");
     let scratch = ScratchDirectory::new(cache.path(), "home")?;
-    let media = GuestMedia {
-        home_archive: home_archive::pack(deb, options.tarball.as_deref(), scratch.path())?,
-        qemu: QemuProgram::find(cache)?,
-        busybox: initramfs::busybox(cache)?,
-        root_image: root_image::fetch(cache)?,
-    };
+    let home_archive = home_archive::pack(deb, options.tarball.as_deref(), scratch.path())?;
+    let media = GuestMedia::new(cache, deb, home_archive)?;
     for kernel in &options.kernel {
         let logs = cache.path().join("logs").join(kernel.replace('/', "_"));
         let mut cluster = TestCluster::new(cache, &media, kernel, &logs)?;
@@ -217,6 +213,10 @@ fn run_groups(
 ) -> Result<()> {
     let mut is_used = false;
     for group in options.groups() {
+        if !kernel::runs_group(kernel, group.name) {
+            anyhow::ensure!(options.only.is_empty(), "--kernel {kernel} cannot run the group {}", group.name);
+            continue;
+        }
         let chosen = group
             .scenarios
             .iter()
