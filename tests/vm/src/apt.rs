@@ -1,4 +1,4 @@
-//! Debian packages from the host's own apt sources, unpacked and never installed.
+//! Debian packages from the host's mirrors, unpacked and never installed.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use anyhow::Result;
 use crate::host;
 
 /// Updates the package lists, once in a run.
-pub(crate) fn update() {
+fn update() {
     static UPDATE: Once = Once::new();
     // An unrelated source may be unreachable, or another apt may hold the lock. The present lists may still do.
     UPDATE.call_once(|| {
@@ -20,32 +20,27 @@ pub(crate) fn update() {
     });
 }
 
-/// `apt-get`, with current package lists.
-pub(crate) fn apt_get() -> Command {
+/// `apt-get` or `apt-cache`, with current package lists.
+pub(crate) fn command(program: &str) -> Command {
     update();
-    let mut command = Command::new("apt-get");
+    let mut command = Command::new(program);
     command.env("LC_ALL", "C").args(["-o", "Acquire::Retries=3"]);
     command
 }
 
-/// The packages that installing `package` would add to this host, itself included.
-pub(crate) fn missing_packages(package: &str) -> Result<Vec<String>> {
-    let plan = host::run(apt_get().args([
-        "install",
-        "--simulate",
-        "--reinstall",
-        "--no-install-recommends",
-        package,
-    ]))?;
+/// The packages that installing these would add, themselves included.
+pub(crate) fn missing_packages(mut apt_get: Command, packages: &[&str]) -> Result<Vec<String>> {
+    apt_get.args(["install", "--simulate", "--reinstall", "--no-install-recommends"]);
+    let plan = host::run(apt_get.args(packages))?;
     let names = plan.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
     Ok(names.map(str::to_owned).collect())
 }
 
 /// Downloads packages and unpacks them into one directory.
-pub(crate) fn unpack(packages: &[impl AsRef<str>], into: &Path) -> Result<()> {
+pub(crate) fn unpack(mut apt_get: Command, packages: &[impl AsRef<str>], into: &Path) -> Result<()> {
     let downloads = into.join("downloads");
     host::empty_directory(&downloads)?;
-    host::run(apt_get().arg("download").args(packages.iter().map(AsRef::as_ref)).current_dir(&downloads))?;
+    host::run(apt_get.arg("download").args(packages.iter().map(AsRef::as_ref)).current_dir(&downloads))?;
     for file in fs::read_dir(&downloads)? {
         host::run(Command::new("dpkg-deb").arg("--extract").arg(file?.path()).arg(into))?;
     }

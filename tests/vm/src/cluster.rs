@@ -9,8 +9,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crate::cache::CacheDirectory;
 use crate::guest::{BootImage, DebianGuest, GuestMedia};
 use crate::host::{self, BoundChild, ScratchDirectory};
-use crate::kernel::GuestKernel;
 use crate::network::{FLOATING_IP, TestNetwork};
+use crate::platform::{GuestPlatform, MIXED};
 use crate::power_switch;
 use crate::qemu::GuestClock;
 
@@ -27,6 +27,8 @@ pub(crate) struct TestCluster<'a> {
     _power_switch: BoundChild,
     pub(crate) network: TestNetwork,
     pub(crate) boot: BootImage,
+    /// Replaces `boot` for n1 in a cluster of both architectures.
+    first_boot: Option<BootImage>,
     /// Applies from the next boot.
     pub(crate) clock: GuestClock,
     pub(crate) media: &'a GuestMedia,
@@ -43,22 +45,33 @@ impl<'a> TestCluster<'a> {
         kernel: &str,
         logs: &Path,
     ) -> Result<Self> {
-        let kernel = GuestKernel::fetch(cache, kernel)?;
         let scratch = ScratchDirectory::new(cache.path(), "guests")?;
         host::empty_directory(logs)?;
-        let guests = NODES.iter().map(|node| DebianGuest::new(*node, media, scratch.path(), logs));
+        let image = |kernel| BootImage::new(cache, kernel, media, scratch.path());
+        let (first_boot, boot) =
+            if kernel == MIXED { (Some(image("arm64")?), image("6.1")?) } else { (None, image(kernel)?) };
+        let guests = NODES.iter().map(|node| {
+            let boot = first_boot.as_ref().filter(|_| *node == 1).unwrap_or(&boot);
+            DebianGuest::new(*node, boot, scratch.path(), logs)
+        });
         let network = TestNetwork::new(&NODES)?;
         Ok(Self {
             guests: guests.collect::<Result<_>>()?,
             _power_switch: power_switch::start(&network, &media.busybox, scratch.path())?,
             network,
-            boot: BootImage::new(kernel, media, scratch.path())?,
+            boot,
+            first_boot,
             clock: GuestClock::Host,
             media,
             logs: logs.to_owned(),
             cache,
             scratch,
         })
+    }
+
+    /// Linux 5.10 has the gates, but heartbeats use sockets, and so a restart is not graceful.
+    pub(crate) fn has_xdp(&self) -> bool {
+        self.boot.kernel.platform != GuestPlatform::Debian11
     }
 
     pub(crate) fn guest(&mut self, node: usize) -> &mut DebianGuest {
@@ -70,7 +83,8 @@ impl<'a> TestCluster<'a> {
         let off: Vec<usize> =
             NODES.into_iter().filter(|node| self.guest(*node).ensure_off().is_ok()).collect();
         for node in &off {
-            self.guests[node - 1].power_on(self.media, &self.boot, &self.network, self.clock)?;
+            let boot = self.first_boot.as_ref().filter(|_| *node == 1).unwrap_or(&self.boot);
+            self.guests[node - 1].power_on(boot, &self.network, self.clock)?;
         }
         off.into_iter().try_for_each(|node| self.wait_for_boot(node))
     }
@@ -79,15 +93,15 @@ impl<'a> TestCluster<'a> {
     pub(crate) fn replace_guests(&mut self, clock: GuestClock) -> Result<()> {
         self.clock = clock;
         self.guests.iter_mut().for_each(DebianGuest::cut_power);
-        self.guests.iter().try_for_each(|guest| guest.replace_disks(self.media))?;
+        self.guests.iter().try_for_each(DebianGuest::replace_disks)?;
         self.power_on()
     }
 
     /// Shuts a guest down and boots it with another kernel.
     pub(crate) fn reboot_into(&mut self, node: usize, kernel: &str) -> Result<()> {
-        let boot = BootImage::new(GuestKernel::fetch(self.cache, kernel)?, self.media, self.scratch.path())?;
+        let boot = BootImage::new(self.cache, kernel, self.media, self.scratch.path())?;
         self.guest(node).power_off_by("systemctl poweroff; sleep infinity")?;
-        self.guests[node - 1].power_on(self.media, &boot, &self.network, self.clock)?;
+        self.guests[node - 1].power_on(&boot, &self.network, self.clock)?;
         self.wait_for_boot(node)
     }
 

@@ -11,11 +11,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::cache::CacheDirectory;
 use crate::host::{self, BoundChild};
-use crate::initramfs::InitramfsTree;
+use crate::initramfs::{self, InitramfsTree};
 use crate::kernel::GuestKernel;
 use crate::kernel_load::EXIT_LINE;
+use crate::monitor::QemuMonitor;
 use crate::network::{self, TestNetwork};
+use crate::platform::GuestPlatform;
 use crate::qemu::{GuestClock, QemuProgram, option_value};
+use crate::{home_archive, root_image};
 
 /// Longer than the agent's own limit for a command, so it is reached only if the guest hangs.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(660);
@@ -34,36 +37,58 @@ const OVERLAY: [(&str, &str); 6] = [
 /// The files that all guests of a run share.
 #[derive(Debug)]
 pub(crate) struct GuestMedia {
-    pub(crate) qemu: QemuProgram,
+    /// For the host.
     pub(crate) busybox: PathBuf,
-    pub(crate) root_image: PathBuf,
-    /// A tar archive that is unpacked in /root.
-    pub(crate) home_archive: PathBuf,
+    /// The package for x86-64.
+    deb: PathBuf,
+    /// A tar archive that x86-64 guests unpack in /root.
+    home_archive: PathBuf,
 }
 
 impl GuestMedia {
-    pub(crate) fn new(cache: &CacheDirectory, _deb: &Path, home_archive: PathBuf) -> Result<Self> {
-        let (qemu, busybox) = (QemuProgram::find(cache)?, crate::initramfs::busybox(cache)?);
-        Ok(Self { qemu, busybox, root_image: crate::root_image::fetch(cache)?, home_archive })
+    pub(crate) fn new(cache: &CacheDirectory, deb: &Path, home_archive: PathBuf) -> Result<Self> {
+        Ok(Self {
+            busybox: initramfs::busybox(cache, GuestPlatform::Debian12)?,
+            deb: deb.to_owned(),
+            home_archive,
+        })
     }
 }
 
-/// A kernel with the initramfs that starts Debian on it.
+/// A kernel with the emulator and the files that start Debian on it.
 #[derive(Debug)]
 pub(crate) struct BootImage {
     pub(crate) kernel: GuestKernel,
+    qemu: QemuProgram,
     initramfs: PathBuf,
+    root_image: PathBuf,
+    home_archive: PathBuf,
 }
 
 impl BootImage {
-    pub(crate) fn new(kernel: GuestKernel, media: &GuestMedia, scratch: &Path) -> Result<Self> {
+    pub(crate) fn new(
+        cache: &CacheDirectory,
+        kernel: &str,
+        media: &GuestMedia,
+        scratch: &Path,
+    ) -> Result<Self> {
+        let kernel = GuestKernel::fetch(cache, kernel)?;
         let dir = scratch.join(&kernel.release);
         host::empty_directory(&dir)?;
-        let tree = InitramfsTree::new(&dir, &media.busybox, &kernel, include_str!("../guest/debian-init"))?;
+        let tree = InitramfsTree::new(cache, &dir, &kernel, include_str!("../guest/debian-init"))?;
         for (path, contents) in OVERLAY {
             tree.add_file(&format!("overlay/{path}"), contents)?;
         }
-        Ok(Self { initramfs: tree.pack()?, kernel })
+        Ok(Self {
+            home_archive: match kernel.platform {
+                GuestPlatform::Arm64 => home_archive::pack_for_arm64(&media.deb, &dir)?,
+                _ => media.home_archive.clone(),
+            },
+            qemu: QemuProgram::find(cache, kernel.platform)?,
+            initramfs: tree.pack()?,
+            root_image: root_image::fetch(cache, kernel.platform)?,
+            kernel,
+        })
     }
 }
 
@@ -78,6 +103,7 @@ struct AgentConnection {
 #[derive(Debug)]
 pub(crate) struct DebianGuest {
     node: usize,
+    root_image: PathBuf,
     disk: PathBuf,
     blank_disks: [PathBuf; 2],
     /// The power switch finds QEMU by this file.
@@ -90,21 +116,31 @@ pub(crate) struct DebianGuest {
 }
 
 impl DebianGuest {
-    pub(crate) fn new(node: usize, media: &GuestMedia, scratch: &Path, logs: &Path) -> Result<Self> {
+    pub(crate) fn new(node: usize, boot: &BootImage, scratch: &Path, logs: &Path) -> Result<Self> {
         let disk = scratch.join(format!("n{node}.ext4"));
         let blank_disks = [scratch.join(format!("n{node}.disk")), scratch.join("shared.disk")];
         let pid_file = scratch.join(format!("n{node}.pid"));
         let transcript = File::create(logs.join(format!("n{node}.commands")))?;
         let console = logs.join(format!("n{node}.console"));
         let created = Instant::now();
-        let guest = Self { node, disk, blank_disks, pid_file, console, transcript, created, agent: None };
-        guest.replace_disks(media)?;
+        let guest = Self {
+            node,
+            root_image: boot.root_image.clone(),
+            disk,
+            blank_disks,
+            pid_file,
+            console,
+            transcript,
+            created,
+            agent: None,
+        };
+        guest.replace_disks()?;
         Ok(guest)
     }
 
     /// All guests must be off, because this also erases the shared disk.
-    pub(crate) fn replace_disks(&self, media: &GuestMedia) -> Result<()> {
-        host::run(Command::new("cp").arg("--sparse=always").args([&media.root_image, &self.disk]))?;
+    pub(crate) fn replace_disks(&self) -> Result<()> {
+        host::run(Command::new("cp").arg("--sparse=always").args([&self.root_image, &self.disk]))?;
         Ok(self.blank_disks.iter().try_for_each(|disk| File::create(disk)?.set_len(BLANK_DISK_BYTES))?)
     }
 
@@ -127,6 +163,12 @@ impl DebianGuest {
         self.send("echo 0 > /proc/sys/kernel/panic; echo c > /proc/sysrq-trigger")
     }
 
+    /// QEMU serves one such connection at a time.
+    pub(crate) fn monitor(&self) -> Result<QemuMonitor> {
+        let qemu = self.agent.as_ref().context("the guest is off")?.qemu.0.id();
+        QemuMonitor::connect(Path::new(&format!("/proc/{qemu}/cwd/n{}.qmp", self.node)))
+    }
+
     /// The console output of all boots.
     pub(crate) fn console(&self) -> Result<String> {
         Ok(String::from_utf8_lossy(&fs::read(&self.console)?).into_owned())
@@ -135,26 +177,28 @@ impl DebianGuest {
     /// Starts QEMU. The agent answers once it is up, as if to a command: call [`Self::receive`] next.
     pub(crate) fn power_on(
         &mut self,
-        media: &GuestMedia,
         boot: &BootImage,
         network: &TestNetwork,
         clock: GuestClock,
     ) -> Result<()> {
         let mut command = network.command();
         let options = format!("rw systemd.show_status=error NODE={}", self.node);
-        media.qemu.append_machine(&mut command, &boot.kernel, &boot.initramfs, &options, &self.console);
+        boot.qemu.append_machine(&mut command, &boot.kernel, &boot.initramfs, &options, &self.console);
         // The host does not crash with the guest, so flushes need not reach its disk.
         let drive =
             |file: &Path, mode: &str| format!("if=virtio,format=raw,{mode},file={}", option_value(file));
         command
             .args(["-drive", &drive(&self.disk, "cache=unsafe")])
-            .args(["-drive", &drive(&media.home_archive, "readonly=on")])
+            .args(["-drive", &drive(&boot.home_archive, "readonly=on")])
             .args(["-drive", &drive(&self.blank_disks[0], "cache=unsafe")])
             .args(["-drive", &drive(&self.blank_disks[1], "cache=unsafe,file.locking=off")])
             .args(["-device", "i6300esb", "-pidfile"])
             .arg(&self.pid_file)
             .args(["-device", "virtio-serial-pci", "-chardev", "stdio,id=agent,signal=off"])
             .args(["-device", "virtserialport,chardev=agent,nr=1"])
+            // A relative path, because that of a socket is limited to 107 bytes.
+            .args(["-qmp", &format!("unix:n{}.qmp,server=on,wait=off", self.node)])
+            .current_dir(self.disk.parent().context("the disk has no directory")?)
             .args(clock.options())
             .args(network::nic_options(self.node))
             .stderr(File::options().create(true).append(true).open(&self.console)?);

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::host;
 
@@ -16,7 +16,8 @@ pub(crate) fn pack(deb: &Path, tarball: Option<&Path>, scratch: &Path) -> Result
     let home = scratch.join("home");
     let version = host::run(Command::new("dpkg-deb").arg("--field").arg(deb).arg("Version"))?;
     let version = version.trim();
-    host::copy(deb, &home.join(format!("ringbeat_{version}_amd64.deb")))?;
+    let architecture = host::run(Command::new("dpkg-deb").arg("--field").arg(deb).arg("Architecture"))?;
+    host::copy(deb, &home.join(format!("ringbeat_{version}_{}.deb", architecture.trim())))?;
     if let Some(tarball) = tarball {
         host::copy(tarball, &home.join("tarball.tar.gz"))?;
     }
@@ -34,4 +35,16 @@ pub(crate) fn pack(deb: &Path, tarball: Option<&Path>, scratch: &Path) -> Result
     let archive = scratch.join("home.tar");
     host::run(Command::new("tar").arg("-cf").arg(&archive).arg("-C").arg(home).arg("."))?;
     Ok(archive)
+}
+
+/// The same with the arm64 package that is beside `deb`.
+pub(crate) fn pack_for_arm64(deb: &Path, scratch: &Path) -> Result<PathBuf> {
+    let name = deb.file_name().unwrap_or_default().to_string_lossy().replace("_amd64.deb", "_arm64.deb");
+    let arm64 = deb.with_file_name(&name);
+    ensure!(
+        name.ends_with("_arm64.deb") && arm64.exists(),
+        "there is no arm64 package beside {}: see `cargo xtask dist --help`",
+        deb.display()
+    );
+    pack(&arm64, None, scratch)
 }

@@ -7,8 +7,10 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::apt_state::AptState;
 use crate::cache::CacheDirectory;
-use crate::{apt, host};
+use crate::host;
+use crate::platform::{GuestPlatform, MIXED};
 
 /// A name without a file is built into that kernel.
 const MODULES: &str = "virtio_pci virtio_blk virtio_console ext4 crc32c_generic autofs4 \
@@ -18,7 +20,7 @@ const MODULES: &str = "virtio_pci virtio_blk virtio_console ext4 crc32c_generic 
 
 /// The other groups need packages that only the root image of Debian 12 on x86-64 has.
 pub(crate) fn runs_group(kernel: &str, group: &str) -> bool {
-    group == "tutorial" || !["5.10", "arm64", "mixed"].contains(&kernel)
+    group == "tutorial" || (kernel != MIXED && GuestPlatform::of_kernel(kernel) == GuestPlatform::Debian12)
 }
 
 /// A kernel in the cache.
@@ -26,28 +28,33 @@ pub(crate) fn runs_group(kernel: &str, group: &str) -> bool {
 pub(crate) struct GuestKernel {
     /// As `uname -r` prints it.
     pub(crate) release: String,
+    pub(crate) platform: GuestPlatform,
     directory: PathBuf,
 }
 
 impl GuestKernel {
-    /// `name` is `6.1`, `6.12` or the name of a Debian package.
+    /// `name` is `5.10`, `6.1`, `6.12`, `arm64` or the name of a Debian package.
     pub(crate) fn fetch(cache: &CacheDirectory, name: &str) -> Result<Self> {
         let package = match name {
-            "6.1" => "linux-image-amd64",
+            "5.10" | "6.1" => "linux-image-amd64",
+            "arm64" => "linux-image-arm64",
             "6.12" => "linux-image-6.12-amd64",
             package => package,
         };
         ensure!(
             package.starts_with("linux-image-") && !package.contains('/'),
-            "unknown kernel {name}: give 6.1, 6.12 or the name of a linux-image package"
+            "unknown kernel {name}: give 5.10, 6.1, 6.12, arm64 or the name of a linux-image package"
         );
-        let directory = cache.entry(package, MODULES, |dir| unpack(package, dir))?;
+        let platform = GuestPlatform::of_kernel(name);
+        let directory = cache.entry(&platform.entry_name(package), MODULES, |dir| {
+            unpack(&AptState::open(cache, platform)?, package, dir)
+        })?;
         let release = fs::read_to_string(directory.join("release"))?;
         ensure!(
-            package == name || release.starts_with(&format!("{name}.")),
+            package.ends_with(name) || release.starts_with(&format!("{name}.")),
             "{package} is Linux {release} here, not {name}: the host needs the apt sources of Debian 12"
         );
-        Ok(Self { release, directory })
+        Ok(Self { release, platform, directory })
     }
 
     pub(crate) fn image(&self) -> PathBuf {
@@ -60,9 +67,9 @@ impl GuestKernel {
     }
 }
 
-fn unpack(package: &str, dir: &Path) -> Result<()> {
+fn unpack(apt: &AptState, package: &str, dir: &Path) -> Result<()> {
     let whole = dir.join("package");
-    apt::unpack(&[image_package(package)?], &whole)?;
+    apt.unpack(&[image_package(apt, package)?], &whole)?;
     let release = fs::read_dir(whole.join("boot"))?
         .flatten()
         .find_map(|file| Some(file.file_name().to_str()?.strip_prefix("vmlinuz-")?.to_owned()))
@@ -80,9 +87,8 @@ fn unpack(package: &str, dir: &Path) -> Result<()> {
 }
 
 /// The package that a metapackage depends on, or the package itself.
-fn image_package(package: &str) -> Result<String> {
-    apt::update();
-    let depends = host::run(Command::new("apt-cache").env("LC_ALL", "C").args(["depends", package]))?;
+fn image_package(apt: &AptState, package: &str) -> Result<String> {
+    let depends = host::run(apt.command("apt-cache").args(["depends", package]))?;
     let mut names = depends.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
     Ok(names.find(|name| name.starts_with("linux-image-")).unwrap_or(package).to_owned())
 }

@@ -1,6 +1,7 @@
 //! `cargo xtask vm`: Ringbeat on Debian's stock kernels, under QEMU. See README.md beside this crate.
 
 mod apt;
+mod apt_state;
 mod cache;
 mod cluster;
 mod guest;
@@ -9,8 +10,10 @@ mod host;
 mod initramfs;
 mod kernel;
 mod kernel_load;
+mod monitor;
 mod network;
 mod page;
+mod platform;
 mod power_switch;
 mod qemu;
 mod report;

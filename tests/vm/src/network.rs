@@ -13,6 +13,7 @@ use crate::host::{self, BoundChild};
 pub(crate) const FLOATING_IP: &str = "10.78.0.100";
 /// The bridge on which the client has its address.
 pub(crate) const CLIENT_BRIDGE: &str = "lan";
+pub(crate) const CLIENT_IP: &str = "10.78.0.254";
 const MAC_PREFIX: &str = "52:54:00:77";
 
 /// The NICs of each guest: QEMU's device and the bridge. `guest/network` names them in this order.
@@ -55,10 +56,16 @@ impl TestNetwork {
         }
         // A bridge otherwise takes its MAC address from a port.
         script += &format!("ip link set {CLIENT_BRIDGE} address {MAC_PREFIX}:00:fe\n");
-        script += &format!("ip address add 10.78.0.254/24 dev {CLIENT_BRIDGE}\n");
+        script += &format!("ip address add {CLIENT_IP}/24 dev {CLIENT_BRIDGE}\n");
         let network = Self { holder };
         host::run(network.command().args(["sh", "-ec", &script]))?;
         Ok(network)
+    }
+
+    /// Connects a guest's hb0 to its bridge, or cuts it off. The guest keeps its carrier.
+    pub(crate) fn connect_heartbeat(&self, node: usize, is_connected: bool) -> Result<()> {
+        let state = if is_connected { "up" } else { "down" };
+        host::run(self.command().args(["ip", "link", "set", &tap(node, 1), state])).map(drop)
     }
 
     /// The command line up to a program that runs in the namespace.

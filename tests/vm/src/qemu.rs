@@ -8,12 +8,12 @@ use anyhow::Result;
 
 use crate::cache::CacheDirectory;
 use crate::kernel::GuestKernel;
+use crate::platform::GuestPlatform;
 use crate::{apt, host};
 
-const PROGRAM: &str = "qemu-system-x86_64";
 /// An emulated guest on a busy host stalls for seconds, which must not trip the kernel's own checks. The rest
 /// saves time: with random addresses, QEMU translates a program's libraries again at each start.
-const KERNEL_OPTIONS: &str = "console=ttyS0 loglevel=5 panic=-1 no_timer_check tsc=reliable nowatchdog \
+const KERNEL_OPTIONS: &str = "loglevel=5 panic=-1 no_timer_check tsc=reliable nowatchdog \
      rcupdate.rcu_cpu_stall_suppress=1 mitigations=off cryptomgr.notests init_on_alloc=0 norandmaps";
 
 /// How time passes in an emulated guest. With KVM it is always the host's time.
@@ -32,9 +32,10 @@ impl GuestClock {
     }
 }
 
-/// A QEMU for x86-64 guests.
+/// A QEMU for the guests of one architecture.
 #[derive(Debug)]
 pub(crate) struct QemuProgram {
+    name: &'static str,
     /// Where Debian's packages were unpacked, if the host has no QEMU of its own.
     unpacked: Option<PathBuf>,
 }
@@ -42,19 +43,23 @@ pub(crate) struct QemuProgram {
 impl QemuProgram {
     /// Takes the host's QEMU, or unpacks Debian's with the libraries that the host lacks. It is not installed,
     /// because apt would remove a newer qemu-utils to do so.
-    pub(crate) fn find(cache: &CacheDirectory) -> Result<Self> {
-        if host::find_program(PROGRAM).is_some() {
-            return Ok(Self { unpacked: None });
+    pub(crate) fn find(cache: &CacheDirectory, platform: GuestPlatform) -> Result<Self> {
+        let (name, package, entry) = match platform {
+            GuestPlatform::Arm64 => ("qemu-system-aarch64", "qemu-system-arm", "qemu-arm"),
+            _ => ("qemu-system-x86_64", "qemu-system-x86", "qemu"),
+        };
+        if host::find_program(name).is_some() {
+            return Ok(Self { name, unpacked: None });
         }
         let unpack = || {
-            cache.entry("qemu", (), |dir| {
-                let mut packages = apt::missing_packages("qemu-system-x86")?;
+            cache.entry(entry, (), |dir| {
+                let mut packages = apt::missing_packages(apt::command("apt-get"), &[package])?;
                 packages.extend(["qemu-system-common", "qemu-system-data", "seabios"].map(str::to_owned));
-                apt::unpack(&packages, dir)
+                apt::unpack(apt::command("apt-get"), &packages, dir)
             })
         };
         let dir = unpack()?;
-        let qemu = Self { unpacked: Some(dir.clone()) };
+        let qemu = Self { name, unpacked: Some(dir.clone()) };
         let mut version = Command::new("env");
         qemu.program(&mut version);
         if host::run(version.arg("--version")).is_err() {
@@ -67,7 +72,7 @@ impl QemuProgram {
 
     fn program(&self, command: &mut Command) {
         let Some(dir) = &self.unpacked else {
-            command.arg(PROGRAM);
+            command.arg(self.name);
             return;
         };
         let libraries = dir.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
@@ -75,7 +80,7 @@ impl QemuProgram {
         command
             .env("LD_LIBRARY_PATH", format!("{}:{}", libraries.display(), older.display()))
             .env("QEMU_MODULE_DIR", libraries.join("qemu"))
-            .arg(dir.join("usr/bin").join(PROGRAM));
+            .arg(dir.join("usr/bin").join(self.name));
         for firmware in ["usr/share/qemu", "usr/share/seabios"] {
             command.arg("-L").arg(dir.join(firmware));
         }
@@ -91,30 +96,21 @@ impl QemuProgram {
         console: &Path,
     ) {
         self.program(command);
-        // Westmere has AES-NI and no AVX, which is slow to emulate.
+        let (machine, accelerator, cpu, tty) = match kernel.platform {
+            // The core of a Raspberry Pi 4. Later ones authenticate pointers, which is slow to emulate.
+            GuestPlatform::Arm64 => ("virt", "tcg", "cortex-a72", "ttyAMA0"),
+            _ if has_kvm() => ("q35", "kvm", "host", "ttyS0"),
+            // Westmere has AES-NI and no AVX, which is slow to emulate.
+            _ => ("q35", "tcg", "Westmere", "ttyS0"),
+        };
         command
-            .args(if has_kvm() {
-                ["-accel", "kvm", "-cpu", "host"]
-            } else {
-                ["-accel", "tcg", "-cpu", "Westmere"]
-            })
-            .args([
-                "-machine",
-                "q35",
-                "-smp",
-                "1",
-                "-m",
-                "768",
-                "-nodefaults",
-                "-no-reboot",
-                "-display",
-                "none",
-            ])
+            .args(["-machine", machine, "-accel", accelerator, "-cpu", cpu])
+            .args(["-smp", "1", "-m", "768", "-nodefaults", "-no-reboot", "-display", "none"])
             .arg("-kernel")
             .arg(kernel.image())
             .arg("-initrd")
             .arg(initramfs)
-            .args(["-append", &format!("{KERNEL_OPTIONS} {options}")])
+            .args(["-append", &format!("console={tty} {KERNEL_OPTIONS} {options}")])
             .args(["-chardev", &format!("file,id=console,append=on,path={}", option_value(console))])
             .args(["-serial", "chardev:console"]);
     }

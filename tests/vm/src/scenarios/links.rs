@@ -14,7 +14,7 @@ pub(super) type LinkModes = &'static [&'static str];
 pub(super) const XDP: LinkModes = &["native", "generic"];
 const NATIVE: LinkModes = &["native"];
 const GENERIC: LinkModes = &["generic"];
-const SOCKET: LinkModes = &["socket"];
+pub(super) const SOCKET: LinkModes = &["socket"];
 
 /// The networks 10.77.0.0/24 and up that `guest/network` configures.
 const LINK_COUNT: usize = 7;

@@ -79,7 +79,7 @@ pub(super) fn upgrade(cluster: &mut TestCluster) -> Result<()> {
 pub(super) fn remove(cluster: &mut TestCluster) -> Result<()> {
     cluster.wait_until_idle()?;
     // The filter for leftovers has to find the programs while they are there.
-    cluster.run_all(&format!("{{ {}; }} | grep -w xdp", leftovers()))?;
+    cluster.run_all(&format!("{{ {}; }} | grep -w sched_cls", leftovers()))?;
     cluster.run_all("apt-get remove -y ringbeat")?;
     wait_until_clean(cluster)?;
     cluster.run_all("test -s /etc/ringbeat/ringbeat.toml; test -d /var/lib/ringbeat").map(drop)

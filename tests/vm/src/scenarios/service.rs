@@ -52,6 +52,7 @@ pub(super) fn restart(cluster: &mut TestCluster) -> Result<()> {
 }
 
 /// Checks that `action` replaces the holder's daemon, and neither restarts nginx nor removes the floating IP.
+/// Without XDP the page only has to be served again.
 pub(super) fn keeps_resources(
     cluster: &mut TestCluster,
     action: impl FnOnce(&mut TestCluster, usize) -> Result<()>,
@@ -64,6 +65,9 @@ pub(super) fn keeps_resources(
     let changes = cluster.run(holder, &format!("kill {monitor}; cat /run/address-changes"))?;
     let now = outcome?;
     ensure!(cluster.daemon_pids()?[holder - 1] != daemon, "the daemon of n{holder} was not restarted");
+    if !cluster.has_xdp() {
+        return Ok(());
+    }
     ensure!(now == holder, "the page moved from n{holder} to n{now}");
     ensure!(cluster.run(holder, NGINX_PID)? == nginx, "nginx on n{holder} was restarted");
     ensure!(
@@ -105,7 +109,7 @@ fn kill_and_watch(cluster: &mut TestCluster, holder: usize) -> Result<()> {
         anyhow::Ok(events.matches(&format!(" peer_gone n{holder} ")).count())
     };
     let earlier = reports(cluster)?;
-    cluster.run(holder, "systemctl kill --signal KILL --kill-whom main ringbeatd")?;
+    cluster.run(holder, "systemctl kill --signal KILL --kill-who main ringbeatd")?;
     cluster.wait_until(|cluster| {
         ensure!(reports(cluster)? > earlier, "n{} has no event peer_gone", other_than(holder));
         Ok(())
