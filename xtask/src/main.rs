@@ -6,6 +6,7 @@
 //!
 //! Deliberately not here: anything that opens a socket, a namespace or a kernel program.
 
+mod architecture;
 mod bpf;
 mod dist;
 mod fuzz;
@@ -82,7 +83,7 @@ enum Verb {
     Fix,
     /// The project's own rules over its own files
     Tidy,
-    /// Make the Debian package and the tarball, in target/dist
+    /// Make the Debian package, the RPM and the tarball, in target/dist
     Dist(dist::DistArgs),
     /// Test in virtual machines with Debian's kernels (arguments go to tests/vm)
     #[command(disable_help_flag = true)]

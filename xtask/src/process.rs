@@ -34,6 +34,13 @@ pub(crate) enum Profile {
     Release,
 }
 
+impl Profile {
+    /// Where cargo puts the executables.
+    pub(crate) fn directory(self) -> &'static str {
+        if self == Self::Dev { "debug" } else { "release" }
+    }
+}
+
 /// Where the project and its build output lie.
 #[derive(Debug)]
 pub(crate) struct Workspace {
@@ -72,7 +79,12 @@ impl Workspace {
 
     /// A cargo that works on this workspace, and writes where the outer cargo writes.
     pub(crate) fn cargo(&self) -> Command {
-        let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        self.cargo_wrapper(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+    }
+
+    /// The same for an executable that starts cargo.
+    pub(crate) fn cargo_wrapper(&self, executable: OsString) -> Command {
+        let mut command = Command::new(executable);
         command.current_dir(&self.root).env("PATH", search_path());
         // `cargo run` has set these for xtask. A build script that watches them would run again after each plain `cargo build`.
         let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
@@ -99,8 +111,7 @@ impl Workspace {
 
     /// An executable as [`build`] leaves it. It runs where the user stands: its arguments may be paths.
     pub(crate) fn built(&self, profile: Profile, name: &str) -> Command {
-        let folder = if profile == Profile::Dev { "debug" } else { "release" };
-        let mut command = Command::new(self.target.join(folder).join(name));
+        let mut command = Command::new(self.target.join(profile.directory()).join(name));
         command.env("PATH", search_path());
         command
     }
@@ -168,11 +179,6 @@ pub(crate) fn build(workspace: &Workspace, profile: Profile) -> Result<()> {
         Profile::Release => "--release -p ringbeatd -p ringbeat -p ringbeat-lab",
     };
     cargo_build(workspace, args)
-}
-
-/// Builds the daemon and the command as they are shipped.
-pub(crate) fn build_shipped(workspace: &Workspace) -> Result<()> {
-    cargo_build(workspace, "--release -p ringbeatd -p ringbeat")
 }
 
 /// Cargo is heard only when it compiles, waits or fails.

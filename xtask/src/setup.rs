@@ -18,7 +18,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 
-use self::packaging::{has_cargo_deb, install_cargo_deb};
+use self::packaging::{has_zig, install_zig};
 use self::peers::PEERS;
 use crate::process::{self, Workspace};
 
@@ -48,8 +48,8 @@ enum Source {
     BpfLinker,
     /// cargo-nextest, compiled from the crate registry.
     Nextest,
-    /// cargo-deb, compiled from the crate registry.
-    CargoDeb,
+    /// Zig and cargo-zigbuild, from PyPI.
+    Zig,
     /// promtool, unpacked from a Debian package.
     Promtool,
     /// A Debian package; the program shows that it is there where there is no dpkg to ask.
@@ -325,7 +325,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
         Source::Rustup { file } => has_file(toolchain.as_deref(), file),
         Source::BpfLinker => has_bpf_linker(workspace),
         Source::Nextest => has_nextest(workspace),
-        Source::CargoDeb => has_cargo_deb(workspace),
+        Source::Zig => has_zig(workspace),
         Source::Promtool => promtool::is_there(workspace),
         Source::Debian { program } => packages.has(thing.name, program),
     };
@@ -341,7 +341,7 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
                 let command = rustup_add(workspace, &channel, thing.name);
                 install(thing, command, || has_file(toolchain.as_deref(), file))
             }
-            Source::CargoDeb => install(thing, install_cargo_deb(workspace), || has_cargo_deb(workspace)),
+            Source::Zig => install(thing, install_zig(workspace), || has_zig(workspace)),
             Source::Promtool => {
                 install(thing, promtool::installer(workspace), || promtool::is_there(workspace))
             }
@@ -459,7 +459,7 @@ fn apt_get(workspace: &Workspace, missing: &[&Thing]) -> Result<()> {
 }
 
 /// The pinned toolchain's name, from the file that pins it.
-fn pinned_channel(workspace: &Workspace) -> Result<String> {
+pub(crate) fn pinned_channel(workspace: &Workspace) -> Result<String> {
     let path = workspace.root().join("rust-toolchain.toml");
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     channel_of(&text).with_context(|| format!("{} names no channel", path.display()))

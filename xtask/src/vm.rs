@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
+use crate::architecture::Architecture;
 use crate::dist::{self, DistArgs};
 use crate::process::{self, Profile, Workspace};
 use crate::{bpf, setup};
@@ -25,12 +26,21 @@ pub(crate) fn command(workspace: &Workspace, args: &[OsString]) -> Result<Comman
         if !has("kernel-load") {
             setup::packaging::ensure_debian_guest(workspace)?;
             if !has("--deb") {
-                let files = dist::make(workspace, &DistArgs { bin_dir: None, lintian: true })?;
+                let options = DistArgs { arch: architectures(args), lintian: true, ..DistArgs::default() };
+                // The tests find the arm64 package beside that for x86-64.
+                let files = dist::make(workspace, &options)?.into_iter().next().context("no package")?;
                 command.arg("--deb").arg(files.deb).arg("--tarball").arg(files.tarball);
+                command.arg("--rpm").arg(files.rpm);
             }
         }
     }
     Ok(command)
+}
+
+/// The architectures of the guests that `--kernel` asks for.
+fn architectures(args: &[OsString]) -> Vec<Architecture> {
+    let is_arm = |arg: &OsString| ["arm64", "mixed"].iter().any(|name| arg.to_string_lossy().ends_with(name));
+    [Architecture::Amd64].into_iter().chain(args.iter().any(is_arm).then_some(Architecture::Arm64)).collect()
 }
 
 /// `vm kernel-load`, where everything is installed and built.

@@ -1,10 +1,12 @@
 //! The tools of `cargo xtask dist` and `cargo xtask vm`. Only those commands install them.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
 
-use super::{Source, Thing, ensure_all};
+use super::{RUST_SRC, Source, Thing, ensure_all};
+use crate::architecture::Architecture;
 use crate::process::{self, Workspace};
 
 /// What it takes to boot a guest. QEMU, busybox and the kernels are unpacked below the target directory instead.
@@ -17,28 +19,30 @@ const GUEST: [Thing; 5] = [
 ];
 
 /// What the Debian guests need in addition.
-const DEBIAN_GUEST: [Thing; 3] = [
+const DEBIAN_GUEST: [Thing; 4] = [
+    required("rpm", "`rpmbuild` makes the RPM for the upgrade", "rpmbuild"),
     required("curl", "the client fetches the page with it", "curl"),
     required("e2fsprogs", "`mke2fs` makes the guests' disk", "mke2fs"),
     required("mmdebstrap", "it installs Debian on the guests' disk", "mmdebstrap"),
 ];
 
 /// What `dist` needs.
-const DIST: [Thing; 4] = [
+const DIST: [Thing; 3] = [
     required("binutils", "`strip` makes the binaries small", "strip"),
-    required("dpkg-dev", "`dpkg-shlibdeps` finds the package's dependencies", "dpkg-shlibdeps"),
-    required("xz-utils", "the package is compressed with it", "xz"),
-    Thing {
-        name: "cargo-deb",
-        why: "it makes the package",
-        required: true,
-        without: "",
-        source: Source::CargoDeb,
-    },
+    required("dpkg", "`dpkg-deb` makes the Debian package", "dpkg-deb"),
+    required("rpm", "`rpmbuild` makes the RPM", "rpmbuild"),
 ];
+const PIP: Thing = required("python3-pip", "it installs Zig", "pip3");
+const ZIG: Thing = Thing {
+    name: "cargo-zigbuild",
+    why: "it links for an old glibc, with Zig",
+    required: true,
+    without: "",
+    source: Source::Zig,
+};
 const LINTIAN: [Thing; 1] = [required("lintian", "it checks the package against Debian's policy", "lintian")];
-/// The version that the package's metadata was tested with.
-const CARGO_DEB_VERSION: &str = "3.8.0";
+/// Pinned together, because cargo-zigbuild adapts the linker's arguments to each version of Zig.
+const ZIG_WHEELS: [(&str, &str); 2] = [("ziglang", "0.15.2"), ("cargo_zigbuild", "0.22.3")];
 
 const fn required(name: &'static str, why: &'static str, program: &'static str) -> Thing {
     Thing { name, why, required: true, without: "", source: Source::Debian { program } }
@@ -54,20 +58,46 @@ pub(crate) fn ensure_debian_guest(workspace: &Workspace) -> Result<()> {
     ensure_all(workspace, &DEBIAN_GUEST)
 }
 
-/// The same for making the package, and for checking it.
-pub(crate) fn ensure_dist(workspace: &Workspace, lintian: bool) -> Result<()> {
+/// The same for making the packages, and for checking them.
+pub(crate) fn ensure_dist(workspace: &Workspace, arch: Architecture, lintian: bool) -> Result<()> {
     ensure_all(workspace, &DIST)?;
+    let binutils = match arch {
+        Architecture::Amd64 => "binutils-x86-64-linux-gnu",
+        Architecture::Arm64 => "binutils-aarch64-linux-gnu",
+    };
+    ensure_all(workspace, &[required(binutils, "`strip` for that architecture", arch.strip_program())])?;
     if lintian { ensure_all(workspace, &LINTIAN) } else { Ok(()) }
 }
 
-pub(super) fn has_cargo_deb(workspace: &Workspace) -> bool {
-    let said = process::output_of(workspace.cargo().args(["deb", "--version"]));
-    said.is_some_and(|said| said.split_whitespace().last() == Some(CARGO_DEB_VERSION))
+/// The same for compiling the standard library.
+pub(crate) fn ensure_rust_source(workspace: &Workspace) -> Result<()> {
+    ensure_all(workspace, &[Thing { why: "the standard library is compiled from it", ..RUST_SRC }])
 }
 
-pub(super) fn install_cargo_deb(workspace: &Workspace) -> Command {
-    let mut command = workspace.cargo();
-    // Optimising it would take longer than it ever runs.
-    command.args(["install", "cargo-deb", "--version", CARGO_DEB_VERSION, "--locked", "--force", "--debug"]);
+/// `cargo zigbuild`, which is installed below the target directory if it is missing.
+pub(crate) fn zigbuild(workspace: &Workspace) -> Result<Command> {
+    if !has_zig(workspace) && process::find_program("pip3").is_none() {
+        ensure_all(workspace, &[PIP])?;
+    }
+    ensure_all(workspace, &[ZIG])?;
+    let tools = zig_directory(workspace);
+    let mut command = workspace.cargo_wrapper(tools.join("bin/cargo-zigbuild").into());
+    command.arg("zigbuild").env("CARGO_ZIGBUILD_ZIG_PATH", tools.join("ziglang/zig"));
+    Ok(command)
+}
+
+fn zig_directory(workspace: &Workspace) -> PathBuf {
+    workspace.target().join("tools/zig")
+}
+
+pub(super) fn has_zig(workspace: &Workspace) -> bool {
+    let tools = zig_directory(workspace);
+    ZIG_WHEELS.iter().all(|(name, version)| tools.join(format!("{name}-{version}.dist-info")).is_dir())
+}
+
+pub(super) fn install_zig(workspace: &Workspace) -> Command {
+    let mut command = workspace.program("pip3");
+    command.args(["install", "--upgrade", "--only-binary=:all:", "--target"]).arg(zig_directory(workspace));
+    command.args(ZIG_WHEELS.map(|(name, version)| format!("{name}=={version}")));
     command
 }
