@@ -18,7 +18,7 @@
 //! Deliberately not here: controllers (CPU, memory), which belong to whoever administers the machine.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,6 +27,7 @@ use rustix::fs::{Mode, OFlags, XattrFlags};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
+use crate::kill_fallback::kill_each;
 use crate::sys::handle::open_cgroup;
 
 /// A resource's folder ends like this, so that no resource is named like a file of the kernel.
@@ -232,19 +233,23 @@ impl Cgroup {
     /// Ends all that is in it and below (SIGKILL), also what starts in this moment. It is to be removed then, and not used again:
     /// Linux 6.18 was seen to kill each process that is cloned into such a cgroup ever after.
     pub(crate) fn kill(&self) -> io::Result<()> {
-        fs::write(self.path.join("cgroup.kill"), "1")
+        match File::options().write(true).open(self.path.join("cgroup.kill")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => kill_each(&self.path),
+            file => file?.write_all(b"1"),
+        }
     }
 
     /// Ends all that is in it and takes it away. False if something does not end within [`KILL_PATIENCE`].
     pub(crate) async fn clear(&self) -> bool {
         if self.is_populated() {
-            let _ = self.kill();
             let end = Instant::now() + KILL_PATIENCE;
             let mut pause = LOOK_FIRST;
             while self.is_populated() {
                 if Instant::now() >= end {
                     return false;
                 }
+                // Each time, because without `cgroup.kill` a process that is just being forked can be missed.
+                let _ = self.kill();
                 sleep(pause).await;
                 pause = (pause * 2).min(LOOK_LAST);
             }

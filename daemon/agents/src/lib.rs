@@ -23,6 +23,7 @@ mod checksum;
 mod dispatch;
 mod foreign;
 mod home;
+mod kill_fallback;
 pub mod metadata;
 mod order;
 mod orphans;

@@ -43,11 +43,7 @@ const TYPE_AT: std::ops::Range<usize> = 18..20;
 const MARK: AddressProtocol = AddressProtocol::Other(0x72);
 /// Whether the kernel stores that mark (Linux 5.18). If not, every address counts as marked: one that is left behind
 /// would be on two nodes.
-static HAS_MARKS: LazyLock<bool> = LazyLock::new(|| {
-    let release = rustix::system::uname().release().to_string_lossy().into_owned();
-    let numbers = release.split(|it: char| !it.is_ascii_digit()).map(|it| it.parse::<u32>().unwrap_or(0));
-    numbers.take(2).ge([5, 18])
-});
+static HAS_MARKS: LazyLock<bool> = LazyLock::new(|| !crate::sys::old_kernel::is_before([5, 18]));
 /// A long series of changes pauses this often: the main loop has the same real-time priority, and RLIMIT_RTTIME counts.
 const BURST: Duration = Duration::from_millis(4);
 const BURST_PAUSE: Duration = Duration::from_micros(100);

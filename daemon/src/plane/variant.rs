@@ -4,6 +4,7 @@ use ringbeat_ebpf_object::{KERNEL, KERNEL_NO_ATOMICS, KERNEL_NO_FRAGS};
 
 use super::features::{Feature, is_pretended_missing};
 use crate::sys::bpf::load_xdp;
+use crate::sys::old_kernel::allow_bpf_memory;
 
 /// `r0 = 0` and `exit`.
 const CLEAR: u64 = 0xb7;
@@ -40,6 +41,8 @@ pub(super) fn has_frags() -> Result<(), String> {
 
 /// The objects for older kernels have no barriers. On arm64, barriers came with the same release as multi-buffer XDP.
 pub(super) fn object() -> Option<&'static [u8]> {
+    // The tiny programs need it too.
+    allow_bpf_memory();
     if !cfg!(target_arch = "x86_64") {
         KERNEL
     } else if has_atomics().is_err() {

@@ -9,6 +9,7 @@ pub mod clock;
 pub(crate) mod host;
 pub mod listener;
 pub mod mapped;
+pub(crate) mod old_kernel;
 pub mod packet;
 pub mod pod;
 pub mod realtime;
