@@ -63,17 +63,21 @@ Dir::Cache "{dir}";
 pub(crate) fn sources(platform: GuestPlatform) -> Result<BTreeSet<String>> {
     let format = "$(CODENAME) $(ORIGIN) $(COMPONENT) $(REPO_URI)";
     let targets = host::run(apt::command("apt-get").args(["indextargets", "--format", format]))?;
-    let sources = source_lines(&targets, platform.suite());
+    let sources = source_lines(&targets, platform);
     ensure!(!sources.is_empty(), "the host has no apt source for Debian 12");
     Ok(sources)
 }
 
-/// Takes `suite` from the mirrors that give the host Debian 12 and its updates.
-fn source_lines(targets: &str, suite: &str) -> BTreeSet<String> {
+/// Takes the platform's release from the mirrors that give the host Debian 12.
+fn source_lines(targets: &str, platform: GuestPlatform) -> BTreeSet<String> {
+    // Debian 11's last point release no longer changes, while mirrors may lack files of its updates.
+    let pockets: &[&str] =
+        if platform == GuestPlatform::Debian11 { &[""] } else { &["", "-updates", "-security"] };
+    let suite = platform.suite();
     let source = |line: &str| {
         let [codename, "Debian", "main", uri] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
         let pocket = codename.strip_prefix(GuestPlatform::Debian12.suite())?;
-        ["", "-updates", "-security"].contains(&pocket).then(|| format!("deb {uri} {suite}{pocket} main"))
+        pockets.contains(&pocket).then(|| format!("deb {uri} {suite}{pocket} main"))
     };
     targets.lines().filter_map(source).collect()
 }
@@ -89,9 +93,11 @@ mod tests {
                        bookworm-security Debian main http://b.invalid/\n\
                        bookworm Vendor main http://c.invalid/\n\
                        trixie Debian main http://d.invalid/\n";
+        let lines = |platform| Vec::from_iter(source_lines(targets, platform));
+        assert_eq!(lines(GuestPlatform::Debian11), ["deb http://a.invalid/ bullseye main"]);
         assert_eq!(
-            Vec::from_iter(source_lines(targets, "bullseye")),
-            ["deb http://a.invalid/ bullseye main", "deb http://b.invalid/ bullseye-security main"]
+            lines(GuestPlatform::Arm64),
+            ["deb http://a.invalid/ bookworm main", "deb http://b.invalid/ bookworm-security main"]
         );
     }
 }
