@@ -235,7 +235,7 @@ fn ask_interface(interface: &str, what: libc::c_ulong) -> io::Result<libc::ifreq
         return Err(io::ErrorKind::InvalidInput.into());
     }
     for (to, byte) in request.ifr_name.iter_mut().zip(interface.bytes()) {
-        *to = byte.cast_signed();
+        *to = libc::c_char::from_ne_bytes(byte.to_ne_bytes());
     }
     // SAFETY: a valid descriptor and a request with a terminated name.
     if unsafe { libc::ioctl(socket.as_raw_fd(), what, &raw mut request) } != 0 {
