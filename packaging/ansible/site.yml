@@ -1,0 +1,6 @@
+- name: Run a Ringbeat cluster
+  hosts: ringbeat
+  become: true
+  gather_facts: false
+  roles:
+    - ringbeat
