@@ -1,5 +1,6 @@
 //! The scenarios, and the order in which one set of guests goes through them.
 
+mod ansible;
 mod bench;
 mod corosync;
 mod drbd;
@@ -7,6 +8,8 @@ mod gfs2;
 mod links;
 mod lvs;
 mod package;
+mod pause;
+mod rpm;
 mod sbd;
 mod service;
 mod storage;
@@ -39,7 +42,7 @@ struct ScenarioGroup {
     scenarios: &'static [(&'static str, TestStep)],
 }
 
-const GROUPS: [ScenarioGroup; 9] = [
+const GROUPS: [ScenarioGroup; 11] = [
     ScenarioGroup {
         name: "tutorial",
         new_guests: None,
@@ -54,6 +57,7 @@ const GROUPS: [ScenarioGroup; 9] = [
             ("restart", service::restart),
             ("upgrade", package::upgrade),
             ("daemon-crash", service::daemon_crash),
+            ("pause", pause::pause),
             ("remove", package::remove),
             ("purge", package::purge),
         ],
@@ -141,6 +145,26 @@ const GROUPS: [ScenarioGroup; 9] = [
             ("lvs-failover", lvs::failover),
         ],
     },
+    ScenarioGroup {
+        name: "rpm",
+        new_guests: Some(GuestClock::Host),
+        set_up: rpm::install,
+        scenarios: &[
+            ("rpm-upgrade", rpm::upgrade),
+            ("rpm-corosync", rpm::corosync),
+            ("rpm-erase", rpm::erase),
+        ],
+    },
+    ScenarioGroup {
+        name: "ansible",
+        new_guests: Some(GuestClock::Host),
+        set_up: ansible::form,
+        scenarios: &[
+            ("ansible-extend", ansible::extend),
+            ("ansible-again", ansible::again),
+            ("ansible-upgrade", ansible::upgrade),
+        ],
+    },
 ];
 
 /// The options of a run with Debian guests.
@@ -152,10 +176,13 @@ pub(crate) struct ScenarioOptions {
     /// The tarball to test; with --deb and without this, the tarball is not tested
     #[arg(long, value_name = "FILE", requires = "deb")]
     tarball: Option<PathBuf>,
+    /// The RPM to test; with --deb and without this, the RPM is not tested
+    #[arg(long, value_name = "FILE", requires = "deb")]
+    rpm: Option<PathBuf>,
     /// 5.10, 6.1, 6.12, arm64, mixed or the name of a Debian kernel package; may be repeated
     #[arg(long, default_values = ["6.1", "6.12"])]
     kernel: Vec<String>,
-    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, lvs) or scenarios, separated by commas
+    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, lvs, rpm, ansible) or scenarios, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
     /// Keep the guests running at the end, and run lines such as `n1 ringbeat status` from standard input
@@ -170,7 +197,11 @@ impl ScenarioOptions {
 
     /// The groups that have to be set up.
     fn groups(&self) -> impl Iterator<Item = &'static ScenarioGroup> {
-        let possible = GROUPS.iter().filter(|group| group.name != "tarball" || self.tarball.is_some());
+        let possible = GROUPS.iter().filter(|group| match group.name {
+            "tarball" => self.tarball.is_some(),
+            "rpm" => self.rpm.is_some(),
+            _ => true,
+        });
         possible.filter(|group| {
             self.is_chosen(group.name) || group.scenarios.iter().any(|(name, _)| self.is_chosen(name))
         })
@@ -187,8 +218,17 @@ pub(crate) fn run(cache: &CacheDirectory, options: &ScenarioOptions, report: &mu
     let deb = options.deb.as_deref().context("no package: give --deb, or run this as `cargo xtask vm`")?;
     let wants_tarball = options.only.iter().any(|name| name == "tarball");
     anyhow::ensure!(options.tarball.is_some() || !wants_tarball, "--only tarball needs --tarball");
+    let wants_rpm = options.only.iter().any(|name| name.starts_with("rpm"));
+    anyhow::ensure!(options.rpm.is_some() || !wants_rpm, "--only rpm needs --rpm");
     let scratch = ScratchDirectory::new(cache.path(), "home")?;
     let home_archive = home_archive::pack(deb, options.tarball.as_deref(), scratch.path())?;
+    for group in options.groups() {
+        match (group.name, &options.rpm) {
+            ("rpm", Some(package)) => rpm::add_files(&home_archive, package, scratch.path())?,
+            ("ansible", _) => ansible::add_files(&home_archive)?,
+            _ => {}
+        }
+    }
     let media = GuestMedia::new(cache, deb, home_archive)?;
     for kernel in &options.kernel {
         let logs = cache.path().join("logs").join(kernel.replace('/', "_"));
