@@ -28,6 +28,6 @@
   ansible.builtin.fail:
     msg: >-
       {{ 'Not all resources have reached their state; see `ringbeat resources`.' if ringbeat_apply.rc == 5
-         else ringbeat_apply.stderr or (ringbeat_apply.stdout | from_json).error.message
+         else ringbeat_apply.stderr or ((ringbeat_apply.stdout or '{}') | from_json).error.message
          | default('The configuration was refused; see `ringbeat config apply --check`.') }}
   when: ringbeat_apply.rc != 0
