@@ -86,7 +86,17 @@ impl<'a> TestCluster<'a> {
             let boot = self.first_boot.as_ref().filter(|_| *node == 1).unwrap_or(&self.boot);
             self.guests[node - 1].power_on(boot, &self.network, self.clock)?;
         }
-        off.into_iter().try_for_each(|node| self.wait_for_boot(node))
+        off.iter().try_for_each(|node| self.wait_for_boot(*node))?;
+        if self.first_boot.is_some() && off == NODES { self.share_ssh_keys() } else { Ok(()) }
+    }
+
+    /// Each root image has its own keys, and trusts only those.
+    fn share_ssh_keys(&mut self) -> Result<()> {
+        for file in [".ssh/known_hosts", ".ssh/authorized_keys"] {
+            let public_keys = self.run_all(&format!("cat {file}"))?.join("\n");
+            self.run_all(&format!("echo '{public_keys}' > {file}"))?;
+        }
+        Ok(())
     }
 
     /// Boots all guests from new disks.
