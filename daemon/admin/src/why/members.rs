@@ -77,6 +77,8 @@ struct Account {
     change: Change,
     begin_ms: i64,
     end_ms: i64,
+    /// What was subtracted from its node's clock. A query that the ring delivered late looks like skew, too.
+    skew_ms: i64,
     /// Its node had lost quorum.
     is_minority: bool,
 }
@@ -87,15 +89,18 @@ impl Account {
             time.parse::<Timestamp>().unwrap_or_default().as_millisecond().saturating_sub(skew_ms)
         };
         let is_minority = change.timeline.iter().any(|step| step.kind == "quorum_lost");
-        Self { begin_ms: ms(&change.time), end_ms: ms(&change.ended), is_minority, change }
+        Self { begin_ms: ms(&change.time), end_ms: ms(&change.ended), skew_ms, is_minority, change }
     }
 
     /// Whether two nodes describe one change.
     fn is_same(&self, other: &Self) -> bool {
         let gap_ms = (self.begin_ms - other.end_ms).max(other.begin_ms - self.end_ms);
+        let uncorrected_ms =
+            (self.end_ms.saturating_add(self.skew_ms) - other.end_ms.saturating_add(other.skew_ms)).abs();
         self.change.seen_from != other.change.seen_from
             && (gap_ms <= 0
-                || self.change.summary == other.change.summary && gap_ms <= 2 * SKEW_MIN_MS
+                || self.change.summary == other.change.summary
+                    && gap_ms.min(uncorrected_ms) <= 2 * SKEW_MIN_MS
                 || (self.is_minority || other.is_minority)
                     && (self.begin_ms - other.begin_ms).abs() <= PARTITION_MS)
     }
@@ -174,6 +179,13 @@ mod tests {
             let majority = history("n2", skew_s, &[(100, "moved", &["a"]), (10, "started", &["a", "b"])]);
             assert_eq!(joined(None, [cut_off, majority]), ["n2: moved", "n1: restarted", "n2: started"]);
         }
+    }
+
+    #[test]
+    fn a_late_query_does_not_repeat_a_change() {
+        let mut histories = ["n1", "n2"].map(|node| history(node, 0, &[(10, "started", &[])]));
+        histories[1].1.now_ms += 2000;
+        assert_eq!(joined(None, histories), ["n1: started"]);
     }
 
     #[test]

@@ -75,6 +75,10 @@ fn without_a_ring(ctx: &mut Ctx) -> Result<()> {
     let lab = start(ctx, "")?;
     let (n2, n3) = (lab.node("n2")?, lab.node("n3")?);
     ensure!(count(&n2, &ADDRESSES)? == 0, "the successor has the addresses without hot_standby");
+    // `why` sends ordered messages, which the rule below would block.
+    wait("n3 names the successor", || {
+        Ok(output(&n3, "ringbeat why four")?.contains("n2 has prepared the takeover of four."))
+    })?;
     // The token of three nodes never goes from n3 to n2, and that of the two survivors must.
     let senders = [n3.address(0)?, n3.address(1)?].join(", ");
     let rule = format!("ip saddr {{ {senders} }} udp dport {{ 5421, 5422 }} drop");
@@ -83,8 +87,6 @@ fn without_a_ring(ctx: &mut Ctx) -> Result<()> {
         &format!("nft 'table inet test {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}'"),
     )?;
     prepared(&n2)?;
-    let why = output(&n3, "ringbeat why four")?;
-    ensure!(why.contains("n2 has prepared the takeover of four."), "{why}");
     lab.crash("n1")?;
     all_answer(&lab)?;
     wait("n2 has the route", || has_route(&n2))?;
