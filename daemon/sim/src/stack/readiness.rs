@@ -199,5 +199,7 @@ fn a_loss_has_the_effects_that_were_foretold() {
     let mut met = BTreeMap::new();
     sweep(CLUSTERS, |number| compare(number, &mut met), |number, _| cluster(number).0.story.to_string());
     println!("{met:?}");
-    assert!(met.values().sum::<u64>() < CLUSTERS / 5 || met.len() == 13, "some outcome never occurred");
+    // The rarest outcome, an outage for lack of gateways, needs the full run.
+    let outcomes = ringbeat_test_support::usual_or_full(12, 13);
+    assert!(met.values().sum::<u64>() < CLUSTERS / 5 || met.len() >= outcomes, "some outcome never occurred");
 }
