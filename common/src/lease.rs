@@ -13,12 +13,14 @@
 //! owner (`services.rs`).
 
 pub use self::ballot::{Ballot, reaches};
+pub use self::pause::expire_after_pause;
 pub use self::services::{admits, front, open_services};
 pub use self::words::*;
 use crate::limits::{GATES_MAX, NODES_MAX, SERVICE_GATE};
 use crate::view::View;
 
 mod ballot;
+mod pause;
 mod services;
 mod words;
 

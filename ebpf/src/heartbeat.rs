@@ -2,15 +2,11 @@
 //!
 //! Cheap checks come first; no map but the drop counters changes before the tag has been checked.
 
-use core::mem;
 use core::ptr;
 use core::ptr::addr_of;
 use core::ptr::addr_of_mut;
 
-use aya_ebpf::helpers::generated::{
-    bpf_csum_diff, bpf_spin_lock, bpf_spin_unlock, bpf_xdp_load_bytes, bpf_xdp_store_bytes,
-};
-use aya_ebpf::programs::XdpContext;
+use aya_ebpf::helpers::generated::{bpf_csum_diff, bpf_spin_lock, bpf_spin_unlock};
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::Drop;
 use ringbeat_common::event::Event;
@@ -24,7 +20,8 @@ use ringbeat_common::test_session;
 use ringbeat_common::view::View;
 use ringbeat_common::watch::{after_proof, state};
 
-use crate::packet::{Place, locate};
+use crate::ingress::{Ingress, at};
+use crate::packet::Place;
 use crate::test_session::TestMap;
 use crate::{Outcome, atomic, clock, maps};
 
@@ -32,20 +29,16 @@ const ETHERNET_ADDRESS: usize = 6;
 
 /// Takes a packet from the wire.
 #[inline(always)]
-pub(crate) fn receive(ctx: &XdpContext) -> Outcome {
-    let Some(place) = locate(ctx.data(), ctx.data_end()) else { return Outcome::Pass };
-    let (Some(node), ifindex) = (maps::node(), ctx.ingress_ifindex() as u32) else { return Outcome::Pass };
+pub(crate) fn receive(ctx: &impl Ingress) -> Outcome {
+    let Some(place) = ctx.locate() else { return Outcome::Pass };
+    let (Some(node), ifindex) = (maps::node(), ctx.ifindex()) else { return Outcome::Pass };
     let link = match link_of(place, ifindex) {
         Ok(Some(link)) => link,
         Ok(None) => return Outcome::Pass,
         Err(arrived_on) => return Outcome::Dropped(Drop::WrongLink, arrived_on),
     };
     let mut frame = Frame([0; FRAME_WORDS]);
-    // SAFETY: the helper fills exactly the frame.
-    let loaded = unsafe {
-        bpf_xdp_load_bytes(ctx.ctx, (place.udp + 8) as u32, addr_of_mut!(frame).cast(), FRAME_BYTES as u32)
-    };
-    if loaded != 0 || u64::from(frame.target()) != node.slot {
+    if ctx.load_frame(place.udp + 8, &mut frame).is_none() || u64::from(frame.target()) != node.slot {
         return Outcome::Pass;
     }
     let on_link = u32::from(place.link);
@@ -195,6 +188,8 @@ fn of_lease(frame: &Frame, lease: &maps::LeaseWords, serving: &Serving, now_ns: 
         if counted == Counted::Gained {
             maps::tell_lease(1, now_ns, lease::until_us(lease) * 1000, serving.generation);
         }
+    } else {
+        lease::expire_after_pause(lease, serving, frame, now_ns);
     }
 }
 
@@ -284,7 +279,7 @@ unsafe fn record(histogram: *mut Histogram, ns: u64) {
 /// apart, and a stamp that is too early only makes a lease shorter.
 #[inline(always)]
 fn answer(
-    ctx: &XdpContext,
+    ctx: &impl Ingress,
     place: Place,
     frame: &mut Frame,
     node: &Node,
@@ -307,7 +302,7 @@ fn answer(
 
 /// Echoes an authentic test probe, or takes a test answer. No real cell or counter changes.
 #[inline(always)]
-fn take_test(ctx: &XdpContext, place: Place, frame: &mut Frame, node: &Node) -> Outcome {
+fn take_test(ctx: &impl Ingress, place: Place, frame: &mut Frame, node: &Node) -> Outcome {
     let Some(watch) = maps::watch(cell(frame.link(), frame.sender())) else { return Outcome::Taken };
     // SAFETY: a valid map value.
     if !test_session::is_current(frame, node, unsafe { atomic::load(addr_of!((*watch).state)) }) {
@@ -330,14 +325,10 @@ fn take_test(ctx: &XdpContext, place: Place, frame: &mut Frame, node: &Node) -> 
 
 /// Seals an answer and writes it over the packet. `before` is the sum of the frame that arrived.
 #[inline(always)]
-fn send_back(ctx: &XdpContext, place: Place, frame: &mut Frame, key: [u64; 2], before: u32) -> Outcome {
+fn send_back(ctx: &impl Ingress, place: Place, frame: &mut Frame, key: [u64; 2], before: u32) -> Outcome {
     frame.seal(key);
     let after = if place.ipv6 { sum(frame) } else { 0 };
-    // SAFETY: the helper reads exactly the frame.
-    let stored = unsafe {
-        bpf_xdp_store_bytes(ctx.ctx, (place.udp + 8) as u32, addr_of_mut!(*frame).cast(), FRAME_BYTES as u32)
-    };
-    if stored != 0 || turn_round(ctx, place, before, after).is_none() {
+    if ctx.store_frame(place.udp + 8, frame).is_none() || turn_round(ctx, place, before, after).is_none() {
         return Outcome::Dropped(Drop::Malformed, u32::from(place.link));
     }
     Outcome::Answered
@@ -353,7 +344,7 @@ pub(crate) fn sum(frame: &mut Frame) -> u32 {
 /// Swaps both ends in every header, and mends the UDP checksum: none over IPv4, where the tag is the better one, and
 /// the difference of the two frames' sums over IPv6, where it must be there.
 #[inline(always)]
-fn turn_round(ctx: &XdpContext, place: Place, before: u32, after: u32) -> Option<()> {
+fn turn_round(ctx: &impl Ingress, place: Place, before: u32, after: u32) -> Option<()> {
     swap::<ETHERNET_ADDRESS>(ctx, 0, ETHERNET_ADDRESS)?;
     if place.ipv6 {
         swap::<16>(ctx, place.ip + 8, place.ip + 24)?;
@@ -386,7 +377,7 @@ fn folded(sum: u64) -> u16 {
 
 /// Swaps two fields of the packet.
 #[inline(always)]
-fn swap<const N: usize>(ctx: &XdpContext, a: usize, b: usize) -> Option<()> {
+fn swap<const N: usize>(ctx: &impl Ingress, a: usize, b: usize) -> Option<()> {
     let a = at::<[u8; N]>(ctx, a)?;
     let b = at::<[u8; N]>(ctx, b)?;
     // SAFETY: both inside the packet.
@@ -396,11 +387,4 @@ fn swap<const N: usize>(ctx: &XdpContext, a: usize, b: usize) -> Option<()> {
         b.write_unaligned(old);
     }
     Some(())
-}
-
-/// A place of the packet, if the packet reaches so far.
-#[inline(always)]
-fn at<T>(ctx: &XdpContext, offset: usize) -> Option<*mut T> {
-    let start = ctx.data() + offset;
-    if start + mem::size_of::<T>() > ctx.data_end() { None } else { Some(start as *mut T) }
 }

@@ -15,6 +15,7 @@ mod egress;
 mod expiry;
 mod gate;
 mod heartbeat;
+mod ingress;
 mod maps;
 mod obituary;
 mod ordered;
@@ -47,7 +48,19 @@ pub enum Outcome {
 #[cfg_attr(feature = "no-frags", xdp)]
 #[cfg_attr(not(feature = "no-frags"), xdp(frags))]
 pub(crate) fn heartbeat(ctx: XdpContext) -> u32 {
-    match heartbeat::receive(&ctx) {
+    xdp_verdict(heartbeat::receive(&ctx))
+}
+
+/// The same for frames from a socket, because a test run of an XDP program is slow before Linux 5.16. Never attached.
+#[cfg(feature = "no-frags")]
+#[classifier]
+pub(crate) fn relay(ctx: TcContext) -> i32 {
+    xdp_verdict(heartbeat::receive(&ctx)).cast_signed()
+}
+
+#[inline(always)]
+fn xdp_verdict(outcome: Outcome) -> u32 {
+    match outcome {
         Outcome::Pass => xdp_action::XDP_PASS,
         Outcome::Answered => xdp_action::XDP_TX,
         Outcome::Taken => xdp_action::XDP_DROP,

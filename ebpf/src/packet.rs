@@ -10,7 +10,7 @@ const ETHERTYPE_VLAN: u16 = 0x8100;
 const ETHERTYPE_QINQ: u16 = 0x88a8;
 const PROTOCOL_UDP: u8 = 17;
 const UDP_BYTES: usize = 8;
-const ETHERNET_BYTES: usize = 14;
+pub(crate) const ETHERNET_BYTES: usize = 14;
 const VLAN_BYTES: usize = 4;
 const IPV4_BYTES: usize = 20;
 const IPV6_BYTES: usize = 40;
@@ -65,7 +65,7 @@ pub(crate) fn locate(data: usize, end: usize) -> Option<Place> {
 }
 
 #[inline(always)]
-fn ipv4(data: usize, end: usize, ip: usize) -> Option<Place> {
+pub(crate) fn ipv4(data: usize, end: usize, ip: usize) -> Option<Place> {
     // One check for all that is read below.
     if data + ip + IPV4_BYTES + UDP_BYTES + FRAME_BYTES > end {
         return None;

@@ -366,3 +366,25 @@ fn only_views_with_a_quorum_are_in_front_and_a_restart_remembers() {
     adopt_closed(&table);
     assert_eq!(front(&table), 6);
 }
+
+#[test]
+fn only_a_clock_outside_the_rate_bound_ends_a_lease_early() {
+    // The stamp's age here, and how long the peer has held it, in µs.
+    for (age_us, held_us, stays) in
+        [(1000, 6300, false), (4999, 6235, true), (5000, 9000, true), (10, 0, true)]
+    {
+        let table = Table::default();
+        let now_ns = 100 * MS + age_us * 1000;
+        set(&table, view(1, 0b111), 1, 0);
+        counted(&table, 1, now_ns, now_ns);
+        let mut frame = crate::frame::Frame::default();
+        frame.set_returned(100 * MS);
+        frame.set_received(700 * MS);
+        frame.set_stamp(700 * MS + held_us * 1000);
+        expire_after_pause(&table, &serving(&table), &frame, now_ns);
+        assert_eq!(is_open(&table, 0, now_ns), stays, "{age_us} and {held_us}");
+        assert_eq!(lapsed(&table, now_ns).is_none(), stays);
+        counted(&table, 1, now_ns + MS, now_ns + MS);
+        assert!(is_open(&table, 0, now_ns + MS), "a new grant counts");
+    }
+}

@@ -122,6 +122,7 @@ impl KernelGates {
         let programs = gate_programs(&loaded, pins);
         support.note(Feature::AddressGate, programs.clone());
         support.note(Feature::ServiceGate, loaded.has(GATE_CGROUP));
+        support.note(Feature::ServiceGate, crate::sys::old_kernel::check_socket_matching());
         if programs.as_ref().is_ok_and(|programs| programs.need_filters()) {
             support.note::<()>(Feature::Tcx, Err("this kernel has no tcx links".to_owned()));
         }

@@ -98,6 +98,7 @@ impl KernelPlane {
     ) -> Result<Self, LoadError> {
         let program = |name| gates.program(name).map_err(LoadError::Unsupported);
         let (heartbeat, egress) = (program("heartbeat")?, program("egress")?);
+        let classifier = program(super::programs::RELAY).ok();
         let loaded = &mut gates.loaded;
         let drops = Arc::new(mapped(loaded, "DROPS", LINKS_MAX)?);
         let lower = HashMap::try_from(loaded.take("LOWER")?).map_err(map_error("LOWER"))?;
@@ -108,7 +109,7 @@ impl KernelPlane {
             tick: Arc::new(mapped(loaded, "TICK", 1)?),
             counters: mapped(loaded, "COUNTERS", SLOTS_MAX)?,
             trips: mapped(loaded, "TRIPS", SLOTS_MAX)?,
-            relay: Arc::new(FrameRelay::new(heartbeat, egress, Arc::clone(&drops))),
+            relay: Arc::new(FrameRelay::new(heartbeat, classifier, egress, Arc::clone(&drops))),
             drops,
             slots: array(loaded, "SLOTS")?,
             keys: array(loaded, "KEYS")?,

@@ -34,6 +34,8 @@ const TC_NEXT: u32 = u32::MAX;
 pub struct FrameRelay {
     /// The XDP program.
     pub heartbeat: InterfaceProgram,
+    /// Runs in its place on older kernels.
+    classifier: Option<InterfaceProgram>,
     /// The tc program that completes probes.
     pub egress: InterfaceProgram,
     drops: Arc<Mapped<Drops>>,
@@ -46,11 +48,12 @@ pub struct FrameRelay {
 impl FrameRelay {
     pub(super) fn new(
         heartbeat: InterfaceProgram,
+        classifier: Option<InterfaceProgram>,
         egress: InterfaceProgram,
         drops: Arc<Mapped<Drops>>,
     ) -> Self {
         let (queue, nudge, is_reading) = (DatagramQueue::default(), OnceLock::new(), AtomicBool::new(false));
-        Self { heartbeat, egress, drops, queue, nudge, is_reading }
+        Self { heartbeat, classifier, egress, drops, queue, nudge, is_reading }
     }
 
     /// Does with a frame what XDP would have done on arrival.
@@ -60,7 +63,7 @@ impl FrameRelay {
             self.drops.word(usize::from(link.id), offset).fetch_add(1, Ordering::Relaxed);
             return Outcome::Dropped;
         }
-        match run(&self.heartbeat, link.port, frame) {
+        match run(self.classifier.as_ref().unwrap_or(&self.heartbeat), link.port, frame) {
             Ok((XDP_TX, answer)) => Outcome::Answer(answer),
             Ok((XDP_PASS, _)) => Outcome::Handshake,
             Ok(_) => Outcome::Taken,

@@ -220,6 +220,8 @@ impl Table {
             if lease::count::<Whole, _>(&words, serving, slot, &view, stamp_ns, now_ns) == Counted::Gained {
                 self.tell(userspace::lease_gained(&words, serving.generation, now_ns));
             }
+        } else {
+            lease::expire_after_pause(&words, serving, frame, now_ns);
         }
     }
 

@@ -71,6 +71,22 @@ mod tests {
     }
 
     #[test]
+    fn older_objects_call_only_helpers_of_linux_5_10() {
+        const CALL: u8 = 0x85;
+        // bpf_redirect_peer.
+        const NEWEST: i32 = 155;
+        for object in [KERNEL_NO_ATOMICS, KERNEL_NO_FRAGS].into_iter().flatten() {
+            let object = aya_obj::Object::parse(object).unwrap();
+            // A thread replaces the timer.
+            for (name, program) in object.programs.iter().filter(|(name, _)| *name != "arm") {
+                let instructions = object.functions[&program.function_key()].instructions.iter();
+                let helpers = instructions.filter(|it| it.code == CALL && it.src_reg() == 0);
+                assert!(helpers.map(|it| it.imm).max() <= Some(NEWEST), "{name}");
+            }
+        }
+    }
+
+    #[test]
     fn each_object_has_only_what_its_kernel_knows_and_its_cpu_needs() {
         const EXCHANGE: i32 = 0xe1;
         let objects = [KERNEL_NO_ATOMICS, KERNEL_NO_FRAGS, ringbeat_ebpf_object::KERNEL_ORDERED];

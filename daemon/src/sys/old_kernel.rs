@@ -18,3 +18,33 @@ pub(crate) fn allow_bpf_memory() {
         let _ = raise_to(None).or_else(|_| raise_to(getrlimit(Resource::Memlock).maximum));
     }
 }
+
+/// Before Linux 5.15, the first use of cgroup v1's `net_cls` or `net_prio` hides all new sockets from cgroup v2 programs.
+pub(crate) fn check_socket_matching() -> Result<(), String> {
+    if is_before([5, 15])
+        && has_network_hierarchy(&std::fs::read_to_string("/proc/cgroups").unwrap_or_default())
+    {
+        return Err(
+            "net_cls or net_prio of cgroup v1 is mounted, which can disable the gate before Linux 5.15; \
+                    boot with cgroup_no_v1=net_cls,net_prio"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+fn has_network_hierarchy(controllers: &str) -> bool {
+    let mut rows = controllers.lines().map(str::split_whitespace);
+    rows.any(|mut row| matches!(row.next(), Some("net_cls" | "net_prio")) && row.next() != Some("0"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_network_hierarchy;
+
+    #[test]
+    fn only_a_mounted_network_controller_counts() {
+        assert!(!has_network_hierarchy("#subsys_name\thierarchy\ncpu\t3\t1\t1\nnet_cls\t0\t40\t1\n"));
+        assert!(has_network_hierarchy("net_cls\t0\t1\t1\nnet_prio\t10\t1\t1\n"));
+    }
+}

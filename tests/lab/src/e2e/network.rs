@@ -29,6 +29,7 @@ pub(super) const TESTS: &[Test] = &[
     test!(sockets_follow_an_interface),
     test!(lost_answers_fall_back),
     test!(missed_frames_are_relayed),
+    test!(older_kernels_relay_too),
     test!(clean_restart_keeps_xdp),
     test!(address_moves_to_a_bridge),
     test!(new_mac_is_announced),
@@ -174,7 +175,15 @@ fn lost_answers_fall_back(ctx: &mut Ctx) -> Result<()> {
 /// XDP passes the frames on to the socket, as with a driver that has lost its program. Here attaching again does not help, so
 /// the link ends up on the socket.
 fn missed_frames_are_relayed(ctx: &mut Ctx) -> Result<()> {
-    let lab = cluster(ctx, ctx.spec())?;
+    relays(ctx, ctx.spec())
+}
+
+fn older_kernels_relay_too(ctx: &mut Ctx) -> Result<()> {
+    relays(ctx, LabSpec { without: "xdp_frags,bpf_timer".to_owned(), ..ctx.spec() })
+}
+
+fn relays(ctx: &Ctx, spec: LabSpec) -> Result<()> {
+    let lab = cluster(ctx, spec)?;
     let n2 = lab.node("n2")?;
     let ifindex = link(&n2, 0)?.ifindex;
     // XDP ignores frames on an interface that the table does not name. The daemon keeps correcting the table.

@@ -1,6 +1,7 @@
 //! The hypervisor pauses the holder of the floating IP, and resumes it after the takeover.
 //!
-//! The guest's clock misses the pause, so its gate stays open for the rest of its lease. The client measures that time.
+//! The guest's clock misses the pause, so its gate stays open until it hears a peer, or for the rest of its lease.
+//! The client measures that time.
 
 use std::process::Stdio;
 use std::sync::mpsc::Receiver;
@@ -61,7 +62,8 @@ fn pause_and_resume(cluster: &mut TestCluster, holder: usize, is_cut: bool) -> R
     let overlap = arrivals.last().copied().unwrap_or_default();
     let (link, count) = (if is_cut { "cut" } else { "up" }, arrivals.len());
     println!("      heartbeat link {link}: the resumed n{holder} sent {count} datagrams in {overlap:.3?}");
-    ensure!(overlap <= LEASE, "n{holder} sent from the floating IP for {overlap:?}; its lease is {LEASE:?}");
+    let limit = if is_cut { LEASE } else { LEASE / 4 };
+    ensure!(overlap <= limit, "n{holder} sent from the floating IP for {overlap:?}; the limit is {limit:?}");
 
     let mut requests = 0;
     cluster.wait_until(|cluster| {
