@@ -41,9 +41,15 @@ const TYPE_AT: std::ops::Range<usize> = 18..20;
 
 /// The protocol (IFA_PROTO) that marks an address as added by Ringbeat. `ip -d address` shows it as `proto 0x72`.
 const MARK: AddressProtocol = AddressProtocol::Other(0x72);
-/// Whether the kernel stores that mark (Linux 5.18). If not, every address counts as marked: one that is left behind
-/// would be on two nodes.
-static HAS_MARKS: LazyLock<bool> = LazyLock::new(|| !crate::sys::old_kernel::is_before([5, 18]));
+/// Kernels before 5.18 do not store that, and get this metric as the mark. It ranks the prefix route behind the host's.
+const MARK_METRIC: u32 = 0x7262;
+static MARK_ATTRIBUTE: LazyLock<AddressAttribute> = LazyLock::new(|| {
+    if crate::sys::old_kernel::is_before([5, 18]) {
+        AddressAttribute::RoutePriority(MARK_METRIC)
+    } else {
+        AddressAttribute::Protocol(MARK)
+    }
+});
 /// A long series of changes pauses this often: the main loop has the same real-time priority, and RLIMIT_RTTIME counts.
 const BURST: Duration = Duration::from_millis(4);
 const BURST_PAUSE: Duration = Duration::from_micros(100);
@@ -101,7 +107,7 @@ impl Found {
             })
         })?;
         let (prefix_len, ifindex) = (message.header.prefix_len, message.header.index);
-        let is_marked = !*HAS_MARKS || message.attributes.contains(&AddressAttribute::Protocol(MARK));
+        let is_marked = message.attributes.contains(&MARK_ATTRIBUTE);
         let is_secondary = message.header.flags.contains(AddressHeaderFlags::Secondary);
         Some(Self { address, prefix_len, ifindex, is_marked, is_secondary, names })
     }
@@ -222,7 +228,7 @@ impl Netlink {
                 message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
             }
         }
-        message.attributes.push(AddressAttribute::Protocol(MARK));
+        message.attributes.push(MARK_ATTRIBUTE.clone());
         message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
         let flags = NLM_F_ACK | NLM_F_CREATE | if replaces { NLM_F_REPLACE } else { NLM_F_EXCL };
         self.exchange(RouteNetlinkMessage::NewAddress(message), flags, |_| Ok(())).map(drop)

@@ -53,6 +53,7 @@ const GROUPS: [ScenarioGroup; 11] = [
             ("journal", service::journal),
             ("sighup", service::sighup),
             ("limits", service::limits),
+            ("own-address", service::own_address),
             ("setup-again", package::setup_again),
             ("restart", service::restart),
             ("upgrade", package::upgrade),

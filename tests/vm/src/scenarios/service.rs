@@ -47,6 +47,20 @@ pub(super) fn limits(cluster: &mut TestCluster) -> Result<()> {
     Ok(())
 }
 
+/// An address of the host is refused as a floating IP, and stays.
+pub(super) fn own_address(cluster: &mut TestCluster) -> Result<()> {
+    const ADDRESS: &str = "198.51.100.7/24";
+    let script = format!(
+        "nic=$(ip -oneline route get {} | sed 's/.* dev \\([^ ]*\\).*/\\1/'); ip address add {ADDRESS} dev $nic
+         ringbeat resource add own address address={ADDRESS} interface=$nic 2>&1 || echo refused
+         ip address delete {ADDRESS} dev $nic",
+        network::CLIENT_IP
+    );
+    let output = cluster.run(1, &script)?;
+    ensure!(output.trim_end().ends_with("refused") && output.contains("198.51.100.7"), "{output}");
+    Ok(())
+}
+
 pub(super) fn restart(cluster: &mut TestCluster) -> Result<()> {
     keeps_resources(cluster, |cluster, holder| cluster.run(holder, "systemctl restart ringbeatd").map(drop))
 }
