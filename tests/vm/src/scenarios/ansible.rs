@@ -66,7 +66,9 @@ pub(super) fn again(cluster: &mut TestCluster) -> Result<()> {
     ensure!(output.matches(" changed=0 ").count() == 3, "the second run reports changes:\n{output}");
     let after = state(cluster)?;
     ensure!(before == after, "daemons and files were\n{before:?}\nand are now\n{after:?}");
-    Ok(())
+    cluster.run(1, "ringbeat property set maintenance_mode=true")?;
+    let refused = cluster.run(CONTROL_NODE, &format!("{PLAY} | grep 'would end maintenance'"));
+    cluster.run(1, "ringbeat property set maintenance_mode=false").and(refused).map(drop)
 }
 
 pub(super) fn upgrade(cluster: &mut TestCluster) -> Result<()> {

@@ -4,6 +4,8 @@ ringbeat_cluster: ""
 ringbeat_nodes: "{{ groups['ringbeat'] }}"
 # A .deb or an RPM on the control machine; may differ between hosts. Empty: Ringbeat is already installed.
 ringbeat_package: ""
+# Upgrade a node although a peer is down, or resources are changing.
+ringbeat_upgrade_degraded: false
 # HOST or USER@HOST, by which root on another node logs in to this one. Empty: the host name.
 ringbeat_ssh_target: ""
 
@@ -15,5 +17,7 @@ ringbeat_add_node_options: []
 # The text of the cluster configuration. It replaces all changes made with `ringbeat`, standby and bans included.
 # Empty: the configuration is left alone.
 ringbeat_configuration: ""
+# Apply it although that ends maintenance, which may start and stop resources.
+ringbeat_end_maintenance: false
 # How long resources may take to reach their configured state.
 ringbeat_apply_timeout: 5m

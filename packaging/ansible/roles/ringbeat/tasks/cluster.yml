@@ -29,8 +29,14 @@
     argv: >-
       {{ ['ringbeat', 'cluster', 'setup', '--yes', ringbeat_cluster]
          + ringbeat_nodes | map('extract', hostvars, 'ringbeat_login') | list + ringbeat_setup_options }}
+  register: ringbeat_setup
   changed_when: true
   when: inventory_hostname == ringbeat_operator and ringbeat_members | length == 0
+
+- name: Show the setup's advice, such as a timeout for virtual machines
+  ansible.builtin.debug:
+    msg: "{{ ringbeat_setup.stdout_lines + ringbeat_setup.stderr_lines }}"
+  when: ringbeat_setup is changed and not ansible_check_mode
 
 # The command refuses a node that is only down. Starting or replacing that one is the administrator's decision.
 - name: Add the new nodes
