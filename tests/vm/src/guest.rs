@@ -21,7 +21,7 @@ use crate::qemu::{GuestClock, QemuProgram, option_value};
 use crate::{home_archive, root_image};
 
 /// Longer than the agent's own limit for a command, so it is reached only if the guest hangs.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(660);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1260);
 /// The size of `/dev/vdc`, which is a guest's own, and of `/dev/vdd`, which all guests share.
 const BLANK_DISK_BYTES: u64 = 256 << 20;
 /// Files that the initramfs copies to the root disk at each boot.
