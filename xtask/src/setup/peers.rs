@@ -1,4 +1,4 @@
-//! keepalived and BIRD, which `bench peers` runs inside lab nodes.
+//! keepalived, BIRD and portblock's iptables, which `bench peers` runs inside lab nodes.
 //!
 //! Debian starts a service when it installs the package. A routing daemon must not run on the machine even briefly, so
 //! these units are masked during the installation.
@@ -8,7 +8,8 @@ use std::{collections::BTreeSet, path::Path};
 use super::{Source, Thing};
 use crate::process::{self, Workspace};
 
-pub(super) const PEERS: [Thing; 2] = [peer("keepalived", "keepalived"), peer("bird2", "bird")];
+pub(super) const PEERS: [Thing; 3] =
+    [peer("iptables", "iptables"), peer("keepalived", "keepalived"), peer("bird2", "bird")];
 
 const fn peer(name: &'static str, program: &'static str) -> Thing {
     let without = "`bench peers` needs --engines, and its test is skipped, or fails with CI=true";

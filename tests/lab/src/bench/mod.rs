@@ -10,6 +10,7 @@ mod datapath;
 pub(crate) mod detect;
 pub(crate) mod failover;
 mod floor;
+mod gate;
 mod libcpg;
 mod log_tail;
 pub(crate) mod machine;
@@ -207,6 +208,12 @@ enum Bench {
     },
     /// Hundreds of addresses or services leave a crashed node at once
     Bulk(bulk::BulkArgs),
+    /// Traffic through a floating IP against the holder's own address, on all cores
+    Gate {
+        /// Pairs of measurements for each protocol
+        #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
+        runs: u16,
+    },
     /// Nanoseconds for each packet, CPU and memory at rest
     Datapath {
         /// For how long the machine is watched at rest, for each profile
@@ -256,6 +263,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         Bench::Sizes { nodes, links, interval, seconds, runs } => {
             print(args, &scale::sizes(args, (nodes, *links), *interval, *seconds, *runs)?)
         }
+        Bench::Gate { runs } => print(args, &gate::run(args, *runs)?),
         Bench::Bulk(options) => print(args, &bulk::run(args, options)?),
         Bench::Datapath { seconds } => print(args, &datapath::run(args, *seconds)?),
     }

@@ -27,12 +27,16 @@ pub(super) enum EngineName {
     RingbeatLan,
     /// 10 ms adverts and a timeout of two, which departs from VRRP
     KeepalivedTuned,
+    /// The same with BFD at 1 ms to each peer
+    KeepalivedBfd,
     /// 10 ms adverts and a timeout of three, the fastest that VRRP allows
     KeepalivedFast,
     /// 1 s adverts
     KeepalivedDefault,
     /// On Corosync with a token timeout of 100 ms, its fastest stable one
     PacemakerFast,
+    /// The same with portblock, which resets TCP connections
+    PacemakerPortblock,
     /// On Corosync with its default timeouts
     PacemakerDefault,
     /// BFD with the timers of profile fast; detection only
@@ -47,11 +51,13 @@ impl EngineName {
             Self::RingbeatMetal => &Ringbeat(Profile::Metal),
             Self::RingbeatFast => &Ringbeat(Profile::Fast),
             Self::RingbeatLan => &Ringbeat(Profile::Lan),
-            Self::KeepalivedTuned => &Keepalived { advert_ms: 10, adverts: 2 },
-            Self::KeepalivedFast => &Keepalived { advert_ms: 10, adverts: 3 },
-            Self::KeepalivedDefault => &Keepalived { advert_ms: 1000, adverts: 3 },
-            Self::PacemakerFast => &Pacemaker { token_ms: Some(100) },
-            Self::PacemakerDefault => &Pacemaker { token_ms: None },
+            Self::KeepalivedTuned => &Keepalived { advert_ms: 10, adverts: 2, has_bfd: false },
+            Self::KeepalivedBfd => &Keepalived { advert_ms: 10, adverts: 2, has_bfd: true },
+            Self::KeepalivedFast => &Keepalived { advert_ms: 10, adverts: 3, has_bfd: false },
+            Self::KeepalivedDefault => &Keepalived { advert_ms: 1000, adverts: 3, has_bfd: false },
+            Self::PacemakerFast => &Pacemaker { token_ms: Some(100), has_portblock: false },
+            Self::PacemakerPortblock => &Pacemaker { token_ms: Some(100), has_portblock: true },
+            Self::PacemakerDefault => &Pacemaker { token_ms: None, has_portblock: false },
             Self::BirdFast => &Bird(Profile::Fast),
             Self::BirdLan => &Bird(Profile::Lan),
         }
@@ -62,7 +68,7 @@ impl EngineName {
     }
 
     pub(super) const fn is_pacemaker(self) -> bool {
-        matches!(self, Self::PacemakerFast | Self::PacemakerDefault)
+        matches!(self, Self::PacemakerFast | Self::PacemakerPortblock | Self::PacemakerDefault)
     }
 
     /// One fault and its repair take many seconds.
@@ -91,6 +97,11 @@ pub(super) trait Engine {
 
     /// The time between two heartbeats. The faults are spread over it.
     fn heartbeat(&self) -> Duration;
+
+    /// How much longer a TCP connection must exist before a fault, for the engine to know it.
+    fn connection_delay(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// The name of the processes that a daemon crash kills.
     fn daemon(&self) -> &'static str;

@@ -18,7 +18,7 @@ use crate::{
     Cut, Lab, Links, Node,
     bench::{
         machine::Machine,
-        prober::ordinary::{BELOW_DAEMONS, PingClient},
+        prober::ordinary::{ABOVE_HOGS, PingClient},
     },
     boottime_ns, web,
 };
@@ -76,7 +76,9 @@ pub(super) fn measure<'lab>(
     fault: Fault,
     run: usize,
 ) -> Result<(Node<'lab>, FaultSample)> {
-    let rest = REST + name.engine().heartbeat().mul_f64(((run as f64 + 1.0) * PHASE_STEP).fract());
+    let rest = REST
+        + name.engine().connection_delay()
+        + name.engine().heartbeat().mul_f64(((run as f64 + 1.0) * PHASE_STEP).fract());
     for repeated in 0..ATTEMPTS {
         match attempt(lab, name, machine, fault, rest)? {
             (victim, Some(sample)) => return Ok((victim, FaultSample { repeated, ..sample })),
@@ -144,7 +146,7 @@ fn attempt<'lab>(
 
 fn start_clients(lab: &Lab) -> Result<(PingClient, TcpClients)> {
     let address = web::ADDRESS.parse()?;
-    let ping = PingClient::start(lab, address, BELOW_DAEMONS)?;
+    let ping = PingClient::start(lab, address, ABOVE_HOGS)?;
     wait_until("the address answers", || Ok(ping.holder().is_some()))?;
     Ok((ping, TcpClients::start(lab, address)?))
 }

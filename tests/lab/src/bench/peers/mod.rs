@@ -58,6 +58,9 @@ pub(super) struct PeersArgs {
     /// Seconds for each engine and each of idle, load and hogs
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u16).range(1..))]
     seconds: u16,
+    /// Seconds under load, if not --seconds; rare lease lapses need 600
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
+    load_seconds: Option<u16>,
     /// Turns of each engine, over which the faults and seconds are divided
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
     turns: u16,
@@ -100,8 +103,9 @@ impl PeersArgs {
         (usize::from(turn)..usize::from(runs)).step_by(self.turns.into())
     }
 
-    fn period(&self) -> Duration {
-        Duration::from_secs(self.seconds.into()) / u32::from(self.turns)
+    fn period(&self, measure: Measure) -> Duration {
+        let seconds = self.load_seconds.filter(|_| measure == Measure::Load).unwrap_or(self.seconds);
+        Duration::from_secs(seconds.into()) / u32::from(self.turns)
     }
 }
 
@@ -190,8 +194,10 @@ impl Session<'_> {
                     errors.push(format!("{what}: {error:#}"));
                 }
             };
-            let baseline_pct =
-                options.has(Measure::Idle).then(|| steady::baseline_pct(options.period())).transpose()?;
+            let baseline_pct = options
+                .has(Measure::Idle)
+                .then(|| steady::baseline_pct(options.period(Measure::Idle)))
+                .transpose()?;
             for result in engines.iter_mut().filter(|_| options.measures != [Measure::Messages]) {
                 attempt(result.engine.to_string(), &mut || self.turn(result, turn, baseline_pct));
             }
@@ -243,7 +249,7 @@ impl Session<'_> {
         name.engine().start_cluster(lab)?;
         name.engine().settle(lab)?;
         if let Some(baseline_pct) = baseline_pct {
-            result.add_idle(steady::idle_cost(lab, options.period(), baseline_pct)?);
+            result.add_idle(steady::idle_cost(lab, options.period(Measure::Idle), baseline_pct)?);
         }
         for (measure, fault, load, series) in [
             (Measure::Crash, Fault::Crash, 0, &mut result.crash),
@@ -267,7 +273,12 @@ impl Session<'_> {
             if options.has(measure) {
                 // Hogs keep the cores awake. For a starved warming loop the kernel would suspend all real-time threads.
                 let stress = || Machine::start(warm && hogs == 0, load, hogs);
-                self.note(alarms.get_or_insert_default().measure(lab, name, options.period(), stress)?);
+                self.note(alarms.get_or_insert_default().measure(
+                    lab,
+                    name,
+                    options.period(measure),
+                    stress,
+                )?);
             }
         }
         Ok(())

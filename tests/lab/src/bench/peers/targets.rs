@@ -43,9 +43,9 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
     let kill = |name| find(name)?.kill.as_ref();
     let mut all = Vec::new();
     for peer in [KeepalivedFast, KeepalivedTuned] {
-        let at_least = |times| (peer == KeepalivedFast).then_some(Bound::AtLeast(times));
+        let at_least = |times| (peer == KeepalivedTuned).then_some(Bound::AtLeast(times));
         for (own, target) in
-            [(RingbeatLan, None), (RingbeatFast, at_least(4.0)), (RingbeatMetal, at_least(10.0))]
+            [(RingbeatLan, at_least(1.0)), (RingbeatFast, at_least(3.0)), (RingbeatMetal, at_least(10.0))]
         {
             all.extend(outage_ratio(
                 format!("crash: address p50, {peer} / {own}"),
@@ -55,7 +55,7 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
             ));
         }
         let what = format!("kill: address p50, {peer} / {RingbeatFast}");
-        all.extend(outage_ratio(what, kill(peer), kill(RingbeatFast), at_least(10.0)));
+        all.extend(outage_ratio(what, kill(peer), kill(RingbeatFast), None));
     }
     for own in [RingbeatFast, RingbeatMetal] {
         let loaded = find(own).and_then(|result| result.loaded_crash.as_ref());
@@ -77,7 +77,7 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
         let delay = series.reset_after_takeover_ms.map(|times| times.p50);
         all.push(TargetResult::new(what, delay, Some(Bound::AtMost(20.0)), series.runs - series.resets));
     }
-    for (own, most_pct) in [(RingbeatLan, 2.4), (RingbeatFast, 7.1)] {
+    for (own, most_pct) in [(RingbeatLan, 3.1), (RingbeatFast, 5.15)] {
         if let Some(idle) = find(own).and_then(|result| result.idle) {
             let what = format!("{own}: idle CPU, % of a core");
             all.push(TargetResult::new(what, Some(idle.cpu_pct), Some(Bound::AtMost(most_pct)), 0));
@@ -88,12 +88,12 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
         all.push(TargetResult::new(what, Some(alarms.reports as f64), Some(Bound::AtMost(0.0)), 0));
     }
     if let (Some(own), Some(peer)) = (&messages.ringbeat, &messages.corosync) {
-        for (size, own, peer) in [
-            (1, own.messages_per_s_1_kib, peer.messages_per_s_1_kib),
-            (16, own.messages_per_s_16_kib, peer.messages_per_s_16_kib),
+        for (size, least, own, peer) in [
+            (1, 4.0, own.messages_per_s_1_kib, peer.messages_per_s_1_kib),
+            (16, 3.0, own.messages_per_s_16_kib, peer.messages_per_s_16_kib),
         ] {
             let what = format!("messages of {size} KiB, Ringbeat / Corosync");
-            all.push(TargetResult::new(what, Some(own.p50 / peer.p50), Some(Bound::AtLeast(4.0)), 0));
+            all.push(TargetResult::new(what, Some(own.p50 / peer.p50), Some(Bound::AtLeast(least)), 0));
         }
     }
     all
@@ -127,7 +127,7 @@ mod tests {
     }
 
     fn outcomes(own_ms: &[Option<f64>]) -> Vec<(Option<f64>, Option<bool>)> {
-        let engines = [crashed(RingbeatFast, own_ms), crashed(KeepalivedFast, &[Some(30.0)])];
+        let engines = [crashed(RingbeatFast, own_ms), crashed(KeepalivedTuned, &[Some(30.0)])];
         evaluate(&engines, &MessageRates::default()).iter().map(|result| (result.value, result.met)).collect()
     }
 

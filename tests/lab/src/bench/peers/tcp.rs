@@ -14,9 +14,11 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use super::wait_until;
-use crate::{Lab, Node, boottime_ns, lab::program};
+use crate::{
+    Lab, Node, bench::prober::ordinary::ABOVE_HOGS, boottime_ns, lab::program, sys::sched::enter_fifo,
+};
 
-const PORT: u16 = 7007;
+pub(super) const PORT: u16 = 7007;
 /// Between an answer and the busy client's next request.
 const THINK_TIME: Duration = Duration::from_millis(2);
 /// How soon a client notices that it was dropped. TCP sees nothing of it.
@@ -63,8 +65,13 @@ impl TcpClients {
         let started = lab.client().in_network(move || -> io::Result<()> {
             let (mut busy, mut blocked) = (connect(server)?, connect(server)?);
             let holder = for_busy.request(&mut busy)?;
-            thread::spawn(move || for_busy.keep_busy(busy, server, holder));
+            // The ping client reports it if the priority is refused.
             thread::spawn(move || {
+                let _ = enter_fifo(ABOVE_HOGS);
+                for_busy.keep_busy(busy, server, holder);
+            });
+            thread::spawn(move || {
+                let _ = enter_fifo(ABOVE_HOGS);
                 let _ = for_blocked.read(&mut blocked);
                 for_blocked.reset_ns.get_or_init(boottime_ns);
             });

@@ -23,7 +23,7 @@ use crate::{Lab, PacketSocket, boottime_ns, sys::sched::enter_fifo};
 
 /// Above busy loops and below the daemons, whose pace is measured.
 pub(crate) const BELOW_DAEMONS: i32 = super::PRIORITY;
-/// Above real-time hogs.
+/// Above real-time hogs and the daemons: a client on its own machine waits for neither.
 pub(crate) const ABOVE_HOGS: i32 = 90;
 
 /// Pings until it is finished or dropped. Its thread takes no lock, so that the bench cannot hold it up.

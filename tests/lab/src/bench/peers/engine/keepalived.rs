@@ -1,6 +1,6 @@
 //! keepalived with one VRRP version 3 instance on the service network. The settings follow keepalived.conf(5).
 
-use std::{fs, time::Duration};
+use std::{fmt::Write as _, fs, time::Duration};
 
 use anyhow::{Context as _, Result};
 
@@ -17,17 +17,30 @@ pub(super) struct Keepalived {
     pub(super) advert_ms: u32,
     /// Missed adverts after which the master is down.
     pub(super) adverts: u32,
+    /// A lost session raises the priority, which shortens only the skew: keepalived still waits for the missed adverts.
+    pub(super) has_bfd: bool,
 }
 
 impl Keepalived {
-    fn configuration(&self, priority: u8) -> String {
+    fn configuration(&self, priority: u8, peers: &[String]) -> String {
+        let (mut sessions, mut tracks) = (String::new(), String::new());
+        for (index, peer) in peers.iter().enumerate().filter(|_| self.has_bfd) {
+            _ = writeln!(
+                sessions,
+                "bfd_instance peer{index} {{\nneighbor_ip {peer}\nmin_rx 1\nmin_tx 1\nmultiplier 5\nvrrp\n}}"
+            );
+            _ = writeln!(tracks, "track_bfd {{\npeer{index} weight -14 reverse\n}}");
+        }
+        // Its real-time priority is the highest below the client's.
         let (advert_s, adverts, address) = (f64::from(self.advert_ms) / 1000.0, self.adverts, web::ADDRESS);
         // The default of vrrp_rlimit_rttime would kill the process during a stall of 10 ms. The lower_prio and higher_prio
         // keys repair the clients' ARP caches at once if there have been two masters.
         format!(
             "global_defs {{
     vrrp_version 3
-    vrrp_rt_priority 99
+    vrrp_rt_priority 89
+    bfd_rt_priority 89
+    bfd_rlimit_rttime 1000000
     vrrp_rlimit_rttime 1000000
     vrrp_no_swap
     vrrp_garp_master_repeat 5
@@ -35,7 +48,8 @@ impl Keepalived {
     vrrp_garp_lower_prio_repeat 5
     vrrp_higher_prio_send_advert true
 }}
-vrrp_instance bench {{
+{sessions}vrrp_instance bench {{
+    {tracks}
     state BACKUP
     nopreempt
     interface svc0
@@ -54,7 +68,8 @@ vrrp_instance bench {{
 
 impl Engine for Keepalived {
     fn label(&self) -> String {
-        format!("keepalived, {} ms × {}", self.advert_ms, self.adverts)
+        let bfd = if self.has_bfd { ", BFD" } else { "" };
+        format!("keepalived, {} ms × {}{bfd}", self.advert_ms, self.adverts)
     }
 
     fn version(&self) -> Result<String> {
@@ -69,12 +84,13 @@ impl Engine for Keepalived {
         PROGRAM
     }
 
-    fn start_node(&self, _: &Lab, node: &Node<'_>) -> Result<()> {
+    fn start_node(&self, lab: &Lab, node: &Node<'_>) -> Result<()> {
         let priority = PRIORITIES.get(usize::from(node.id()?) - 1).context("too many nodes")?;
         let path = node.etc().join("keepalived.conf");
-        fs::write(&path, self.configuration(*priority))?;
+        let peers = lab.nodes().filter(|peer| peer.name() != node.name()).map(|peer| peer.address(0));
+        fs::write(&path, self.configuration(*priority, &peers.collect::<Result<Vec<_>>>()?))?;
         let file = format!("--use-file={}", path.display());
-        let line = ["/usr/sbin/keepalived", "--dont-fork", "--vrrp", "--log-console", "--no-syslog", &file];
+        let line = ["/usr/sbin/keepalived", "--dont-fork", "--log-console", "--no-syslog", &file];
         node.start_program(PROGRAM, &line).map(drop)
     }
 
@@ -82,7 +98,13 @@ impl Engine for Keepalived {
         wait_until("keepalived has one master and two backups", || {
             let mut states = Vec::new();
             for node in lab.nodes() {
-                states.extend(last_state(&fs::read_to_string(node.program_log(PROGRAM))?).map(str::to_owned));
+                let log = fs::read_to_string(node.program_log(PROGRAM))?;
+                let Some((_, log)) = log.rsplit_once("Starting Keepalived") else { return Ok(false) };
+                let is_up =
+                    |peer: usize| last_word(log, &format!("BFD instance peer{peer} is ")) == Some("UP");
+                let state =
+                    last_word(log, "(bench) Entering ").filter(|_| !self.has_bfd || (0..2).all(is_up));
+                states.extend(state.map(str::to_owned));
             }
             states.sort();
             Ok(states == ["BACKUP", "BACKUP", "MASTER"])
@@ -96,8 +118,7 @@ impl Engine for Keepalived {
     }
 }
 
-/// The state that the newest process has entered last.
-fn last_state(log: &str) -> Option<&str> {
-    let (_, newest) = log.rsplit_once("Starting Keepalived")?;
-    newest.rsplit_once(") Entering ")?.1.split(' ').next()
+/// The word after the last occurrence of `prefix`.
+fn last_word<'a>(log: &'a str, prefix: &str) -> Option<&'a str> {
+    log.rsplit_once(prefix)?.1.split_whitespace().next()
 }
