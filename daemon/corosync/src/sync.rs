@@ -101,8 +101,8 @@ impl SyncBarrier {
 
     /// Sets whether the quorum's [deadline](crate::Validity) has passed.
     pub(crate) fn set_expired(&mut self, is_expired: bool) {
-        self.is_expired = is_expired;
-        if is_expired {
+        // A view that arrived since the last call was reported without quorum, so it needs a successor too.
+        if std::mem::replace(&mut self.is_expired, is_expired) || is_expired {
             self.expired_epoch = self.verdict.epoch;
             self.change_quorum(false);
         }
@@ -247,6 +247,20 @@ mod tests {
         barrier.deliver(Delivery::Synced { epoch: 1, members: 3 });
         assert_eq!(drain(&mut barrier).last(), Some(&Notice::Quorum(true)));
         barrier
+    }
+
+    #[test]
+    fn quorum_returns_if_a_view_arrives_as_the_stall_ends() {
+        let now = Instant::now();
+        let mut barrier = quorate_pair(now);
+        barrier.set_expired(true);
+        for (epoch, is_quorate) in [(2, false), (3, true)] {
+            barrier.set_verdict(verdict(epoch, Some(true)), now);
+            barrier.deliver(Delivery::Synced { epoch, members: 3 });
+            barrier.set_expired(false);
+            assert_eq!(drain(&mut barrier).last(), Some(&Notice::Quorum(is_quorate)));
+            assert_eq!(barrier.needs_view(), !is_quorate);
+        }
     }
 
     /// Merges the ring's and the main loop's streams as `schedule` says. Checks that messages keep their order, and that
