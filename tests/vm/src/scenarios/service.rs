@@ -118,14 +118,16 @@ fn kill_and_watch(cluster: &mut TestCluster, holder: usize) -> Result<()> {
     };
     wait_for_answers(cluster, holder, 1)?;
 
+    // Without XDP nothing answers for a dead daemon.
+    let kind = if cluster.has_xdp() { "peer_gone" } else { "peer_down" };
     let reports = |cluster: &mut TestCluster| {
         let events = cluster.run(other_than(holder), "ringbeat events")?;
-        anyhow::Ok(events.matches(&format!(" peer_gone n{holder} ")).count())
+        anyhow::Ok(events.matches(&format!(" {kind} n{holder} ")).count())
     };
     let earlier = reports(cluster)?;
     cluster.run(holder, "systemctl kill --signal KILL --kill-who main ringbeatd")?;
     cluster.wait_until(|cluster| {
-        ensure!(reports(cluster)? > earlier, "n{} has no event peer_gone", other_than(holder));
+        ensure!(reports(cluster)? > earlier, "n{} has no event {kind}", other_than(holder));
         Ok(())
     })?;
     let next = cluster.wait_until(|cluster| {
