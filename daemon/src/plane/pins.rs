@@ -271,12 +271,25 @@ impl Pins {
 
     /// Whether the floating IPs that a former daemon of a cluster has left all have Ringbeat's mark.
     pub fn are_marked(bpffs: &Path, cluster: &str) -> bool {
-        home(bpffs, cluster).join(format!("abi{ABI}")).join(MARKED).is_symlink()
+        Self::is_mark_note(&home(bpffs, cluster).join(format!("abi{ABI}")).join(MARKED))
+    }
+
+    /// Release 0.2 writes `yes` before Linux 5.18 too, where its addresses have no mark.
+    fn mark_note() -> &'static Path {
+        Path::new(if crate::sys::old_kernel::is_before([5, 18]) { "metric" } else { "yes" })
+    }
+
+    fn is_mark_note(path: &Path) -> bool {
+        path.read_link().is_ok_and(|note| note == Self::mark_note())
     }
 
     /// Notes that they have.
     pub fn note_marked(&self) {
-        let _ = std::os::unix::fs::symlink("yes", self.path(MARKED));
+        let path = self.path(MARKED);
+        if !Self::is_mark_note(&path) {
+            let _ = fs::remove_file(&path);
+            let _ = std::os::unix::fs::symlink(Self::mark_note(), path);
+        }
     }
 
     /// Keeps release 0.1 from taking over these pins.
