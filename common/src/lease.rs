@@ -13,6 +13,7 @@
 //! owner (`services.rs`).
 
 pub use self::ballot::{Ballot, reaches};
+pub use self::drift::{DRIFT_MAX_PERCENT, set_drift};
 pub use self::pause::expire_after_pause;
 pub use self::services::{admits, front, open_services};
 pub use self::words::*;
@@ -20,6 +21,7 @@ use crate::limits::{GATES_MAX, NODES_MAX, SERVICE_GATE};
 use crate::view::View;
 
 mod ballot;
+mod drift;
 mod pause;
 mod services;
 mod words;
@@ -141,7 +143,8 @@ pub fn grant<R: Rule, W: Words>(
         return false;
     }
     let from_ns = if R::PROMISE_FROM_RECEIPT { received_ns } else { 0 };
-    let until_us = promise_us::<R>(from_ns, serving.view.lease_us());
+    let lease_us = serving.view.lease_us();
+    let until_us = promise_us::<R>(from_ns, lease_us) - drift::reduction_us(words, lease_us);
     if until_us > US {
         // A clock of more than eight years: no word has room for it.
         return false;
@@ -242,7 +245,7 @@ fn quorum_stamp_us<R: Rule, W: Words>(words: &W, generation: u64, base_us: u64, 
     let own_counts = !R::OWN_VOTE_WAITS || now_ns >= words.load(NOT_BEFORE_NS);
     let mut votes = if own_counts { words.load(OWN_VOTES) } else { 0 };
     let mut oldest_us = u64::MAX;
-    let end = words.load(SLOTS_END);
+    let end = drift::slots_end(words);
     let mut slot = 0;
     while slot < NODES_MAX {
         if slot as u64 >= end {
@@ -461,7 +464,7 @@ pub fn install<R: Rule, W: Words>(words: &W, new: &Installation<'_>) {
             end = slot as u64 + 1;
         }
     }
-    words.store(SLOTS_END, end);
+    drift::set_slots_end(words, end);
     for slot in 0..NODES_MAX {
         let until_us = Promise(words.load(PROMISES + slot)).until_us();
         let outside = !new.view.has(slot as u8) || slot == usize::from(new.own);

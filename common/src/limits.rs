@@ -15,6 +15,8 @@ pub const LOWER_MAX: usize = 256;
 pub const KEYS_MAX: usize = 4;
 /// Gates of leased resources: the sets of what a node owns are 64-bit words.
 pub const GATES_MAX: usize = 64;
+/// Rows of `GATE_PASSES`. CPUs whose numbers differ by a multiple of this share one.
+pub const PASS_ROWS: usize = 64;
 /// Former tenures that a gate remembers.
 pub const TENURES_MAX: usize = 32;
 /// The gate of all that the desired state runs under a lease: each node opens its own, whoever else may have one open.

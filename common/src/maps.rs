@@ -13,7 +13,7 @@ use crate::watch::{Credit, Watch};
 ///
 /// 2 added `LEASE`, `GATE_LOGS`, `ADDRESSES` and `CGROUPS`; the view moved from `NODE` to `LEASE`. All else is as in 1,
 /// so its maps serve as they are. The words of that view are the cluster ids of further keys since: a build that knows
-/// nothing of them writes none, and none is what it accepts. `DESIRED`, `DESIRED_MORE`, `GATE_PASTS`, `LOWER` and `TESTS` came later: a daemon that finds
+/// nothing of them writes none, and none is what it accepts. `DESIRED`, `DESIRED_MORE`, `GATE_PASTS`, `GATE_PASSES`, `LOWER` and `TESTS` came later: a daemon that finds
 /// no pin of them makes one.
 pub const ABI: u32 = 2;
 /// The oldest version whose pins a daemon of this build adopts: one back.
@@ -114,6 +114,17 @@ pub struct GateLog {
     pub dropped: u64,
     /// When the first one passed since the daemon opened it; 0 for none.
     pub first_pass_ns: u64,
+    /// When the last one did.
+    pub last_pass_ns: u64,
+}
+
+/// `GATE_PASSES`: one CPU's part of a [`GateLog`], at `row * GATES_MAX + gate`, so that CPUs share no cache line. Programs of
+/// older releases write these two words into the log itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C)]
+pub struct GatePasses {
+    /// Packets that passed.
+    pub passed: u64,
     /// When the last one did.
     pub last_pass_ns: u64,
 }
@@ -288,6 +299,7 @@ const _: () = assert!(size_of::<Node>() == 104);
 const _: () = assert!(size_of::<Latch>() == 48);
 const _: () = assert!(size_of::<LeaseTable>() == LEASE_WORDS * 8);
 const _: () = assert!(size_of::<GateLog>() == 32);
+const _: () = assert!(size_of::<GatePasses>() == 16);
 const _: () = assert!(size_of::<GatePast>() == 8 + TENURES_MAX * 16);
 const _: () = assert!(size_of::<Link>() == 16);
 const _: () = assert!(size_of::<Tick>() == 72);

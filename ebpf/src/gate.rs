@@ -15,10 +15,10 @@
 use core::mem;
 use core::ptr::{addr_of, addr_of_mut};
 
-use aya_ebpf::helpers::generated::bpf_skb_load_bytes;
+use aya_ebpf::helpers::generated::{bpf_get_smp_processor_id, bpf_skb_load_bytes};
 use aya_ebpf::programs::{SkBuffContext, TcContext};
 use ringbeat_common::lease;
-use ringbeat_common::limits::{GATES_MAX, SERVICE_GATE};
+use ringbeat_common::limits::{GATES_MAX, PASS_ROWS, SERVICE_GATE};
 use ringbeat_common::maps::{AddressKey, Desired, Latch, ipv4_key};
 
 use crate::{atomic, clock, maps};
@@ -262,14 +262,18 @@ fn passes_gate(gate: usize, now_ns: u64, received_for: Option<&AddressKey>) -> b
                 atomic::add(addr_of_mut!((*log).dropped), 1);
                 return false;
             }
-            atomic::add(addr_of_mut!((*log).passed), 1);
             let pass_ns = if is_first { clock::now_ns() } else { now_ns };
             if is_first {
                 // Of two first ones the other may have left by now, so its time stands.
                 atomic::swap(addr_of_mut!((*log).first_pass_ns), 0, pass_ns);
             }
-            // A run that was held up must not hide those that have overtaken it.
-            atomic::raise(addr_of_mut!((*log).last_pass_ns), pass_ns);
+            let row = bpf_get_smp_processor_id() as usize & (PASS_ROWS - 1);
+            let index = row * GATES_MAX + (gate & (GATES_MAX - 1));
+            if let Some(passes) = maps::GATE_PASSES.get_ptr_mut(index as u32) {
+                atomic::add(addr_of_mut!((*passes).passed), 1);
+                // A run that was held up must not hide those that have overtaken it.
+                atomic::raise(addr_of_mut!((*passes).last_pass_ns), pass_ns);
+            }
         }
     }
     open

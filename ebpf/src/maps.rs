@@ -12,10 +12,11 @@ use ringbeat_common::event::{Event, LEASE_CELL};
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{
     DESIRED_FIRST_MAX, DESIRED_MORE_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX,
-    SLOTS_MAX, VIRTUAL_MACS_MAX,
+    PASS_ROWS, SLOTS_MAX, VIRTUAL_MACS_MAX,
 };
 use ringbeat_common::maps::{
-    AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips, Watches,
+    AddressKey, Counters, Drops, GateLog, GatePasses, GatePast, Latch, LeaseTable, Link, Node, Tick, Trips,
+    Watches,
 };
 use ringbeat_common::slot::Slot;
 use ringbeat_common::watch::Watch;
@@ -66,6 +67,9 @@ pub(crate) static LEASE: Array<LeaseTable, 1, MAPPED> = Array::new();
 /// What has passed the gates. Added to by them.
 #[btf_map]
 pub(crate) static GATE_LOGS: Array<GateLog, GATES_MAX, MAPPED> = Array::new();
+/// The words of those logs that every packet changes, by CPU. A per-CPU map could not be mapped.
+#[btf_map]
+pub(crate) static GATE_PASSES: Array<GatePasses, { PASS_ROWS * GATES_MAX }, MAPPED> = Array::new();
 /// What those logs said before they were cleared. Written by the daemon; a map so that it outlives the daemon as they do.
 #[btf_map]
 static GATE_PASTS: Array<GatePast, GATES_MAX, MAPPED> = Array::new();

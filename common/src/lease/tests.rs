@@ -34,6 +34,20 @@ fn granted(table: &Table, slot: u8, received_ns: u64, now_ns: u64) -> bool {
 }
 
 #[test]
+fn a_promise_just_covers_the_configured_drift() {
+    for percent in 1..=DRIFT_MAX_PERCENT {
+        let table = Table::default();
+        set_drift(&table, percent);
+        set(&table, view(1, 0b111), 1, 0);
+        assert!(granted(&table, 1, 100 * MS, 100 * MS));
+        assert_eq!(counted(&table, 2, 100 * MS, 100 * MS), Counted::Gained);
+        let promised_ns = set(&table, view(2, 0b101), 1, 100 * MS) - 100 * MS;
+        let needed_ns = 5 * MS * u64::from(100 + percent) / u64::from(100 - percent);
+        assert!((needed_ns + 1..needed_ns + 20_000).contains(&promised_ns), "{percent} %: {promised_ns}");
+    }
+}
+
+#[test]
 fn a_quorum_of_grants_opens_the_gate_for_the_length_of_the_lease() {
     let table = Table::default();
     set(&table, view(1, 0b111), 1, 0);

@@ -19,7 +19,8 @@ pub const ALONE_FROM_NS: usize = 8;
 pub const OWN_VOTES: usize = 9;
 /// The votes that a quorum has.
 pub const QUORUM: usize = 10;
-/// Slots from here on are not configured.
+/// Lower half: slots from here on are not configured. Upper half: by how much promises are shortened, see
+/// [`set_drift`](super::set_drift). Programs of older releases take that for many slots, which is harmless, and their daemons clear it.
 pub const SLOTS_END: usize = 11;
 /// E: a [`Stamped`], until when the installed view's grants last.
 pub const UNTIL: usize = 12;

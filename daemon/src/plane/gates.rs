@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError};
 use ringbeat_common::lease;
-use ringbeat_common::limits::{GATES_MAX, SHUT_GATE};
+use ringbeat_common::limits::{GATES_MAX, PASS_ROWS, SHUT_GATE};
 use ringbeat_common::maps::{AddressKey, Desired, GateLog, Latch, LeaseTable, Node, ipv4_key, latch};
 
 use super::attach::InterfaceProgram;
@@ -133,6 +133,7 @@ impl KernelGates {
             lease: Arc::new(LeaseMemory::Mapped(mapped::<LeaseTable>(&mut loaded, "LEASE", 1)?)),
             logs: GateLogs {
                 present: mapped(&mut loaded, "GATE_LOGS", GATES_MAX)?,
+                passes: Some(mapped(&mut loaded, "GATE_PASSES", PASS_ROWS * GATES_MAX)?),
                 past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX)?,
             },
             addresses: HashMap::try_from(loaded.take("ADDRESSES")?).map_err(map_error("ADDRESSES"))?,
@@ -293,7 +294,7 @@ impl KernelGates {
 
     /// See [`super::Plane::gate_log`].
     pub fn gate_log(&self, gate: usize) -> GateLog {
-        self.logs.present.copy(gate % GATES_MAX)
+        self.logs.read(gate)
     }
 
     /// See [`super::Plane::open_gate_log`].

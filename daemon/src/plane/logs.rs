@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
-use ringbeat_common::limits::{GATES_MAX, TENURES_MAX};
-use ringbeat_common::maps::{GateLog, GatePast};
+use ringbeat_common::limits::{GATES_MAX, PASS_ROWS, TENURES_MAX};
+use ringbeat_common::maps::{GateLog, GatePasses, GatePast};
 
 use crate::sys::mapped::Mapped;
 
@@ -18,11 +18,24 @@ use crate::sys::mapped::Mapped;
 pub struct GateLogs {
     /// `GATE_LOGS`.
     pub present: Mapped<GateLog>,
+    /// `GATE_PASSES`, which the pins of older releases lack.
+    pub passes: Option<Mapped<GatePasses>>,
     /// `GATE_PASTS`.
     pub past: Mapped<GatePast>,
 }
 
 impl GateLogs {
+    /// The log of a gate, summed over all CPUs.
+    pub fn read(&self, gate: usize) -> GateLog {
+        let mut log = self.present.copy(gate % GATES_MAX);
+        let Some(passes) = &self.passes else { return log };
+        for row in (0..PASS_ROWS).map(|row| passes.copy(row * GATES_MAX + gate % GATES_MAX)) {
+            log.passed += row.passed;
+            log.last_pass_ns = log.last_pass_ns.max(row.last_pass_ns);
+        }
+        log
+    }
+
     /// What passes a gate from here on is another tenure. For one caller at a time.
     pub fn begin_tenure(&self, gate: usize) {
         // A daemon that dies in between leaves the tenure in both places, and never in none.
@@ -59,7 +72,7 @@ impl GateLogs {
     /// The present tenure, if anything has passed in it.
     fn standing(&self, gate: usize) -> Option<RangeInclusive<u64>> {
         // In this order: a last pass must not be of a later tenure than the first. Of an earlier one it is until the first run ends.
-        let last_ns = self.word(gate, offset_of!(GateLog, last_pass_ns)).load(SeqCst);
+        let last_ns = self.read(gate).last_pass_ns;
         let first_ns = self.word(gate, offset_of!(GateLog, first_pass_ns)).load(SeqCst);
         (first_ns != 0).then_some(first_ns..=last_ns.max(first_ns))
     }

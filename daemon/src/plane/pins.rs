@@ -16,11 +16,11 @@ use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use ringbeat_agents::Former;
 use ringbeat_common::limits::{
     DESIRED_FIRST_MAX, DESIRED_MORE_MAX, EVENT_RING_BYTES, GATES_MAX, KEYS_MAX, LINKS_MAX, LOWER_MAX,
-    SLOTS_MAX, VIRTUAL_MACS_MAX,
+    PASS_ROWS, SLOTS_MAX, VIRTUAL_MACS_MAX,
 };
 use ringbeat_common::maps::{
-    ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePast, Latch, LeaseTable, Link, Node, Tick,
-    Trips, Watches,
+    ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePasses, GatePast, Latch, LeaseTable, Link,
+    Node, Tick, Trips, Watches,
 };
 use ringbeat_common::slot::Slot;
 use ringbeat_common::test_session::{TEST_ROWS, TestRow};
@@ -45,7 +45,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 21] = [
+const LAYOUT: [(&str, usize, usize); 22] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -59,6 +59,7 @@ const LAYOUT: [(&str, usize, usize); 21] = [
     ("DROPS", size_of::<Drops>(), LINKS_MAX),
     ("LEASE", size_of::<LeaseTable>(), 1),
     ("GATE_LOGS", size_of::<GateLog>(), GATES_MAX),
+    ("GATE_PASSES", size_of::<GatePasses>(), PASS_ROWS * GATES_MAX),
     ("GATE_PASTS", size_of::<GatePast>(), GATES_MAX),
     ("ADDRESSES", 8, GATES_MAX),
     ("DESIRED", 8, DESIRED_FIRST_MAX),

@@ -157,7 +157,7 @@ fn a_leased_service_passes_while_its_lease_lasts() {
         std::thread::sleep(Duration::from_millis(10));
     }
     expect(closed, "run out");
-    let log = gates.logs.copy(SERVICE_GATE);
+    let log = gates.logs.read(SERVICE_GATE);
     assert_eq!(log.dropped, 8, "out and in, four times: {log:?}");
     assert!(log.passed >= 4, "{log:?}");
 }

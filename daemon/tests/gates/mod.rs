@@ -14,11 +14,12 @@ use std::time::{Duration, Instant};
 
 use aya::maps::{HashMap, Map, MapData};
 use ringbeat_common::lease::{self, Ballot, Counted, Whole};
-use ringbeat_common::limits::{GATES_MAX, NODES_MAX, SERVICE_GATE, SHUT_GATE};
+use ringbeat_common::limits::{GATES_MAX, NODES_MAX, PASS_ROWS, SERVICE_GATE, SHUT_GATE};
 use ringbeat_common::maps::{AddressKey, Desired, GateLog, Latch, LeaseTable, ipv4_key, latch};
 use ringbeat_common::view::View;
 use ringbeatd::plane::lease::{LeaseCells, Votes};
 use ringbeatd::plane::load::{Loaded, chain};
+use ringbeatd::plane::logs::GateLogs;
 use ringbeatd::sys::clock::boot_ns;
 use ringbeatd::sys::mapped::Mapped;
 
@@ -41,7 +42,7 @@ struct Gates {
     loaded: Loaded,
     table: Mapped<LeaseTable>,
     latch: Mapped<Latch>,
-    logs: Mapped<GateLog>,
+    logs: GateLogs,
     epoch: u64,
 }
 
@@ -66,7 +67,11 @@ impl Gates {
         let gates = Self {
             table: mapped(&mut loaded, "LEASE", 1),
             latch: mapped(&mut loaded, "LATCH", 1),
-            logs: mapped(&mut loaded, "GATE_LOGS", GATES_MAX),
+            logs: GateLogs {
+                present: mapped(&mut loaded, "GATE_LOGS", GATES_MAX),
+                passes: Some(mapped(&mut loaded, "GATE_PASSES", PASS_ROWS * GATES_MAX)),
+                past: mapped(&mut loaded, "GATE_PASTS", GATES_MAX),
+            },
             loaded,
             epoch: 0,
         };
@@ -122,7 +127,7 @@ impl Gates {
     /// Packets counted by each gate: passed and dropped.
     fn counts(&self) -> [(u64, u64); 2] {
         [GATE4, GATE6].map(|gate| {
-            let log = self.logs.copy(gate);
+            let log = self.logs.read(gate);
             (log.passed, log.dropped)
         })
     }
@@ -360,7 +365,7 @@ fn a_first_pass_is_not_logged_before_the_opening() {
     let (packet, is_over) = (plain4(LEASED4, OTHER4), AtomicBool::new(false));
     let Gates { loaded, latch, logs, .. } = &mut gates;
     let state = latch.word(0, offset_of!(Latch, state));
-    let first = logs.word(GATE4, offset_of!(GateLog, first_pass_ns));
+    let first = logs.present.word(GATE4, offset_of!(GateLog, first_pass_ns));
     let (mut openings, mut passes, mut early) = (0, 0, Vec::new());
     std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -2,7 +2,6 @@
 
 use aya::programs::{SchedClassifier, TestRun as _, TestRunOptions};
 use ringbeat_common::limits::{DESIRED_FIRST_MAX, TENURES_MAX};
-use ringbeatd::plane::logs::GateLogs;
 
 use super::*;
 
@@ -17,14 +16,14 @@ fn run(gate: &SchedClassifier, packet: &[u8], repeat: u32) {
 fn no_tenure_is_lost_between_two_looks() {
     let Some(mut gates) = Gates::new() else { return };
     gates.hold(0b11, LONG_US);
-    let logs = GateLogs { present: gates.logs, past: mapped(&mut gates.loaded, "GATE_PASTS", GATES_MAX) };
+    let logs = gates.logs;
     let gate = &*gates.loaded.classifier(OUT).expect("a gate");
     let tenure = |_| {
         // One in which nothing passes is none.
         logs.begin_tenure(GATE4);
         logs.begin_tenure(GATE4);
         run(gate, &plain4(LEASED4, OTHER4), 2);
-        let log = logs.present.copy(GATE4);
+        let log = logs.read(GATE4);
         log.first_pass_ns..=log.last_pass_ns
     };
     let first: Vec<_> = (0..3).map(tenure).collect();
@@ -41,7 +40,6 @@ fn the_last_pass_never_goes_back() {
     let Some(mut gates) = Gates::new() else { return };
     gates.hold(0b11, LONG_US);
     let (gate, packet) = (&*gates.loaded.classifier(OUT).expect("a gate"), plain4(LEASED4, OTHER4));
-    let last = gates.logs.word(GATE4, offset_of!(GateLog, last_pass_ns));
     let (end, mut falls, mut seen_ns) = (Instant::now() + RACE, 0, 0);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -52,7 +50,7 @@ fn the_last_pass_never_goes_back() {
         while Instant::now() < end {
             run(gate, &packet, 1);
             for _ in 0..1000 {
-                let before_ns = std::mem::replace(&mut seen_ns, last.load(SEQ));
+                let before_ns = std::mem::replace(&mut seen_ns, gates.logs.read(GATE4).last_pass_ns);
                 falls += u32::from(seen_ns < before_ns);
             }
         }
@@ -87,6 +85,6 @@ fn nothing_passes_while_entries_are_replaced() {
             sent += 10_000;
         }
     });
-    let dropped = gates.logs.copy(SERVICE_GATE).dropped + gates.logs.copy(SHUT_GATE).dropped;
+    let dropped = gates.logs.read(SERVICE_GATE).dropped + gates.logs.read(SHUT_GATE).dropped;
     assert_eq!(sent - dropped, 0, "so many of {sent} have passed");
 }

@@ -26,7 +26,7 @@ const PREFIX: [u8; 3] = [0x02, 0x72, 0x62];
 const CLIENT: u8 = 250;
 const CLIENT_BIT: u8 = 63;
 
-/// One mask for each receiver on each link, at `link * 64 + receiver - 1`: bit `sender - 1` drops what that sender
+/// One mask for each receiver on each link, at `link * 65 + receiver - 1`: bit `sender - 1` drops what that sender
 /// sends to that receiver.
 #[map]
 static CUTS: Array<u64> = Array::with_max_entries(1024, MMAPABLE);

@@ -19,8 +19,18 @@ use super::Node;
 /// Where the pins of the lab's cluster are, inside the node.
 const PINS: &str = "sys/fs/bpf/ringbeat-lab";
 /// What the newest version added.
-const ADDED: [&str; 9] =
-    ["LEASE", "GATE_LOGS", "GATE_PASTS", "ADDRESSES", "DESIRED", "DESIRED_MORE", "MACS", "TESTS", "marked"];
+const ADDED: [&str; 10] = [
+    "LEASE",
+    "GATE_LOGS",
+    "GATE_PASTS",
+    "GATE_PASSES",
+    "ADDRESSES",
+    "DESIRED",
+    "DESIRED_MORE",
+    "MACS",
+    "TESTS",
+    "marked",
+];
 
 impl Node<'_> {
     /// The pins of this build's daemon, as seen from outside.

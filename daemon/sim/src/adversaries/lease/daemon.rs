@@ -389,6 +389,7 @@ impl World<'_> {
             }
             Doing::Install { proposal } => {
                 let of = &self.proposals[proposal];
+                lease::set_drift(&*self.nodes[node].table, self.plan.drift.1);
                 Call::Install {
                     view: of.view,
                     not_before_ns: daemon.not_before_ns,

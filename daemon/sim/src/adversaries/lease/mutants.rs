@@ -226,6 +226,16 @@ fn extreme(plan: &mut Plan) {
     plan.extremes = true;
 }
 
+/// Clocks at the limits of a tighter bound, which the daemons know.
+fn bounded(plan: &mut Plan) {
+    let percent = 1 + (plan.end_ns / INTERVAL_NS % 10) as u8;
+    (plan.extremes, plan.drift) = (true, (percent, percent));
+}
+
+fn understated(plan: &mut Plan) {
+    (plan.extremes, plan.drift.1) = (true, 1);
+}
+
 fn clause<R: Rule>(tune: fn(&mut Plan)) -> Series {
     Series { functions: Functions::of::<R>(), mutation: Mutation::None, tune }
 }
@@ -278,6 +288,7 @@ missed! {
     forget: "FORGET", clause::<Forget>(|_| {});
     carry_owned_only: "CARRY_OWNED_ONLY", clause::<CarryOwnedOnly>(|_| {});
     quarter: "QUARTER", clause::<Quarter>(extreme);
+    drift_understated: "a true bound on drift", world(Mutation::None, understated);
     count_view: "COUNT_VIEW", clause::<CountView>(|_| {});
     promise_from_receipt: "PROMISE_FROM_RECEIPT", clause::<PromiseFromReceipt>(|_| {});
     end_in_generation: "END_IN_GENERATION", clause::<EndInGeneration>(killed_held);
@@ -320,6 +331,7 @@ missed! {
 fn with_all_clauses_the_same_worlds_hold() {
     for (name, tune) in [
         ("extreme", extreme as fn(&mut Plan)),
+        ("bounded", bounded),
         ("held", held),
         ("killed", killed),
         ("killed_late", killed_late),

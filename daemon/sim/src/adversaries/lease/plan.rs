@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringbeat_common::lease::Ballot;
+use ringbeat_common::lease::{Ballot, DRIFT_MAX_PERCENT};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 
@@ -139,6 +139,8 @@ pub(crate) struct Plan {
     pub(crate) services: bool,
     /// Clocks at their limits only.
     pub(crate) extremes: bool,
+    /// How far clocks are off, and how far the daemons assume, in percent.
+    pub(crate) drift: (u8, u8),
     /// Weights of [`FAULTS`].
     pub(crate) weights: [u64; FAULTS.len()],
 }
@@ -189,6 +191,7 @@ impl Plan {
             quick: dice.permille(300),
             services: false,
             extremes: dice.permille(300),
+            drift: (DRIFT_MAX_PERCENT, DRIFT_MAX_PERCENT),
             weights,
         }
     }

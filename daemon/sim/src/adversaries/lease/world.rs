@@ -251,7 +251,8 @@ impl<'a> World<'a> {
 
     /// A rate within what the kernel allows.
     pub(crate) fn rate(&mut self) -> u64 {
-        let (slowest, fastest) = crate::clock::RATES;
+        let off = u64::from(self.plan.drift.0) * 10_000;
+        let (slowest, fastest) = (1_000_000 - off, 1_000_000 + off);
         if self.plan.extremes {
             [slowest, fastest][self.dice.index(2)]
         } else {

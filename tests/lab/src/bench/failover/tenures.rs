@@ -6,7 +6,7 @@
 use std::{cell::RefCell, collections::BTreeMap};
 
 use anyhow::{Context as _, Result};
-use ringbeat_common::limits::{GATES_MAX, TENURES_MAX};
+use ringbeat_common::limits::{GATES_MAX, PASS_ROWS, TENURES_MAX};
 use ringbeatd::plane::logs::GateLogs;
 
 use super::clock_of;
@@ -66,8 +66,14 @@ impl Tenures {
             let pinned =
                 (node.pinned_array("GATE_LOGS", GATES_MAX), node.pinned_array("GATE_PASTS", GATES_MAX));
             let (Ok((map, present)), Ok((_, past))) = pinned else { continue };
-            let log = Log { node: node.id()?, gates: GateLogs { present, past }, forgotten_ns: 0 };
+            let log =
+                Log { node: node.id()?, gates: GateLogs { present, passes: None, past }, forgotten_ns: 0 };
             self.logs.borrow_mut().entry(map).or_insert(log);
+            // An upgrade adds this map beside a log that is known.
+            let passes = node.pinned_array("GATE_PASSES", PASS_ROWS * GATES_MAX);
+            if let (Some(log), Ok((_, passes))) = (self.logs.borrow_mut().get_mut(&map), passes) {
+                log.gates.passes = Some(passes);
+            }
         }
         Ok(())
     }
@@ -75,7 +81,7 @@ impl Tenures {
     /// Forgets all tenures in which nothing passes any more.
     pub(crate) fn forget(&self) {
         for log in self.logs.borrow_mut().values_mut() {
-            log.forgotten_ns = log.gates.present.copy(self.gate).last_pass_ns;
+            log.forgotten_ns = log.gates.read(self.gate).last_pass_ns;
         }
     }
 
