@@ -108,6 +108,11 @@ impl ConnectionList {
         self.entries.extract_if(.., is_over).map(|(connection, _)| connection).collect()
     }
 
+    /// Whether no entry waits for a scan to expire it.
+    pub(super) fn is_steady(&self) -> bool {
+        self.entries.values().all(|state| *state == State::Open)
+    }
+
     /// Whether a connection waits for its first tickle ACK.
     pub(super) fn has_remote(&self) -> bool {
         self.entries.values().any(|state| *state == State::Remote)

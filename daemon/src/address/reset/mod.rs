@@ -9,6 +9,7 @@
 //!
 //! The thread has normal scheduling, and no other thread waits for it.
 
+mod activity;
 mod group;
 mod list;
 mod message;

@@ -10,6 +10,7 @@ use ringbeat_mailbox::Mailbox;
 use tokio::time::sleep_until;
 
 use super::Notice;
+use super::activity::TcpActivity;
 use super::group::{GroupEvent, ListGroup};
 use super::list::{ConnectionList, limit_for};
 use super::message::{Connection, ListUpdate, Operation};
@@ -63,13 +64,20 @@ pub(super) struct ResetWorker {
     addresses: BTreeMap<IpAddr, TrackedAddress>,
     group: ListGroup,
     scan_at: Instant,
+    activity: TcpActivity,
     warned_at: Option<Instant>,
 }
 
 impl ResetWorker {
     pub(super) fn new(cpg_socket: PathBuf) -> Self {
         let group = ListGroup::new(cpg_socket);
-        Self { addresses: BTreeMap::new(), group, scan_at: Instant::now(), warned_at: None }
+        Self {
+            addresses: BTreeMap::new(),
+            group,
+            activity: TcpActivity::default(),
+            scan_at: Instant::now(),
+            warned_at: None,
+        }
     }
 
     /// Runs until the address thread has ended.
@@ -106,6 +114,7 @@ impl ResetWorker {
     }
 
     fn take_notice(&mut self, notice: Notice) {
+        self.activity.forget();
         match notice {
             Notice::Configured(addresses) => self.configure(&addresses),
             Notice::Announced { address, ifindex, at } => {
@@ -134,6 +143,7 @@ impl ResetWorker {
     }
 
     fn take_event(&mut self, event: GroupEvent) {
+        self.activity.forget();
         match event {
             GroupEvent::Update { node, update: ListUpdate { operation, address, connections } } => {
                 let Some(tracked) = self.addresses.get_mut(&address) else { return };
@@ -152,7 +162,7 @@ impl ResetWorker {
     fn work(&mut self) {
         let now = Instant::now();
         let tickled = self.ready_for_tickles(now);
-        let is_periodic = now >= self.scan_at && self.scans_periodically();
+        let is_periodic = now >= self.scan_at && self.scans_periodically() && !self.skip_scan(now);
         let is_leaving = self.addresses.values().any(|it| it.is_leaving);
         // Without a scan, this node cannot tell its own connections from those to reset.
         if (is_periodic || is_leaving || !tickled.is_empty()) && self.scan(now) {
@@ -169,6 +179,13 @@ impl ResetWorker {
                 self.group.send(&ListUpdate::split(operation, *address, &tracked.list.connections()));
             }
         }
+    }
+
+    /// Postpones a periodic scan that would change nothing. Returns whether it did.
+    fn skip_scan(&mut self, now: Instant) -> bool {
+        self.scan_at = now + SCAN_INTERVAL;
+        self.activity.is_unchanged(now)
+            && self.addresses.values().filter(|it| it.is_scanned()).all(|it| it.list.is_steady())
     }
 
     /// The addresses whose tickle ACKs are due and can be answered, each with its interface.
