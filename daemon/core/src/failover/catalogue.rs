@@ -37,6 +37,8 @@ pub(super) struct Catalogue {
     pub(super) foreign: u64,
     /// See [`Config::is_pair`](super::Config::is_pair).
     pub(super) is_pair: bool,
+    /// Some resource needs fencing.
+    pub(super) has_fenced: bool,
 }
 
 /// What a node carries orders out by.
@@ -133,7 +135,8 @@ impl Catalogue {
             };
             resources.insert(found.name.clone(), entry);
         }
-        Self { version, resources, foreign: foreign.0, is_pair, desired }
+        let has_fenced = resources.values().any(|entry| entry.fence == Fence::Required);
+        Self { version, resources, has_fenced, foreign: foreign.0, is_pair, desired }
     }
 
     /// What it means that this is the state from now on.

@@ -39,7 +39,7 @@ impl Load {
         for (slot, node) in member.book.nodes.iter().filter(|(slot, _)| member.view.has(**slot)) {
             load.limits[usize::from(*slot) % NODES_MAX] =
                 unless(on_node, unless(node.standing.traits.actions_max, u32::MAX));
-            let runs = |(key, record): (&Key, &Record)| Some((key.clone(), record.in_flight?));
+            let runs = |(key, record): (&Key, &Record)| record.in_flight.map(|it| (key.clone(), it));
             for (key, action) in node.records.iter().filter_map(runs) {
                 load.add(*slot, &key, Some(action));
             }

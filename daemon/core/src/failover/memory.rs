@@ -232,7 +232,7 @@ impl Past {
 }
 
 fn failures_of(records: &BTreeMap<Key, Record>) -> ByResource {
-    records.iter().filter_map(|(key, record)| Some((key.name(), record.failures()?))).collect()
+    records.iter().filter_map(|(key, record)| record.failures().map(|it| (key.name(), it))).collect()
 }
 
 /// Failures alone: they say nothing of whether it runs there.

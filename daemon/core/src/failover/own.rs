@@ -602,6 +602,15 @@ impl Own {
         resource.meta.fence.or(resource.kind.map(Kind::fence))
     }
 
+    /// Whether anything here may need fencing although no configured resource does.
+    pub(super) fn may_need_fencing(&self) -> bool {
+        self.records.values().any(|record| record.is_unleased)
+            || self
+                .definitions
+                .values()
+                .any(|it| it.meta.fence.or(it.kind.map(Kind::fence)) == Some(Fence::Required))
+    }
+
     fn on_fail(&self, key: &Key, failed: Failed) -> Option<OnFail> {
         self.definitions.get(key).and_then(|resource| on_fail(resource, failed))
     }

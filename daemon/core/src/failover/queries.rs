@@ -173,7 +173,11 @@ impl Member {
     /// action of another node, and a monitor may find what somebody has started by hand. Without a lease the watchdog must starve then.
     pub fn needs_fencing(&self) -> bool {
         let known = self.known();
-        // This runs after every input. Both maps are sorted by name, so one pass replaces a lookup for each resource.
+        // This runs after every input, so the common case compares no names.
+        if !known.as_ref().is_some_and(|known| known.has_fenced) && !self.own.may_need_fencing() {
+            return false;
+        }
+        // Both maps are sorted by name, so one pass replaces a lookup for each resource.
         let mut configured = known.iter().flat_map(|known| known.fences()).peekable();
         let needs = |(key, record): (&Key, &Record)| {
             while configured.next_if(|(name, _)| *name < key.resource.as_str()).is_some() {}

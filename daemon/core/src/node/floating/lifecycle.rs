@@ -319,6 +319,7 @@ impl Lifecycle {
         self.next_ns = 0;
         match report {
             Report::Added { ticket, result, stamp_ns } => {
+                self.verification.note_addition(now_ns);
                 note(ticket.address, self.added(ticket, result), stamp_ns)
             }
             Report::Removed { results, stamp_ns } => {

@@ -31,6 +31,11 @@ impl Verification {
         is_due
     }
 
+    /// This node has added an address. The change that this causes is verified later, so that it does not delay the announcement.
+    pub(super) const fn note_addition(&mut self, now_ns: u64) {
+        self.last_ns = now_ns;
+    }
+
     /// The host's addresses have changed.
     pub(super) const fn hurry(&mut self) {
         self.next_ns = self.last_ns + INTERVAL_MIN_NS;
