@@ -13,6 +13,7 @@ use super::catalogue::Catalogue;
 use super::member::Member;
 use super::wire::{Fact, GRACE};
 use crate::mutation::Mutation;
+use crate::policy::REJOIN_MS;
 use crate::policy::desired::NoQuorumPolicy;
 use crate::policy::status::{NodeState, Status};
 
@@ -21,6 +22,9 @@ const MS: u64 = 1_000_000;
 const STABLE_NS: u64 = 1000 * MS;
 /// A flapping node gets this many grace periods in all.
 const FLAPPING_PERIODS: u64 = 10;
+/// After an outage, a node is awaited for this many leases plus twice the outage: hold-downs grow with the one, and the spread of
+/// returning switch ports with the other. At the default profile that is always [`REJOIN_MS`].
+const REJOIN_LEASES: u64 = 25;
 
 /// The time that one node has spent outside a quorate view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +48,8 @@ struct Clock {
     back_ns: Option<u64>,
     /// It went missing while no view had quorum.
     may_rejoin: bool,
+    /// How long this node was without quorum then, in ns.
+    outage_ns: u64,
 }
 
 impl Clock {
@@ -140,6 +146,7 @@ impl Absences {
                 clock.pause(now_ns);
             } else if clock.run(now_ns) {
                 clock.may_rejoin = all.was_cut_off && member.mutation != Mutation::RejoinUnawaited;
+                clock.outage_ns = all.own.read(now_ns).current_ns;
             }
         }
         if may_act {
@@ -241,6 +248,9 @@ impl Absences {
             if elapsed_ms < catalogue.desired.longest_delay_ms() {
                 node.unreachable_ms = Some(elapsed_ms);
                 node.may_rejoin = lost.is_some_and(|clock| clock.may_rejoin);
+                let rejoin_ms = REJOIN_LEASES * u64::from(member.view.lease_us()) / 1000
+                    + 2 * lost.map_or(0, |clock| clock.outage_ns / MS);
+                node.rejoin_ms = Some(rejoin_ms).filter(|ms| node.may_rejoin && *ms < REJOIN_MS);
             }
         }
     }

@@ -57,7 +57,7 @@ pub(super) struct Host<'a> {
     pub(super) excused: bool,
     /// See [`NodeStatus`](super::status::NodeStatus) for these three.
     pub(super) unreachable_ms: Option<u64>,
-    pub(super) may_rejoin: bool,
+    pub(super) rejoin_ms: u64,
     pub(super) left_blocked: bool,
     pub(super) probed: bool,
     pub(super) silent: bool,

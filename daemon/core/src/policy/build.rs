@@ -615,7 +615,7 @@ fn hosts<'a>(desired: &'a Desired, status: &'a Status) -> Vec<Host<'a>> {
             leaving: node.leaving,
             excused: node.released && settings.is_some_and(|node| node.maintenance),
             unreachable_ms: node.unreachable_ms,
-            may_rejoin: node.may_rejoin,
+            rejoin_ms: if node.may_rejoin { node.rejoin_ms.unwrap_or(super::REJOIN_MS) } else { 0 },
             left_blocked: node.left_blocked,
             probed: node.probed,
             silent: node.silent,

@@ -13,7 +13,7 @@ use super::desired::{Fence, OnFail, PlacementStrategy, Role};
 use super::plan::Wait;
 use super::status::{Instance, NodeState};
 
-/// After an outage of the whole network, nodes rejoin one by one. The first majority waits this long for the rest, in ms.
+/// After an outage of the whole network, nodes rejoin one by one. The first majority waits at most this long for the rest, in ms.
 pub(crate) const REJOIN_MS: u64 = 500;
 
 /// A resource, by its index in [`Board::resources`], on a host.
@@ -112,7 +112,7 @@ impl Board<'_> {
     /// For each resource on a host: how long the host may be unreachable before the resource is taken over, in ms.
     fn takeover_delays(&self, host: HostId) -> BTreeMap<usize, u64> {
         let grace_ms = self.desired.cluster.grace_period_ms;
-        let least_ms = if self.hosts[host].may_rejoin { grace_ms.min(REJOIN_MS) } else { 0 };
+        let least_ms = grace_ms.min(self.hosts[host].rejoin_ms);
         let mut delays = BTreeMap::new();
         for (single, resource, instance) in self.active_on(host) {
             let unit = &self.units[single];

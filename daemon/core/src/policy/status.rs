@@ -98,6 +98,9 @@ pub struct NodeStatus {
     /// It went missing while no view had quorum, so it may be about to rejoin.
     #[serde(default, skip_serializing_if = "is_false")]
     pub may_rejoin: bool,
+    /// How long that may take, in ms, if it is less than usual.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoin_ms: Option<u64>,
     /// Whatever is not in [`Status::instances`] is known not to run there. False: it has to be looked for.
     #[serde(default = "yes")]
     pub probed: bool,
@@ -134,6 +137,7 @@ impl NodeStatus {
             left_blocked: false,
             unreachable_ms: None,
             may_rejoin: false,
+            rejoin_ms: None,
             probed: true,
             silent: false,
             notes: BTreeMap::new(),

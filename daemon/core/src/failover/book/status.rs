@@ -71,6 +71,7 @@ impl Book {
                     && node.records.values().any(has_failed_stop),
                 unreachable_ms: None,
                 may_rejoin: false,
+                rejoin_ms: None,
                 probed: is_searched && !node.records.iter().any(|(key, record)| is_open(key, record)),
                 silent: traits.is_silent && state == NodeState::Online,
                 notes: catalogue.desired.notes.nodes.get(&peer.name).map(values).unwrap_or_default(),

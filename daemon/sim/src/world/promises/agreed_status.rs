@@ -25,10 +25,9 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
     let mut status = is_compared.then(|| controller.machine().status(now_ns))??;
     // Clocks differ, so failures expire at different times, and a loss of quorum is not a message.
     (status.now, status.quorate, status.majority) = (Moment(0), true, true);
-    status
-        .nodes
-        .iter_mut()
-        .for_each(|node| (node.unreachable_ms, node.may_rejoin, node.standby) = (None, false, false));
+    status.nodes.iter_mut().for_each(|node| {
+        (node.unreachable_ms, node.rejoin_ms, node.may_rejoin, node.standby) = (None, None, false, false)
+    });
     let (first, before) = world.upper.statuses.entry(place).or_insert_with(|| (slot, status.clone()));
     (*before != status)
         .then(|| ("same_status", format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}")))
