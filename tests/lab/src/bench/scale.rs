@@ -26,6 +26,8 @@ use crate::{Cut, Lab, LabSpec, Links, StartOptions, boottime_ns};
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The longest time for which the CPU is measured, with and without the cluster.
 const IDLE_MAX: Duration = Duration::from_secs(5);
+/// More real-time daemons than this leave no CPU for the benchmark itself.
+const REALTIME_NODES_MAX: u8 = 32;
 /// Crashes of the address's holder, at most.
 const CRASHES_MAX: usize = 10;
 
@@ -35,6 +37,8 @@ pub(super) struct Scaled {
     profile: String,
     nodes: u8,
     links: u8,
+    /// `cluster.realtime`.
+    realtime: bool,
     /// From the start of the first daemon until the ring of all turns on the slowest.
     formed_ms: f64,
     /// The largest daemon.
@@ -95,6 +99,7 @@ pub(super) fn run(
             .map(|ms| ("interval_us".to_owned(), format!("{ms}000")))
             .into_iter()
             .collect(),
+        cluster_extra: [("realtime".to_owned(), (nodes <= REALTIME_NODES_MAX).to_string())].into(),
         ..LabSpec::default()
     };
     let lab = Lab::up(spec)?;
@@ -144,6 +149,7 @@ fn measure(args: &BenchArgs, lab: &Lab, seconds: u64, runs: usize) -> Result<Sca
         profile: args.profile.clone(),
         nodes: lab.spec().nodes,
         links: lab.spec().links,
+        realtime: lab.spec().nodes <= REALTIME_NODES_MAX,
         formed_ms,
         rss_mib: rss_kib as f64 / 1024.0,
         cpu_pct_per_node,

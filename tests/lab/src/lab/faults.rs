@@ -214,6 +214,10 @@ fn plan(spec: &LabSpec, cut: &Cut) -> Result<Plan> {
     anyhow::ensure!(!peers.contains(&node), "{} is its own peer", cut.node);
     let mut plan = Plan::new();
     for link in links(spec, cut.links)? {
+        anyhow::ensure!(
+            link != SERVICE || spec.nodes < topology::NODES_MAX || node < topology::NODES_MAX,
+            "the switch cannot tell n64 from the client on the service network"
+        );
         let on_link = |slot: u8| links_of(spec, slot).contains(&link);
         for &peer in peers.iter().filter(|&&peer| on_link(peer) && on_link(node)) {
             if cut.direction != Direction::Out {
@@ -241,7 +245,7 @@ fn links(spec: &LabSpec, links: Links) -> Result<Vec<u8>> {
 }
 
 fn bit(slot: u8) -> u64 {
-    1 << (slot - 1)
+    1 << (slot.min(topology::NODES_MAX) - 1)
 }
 
 const _: () = assert!(LINKS_MAX == SERVICE && CLIENT_SLOT as usize == RECEIVERS);

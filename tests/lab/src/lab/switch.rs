@@ -38,7 +38,7 @@ const CUTS: &str = "CUTS";
 /// The map of ports, and its pin.
 const PORTS: &str = "PORTS";
 /// Receivers for each link in the map of cuts.
-pub(super) const RECEIVERS: usize = 64;
+pub(super) const RECEIVERS: usize = 65;
 /// The words that the lab uses of the map of cuts: the links and the service network.
 pub(super) const WORDS: usize = (LINKS_MAX as usize + 1) * RECEIVERS;
 

@@ -17,8 +17,8 @@ use anyhow::{Context, Result, bail};
 
 use super::LabSpec;
 
-/// The most nodes of a lab; the 64th place in the cut masks is the client's.
-pub(crate) const NODES_MAX: u8 = 63;
+/// The most nodes of a lab.
+pub(crate) const NODES_MAX: u8 = 64;
 /// The most heartbeat links.
 pub(crate) const LINKS_MAX: u8 = 8;
 /// The service network's place after the links.
@@ -27,8 +27,8 @@ pub(crate) const SERVICE: u8 = LINKS_MAX;
 pub(crate) const SWITCH: &str = "switch";
 /// The name of the one outside of the cluster, on the service network.
 pub(crate) const CLIENT: &str = "client";
-/// The client's place in the cut masks.
-pub(crate) const CLIENT_SLOT: u8 = 64;
+/// The client's place in the map of cuts. As a sender it shares its bit with n64.
+pub(crate) const CLIENT_SLOT: u8 = 65;
 /// What a bridge says of a port that frames pass.
 pub(crate) const FORWARDING: &str = "3";
 /// The client's number in addresses.
