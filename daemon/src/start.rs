@@ -278,7 +278,7 @@ fn start_daemon(
     })?;
     if let Plane::Kernel(kernel) = &plane {
         let enter = scheduling::enter_probe(&config, &granted, true);
-        probe::start(Arc::clone(&network.set), Arc::clone(kernel.relay()), Arc::clone(&book), enter)
+        probe::start(Arc::clone(&network.set), kernel, config.own().slot(), Arc::clone(&book), enter)
             .and_then(|()| kernel.start_timer_thread(config.cluster().realtime()))
             .map_err(|error| {
                 Refusal::because(Exit::Failed, format!("cannot start the heartbeat thread: {error}"))

@@ -90,6 +90,8 @@ pub struct Cluster {
     datapath: Datapath,
     daemon_stall_ms: u32,
     gate_slack_us: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clock_drift_percent: Option<u8>,
     realtime: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     watchdog: Option<PathBuf>,
@@ -322,6 +324,11 @@ impl Cluster {
     /// By how much gates close before the lease ends, for packets that have passed them already, in µs.
     pub const fn gate_slack_us(&self) -> u32 {
         self.gate_slack_us
+    }
+
+    /// How far the rate of any node's clock is from true time at most, if that is less than Linux allows.
+    pub const fn clock_drift_percent(&self) -> Option<u8> {
+        self.clock_drift_percent
     }
 
     /// Whether the probe thread asks for real-time scheduling.

@@ -42,6 +42,7 @@ pub(crate) struct RawCluster {
     pub(crate) datapath: Option<Spanned<String>>,
     pub(crate) daemon_stall_ms: Option<Spanned<i128>>,
     pub(crate) gate_slack_us: Option<Spanned<i128>>,
+    pub(crate) clock_drift_percent: Option<Spanned<i128>>,
     pub(crate) node: Option<Spanned<String>>,
     pub(crate) realtime: Option<bool>,
     pub(crate) watchdog: Option<Spanned<String>>,

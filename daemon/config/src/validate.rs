@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use ringbeat_common::lease::DRIFT_MAX_PERCENT;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use toml::Spanned;
 
@@ -135,6 +136,14 @@ impl Check<'_> {
                 1_000,
             )?,
             gate_slack_us: self.number("cluster.gate_slack_us", raw.gate_slack_us.as_ref(), 0, 10_000, 50)?,
+            clock_drift_percent: Some(self.number(
+                "cluster.clock_drift_percent",
+                raw.clock_drift_percent.as_ref(),
+                1,
+                DRIFT_MAX_PERCENT.into(),
+                DRIFT_MAX_PERCENT.into(),
+            )?)
+            .filter(|percent| *percent < DRIFT_MAX_PERCENT),
             realtime: raw.realtime.unwrap_or(true),
             watchdog: optional("cluster.watchdog", raw.watchdog.as_ref())?,
             sysrq: optional("cluster.sysrq", raw.sysrq.as_ref())?,

@@ -30,6 +30,7 @@
 pub mod cpg;
 pub mod detector;
 pub mod discovery;
+pub mod drift;
 pub mod failover;
 pub mod fencing;
 pub mod handshake;
@@ -41,6 +42,7 @@ pub mod mutation;
 pub mod node;
 pub mod path;
 pub mod policy;
+pub mod probing;
 pub mod protocol;
 pub mod quorum;
 pub mod slab;

@@ -10,16 +10,20 @@ use ringbeat_common::event::Event;
 use ringbeat_common::frame::{Frame, Kind, flags};
 use ringbeat_common::lease::{self, Counted, Installation, Serving, Words};
 use ringbeat_common::limits::{TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS, cell};
-use ringbeat_common::maps::{Latch, Node, latch};
+use ringbeat_common::maps::{Counters, Latch, Node, latch};
 use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::userspace;
 use ringbeat_common::view::View;
 use ringbeat_common::watch::{Credit, Survey, Watch, state};
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::node::supervisor::{self, Handover};
+use ringbeat_core::probing::ProbePolicy;
 
 use crate::splitmix::SplitMix;
 use crate::table::{ALL, Call, Functions, Gave, Progress, Table};
+
+/// Shorter than the daemon's, so that most faults meet divided links.
+const HOLD_NS: u64 = 50_000_000;
 
 /// A clause of the kernel's rules that the world leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +48,7 @@ pub(crate) enum Broken {
 struct Cell {
     slot: Slot,
     watch: Watch,
-    probes_sent: u64,
+    counters: Counters,
 }
 
 pub(crate) struct Kernel {
@@ -67,6 +71,7 @@ pub(crate) struct Kernel {
     pub(crate) broken: Broken,
     /// The peers that get probes.
     aimed: u64,
+    policy: ProbePolicy,
     random: SplitMix,
 }
 
@@ -100,6 +105,7 @@ impl Kernel {
             functions: Functions::whole(),
             now_ns,
             aimed: 0,
+            policy: ProbePolicy::new(slot, links, HOLD_NS),
             random: SplitMix::new(incarnation ^ now_ns),
             node,
             latch: Latch { state: latch::ALIVE, registered_ns: now_ns, beat_ns: now_ns, ..Latch::default() },
@@ -138,6 +144,7 @@ impl Kernel {
     pub(crate) fn adopt(&mut self, now_ns: u64) -> Handover {
         (self.latch.state, self.latch.handover_until_ns, self.latch.beat_ns) = (latch::ALIVE, 0, now_ns);
         self.events.clear();
+        self.policy = ProbePolicy::new(self.node.slot as u8, &self.links, HOLD_NS);
         let peers = (0..).zip(&self.cells[0]).map(|(slot, it)| (slot, it.slot.incarnation));
         let cells = (0..)
             .zip(&self.cells)
@@ -188,11 +195,14 @@ impl Kernel {
         if self.node.incarnation == 0 || peer.incarnation == 0 || self.aimed >> target & 1 == 0 {
             return None;
         }
+        if !self.policy.should_probe(link as u8, target, cell.counters, now_ns) {
+            return None;
+        }
         if cell.watch.unanswered_ns == 0 {
             cell.watch.unanswered_ns = now_ns;
         }
-        cell.probes_sent += 1;
-        let to = Address { target, link: link as u8, sequence: cell.probes_sent };
+        cell.counters.probes_sent += 1;
+        let to = Address { target, link: link as u8, sequence: cell.counters.probes_sent };
         let mut frame = Frame::new(Kind::Probe);
         let granting = self.granting(&lease::serving(self), target, peer.received, now_ns);
         compose(&mut frame, Kind::Probe, &self.node, &self.latch, to, peer, granting, now_ns);
@@ -224,6 +234,10 @@ impl Kernel {
             self.count(frame, serving, now_ns);
         }
         let is_probe = frame.kind() == Kind::Probe as u8;
+        let counters = &mut self.cells[link][usize::from(frame.sender())].counters;
+        counters.probes_answered += u64::from(is_probe);
+        counters.answers += u64::from(!is_probe);
+        counters.unproven += u64::from(!proves);
         let answer = is_probe.then(|| {
             let to = Address { target: frame.sender(), link: frame.link(), sequence: frame.sequence() };
             let peer = Snapshot { incarnation: frame.incarnation(), stamp: frame.stamp(), received: now_ns };
@@ -309,6 +323,7 @@ impl supervisor::Kernel for Kernel {
 
     fn set_timing(&mut self, times: &LinkTimes) {
         self.links[usize::from(times.link)] = *times;
+        self.policy = ProbePolicy::new(self.node.slot as u8, &self.links, HOLD_NS);
         for Cell { watch, .. } in &mut self.cells[usize::from(times.link)] {
             (watch.interval_ns, watch.deadline_ns) = (times.interval_ns as u32, times.deadline_ns as u32);
         }

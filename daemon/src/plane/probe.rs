@@ -1,4 +1,4 @@
-//! The beat: one real-time thread that sends a probe to every accepted peer on every link, on an absolute schedule.
+//! The beat: one real-time thread that probes the accepted peers on every link, as [`ProbePolicy`] decides, on an absolute schedule.
 //!
 //! A beat that is missed is skipped, never caught up: a burst after a stall would only crowd out what matters. What a
 //! probe says is filled in by the egress program at the moment of leaving; here are only its addresses.
@@ -10,12 +10,18 @@ use std::sync::{Mutex, PoisonError, TryLockError};
 
 use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind};
 use ringbeat_common::histogram::Histogram;
-use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
+use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
+use ringbeat_common::maps::Counters;
+use ringbeat_core::detector::LinkTimes;
+use ringbeat_core::membership::choice::bits;
+use ringbeat_core::probing::{HOLD_NS, ProbePolicy};
 
+use super::kernel::KernelPlane;
 use super::link::SharedLink;
 use super::link_set::LinkSet;
 use crate::plane::relay::FrameRelay;
 use crate::sys::clock::boot_ns;
+use crate::sys::mapped::Mapped;
 use crate::sys::realtime::Breath;
 use crate::sys::socket::Batch;
 
@@ -81,6 +87,16 @@ impl ProbeSchedule {
     /// When the next beat is due.
     pub(super) fn next_ns(&self) -> u64 {
         self.links.iter().map(|(_, pace)| pace.next_ns).min().unwrap_or(u64::MAX)
+    }
+
+    fn policy(&self, own: u8) -> ProbePolicy {
+        let links = self.links.iter().map(|(link, _)| link.plane());
+        let times = links.map(|it| LinkTimes {
+            link: it.id,
+            interval_ns: it.interval_ns,
+            deadline_ns: it.deadline_ns,
+        });
+        ProbePolicy::new(own, &times.collect::<Vec<_>>(), HOLD_NS)
     }
 
     /// The shortest interval, and the probes of one beat on all links.
@@ -168,19 +184,30 @@ impl Book {
 /// Starts the thread that beats for the kernel plane. `enter` sets its scheduling, first and whenever its load changes.
 pub fn start(
     links: Arc<LinkSet>,
-    relay: Arc<FrameRelay>,
+    plane: &KernelPlane,
+    own: u8,
     book: Arc<Book>,
     enter: impl FnMut(u64, usize) + Send + 'static,
 ) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("ringbeat-probe".to_owned()).stack_size(256 << 10);
-    thread.spawn(move || run(&links, &relay, &book, enter)).map(drop)
+    let (relay, counters) = (Arc::clone(plane.relay()), Arc::clone(&plane.counters));
+    thread.spawn(move || run(&links, &relay, &counters, own, &book, enter)).map(drop)
 }
 
-fn run(links: &LinkSet, relay: &FrameRelay, book: &Book, mut enter: impl FnMut(u64, usize)) {
+fn run(
+    links: &LinkSet,
+    relay: &FrameRelay,
+    counters: &Mapped<Counters>,
+    own: u8,
+    book: &Book,
+    mut enter: impl FnMut(u64, usize),
+) {
     let (mut schedule, mut load) = (ProbeSchedule::default(), None);
     let (mut batch, mut breath) = (Batch::new(NODES_MAX), Breath::default());
+    let mut policy = schedule.policy(own);
     loop {
         if schedule.follow(links) {
+            policy = schedule.policy(own);
             let new = schedule.load(links);
             if load.replace(new) != Some(new) {
                 enter(new.0, new.1);
@@ -188,13 +215,24 @@ fn run(links: &LinkSet, relay: &FrameRelay, book: &Book, mut enter: impl FnMut(u
         }
         let is_extra = links.take_extra(boot_ns());
         for (link, pace) in &mut schedule.links {
-            let late_ns = pace.due(boot_ns());
+            let now_ns = boot_ns();
+            let late_ns = pace.due(now_ns);
+            let targets = book.targets[usize::from(link.id) % LINKS_MAX].load(Ordering::Acquire);
+            let mut due = if is_extra { targets } else { 0 };
             if let Some(late_ns) = late_ns {
                 link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
                 book.beat(link.id, late_ns, pace.skipped());
+                for slot in bits(targets) {
+                    due |= u64::from(policy.should_probe(
+                        link.id,
+                        slot,
+                        counters.copy(cell(link.id, slot)),
+                        now_ns,
+                    )) << slot;
+                }
             }
-            if late_ns.is_some() || is_extra {
-                beat(link, relay, book, &mut batch);
+            if due != 0 {
+                beat(link, due, relay, book, &mut batch);
             }
         }
         let next_ns = schedule.next_ns().min(links.extra_ns());
@@ -207,10 +245,9 @@ fn run(links: &LinkSet, relay: &FrameRelay, book: &Book, mut enter: impl FnMut(u
 }
 
 /// One probe to each target; what could not leave is counted, and the others still leave.
-fn beat(shared: &SharedLink, relay: &FrameRelay, book: &Book, batch: &mut Batch<FRAME_BYTES>) {
+fn beat(shared: &SharedLink, targets: u64, relay: &FrameRelay, book: &Book, batch: &mut Batch<FRAME_BYTES>) {
     let (link, binding) = (shared.id, shared.binding());
-    let targets = book.targets[usize::from(link) % LINKS_MAX].load(Ordering::Acquire);
-    let Some(sockets) = binding.sockets.as_ref().filter(|_| targets != 0) else { return };
+    let Some(sockets) = binding.sockets.as_ref() else { return };
     for slot in 0..NODES_MAX as u8 {
         if targets & (1 << slot) != 0
             && let Some(address) = sockets.address_of(slot)

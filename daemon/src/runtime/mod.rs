@@ -5,6 +5,7 @@
 //! round, so a loop that hangs anywhere is told by the kernel as stalled.
 
 mod address_table;
+mod drift;
 mod events;
 mod files;
 mod floating;
@@ -44,6 +45,7 @@ use ringbeat_mailbox::Mailbox;
 use rustix::event::{PollFd, PollFlags, poll};
 
 use self::address_table::AddressTable;
+use self::drift::DriftBound;
 use self::events::{EventWriter, record};
 use self::files::PendingWrites;
 pub use self::files::StateFiles;
@@ -76,6 +78,9 @@ use crate::sys::realtime;
 
 /// Between two looks over all cells for events that a full ring has lost.
 const LOOK_NS: u64 = 100_000_000;
+/// After this long without an event, the loop sleeps for [`IDLE_ROUND_NS`] at a time.
+const IDLE_AFTER_NS: u64 = 1_000_000_000;
+const IDLE_ROUND_NS: u64 = 50_000_000;
 
 /// What the start has found, for reports and for the exit.
 pub struct NodeInfo {
@@ -146,6 +151,9 @@ pub struct Runtime {
     watchdog: WatchdogDevice,
     carrier: Option<Subscription>,
     downcheck: Downcheck,
+    drift: DriftBound,
+    /// When the last kernel event or message of another thread came.
+    active_ns: u64,
     /// When the round under way began.
     now_ns: u64,
     look_ns: u64,
@@ -208,6 +216,8 @@ impl Runtime {
             supervisor: Supervisor::new(settings, startup, &mut kernel, Mutation::None, now_ns),
             links: Links::new(network, own, incarnation, &keys),
             floating: FloatingIps::new(config.own().witness(), Mutation::None),
+            drift: DriftBound::apply(config, &kernel),
+            active_ns: now_ns,
             reloading: None,
             rotation: None,
             carrier: carrier.ok(),
@@ -296,7 +306,12 @@ impl Runtime {
         let now_ns = boot_ns();
         let timeouts =
             [self.supervisor.next_timeout(), Some(self.floating.next_timeout()), self.restart.exit_at_ns];
-        let until_ns = timeouts.into_iter().flatten().fold(now_ns + ROUND_NS, u64::min);
+        // The quorum of Corosync's clients expires unless each round renews it.
+        let is_idle = now_ns >= self.active_ns + IDLE_AFTER_NS && self.threads.corosync.is_none();
+        let round_ns = if is_idle { self.look_ns.min(now_ns + IDLE_ROUND_NS) } else { now_ns + ROUND_NS };
+        let until_ns = timeouts.into_iter().flatten().fold(round_ns, u64::min);
+        // Peers must not count the longer sleep towards a stall.
+        self.kernel.plane.beat(until_ns.saturating_sub(ROUND_NS).max(self.now_ns));
         let fds = [self.kernel.plane.events_fd(), self.threads.inbox.wake.as_fd()].into_iter();
         let fds =
             fds.chain(self.carrier.as_ref().map(Subscription::fd)).chain(self.links.fds(&self.kernel.plane));
@@ -316,6 +331,7 @@ impl Runtime {
             self.feed_addresses(addresses::Input::Report(report));
         }
         while let Some(message) = self.threads.inbox.mailbox.take() {
+            self.active_ns = self.now_ns;
             self.take(message);
         }
         while let Some(input) = self.writes.poll(&self.files.reserve) {
@@ -344,6 +360,7 @@ impl Runtime {
             }
             self.links.request_echoes(&self.kernel, &self.supervisor, self.now_ns);
             self.links.check_answers(&self.kernel, &self.supervisor, self.now_ns);
+            self.info.warnings.extend(self.drift.check(&self.info.config, &self.kernel, self.now_ns));
             self.continue_rotation();
             self.follow_version();
             self.threads.stop.set_status(|| self.unit_status());
@@ -373,6 +390,7 @@ impl Runtime {
             if event.cell != LEASE_CELL && event.by_timer != 0 {
                 self.test_session.iter_mut().for_each(|session| session.back_off(event.cell as usize));
             }
+            self.active_ns = self.now_ns;
             tracing::trace!(?event, "cell");
             self.feed(Input::Kernel(event));
         }

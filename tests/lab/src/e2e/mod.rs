@@ -71,6 +71,7 @@ mod strangers;
 mod survivor;
 mod sysrq;
 mod takeover;
+mod timing;
 mod transitions;
 mod truth;
 mod twins;
@@ -253,6 +254,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         bench::TESTS,
         bench_failover::TESTS,
         bench_peers::TESTS,
+        timing::TESTS,
         docs::TESTS,
     ]
     .into_iter()

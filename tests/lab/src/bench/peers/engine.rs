@@ -25,6 +25,10 @@ pub(super) enum EngineName {
     RingbeatFast,
     /// The same at profile lan, the default
     RingbeatLan,
+    /// Profile fast with clock_drift_percent = 1
+    RingbeatFastDrift,
+    /// Profile lan with clock_drift_percent = 1
+    RingbeatLanDrift,
     /// 10 ms adverts and a timeout of two, which departs from VRRP
     KeepalivedTuned,
     /// The same with BFD at 1 ms to each peer
@@ -48,9 +52,11 @@ pub(super) enum EngineName {
 impl EngineName {
     pub(super) fn engine(self) -> &'static dyn Engine {
         match self {
-            Self::RingbeatMetal => &Ringbeat(Profile::Metal),
-            Self::RingbeatFast => &Ringbeat(Profile::Fast),
-            Self::RingbeatLan => &Ringbeat(Profile::Lan),
+            Self::RingbeatMetal => &Ringbeat { profile: Profile::Metal, drift_percent: None },
+            Self::RingbeatFast => &Ringbeat { profile: Profile::Fast, drift_percent: None },
+            Self::RingbeatLan => &Ringbeat { profile: Profile::Lan, drift_percent: None },
+            Self::RingbeatFastDrift => &Ringbeat { profile: Profile::Fast, drift_percent: Some(1) },
+            Self::RingbeatLanDrift => &Ringbeat { profile: Profile::Lan, drift_percent: Some(1) },
             Self::KeepalivedTuned => &Keepalived { advert_ms: 10, adverts: 2, has_bfd: false },
             Self::KeepalivedBfd => &Keepalived { advert_ms: 10, adverts: 2, has_bfd: true },
             Self::KeepalivedFast => &Keepalived { advert_ms: 10, adverts: 3, has_bfd: false },
@@ -64,7 +70,14 @@ impl EngineName {
     }
 
     pub(super) const fn is_ringbeat(self) -> bool {
-        matches!(self, Self::RingbeatMetal | Self::RingbeatFast | Self::RingbeatLan)
+        matches!(
+            self,
+            Self::RingbeatMetal
+                | Self::RingbeatFast
+                | Self::RingbeatLan
+                | Self::RingbeatFastDrift
+                | Self::RingbeatLanDrift
+        )
     }
 
     pub(super) const fn is_pacemaker(self) -> bool {

@@ -1,10 +1,11 @@
 //! Ringbeat with one address resource, on two heartbeat links.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, thread, time::Duration};
 
 use anyhow::Result;
 use ringbeat_config::Profile;
 use ringbeat_control::Client;
+use ringbeat_core::probing::HOLD_NS;
 
 use super::{Engine, FailureReport, FailureWatch, timers};
 use crate::{
@@ -17,11 +18,15 @@ use crate::{
     web,
 };
 
-pub(super) struct Ringbeat(pub(super) Profile);
+pub(super) struct Ringbeat {
+    pub(super) profile: Profile,
+    pub(super) drift_percent: Option<u8>,
+}
 
 impl Engine for Ringbeat {
     fn label(&self) -> String {
-        format!("Ringbeat {}, {}", self.0.name(), timers(self.0))
+        let settings = self.drift_percent.map_or_else(|| timers(self.profile), |it| format!("drift {it} %"));
+        format!("Ringbeat {}, {settings}", self.profile.name())
     }
 
     fn version(&self) -> Result<String> {
@@ -29,7 +34,7 @@ impl Engine for Ringbeat {
     }
 
     fn heartbeat(&self) -> Duration {
-        Duration::from_micros(self.0.interval_us().into())
+        Duration::from_micros(self.profile.interval_us().into())
     }
 
     fn daemon(&self) -> &'static str {
@@ -37,7 +42,12 @@ impl Engine for Ringbeat {
     }
 
     fn spec(&self, plain: LabSpec) -> LabSpec {
-        LabSpec { profile: self.0.name().to_owned(), ..plain }
+        let drift = self.drift_percent.map(|it| ("clock_drift_percent".to_owned(), it.to_string()));
+        LabSpec {
+            profile: self.profile.name().to_owned(),
+            cluster_extra: drift.into_iter().collect(),
+            ..plain
+        }
     }
 
     fn start_cluster(&self, lab: &Lab) -> Result<()> {
@@ -66,6 +76,8 @@ parameters = {{ address = "{}/24", interface = "svc0", reset_connections = true 
 
     fn settle(&self, lab: &Lab) -> Result<()> {
         settle_desired(lab)?;
+        // Until then the nodes send twice the heartbeats that they send at rest.
+        thread::sleep(Duration::from_nanos(HOLD_NS));
         wait_prepared(lab, "address")
     }
 

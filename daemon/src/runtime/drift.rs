@@ -1,0 +1,35 @@
+//! Applies `clock_drift_percent`, and withdraws it if a peer's clock contradicts it.
+
+use ringbeat_common::lease::{DRIFT_MAX_PERCENT, set_drift};
+use ringbeat_config::Config;
+use ringbeat_core::drift::DriftCheck;
+
+use super::KernelPort;
+
+/// Holds a check while promises are shortened.
+pub(super) struct DriftBound(Option<DriftCheck>);
+
+impl DriftBound {
+    pub(super) fn apply(config: &Config, kernel: &KernelPort) -> Self {
+        let percent = config.cluster().clock_drift_percent();
+        set_drift(kernel, percent.unwrap_or(DRIFT_MAX_PERCENT));
+        Self(percent.map(DriftCheck::new))
+    }
+
+    /// Returns a warning when it withdraws the bound. That is final, because a host that has slewed its clock once will again.
+    pub(super) fn check(&mut self, config: &Config, kernel: &KernelPort, now_ns: u64) -> Option<String> {
+        let cells =
+            config.nodes().iter().flat_map(|node| kernel.links.iter().map(|link| (node.slot(), link.id)));
+        let offsets = cells.map(|(slot, link)| ((slot, link), kernel.plane.counters(link, slot).transit_ns));
+        let slot = self.0.as_mut()?.check(offsets, now_ns)?;
+        set_drift(kernel, DRIFT_MAX_PERCENT);
+        self.0 = None;
+        let name = config.nodes().iter().find(|node| node.slot() == slot)?.name();
+        let warning = format!(
+            "cluster.clock_drift_percent is ignored: the clock rates of this node and {name} differ by more; \
+             limit the time daemon's slew rate or remove the key, then restart ringbeatd"
+        );
+        tracing::warn!("{warning}");
+        Some(warning)
+    }
+}
