@@ -32,10 +32,12 @@ const EXIT_FATAL: i32 = 100;
 /// The IPC endpoints of `pacemakerd`, and of the executor, which outlives a crash of `pacemakerd`.
 const MAIN_ENDPOINT: &str = "pacemakerd";
 const EXECUTOR_ENDPOINT: &str = "lrmd";
+/// The name of `pacemaker-controld`, as the kernel truncates it.
+const CONTROLLER_NAME: &str = "pacemaker-contr";
 /// The delay before a restart doubles from the first to the last. A run as long as the last resets it.
 const DELAY_FIRST: Duration = Duration::from_secs(1);
 const DELAY_LAST: Duration = Duration::from_secs(60);
-/// How long a starting `pacemakerd` may take to install its signal handlers.
+/// How long a starting `pacemakerd` may take until it can be stopped.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long systemd may take to execute `pacemakerd`.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -236,10 +238,9 @@ async fn stop(mut known: Option<ForeignDaemon>, warnings: &WarningList) -> bool 
                     fences this node";
         warnings.set(vec![text.to_owned()]);
         let terminate = async {
-            // An earlier signal would kill it and leave its subdaemons running.
             let _ = timeout(STARTUP_TIMEOUT, async {
-                while !running.handles_sigterm() {
-                    sleep(Duration::from_millis(20)).await;
+                while !can_be_stopped(&running) {
+                    sleep(Duration::from_millis(50)).await;
                 }
             })
             .await;
@@ -257,6 +258,12 @@ async fn stop(mut known: Option<ForeignDaemon>, warnings: &WarningList) -> bool 
     was_running
 }
 
+/// Without its handler, SIGTERM kills `pacemakerd` and leaves the subdaemons running. With it, `pacemakerd` signals the
+/// controller once and waits forever. That signal is lost if the controller is between `fork` and `exec`.
+fn can_be_stopped(pacemakerd: &ForeignDaemon) -> bool {
+    pacemakerd.handles_sigterm() && processes_named(CONTROLLER_NAME).next().is_some()
+}
+
 /// The process that serves one of Pacemaker's IPC endpoints. It must be root's, because any user can bind such a name.
 async fn find(endpoint: &str) -> Option<ForeignDaemon> {
     // libqb pads an abstract name to the whole of `sun_path`. It can also be set to use files.
@@ -270,14 +277,20 @@ async fn find(endpoint: &str) -> Option<ForeignDaemon> {
 /// A `pacemakerd` of root in this network namespace, which may not serve its endpoint yet. If a shutdown missed it, its
 /// subdaemons would lose the service while they start. That is fatal to Pacemaker, which then shuts the next daemon down.
 fn find_starting() -> Option<ForeignDaemon> {
+    processes_named("pacemakerd")
+        .filter(|entry| entry.metadata().is_ok_and(|it| it.uid() == 0))
+        .find_map(|entry| ForeignDaemon::find(entry.file_name().to_str()?.parse().ok()?))
+}
+
+/// Their entries in `/proc`, for this network namespace.
+fn processes_named(name: &str) -> impl Iterator<Item = fs::DirEntry> {
     let network = |process: &Path| fs::read_link(process.join("ns/net")).ok();
-    let own = network(Path::new("/proc/self"))?;
-    fs::read_dir("/proc").ok()?.flatten().find_map(|entry| {
-        let (pid, path) = (entry.file_name().to_str()?.parse().ok()?, entry.path());
-        let is_it = fs::read_to_string(path.join("comm")).ok()? == "pacemakerd\n"
-            && entry.metadata().ok()?.uid() == 0
-            && network(&path)? == own;
-        ForeignDaemon::find(is_it.then_some(pid)?)
+    let own = network(Path::new("/proc/self"));
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter(move |entry| {
+        let path = entry.path();
+        fs::read_to_string(path.join("comm")).is_ok_and(|it| it.strip_suffix('\n') == Some(name))
+            && own.is_some()
+            && network(&path) == own
     })
 }
 

@@ -155,16 +155,21 @@ fn shutdown_after_crash(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// A script of that name stands for a pacemakerd that does not serve its endpoint yet.
+/// A script of that name stands for a pacemakerd that does not serve its endpoint yet. Like the real one, it loses a
+/// SIGTERM that comes before its controller is executed.
 fn shutdown_during_start(ctx: &mut Ctx) -> Result<()> {
     let lab = single_node(ctx, false, &[])?;
     let node = lab.node("n1")?;
-    let script = "#!/bin/sh\ntrap 'sleep 1; exit' TERM; touch /run/started; while sleep 0.1; do :; done\n";
+    let script = "#!/bin/sh
+        trap : TERM; touch /run/started; sleep 2
+        trap 'kill $!; sleep 1; exit' TERM; /run/pacemaker-controld 600 &
+        while sleep 0.1; do :; done\n";
     fs::write(node.root()?.join("run/script"), script)?;
-    shell(&node, "install /run/script /run/pacemakerd")?;
+    shell(&node, "install /run/script /run/pacemakerd; install /bin/sleep /run/pacemaker-controld")?;
     let starting = node.start_program("starting", &["/run/pacemakerd"])?;
     wait_for(TIMEOUT, "the script runs", || Ok(fs::exists(node.root()?.join("run/started"))?))?;
-    node.stop(TIMEOUT)?;
+    // Shorter than the daemon's wait for a controller that it does not find.
+    node.stop(Duration::from_secs(25))?;
     ensure!(!starting.is_alive(), Broken("the daemon has left under a starting pacemakerd".to_owned()));
     lab.down()
 }
