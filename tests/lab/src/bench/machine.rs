@@ -75,8 +75,8 @@ pub(super) struct MachineReport {
     fifo_hogs: usize,
     loadavg: f64,
     steal_pct: f64,
-    stalls: usize,
-    stall_max_ms: f64,
+    pub(super) stalls: usize,
+    pub(super) stall_max_ms: f64,
     /// Softirqs that were delayed by 2 ms or more. Only `calm` watches them.
     softirq_stalls: Option<usize>,
     softirq_stall_max_ms: Option<f64>,

@@ -90,7 +90,7 @@ pub(super) fn run(
     runs: usize,
 ) -> Result<Scaled> {
     ensure!(nodes > 2, "a cluster of {nodes} nodes has no survivors who could agree");
-    let spec = LabSpec {
+    let mut spec = LabSpec {
         name: args.name.clone(),
         profile: args.profile.clone(),
         nodes,
@@ -102,6 +102,10 @@ pub(super) fn run(
         cluster_extra: [("realtime".to_owned(), (nodes <= REALTIME_NODES_MAX).to_string())].into(),
         ..LabSpec::default()
     };
+    if nodes > REALTIME_NODES_MAX {
+        // Without real-time priority, so many daemons wait seconds for a core.
+        spec.cluster_extra.insert("daemon_stall_ms".to_owned(), "10000".to_owned());
+    }
     let lab = Lab::up(spec)?;
     let measured = measure(args, &lab, seconds, runs);
     lab.down()?;

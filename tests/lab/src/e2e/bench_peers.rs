@@ -32,6 +32,7 @@ fn compares(ctx: &mut Ctx) -> Result<()> {
     tables.lines().for_each(|line| ctx.step(line));
     ensure!(output.status.success(), "{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
     ensure!(tables.contains("keepalived-fast / ringbeat-lan"), "the ratio is not printed");
+    ensure!(tables.contains("highest steal time"), "the state of the machine is not printed");
 
     let result: Value = serde_json::from_slice(&fs::read(folder.dir().join("peers.json"))?)?;
     let chart = fs::read_to_string(folder.dir().join("peers.svg"))?;

@@ -50,6 +50,9 @@ pub(super) fn render(comparison: &Comparison) -> String {
         let value = result.value.map_or_else(|| "never".to_owned(), rounded);
         vec![result.what.clone(), value, target, verdict.to_owned()]
     });
+    let machine = comparison.machine.iter();
+    let machine =
+        machine.map(|it| vec![it.stalls.to_string(), rounded(it.stall_max_ms), rounded(it.steal())]);
     [
         table("Node crash, ms, p50 / max", &faults, rows(&|it| it.crash.as_ref().map(fault_cells))),
         table("Daemon killed, ms, p50 / max", &faults, rows(&|it| it.kill.as_ref().map(fault_cells))),
@@ -67,6 +70,7 @@ pub(super) fn render(comparison: &Comparison) -> String {
             messages.collect(),
         ),
         table("Targets", &["figure", "value", "target", "result"], targets.collect()),
+        table("Machine", &["stalls", "longest stall, ms", "highest steal time, %"], machine.collect()),
     ]
     .concat()
 }
