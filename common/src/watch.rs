@@ -166,7 +166,7 @@ impl Survey {
         survey
     }
 
-    /// An interval and a half: what is closer together is one moment. A peer that lives proves it twice in each interval.
+    /// An interval and a half: what is closer together is one moment. A peer that lives proves it in each interval.
     #[inline(always)]
     const fn moment_ns(&self) -> u64 {
         self.interval_ns + self.interval_ns / 2
@@ -210,16 +210,18 @@ impl Credit {
     /// as a stall. The credit is kept while a deadline that was running in the stall can still be running.
     #[inline(always)]
     pub const fn after_tick(self, planned_ns: u64, now_ns: u64, late_ns: u64, deadline_max_ns: u64) -> Self {
-        let mut next = self;
-        if now_ns > self.since_ns + self.ns + deadline_max_ns {
-            next.ns = 0;
-        }
+        // By then every deadline that was running in the last stall has had its full time.
+        let needed_until_ns = self.since_ns + deadline_max_ns;
         if now_ns > planned_ns + late_ns {
-            let ns = next.ns + (now_ns - planned_ns);
-            next.ns = if ns > CREDIT_MAX_NS { CREDIT_MAX_NS } else { ns };
-            next.since_ns = now_ns;
+            // If a stall renewed the whole credit, rare short stalls would keep a large one forever.
+            let carried_ns = self.ns.saturating_sub(planned_ns.saturating_sub(needed_until_ns));
+            let ns = carried_ns + (now_ns - planned_ns);
+            Self { ns: if ns > CREDIT_MAX_NS { CREDIT_MAX_NS } else { ns }, since_ns: now_ns }
+        } else if now_ns > needed_until_ns + self.ns {
+            Self { ns: 0, ..self }
+        } else {
+            self
         }
-        next
     }
 
     /// The credit after a look over all cells: time in which nobody was heard counts against nobody, up to
@@ -285,6 +287,39 @@ mod tests {
         assert_eq!(stalled.after_tick(126 * MS, 126 * MS, MS, 5 * MS).ns, 0);
         let long = stalled.after_tick(111 * MS, 100_000 * MS, MS, 5 * MS);
         assert_eq!(long.ns, CREDIT_MAX_NS);
+    }
+
+    #[test]
+    fn short_stalls_do_not_sustain_a_large_credit() {
+        let mut credit = Credit::default().after_tick(100 * MS, 300 * MS, MS / 2, 5 * MS);
+        for at_ms in (350..10_000).step_by(50) {
+            credit = credit.after_tick(at_ms * MS, (at_ms + 1) * MS, MS / 2, 5 * MS);
+            assert!(at_ms < 600 || credit.ns == MS, "{credit:?} at {at_ms} ms");
+        }
+    }
+
+    /// Every series of three stalls, with the peer last heard before each of them.
+    #[test]
+    fn stalled_time_never_counts_against_a_peer() {
+        const LENGTHS_MS: [u64; 6] = [1, 2, 4, 6, 30, 200];
+        for series in 0..6_usize.pow(6) {
+            let length = |place: u32| LENGTHS_MS[series / 6_usize.pow(place) % 6];
+            for first in 0..3 {
+                let (mut credit, mut now_ms, mut heard_ms, mut ran_ms) = (Credit::default(), 100, 0, 0);
+                for stall in 0..3 {
+                    let (run_ms, stall_ms) = (length(2 * stall), length(2 * stall + 1));
+                    (now_ms, ran_ms) = (now_ms + run_ms, ran_ms + run_ms);
+                    credit = credit.after_tick(now_ms * MS, now_ms * MS, MS / 2, 5 * MS);
+                    if stall == first {
+                        (heard_ms, ran_ms) = (now_ms, 0);
+                    }
+                    credit = credit.after_tick(now_ms * MS, (now_ms + stall_ms) * MS, MS / 2, 5 * MS);
+                    now_ms += stall_ms;
+                    let is_late = cell(heard_ms, heard_ms).is_late(now_ms * MS, credit.ns);
+                    assert!(!is_late || ran_ms >= 5, "series {series}, heard before stall {first}");
+                }
+            }
+        }
     }
 
     /// The deadlines are 5 ms at 1 ms each. Runs the timer each millisecond from 100 ms on, with cells of the peers and when
