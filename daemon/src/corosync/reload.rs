@@ -73,8 +73,10 @@ async fn obstacle(control: &ControlHandle, report: &ReloadReport) -> Option<Stri
     let (Some(quorum), Reply::Keys(keys)) = (control.quorum().await, control.ask(Request::Keys).await) else {
         return Some("the daemon's main loop does not respond".to_owned());
     };
-    let new_key = report.applied.iter().find(|change| change.key == AUTHKEY).and_then(|it| it.after.as_ref());
-    if new_key.is_some_and(|new| *new != keys.used || keys.former.is_some()) {
+    let is_pending = |change: &ChangedKey| {
+        change.after.as_ref() != Some(&keys.used) || keys.former.is_some() || keys.next == change.before
+    };
+    if report.applied.iter().filter(|change| change.key == AUTHKEY).any(is_pending) {
         return Some(ROTATION_WAITS.to_owned());
     }
     unfinished_change(&quorum, &keys)

@@ -17,9 +17,12 @@ use crate::sys::clock::boot_ns;
 use ringbeat_core::node::supervisor::Input;
 
 impl Runtime {
-    /// Begins a rotation to the keys that a reload has read. Returns the id of the key in use until now.
+    /// Begins a rotation to the keys that a reload has read. Returns the id of the key that it replaces.
     pub(super) fn reload_keys(&mut self, keys: Keys, dry_run: bool) -> u64 {
-        let before = self.keys.used.cluster_id;
+        // A peer's reload can advance an earlier rotation before this one arrives. Until the old key is dropped, the
+        // change is still to be reported.
+        let is_retired = |id: &u64| self.rotation.is_some() && !keys.held().accepts(*id);
+        let before = self.keys.held().all().find(is_retired).unwrap_or(self.keys.used.cluster_id);
         if !dry_run {
             let absent =
                 self.supervisor.peers().filter(|slot| self.supervisor.detector().heard() >> slot & 1 == 0);
