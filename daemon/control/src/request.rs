@@ -39,7 +39,7 @@ pub enum Request {
     },
     /// Announces a planned restart of the daemon; answered by a [`HandoverReport`](crate::HandoverReport).
     Handover {
-        /// For how long the daemon will be away at most. More than the daemon's `daemon_stall_ms` is refused.
+        /// For how long the daemon will be away at most. The limit is 10 s, or `daemon_stall_ms` if that is longer.
         ms: u32,
     },
     /// Answered by a [`QuorumReport`](crate::QuorumReport), as the one below.

@@ -10,7 +10,7 @@ use ringbeat_admin::edits::properties::Section;
 use ringbeat_admin::snapshot::{SnapshotDetails, metrics};
 use ringbeat_config::{AuthKey, CONFIG_BYTES_MAX, Config, KEY_BYTES_MADE};
 use ringbeat_control::DiscoveryStep;
-use ringbeat_control::{Client, SOCKET_PATH};
+use ringbeat_control::{Client, ClientError, HandoverReport, SOCKET_PATH, code};
 use serde_json::json;
 
 use crate::arguments::{Arguments, ConfigVerb, QuorumVerb, Verb};
@@ -129,7 +129,7 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Why(options) => crate::history::why::run(cluster, options),
         Verb::Report(options) => crate::bug_report::run(cluster, options),
         Verb::Stats => output.value(&connect(arguments)?.stats()?, render::stats),
-        Verb::Handover { ms } => output.value(&connect(arguments)?.handover(*ms)?, render::handover),
+        Verb::Handover { ms } => output.value(&hand_over(&mut connect(arguments)?, *ms)?, render::handover),
         Verb::Config { verb: ConfigVerb::Check { file } } => desired::check::check(cluster, file.as_deref()),
         Verb::Config { verb: ConfigVerb::Edit(_) | ConfigVerb::Backup(_) | ConfigVerb::Restore(_) } => Ok(()),
         Verb::Config { verb: ConfigVerb::Example } => output.raw(Config::example().as_bytes()),
@@ -139,6 +139,16 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Completions { shell } => completions(output, *shell),
         Verb::Stalls => output.raw(format!("{}\n", crate::setup::stalls::longest_us()).as_bytes()),
         Verb::Man { directory } => man::write_pages(directory),
+    }
+}
+
+fn hand_over(client: &mut Client, ms: Option<u32>) -> Result<HandoverReport, ClientError> {
+    match client.handover(ms.unwrap_or(10_000)) {
+        // A daemon before 0.4.0 allows only `daemon_stall_ms`.
+        Err(ClientError::Refused(error)) if ms.is_none() && error.code == code::OUT_OF_RANGE => {
+            client.handover(1000)
+        }
+        result => result,
     }
 }
 

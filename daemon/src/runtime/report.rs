@@ -118,9 +118,9 @@ fn sample(runtime: &Runtime) -> NodeSample {
 }
 
 fn handover(runtime: &mut Runtime, ms: u32, keys: Option<Keys>) -> Reply {
-    let most = runtime.info.config.cluster().daemon_stall_ms();
+    let most = runtime.restart_window_ms();
     if ms == 0 || ms > most {
-        let text = format!("{ms} ms is out of range: use 1 to {most} (daemon_stall_ms)");
+        let text = format!("{ms} ms is out of range: use 1 to {most}, or set daemon_stall_ms above that");
         return Reply::Error(ErrorReply::new(code::OUT_OF_RANGE, text));
     }
     if runtime.state() == DaemonState::Leaving {

@@ -18,7 +18,7 @@ use crate::sys::clock::boot_ns;
 
 /// Between announcing a graceful restart and exiting, so that the peers hear of it.
 const DELAY_NS: u64 = 30_000_000;
-/// The least time that a restart by signal may take. After an upgrade the kernel verifies new programs, which on a busy
+/// The least time that a restart may take. After an upgrade the kernel verifies new programs, which on a busy
 /// machine outlasts the default `daemon_stall_ms`; a late daemon would have its node fenced.
 const WINDOW_MS: u32 = 10_000;
 /// A restart by signal waits so long for actions and scripts, or until the running actions time out.
@@ -92,6 +92,11 @@ impl Runtime {
         Some(format!("heartbeats of {name} are answered only on sockets, which stop with the daemon"))
     }
 
+    /// The longest graceful restart.
+    pub(super) fn restart_window_ms(&self) -> u32 {
+        self.info.config.cluster().daemon_stall_ms().max(WINDOW_MS)
+    }
+
     /// Announces a planned restart of this daemon; gives its end.
     pub(super) fn hand_over(&mut self, ms: u32) -> u64 {
         let until_ns = boot_ns() + u64::from(ms) * 1_000_000;
@@ -120,7 +125,7 @@ impl Runtime {
                 return refuse(&why);
             }
             if !self.supervisor.is_leaving() {
-                self.hand_over(self.info.config.cluster().daemon_stall_ms().max(WINDOW_MS));
+                self.hand_over(self.restart_window_ms());
                 self.restart.exit_at_ns = Some(now_ns + DELAY_NS);
             }
         }

@@ -73,7 +73,7 @@ fn kept_in_a_handover(ctx: &mut Ctx) -> Result<()> {
     all_hear(&lab)?;
     let n1 = lab.node("n1")?;
     let before = (n1.attached()?, n1.kept()?);
-    let asked = n1.request(&json!({"request": "handover", "ms": 1000}))?;
+    let asked = n1.request(&json!({"request": "handover", "ms": 10_000}))?;
     ensure!(asked["error"].is_null(), "{asked}");
     n1.stop(PATIENCE)?;
     start(&lab, &n1, &StartOptions::default())?;
