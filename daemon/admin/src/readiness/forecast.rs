@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_core::policy::desired::{Desired, Fence, PlacementStrategy, Role};
 use ringbeat_core::policy::scene::beginning;
-use ringbeat_core::policy::status::NodeState;
+use ringbeat_core::policy::status::{Instance, NodeState};
 use ringbeat_core::policy::{Status, exclusions, plan};
 
 use super::rehearsal::{Rehearsal, StepTime};
@@ -108,20 +108,24 @@ impl<'a> Forecaster<'a> {
     }
 
     fn service(&self, status: &Status) -> Service {
-        let members: BTreeSet<&String> =
+        let fence = |instance: &Instance| {
+            let kind = self.desired.whole(self.index.resource(&instance.resource)?).kind;
+            let usual = self.desired.fence(kind, self.index.meta(&instance.resource).fence, status.pair);
+            Some(if usual == Fence::Lease && instance.unleased { Fence::Required } else { usual })
+        };
+        let active = || status.instances.iter().filter(|it| it.role.is_active());
+        let mut members: BTreeSet<&String> =
             status.nodes.iter().filter(|it| it.state == NodeState::Online).map(|it| &it.name).collect();
+        // Without a lease, a watchdog resets every node that still runs a resource that needs fencing.
+        if !status.majority {
+            let doomed = active()
+                .filter(|it| self.facts.armed.contains(&it.node) && fence(it) == Some(Fence::Required));
+            doomed.for_each(|it| _ = members.remove(&it.node));
+        }
         let mut service = Service::new();
-        for instance in status.instances.iter().filter(|it| it.role.is_active() && members.contains(&it.node))
-        {
+        for instance in active().filter(|it| members.contains(&it.node)) {
             let Some(resource) = self.index.resource(&instance.resource) else { continue };
-            let fence = || {
-                self.desired.fence(
-                    self.desired.whole(resource).kind,
-                    self.index.meta(&resource.name).fence,
-                    status.pair,
-                )
-            };
-            if !status.majority && !instance.unleased && fence() == Fence::Lease {
+            if !status.majority && fence(instance) == Some(Fence::Lease) {
                 continue;
             }
             let (role, nodes) = service.entry((resource.name.clone(), instance.copy)).or_default();

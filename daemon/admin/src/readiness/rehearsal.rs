@@ -146,8 +146,8 @@ impl<'a> Rehearsal<'a> {
         else {
             return has_acted || has_failed;
         };
-        // The coordinator keeps its plan while a device acts, unless a sole survivor's view follows, or a wait ends with it.
-        if self.now.is_fenced && plan.waits.is_empty() && self.status.majority == had_majority {
+        // The coordinator keeps its plan during a fencing, unless a sole survivor's view follows, or a wait ends with it.
+        if plan.waits.is_empty() && self.status.majority == had_majority {
             done.insert(number);
             self.carry_out(plan, done);
         }

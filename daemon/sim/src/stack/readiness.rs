@@ -130,7 +130,7 @@ fn service(world: &World) -> Service {
     let addresses = holders(world, [192, 0, 2, 1].into()).map(|slot| (false, "ip".to_owned(), slot));
     let processes = (0..).zip(&world.upper.machines).flat_map(|(slot, machine)| {
         let serving =
-            machine.agents.running.iter().filter(move |(key, it)| it.is_up && world.serves(slot, key));
+            machine.agents.running.iter().filter(move |(key, it)| it.is_up && world.is_reachable(slot, key));
         serving.map(move |(key, it)| (it.role == Role::Promoted, key.resource.clone(), slot))
     });
     let mut service = Service::new();
@@ -202,4 +202,12 @@ fn a_loss_has_the_effects_that_were_foretold() {
     // The rarest outcome, an outage for lack of gateways, needs the full run.
     let outcomes = ringbeat_test_support::usual_or_full(12, 13);
     assert!(met.values().sum::<u64>() < CLUSTERS / 5 || met.len() >= outcomes, "some outcome never occurred");
+}
+
+/// A promoted service loses its lease; a watchdog ends a fencing while capacity is short; a watchdog resets a frozen node.
+#[test]
+fn rare_losses_are_foretold() {
+    for number in [276, 577, 1317] {
+        assert_eq!(compare(number, &mut BTreeMap::new()).0, [], "seed {number}");
+    }
 }

@@ -20,6 +20,8 @@ use crate::world::host::Host;
 pub(crate) enum Gate {
     /// That of services: open by the lease.
     Leased,
+    /// The same, but it has been promoted: it counts as a holder even while the gate is closed.
+    LeasedPrimary,
     /// None.
     Open,
     /// None, and it may run as often as it likes.
@@ -68,7 +70,11 @@ impl Machine {
             };
             self.gates.insert(act.key.clone(), gate);
         } else if act.task == Task::Promote {
-            let gate = if act.fence == Fence::None { Gate::Free } else { Gate::Open };
+            let gate = match self.gate(&act.key) {
+                _ if act.fence == Fence::None => Gate::Free,
+                Gate::Leased | Gate::LeasedPrimary => Gate::LeasedPrimary,
+                Gate::Open | Gate::Free => Gate::Open,
+            };
             self.gates.insert(act.key.clone(), gate);
         }
         // What comes alive is there already, or never will be.
@@ -141,12 +147,19 @@ impl World {
     /// still may go on at any time.
     pub(crate) fn serves(&self, slot: u8, key: &Key) -> bool {
         let (node, machine) = (&self.nodes[usize::from(slot)], &self.upper.machines[usize::from(slot)]);
+        let is_primary = machine.gate(key) == Gate::LeasedPrimary && machine.agents.running.contains_key(key);
+        node.is_up && is_primary || self.is_reachable(slot, key)
+    }
+
+    /// Whether clients reach the process.
+    pub(crate) fn is_reachable(&self, slot: u8, key: &Key) -> bool {
+        let (node, machine) = (&self.nodes[usize::from(slot)], &self.upper.machines[usize::from(slot)]);
         if !node.is_up || !machine.agents.running.contains_key(key) {
             return false;
         }
         match machine.gate(key) {
             Gate::Open | Gate::Free => true,
-            Gate::Leased => {
+            Gate::Leased | Gate::LeasedPrimary => {
                 let is_ajar = node.kernel.table.load(GATES + 2 * SERVICE_GATE) != 0;
                 is_ajar && node.kernel.is_open(SERVICE_GATE as u8, self.local_ns(slot))
             }
