@@ -6,7 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::Score;
 
-use super::super::{Ctx, Skip, expect::wait_for, promotion::SERVER};
+use super::super::{
+    Ctx, Skip,
+    expect::{quiet, wait_for},
+    promotion::SERVER,
+};
 use super::writer::{Dialect, Writer, numbers};
 use super::{Cluster, Installation, NODES, Page, first};
 
@@ -77,8 +81,32 @@ impl Postgres {
 
     fn crash(&self) -> Result<()> {
         let [primary, ..] = self.replicating()?;
+        self.crash_primary(primary)
+    }
+
+    /// The floating IP leaves while the standbys wait for the answer to a login, as a demoted node does by chance. Only
+    /// the page's keepalives end that wait.
+    fn crash_during_logins(&self) -> Result<()> {
+        let [primary, standbys @ ..] = self.replicating()?;
+        let hang = "kill -STOP $(head -1 ha/data/postmaster.pid); pkill -f '^postgres: walsender'";
+        self.cluster.shell(primary, false, hang)?;
+        for standby in standbys {
+            // The first message of a login has 8 bytes.
+            let unread = format!("ss -Htn state established sport 5432 dst {standby} | grep '^8 '");
+            wait_for(SERVER, "a standby logs in", || {
+                self.cluster.shell(primary, true, &unread).map(|_| true)
+            })?;
+        }
+        // Until it is acknowledged, a retransmission would end the wait.
+        quiet();
+        self.crash_primary(primary)
+    }
+
+    fn crash_primary(&self, primary: &str) -> Result<()> {
         self.cluster.crash(primary)?;
-        self.cluster.verify(&self.writer, "a crash of the primary")?;
+        self.cluster
+            .verify(&self.writer, "a crash of the primary")
+            .with_context(|| connections(&self.cluster))?;
         let [next, ..] = self.cluster.roles(1)?;
         self.rebuild(primary)?;
         ensure!(self.replicating()?[0] == next, "the primary has moved again");
@@ -151,10 +179,18 @@ fn replicating(cluster: &Cluster, is_paf: bool) -> Result<[&'static str; 3]> {
     let (states, count) = if is_paf { ("quorum\nquorum\n", 2) } else { ("async\nsync\n", 1) };
     wait_for(SERVER, &format!("two standbys follow {primary}"), || {
         Ok(candidates()?.len() == count && cluster.shell(primary, false, query)? == states)
-    })?;
+    })
+    .with_context(|| connections(cluster))?;
     let standby = candidates()?.pop().context("no standby can be promoted")?;
     cluster.step(&format!("{primary} is the primary, and {standby} can take over"));
     Ok(if standby == one { [primary, one, two] } else { [primary, two, one] })
+}
+
+fn connections(cluster: &Cluster) -> String {
+    let of_node = |node| {
+        cluster.shell(node, true, "hostname; pgrep -af '^postgres: wal' || true; ss -Htnop dport 5432")
+    };
+    NODES.into_iter().flat_map(of_node).collect()
 }
 
 pub(super) fn pgsql(ctx: &mut Ctx) -> Result<()> {
@@ -162,7 +198,12 @@ pub(super) fn pgsql(ctx: &mut Ctx) -> Result<()> {
 }
 
 pub(super) fn paf(ctx: &mut Ctx) -> Result<()> {
-    Postgres::new(ctx, true)?.run(&[Postgres::crash, Postgres::switch_over, Postgres::restart])
+    Postgres::new(ctx, true)?.run(&[
+        Postgres::crash,
+        Postgres::crash_during_logins,
+        Postgres::switch_over,
+        Postgres::restart,
+    ])
 }
 
 pub(super) fn outages_of_pgsql(ctx: &mut Ctx) -> Result<()> {
