@@ -254,7 +254,7 @@ fn is_in_group(socket: &UnixStream, gid: u32) -> bool {
 #[derive(serde::Serialize)]
 struct FailoverAnswer {
     #[serde(flatten)]
-    report: ringbeat_control::FailoverReport,
+    report: ringbeat_control::DetailedFailoverReport,
     #[serde(flatten)]
     builds: ringbeat_control::BuildReport,
 }

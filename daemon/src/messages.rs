@@ -9,7 +9,9 @@ use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
-use ringbeat_control::{BuildReport, ErrorReply, Event, FailoverReport, InspectionReport, Request, code};
+use ringbeat_control::{
+    BuildReport, DetailedFailoverReport, ErrorReply, Event, InspectionReport, Request, code,
+};
 use ringbeat_core::failover::Told;
 use ringbeat_core::failover::inspection::{Finding, Question};
 use ringbeat_core::node::controller::{CheckResult, ClaimResult};
@@ -130,7 +132,7 @@ pub enum FailoverMessage {
     /// A graceful restart is announced until this time, in ns.
     HandOver(u64),
     /// A request of the control socket.
-    Asked { request: Request, reply: Reply<FailoverReport> },
+    Asked { request: Request, reply: Reply<DetailedFailoverReport> },
     /// The control socket asks for the build of each member.
     Builds(oneshot::Sender<BuildReport>),
     /// The snapshot publisher asks for a copy of the current state.
@@ -172,7 +174,7 @@ impl FailoverDoor {
     }
 
     /// Asks, and waits for the answer.
-    pub async fn ask(&self, request: Request) -> Result<FailoverReport, ErrorReply> {
+    pub async fn ask(&self, request: Request) -> Result<DetailedFailoverReport, ErrorReply> {
         self.call(|reply| FailoverMessage::Asked { request, reply }).await.unwrap_or_else(stopping)
     }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ringbeat_admin::overview::{has_pending_claim, is_idle};
 use ringbeat_admin::readiness::StandbyFacts;
-use ringbeat_control::{ActReport, ErrorReply, FailoverReport, FencingReport, code};
+use ringbeat_admin::released_status;
+use ringbeat_control::{ActReport, DetailedFailoverReport, ErrorReply, FailoverReport, FencingReport, code};
 use ringbeat_core::node::controller::{Controller, DeviceReport};
 use ringbeat_core::policy::desired::{Desired, Fencing};
 use ringbeat_core::policy::status::{NodeState, NodeStatus};
@@ -100,7 +101,7 @@ impl Reporter<'_> {
     }
 
     /// The whole report. This may cost a plan.
-    pub fn report(&self) -> Result<FailoverReport, ErrorReply> {
+    pub fn report(&self) -> Result<DetailedFailoverReport, ErrorReply> {
         let FailoverSample { mut report, fencing_error, status, .. } = self.sample();
         if report.standing == "working" {
             if status.as_ref().is_some_and(|status| self.is_idle(status)) {
@@ -112,16 +113,19 @@ impl Reporter<'_> {
         let unwritten = |error: toml::ser::Error| {
             ErrorReply::new(code::INTERNAL, format!("cannot serialize the status: {error}"))
         };
-        let status = status.map(|status| toml::to_string(&status)).transpose().map_err(unwritten)?;
         let machine = self.controller.machine();
         let successors =
             machine.successors().map(|(name, slot)| (name.to_owned(), self.controller.name(slot)));
-        Ok(FailoverReport {
-            status,
+        let mut answer = DetailedFailoverReport::default();
+        answer.report = FailoverReport {
             reloadable: machine.member().reloadable(),
             successors: successors.collect(),
             ..report
-        })
+        };
+        if let Some(status) = status {
+            released_status::write(status, &mut answer).map_err(unwritten)?;
+        }
+        Ok(answer)
     }
 
     /// The parts that cost little.

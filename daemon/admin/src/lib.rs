@@ -19,6 +19,7 @@ pub mod outlook;
 pub mod overview;
 pub mod readiness;
 pub mod redact;
+pub mod released_status;
 pub mod resource_index;
 pub mod resource_reload;
 pub mod settings;

@@ -187,6 +187,11 @@ impl Client {
         self.ask(Request::Failover)
     }
 
+    /// The same with the facts that the text of the status lacks.
+    pub fn detailed_failover(&mut self) -> Result<crate::DetailedFailoverReport, ClientError> {
+        self.ask(Request::Failover)
+    }
+
     /// The release and commit that each member runs.
     pub fn builds(&mut self) -> Result<crate::BuildReport, ClientError> {
         self.ask(Request::Failover)

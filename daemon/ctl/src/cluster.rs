@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringbeat_control::{Client, ClientError, FailoverReport};
+use ringbeat_control::{Client, ClientError, DetailedFailoverReport, FailoverReport};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::NodeState;
@@ -46,8 +46,8 @@ impl Cluster<'_> {
 
     /// What runs where, as the daemon tells it and as the planner reads it; none while that is not known.
     pub(crate) fn present(&self) -> Result<(FailoverReport, Option<Status>), Failure> {
-        let report = self.client()?.failover()?;
-        let mut status = status_of(&report)?;
+        let answer = self.client()?.detailed_failover()?;
+        let (mut status, report) = (status_of(&answer)?, answer.report);
         // Without a committed configuration the daemon's status is blank, and says nothing of absent nodes.
         if let Some(status) = status.as_mut().filter(|_| report.version.is_none())
             && let Some(stale) = self.stale()?
@@ -79,8 +79,8 @@ impl Cluster<'_> {
 }
 
 /// What is true by a report; none while members have still to say what they run.
-pub(crate) fn status_of(report: &FailoverReport) -> Result<Option<Status>, Failure> {
-    let status = report.status.as_deref().map(toml::from_str::<Status>).transpose();
+pub(crate) fn status_of(answer: &DetailedFailoverReport) -> Result<Option<Status>, Failure> {
+    let status = ringbeat_admin::released_status::read(answer);
     let source = |error: toml::de::Error| serde_json::Error::custom(error.message());
     Ok(status.map_err(|error| ClientError::NotUnderstood { source: source(error) })?)
 }

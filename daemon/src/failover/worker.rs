@@ -11,7 +11,7 @@ use ringbeat_adapters::report::Reporter;
 use ringbeat_adapters::scripts::notify_notice;
 use ringbeat_adapters::{orders, outcomes, requests};
 use ringbeat_agents::{Outcome, Report};
-use ringbeat_control::{Event, FailoverReport, NodeBuild};
+use ringbeat_control::{DetailedFailoverReport, Event, NodeBuild};
 use ringbeat_core::failover::inspection::{self, is_of_inspection};
 use ringbeat_core::failover::{Input, Key, Version};
 use ringbeat_core::limits::WITNESS_ENTRIES_MAX;
@@ -64,7 +64,7 @@ pub(super) struct Worker {
     trouble: Option<String>,
     proposer: NoteProposer,
     /// Clean-ups that are answered once they are on the disks.
-    cleanups: Vec<(PendingCleanup, Reply<FailoverReport>)>,
+    cleanups: Vec<(PendingCleanup, Reply<DetailedFailoverReport>)>,
     inspector: Inspector,
     health: Health,
     scripts: Scripts,

@@ -13,6 +13,7 @@ mod snapshot;
 mod state;
 mod stats;
 mod status;
+mod status_details;
 mod test_session;
 
 pub use builds::{BuildReport, NodeBuild};
@@ -38,6 +39,7 @@ pub use status::{
     AddressReport, Bpf, DaemonState, KernelFeature, LeaseReport, Realtime, RingLink, RingReport, Status,
     ViewReport, Votes,
 };
+pub use status_details::{DetailedFailoverReport, ErrorScope, InstanceDetails, NodeDetails, StatusDetails};
 pub use test_session::{
     TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS, TEST_PROBES_PER_SECOND_MAX, TestLinkReport, TestReport, TestSample,
     TestStep, TestTarget, TestTargetReport,

@@ -18,7 +18,9 @@ use ringbeat_admin::outlook::{Outlook, removed_running};
 use ringbeat_admin::span::Span;
 use ringbeat_admin::warnings::warnings;
 use ringbeat_control::text::printable;
-use ringbeat_control::{Client, ClientError, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code};
+use ringbeat_control::{
+    Client, ClientError, DetailedFailoverReport, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code,
+};
 use ringbeat_core::limits::{STATE_TEXT_MAX, STATE_VALUE_MAX};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
@@ -336,10 +338,10 @@ impl Outcome {
         patience: Span,
         about: &[String],
     ) -> Result<Self, Failure> {
-        let (idle, report) = wait(cluster, version, patience)?;
+        let (idle, answer) = wait(cluster, version, patience)?;
         let (known, _) = current(cluster.socket)?;
         let desired = parse_stored(&known)?;
-        let status = status_of(&report)?;
+        let (status, report) = (status_of(&answer)?, answer.report);
         let mut resources = status.as_ref().map(|status| rows(&desired, status)).unwrap_or_default();
         let mut failed_actions = status.map(|it| failed_actions::current(&report, &it)).unwrap_or_default();
         mark_failing(&mut resources, &failed_actions);
@@ -361,7 +363,7 @@ pub(crate) fn wait(
     cluster: &Cluster<'_>,
     version: Option<&str>,
     patience: Span,
-) -> Result<(bool, FailoverReport), Failure> {
+) -> Result<(bool, DetailedFailoverReport), Failure> {
     let end = Instant::now() + patience.0;
     let mut client = cluster.client()?;
     if version.is_none() {
@@ -370,8 +372,9 @@ pub(crate) fn wait(
     }
     let mut had_pending_tracks = false;
     loop {
-        let report = client.failover()?;
-        can_be_watched(&report)?;
+        let answer = client.detailed_failover()?;
+        let report = &answer.report;
+        can_be_watched(report)?;
         let is_carried_out = match (version, &report.version) {
             (None, _) => true,
             (Some(wanted), Some(there)) => numbers(there) >= numbers(wanted),
@@ -379,21 +382,21 @@ pub(crate) fn wait(
         };
         let is_idle = is_carried_out && matches!(report.standing.as_str(), "idle" | "empty");
         // The plan follows the last result, so that takes one more round.
-        let has_pending_tracks = is_idle && has_pending_tracks(&mut client, &report)?;
+        let has_pending_tracks = is_idle && has_pending_tracks(&mut client, &answer)?;
         let is_idle =
             is_idle && !std::mem::replace(&mut had_pending_tracks, has_pending_tracks) && !has_pending_tracks;
         if is_idle || Instant::now() >= end {
             cluster.output.progress("");
-            return Ok((is_idle, report));
+            return Ok((is_idle, answer));
         }
-        let doing = if has_pending_tracks { "waiting for tracked checks".to_owned() } else { doing(&report) };
+        let doing = if has_pending_tracks { "waiting for tracked checks".to_owned() } else { doing(&answer) };
         cluster.output.progress(&doing);
         thread::sleep(LOOK);
     }
 }
 
-fn has_pending_tracks(client: &mut Client, report: &FailoverReport) -> Result<bool, Failure> {
-    let Some(status) = status_of(report)? else { return Ok(false) };
+fn has_pending_tracks(client: &mut Client, answer: &DetailedFailoverReport) -> Result<bool, Failure> {
+    let Some(status) = status_of(answer)? else { return Ok(false) };
     let Ok(desired) = parse_stored(&super::current_of(client)?.0) else { return Ok(false) };
     Ok(desired.tracks.iter().any(|track| status.nodes.iter().any(|node| track.is_pending_on(node))))
 }
@@ -411,8 +414,8 @@ fn numbers(version: &str) -> Vec<u64> {
 }
 
 /// What is going on, on one line.
-fn doing(report: &FailoverReport) -> String {
-    let status = status_of(report).ok().flatten();
+fn doing(answer: &DetailedFailoverReport) -> String {
+    let (status, report) = (status_of(answer).ok().flatten(), &answer.report);
     let acts: Vec<String> = status
         .iter()
         .flat_map(|status| &status.instances)
@@ -494,9 +497,10 @@ mod tests {
     #[test]
     fn the_progress_says_who_does_what() {
         let status = "[[node]]\nname = \"n1\"\n[[instance]]\nresource = \"web\"\nnode = \"n1\"\nin_flight = \"stop\"\n";
-        let mut report = FailoverReport { standing: "working".to_owned(), ..FailoverReport::default() };
-        assert_eq!(doing(&report), "working");
-        report.status = Some(status.to_owned());
-        assert_eq!(doing(&report), "working: stop web on n1");
+        let mut answer = DetailedFailoverReport::default();
+        answer.report.standing = "working".to_owned();
+        assert_eq!(doing(&answer), "working");
+        answer.report.status = Some(status.to_owned());
+        assert_eq!(doing(&answer), "working: stop web on n1");
     }
 }

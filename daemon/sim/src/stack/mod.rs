@@ -5,6 +5,7 @@ mod gateways;
 mod grace;
 mod mutants;
 mod readiness;
+mod released_status;
 mod restarts;
 mod scenes;
 mod scripts;

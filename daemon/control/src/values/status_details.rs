@@ -1,0 +1,74 @@
+//! Facts about nodes and resources that [`FailoverReport::status`](crate::FailoverReport::status) cannot carry.
+//!
+//! Released commands refuse a status with a field that they do not know, so that text keeps the fields of 0.1.0.
+
+use serde::{Deserialize, Serialize};
+
+use crate::FailoverReport;
+
+/// A report, with the details of the same moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DetailedFailoverReport {
+    /// The part that every release has.
+    #[serde(flatten)]
+    pub report: FailoverReport,
+    /// Empty from a daemon before 0.4.0.
+    #[serde(default)]
+    pub status_details: StatusDetails,
+}
+
+/// Additions to the status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StatusDetails {
+    /// The nodes that have any.
+    pub nodes: Vec<NodeDetails>,
+    /// The instances that have any.
+    pub instances: Vec<InstanceDetails>,
+}
+
+/// Additions to a node of the status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeDetails {
+    /// Its name.
+    pub name: String,
+    /// Its daemon has exited without stopping its resources.
+    pub left_blocked: bool,
+    /// How long it has been lost or without quorum, while a delay still runs.
+    pub unreachable_ms: Option<u64>,
+    /// It was lost while no view had quorum, so it may be about to rejoin.
+    pub may_rejoin: bool,
+    /// How long that may take, if it is less than usual.
+    pub rejoin_ms: Option<u64>,
+}
+
+/// Additions to an instance of the status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct InstanceDetails {
+    /// The resource.
+    pub resource: String,
+    /// The node.
+    pub node: String,
+    /// The number of a globally unique clone instance.
+    pub copy: Option<u32>,
+    /// Its agent has reported a permanent error.
+    pub hard_error: Option<ErrorScope>,
+}
+
+/// Where an agent's error is permanent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ErrorScope {
+    /// On all nodes.
+    Cluster,
+    /// On that node. A scope of a later release reads as this.
+    #[serde(other)]
+    Node,
+}
