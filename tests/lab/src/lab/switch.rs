@@ -13,7 +13,11 @@ use anyhow::{Context, Result};
 use aya::{
     EbpfLoader,
     maps::{HashMap, MapData},
-    programs::{LinkOrder, SchedClassifier, TcAttachType, Xdp, XdpMode, links::FdLink, tc::TcAttachOptions},
+    programs::{
+        LinkOrder, SchedClassifier, TcAttachType, Xdp, XdpMode,
+        links::FdLink,
+        tc::{self, TcAttachOptions},
+    },
 };
 
 use super::{
@@ -79,9 +83,10 @@ pub(super) fn attach(spec: &LabSpec, switch: ProcessId, slots: &[u8]) -> Result<
         cut.load().context("the kernel refuses the switch's program `cut`")?;
         for (_, _, name) in &wires {
             let order = TcAttachOptions::TcxOrder(LinkOrder::default());
-            let attached = cut.attach_with_options(name, TcAttachType::Egress, order);
-            let id = attached.with_context(|| format!("cannot attach `cut` to {name}"))?;
-            pin(FdLink::try_from(cut.take_link(id)?)?, &links.join(name))?;
+            match cut.attach_with_options(name, TcAttachType::Egress, order) {
+                Ok(id) => pin(FdLink::try_from(cut.take_link(id)?)?, &links.join(name))?,
+                Err(_) => add_filter(cut, name).with_context(|| format!("cannot attach `cut` to {name}"))?,
+            }
         }
         let pass: &mut Xdp = ebpf.program_mut(PASS).with_context(|| absent(PASS))?.try_into()?;
         pass.load().context("the kernel refuses the switch's program `pass`")?;
@@ -92,6 +97,15 @@ pub(super) fn attach(spec: &LabSpec, switch: ProcessId, slots: &[u8]) -> Result<
         }
         Ok(())
     })?
+}
+
+/// Before Linux 6.6 there is no tcx. A filter needs no pin: it lasts as long as its port.
+fn add_filter(cut: &mut SchedClassifier, port: &str) -> Result<()> {
+    tc::qdisc_add_clsact(port)?;
+    let id =
+        cut.attach_with_options(port, TcAttachType::Egress, TcAttachOptions::Netlink(Default::default()))?;
+    std::mem::forget(cut.take_link(id)?);
+    Ok(())
 }
 
 /// Tells the program which receiver each port leads to; to be run in the switch.
