@@ -20,7 +20,7 @@ use crate::namespaces::Namespaces as Machine;
 /// Nothing here takes longer, on a machine that has much else to do.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// What a witness may have in memory.
-/// The code of a development build is twice as large; the end-to-end tests of `--full` measure the release build.
+/// The code of a development build is twice as large; the end-to-end tests measure the release build.
 const RSS_MAX_BYTES: u64 = if cfg!(debug_assertions) { 20_000_000 } else { 15_000_000 };
 /// Services that are described, and changes of all of them.
 const SERVICES: usize = 50;

@@ -31,7 +31,10 @@ impl Cgroup {
         let mounts = fs::read_to_string("/proc/self/mounts").expect("mounts");
         let mut mounts = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
         let root = mounts.find(|mount| mount.get(2) == Some(&"cgroup2"))?;
-        let path = Path::new(root[1]).join(format!("ringbeat-{name}-{}", std::process::id()));
+        // Below the test's own, which the runner removes after an interruption.
+        let own = fs::read_to_string("/proc/self/cgroup").expect("cgroups");
+        let own = own.lines().find_map(|line| line.strip_prefix("0::/"))?;
+        let path = Path::new(root[1]).join(own).join(format!("ringbeat-{name}-{}", std::process::id()));
         fs::create_dir(&path).ok()?;
         Some(Self(path))
     }

@@ -37,6 +37,12 @@ pub(crate) struct LabArgs {
     command: Command,
 }
 
+impl LabArgs {
+    pub(crate) const fn boots_nodes(&self) -> bool {
+        matches!(self.command, Command::Up { .. } | Command::Start { .. })
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Build a lab and start its daemons

@@ -45,7 +45,7 @@ pub struct DemoArgs {
     name: String,
     /// Keep the lab running afterwards, for `lab exec`
     #[arg(long)]
-    keep: bool,
+    pub keep: bool,
     /// Crash the web server's node this many times, and report the median
     #[arg(long, default_value = "1")]
     crashes: NonZeroUsize,

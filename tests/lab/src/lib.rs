@@ -30,6 +30,7 @@ pub mod e2e;
 mod lab;
 mod library_clients;
 mod pacemaker;
+pub mod sandbox;
 #[expect(
     unsafe_code,
     reason = "system calls that rustix has no safe form of; each block says why it is sound"

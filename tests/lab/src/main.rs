@@ -6,6 +6,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::Result;
 use clap::{Parser, Subcommand, ValueEnum, error::ErrorKind};
+use ringbeat_lab::sandbox;
 
 /// Run a Ringbeat cluster in namespaces on one machine.
 #[derive(Debug, Parser)]
@@ -25,6 +26,12 @@ enum Command {
     Bench(ringbeat_lab::bench::BenchArgs),
     /// Run the end-to-end tests
     E2e(ringbeat_lab::e2e::E2eArgs),
+    /// Runs a command so that it leaves nothing on this machine
+    #[command(hide = true)]
+    Sandbox(sandbox::SandboxArgs),
+    /// Removes a sandbox when the input ends
+    #[command(hide = true)]
+    SandboxCleaner { name: String },
     /// Process 1 of a node
     #[command(hide = true)]
     NodeInit { name: String, home: PathBuf },
@@ -77,7 +84,22 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<ExitCode> {
-    match Cli::parse().command {
+    let command = Cli::parse().command;
+    let keeps_labs = match &command {
+        Command::Lab(args) if args.boots_nodes() => true,
+        Command::Demo(args) => args.keep,
+        Command::E2e(args) => args.keep,
+        Command::Bench(_) => false,
+        _ => return dispatch(command),
+    };
+    let work = || dispatch(command);
+    if keeps_labs { sandbox::enclose_lasting(work) } else { sandbox::enclose(work) }
+}
+
+fn dispatch(command: Command) -> Result<ExitCode> {
+    match command {
+        Command::Sandbox(args) => sandbox::run(&args),
+        Command::SandboxCleaner { name } => sandbox::clean(&name).map(|()| ExitCode::SUCCESS),
         Command::Lab(args) => cli::run(args),
         Command::Demo(args) => ringbeat_lab::demo::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Bench(args) => ringbeat_lab::bench::run(&args).map(|()| ExitCode::SUCCESS),

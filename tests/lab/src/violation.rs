@@ -1,7 +1,7 @@
 //! The error for which no test is run again.
 
 /// The error of a test that has seen a promise broken that nothing excuses: two holders, a message or a change lost, a
-/// start before its fencing. Everything else may have been the machine's fault, and gets a second look.
+/// start before its fencing. Any other failure is repeated if the machine stalled during the test.
 #[derive(Debug)]
 pub(crate) struct Broken(pub(crate) String);
 

@@ -13,11 +13,11 @@ use crate::cache::CacheDirectory;
 use crate::host::{self, BoundChild};
 use crate::initramfs::{self, InitramfsTree};
 use crate::kernel::GuestKernel;
-use crate::kernel_load::EXIT_LINE;
 use crate::monitor::QemuMonitor;
 use crate::network::{self, TestNetwork};
 use crate::platform::GuestPlatform;
 use crate::qemu::{GuestClock, QemuProgram, option_value};
+use crate::small_guest::EXIT_LINE;
 use crate::{home_archive, root_image};
 
 /// Longer than the agent's own limit for a command, so it is reached only if the guest hangs.
@@ -183,7 +183,7 @@ impl DebianGuest {
     ) -> Result<()> {
         let mut command = network.command();
         let options = format!("rw systemd.show_status=error NODE={}", self.node);
-        boot.qemu.append_machine(&mut command, &boot.kernel, &boot.initramfs, &options, &self.console);
+        boot.qemu.append_machine(&mut command, &boot.kernel, &boot.initramfs, &options, &self.console, clock);
         // The host does not crash with the guest, so flushes need not reach its disk.
         let drive =
             |file: &Path, mode: &str| format!("if=virtio,format=raw,{mode},file={}", option_value(file));
@@ -199,7 +199,6 @@ impl DebianGuest {
             // A relative path, because that of a socket is limited to 107 bytes.
             .args(["-qmp", &format!("unix:n{}.qmp,server=on,wait=off", self.node)])
             .current_dir(self.disk.parent().context("the disk has no directory")?)
-            .args(clock.options())
             .args(network::nic_options(self.node))
             .stderr(File::options().create(true).append(true).open(&self.console)?);
         let mut qemu = BoundChild::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;

@@ -2,24 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::cache::CacheDirectory;
-use crate::host::{self, BoundChild, ScratchDirectory};
-use crate::initramfs::InitramfsTree;
-use crate::kernel::GuestKernel;
 use crate::platform::GuestPlatform;
-use crate::qemu::QemuProgram;
+use crate::qemu::GuestClock;
 use crate::report::TestReport;
+use crate::small_guest::SmallGuest;
 
-/// Only there to end a guest that hangs: a loaded host must not reach it.
-const TIMEOUT: Duration = Duration::from_secs(900);
-/// The line that ends the output of a command in a guest, up to the exit code.
-pub(crate) const EXIT_LINE: &str = "ringbeat-vm: exit ";
 const PROBE: &str = "ringbeatd --probe";
 /// The probe fails on Linux 5.10, which has only these features.
 const FEATURES_OF_5_10: [&str; 4] = ["crash_evidence", "address_gate", "service_gate", "pins"];
@@ -48,56 +41,22 @@ pub(crate) fn run(cache: &CacheDirectory, target: &Path, options: &LoadOptions, 
 }
 
 fn boot(cache: &CacheDirectory, kernel: &str, bin_dir: &Path, script: Option<&Path>) -> Result<()> {
-    let kernel = GuestKernel::fetch(cache, kernel)?;
-    let qemu = QemuProgram::find(cache, kernel.platform)?;
-    let is_arm64 = kernel.platform == GuestPlatform::Arm64;
-    ensure!(!is_arm64 || script.is_none(), "--run needs an x86-64 kernel, for the host's ip and tc");
-    let scratch = ScratchDirectory::new(cache.path(), "kernel-load")?;
-    let tree = InitramfsTree::new(cache, scratch.path(), &kernel, include_str!("../guest/probe-init"))?;
-    tree.add_file("etc/passwd", "root:x:0:0::/:/bin/sh\n")?;
-    tree.add_file("etc/group", "root:x:0:\n")?;
-    for name in ["ringbeat", "ringbeatd"] {
-        let program = bin_dir.join(name);
-        if is_arm64 { tree.add_arm64_program(cache, &program) } else { tree.add_program(&program) }?;
-    }
-    if let Some(script) = script {
-        let text = fs::read_to_string(script).with_context(|| format!("cannot read {}", script.display()))?;
-        tree.add_file("script", &text)?;
-        for name in ["ip", "tc"] {
-            tree.add_program(&host::find_program(name).context("ip or tc is missing: install iproute2")?)?;
-        }
-    } else {
-        tree.add_file("script", PROBE)?;
-    }
-
-    let console = scratch.path().join("console");
-    let mut command = BoundChild::command();
-    // The arm64 machine has no second serial port of its own.
-    let (port, output) = if is_arm64 {
-        (["-device", "pci-serial,chardev=output"], "OUTPUT=ttyS0")
-    } else {
-        (["-serial", "chardev:output"], "OUTPUT=ttyS1")
+    let guest = SmallGuest {
+        kernel,
+        bin_dir,
+        programs: &["ringbeat", "ringbeatd"],
+        has_iproute2: script.is_some(),
+        clock: GuestClock::Host,
+        timeout: Duration::from_secs(900),
     };
-    qemu.append_machine(&mut command, &kernel, &tree.pack()?, output, &console);
-    command.args(["-chardev", "stdio,id=output,signal=off"]).args(port);
-    println!("booting Linux {}", kernel.release);
-    let mut guest = BoundChild::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
-    let output = host::lines_of(guest.0.stdout.take().context("QEMU has no output")?);
-    let deadline = Instant::now() + TIMEOUT;
-    let mut printed = String::new();
-    while let Ok(line) = output.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-        if let Some(code) = line.strip_prefix(EXIT_LINE) {
-            if kernel.platform == GuestPlatform::Debian11 && script.is_none() {
-                return ensure_features(&printed, &FEATURES_OF_5_10);
-            }
-            ensure!(code == "0", "exit code {code} on Linux {}", kernel.release);
-            return Ok(());
-        }
-        println!("{line}");
-        printed += &format!("\n{line}");
+    let read =
+        |path: &Path| fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
+    let (code, printed) = guest.run(cache, &script.map_or(Ok(PROBE.to_owned()), read)?)?;
+    if GuestPlatform::of_kernel(kernel) == GuestPlatform::Debian11 && script.is_none() {
+        return ensure_features(&printed, &FEATURES_OF_5_10);
     }
-    let console = host::tail(&fs::read_to_string(console).unwrap_or_default());
-    bail!("the guest crashed or did not finish within {TIMEOUT:?}; its console:\n{console}")
+    ensure!(code == 0, "exit code {code}");
+    Ok(())
 }
 
 fn ensure_features(printed: &str, names: &[&str]) -> Result<()> {

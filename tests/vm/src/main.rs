@@ -10,6 +10,7 @@ mod host;
 mod initramfs;
 mod kernel;
 mod kernel_load;
+mod lab;
 mod monitor;
 mod network;
 mod page;
@@ -19,6 +20,7 @@ mod qemu;
 mod report;
 mod root_image;
 mod scenarios;
+mod small_guest;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -46,21 +48,23 @@ struct CommandLine {
 enum VmCommand {
     /// Load every BPF program in one small guest
     KernelLoad(kernel_load::LoadOptions),
+    /// Run end-to-end tests or a benchmark in one small guest
+    Lab(lab::LabOptions),
 }
 
-fn main() -> ExitCode {
-    let mut report = TestReport::new();
-    if let Err(error) = run(&CommandLine::parse(), &mut report) {
-        report.record("preparation", Err(error));
-    }
-    if report.finish() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-fn run(line: &CommandLine, report: &mut TestReport) -> Result<()> {
+fn main() -> Result<ExitCode> {
+    let (line, mut report) = (CommandLine::parse(), TestReport::new());
     let cache = CacheDirectory::open(&line.target_dir.join("vm"))?;
     match &line.command {
-        Some(VmCommand::KernelLoad(options)) => kernel_load::run(&cache, &line.target_dir, options, report),
-        None => scenarios::run(&cache, &line.scenarios, report)?,
+        Some(VmCommand::Lab(options)) => return lab::run(&cache, &line.target_dir, options),
+        Some(VmCommand::KernelLoad(options)) => {
+            kernel_load::run(&cache, &line.target_dir, options, &mut report)
+        }
+        None => {
+            if let Err(error) = scenarios::run(&cache, &line.scenarios, &mut report) {
+                report.record("preparation", Err(error));
+            }
+        }
     }
-    Ok(())
+    Ok(if report.finish() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

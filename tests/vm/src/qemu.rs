@@ -16,7 +16,7 @@ use crate::{apt, host};
 const KERNEL_OPTIONS: &str = "loglevel=5 panic=-1 no_timer_check tsc=reliable nowatchdog \
      rcupdate.rcu_cpu_stall_suppress=1 mitigations=off cryptomgr.notests init_on_alloc=0 norandmaps";
 
-/// How time passes in an emulated guest. With KVM it is always the host's time.
+/// How time passes in an emulated guest. A guest with KVM has the host's time, so `Virtual` is always emulated.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) enum GuestClock {
     #[default]
@@ -24,11 +24,17 @@ pub(crate) enum GuestClock {
     /// An instruction takes 4 ns, and only idle time is the host's. A starved guest then misses none of its own
     /// timeouts, but the guests' clocks drift apart.
     Instructions,
+    /// An instruction takes 1 ns, and idle time is skipped. The host's load then changes no time in the guest.
+    Virtual,
 }
 
 impl GuestClock {
-    pub(crate) fn options(self) -> &'static [&'static str] {
-        if matches!(self, Self::Instructions) && !has_kvm() { &["-icount", "shift=2"] } else { &[] }
+    fn options(self) -> &'static [&'static str] {
+        match self {
+            Self::Instructions if !has_kvm() => &["-icount", "shift=2"],
+            Self::Virtual => &["-icount", "shift=0,sleep=off"],
+            Self::Host | Self::Instructions => &[],
+        }
     }
 }
 
@@ -94,18 +100,20 @@ impl QemuProgram {
         initramfs: &Path,
         options: &str,
         console: &Path,
+        clock: GuestClock,
     ) {
         self.program(command);
         let (machine, accelerator, cpu, tty) = match kernel.platform {
             // The core of a Raspberry Pi 4. Later ones authenticate pointers, which is slow to emulate.
             GuestPlatform::Arm64 => ("virt", "tcg", "cortex-a72", "ttyAMA0"),
-            _ if has_kvm() => ("q35", "kvm", "host", "ttyS0"),
+            _ if has_kvm() && clock.options().is_empty() => ("q35", "kvm", "host", "ttyS0"),
             // Westmere has AES-NI and no AVX, which is slow to emulate.
             _ => ("q35", "tcg", "Westmere", "ttyS0"),
         };
         command
             .args(["-machine", machine, "-accel", accelerator, "-cpu", cpu])
             .args(["-smp", "1", "-m", "768", "-nodefaults", "-no-reboot", "-display", "none"])
+            .args(clock.options())
             .arg("-kernel")
             .arg(kernel.image())
             .arg("-initrd")

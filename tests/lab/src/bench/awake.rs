@@ -34,16 +34,20 @@ impl Awake {
 impl Drop for Awake {
     fn drop(&mut self) {
         self.process.end();
-        if let Ok(group) = group() {
-            // Not if others are still in it.
-            let _ = fs::remove_dir(group);
-        }
+        remove_group();
+    }
+}
+
+/// Removes the loops' group, unless others are still in it.
+pub(crate) fn remove_group() {
+    if let Ok(mount) = cpu_mount() {
+        let _ = fs::remove_dir(mount.join(GROUP));
     }
 }
 
 /// The process itself: until its input ends.
 pub fn keep_awake() -> Result<()> {
-    let group = group()?;
+    let group = cpu_mount()?.join(GROUP);
     fs::create_dir_all(&group).with_context(|| format!("cannot make {}", group.display()))?;
     fs::write(group.join("cpu.idle"), "1").context("cannot make a control group idle")?;
     fs::write(group.join("cgroup.procs"), "0").context("cannot enter the idle control group")?;
@@ -62,13 +66,11 @@ pub fn keep_awake() -> Result<()> {
     Ok(subprocess::serve()?)
 }
 
-/// Where the group is, by the place at which the machine shares its cores out.
-fn group() -> Result<PathBuf> {
+/// The mount point of the cgroups that have the `cpu` controller.
+pub(crate) fn cpu_mount() -> Result<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
     let place = mounts.lines().find_map(shares_cores);
-    Ok(place
-        .context("this machine has no control groups that share its cores (controller `cpu`)")?
-        .join(GROUP))
+    place.context("this machine has no control groups that share its cores (controller `cpu`)")
 }
 
 /// The place of a line of proc_pid_mountinfo(5), if the groups there have shares of the cores.

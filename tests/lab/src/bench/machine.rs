@@ -182,7 +182,7 @@ impl Machine {
     }
 
     /// The longest stall that lay, at least in part, between these two, by the boot-time clock; in ms.
-    pub(super) fn stalled_ms(&self, from_ns: u64, until_ns: u64) -> Option<f64> {
+    pub(crate) fn stalled_ms(&self, from_ns: u64, until_ns: u64) -> Option<f64> {
         let overlaps = self.stalls().into_iter().filter(|stall| {
             stall.until_ns > from_ns && stall.until_ns.saturating_sub((stall.ms * 1e6) as u64) <= until_ns
         });

@@ -3,7 +3,7 @@
 //! Each prints its result once, with the machine's load, stolen time and stalls beside it: an outlier has a name.
 //! Deliberately not here: any judgement of times.
 
-mod awake;
+pub(crate) mod awake;
 mod bulk;
 pub(crate) mod calm;
 mod datapath;

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::{Status, ViewReport};
 
 use super::{
-    ALL, ALONE, Broken, Ctx, Test,
+    ALL, Broken, Ctx, GUEST, Test,
     expect::{Ear, all_up, status, wait, wait_or_broken},
 };
 use crate::{
@@ -59,7 +59,7 @@ pub(super) const TESTS: &[Test] = &[
     fault!("address/holder_on_foreign_pins", Scenario::ForeignPins),
     Test {
         name: "address/wall_clock_step",
-        needs: ALONE,
+        needs: GUEST,
         timeout: LONG,
         run: |ctx| survives(ctx, Scenario::WallClock, false),
     },

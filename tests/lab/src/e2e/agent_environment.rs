@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Ctx, TIMEOUT, Test,
+    Ctx, PACKAGES, TIMEOUT, Test,
     expect::{all_up, wait},
     services::Agent,
     sheet::settled,
@@ -14,7 +14,7 @@ use super::{
 use crate::{LabSpec, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] =
-    &[Test { name: "kinds/agent_environment", needs: ALL, timeout: TIMEOUT, run: environment }];
+    &[Test { name: "kinds/agent_environment", needs: PACKAGES, timeout: TIMEOUT, run: environment }];
 
 /// Each resource needs two processors, and each node has two.
 const AGENT: &str = r#"

@@ -5,11 +5,11 @@ use std::{fs, process::Command};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use super::{ALONE, Ctx, Skip, TIMEOUT, Test};
+use super::{Ctx, PACKAGES_ALONE, Skip, TIMEOUT, Test};
 use crate::{Lab, LabSpec, bench::peers, lab::program};
 
 pub(super) const TESTS: &[Test] =
-    &[Test { name: "bench/peers", needs: ALONE, timeout: TIMEOUT, run: compares }];
+    &[Test { name: "bench/peers", needs: PACKAGES_ALONE, timeout: TIMEOUT, run: compares }];
 
 const ENGINES: [&str; 3] = ["ringbeat-lan", "keepalived-fast", "bird-lan"];
 /// All three have timeouts of 20 ms or more, which run from the last heartbeat. A shorter time was measured wrongly.

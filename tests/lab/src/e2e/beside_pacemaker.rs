@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
 use super::{
-    ALL, Broken, Ctx, SWEEP, Skip, Test,
+    Broken, Ctx, PACKAGES, SWEEP, Skip, Test,
     expect::{client, wait_for},
     validation::command,
 };
@@ -16,11 +16,21 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 const LONG: Duration = Duration::from_secs(300);
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "beside_pacemaker/start_restart_and_stop", needs: ALL, timeout: LONG, run: supervision },
-    Test { name: "beside_pacemaker/double_management", needs: ALL, timeout: LONG, run: double_management },
+    Test {
+        name: "beside_pacemaker/start_restart_and_stop",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: supervision,
+    },
+    Test {
+        name: "beside_pacemaker/double_management",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: double_management,
+    },
     Test {
         name: "beside_pacemaker/shutdown_during_start",
-        needs: ALL,
+        needs: PACKAGES,
         timeout: LONG,
         run: shutdown_during_start,
     },

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use ringbeat_control::{DiscoveryReport, DiscoveryStep};
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    ALL, Broken, Ctx, PACKAGES, Test,
     address::LONG,
     expect::{client, status, wait_for},
 };
@@ -16,7 +16,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "discovery/confirm", needs: ALL, timeout: LONG, run: confirm },
     Test { name: "discovery/changes", needs: ALL, timeout: LONG, run: changes },
     Test { name: "discovery/ipv6_pair", needs: ALL, timeout: LONG, run: ipv6_pair },
-    Test { name: "discovery/pacemaker", needs: ALL, timeout: LONG, run: pacemaker },
+    Test { name: "discovery/pacemaker", needs: PACKAGES, timeout: LONG, run: pacemaker },
 ];
 
 const TIMEOUT: Duration = Duration::from_secs(40);

@@ -21,7 +21,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
-use super::{ALL, Ctx, SWEEP, TIMEOUT, Test, keys};
+use super::{ALL, Ctx, PACKAGES, SWEEP, TIMEOUT, Test, keys};
 use crate::{
     Lab, Node,
     demo::MOMENTS,
@@ -32,7 +32,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "docs/commands", needs: ALL, timeout: TIMEOUT, run: commands },
     Test { name: "docs/benches", needs: SWEEP, timeout: LONG, run: benches },
     Test { name: "docs/demo", needs: ALL, timeout: TIMEOUT, run: demo },
-    Test { name: "docs/drbd_handler", needs: ALL, timeout: TIMEOUT, run: drbd::handler },
+    Test { name: "docs/drbd_handler", needs: PACKAGES, timeout: TIMEOUT, run: drbd::handler },
     Test { name: "docs/lab_speaks_json", needs: ALL, timeout: TIMEOUT, run: lab_speaks_json },
 ];
 

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    ALL, Broken, Ctx, PACKAGES, Test,
     changes::{AWAY_MS, hand_over},
     expect::{all_up, quiet, status, wait, wait_or_broken},
     services::{LONG, answers, double, holder, is_at_rest, runs_on, stays},
@@ -30,7 +30,12 @@ use crate::{
 };
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "services/ended_by_its_watchdog", needs: ALL, timeout: LONG, run: ended_by_its_watchdog },
+    Test {
+        name: "services/ended_by_its_watchdog",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: ended_by_its_watchdog,
+    },
     Test {
         name: "services/watchdog_of_a_new_daemon",
         needs: ALL,
@@ -38,9 +43,9 @@ pub(super) const TESTS: &[Test] = &[
         run: watchdog_of_a_new_daemon,
     },
     Test { name: "services/watchdog_handed_over", needs: ALL, timeout: LONG, run: handed_over },
-    Test { name: "services/watchdog_of_an_idle_node", needs: ALL, timeout: LONG, run: of_an_idle_node },
+    Test { name: "services/watchdog_of_an_idle_node", needs: PACKAGES, timeout: LONG, run: of_an_idle_node },
     Test { name: "services/watchdog_without_a_state", needs: ALL, timeout: LONG, run: without_a_state },
-    Test { name: "services/watchdog_that_never_stops", needs: ALL, timeout: LONG, run: never_stops },
+    Test { name: "services/watchdog_that_never_stops", needs: PACKAGES, timeout: LONG, run: never_stops },
     Test { name: "services/ends_itself_without_quorum", needs: ALL, timeout: LONG, run: ends_itself },
     Test { name: "stops/fail_and_starve_the_watchdog", needs: ALL, timeout: LONG, run: starved_for_a_stop },
 ];

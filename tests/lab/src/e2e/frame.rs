@@ -1,50 +1,50 @@
-//! Runs the table: one process for each test, a few beside one another, a verdict for each, one closing line.
+//! Selects tests, runs a few at a time, and counts their verdicts.
 //!
-//! A machine that others use, too, can stand still for longer than any patience. So a test that failed is run again at the
-//! end, by itself, and if it then passes each time it is told as unsteady, with what it said at first. There is no second
-//! look for a promise that was broken ([`Broken`]), nor where many tests fail.
+//! A shared machine can stall for longer than a heartbeat timeout. A failed test is repeated only if such a stall was
+//! measured while it ran, and never after a panic or a broken promise.
 
 use std::{
-    collections::VecDeque,
     env,
-    fmt::Write as _,
-    fs::{self, File},
     path::Path,
-    process::{Child, Command, ExitCode, ExitStatus, Stdio},
+    process::ExitCode,
     sync::{Mutex, PoisonError},
     thread,
-    time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 
-use super::{Broken, Ctx, Need, Skip, Test, groups};
+use super::{
+    Need, Test,
+    execution::{Verdict, execute},
+    groups,
+};
 use crate::{
-    lab::{labs, program, remove, root, switch},
-    sys::process::is_root,
+    bench::machine::Machine,
+    boottime_ns,
+    lab::{labs, remove},
+    sys::{clock, spaces},
 };
 
-/// Exit code of a test that was skipped.
-const SKIPPED: u8 = 77;
-/// Exit code of a test that has seen a promise broken.
-const BROKEN: u8 = 78;
-/// How often a test that failed has to pass by itself to be unsteady and not failed.
-const SECOND_LOOKS: u32 = 2;
+/// The shortest stall that permits a rerun: half the timeout of the profile `lan`, which can end a lease.
+const STALL_MIN_MS: f64 = 10.0;
+/// How often a repeated test must pass.
+const RERUNS: u32 = 2;
 /// If more tests fail than this, it is not the machine.
 const UNSTEADY_MAX: usize = 5;
 /// What labs of tests are called: the prefix, the runner's pid, the number of the run: no two of one name at a time.
 const PREFIX: &str = "e2e";
-/// Lines of each node's log that are shown for a failed test.
-const LOG_LINES: usize = 30;
 
 /// Arguments of `e2e`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct E2eArgs {
     /// Only tests whose name contains one of these
     filter: Vec<String>,
+    /// Only these sets, separated by commas [default: basic,packages; with a filter, all]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    set: Vec<TestSet>,
     /// Also the long sweeps and the earlier releases, and more repeats within the tests
     #[arg(long)]
-    full: bool,
+    pub(super) full: bool,
     /// Only list the tests
     #[arg(long)]
     list: bool,
@@ -56,210 +56,160 @@ pub struct E2eArgs {
     jobs: usize,
     /// Keep the labs of failed tests running
     #[arg(long)]
-    keep: bool,
+    pub keep: bool,
     /// Show the steps and measurements of tests that pass, too
     #[arg(long)]
-    verbose: bool,
+    pub(super) verbose: bool,
 }
 
-enum Verdict {
-    Passed,
-    Failed(String),
-    Broken(String),
-    Skipped(String),
+/// Each test is in exactly one set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum TestSet {
+    /// Tests that need only Ringbeat
+    Basic,
+    /// Tests with other servers and Debian's agents
+    Packages,
+    /// Tests of the memory and CPU time of the release build
+    Optimized,
+    /// Tests that set the clock, for `cargo xtask vm lab`
+    Guest,
+    /// Sweeps that take minutes
+    Long,
+    /// Tests with the earlier releases
+    Releases,
+}
+
+impl TestSet {
+    fn of(test: &Test) -> Self {
+        let sets = [
+            (Need::Guest, Self::Guest),
+            (Need::Releases, Self::Releases),
+            (Need::Time, Self::Long),
+            (Need::Optimized, Self::Optimized),
+            (Need::Packages, Self::Packages),
+        ];
+        sets.into_iter().find(|(need, _)| test.needs.contains(need)).map_or(Self::Basic, |(_, set)| set)
+    }
+}
+
+impl E2eArgs {
+    fn selects(&self, test: &Test) -> bool {
+        let is_named = self.filter.iter().any(|part| test.name.contains(part.as_str()));
+        let is_in_set = match TestSet::of(test) {
+            set if !self.set.is_empty() => self.set.contains(&set),
+            TestSet::Basic | TestSet::Packages => true,
+            TestSet::Optimized | TestSet::Long | TestSet::Releases => is_named || self.full,
+            TestSet::Guest => is_named,
+        };
+        is_in_set && (is_named || self.filter.is_empty())
+    }
+}
+
+/// The first run of a test.
+struct TestRun {
+    test: &'static Test,
+    lab: String,
+    verdict: Verdict,
+    /// The machine's longest stall meanwhile.
+    stall_ms: f64,
+}
+
+impl TestRun {
+    fn first(args: &E2eArgs, number: usize, test: &'static Test, machine: Option<&Machine>) -> Result<Self> {
+        let (lab, begin_ns) = (format!("{PREFIX}.{}.{number}", std::process::id()), boottime_ns());
+        let (verdict, shown) = execute(args, test, &lab)?;
+        let verdict = match verdict {
+            Verdict::Skipped(reason) if env::var("CI").is_ok_and(|value| value == "true") => {
+                Verdict::Broken(format!("must not be skipped under CI: {reason}"))
+            }
+            verdict => verdict,
+        };
+        let (name, end_ns) = (test.name, boottime_ns());
+        let stall_ms = machine.and_then(|it| it.stalled_ms(begin_ns, end_ns)).unwrap_or(0.0);
+        match &verdict {
+            Verdict::Passed => println!("{shown}ok {name} ({:.1} s)", (end_ns - begin_ns) as f64 / 1e9),
+            Verdict::Skipped(reason) => println!("{shown}skipped {name}: {reason}"),
+            Verdict::Failed(reason) | Verdict::Broken(reason) => {
+                println!("{shown}  longest stall of the machine: {stall_ms:.0} ms\nFAILED {name}: {reason}");
+            }
+        }
+        Ok(Self { test, lab, verdict, stall_ms })
+    }
+
+    /// Repeats a test that failed during a stall. It has passed if every rerun passes.
+    fn reconsider(&mut self, mut rerun: impl FnMut(&Test, &str) -> Result<(Verdict, String)>) -> Result<()> {
+        let Self { test, lab, verdict: Verdict::Failed(reason), stall_ms: stall_ms @ STALL_MIN_MS.. } =
+            &*self
+        else {
+            return Ok(());
+        };
+        for number in 1..=RERUNS {
+            let (verdict, shown) = rerun(test, &format!("{lab}.{number}"))?;
+            if let Verdict::Failed(reason) | Verdict::Broken(reason) | Verdict::Skipped(reason) = verdict {
+                println!("{shown}FAILED {} again: {reason}", test.name);
+                return Ok(());
+            }
+        }
+        println!(
+            "repeated {}: the machine stalled for {stall_ms:.0} ms, and it failed with: {reason}",
+            test.name
+        );
+        self.verdict = Verdict::Passed;
+        Ok(())
+    }
+
+    const fn has_failed(&self) -> bool {
+        matches!(self.verdict, Verdict::Failed(_) | Verdict::Broken(_))
+    }
 }
 
 /// Runs the tests that the arguments choose.
 pub fn run(args: &E2eArgs) -> Result<ExitCode> {
-    let chosen: Vec<&Test> = groups().filter(|test| matches(args, test)).collect();
+    let chosen: Vec<&Test> = groups().filter(|test| args.selects(test)).collect();
     if args.list {
         chosen.iter().for_each(|test| println!("{}", test.name));
         return Ok(ExitCode::SUCCESS);
     }
-    sweep()?;
-    let runs = || (0..args.repeat).flat_map(|_| chosen.iter().copied()).enumerate();
-    let alone = |test: &Test| test.needs.contains(&Need::Machine);
-    let tally = Mutex::new(Tally::default());
-    let beside: Mutex<VecDeque<(usize, &Test)>> =
-        Mutex::new(runs().filter(|(_, test)| !alone(test)).collect());
-    let next = || beside.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
-    thread::scope(|scope| {
-        let jobs = (0..args.jobs.max(1)).map(|_| {
-            scope.spawn(|| -> Result<()> {
-                while let Some((number, test)) = next() {
-                    one(args, number, test, &tally)?;
-                }
-                Ok(())
-            })
-        });
-        let jobs: Vec<_> = jobs.collect();
-        jobs.into_iter().try_for_each(|job| job.join().map_err(|_| anyhow!("a job panicked"))?)
-    })?;
-    for (number, test) in runs().filter(|(_, test)| alone(test)) {
-        one(args, number, test, &tally)?;
-    }
-    let mut tally = tally.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let is_watched = spaces::is_permitted() && !clock::is_guest();
+    let machine = is_watched.then(|| sweep().and_then(|()| Machine::start(false, 0, 0))).transpose()?;
+    let all = (0..args.repeat).flat_map(|_| chosen.iter().copied()).enumerate();
+    let (alone, beside): (Vec<_>, Vec<_>) = all.partition(|(_, test)| test.needs.contains(&Need::Machine));
+    let first = |(number, test)| TestRun::first(args, number, test, machine.as_ref());
+    let mut runs = in_parallel(args.jobs.max(1), beside, first)?;
+    runs.extend(in_parallel(1, alone, first)?);
     // Whoever repeats tests, or keeps their labs, looks for the failures.
-    if args.repeat == 1 && !args.keep && tally.doubtful.len() <= UNSTEADY_MAX {
-        for (number, test, reason) in std::mem::take(&mut tally.doubtful) {
-            if is_steady(args, number, test)? {
-                tally.failed -= 1;
-                tally.passed += 1;
-                println!("unsteady {}: passed {SECOND_LOOKS} times by itself, after: {reason}", test.name);
-            }
-        }
+    if args.repeat == 1 && !args.keep && runs.iter().filter(|run| run.has_failed()).count() <= UNSTEADY_MAX {
+        runs.iter_mut().try_for_each(|run| run.reconsider(|test, lab| execute(args, test, lab)))?;
     }
-    let Tally { passed, failed, skipped, .. } = tally;
-    println!("{passed} passed, {failed} failed, {skipped} skipped");
+    let count = |is: fn(&TestRun) -> bool| runs.iter().filter(|run| is(run)).count();
+    let stalled = count(|run| run.stall_ms >= STALL_MIN_MS);
+    if stalled > 0 {
+        println!(
+            "the machine stalled for {STALL_MIN_MS} ms or more during {stalled} of {} tests",
+            runs.len()
+        );
+    }
+    let (passed, failed) = (count(|run| run.verdict == Verdict::Passed), count(TestRun::has_failed));
+    println!("{passed} passed, {failed} failed, {} skipped", runs.len() - passed - failed);
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-#[derive(Debug, Default)]
-struct Tally<'a> {
-    passed: u32,
-    failed: u32,
-    skipped: u32,
-    /// Those of the failed ones that may have been the machine's fault, with their numbers and reasons.
-    doubtful: Vec<(usize, &'a Test, String)>,
-}
-
-/// Whether a test that has failed passes each time when nothing runs beside it.
-fn is_steady(args: &E2eArgs, number: usize, test: &Test) -> Result<bool> {
-    for look in 1..=SECOND_LOOKS {
-        let mut shown = String::new();
-        let lab = format!("{PREFIX}.{}.{number}.{look}", std::process::id());
-        if let Verdict::Failed(reason) | Verdict::Broken(reason) = isolated(args, test, &lab, &mut shown)? {
-            println!("{shown}FAILED {} again: {reason}", test.name);
-            return Ok(false);
+fn in_parallel<T: Send>(
+    jobs: usize,
+    all: Vec<T>,
+    run: impl Fn(T) -> Result<TestRun> + Sync,
+) -> Result<Vec<TestRun>> {
+    let queue = Mutex::new(all.into_iter());
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    thread::scope(|scope| {
+        let work = || std::iter::from_fn(next).map(&run).collect::<Result<Vec<_>>>();
+        let jobs: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+        let mut runs = Vec::new();
+        for job in jobs {
+            runs.extend(job.join().map_err(|_| anyhow!("a job panicked"))??);
         }
-    }
-    Ok(true)
-}
-
-/// Runs one test, tells how it went, and counts it.
-fn one<'a>(args: &E2eArgs, number: usize, test: &'a Test, tally: &Mutex<Tally<'a>>) -> Result<()> {
-    let begin = Instant::now();
-    let mut shown = String::new();
-    let lab = format!("{PREFIX}.{}.{number}", std::process::id());
-    let verdict = match missing(test.needs) {
-        Some(reason) => Verdict::Skipped(reason),
-        None => isolated(args, test, &lab, &mut shown)?,
-    };
-    let verdict = match verdict {
-        Verdict::Skipped(reason) if env::var("CI").is_ok_and(|value| value == "true") => {
-            Verdict::Broken(format!("must not be skipped under CI: {reason}"))
-        }
-        verdict => verdict,
-    };
-    // The lock keeps what is told of one test together.
-    let mut tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
-    print!("{shown}");
-    match verdict {
-        Verdict::Passed => {
-            tally.passed += 1;
-            println!("ok {} ({:.1} s)", test.name, begin.elapsed().as_secs_f64());
-        }
-        Verdict::Skipped(reason) => {
-            tally.skipped += 1;
-            println!("skipped {}: {reason}", test.name);
-        }
-        Verdict::Failed(reason) => {
-            tally.failed += 1;
-            println!("FAILED {}: {reason}", test.name);
-            tally.doubtful.push((number, test, reason));
-        }
-        Verdict::Broken(reason) => {
-            tally.failed += 1;
-            println!("FAILED {}: {reason}", test.name);
-        }
-    }
-    Ok(())
-}
-
-/// The body of the hidden subcommand `e2e-run`: one test, its verdict as exit code and last line.
-pub fn run_one(name: &str, lab: &str) -> ExitCode {
-    let Some(test) = groups().find(|test| test.name == name) else {
-        println!("there is no test {name}");
-        return ExitCode::FAILURE;
-    };
-    match (test.run)(&mut Ctx { name: lab.to_owned() }) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            println!("{}", one_line(&format!("{error:#}")));
-            match error {
-                error if error.is::<Skip>() => ExitCode::from(SKIPPED),
-                error if error.is::<Broken>() => ExitCode::from(BROKEN),
-                _ => ExitCode::FAILURE,
-            }
-        }
-    }
-}
-
-fn matches(args: &E2eArgs, test: &Test) -> bool {
-    let is_default = args.full || !test.needs.contains(&Need::Time);
-    args.filter.is_empty() && is_default || args.filter.iter().any(|part| test.name.contains(part.as_str()))
-}
-
-/// Runs one test in a process of its own, and ends its labs; what is worth showing goes to `shown`.
-fn isolated(args: &E2eArgs, test: &Test, lab: &str, shown: &mut String) -> Result<Verdict> {
-    fs::create_dir_all(root())?;
-    let said_path = root().join(format!(".{lab}.out.{}", std::process::id()));
-    let said = File::create(&said_path).with_context(|| format!("cannot write {}", said_path.display()))?;
-    let mut child = Command::new(program("ringbeat-lab")?)
-        .args(["e2e-run", test.name, lab])
-        .envs(args.full.then_some((ringbeat_test_support::FULL, "1")))
-        .stdin(Stdio::null())
-        .stdout(said.try_clone()?)
-        .stderr(said)
-        .spawn()
-        .context("cannot start a test")?;
-    let status = wait(&mut child, test.timeout)?;
-    let said = fs::read_to_string(&said_path).unwrap_or_default();
-    fs::remove_file(&said_path)?;
-    let last = said.lines().last().unwrap_or("it said nothing").to_owned();
-    let verdict = match status {
-        None => Verdict::Failed(format!("still running after {:?}", test.timeout)),
-        Some(status) if status.success() => Verdict::Passed,
-        Some(status) if status.code() == Some(i32::from(SKIPPED)) => Verdict::Skipped(last),
-        Some(status) if status.code() == Some(i32::from(BROKEN)) => Verdict::Broken(last),
-        Some(status) if status.code().is_some() => Verdict::Failed(last),
-        Some(status) => Verdict::Failed(format!("it died: {status}")),
-    };
-    let own_labs: Vec<String> = labs()?.into_iter().filter(|name| belongs(name, lab)).collect();
-    // A daemon that has broken an assertion looks like any other daemon that does not answer.
-    let verdict = match verdict {
-        Verdict::Failed(reason) if own_labs.iter().any(|name| has_panicked(name)) => {
-            Verdict::Broken(format!("a daemon has panicked: {reason}"))
-        }
-        verdict => verdict,
-    };
-    let failed = matches!(verdict, Verdict::Failed(_) | Verdict::Broken(_));
-    if failed || args.verbose {
-        said.lines().for_each(|line| _ = writeln!(shown, "  {line}"));
-    }
-    for name in own_labs {
-        if failed {
-            show_logs(&root().join(&name).join("log"), shown)?;
-        }
-        if !(failed && args.keep) {
-            remove(&name)?;
-        }
-    }
-    Ok(verdict)
-}
-
-/// The child's status, or nothing if it had to be killed.
-fn wait(child: &mut Child, patience: Duration) -> Result<Option<ExitStatus>> {
-    let end = Instant::now() + patience;
-    while Instant::now() < end {
-        if let Some(status) = child.try_wait()? {
-            return Ok(Some(status));
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
-    child.kill()?;
-    child.wait()?;
-    Ok(None)
+        Ok(runs)
+    })
 }
 
 /// Ends labs of runners that are gone.
@@ -278,48 +228,23 @@ fn sweep() -> Result<()> {
     Ok(())
 }
 
-fn has_panicked(lab: &str) -> bool {
-    let logs = fs::read_dir(root().join(lab).join("log")).into_iter().flatten().flatten();
-    logs.filter_map(|log| fs::read(log.path()).ok())
-        .any(|text| String::from_utf8_lossy(&text).contains("panicked at"))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn belongs(name: &str, lab: &str) -> bool {
-    name.strip_prefix(lab).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-}
-
-fn show_logs(dir: &Path, shown: &mut String) -> Result<()> {
-    let mut paths = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        paths.push(entry?.path());
+    #[test]
+    fn only_a_stall_and_two_passes_excuse_a_failure() {
+        let is_excused = |verdict, stall_ms, reruns: &[Verdict]| {
+            let mut run = TestRun { test: groups().next().unwrap(), lab: String::new(), verdict, stall_ms };
+            let mut reruns = reruns.iter().cloned();
+            run.reconsider(|_, _| Ok((reruns.next().expect("no further rerun"), String::new()))).unwrap();
+            !run.has_failed()
+        };
+        let failed = || Verdict::Failed("late".into());
+        assert!(is_excused(failed(), STALL_MIN_MS, &[Verdict::Passed, Verdict::Passed]));
+        assert!(!is_excused(failed(), STALL_MIN_MS - 0.1, &[]));
+        assert!(!is_excused(Verdict::Broken("two holders".into()), 1000.0, &[]));
+        assert!(!is_excused(failed(), 1000.0, &[Verdict::Passed, failed()]));
+        assert!(!is_excused(failed(), 1000.0, &[Verdict::Skipped("no agent".into())]));
     }
-    paths.sort();
-    for path in paths {
-        let text = fs::read(&path)?;
-        let text = String::from_utf8_lossy(&text);
-        let lines: Vec<&str> = text.lines().collect();
-        if !lines.is_empty() {
-            _ = writeln!(shown, "  {}:", path.display());
-            let last = &lines[lines.len().saturating_sub(LOG_LINES)..];
-            last.iter().for_each(|line| _ = writeln!(shown, "    {line}"));
-        }
-    }
-    Ok(())
-}
-
-/// The first thing that is missing, in words.
-fn missing(needs: &[Need]) -> Option<String> {
-    needs.iter().find_map(|need| match need {
-        Need::Root if !is_root() => Some("needs root".to_owned()),
-        Need::Bpf if !switch::is_built() => Some("this build has no kernel programs".to_owned()),
-        Need::Bpf if !Path::new("/sys/kernel/btf/vmlinux").exists() => {
-            Some("the kernel has no BTF".to_owned())
-        }
-        Need::Daemon => program("ringbeatd").err().map(|error| error.to_string()),
-        Need::Root | Need::Bpf | Need::Machine | Need::Time => None,
-    })
-}
-
-fn one_line(text: &str) -> String {
-    text.trim().replace('\n', " | ")
 }

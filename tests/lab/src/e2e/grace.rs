@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, ALONE, Broken, Ctx, Test,
+    ALL, Broken, Ctx, PACKAGES, PACKAGES_ALONE, Test,
     expect::{all_up, wait, wait_for},
     services::LONG,
     sheet::settled,
@@ -29,9 +29,14 @@ use crate::{
 };
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "grace/blip_series", needs: ALONE, timeout: LONG, run: blip_series },
+    Test { name: "grace/blip_series", needs: PACKAGES_ALONE, timeout: LONG, run: blip_series },
     Test { name: "grace/fault_series", needs: ALL, timeout: LONG, run: fault_series },
-    Test { name: "grace/watchdog_with_a_witness", needs: ALL, timeout: LONG, run: watchdog_with_a_witness },
+    Test {
+        name: "grace/watchdog_with_a_witness",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: watchdog_with_a_witness,
+    },
     Test { name: "grace/watchdog_of_two_is_refused", needs: ALL, timeout: LONG, run: watchdog_of_two },
 ];
 

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Ctx, PACKAGES, Test,
     address::answers,
     expect::{all_up, wait},
     services::{Agent, LONG, holder},
@@ -17,7 +17,7 @@ use crate::{LabSpec, Node, bench::failover::services::apply, lab::SERVICE};
 pub(super) const TESTS: &[Test] = &[
     Test { name: "kinds/copies_with_numbers", needs: ALL, timeout: LONG, run: numbered },
     Test { name: "kinds/init_script", needs: ALL, timeout: LONG, run: init_script },
-    Test { name: "kinds/unit", needs: ALL, timeout: LONG, run: unit },
+    Test { name: "kinds/unit", needs: PACKAGES, timeout: LONG, run: unit },
     Test { name: "kinds/address_of_ipv6", needs: ALL, timeout: LONG, run: address_of_ipv6 },
 ];
 

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 
 use super::{
-    ALL, Ctx, Test,
+    Ctx, PACKAGES, Test,
     address::LONG,
     changes::is_done,
     expect::wait,
@@ -16,8 +16,13 @@ use super::{
 use crate::{Lab, LabSpec, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "lifecycle/stop_and_start", needs: ALL, timeout: LONG, run: stop_and_start },
-    Test { name: "lifecycle/refusals_and_destroy", needs: ALL, timeout: LONG, run: refusals_and_destroy },
+    Test { name: "lifecycle/stop_and_start", needs: PACKAGES, timeout: LONG, run: stop_and_start },
+    Test {
+        name: "lifecycle/refusals_and_destroy",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: refusals_and_destroy,
+    },
 ];
 
 /// Without a grace period, any doubt about a node leads to fencing at once.

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use ringbeat_control::{DaemonState, EdgeState, EventRecord, Mode};
 
 use super::{
-    ALL, ALONE, Ctx, Skip, TIMEOUT, Test,
+    ALL, ALONE, Ctx, GUEST, TIMEOUT, Test,
     expect::{
         Ears, LAN_INTERVAL_MS, all_up, cluster, edge, is_called, is_of_views, link, lost, name, peer, quiet,
         status, wait,
@@ -40,7 +40,7 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test { name: "links/partition_two_and_one", needs: ALL, timeout: TIMEOUT, run: partition_two_and_one },
     Test { name: "links/partition_each_alone", needs: ALL, timeout: TIMEOUT, run: partition_each_alone },
-    Test { name: "links/wall_clock_step", needs: ALONE, timeout: TIMEOUT, run: wall_clock_step },
+    Test { name: "links/wall_clock_step", needs: GUEST, timeout: TIMEOUT, run: wall_clock_step },
     Test { name: "links/own_link_down", needs: ALL, timeout: TIMEOUT, run: own_link_down },
     Test {
         name: "links/own_link_down_behind_a_cut",
@@ -313,11 +313,9 @@ fn wall_clock_step(ctx: &mut Ctx) -> Result<()> {
     const HOUR_NS: i128 = 3_600_000_000_000;
     let lab = cluster(ctx, ctx.spec())?;
     let mut ears = Ears::on(&lab, &EVERYONE)?;
-    let clock = WallClock::new();
+    let clock = WallClock::new()?;
     for more_ns in [HOUR_NS, -HOUR_NS] {
-        if let Err(error) = clock.set(more_ns) {
-            return Err(Skip(format!("the wall clock cannot be set here: {error}")).into());
-        }
+        clock.set(more_ns)?;
         quiet();
     }
     drop(clock);

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    ALL, Ctx, Test,
+    ALL, Ctx, PACKAGES, Test,
     expect::{all_up, client, wait},
     fencing::Fence,
     services::{LONG, is_at_rest, report, runs_on},
@@ -12,7 +12,7 @@ use crate::{Cut, Lab, LabSpec, Node, StartOptions, bench::failover::services::ap
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "memory/failures_outlast_all_nodes", needs: ALL, timeout: LONG, run: failures },
-    Test { name: "memory/fencings_outlast_all_nodes", needs: ALL, timeout: LONG, run: fencings },
+    Test { name: "memory/fencings_outlast_all_nodes", needs: PACKAGES, timeout: LONG, run: fencings },
     Test { name: "memory/flapping_node", needs: ALL, timeout: LONG, run: flapping },
 ];
 

@@ -20,6 +20,7 @@ mod discovery;
 mod docs;
 mod doctor;
 mod endings;
+mod execution;
 mod expect;
 mod fencing;
 mod floating;
@@ -62,6 +63,7 @@ mod restarts;
 mod ring_links;
 mod rings;
 mod routing;
+mod sandbox;
 mod series;
 mod services;
 mod sheet;
@@ -89,7 +91,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-pub use frame::{E2eArgs, run, run_one};
+pub use execution::run_one;
+pub use frame::{E2eArgs, run};
 
 use crate::{Lab, LabSpec, violation::Broken};
 
@@ -118,10 +121,18 @@ pub enum Need {
     Bpf,
     /// The daemon's program, built next to this one.
     Daemon,
-    /// The whole machine: it takes all cores, or sets the clock. No other test runs beside it.
+    /// The whole machine: it takes all cores. No other test runs beside it.
     Machine,
     /// Minutes. It runs only with `--full`, or when a filter names it.
     Time,
+    /// Servers, agents or tools that only `cargo xtask test --all` installs.
+    Packages,
+    /// A virtual machine, because it sets the clock.
+    Guest,
+    /// The builds of the earlier releases.
+    Releases,
+    /// The daemon's release build, because it checks memory or CPU time.
+    Optimized,
 }
 
 /// All that a test of the daemons on XDP needs.
@@ -132,6 +143,22 @@ pub const ALONE: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Machine]
 
 /// The same, for a long sweep.
 pub const SWEEP: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Machine, Need::Time];
+
+/// A test of the daemons that needs other packages.
+pub const PACKAGES: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Packages];
+
+/// The same, and nothing beside it.
+pub const PACKAGES_ALONE: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Packages, Need::Machine];
+
+/// A test of the daemons that sets the clock.
+pub const GUEST: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Machine, Need::Guest];
+
+/// A test of the daemon's release build.
+pub const OPTIMIZED: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Optimized];
+
+fn optimized_daemon() -> Result<std::path::PathBuf> {
+    Ok(crate::lab::program("ringbeatd")?.with_file_name("../release/ringbeatd"))
+}
 
 /// What a test is given.
 #[derive(Debug)]
@@ -182,6 +209,7 @@ impl Ctx {
 fn groups() -> impl Iterator<Item = &'static Test> {
     [
         lab::TESTS,
+        sandbox::TESTS,
         daemons::TESTS,
         links::TESTS,
         blips::TESTS,

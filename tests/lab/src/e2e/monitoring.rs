@@ -16,7 +16,7 @@ use super::fencing::Fence;
 use super::services::{Agent, LONG, is_at_rest, runs_on};
 use super::state::command;
 use super::views::{configure, restart};
-use super::{ALL, Broken, Ctx, Skip, Test};
+use super::{ALL, Broken, Ctx, PACKAGES, Skip, Test};
 use crate::bench::failover::monitors::{connect_http, enable_http, http};
 use crate::bench::failover::services::apply;
 use crate::lab::program;
@@ -27,9 +27,9 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "monitoring/failures_and_fencing", needs: ALL, timeout: LONG, run: failures_and_fencing },
     Test { name: "monitoring/witness_and_no_quorum", needs: ALL, timeout: LONG, run: witness_and_no_quorum },
     Test { name: "monitoring/clients_share_snapshots", needs: ALL, timeout: LONG, run: clients_share },
-    Test { name: "monitoring/metrics", needs: ALL, timeout: LONG, run: metrics },
+    Test { name: "monitoring/metrics", needs: PACKAGES, timeout: LONG, run: metrics },
     Test { name: "monitoring/http_limits", needs: ALL, timeout: LONG, run: http_limits },
-    Test { name: "monitoring/rules", needs: &[], timeout: LONG, run: rules },
+    Test { name: "monitoring/rules", needs: &[super::Need::Packages], timeout: LONG, run: rules },
     Test { name: "monitoring/top", needs: ALL, timeout: LONG, run: top },
 ];
 

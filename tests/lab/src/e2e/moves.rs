@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::{Action, Role};
 
 use super::{
-    ALL, ALONE, Broken, Ctx, Skip, Test,
+    ALL, Broken, Ctx, GUEST, Test,
     expect::{all_up, client, status, wait},
     services::{LONG, answers, double, holder, is_at_rest, report, runs_on, stays},
     sheet::{Sheet, settled},
@@ -31,7 +31,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "moves/daemon_frozen", needs: ALL, timeout: LONG, run: daemon_frozen },
     Test { name: "moves/flapping_node", needs: ALL, timeout: LONG, run: flapping_node },
     Test { name: "moves/two_hundred_at_once", needs: ALL, timeout: LONG, run: two_hundred_at_once },
-    Test { name: "moves/wall_clock_step", needs: ALONE, timeout: LONG, run: wall_clock_step },
+    Test { name: "moves/wall_clock_step", needs: GUEST, timeout: LONG, run: wall_clock_step },
 ];
 
 /// The shop, with a server that lasts at its start and its end as long as the test wants.
@@ -323,11 +323,9 @@ fn wall_clock_step(ctx: &mut Ctx) -> Result<()> {
     );
     apply(&n1, &format!("{}{disk}", shop.desired))?;
     wait("it is being started", || Ok(sheet.lines()?.len() == 1))?;
-    let clock = WallClock::new();
+    let clock = WallClock::new()?;
     for more_ns in [HOUR_NS, -HOUR_NS] {
-        if let Err(error) = clock.set(more_ns) {
-            return Err(Skip(format!("the wall clock cannot be set here: {error}")).into());
-        }
+        clock.set(more_ns)?;
         stays(lab, &held)?;
     }
     drop(clock);

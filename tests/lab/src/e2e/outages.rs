@@ -8,8 +8,9 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    ALL, ALONE, Ctx, Test,
+    ALL, Ctx, Need, Test,
     expect::{all_up, client, quiet, status, wait},
+    optimized_daemon,
     services::{LONG, answers, holder, is_at_rest, report, web},
     state::shell,
     views::restart,
@@ -21,7 +22,12 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "outages/counted", needs: ALL, timeout: LONG, run: counted },
     Test { name: "outages/forwarding", needs: ALL, timeout: LONG, run: forwarding },
     Test { name: "outages/interface_made_anew", needs: ALL, timeout: LONG, run: made_anew },
-    Test { name: "outages/two_hundred_addresses", needs: ALONE, timeout: LONG, run: two_hundred },
+    Test {
+        name: "outages/two_hundred_addresses",
+        needs: &[Need::Root, Need::Bpf, Need::Optimized, Need::Machine],
+        timeout: LONG,
+        run: two_hundred,
+    },
 ];
 
 /// Longer than the first two pauses between the cluster's notes of failures.
@@ -137,7 +143,10 @@ fn made_anew(ctx: &mut Ctx) -> Result<()> {
 
 /// They leave one node after the other, all nodes clean up after all of them, and no daemon loses its priorities over the plans that follow.
 fn two_hundred(ctx: &mut Ctx) -> Result<()> {
-    let lab = ctx.running(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    let lab = Lab::up(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;
+    // One round of a development build can take the whole real-time budget.
+    let options = crate::StartOptions { executable: Some(optimized_daemon()?), ..Default::default() };
+    lab.nodes().try_for_each(|node| node.start(&options).map(drop))?;
     all_up(&lab)?;
     let n1 = lab.node("n1")?;
     let granted =
@@ -164,11 +173,6 @@ fn two_hundred(ctx: &mut Ctx) -> Result<()> {
     lab.nodes().try_for_each(|node| port(&lab, node.name(), "up"))?;
     failed_starts(&lab, 0)?;
     run_on(&["n1", "n2", "n3"])?;
-    // One round of a development build can take the whole 200 ms of the budget. `--full` runs the release build.
-    ensure!(
-        granted()? == before || cfg!(debug_assertions),
-        "real-time scheduling was given up: {:?}",
-        granted()?
-    );
+    ensure!(granted()? == before, "real-time scheduling was given up: {:?}", granted()?);
     lab.down()
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    Broken, Ctx, PACKAGES, Test,
     expect::{all_up, status, wait, wait_for},
     services::{WATCH, report},
     sheet::{Sheet, settled},
@@ -18,10 +18,10 @@ use super::{
 use crate::{Lab, LabSpec, StartOptions, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "promotion/another_one_when_it_dies", needs: ALL, timeout: LONG, run: dies },
-    Test { name: "promotion/by_scores", needs: ALL, timeout: LONG, run: by_scores },
-    Test { name: "promotion/without_quorum", needs: ALL, timeout: LONG, run: without_quorum },
-    Test { name: "promotion/migrates", needs: ALL, timeout: LONG, run: migrates },
+    Test { name: "promotion/another_one_when_it_dies", needs: PACKAGES, timeout: LONG, run: dies },
+    Test { name: "promotion/by_scores", needs: PACKAGES, timeout: LONG, run: by_scores },
+    Test { name: "promotion/without_quorum", needs: PACKAGES, timeout: LONG, run: without_quorum },
+    Test { name: "promotion/migrates", needs: PACKAGES, timeout: LONG, run: migrates },
 ];
 
 const LONG: Duration = Duration::from_secs(180);

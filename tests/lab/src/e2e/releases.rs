@@ -20,7 +20,7 @@ use crate::{
     web::{self, PROCESS, ask, shop},
 };
 
-const NEEDS: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Time];
+const NEEDS: &[Need] = &[Need::Root, Need::Bpf, Need::Daemon, Need::Releases];
 
 /// `xtask/src/old_releases.rs` has the commit of each release.
 macro_rules! from_each {
@@ -33,7 +33,7 @@ macro_rules! from_each {
         )*]
     };
 }
-pub(super) const TESTS: &[Test] = from_each!("0.1.0", "0.2.0");
+pub(super) const TESTS: &[Test] = from_each!("0.1.0", "0.2.0", "0.3.0");
 
 /// The longest time without an answer during a rolling upgrade: less than a failover takes.
 const SILENCE_MS: u64 = 20;

@@ -276,7 +276,7 @@ fn same_holder(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("a node joins, and takes over");
     n3.stop(READ_TIMEOUT)?;
-    std::fs::write(n3.log_path(), "")?;
+    std::fs::rename(n3.log_path(), n3.log_path().with_extension("first.log"))?;
     start(&n3)?;
     whole(&lab)?;
     has_lists(&n3, &RESETTING, 1)?;

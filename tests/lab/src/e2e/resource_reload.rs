@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Result, ensure};
 
-use super::{ALL, Ctx, Test, address::LONG, changes::is_done, expect::wait, reload::ringbeat};
+use super::{Ctx, PACKAGES, Test, address::LONG, changes::is_done, expect::wait, reload::ringbeat};
 use crate::{LabSpec, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] =
-    &[Test { name: "resource_reload/kinds", needs: ALL, timeout: LONG, run: kinds }];
+    &[Test { name: "resource_reload/kinds", needs: PACKAGES, timeout: LONG, run: kinds }];
 
 const CONFIGURATION: &str = r#"
 clone = [{ name = "webs", of = "web" }, { name = "dummies", of = "dummy" }]

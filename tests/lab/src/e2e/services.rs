@@ -17,7 +17,7 @@ use ringbeat_core::policy::Status;
 use ringbeat_core::policy::status::{NodeState, NodeStatus};
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    ALL, Broken, Ctx, PACKAGES, Test,
     address::runs,
     expect::{all_up, client, quiet, wait},
     fencing::Fence,
@@ -79,9 +79,9 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "services/outlives_its_daemon", needs: ALL, timeout: LONG, run: daemon_restarts },
     Test { name: "services/through_a_partition", needs: ALL, timeout: LONG, run: partition },
     Test { name: "services/stopped_in_order", needs: ALL, timeout: LONG, run: stopped_in_order },
-    Test { name: "services/fenced_first", needs: ALL, timeout: LONG, run: fenced_first },
+    Test { name: "services/fenced_first", needs: PACKAGES, timeout: LONG, run: fenced_first },
     Test { name: "services/no_start_anywhere", needs: ALL, timeout: LONG, run: no_start_anywhere },
-    Test { name: "services/hung_agent", needs: ALL, timeout: LONG, run: hung_agent },
+    Test { name: "services/hung_agent", needs: PACKAGES, timeout: LONG, run: hung_agent },
     Test { name: "services/wrong_parameter", needs: ALL, timeout: LONG, run: wrong_parameter },
     Test { name: "services/addresses_renamed", needs: ALL, timeout: LONG, run: addresses_renamed },
     Test { name: "services/follows_its_clients", needs: ALL, timeout: LONG, run: follows_its_clients },
@@ -134,9 +134,9 @@ pub(super) fn stays(lab: &Lab, node: &Option<String>) -> Result<()> {
 }
 
 pub(super) fn report(node: &Node<'_>) -> Result<(FailoverReport, Option<Status>)> {
-    let report = client(node)?.failover()?;
-    let status = report.status.as_deref().map(toml::from_str).transpose()?;
-    Ok((report, status))
+    let answer = client(node)?.detailed_failover()?;
+    let status = ringbeat_admin::released_status::read(&answer)?;
+    Ok((answer.report, status))
 }
 
 /// All nodes are there, and nothing is left to do, as this one knows it.

@@ -7,15 +7,19 @@ use std::fs;
 use anyhow::{Result, ensure};
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    Broken, Ctx, PACKAGES, Test,
     expect::{all_up, wait_or_broken},
     services::{LONG, holder},
     views::configure,
 };
 use crate::{Cut, Lab, LabSpec, ProcessState, bench::failover::services::apply};
 
-pub(super) const TESTS: &[Test] =
-    &[Test { name: "sysrq/written_by_who_ends_itself", needs: ALL, timeout: LONG, run: who_ends_itself }];
+pub(super) const TESTS: &[Test] = &[Test {
+    name: "sysrq/written_by_who_ends_itself",
+    needs: PACKAGES,
+    timeout: LONG,
+    run: who_ends_itself,
+}];
 
 fn who_ends_itself(ctx: &mut Ctx) -> Result<()> {
     let lab = Lab::up(LabSpec { addresses: Vec::new(), ..ctx.spec() })?;

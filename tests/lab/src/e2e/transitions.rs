@@ -11,7 +11,7 @@ use ringbeat_core::policy::desired::Role;
 use rustix::process::Signal;
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    ALL, Broken, Ctx, PACKAGES, Test,
     expect::{all_up, wait},
     fencing::Fence,
     services::{Agent, LONG, is_at_rest, report},
@@ -44,23 +44,28 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test {
         name: "transitions/killed_amid_migrate_to",
-        needs: ALL,
+        needs: PACKAGES,
         timeout: LONG,
         run: |ctx| amid_a_migration(ctx, "n3", "migrate_to", coordinator_dies),
     },
     Test {
         name: "transitions/killed_amid_migrate_from",
-        needs: ALL,
+        needs: PACKAGES,
         timeout: LONG,
         run: |ctx| amid_a_migration(ctx, "n2", "migrate_from", coordinator_dies),
     },
     Test {
         name: "transitions/applied_amid_a_migration",
-        needs: ALL,
+        needs: PACKAGES,
         timeout: LONG,
         run: |ctx| amid_a_migration(ctx, "n3", "migrate_to", text_is_replaced),
     },
-    Test { name: "transitions/killed_amid_a_reload", needs: ALL, timeout: LONG, run: killed_amid_a_reload },
+    Test {
+        name: "transitions/killed_amid_a_reload",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: killed_amid_a_reload,
+    },
     Test {
         name: "transitions/promoted_between_views",
         needs: ALL,

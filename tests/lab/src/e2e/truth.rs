@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    ALL, Ctx, Skip, Test,
+    ALL, Ctx, PACKAGES, Skip, Test,
     expect::{all_up, client, quiet, wait, wait_for},
     services::{Agent, LONG, is_at_rest, runs_on},
     validation::command,
@@ -23,7 +23,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "truth/no_quorum", needs: ALL, timeout: LONG, run: no_quorum },
     Test { name: "truth/changes", needs: ALL, timeout: LONG, run: changes },
     Test { name: "truth/fence_device", needs: ALL, timeout: LONG, run: fence_device },
-    Test { name: "truth/fence_apc_example", needs: ALL, timeout: LONG, run: fence_apc_example },
+    Test { name: "truth/fence_apc_example", needs: PACKAGES, timeout: LONG, run: fence_apc_example },
 ];
 
 const UNFENCED: &str = "[cluster]\nstonith_enabled = false\n";

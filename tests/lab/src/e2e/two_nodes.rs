@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    ALL, Broken, Ctx, SWEEP, Test,
+    ALL, Broken, Ctx, PACKAGES, SWEEP, Test,
     expect::{all_up, client, wait, wait_or_broken},
     fencing::Fence,
     services::{LONG, WATCH, answers, double, stays},
@@ -29,13 +29,13 @@ use crate::{
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "two_nodes/crashed", needs: ALL, timeout: LONG, run: crashed },
-    Test { name: "two_nodes/built_by_commands", needs: ALL, timeout: LONG, run: commands::fenced_pair },
+    Test { name: "two_nodes/built_by_commands", needs: PACKAGES, timeout: LONG, run: commands::fenced_pair },
     Test { name: "two_nodes/edited_by_commands", needs: ALL, timeout: LONG, run: commands::edits },
     Test { name: "two_nodes/parted", needs: ALL, timeout: LONG, run: parted },
     Test { name: "two_nodes/left_in_order", needs: ALL, timeout: LONG, run: left_in_order },
     Test { name: "two_nodes/changed_alone", needs: ALL, timeout: LONG, run: changed_alone },
     Test { name: "two_nodes/with_a_quorum_device", needs: ALL, timeout: LONG, run: with_a_device },
-    Test { name: "two_nodes/from_keepalived", needs: ALL, timeout: LONG, run: imports::keepalived },
+    Test { name: "two_nodes/from_keepalived", needs: PACKAGES, timeout: LONG, run: imports::keepalived },
     Test { name: "two_nodes/from_heartbeat", needs: ALL, timeout: LONG, run: imports::heartbeat },
     Test {
         name: "two_nodes/like_keepalived",

@@ -11,12 +11,12 @@ use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 use super::expect::{all_up, quiet, wait, wait_or_broken};
 use super::services::{Agent, LONG};
 use super::sheet::settled;
-use super::{ALL, Broken, Ctx, Test};
+use super::{Broken, Ctx, PACKAGES, Test};
 use crate::bench::failover::services::apply;
 use crate::{Cut, Lab, LabSpec, ProcessState};
 
 pub(super) const TESTS: &[Test] =
-    &[Test { name: "fencing/scsi_unfencing", needs: ALL, timeout: LONG, run: scsi_unfencing }];
+    &[Test { name: "fencing/scsi_unfencing", needs: PACKAGES, timeout: LONG, run: scsi_unfencing }];
 
 /// The part of sg_persist that the agent uses. Only a registered key may preempt another.
 const SG_PERSIST: &str = r#"#!/bin/sh

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    Broken, Ctx, PACKAGES, Test,
     expect::{all_up, client, wait},
     pins::without_bpf,
     services::{LONG, answers, stays},
@@ -19,7 +19,7 @@ use crate::{Lab, LabSpec, StartOptions, bench::failover::services::apply, web::s
 pub(super) const TESTS: &[Test] = &[
     Test {
         name: "services/elsewhere_without_bpffs",
-        needs: ALL,
+        needs: PACKAGES,
         timeout: LONG,
         run: |ctx| {
             elsewhere(ctx, "umount /sys/fs/bpf", &StartOptions::default(), "cannot pin the BPF programs")
@@ -27,7 +27,7 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test {
         name: "services/elsewhere_without_capabilities",
-        needs: ALL,
+        needs: PACKAGES,
         timeout: LONG,
         run: |ctx| elsewhere(ctx, ":", &without_bpf(), "the kernel refused the BPF programs"),
     },

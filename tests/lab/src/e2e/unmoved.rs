@@ -11,7 +11,7 @@ use ringbeat_control::EdgeState;
 use ringbeat_core::policy::desired::Role;
 
 use super::{
-    ALL, ALONE, Broken, Ctx, Test,
+    Broken, Ctx, PACKAGES, PACKAGES_ALONE, Test,
     daemons::Hogs,
     expect::{all_up, client, edge, quiet, status, wait},
     fencing::Fence,
@@ -30,13 +30,13 @@ use crate::{
 };
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "services/unmoved_by_hogs", needs: ALONE, timeout: LONG, run: hogs },
-    Test { name: "services/unmoved_by_frames", needs: ALL, timeout: LONG, run: frames },
-    Test { name: "services/unmoved_by_a_flood", needs: ALONE, timeout: LONG, run: flood },
-    Test { name: "services/unmoved_by_another_key", needs: ALL, timeout: LONG, run: another_key },
-    Test { name: "services/unmoved_by_a_cut_link", needs: ALL, timeout: LONG, run: cut_link },
-    Test { name: "services/unmoved_by_an_own_link", needs: ALL, timeout: LONG, run: own_link },
-    Test { name: "services/unmoved_by_a_restored_disk", needs: ALL, timeout: LONG, run: restored_disk },
+    Test { name: "services/unmoved_by_hogs", needs: PACKAGES_ALONE, timeout: LONG, run: hogs },
+    Test { name: "services/unmoved_by_frames", needs: PACKAGES, timeout: LONG, run: frames },
+    Test { name: "services/unmoved_by_a_flood", needs: PACKAGES_ALONE, timeout: LONG, run: flood },
+    Test { name: "services/unmoved_by_another_key", needs: PACKAGES, timeout: LONG, run: another_key },
+    Test { name: "services/unmoved_by_a_cut_link", needs: PACKAGES, timeout: LONG, run: cut_link },
+    Test { name: "services/unmoved_by_an_own_link", needs: PACKAGES, timeout: LONG, run: own_link },
+    Test { name: "services/unmoved_by_a_restored_disk", needs: PACKAGES, timeout: LONG, run: restored_disk },
 ];
 
 /// Where the payload of a UDP packet over IPv4 begins.

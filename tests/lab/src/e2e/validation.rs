@@ -8,22 +8,27 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::EventRecord;
 
 use super::{
-    ALL, Ctx, Skip, Test,
+    Ctx, PACKAGES, Skip, Test,
     expect::{all_up, client, wait},
     services::{LONG, is_at_rest, report, runs_on},
 };
 use crate::{LabSpec, Node, bench::failover::services::apply};
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "validation/each_node_looks", needs: ALL, timeout: LONG, run: each_node_looks },
+    Test { name: "validation/each_node_looks", needs: PACKAGES, timeout: LONG, run: each_node_looks },
     Test {
         name: "validation/reload_agent",
-        needs: ALL,
+        needs: PACKAGES,
         timeout: LONG,
         run: |ctx| reload(ctx, "pacemaker:Dummy"),
     },
-    Test { name: "validation/started_by_hand", needs: ALL, timeout: LONG, run: started_by_hand },
-    Test { name: "validation/reload", needs: ALL, timeout: LONG, run: |ctx| reload(ctx, "heartbeat:Dummy") },
+    Test { name: "validation/started_by_hand", needs: PACKAGES, timeout: LONG, run: started_by_hand },
+    Test {
+        name: "validation/reload",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: |ctx| reload(ctx, "heartbeat:Dummy"),
+    },
 ];
 
 /// Makes a text the desired state by the command: its exit code and all that it says.

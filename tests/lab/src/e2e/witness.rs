@@ -2,6 +2,7 @@
 //!
 //! What its vote is worth is tested with the changes of nodes, and by the daemon's own tests.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -10,26 +11,32 @@ use ringbeat_core::policy::desired::RESOURCES_MAX;
 use ringbeat_core::policy::status::{NodeState, NodeStatus};
 
 use super::{
-    ALL, Broken, Ctx, SWEEP, Test,
+    ALL, Broken, Ctx, Need, OPTIMIZED, Test,
     address::LONG,
     expect::{PATIENCE, client, quiet, wait, wait_for},
+    optimized_daemon,
     services::{Agent, is_at_rest, report, runs_on},
     state::command,
     views::configure,
 };
 use crate::bench::{failover::services::apply, state};
-use crate::{Lab, LabSpec, Node, ProcessState, StartOptions};
+use crate::{Lab, LabSpec, Node, ProcessState, StartOptions, lab::program};
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "witness/small", needs: ALL, timeout: LONG, run: small },
-    Test { name: "witness/failures", needs: ALL, timeout: LONG, run: failures },
-    Test { name: "witness/many", needs: SWEEP, timeout: LONG, run: many },
+    Test { name: "witness/small", needs: OPTIMIZED, timeout: LONG, run: small },
+    Test { name: "witness/failures", needs: OPTIMIZED, timeout: LONG, run: failures },
+    Test {
+        name: "witness/many",
+        needs: &[Need::Root, Need::Bpf, Need::Optimized, Need::Machine, Need::Time],
+        timeout: LONG,
+        run: many,
+    },
     Test { name: "witness/refuses", needs: ALL, timeout: LONG, run: refuses },
 ];
 
 /// What it may have in memory.
 const RSS_MAX_BYTES: u64 = 15_000_000;
-/// The same at rest and without its code, which is much larger in a development build.
+/// The same at rest and without its code.
 const HEAP_MAX_BYTES: u64 = 10_000_000;
 const WEB: &str =
     "[[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n";
@@ -38,7 +45,7 @@ const BROKEN: &str =
 
 /// From its start on, with the longest state that there can be, and when it has to catch up.
 fn small(ctx: &mut Ctx) -> Result<()> {
-    let lab = with_witness(ctx)?;
+    let lab = witness_among(ctx.spec(), &optimized_daemon()?)?;
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
     let is_abreast = || has_all(&n3, &n1);
     apply(&n1, WEB)?;
@@ -87,7 +94,7 @@ fn small(ctx: &mut Ctx) -> Result<()> {
     lab.crash("n1")?;
     is_small(ctx, &n3, "a change that has needed its disk")?;
     n3.stop(PATIENCE)?;
-    start_witness(&n3)?;
+    start_witness(&n3, &optimized_daemon()?)?;
     let n2 = lab.node("n2")?;
     n2.start(&StartOptions::default())?;
     n2.wait_ready(PATIENCE)?;
@@ -106,7 +113,7 @@ fn small(ctx: &mut Ctx) -> Result<()> {
 /// It remembers what the others run, and the cluster's notes grow with what fails.
 fn failures(ctx: &mut Ctx) -> Result<()> {
     const RESOURCES: usize = 256;
-    let lab = with_witness(ctx)?;
+    let lab = witness_among(ctx.spec(), &optimized_daemon()?)?;
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
     let broken = |number| BROKEN.replace("broken", &format!("r{number}"));
     apply(&n1, &(0..RESOURCES).map(broken).collect::<String>())?;
@@ -125,7 +132,7 @@ fn failures(ctx: &mut Ctx) -> Result<()> {
 fn many(ctx: &mut Ctx) -> Result<()> {
     const PROBING: Duration = Duration::from_secs(600);
     let agent = Agent::new(ctx, "[ $1 = monitor ] && exit 7\nexit 0\n")?;
-    let lab = witness_among(LabSpec { nodes: 4, ..ctx.spec() })?;
+    let lab = witness_among(LabSpec { nodes: 4, ..ctx.spec() }, &optimized_daemon()?)?;
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
     let one =
         |number| format!("[[resource]]\nname = 'r{number}'\nkind = 'ocf'\nagent = '{}'\n", agent.name());
@@ -147,7 +154,7 @@ fn many(ctx: &mut Ctx) -> Result<()> {
 
 /// Whoever asks it for more than its vote is told where to go.
 fn refuses(ctx: &mut Ctx) -> Result<()> {
-    let lab = with_witness(ctx)?;
+    let lab = witness_among(ctx.spec(), &program("ringbeatd")?)?;
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
     apply(&n1, WEB)?;
     wait("it runs", || Ok(runs_on(&n1, "web")?.len() == 1 && is_at_rest(&n1)?))?;
@@ -174,23 +181,18 @@ fn refuses(ctx: &mut Ctx) -> Result<()> {
         Ok(state.written != state.version)
     })?;
     n3.stop(PATIENCE)?;
-    start_witness(&n3)?;
+    start_witness(&n3, &program("ringbeatd")?)?;
     wait("it knows", || Ok(client(&n3)?.failover()?.fencings.iter().any(|fencing| fencing.node == "n2")))?;
     lab.down()
 }
 
-/// Two nodes, and n3 as their witness.
-fn with_witness(ctx: &Ctx) -> Result<Lab> {
-    witness_among(ctx.spec())
-}
-
 /// The nodes of a lab, with n3 as their witness.
-fn witness_among(spec: LabSpec) -> Result<Lab> {
+fn witness_among(spec: LabSpec, daemon: &Path) -> Result<Lab> {
     let lab = Lab::up(spec)?;
     for node in lab.nodes() {
         configure(&node, |text| text.replace("name = \"n3\"", "name = \"n3\"\nwitness = true"))?;
         if node.name() == "n3" {
-            start_witness(&node)?;
+            start_witness(&node, daemon)?;
         } else {
             node.start(&StartOptions::default())?;
             node.wait_ready(PATIENCE)?;
@@ -199,9 +201,9 @@ fn witness_among(spec: LabSpec) -> Result<Lab> {
     Ok(lab)
 }
 
-fn start_witness(node: &Node<'_>) -> Result<()> {
-    let prefix = ["sh", "-c", "exec ringbeatd --witness \"$@\""].map(str::to_owned).to_vec();
-    node.start(&StartOptions { prefix, ..StartOptions::default() })?;
+fn start_witness(node: &Node<'_>, daemon: &Path) -> Result<()> {
+    let prefix = ["sh", "-c", r#"exec "$0" --witness "$@""#].map(str::to_owned).to_vec();
+    node.start(&StartOptions { prefix, executable: Some(daemon.to_owned()), ..StartOptions::default() })?;
     node.wait_ready(PATIENCE)
 }
 
@@ -223,8 +225,7 @@ fn is_small(ctx: &Ctx, node: &Node<'_>, after: &str) -> Result<()> {
     ctx.step(&format!("after {after} the witness has {rest} bytes in memory, and had {peak} at the most"));
     let heap = bytes("RssAnon:")?;
     ensure!(heap <= HEAP_MAX_BYTES, "{heap} bytes of heap and stacks after {after}");
-    // `--full` runs the release build.
-    ensure!(peak <= RSS_MAX_BYTES || cfg!(debug_assertions), "{peak} bytes for {after}");
+    ensure!(peak <= RSS_MAX_BYTES, "{peak} bytes for {after}");
     // proc_pid_clear_refs(5): the peak counts from here.
     Ok(fs::write(format!("{process}/clear_refs"), "5")?)
 }

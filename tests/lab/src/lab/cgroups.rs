@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use rustix::process::{Pid, Signal, kill_process};
+
 /// The last processes of a node take their time to leave their groups.
 const LOOK: Duration = Duration::from_millis(10);
 const LOOKS: usize = 100;
@@ -41,6 +43,32 @@ pub(super) fn remove(home: &Path) {
     }
 }
 
+/// Kills all processes in and below a group, and removes it.
+pub(crate) fn destroy(group: &Path) -> anyhow::Result<()> {
+    for _ in 0..30 * LOOKS {
+        kill_all(group);
+        remove_all(group);
+        if !group.exists() {
+            return Ok(());
+        }
+        thread::sleep(LOOK);
+    }
+    anyhow::bail!("cannot remove the cgroup {}: a process in it does not exit", group.display())
+}
+
+fn kill_all(group: &Path) {
+    if fs::write(group.join("cgroup.kill"), "1").is_ok() {
+        return;
+    }
+    // Before Linux 5.14.
+    let pids = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+    for pid in pids.lines().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)) {
+        let _ = kill_process(pid, Signal::KILL);
+    }
+    let children = fs::read_dir(group).into_iter().flatten().flatten().map(|child| child.path());
+    children.filter(|child| child.is_dir()).for_each(|child| kill_all(&child));
+}
+
 fn remove_all(group: &Path) {
     for child in fs::read_dir(group).into_iter().flatten().flatten() {
         if child.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -53,10 +81,11 @@ fn remove_all(group: &Path) {
 
 /// The folder of a node's group.
 pub(super) fn group(home: &Path) -> Option<PathBuf> {
-    Some(mount()?.join(home.display().to_string().trim_matches('/').replace('/', "_")))
+    let parent = mount()?.join(crate::sandbox::current().unwrap_or_default());
+    Some(parent.join(home.display().to_string().trim_matches('/').replace('/', "_")))
 }
 
-fn mount() -> Option<PathBuf> {
+pub(crate) fn mount() -> Option<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
     mounts.lines().find_map(|line| {
         // proc(5): the fifth field is the place; after a lonely hyphen comes the type.

@@ -113,7 +113,7 @@ fn settle(name: &str, home: &Path) -> Result<()> {
     mount("bpf", "/sys/fs/bpf", "bpf", quiet, c"mode=700").context("cannot mount /sys/fs/bpf")?;
 
     for (folder, place) in [("etc", "/etc/ringbeat"), ("var", "/var/lib/ringbeat")] {
-        // The empty folder is made on the machine itself, where it is missing: a bind needs a place.
+        // A bind needs a place. It is made in the sandbox's overlay.
         fs::create_dir_all(place).with_context(|| format!("cannot create {place}"))?;
         mount_bind(home.join(folder), place).with_context(|| format!("cannot bind {place}"))?;
     }

@@ -1,11 +1,12 @@
 //! A lab as a whole: built, found again, shown and ended.
 
-mod cgroups;
+pub(crate) mod cgroups;
 mod config;
 mod corosync;
 mod faults;
 mod init;
 mod launch;
+pub(crate) mod logs;
 mod node;
 mod pins;
 mod read_only;
@@ -177,7 +178,8 @@ impl Lab {
         let dir = state::dir(&spec.name)?;
         state::sweep_drafts()?;
         clear_remains(&spec.name, &dir)?;
-        let mut state = LabState { spec, builder: Some(ProcessId::own()?) };
+        let mut state =
+            LabState { spec, builder: Some(ProcessId::own()?), sandbox: crate::sandbox::current() };
         state::create(&dir, &state)?;
         let built = build(&dir, &state.spec).and_then(|()| {
             state.builder = None;
@@ -335,6 +337,17 @@ pub fn remove(name: &str) -> Result<bool> {
     Ok(true)
 }
 
+/// Ends the labs that were built in a sandbox.
+pub(crate) fn remove_of_sandbox(sandbox: &str) -> Result<()> {
+    for name in labs()? {
+        let dir = state::dir(&name)?;
+        if LabState::load(&dir).is_ok_and(|state| state.sandbox.as_deref() == Some(sandbox)) {
+            end(&dir)?;
+        }
+    }
+    state::sweep_drafts()
+}
+
 fn build(dir: &Path, spec: &LabSpec) -> Result<()> {
     let mut waiting = vec![init::spawn(dir, SWITCH)?];
     for slot in topology::slots(spec) {
@@ -406,6 +419,7 @@ fn end(dir: &Path) -> Result<()> {
         end_init(&node, init)?;
         cgroups::remove(&dir.join(&node));
     }
+    logs::save_for_runner(dir)?;
     fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
 }
 

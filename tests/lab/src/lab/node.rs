@@ -151,7 +151,9 @@ impl Node<'_> {
     pub fn output(&self, program: &str, args: &[&str]) -> Result<Output> {
         let mut command = self.command(program)?;
         command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Ok(self.spawn(&mut command)?.wait_with_output()?)
+        let output = self.spawn(&mut command)?.wait_with_output()?;
+        super::logs::record_panic(self.lab.dir(), &output)?;
+        Ok(output)
     }
 
     /// A command that finds the workspace's programs first; to be given to [`Node::spawn`].

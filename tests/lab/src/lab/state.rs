@@ -33,6 +33,8 @@ pub(crate) struct LabState {
     pub(crate) spec: LabSpec,
     /// The process that is building the lab; absent once it stands.
     pub(crate) builder: Option<ProcessId>,
+    /// The sandbox whose cleaner removes it.
+    pub(crate) sandbox: Option<String>,
 }
 
 impl LabState {

@@ -10,7 +10,13 @@ pub fn boottime_ns() -> u64 {
     now.tv_sec.unsigned_abs() * 1_000_000_000 + now.tv_nsec.unsigned_abs()
 }
 
-/// The machine's wall clock, put back when this is dropped.
+/// Whether this machine is a guest of `cargo xtask vm lab`, which is discarded afterwards.
+pub(crate) fn is_guest() -> bool {
+    let options = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
+    options.split_whitespace().any(|option| option == "ringbeat.guest")
+}
+
+/// A guest's wall clock, put back when this is dropped.
 pub(crate) struct WallClock {
     /// What it is ahead of the boot-time clock when it is right.
     ahead_ns: i128,
@@ -18,8 +24,9 @@ pub(crate) struct WallClock {
 
 impl WallClock {
     /// As it is now, which is taken for right.
-    pub(crate) fn new() -> Self {
-        Self { ahead_ns: ns(clock_gettime(ClockId::Realtime)) - ns(clock_gettime(ClockId::Boottime)) }
+    pub(crate) fn new() -> anyhow::Result<Self> {
+        anyhow::ensure!(is_guest(), "the wall clock is set only in a guest; use `cargo xtask vm lab`");
+        Ok(Self { ahead_ns: ns(clock_gettime(ClockId::Realtime)) - ns(clock_gettime(ClockId::Boottime)) })
     }
 
     /// Sets it to so much more than what is right.

@@ -39,7 +39,12 @@ pub(crate) fn fresh_network<T: Send>(work: impl FnOnce() -> T + Send) -> io::Res
     unshared(UnshareFlags::NEWNET, work)
 }
 
-fn unshared<T: Send>(spaces: UnshareFlags, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+/// Whether this process may create namespaces. Root in a container usually may not.
+pub(crate) fn is_permitted() -> bool {
+    unshared(UnshareFlags::NEWUTS, || ()).is_ok()
+}
+
+pub(crate) fn unshared<T: Send>(spaces: UnshareFlags, work: impl FnOnce() -> T + Send) -> io::Result<T> {
     apart(move || {
         // SAFETY: only CLONE_FILES makes this call unsafe.
         unsafe { unshare_unsafe(spaces) }?;

@@ -150,7 +150,7 @@ pub(super) fn run(
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
     let bench = Bench { lab: &lab, scenario, skewed, address: probed(&lab)?, is_desired: false };
     let result = monitors::around(args.is_monitored(), &lab, || bench.measure(&machine, args.load, runs));
-    lab.down()?;
+    series::end(lab, result.as_ref().is_ok_and(|it| it.result.wrong.is_empty()))?;
     result
 }
 
@@ -169,7 +169,7 @@ pub(super) fn run_desired(
     let machine = Machine::start(!args.cold, args.load, args.hogs)?;
     let bench = desired(&lab, scenario, skewed)?;
     let result = monitors::around(args.is_monitored(), &lab, || bench.measure(&machine, args.load, runs));
-    lab.down()?;
+    series::end(lab, result.as_ref().is_ok_and(|it| it.result.wrong.is_empty()))?;
     result
 }
 

@@ -24,7 +24,7 @@ const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize)]
 pub(in crate::bench) struct Monitored<T> {
     #[serde(flatten)]
-    result: T,
+    pub(super) result: T,
     #[serde(skip_serializing_if = "Option::is_none")]
     monitoring: Option<MonitoringLoad>,
 }

@@ -19,7 +19,7 @@ const LONG: Duration = Duration::from_secs(3);
 /// For how long a cut that may or may not move the address lasts.
 const CUT: Duration = Duration::from_millis(300);
 /// How long a planned restart may take, in ms, where the lab's configuration does not say when a daemon is stalled.
-const HANDOVER_MS: u32 = 900;
+const HANDOVER_MS: u32 = 10_000;
 /// Where pins of an ABI of nobody's are.
 const STRANGER: &str = "abi99/NODE";
 const HOUR_NS: i128 = 3_600_000_000_000;
@@ -68,7 +68,7 @@ pub(crate) enum Scenario {
     OlderPins,
     /// Its daemon is killed; the next one finds pins that are not ours, and does not start
     ForeignPins,
-    /// The machine's wall clock is set an hour ahead, an hour back, and right again
+    /// In a virtual machine, the wall clock is set an hour ahead, an hour back, and right again
     WallClock,
     /// A node that holds nothing crashes and comes back: a granter is missing for a while
     Other,
@@ -216,7 +216,7 @@ impl Strike<'_> {
                 fault_ns
             }
             Scenario::WallClock => {
-                let (fault_ns, clock) = (boottime_ns(), WallClock::new());
+                let (fault_ns, clock) = (boottime_ns(), WallClock::new()?);
                 for more_ns in [HOUR_NS, -HOUR_NS] {
                     clock.set(more_ns).context("the wall clock cannot be set here")?;
                     thread::sleep(BRIEF / 3);

@@ -26,7 +26,7 @@ use crate::{
         prober::Prober,
         watch::wait_for_peers,
     },
-    lab::root,
+    lab::{logs::SavedLogs, root},
     web,
 };
 
@@ -36,6 +36,8 @@ const BLIP_MS: (u64, u64) = (5, 2500);
 const STABLE: Duration = Duration::from_millis(1100);
 /// Resources that must ride out every blip: an agent's, and a service in its group.
 const WAITING: [&str; 2] = ["database", "worker"];
+/// The agent of the first.
+pub(crate) const DUMMY_AGENT: &str = "/usr/lib/ocf/resource.d/heartbeat/Dummy";
 /// More events than one blip causes on a node.
 const EVENTS: u32 = 1000;
 
@@ -144,11 +146,11 @@ pub(crate) fn faults(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) -
     Ok(FaultReport { machine: Some(machine.report()?), ..report? })
 }
 
-/// Ends the lab. The logs of a series that has failed are moved out of its folder first.
-fn end(lab: Lab, has_passed: bool) -> Result<()> {
+/// Ends the lab. The logs of a series that has failed are copied out of its folder first.
+pub(super) fn end(lab: Lab, has_passed: bool) -> Result<()> {
     if !has_passed {
         let kept = root().join(format!("logs-{}-{}", lab.spec().name, std::process::id()));
-        match fs::rename(lab.dir().join("log"), &kept) {
+        match SavedLogs(kept.clone()).add(lab.dir()) {
             Ok(()) => eprintln!("the nodes' logs are kept in {}", kept.display()),
             Err(error) => eprintln!("cannot keep the nodes' logs in {}: {error}", kept.display()),
         }
@@ -199,6 +201,8 @@ agent = "{}"
 }
 
 fn run_blips(lab: &Lab, seed: u64, runs: usize) -> Result<BlipReport> {
+    // A resource that never starts is never restarted, and the series would pass.
+    anyhow::ensure!(Path::new(DUMMY_AGENT).exists(), "{DUMMY_AGENT} is missing; run `cargo xtask setup`");
     let calls = lab.dir().join("fence-calls");
     start(lab, &blip_configuration(lab, &calls)?)?;
     let bench = desired(lab, Scenario::Alone, false)?;

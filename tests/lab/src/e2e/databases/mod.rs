@@ -18,7 +18,7 @@ use ringbeat_core::policy::status::{NodeState, NodeStatus};
 
 use self::writer::Writer;
 use super::{
-    ALL, Ctx, SWEEP, Skip, Test,
+    Ctx, PACKAGES, SWEEP, Skip, Test,
     expect::{all_up, wait_for},
     fencing::Fence,
     page::Page,
@@ -29,10 +29,10 @@ use super::{
 use crate::{Lab, LabSpec, Node, StartOptions};
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "databases/pgsql", needs: ALL, timeout: LONG, run: postgres::pgsql },
-    Test { name: "databases/paf", needs: ALL, timeout: LONG, run: postgres::paf },
-    Test { name: "databases/redis", needs: ALL, timeout: LONG, run: redis::fails_over },
-    Test { name: "databases/mariadb", needs: ALL, timeout: LONG, run: mariadb::fails_over },
+    Test { name: "databases/pgsql", needs: PACKAGES, timeout: LONG, run: postgres::pgsql },
+    Test { name: "databases/paf", needs: PACKAGES, timeout: LONG, run: postgres::paf },
+    Test { name: "databases/redis", needs: PACKAGES, timeout: LONG, run: redis::fails_over },
+    Test { name: "databases/mariadb", needs: PACKAGES, timeout: LONG, run: mariadb::fails_over },
     Test { name: "databases/outages_of_pgsql", needs: SWEEP, timeout: LONG, run: postgres::outages_of_pgsql },
     Test { name: "databases/outages_of_paf", needs: SWEEP, timeout: LONG, run: postgres::outages_of_paf },
 ];

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{ALL, Ctx, Skip, Test, expect::wait};
+use super::{Ctx, PACKAGES, Skip, Test, expect::wait};
 use crate::{
     CorosyncSpec, Lab, LabSpec, Node,
     library_clients::{self, LineClient},
@@ -24,24 +24,64 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const NODEIDS: [u32; 3] = [700, 4_000_000_000, 90];
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "libraries/cpg_calls", needs: ALL, timeout: TIMEOUT, run: groups::calls },
-    Test { name: "libraries/membership_order", needs: ALL, timeout: TIMEOUT, run: groups::membership_order },
-    Test { name: "libraries/flow_control", needs: ALL, timeout: TIMEOUT, run: groups::flow_control },
-    Test { name: "libraries/faulty_clients", needs: ALL, timeout: TIMEOUT, run: faults::faulty_clients },
-    Test { name: "libraries/no_leaks", needs: ALL, timeout: TIMEOUT, run: faults::no_leaks },
-    Test { name: "libraries/stalled_thread", needs: ALL, timeout: TIMEOUT, run: faults::stalled_thread },
-    Test { name: "libraries/peer_of_two_ends", needs: ALL, timeout: TIMEOUT, run: faults::peer_of_two_ends },
-    Test { name: "libraries/access", needs: ALL, timeout: TIMEOUT, run: faults::access },
-    Test { name: "libraries/beside_corosync", needs: ALL, timeout: TIMEOUT, run: faults::beside_corosync },
-    Test { name: "libraries/tools", needs: ALL, timeout: TIMEOUT, run: tools::tell_the_truth },
-    Test { name: "libraries/shutdown_and_kill", needs: ALL, timeout: TIMEOUT, run: tools::shutdown_and_kill },
-    Test { name: "libraries/reload", needs: ALL, timeout: TIMEOUT, run: reload::adds_and_removes_a_node },
-    Test { name: "libraries/grow_and_shrink", needs: ALL, timeout: TIMEOUT, run: reload::grows_and_shrinks },
-    Test { name: "libraries/new_key", needs: ALL, timeout: TIMEOUT, run: reload::changes_the_key },
-    Test { name: "libraries/unblock", needs: ALL, timeout: TIMEOUT, run: recovery::unblock },
-    Test { name: "libraries/expected_votes", needs: ALL, timeout: TIMEOUT, run: recovery::expected_votes },
-    Test { name: "libraries/long_token", needs: ALL, timeout: TIMEOUT, run: long_token::delays_nothing_else },
-    Test { name: "libraries/qdevice", needs: ALL, timeout: TIMEOUT, run: qdevice::decides_a_split },
+    Test { name: "libraries/cpg_calls", needs: PACKAGES, timeout: TIMEOUT, run: groups::calls },
+    Test {
+        name: "libraries/membership_order",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: groups::membership_order,
+    },
+    Test { name: "libraries/flow_control", needs: PACKAGES, timeout: TIMEOUT, run: groups::flow_control },
+    Test { name: "libraries/faulty_clients", needs: PACKAGES, timeout: TIMEOUT, run: faults::faulty_clients },
+    Test { name: "libraries/no_leaks", needs: PACKAGES, timeout: TIMEOUT, run: faults::no_leaks },
+    Test { name: "libraries/stalled_thread", needs: PACKAGES, timeout: TIMEOUT, run: faults::stalled_thread },
+    Test {
+        name: "libraries/peer_of_two_ends",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: faults::peer_of_two_ends,
+    },
+    Test { name: "libraries/access", needs: PACKAGES, timeout: TIMEOUT, run: faults::access },
+    Test {
+        name: "libraries/beside_corosync",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: faults::beside_corosync,
+    },
+    Test { name: "libraries/tools", needs: PACKAGES, timeout: TIMEOUT, run: tools::tell_the_truth },
+    Test {
+        name: "libraries/shutdown_and_kill",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: tools::shutdown_and_kill,
+    },
+    Test {
+        name: "libraries/reload",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: reload::adds_and_removes_a_node,
+    },
+    Test {
+        name: "libraries/grow_and_shrink",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: reload::grows_and_shrinks,
+    },
+    Test { name: "libraries/new_key", needs: PACKAGES, timeout: TIMEOUT, run: reload::changes_the_key },
+    Test { name: "libraries/unblock", needs: PACKAGES, timeout: TIMEOUT, run: recovery::unblock },
+    Test {
+        name: "libraries/expected_votes",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: recovery::expected_votes,
+    },
+    Test {
+        name: "libraries/long_token",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: long_token::delays_nothing_else,
+    },
+    Test { name: "libraries/qdevice", needs: PACKAGES, timeout: TIMEOUT, run: qdevice::decides_a_split },
 ];
 
 /// A lab with a corosync.conf, not started. Its token rides out the stalls of a loaded machine.

@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use rustix::process::Signal;
 
 use self::cluster::{Cluster, NODES, TOKEN_MS, engine_under_test, without};
-use super::{ALL, Broken, Ctx, SWEEP, Test, expect::wait_for};
+use super::{Broken, Ctx, PACKAGES, SWEEP, Test, expect::wait_for};
 use crate::{
     Cut, Engine, ProcessState,
     pacemaker::{self, TIMEOUT, wait_status},
@@ -21,11 +21,21 @@ use crate::{
 const LONG: Duration = Duration::from_secs(300);
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "pacemaker/faults_and_fencing", needs: ALL, timeout: LONG, run: faults_and_fencing },
-    Test { name: "pacemaker/standby_blip_and_partition", needs: ALL, timeout: LONG, run: without_fencing },
-    Test { name: "pacemaker/nodes_start_one_by_one", needs: ALL, timeout: LONG, run: one_by_one },
-    Test { name: "pacemaker/migration_and_back", needs: ALL, timeout: LONG, run: migration::there_and_back },
-    Test { name: "pacemaker/adoption", needs: ALL, timeout: LONG, run: adoption::adopts_and_fails_over },
+    Test { name: "pacemaker/faults_and_fencing", needs: PACKAGES, timeout: LONG, run: faults_and_fencing },
+    Test {
+        name: "pacemaker/standby_blip_and_partition",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: without_fencing,
+    },
+    Test { name: "pacemaker/nodes_start_one_by_one", needs: PACKAGES, timeout: LONG, run: one_by_one },
+    Test {
+        name: "pacemaker/migration_and_back",
+        needs: PACKAGES,
+        timeout: LONG,
+        run: migration::there_and_back,
+    },
+    Test { name: "pacemaker/adoption", needs: PACKAGES, timeout: LONG, run: adoption::adopts_and_fails_over },
     Test {
         name: "pacemaker/pcs_on_both_engines",
         needs: SWEEP,

@@ -10,16 +10,16 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::{ALL, Skip, TIMEOUT, Test, page::Page, state::shell};
+use super::{ALL, PACKAGES, Skip, TIMEOUT, Test, page::Page, state::shell};
 use crate::Node;
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "routing/router_flag", needs: ALL, timeout: TIMEOUT, run: neighbours::router_flag },
     Test { name: "routing/mesh", needs: ALL, timeout: TIMEOUT, run: mesh::faults },
     Test { name: "routing/mesh_grows", needs: ALL, timeout: TIMEOUT, run: mesh::grows },
-    Test { name: "routing/bgp_failover", needs: ALL, timeout: TIMEOUT, run: bgp::failover },
-    Test { name: "routing/bgp_restarts", needs: ALL, timeout: TIMEOUT, run: bgp::restarts },
-    Test { name: "routing/firewall", needs: ALL, timeout: TIMEOUT, run: firewall::survives_crashes },
+    Test { name: "routing/bgp_failover", needs: PACKAGES, timeout: TIMEOUT, run: bgp::failover },
+    Test { name: "routing/bgp_restarts", needs: PACKAGES, timeout: TIMEOUT, run: bgp::restarts },
+    Test { name: "routing/firewall", needs: PACKAGES, timeout: TIMEOUT, run: firewall::survives_crashes },
 ];
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];

@@ -174,7 +174,7 @@ pub(super) fn keepalived(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("a graceful restart runs no script, and a deleted route returns");
     let (n1, before) = (lab.node("n1")?, (it.log("n1"), it.log("n2")));
-    client(&n1)?.handover(900)?;
+    client(&n1)?.handover(10_000)?;
     n1.stop(SOON)?;
     n1.start(&StartOptions::default())?;
     all_quorate(lab)?;

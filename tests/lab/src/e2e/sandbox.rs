@@ -1,0 +1,96 @@
+//! The runner itself: an interrupted run leaves nothing, the clock cannot be set, and a panic fails a test.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::thread::CapabilitySet;
+
+use super::execution::{Verdict, execute};
+use super::expect::wait;
+use super::{ALL, Ctx, E2eArgs, TIMEOUT, Test};
+use crate::lab::{cgroups, program, root};
+use crate::{Lab, LabSpec, ProcessId, StartOptions};
+
+pub(super) const TESTS: &[Test] = &[
+    Test {
+        name: "sandbox/interrupted",
+        needs: ALL,
+        timeout: TIMEOUT,
+        run: |ctx| leaves_nothing(ctx, Signal::INT),
+    },
+    Test {
+        name: "sandbox/killed",
+        needs: ALL,
+        timeout: TIMEOUT,
+        run: |ctx| leaves_nothing(ctx, Signal::KILL),
+    },
+    Test { name: "sandbox/panic_fails_a_test", needs: ALL, timeout: TIMEOUT, run: panic_fails_a_test },
+];
+
+/// Tests that only the tests above run.
+pub(super) const FIXTURES: &[Test] =
+    &[Test { name: "fixture/overlooks_a_panic", needs: ALL, timeout: TIMEOUT, run: overlooks_a_panic }];
+
+/// Takes the lab's executable and a name. Prints the sandbox, a stray process and the capabilities.
+const LITTER: &str = r#"
+"$0" lab --name "$1" up --nodes 1 --profile lan > /dev/null
+mkdir -p "/etc/$1" "/var/lib/$1" "/usr/lib/ocf/$1"
+ip netns add "$1"
+truncate -s 8M "$TMPDIR/disk"; mkfs.ext4 -q "$TMPDIR/disk"; mount -o loop "$TMPDIR/disk" "/etc/$1"
+setsid sleep 100 &
+echo "$RINGBEAT_SANDBOX" $! $(grep CapEff /proc/self/status | cut -f 2)
+wait"#;
+
+fn leaves_nothing(ctx: &mut Ctx, signal: Signal) -> Result<()> {
+    let (tool, name) = (program("ringbeat-lab")?, ctx.name("inner"));
+    // A shell's background jobs inherit an ignored SIGINT.
+    let mut command = Command::new("env");
+    command.args(["--default-signal", "setpriv", "--pdeathsig", "KILL"]).arg(&tool);
+    command.args(["sandbox", "--", "sh", "-ec", LITTER]).arg(&tool).arg(&name);
+    let mut child = command.stdout(Stdio::piped()).process_group(0).spawn()?;
+    let line =
+        BufReader::new(child.stdout.take().context("no pipe")?).lines().next().context("no output")??;
+    let words: Vec<&str> = line.split(' ').collect();
+    let [sandbox, stray, capabilities] = words[..] else { anyhow::bail!("unexpected output: {line}") };
+    ensure!(
+        u64::from_str_radix(capabilities, 16)? & CapabilitySet::SYS_TIME.bits() == 0,
+        "it could set the clock"
+    );
+    let daemon = Lab::open(&name)?.node("n1")?.daemon()?.context("no daemon")?;
+    let processes = [daemon, ProcessId::of(stray.parse()?)?];
+    let cgroup = cgroups::mount().context("no cgroup v2")?.join(sandbox);
+    let paths: [PathBuf; 3] = [cgroup, Path::new("/tmp").join(sandbox), root().join(&name)];
+    let remains = || -> Result<Vec<bool>> {
+        let devices = Command::new("losetup").arg("--list").output()?.stdout;
+        let all = processes.iter().map(|it| it.is_alive()).chain(paths.iter().map(|it| it.exists()));
+        Ok(all.chain([String::from_utf8_lossy(&devices).contains(sandbox)]).collect())
+    };
+    ensure!(!remains()?.contains(&false), "not all was created: {:?}", remains()?);
+    for directory in ["/etc", "/var/lib", "/usr/lib/ocf", "/run/netns"] {
+        ensure!(!Path::new(directory).join(&name).exists(), "a write to {directory} has left the sandbox");
+    }
+    kill_process_group(Pid::from_child(&child), signal)?;
+    child.wait()?;
+    wait("all is removed", || Ok(!remains()?.contains(&true))).with_context(|| format!("{:?}", remains()))
+}
+
+fn panic_fails_a_test(ctx: &mut Ctx) -> Result<()> {
+    let name = ctx.name("inner");
+    let (verdict, _) = execute(&E2eArgs::default(), &FIXTURES[0], &name)?;
+    ensure!(matches!(&verdict, Verdict::Broken(why) if why.starts_with("n1.log")), "{verdict:?}");
+    fs::remove_dir_all(root().join(format!("logs-{name}"))).context("the logs were not kept")
+}
+
+fn overlooks_a_panic(ctx: &mut Ctx) -> Result<()> {
+    let lab = Lab::up(LabSpec { nodes: 1, ..ctx.spec() })?;
+    let prefix = ["sh", "-c", "echo \"thread 'main' panicked at main.rs\" >&2"].map(str::to_owned).to_vec();
+    let node = lab.node("n1")?;
+    node.start(&StartOptions { prefix, ..StartOptions::default() })?;
+    wait("the daemon logs", || Ok(!node.log_tail(1)?.is_empty()))?;
+    lab.down()
+}
