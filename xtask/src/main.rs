@@ -13,6 +13,7 @@ mod fuzz;
 mod links;
 mod old_releases;
 mod process;
+mod real_cluster;
 mod setup;
 mod sim;
 mod sources;
@@ -65,8 +66,11 @@ enum Verb {
     /// Measure: `bench peers`, `detect`, `failover`, `ring`, `soak`, `scale`, `calm` or `datapath` (arguments go to the lab)
     #[command(disable_help_flag = true)]
     Bench(Passed),
-    /// Run every test and print one closing line that counts
+    /// Run the tests that need no other server; --all and --full add more
     Test(suite::TestArgs),
+    /// One phase of `test`, which runs this in a sandbox
+    #[command(hide = true)]
+    TestWorker(suite::worker::WorkerArgs),
     /// Run, list or repeat end-to-end tests (arguments go to the lab)
     #[command(disable_help_flag = true)]
     E2e(Passed),
@@ -90,11 +94,31 @@ enum Verb {
     Vm(Passed),
 }
 
+impl Verb {
+    fn disturbs_a_cluster(&self) -> bool {
+        match self {
+            Self::Setup { .. } | Self::Test(_) => true,
+            Self::Demo(passed) | Self::Bench(passed) | Self::E2e(passed) | Self::Vm(passed) => {
+                !passed.has_any(&["-h", "--help", "--list"])
+            }
+            Self::Lab(passed) => passed.has_any(&["up"]),
+            _ => false,
+        }
+    }
+}
+
 /// Arguments for another program, passed on as they are, `--help` and `-o json` included.
 #[derive(Debug, clap::Args)]
 struct Passed {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
     args: Vec<OsString>,
+}
+
+impl Passed {
+    /// Whether one of the words is an argument, or the value in `--option=word`.
+    fn has_any(&self, words: &[&str]) -> bool {
+        self.args.iter().filter_map(|arg| arg.to_str()?.rsplit('=').next()).any(|arg| words.contains(&arg))
+    }
 }
 
 /// How a result is printed.
@@ -125,6 +149,9 @@ fn main() -> ExitCode {
 /// Does one command. `Ok(false)` means that it ran to its end and already said what is wrong.
 fn run(verb: Verb) -> Result<bool> {
     let workspace = Workspace::find()?;
+    if verb.disturbs_a_cluster() {
+        real_cluster::refuse()?;
+    }
     match verb {
         Verb::Setup { output } => setup::run(&workspace, output == Output::Json),
         Verb::Build { old_releases: true, .. } => old_releases::build(&workspace).map(|()| true),
@@ -135,9 +162,17 @@ fn run(verb: Verb) -> Result<bool> {
         Verb::Bpf => bpf::write(&workspace).map(|()| true),
         Verb::Lab(passed) => lab(&workspace, "lab", &passed.args),
         Verb::Demo(passed) => lab(&workspace, "demo", &passed.args),
+        Verb::Bench(passed) if passed.has_any(&["wall-clock"]) => {
+            eprintln!("this scenario sets the clock, so it runs in an emulated guest, with virtual time");
+            // Loops that keep the core awake would keep the guest from skipping idle time.
+            let cold = Some("--cold").filter(|flag| !passed.has_any(&[flag]));
+            let prefix = ["lab", "--", "bench"].into_iter().chain(cold).map(OsString::from);
+            vm::run(&workspace, &prefix.chain(passed.args).collect::<Vec<_>>())
+        }
         Verb::Bench(passed) => lab(&workspace, "bench", &passed.args),
         Verb::E2e(passed) => lab(&workspace, "e2e", &passed.args),
         Verb::Test(args) => suite::run(&workspace, &args),
+        Verb::TestWorker(args) => suite::worker::run(&workspace, &args),
         Verb::Sim(args) => sim::run(&workspace, &args),
         Verb::Fuzz(args) => fuzz::run(&workspace, &args),
         Verb::Conformance(passed) => {
@@ -169,10 +204,12 @@ fn run(verb: Verb) -> Result<bool> {
 /// Hands over to the lab's binary; returns only if that cannot be started.
 fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
     setup::ensure(workspace)?;
-    let needs_others = ["--pacemaker", "pacemaker", "corosync", "cpg", "libcpg"];
+    let needs_others = ["--pacemaker", "pacemaker", "corosync", "cpg", "libcpg", "blips", "ocf"];
     let is_other =
         |arg: &OsString| needs_others.iter().any(|word| arg == word) || verb == "bench" && arg == "peers";
-    if verb == "e2e" || args.iter().any(is_other) {
+    if verb == "e2e" {
+        setup::ensure_test_tools(workspace)?;
+    } else if args.iter().any(is_other) {
         setup::ensure_testing(workspace)?;
     }
     bpf::refresh(workspace)?;

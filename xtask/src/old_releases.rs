@@ -9,7 +9,7 @@ use crate::process::{self, Workspace};
 use crate::setup;
 
 /// Each release with its commit. `tests/lab/src/e2e/releases.rs` names them too.
-const RELEASES: [(&str, &str); 2] = [("0.1.0", "653cc45"), ("0.2.0", "feb794a2")];
+const RELEASES: [(&str, &str); 3] = [("0.1.0", "653cc45"), ("0.2.0", "feb794a2"), ("0.3.0", "bc10bcd1")];
 const PROGRAMS: [&str; 2] = ["ringbeatd", "ringbeat"];
 
 /// Builds those that are not there yet.
@@ -48,7 +48,7 @@ fn compile(workspace: &Workspace, commit: &str, scratch: &Path) -> Result<()> {
         "tar",
         tar.args(["--extract", "--touch", "--file"]).arg(archive).current_dir(&source),
     )?;
-    // These releases compile their BPF programs.
+    // Releases before 0.3.0 compile their BPF programs.
     setup::ensure_bpf(workspace)?;
     let mut cargo = workspace.cargo();
     cargo.args(["build", "--locked", "--release"]).args(PROGRAMS.iter().flat_map(|name| ["-p", name]));

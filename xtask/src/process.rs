@@ -161,13 +161,6 @@ pub(crate) fn is_ci() -> bool {
     env::var("CI").is_ok_and(|ci| ci == "true")
 }
 
-/// Puts the calling thread into SCHED_IDLE. The programs that it starts inherit that.
-pub(crate) fn make_thread_idle() -> Result<()> {
-    let own = std::fs::read_link("/proc/thread-self")?;
-    let id = own.file_name().context("no thread id")?;
-    with_progress("chrt", Command::new("chrt").args(["--idle", "--pid", "0"]).arg(id))
-}
-
 /// Builds the daemon, the command and the lab.
 pub(crate) fn build(workspace: &Workspace, profile: Profile) -> Result<()> {
     let args = match profile {
@@ -182,7 +175,7 @@ pub(crate) fn build(workspace: &Workspace, profile: Profile) -> Result<()> {
 }
 
 /// Cargo is heard only when it compiles, waits or fails.
-fn cargo_build(workspace: &Workspace, args: &str) -> Result<()> {
+pub(crate) fn cargo_build(workspace: &Workspace, args: &str) -> Result<()> {
     let mut command = workspace.cargo();
     command.args(["build", "--locked"]).args(args.split(' '));
     if io::stderr().is_terminal() && env::var_os("NO_COLOR").is_none() {

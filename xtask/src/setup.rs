@@ -4,11 +4,11 @@
 //! each. Where all is there it costs a few milliseconds, so every other command runs it first by itself.
 //!
 //! Deliberately not here: a Rust toolchain and a C linker (without them this program would not exist),
-//! cargo-deny (`verify` says how to get it), and any change to the machine's configuration, other than disabling the servers that it installs.
+//! cargo-deny (`verify` says how to get it), and any change to the machine's configuration.
 
 pub(crate) mod packaging;
-mod peers;
 mod promtool;
+mod services;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,13 +19,10 @@ use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 
 use self::packaging::{has_zig, install_zig};
-use self::peers::PEERS;
 use crate::process::{self, Workspace};
 
 /// The linker's version is pinned: 0.10.4 uses the LLVM 22 that the pinned rustc carries, 0.11 wants LLVM 23.
 const BPF_LINKER_VERSION: &str = "0.10.4";
-/// A version that the pinned compiler builds. `.config/nextest.toml` names the oldest that works.
-const NEXTEST_VERSION: &str = "0.9.143";
 
 /// One thing that a machine needs.
 struct Thing {
@@ -46,8 +43,6 @@ enum Source {
     Rustup { file: &'static str },
     /// The linker for kernel programs, compiled from the crate registry.
     BpfLinker,
-    /// cargo-nextest, compiled from the crate registry.
-    Nextest,
     /// Zig and cargo-zigbuild, from PyPI.
     Zig,
     /// promtool, unpacked from a Debian package.
@@ -95,14 +90,6 @@ const BPF_TOOLS: [Thing; 2] = [
     },
 ];
 
-const NEXTEST: [Thing; 1] = [Thing {
-    name: "cargo-nextest",
-    why: "it runs the unit tests (compiles for minutes)",
-    required: true,
-    without: "",
-    source: Source::Nextest,
-}];
-
 /// What a lab needs.
 const THINGS: [Thing; 3] = [
     Thing {
@@ -128,8 +115,21 @@ const THINGS: [Thing; 3] = [
     },
 ];
 
+/// What every test run needs. None of these packages has a server.
+const TEST_TOOLS: [Thing; 5] = [
+    tool("e2fsprogs", "tests make disks fail with `mkfs.ext4` and `chattr`", "chattr"),
+    tool("procps", "tests find processes and set sysctls of the lab's nodes", "sysctl"),
+    tool("tzdata", "tests of calendar rules name time zones", "zdump"),
+    tool("nftables", "a firewall blocks the ring's port in the tests", "nft"),
+    tool("iputils-ping", "tests reach link-local addresses with it", "ping"),
+];
+
+const fn tool(name: &'static str, why: &'static str, program: &'static str) -> Thing {
+    Thing { without: "the tests that use it cannot run", ..agents(name, why, program) }
+}
+
 /// What tests of agents need beside these: the real agents, and what they look after.
-const AGENTS: [Thing; 19] = [
+const AGENTS: [Thing; 16] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
@@ -139,11 +139,8 @@ const AGENTS: [Thing; 19] = [
     agents("resource-agents-paf", "a second agent for PostgreSQL in the tests", "pacemakerd"),
     agents("mariadb-server", "what an OCF agent promotes in the tests", "mariadbd"),
     agents("bc", "the agent for MariaDB compares positions with it", "bc"),
-    agents("tzdata", "tests of calendar rules name time zones", "zdump"),
     agents("systemd", "its units are resources in the tests", "systemctl"),
     agents("dbus-daemon", "the bus of systemd, played or real", "dbus-daemon"),
-    agents("nftables", "a firewall blocks the ring's port in the tests", "nft"),
-    agents("iputils-ping", "tests reach link-local addresses with it", "ping"),
     agents("conntrackd", "a test follows the page for a firewall pair", "conntrackd"),
     agents("kmod", "an OCF agent asks it for file systems", "modprobe"),
     agents("curl", "an OCF agent asks nginx with it", "curl"),
@@ -189,22 +186,14 @@ const fn library(name: &'static str) -> Thing {
     stack(name, "tests compile C clients against it", "corosync")
 }
 
-/// Packages with the service that Debian may start when it installs them. No test needs the machine's own instance.
-const SERVICES: [(&str, &str); 13] = [
-    ("mariadb-server", "mariadb"),
-    ("nginx-light", "nginx"),
-    ("postgresql", "postgresql"),
-    ("redis-server", "redis-server"),
-    ("pacemaker", "pacemaker"),
-    ("pcs", "pcsd"),
-    ("corosync", "corosync"),
-    ("corosync-notifyd", "corosync-notifyd"),
-    ("corosync-qdevice", "corosync-qdevice"),
-    ("corosync-qnetd", "corosync-qnetd"),
-    ("keepalived", "keepalived"),
-    ("bird2", "bird"),
-    ("conntrackd", "conntrackd"),
-];
+/// The other engines, which `bench peers` runs inside lab nodes.
+const PEERS: [Thing; 3] =
+    [peer("iptables", "iptables"), peer("keepalived", "keepalived"), peer("bird2", "bird")];
+
+const fn peer(name: &'static str, program: &'static str) -> Thing {
+    let without = "`bench peers` needs --engines, and its test is skipped, or fails with CI=true";
+    Thing { without, ..stack(name, "`bench peers` compares with it", program) }
+}
 
 /// What the fuzzer needs beside these: whoever does not fuzz does without it.
 const FUZZING: [Thing; 1] = [Thing {
@@ -258,7 +247,7 @@ impl Outcome {
 pub(crate) fn run(workspace: &Workspace, as_json: bool) -> Result<bool> {
     let mut outcomes = bring(workspace, &THINGS)?;
     outcomes.extend(bring(workspace, &LINTERS)?);
-    outcomes.extend(bring(workspace, &NEXTEST)?);
+    outcomes.extend(bring(workspace, &TEST_TOOLS)?);
     outcomes.extend(bring(workspace, &AGENTS)?);
     outcomes.extend(bring(workspace, &CLUSTER_STACK)?);
     outcomes.extend(bring(workspace, &PEERS)?);
@@ -288,12 +277,15 @@ pub(crate) fn ensure_bpf(workspace: &Workspace) -> Result<()> {
     ensure_all(workspace, &BPF_TOOLS)
 }
 
-/// The same for the runner of the unit tests.
-pub(crate) fn ensure_nextest(workspace: &Workspace) -> Result<()> {
-    ensure_all(workspace, &NEXTEST)
+/// The same for `cargo xtask test`, which installs no server. Without root, the tests that need these are skipped.
+pub(crate) fn ensure_test_tools(workspace: &Workspace) -> Result<()> {
+    if is_root() {
+        ensure(workspace)?;
+    }
+    ensure_all(workspace, &TEST_TOOLS)
 }
 
-/// The same for what only tests need.
+/// The same for the servers and agents of `cargo xtask test --all`.
 pub(crate) fn ensure_testing(workspace: &Workspace) -> Result<()> {
     ensure_all(workspace, &AGENTS)?;
     ensure_all(workspace, &CLUSTER_STACK)?;
@@ -324,7 +316,6 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
     let is_there = |thing: &Thing| match thing.source {
         Source::Rustup { file } => has_file(toolchain.as_deref(), file),
         Source::BpfLinker => has_bpf_linker(workspace),
-        Source::Nextest => has_nextest(workspace),
         Source::Zig => has_zig(workspace),
         Source::Promtool => promtool::is_there(workspace),
         Source::Debian { program } => packages.has(thing.name, program),
@@ -344,9 +335,6 @@ fn bring(workspace: &Workspace, things: &[Thing]) -> Result<Vec<Outcome>> {
             Source::Zig => install(thing, install_zig(workspace), || has_zig(workspace)),
             Source::Promtool => {
                 install(thing, promtool::installer(workspace), || promtool::is_there(workspace))
-            }
-            Source::Nextest => {
-                install(thing, cargo_install(workspace, thing, NEXTEST_VERSION), || has_nextest(workspace))
             }
             _ => install(thing, cargo_install(workspace, thing, BPF_LINKER_VERSION), || {
                 has_bpf_linker(workspace)
@@ -385,10 +373,7 @@ fn install_packages<'a>(workspace: &Workspace, missing: &[&'a Thing]) -> Vec<(&'
     if missing.is_empty() {
         return Vec::new();
     }
-    let absent = absent_servers(workspace);
-    let result = peers::masked(workspace, &absent, || apt_get(workspace, missing));
-    let still_absent = absent_servers(workspace);
-    stop_services(workspace, absent.difference(&still_absent).copied().collect());
+    let result = apt_get(workspace, missing);
     let packages = Packages::ask(workspace, missing.iter().copied());
     let reason = reason(result);
     let state_of = |thing: &Thing| {
@@ -400,36 +385,6 @@ fn install_packages<'a>(workspace: &Workspace, missing: &[&'a Thing]) -> Vec<(&'
         State::ToDo { command, reason: reason.clone() }
     };
     missing.iter().map(|thing| (*thing, state_of(thing))).collect()
-}
-
-/// The services whose packages are not installed. Some arrive as dependencies of other packages.
-fn absent_servers(workspace: &Workspace) -> BTreeSet<&'static str> {
-    let things = AGENTS.iter().chain(&CLUSTER_STACK).chain(&PEERS);
-    let Packages::Dpkg(installed) = Packages::ask(workspace, things) else { return BTreeSet::new() };
-    SERVICES
-        .iter()
-        .filter(|(package, _)| !installed.contains(*package))
-        .map(|(_, service)| *service)
-        .collect()
-}
-
-/// Stops and disables services that this run has installed. Those that were there before are left alone.
-fn stop_services(workspace: &Workspace, services: Vec<&str>) {
-    if services.is_empty() {
-        return;
-    }
-    let mut command = workspace.program("systemctl");
-    command.arg("disable");
-    if Path::new("/run/systemd/system").exists() {
-        command.arg("--now");
-    }
-    command.args(services);
-    if process::with_progress("systemctl disable", &mut command).is_err() {
-        eprintln!(
-            "note: the new packages may have started servers that the tests do not need. To stop them: {}",
-            words(&command)
-        );
-    }
 }
 
 fn apt_get(workspace: &Workspace, missing: &[&Thing]) -> Result<()> {
@@ -453,7 +408,9 @@ fn apt_get(workspace: &Workspace, missing: &[&Thing]) -> Result<()> {
     let names = missing.iter().map(|thing| thing.name);
     process::with_progress(
         "apt-get install",
-        command().args(["install", "-y", "--no-install-recommends", "--no-remove"]).args(names),
+        services::suppress(workspace, &mut command())?
+            .args(["install", "-y", "--no-install-recommends", "--no-remove"])
+            .args(names),
     )
     .context("apt-get install failed")
 }
@@ -491,10 +448,6 @@ fn rustup_add(workspace: &Workspace, channel: &str, component: &str) -> Command 
 fn has_bpf_linker(workspace: &Workspace) -> bool {
     let said = process::output_of(workspace.program("bpf-linker").arg("--version"));
     said.is_some_and(|said| said.split_whitespace().nth(1) == Some(BPF_LINKER_VERSION))
-}
-
-fn has_nextest(workspace: &Workspace) -> bool {
-    process::output_of(workspace.cargo().args(["nextest", "--version"])).is_some()
 }
 
 fn cargo_install(workspace: &Workspace, thing: &Thing, version: &str) -> Command {
@@ -604,16 +557,6 @@ mod tests {
         );
         let outcome = Outcome { name: "ethtool", why: "", required: true, without: "", state: State::There };
         assert_eq!(outcome.line(), "ethtool             there");
-    }
-
-    #[test]
-    fn every_service_belongs_to_a_package_of_the_table() {
-        for (package, _) in SERVICES {
-            assert!(
-                AGENTS.iter().chain(&CLUSTER_STACK).chain(&PEERS).any(|thing| thing.name == package),
-                "{package}"
-            );
-        }
     }
 
     #[test]

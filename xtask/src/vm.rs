@@ -1,6 +1,6 @@
 //! `cargo xtask vm`: installs and builds what the virtual machines need, then starts `tests/vm`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -23,7 +23,7 @@ pub(crate) fn command(workspace: &Workspace, args: &[OsString]) -> Result<Comman
     let mut command = built(workspace, args);
     if !["-h", "--help", "help"].into_iter().any(has) {
         setup::packaging::ensure_guest(workspace)?;
-        if !has("kernel-load") {
+        if !has("kernel-load") && !has("lab") {
             setup::packaging::ensure_debian_guest(workspace)?;
             if !has("--deb") {
                 let options = DistArgs { arch: architectures(args), lintian: true, ..DistArgs::default() };
@@ -43,13 +43,10 @@ fn architectures(args: &[OsString]) -> Vec<Architecture> {
     [Architecture::Amd64].into_iter().chain(args.iter().any(is_arm).then_some(Architecture::Arm64)).collect()
 }
 
-/// `vm kernel-load`, where everything is installed and built.
-pub(crate) fn kernel_load(workspace: &Workspace) -> Command {
-    built(workspace, &["kernel-load".into()])
-}
-
-fn built(workspace: &Workspace, args: &[OsString]) -> Command {
+/// The command itself, where everything is installed and built.
+pub(crate) fn built(workspace: &Workspace, args: &[impl AsRef<OsStr>]) -> Command {
     let mut command = workspace.built(Profile::Dev, "ringbeat-vm");
-    command.args(args).arg("--target-dir").arg(workspace.target());
+    let (own, passed) = args.split_at(args.iter().take_while(|arg| arg.as_ref() != "--").count());
+    command.args(own).arg("--target-dir").arg(workspace.target()).args(passed);
     command
 }

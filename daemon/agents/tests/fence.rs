@@ -19,6 +19,7 @@ fn order(stand: &Stand, action: Action, agent: &str, options: &[(&str, &str)]) -
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn debians_agents_are_understood() {
     if !Path::new("/usr/sbin/fence_dummy").exists() {
         return skip("/usr/sbin/fence_dummy is missing");

@@ -32,6 +32,7 @@ fn required(agent: &Metadata, is_chosen: impl Fn(&Parameter) -> bool) -> BTreeMa
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn all_of_debians_agents_are_accepted() {
     if !Path::new("/usr/sbin/fence_apc").exists() {
         return ringbeat_test_support::skipped("fence-agents is not installed");

@@ -49,6 +49,7 @@ fn has(kind: &str, others: &[&str]) -> bool {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn dummy() {
     if !has("Dummy", &[]) {
         return;
@@ -73,6 +74,7 @@ fn dummy() {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn stateful_has_roles_and_scores() {
     if !has("Stateful", &[]) {
         return;
@@ -97,6 +99,7 @@ fn stateful_has_roles_and_scores() {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn every_agent_describes_itself() {
     let agents = ["Dummy", "Stateful", "IPaddr2", "Filesystem", "nginx", "pgsql"];
     if !agents.iter().all(|agent| has(agent, &[])) {
@@ -117,6 +120,7 @@ fn every_agent_describes_itself() {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn ipaddr2_holds_an_address() {
     if !has("IPaddr2", &["/usr/sbin/ip"]) || !is_root() {
         return;
@@ -139,6 +143,7 @@ fn ipaddr2_holds_an_address() {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn filesystem_mounts_where_nobody_else_sees_it() {
     if !has("Filesystem", &["/usr/bin/unshare", "/usr/sbin/modprobe"]) || !is_root() {
         return;
@@ -166,6 +171,7 @@ fn filesystem_mounts_where_nobody_else_sees_it() {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn nginx_serves() {
     if !has("nginx", &["/usr/sbin/nginx"]) || !is_root() {
         return;
@@ -201,6 +207,7 @@ fn nginx_serves() {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn pgsql_answers_queries() {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let newest =

@@ -189,6 +189,7 @@ fn who_dies_again_and_again_is_left_alone_at_once() {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn it_is_started_once_it_is_ready() {
     if !std::path::Path::new("/usr/bin/python3").exists() {
         return skip("/usr/bin/python3 is missing");
@@ -226,6 +227,7 @@ fn it_is_started_once_it_is_ready() {
 
 /// Its process lives, the kernel takes connections for it, and nobody is served.
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn a_server_that_hangs_is_started_anew() {
     if !std::path::Path::new("/usr/bin/python3").exists() {
         return skip("/usr/bin/python3 is missing");

@@ -125,6 +125,7 @@ impl Drop for Bus {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn units_start_and_stop_by_jobs() {
     if !Path::new("/usr/bin/dbus-daemon").exists() {
         return skip("/usr/bin/dbus-daemon is missing");
@@ -218,6 +219,7 @@ impl Drop for Systemd {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn a_real_systemd_does_what_it_is_asked() {
     if !Path::new("/lib/systemd/systemd").exists() {
         return skip("/lib/systemd/systemd is missing");

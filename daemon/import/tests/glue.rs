@@ -197,6 +197,7 @@ fn ha_cf_gives_the_same_device_for_each_node() {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn the_agents_accept_the_parameters() {
     if !Path::new("/usr/sbin/fence_apc").exists() {
         return ringbeat_test_support::skipped("fence-agents is not installed");

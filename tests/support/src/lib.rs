@@ -12,7 +12,7 @@ const ISOLATED: &str = "RINGBEAT_TEST_ISOLATED";
 /// Names a file that gets a line for each skipped test. `cargo xtask test` counts them.
 const SKIP_LOG: &str = "RINGBEAT_SKIP_LOG";
 /// Follows the reason on a skipped test's line.
-const ADVICE: &str = "; `cargo xtask test`, as root, runs all tests";
+const ADVICE: &str = "; `cargo xtask test --all`, as root, runs all tests";
 
 /// Set by `cargo xtask test --full`.
 pub const FULL: &str = "RINGBEAT_FULL";
@@ -64,7 +64,11 @@ pub fn in_namespaces(options: &[&str]) -> bool {
     }
     let own = thread::current();
     let test = own.name().expect("the harness names a test's thread");
-    let ran = command.args(["--exact", test, "--nocapture"]).env(ISOLATED, "1").output().expect("it starts");
+    let ran = command
+        .args(["--exact", test, "--include-ignored", "--nocapture"])
+        .env(ISOLATED, "1")
+        .output()
+        .expect("it starts");
     let output = String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned();
     // A name that matches no test runs none, and exits with 0.
     assert!(ran.status.success() && output.contains(" 1 passed"), "{test}, in its own process: {output}");

@@ -12,30 +12,42 @@ pub(super) struct Phase {
     budget_s: u64,
 }
 
-pub(super) const SETUP: Phase = phase("setup", 120);
-pub(super) const BUILD: Phase = phase("build", 320);
-pub(super) const E2E: Phase = phase("e2e", 1150);
-pub(super) const UNIT: Phase = phase("unit", 120);
-// At idle priority beside the two above, so their times include waiting for a processor.
-pub(super) const BUILD_TESTS: Phase = phase("build tests", 1050);
-pub(super) const SIMULATIONS: Phase = phase("simulations", 500);
-pub(super) const EXAMPLES: Phase = phase("doc tests", 60);
-pub(super) const ORDERINGS: Phase = phase("orderings", 60);
-pub(super) const LINT: Phase = phase("lint", 500);
-pub(super) const KERNEL: Phase = phase("kernel", 180);
-/// All phases above.
-pub(super) const USUAL: Phase = phase("all", 1850);
+pub(super) const SETUP: Phase = phase("setup", 180);
+pub(super) const BUILD: Phase = phase("build", 300);
+pub(super) const E2E: Phase = phase("e2e", 500);
+pub(super) const UNIT: Phase = phase("unit", 100);
+pub(super) const E2E_PACKAGES: Phase = phase("e2e packages", 900);
+pub(super) const UNIT_PACKAGES: Phase = phase("unit packages", 180);
+pub(super) const E2E_OPTIMIZED: Phase = phase("e2e optimized", 60);
+// At idle priority beside those above, so their times include waiting for a processor.
+pub(super) const BUILD_TESTS: Phase = phase("build tests", 400);
+pub(super) const SIMULATIONS: Phase = phase("simulations", 300);
+pub(super) const EXAMPLES: Phase = phase("doc tests", 90);
+pub(super) const ORDERINGS: Phase = phase("orderings", 90);
+pub(super) const BUILD_DAEMON: Phase = phase("build daemon", 1000);
+pub(super) const LINT: Phase = phase("lint", 700);
+pub(super) const KERNEL: Phase = phase("kernel", 300);
+pub(super) const CLOCK: Phase = phase("clock", 700);
 
-pub(super) const BPF: Phase = phase("BPF objects", 80);
-pub(super) const BUILD_OLD: Phase = phase("build old", 1200);
+pub(super) const BPF: Phase = phase("BPF objects", 200);
+pub(super) const BUILD_OLD: Phase = phase("build old", 1800);
 pub(super) const BUILD_RELEASE: Phase = phase("build release", 720);
 pub(super) const SWEEPS: Phase = phase("sweeps", 1650);
-pub(super) const E2E_RELEASE: Phase = phase("e2e release", 1950);
+pub(super) const E2E_RELEASE: Phase = phase("e2e release", 1500);
+pub(super) const E2E_LONG: Phase = phase("e2e long", 1200);
+pub(super) const RELEASES: Phase = phase("releases", 180);
 pub(super) const SERIES: Phase = phase("long series", 1500);
 pub(super) const UNIT_FULL: Phase = phase("long unit", 120);
-pub(super) const VM: Phase = phase("vm", 4300);
-/// All phases.
-pub(super) const FULL: Phase = phase("all of --full", 10_000);
+pub(super) const UNIT_PACKAGES_FULL: Phase = phase("long packages", 600);
+pub(super) const VM_INSTALL: Phase = phase("vm install", 3000);
+pub(super) const VM_COROSYNC: Phase = phase("vm corosync", 3000);
+pub(super) const VM_STORAGE: Phase = phase("vm storage", 3000);
+pub(super) const VM_SERVICES: Phase = phase("vm services", 3000);
+
+/// A whole run: 15 minutes for the basic tests, 25 for the rest of `--all`, and an hour for each part of `--full`.
+pub(super) fn total(has_basic: bool, has_rest: bool, parts: usize) -> Phase {
+    phase("total", 900 * u64::from(has_basic) + 1500 * u64::from(has_rest) + 3600 * parts as u64)
+}
 
 const fn phase(name: &'static str, budget_s: u64) -> Phase {
     Phase { name, budget_s }

@@ -4,25 +4,29 @@
 //! timing runs beside them at idle priority. A suite that crashed or counted nothing has failed.
 
 mod budget;
+mod full;
 mod lint;
+mod phases;
 mod report;
 mod unit;
+pub(crate) mod worker;
 
-use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 use std::thread;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use anyhow::Result;
 use clap::ValueEnum;
 
-use self::report::{Report, Tally};
-use self::unit::{Selection, UnitTests};
+use self::full::FullPart;
+use self::phases::PhaseRunner;
+use self::report::Report;
+use self::worker::WorkerTask;
 use crate::process::{self, Profile, Workspace};
-use crate::{bpf, old_releases, setup, sim, vm};
+use crate::{bpf, setup};
 
-/// How long `--full` runs each simulator with new seeds.
-const SWEEP_MINUTES: u64 = 3;
+/// Set for the tests of `--full`; `tests/support` reads it.
+const FULL: &str = "RINGBEAT_FULL";
 
 /// A group of tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -33,154 +37,131 @@ pub(crate) enum Suite {
     Unit,
     /// Real daemons in network namespaces
     E2e,
-    /// The kernel programs load on Debian's Linux 6.1, in a virtual machine
+    /// In a guest with Debian's Linux 6.1: the BPF programs load, and the tests that set the clock
     Kernel,
 }
 
 /// Arguments of `test`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct TestArgs {
+    /// Also Pacemaker, databases, other engines, a guest kernel and lint; installs their Debian packages
+    #[arg(long, group = "tier")]
+    all: bool,
+    /// Only the tests that --all adds
+    #[arg(long, group = "tier")]
+    rest: bool,
+    /// As --all, and then long runs, earlier releases and guests; with names, only those parts
+    #[arg(long, group = "tier", value_name = "PART", num_args = 0.., conflicts_with_all = ["only", "filter"])]
+    full: Option<Vec<FullPart>>,
     /// Run one suite only
     #[arg(long, value_enum)]
     only: Option<Suite>,
-    /// Also: new seeds, long simulations, the end-to-end tests on the release build, upgrades, and the virtual machines
-    #[arg(long, conflicts_with_all = ["only", "filter"])]
-    full: bool,
     /// Run only the unit and end-to-end tests whose name contains this
     filter: Option<String>,
 }
 
 impl TestArgs {
-    fn includes(&self, suite: Suite) -> bool {
-        let has_names = matches!(suite, Suite::Unit | Suite::E2e);
-        self.only.map_or(has_names || self.filter.is_none(), |only| only == suite)
+    /// Whether the suite's tests that need no other server run.
+    fn has_basic(&self, suite: Suite) -> bool {
+        let is_chosen = !self.rest && self.full.as_ref().is_none_or(Vec::is_empty);
+        is_chosen && matches!(suite, Suite::Unit | Suite::E2e) && self.only.is_none_or(|only| only == suite)
+    }
+
+    /// Whether its other tests run.
+    fn has_rest(&self, suite: Suite) -> bool {
+        let is_chosen = self.all || self.rest || self.full.as_ref().is_some_and(Vec::is_empty);
+        match suite {
+            Suite::Unit | Suite::E2e => is_chosen && self.only.is_none_or(|only| only == suite),
+            Suite::Lint | Suite::Kernel => {
+                self.only.map_or(is_chosen && self.filter.is_none(), |only| only == suite)
+            }
+        }
+    }
+
+    fn parts(&self) -> &[FullPart] {
+        match self.full.as_deref() {
+            Some([]) => FullPart::value_variants(),
+            parts => parts.unwrap_or_default(),
+        }
     }
 }
 
 /// Runs the suites; false if anything failed.
 pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<bool> {
-    let started = Instant::now();
-    let report = Report::default();
-    let needs_lab = args.includes(Suite::E2e) || args.includes(Suite::Kernel);
-    let is_ready = report.step(budget::SETUP, || prepare(workspace, args))
-        && (!needs_lab || report.step(budget::BUILD, || process::build(workspace, Profile::Dev)));
-    if is_ready {
-        usual_suites(workspace, args, &report);
+    let (started, report) = (Instant::now(), Report::default());
+    let runner = PhaseRunner { workspace, report: &report, filter: args.filter.as_deref(), is_full: false };
+    if report.step(budget::SETUP, || prepare(workspace, args))
+        && report.step(budget::BUILD, || process::build(workspace, Profile::Dev))
+    {
+        usual_suites(runner, args);
+        args.parts().iter().for_each(|part| part.run(PhaseRunner { is_full: true, ..runner }));
     }
-    report.elapsed(budget::USUAL, started.elapsed());
-    if is_ready && args.full {
-        long_suites(workspace, &report);
-        report.elapsed(budget::FULL, started.elapsed());
-    }
+    let has_any = |has: fn(&TestArgs, Suite) -> bool| Suite::value_variants().iter().any(|it| has(args, *it));
+    let total = budget::total(has_any(TestArgs::has_basic), has_any(TestArgs::has_rest), args.parts().len());
+    report.elapsed(total, started.elapsed());
     Ok(report.finish(process::is_ci()))
 }
 
 /// Installs everything first, because two phases cannot run apt at once.
 fn prepare(workspace: &Workspace, args: &TestArgs) -> Result<()> {
-    setup::ensure(workspace)?;
-    if args.includes(Suite::Lint) {
+    setup::ensure_test_tools(workspace)?;
+    if args.has_rest(Suite::Lint) {
         setup::ensure_linting(workspace)?;
     }
-    if args.includes(Suite::Unit) {
-        setup::ensure_nextest(workspace)?;
-    }
-    if args.includes(Suite::Unit) || args.includes(Suite::E2e) {
+    if args.has_rest(Suite::Unit) || args.has_rest(Suite::E2e) || args.full.is_some() {
         setup::ensure_testing(workspace)?;
     }
-    if args.includes(Suite::Kernel) {
+    if args.has_rest(Suite::Kernel) {
         setup::packaging::ensure_guest(workspace)?;
     }
     bpf::refresh(workspace)
 }
 
-fn usual_suites(workspace: &Workspace, args: &TestArgs, report: &Report) {
-    let tests = UnitTests::new(workspace, args.filter.as_deref(), false);
-    let built = OnceLock::new();
-    let has_unit_tests = || {
-        args.includes(Suite::Unit)
-            && *built.get_or_init(|| report.step(budget::BUILD_TESTS, || tests.build()))
-    };
+fn usual_suites(runner: PhaseRunner<'_>, args: &TestArgs) {
+    let is_built = LazyLock::new(|| runner.worker(budget::BUILD_TESTS, WorkerTask::BuildTests));
     thread::scope(|scope| {
-        in_background(scope, || {
-            if has_unit_tests() {
-                report.phase(budget::SIMULATIONS, || tests.run(Selection::Simulations, report));
+        scope.spawn(|| {
+            if args.has_basic(Suite::Unit) && *is_built {
+                runner.worker(budget::SIMULATIONS, WorkerTask::Simulations);
+            }
+            if args.has_rest(Suite::Kernel) && runner.small_guest(budget::KERNEL, &["kernel-load"]) {
+                runner.small_guest(budget::CLOCK, &["lab", "--", "e2e", "--set", "guest"]);
             }
         });
-        in_background(scope, || {
-            if has_unit_tests() {
-                report.phase(budget::EXAMPLES, || tests.run_examples());
-                report.phase(budget::ORDERINGS, || tests.run_model_check());
+        scope.spawn(|| {
+            if args.has_basic(Suite::Unit) && *is_built {
+                runner.worker(budget::EXAMPLES, WorkerTask::Examples);
+                runner.worker(budget::ORDERINGS, WorkerTask::Orderings);
             }
-            if args.includes(Suite::Lint) {
-                report.phase(budget::LINT, || lint::run(workspace));
+            // Before clippy takes cargo's lock.
+            if args.has_rest(Suite::Unit) {
+                LazyLock::force(&is_built);
+            }
+            if args.has_rest(Suite::Lint) {
+                runner.worker(budget::LINT, WorkerTask::Lint);
             }
         });
-        in_background(scope, || {
-            if args.includes(Suite::Kernel) {
-                report.phase(budget::KERNEL, || counted(&mut vm::kernel_load(workspace), report));
-            }
+        let optimized = scope.spawn(|| {
+            args.has_rest(Suite::E2e)
+                && runner.has_e2e("optimized")
+                && runner.worker(budget::BUILD_DAEMON, WorkerTask::BuildDaemon)
         });
-        if args.includes(Suite::E2e) {
-            let mut lab = workspace.lab(Profile::Dev);
-            report.phase(budget::E2E, || counted(lab.arg("e2e").args(&args.filter), report));
+        if args.has_basic(Suite::E2e) {
+            runner.e2e(budget::E2E, Profile::Dev, "basic");
         }
-        if has_unit_tests() {
-            report.phase(budget::UNIT, || tests.run(Selection::Others, report));
+        if args.has_rest(Suite::E2e) {
+            runner.e2e(budget::E2E_PACKAGES, Profile::Dev, "packages");
+        }
+        if args.has_basic(Suite::Unit) && *is_built {
+            runner.worker(budget::UNIT, WorkerTask::Unit);
+        }
+        if args.has_rest(Suite::Unit) && *is_built {
+            runner.worker(budget::UNIT_PACKAGES, WorkerTask::UnitWithPackages);
+        }
+        if optimized.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+            runner.e2e(budget::E2E_OPTIMIZED, Profile::Dev, "optimized");
         }
     });
-}
-
-fn long_suites(workspace: &Workspace, report: &Report) {
-    report.phase(budget::BPF, || bpf::reproduce(workspace).map(|()| Tally::of_one(true)));
-    report.step(budget::BUILD_OLD, || old_releases::build(workspace));
-    if !report.step(budget::BUILD_RELEASE, || process::build(workspace, Profile::Release)) {
-        return;
-    }
-    let tests = UnitTests::new(workspace, None, true);
-    thread::scope(|scope| {
-        in_background(scope, || {
-            report.phase(budget::SERIES, || tests.run(Selection::Simulations, report));
-        });
-        in_background(scope, || {
-            report.phase(budget::SWEEPS, || sweeps(workspace));
-        });
-        let mut lab = workspace.lab(Profile::Release);
-        report.phase(budget::E2E_RELEASE, || counted(lab.args(["e2e", "--full"]), report));
-        report.phase(budget::UNIT_FULL, || tests.run(Selection::Others, report));
-    });
-    report.phase(budget::VM, || counted(&mut vm::command(workspace, &[])?, report));
-}
-
-/// Runs `work`, and every program that it starts, at idle priority.
-fn in_background<'scope>(scope: &'scope thread::Scope<'scope, '_>, work: impl FnOnce() + Send + 'scope) {
-    scope.spawn(|| {
-        if let Err(error) = process::make_thread_idle() {
-            eprintln!(
-                "note: background work runs at normal priority, and may disturb timed tests: {error:#}"
-            );
-        }
-        work();
-    });
-}
-
-/// Runs a program that ends with a count of its own.
-fn counted(command: &mut Command, report: &Report) -> Result<Tally> {
-    let mut count = None;
-    let status = process::streamed(command, |line| {
-        report.read_lab_line(line);
-        let closing = Tally::of_closing_line(line);
-        count = closing.or(count);
-        // Its closing line becomes part of ours.
-        closing.is_none()
-    })?;
-    Ok(Tally::settled(count, status))
-}
-
-/// All simulators, with seeds that no earlier run had.
-fn sweeps(workspace: &Workspace) -> Result<Tally> {
-    let first_seed = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() * 1_000_000;
-    println!("seeds from {first_seed}");
-    sim::run(workspace, &sim::SimArgs::sweep(first_seed, SWEEP_MINUTES)).map(Tally::of_one)
 }
 
 #[cfg(test)]
@@ -189,39 +170,54 @@ mod tests {
 
     use super::*;
 
+    /// The suites with basic tests, those with the rest, and the number of parts.
+    fn chosen(line: &str) -> (Vec<Suite>, Vec<Suite>, usize) {
+        use clap::Parser as _;
+        let words = ["xtask", "test"].into_iter().chain(line.split_whitespace());
+        let crate::Verb::Test(args) = crate::Arguments::parse_from(words).verb else { panic!("{line}") };
+        let all = || Suite::value_variants().iter().copied();
+        (
+            all().filter(|it| args.has_basic(*it)).collect(),
+            all().filter(|it| args.has_rest(*it)).collect(),
+            args.parts().len(),
+        )
+    }
+
     #[test]
-    fn a_filter_leaves_out_the_suites_without_test_names() {
-        let chosen = |only, filter: Option<&str>| {
-            let args = TestArgs { only, full: false, filter: filter.map(str::to_owned) };
-            Suite::value_variants().iter().copied().filter(|suite| args.includes(*suite)).collect::<Vec<_>>()
-        };
-        assert_eq!(chosen(None, None), [Suite::Lint, Suite::Unit, Suite::E2e, Suite::Kernel]);
-        assert_eq!(chosen(None, Some("lease")), [Suite::Unit, Suite::E2e]);
-        assert_eq!(chosen(Some(Suite::Lint), None), [Suite::Lint]);
+    fn the_two_commands_of_ci_add_up_to_all() {
+        let (named, all) = (|| vec![Suite::Unit, Suite::E2e], || Suite::value_variants().to_vec());
+        assert_eq!(chosen(""), (named(), vec![], 0));
+        assert_eq!(chosen("--rest"), (vec![], all(), 0));
+        assert_eq!(chosen("--all"), (named(), all(), 0));
+        assert_eq!(chosen("--all lease"), (named(), named(), 0));
+        assert_eq!(chosen("--only lint"), (vec![], vec![Suite::Lint], 0));
+        assert_eq!(chosen("--full"), (named(), all(), FullPart::value_variants().len()));
+        assert_eq!(chosen("--full releases long"), (vec![], vec![], 2));
     }
 
     /// `cargo test` lists the suites below as ignored, with the reason, and `cargo test -- --ignored` runs them.
     fn passes(suite: Suite) {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+        crate::real_cluster::refuse().unwrap();
         let _turn = ONE_AT_A_TIME.lock();
-        let args = TestArgs { only: Some(suite), full: false, filter: None };
+        let args = TestArgs { only: Some(suite), all: true, ..TestArgs::default() };
         assert!(run(&Workspace::find().unwrap(), &args).unwrap());
     }
 
     #[test]
-    #[ignore = "needs root, and installs Debian packages; `cargo xtask test` runs all tests"]
+    #[ignore = "needs root, and installs Debian packages; `cargo xtask test --all` runs all tests"]
     fn end_to_end_suite() {
         passes(Suite::E2e);
     }
 
     #[test]
-    #[ignore = "needs root, and downloads QEMU and a kernel; `cargo xtask test` runs all tests"]
+    #[ignore = "needs root, and downloads QEMU and a kernel; `cargo xtask test --all` runs all tests"]
     fn kernel_suite() {
         passes(Suite::Kernel);
     }
 
     #[test]
-    #[ignore = "needs rustfmt, clippy and rust-src; `cargo xtask test` runs all tests"]
+    #[ignore = "needs rustfmt, clippy and rust-src; `cargo xtask test --all` runs all tests"]
     fn lint_suite() {
         passes(Suite::Lint);
     }

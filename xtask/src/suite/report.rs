@@ -1,5 +1,6 @@
 //! The counts and times of a test run, and its summary.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::process::ExitStatus;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,6 +12,8 @@ use super::budget::Phase;
 
 /// How many of the slowest tests the summary names.
 const SLOWEST: usize = 15;
+/// The reason of a failure can be a whole trace.
+const LINE_CHARS_MAX: usize = 240;
 
 /// Tests that passed, failed and were skipped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -59,7 +62,8 @@ impl Tally {
             objections.push(format!("{} failed: see above", self.failed));
         }
         if self == Self::default() {
-            objections.push("no test ran: the filter matches none".to_owned());
+            objections
+                .push("no test ran: the filter matches none in this tier; see --all and --full".to_owned());
         }
         if in_ci && self.skipped > 0 {
             objections.push(format!("{} skipped, and CI=true allows none", self.skipped));
@@ -85,8 +89,10 @@ struct Results {
     /// Seconds and name of each test.
     times: Vec<(f64, String)>,
     failed: Vec<String>,
-    /// Tests that failed, and then passed when they were repeated.
-    flaky: Vec<String>,
+    /// Tests that failed during a stall and passed their reruns, each with that stall.
+    repeated: Vec<String>,
+    /// How many tests were skipped, by reason.
+    skipped: BTreeMap<String, usize>,
 }
 
 impl Report {
@@ -117,18 +123,18 @@ impl Report {
         self.results().phases.push(phases.timed(took));
     }
 
-    pub(super) fn took(&self, test: &str, seconds: f64) {
+    fn took(&self, test: &str, seconds: f64) {
         self.results().times.push((seconds, test.to_owned()));
     }
 
-    pub(super) fn failed(&self, test: &str) {
+    fn failed(&self, test: &str) {
         self.results().failed.push(test.to_owned());
     }
 
-    /// Takes note of `ok NAME (1.2 s)`, `FAILED NAME: ...` and `unsteady NAME: ...`.
-    pub(super) fn read_lab_line(&self, line: &str) {
+    /// Takes note of `ok NAME (1.2 s)`, and of `FAILED`, `skipped` and `repeated` with `NAME: ...`.
+    pub(super) fn read_line(&self, line: &str) {
         let Some((verdict, rest)) = line.split_once(' ') else { return };
-        let name = rest.trim_start().split([' ', ':']).next().unwrap_or_default();
+        let name = rest.trim_start().split(' ').next().unwrap_or_default().trim_end_matches(':');
         match verdict {
             "ok" => {
                 let seconds =
@@ -136,10 +142,14 @@ impl Report {
                 seconds.into_iter().for_each(|seconds| self.took(name, seconds));
             }
             "FAILED" if !rest.contains(" again: ") => self.failed(name),
-            "unsteady" => {
+            "skipped" => {
+                let reason = rest.split_once(": ").map_or(rest, |(_, reason)| reason);
+                *self.results().skipped.entry(reason.to_owned()).or_default() += 1;
+            }
+            "repeated" => {
                 let mut results = self.results();
                 results.failed.retain(|failed| failed != name);
-                results.flaky.push(name.to_owned());
+                results.repeated.push(line.chars().take(LINE_CHARS_MAX).collect());
             }
             _ => {}
         }
@@ -167,8 +177,8 @@ impl Results {
         lines.extend(self.phases.iter().cloned());
         lines.extend(self.failed.iter().map(|name| format!("failed: {name}")));
         lines.extend(self.total.objections(in_ci));
-        let names: String = self.flaky.iter().map(|name| format!(" {name}")).collect();
-        lines.push(format!("passed only when repeated: {}{names}", self.flaky.len()));
+        lines.extend(self.skipped.iter().map(|(reason, count)| format!("skipped {count}: {reason}")));
+        lines.extend(self.repeated.iter().cloned());
         lines.push(self.total.to_string());
         lines.join("\n") + "\n"
     }
@@ -215,15 +225,22 @@ mod tests {
     fn a_test_that_passed_when_repeated_is_named_above_the_last_line() {
         let report = Report::default();
         report.phase(crate::suite::budget::E2E, || {
-            for line in
-                ["ok a/quick (0.5 s)", "ok a/slow (9.0 s)", "FAILED a/flaky: late", "unsteady a/flaky: .."]
-            {
-                report.read_lab_line(line);
+            for line in [
+                "ok a/quick (0.5 s)",
+                "ok a/slow (9.0 s)",
+                "FAILED a/flaky: late",
+                "repeated a/flaky: 30 ms",
+                "skipped a::b: needs root",
+            ] {
+                report.read_line(line);
             }
             Ok(Tally { passed: 3, ..Tally::default() })
         });
         let summary = report.results().summary(true);
-        assert!(summary.ends_with("passed only when repeated: 1 a/flaky\n3 passed, 0 failed, 0 skipped\n"));
+        assert!(
+            summary
+                .ends_with("skipped 1: needs root\nrepeated a/flaky: 30 ms\n3 passed, 0 failed, 0 skipped\n")
+        );
         assert!(
             summary.contains("9.0 s  a/slow\n    0.5 s  a/quick") && !summary.contains("failed: "),
             "{summary}"

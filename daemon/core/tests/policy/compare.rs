@@ -51,6 +51,7 @@ fn menus() -> Vec<(&'static str, Menu)> {
 }
 
 #[test]
+#[ignore = "needs the packages of `cargo xtask test --all`"]
 fn places_are_those_of_pacemaker() {
     if Command::new(PROGRAM).arg("--version").output().is_err() {
         return ringbeat_test_support::skipped("crm_simulate is missing: install pacemaker-cli-utils");

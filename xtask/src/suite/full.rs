@@ -1,0 +1,69 @@
+//! The parts of `cargo xtask test --full`. Each builds what it needs, so that it can run alone.
+
+use std::thread;
+
+use super::budget;
+use super::phases::PhaseRunner;
+use super::report::Tally;
+use super::worker::WorkerTask;
+use crate::process::{self, Profile};
+use crate::{bpf, old_releases};
+
+/// A part of `--full`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum FullPart {
+    /// All histories of the simulations, new seeds, and the long unit tests
+    Simulations,
+    /// The end-to-end tests on the release build, with more repeats; the BPF objects match their sources
+    Optimized,
+    /// The long end-to-end tests, on the release build
+    Long,
+    /// Upgrades from the earlier releases, and their commands
+    Releases,
+    /// In guests: the tutorial, the tarball and network drivers
+    VmInstall,
+    /// In guests: Pacemaker on the package
+    VmCorosync,
+    /// In guests: DRBD and GFS2
+    VmStorage,
+    /// In guests: SBD, LVS, the RPM and the Ansible role
+    VmServices,
+}
+
+impl FullPart {
+    pub(super) fn run(self, runner: PhaseRunner<'_>) {
+        let PhaseRunner { workspace, report, .. } = runner;
+        let on_release_build = |phase, sets| {
+            report.step(budget::BUILD_RELEASE, || process::build(workspace, Profile::Release))
+                && runner.e2e(phase, Profile::Release, sets)
+        };
+        match self {
+            Self::Simulations => simulations(runner),
+            Self::Optimized => {
+                report.phase(budget::BPF, || bpf::reproduce(workspace).map(|()| Tally::of_one(true)));
+                on_release_build(budget::E2E_RELEASE, "basic,packages,optimized");
+            }
+            Self::Long => _ = on_release_build(budget::E2E_LONG, "long"),
+            Self::Releases => {
+                if report.step(budget::BUILD_OLD, || old_releases::build(workspace)) {
+                    on_release_build(budget::RELEASES, "releases");
+                }
+            }
+            Self::VmInstall => _ = runner.guests(budget::VM_INSTALL, "tutorial,tarball,links"),
+            Self::VmCorosync => _ = runner.guests(budget::VM_COROSYNC, "corosync3,corosync1"),
+            Self::VmStorage => _ = runner.guests(budget::VM_STORAGE, "drbd,gfs2"),
+            Self::VmServices => _ = runner.guests(budget::VM_SERVICES, "sbd,lvs,rpm,ansible"),
+        }
+    }
+}
+
+fn simulations(runner: PhaseRunner<'_>) {
+    if runner.worker(budget::BUILD_TESTS, WorkerTask::BuildTests) {
+        thread::scope(|scope| {
+            scope.spawn(|| runner.worker(budget::SERIES, WorkerTask::Simulations));
+            scope.spawn(|| runner.worker(budget::SWEEPS, WorkerTask::Sweeps));
+            runner.worker(budget::UNIT_FULL, WorkerTask::Unit);
+            runner.worker(budget::UNIT_PACKAGES_FULL, WorkerTask::UnitWithPackages);
+        });
+    }
+}

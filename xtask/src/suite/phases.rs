@@ -1,0 +1,85 @@
+//! Starts the phases of a run in the lab's sandbox, and adds their results to the report.
+
+use std::process::Command;
+
+use anyhow::Result;
+
+use super::budget::Phase;
+use super::report::{Report, Tally};
+use super::worker::WorkerTask;
+use crate::process::{self, Profile, Workspace};
+use crate::vm;
+
+/// Options of the sandbox: for timed tests, for computations, and for builds and downloads.
+const TIMED: &[&str] = &[];
+const IDLE: &[&str] = &["--idle"];
+const IDLE_ONLINE: &[&str] = &["--idle", "--online"];
+
+/// What all phases share. Each method returns whether its phase has passed.
+#[derive(Clone, Copy)]
+pub(super) struct PhaseRunner<'a> {
+    pub(super) workspace: &'a Workspace,
+    pub(super) report: &'a Report,
+    pub(super) filter: Option<&'a str>,
+    /// With more repeats, and new seeds for the property tests.
+    pub(super) is_full: bool,
+}
+
+impl PhaseRunner<'_> {
+    pub(super) fn worker(&self, phase: Phase, task: WorkerTask) -> bool {
+        let options = match task {
+            WorkerTask::Unit | WorkerTask::UnitWithPackages => TIMED,
+            WorkerTask::Simulations => IDLE,
+            _ => IDLE_ONLINE,
+        };
+        let mut xtask = self.workspace.built(Profile::Dev, "xtask");
+        xtask.args(["test-worker", &format!("{task:?}"), "--"]).args(self.filter);
+        self.report.phase(phase, || self.counted(options, &xtask, true)).failed == 0
+    }
+
+    /// `sets` are those of `cargo xtask e2e --set`.
+    pub(super) fn e2e(&self, phase: Phase, profile: Profile, sets: &str) -> bool {
+        let mut lab = self.workspace.lab(profile);
+        lab.args(["e2e", "--set", sets, "--"]).args(self.filter);
+        self.report.phase(phase, || self.counted(TIMED, &lab, false)).failed == 0
+    }
+
+    /// False if the filter leaves no test of these sets.
+    pub(super) fn has_e2e(&self, sets: &str) -> bool {
+        let mut lab = self.workspace.lab(Profile::Dev);
+        lab.args(["e2e", "--list", "--set", sets, "--"]).args(self.filter);
+        process::output_of(&mut lab).is_none_or(|names| !names.is_empty())
+    }
+
+    /// A guest whose result does not depend on the host's load.
+    pub(super) fn small_guest(&self, phase: Phase, args: &[&str]) -> bool {
+        self.report.phase(phase, || self.counted(IDLE_ONLINE, &vm::built(self.workspace, args), false)).failed
+            == 0
+    }
+
+    /// Groups of `cargo xtask vm`.
+    pub(super) fn guests(&self, phase: Phase, groups: &str) -> bool {
+        let command = || vm::command(self.workspace, &["--only".into(), groups.into()]);
+        self.report.phase(phase, || self.counted(&["--online"], &command()?, false)).failed == 0
+    }
+
+    /// Runs a program that ends with a count of its own.
+    fn counted(&self, options: &[&str], program: &Command, hides_passes: bool) -> Result<Tally> {
+        // The sandbox also ends if xtask alone is killed.
+        let mut command = self.workspace.program("setpriv");
+        command.args(["--pdeathsig", "TERM"]).arg(self.workspace.lab(Profile::Dev).get_program());
+        command.arg("sandbox").args(options).arg("--").arg(program.get_program()).args(program.get_args());
+        command
+            .env("CARGO_TARGET_DIR", self.workspace.target())
+            .envs(self.is_full.then_some((super::FULL, "1")));
+        let mut count = None;
+        let status = process::streamed(&mut command, |line| {
+            self.report.read_line(line);
+            let closing = Tally::of_closing_line(line);
+            count = closing.or(count);
+            // Its closing line becomes part of ours.
+            closing.is_none() && !(hides_passes && line.starts_with("ok "))
+        })?;
+        Ok(Tally::settled(count, status))
+    }
+}
