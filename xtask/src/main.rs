@@ -117,7 +117,11 @@ struct Passed {
 impl Passed {
     /// Whether one of the words is an argument, or the value in `--option=word`.
     fn has_any(&self, words: &[&str]) -> bool {
-        self.args.iter().filter_map(|arg| arg.to_str()?.rsplit('=').next()).any(|arg| words.contains(&arg))
+        self.args
+            .iter()
+            .take_while(|arg| *arg != "--")
+            .filter_map(|arg| arg.to_str()?.rsplit('=').next())
+            .any(|arg| words.contains(&arg))
     }
 }
 
@@ -209,12 +213,16 @@ fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
         |arg: &OsString| needs_others.iter().any(|word| arg == word) || verb == "bench" && arg == "peers";
     if verb == "e2e" {
         setup::ensure_test_tools(workspace)?;
-    } else if args.iter().any(is_other) {
+    } else if args.iter().take_while(|arg| *arg != "--").any(is_other) {
+        real_cluster::refuse()?;
         setup::ensure_testing(workspace)?;
     }
     bpf::refresh(workspace)?;
     let profile = if verb == "bench" { Profile::Release } else { Profile::Dev };
     process::build(workspace, profile)?;
+    if verb == "e2e" && suite::needs_optimized_daemon(workspace, args) {
+        process::build_optimized_daemon(workspace)?;
+    }
     Err(process::hand_over(workspace.lab(profile).arg(verb).args(args)))
 }
 

@@ -174,8 +174,13 @@ pub(crate) fn build(workspace: &Workspace, profile: Profile) -> Result<()> {
     cargo_build(workspace, args)
 }
 
+/// Builds the daemon alone as it is shipped, for the tests of its memory and CPU time.
+pub(crate) fn build_optimized_daemon(workspace: &Workspace) -> Result<()> {
+    cargo_build(workspace, "--release -p ringbeatd")
+}
+
 /// Cargo is heard only when it compiles, waits or fails.
-pub(crate) fn cargo_build(workspace: &Workspace, args: &str) -> Result<()> {
+fn cargo_build(workspace: &Workspace, args: &str) -> Result<()> {
     let mut command = workspace.cargo();
     command.args(["build", "--locked"]).args(args.split(' '));
     if io::stderr().is_terminal() && env::var_os("NO_COLOR").is_none() {

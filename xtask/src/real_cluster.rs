@@ -5,16 +5,8 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 
-const DAEMONS: [&str; 8] = [
-    "ringbeatd",
-    "corosync",
-    "corosync-qnetd",
-    "pacemakerd",
-    "pacemaker-remot",
-    "sbd",
-    "keepalived",
-    "heartbeat",
-];
+const DAEMONS: [&str; 7] =
+    ["ringbeatd", "corosync", "corosync-qnetd", "pacemakerd", "pacemaker-remot", "sbd", "keepalived"];
 /// A node in maintenance runs resources without a daemon. No package ships these files.
 const KEYS: [&str; 3] = ["etc/ringbeat/authkey", "etc/corosync/authkey", "etc/ha.d/authkeys"];
 /// Part of the name of every cgroup of a lab or a sandbox.

@@ -74,6 +74,8 @@ enum Output {
 }
 
 fn main() -> ExitCode {
+    // Other users of the nodes read the files of a lab.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     match run() {
         Ok(code) => code,
         Err(error) => {

@@ -308,3 +308,14 @@ fn interact(cluster: &mut TestCluster) -> Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_group_is_in_a_part_of_the_full_run() {
+        let parts = include_str!("../../../xtask/src/suite/full.rs");
+        for group in &super::GROUPS {
+            assert!(parts.split(['"', ',']).any(|word| word == group.name), "{}", group.name);
+        }
+    }
+}

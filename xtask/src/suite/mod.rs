@@ -11,6 +11,7 @@ mod report;
 mod unit;
 pub(crate) mod worker;
 
+use std::ffi::OsStr;
 use std::sync::LazyLock;
 use std::thread;
 use std::time::Instant;
@@ -102,6 +103,12 @@ pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<bool> {
     Ok(report.finish(process::is_ci()))
 }
 
+/// Whether these arguments of `e2e` run a test of the daemon's release build.
+pub(crate) fn needs_optimized_daemon(workspace: &Workspace, args: &[impl AsRef<OsStr>]) -> bool {
+    let names = process::output_of(workspace.lab(Profile::Dev).args(["e2e", "--list-optimized"]).args(args));
+    names.is_some_and(|names| !names.is_empty() && !names.contains("Usage:"))
+}
+
 /// Installs everything first, because two phases cannot run apt at once.
 fn prepare(workspace: &Workspace, args: &TestArgs) -> Result<()> {
     setup::ensure_test_tools(workspace)?;
@@ -143,7 +150,7 @@ fn usual_suites(runner: PhaseRunner<'_>, args: &TestArgs) {
         });
         let optimized = scope.spawn(|| {
             args.has_rest(Suite::E2e)
-                && runner.has_e2e("optimized")
+                && runner.filter.is_none_or(|filter| needs_optimized_daemon(runner.workspace, &[filter]))
                 && runner.worker(budget::BUILD_DAEMON, WorkerTask::BuildDaemon)
         });
         if args.has_basic(Suite::E2e) {

@@ -40,15 +40,10 @@ impl PhaseRunner<'_> {
     /// `sets` are those of `cargo xtask e2e --set`.
     pub(super) fn e2e(&self, phase: Phase, profile: Profile, sets: &str) -> bool {
         let mut lab = self.workspace.lab(profile);
-        lab.args(["e2e", "--set", sets, "--"]).args(self.filter);
+        // Tests with other servers need more CPU time.
+        let jobs = if sets == "basic" { "4" } else { "3" };
+        lab.args(["e2e", "--jobs", jobs, "--set", sets, "--"]).args(self.filter);
         self.report.phase(phase, || self.counted(TIMED, &lab, false)).failed == 0
-    }
-
-    /// False if the filter leaves no test of these sets.
-    pub(super) fn has_e2e(&self, sets: &str) -> bool {
-        let mut lab = self.workspace.lab(Profile::Dev);
-        lab.args(["e2e", "--list", "--set", sets, "--"]).args(self.filter);
-        process::output_of(&mut lab).is_none_or(|names| !names.is_empty())
     }
 
     /// A guest whose result does not depend on the host's load.

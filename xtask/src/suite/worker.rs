@@ -39,9 +39,7 @@ pub(crate) fn run(workspace: &Workspace, args: &WorkerArgs) -> Result<bool> {
     let filter = args.filter.as_deref();
     let tally = match args.task {
         WorkerTask::BuildTests => unit::build(workspace).map(|()| Tally::default()),
-        WorkerTask::BuildDaemon => {
-            process::cargo_build(workspace, "--quiet --release -p ringbeatd").map(|()| Tally::default())
-        }
+        WorkerTask::BuildDaemon => process::build_optimized_daemon(workspace).map(|()| Tally::default()),
         WorkerTask::Simulations => unit::run(workspace, Selection::Simulations, filter),
         WorkerTask::Unit => unit::run(workspace, Selection::Others, filter),
         WorkerTask::UnitWithPackages => unit::run(workspace, Selection::Packages, filter),

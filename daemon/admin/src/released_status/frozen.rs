@@ -216,6 +216,12 @@ const fn change(it: Changed) -> Word {
     }
 }
 
+/// The configuration's own types are written as they are. A new variant stops the build here, and needs a frozen form.
+const _: fn(Health, Value) = |health, value| {
+    let (Health::Green | Health::Yellow | Health::Red | Health::Score(_)) = health;
+    let (Value::Text(_) | Value::List(_)) = value;
+};
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

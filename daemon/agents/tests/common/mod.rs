@@ -245,7 +245,9 @@ pub fn until(what: &str, is_so: impl Fn() -> bool) {
 }
 
 pub fn is_root() -> bool {
-    let is_root = rustix::process::geteuid().is_root();
+    // Root in a container usually cannot create namespaces.
+    let is_root =
+        rustix::process::geteuid().is_root() && command("unshare --net --mount true").status.success();
     if !is_root {
         skip("only root can do that");
     }

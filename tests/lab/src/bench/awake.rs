@@ -40,8 +40,13 @@ impl Drop for Awake {
 
 /// Removes the loops' group, unless others are still in it.
 pub(crate) fn remove_group() {
-    if let Ok(mount) = cpu_mount() {
-        let _ = fs::remove_dir(mount.join(GROUP));
+    let Ok(group) = cpu_mount().map(|mount| mount.join(GROUP)) else { return };
+    // After an interruption the loops take a moment to exit.
+    for _ in 0..20 {
+        if !group.exists() || fs::remove_dir(&group).is_ok() {
+            return;
+        }
+        thread::sleep(std::time::Duration::from_millis(10));
     }
 }
 

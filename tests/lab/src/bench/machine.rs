@@ -128,6 +128,15 @@ pub(crate) struct Machine {
 impl Machine {
     /// Warms, loads and watches: `load` busy loops a core, `hogs` real-time ones.
     pub(crate) fn start(warm: bool, load: usize, hogs: usize) -> Result<Self> {
+        Self::start_polling(LOOK_NS, warm, load, hogs)
+    }
+
+    /// Only watches, at a quarter of the cost. A stall may read up to 2 ms too short.
+    pub(crate) fn watch_coarsely() -> Result<Self> {
+        Self::start_polling(4 * LOOK_NS, false, 0, 0)
+    }
+
+    fn start_polling(period_ns: u64, warm: bool, load: usize, hogs: usize) -> Result<Self> {
         let mut machine = Self {
             stop: Arc::new(AtomicBool::new(false)),
             threads: Vec::new(),
@@ -141,13 +150,13 @@ impl Machine {
         for core in 0..cores() {
             if hogs == 0 {
                 let stalls = Arc::clone(&machine.stalls);
-                machine.spawn(move |stop| watch(Some(core), &stalls, stop));
+                machine.spawn(move |stop| watch(Some(core), period_ns, &stalls, stop));
             }
         }
         if hogs > 0 {
             // Each core's own would stand still with the hogs, for 50 ms of each second, by the kernel's rule.
             let stalls = Arc::clone(&machine.stalls);
-            machine.spawn(move |stop| watch(None, &stalls, stop));
+            machine.spawn(move |stop| watch(None, period_ns, &stalls, stop));
         }
         for _ in 0..machine.busy_loops {
             machine.spawn(spin);
@@ -249,7 +258,7 @@ fn spin(stop: &AtomicBool) {
 
 /// Sleeps in short steps at the highest priority; waking late means that the core stood still, or, without one, that no
 /// core ran it, though it is before all others (SCHED_DEADLINE).
-fn watch(core: Option<usize>, stalls: &Mutex<Vec<Stall>>, stop: &AtomicBool) {
+fn watch(core: Option<usize>, period_ns: u64, stalls: &Mutex<Vec<Stall>>, stop: &AtomicBool) {
     let is_first = match core {
         Some(core) => pin_to(core).is_ok() && enter_fifo(MONITOR_PRIORITY).is_ok(),
         None => enter_deadline([MONITOR_SHARE].into_iter()).is_ok(),
@@ -259,7 +268,7 @@ fn watch(core: Option<usize>, stalls: &Mutex<Vec<Stall>>, stop: &AtomicBool) {
     }
     let mut planned = monotonic_ns();
     while !stop.load(Ordering::Relaxed) {
-        planned += LOOK_NS;
+        planned += period_ns;
         let at = Timespec {
             tv_sec: (planned / 1_000_000_000).cast_signed(),
             tv_nsec: (planned % 1_000_000_000).cast_signed(),

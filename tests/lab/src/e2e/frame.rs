@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 
 use super::{
     Need, Test,
@@ -22,11 +22,13 @@ use crate::{
     bench::machine::Machine,
     boottime_ns,
     lab::{labs, remove},
-    sys::{clock, spaces},
+    sys::{clock, sched, spaces},
 };
 
 /// The shortest stall that permits a rerun: half the timeout of the profile `lan`, which can end a lease.
 const STALL_MIN_MS: f64 = 10.0;
+/// A long test meets short stalls by chance, so the stall must also be this part of its run time.
+const STALL_SHARE_MIN: f64 = 0.002;
 /// How often a repeated test must pass.
 const RERUNS: u32 = 2;
 /// If more tests fail than this, it is not the machine.
@@ -48,6 +50,9 @@ pub struct E2eArgs {
     /// Only list the tests
     #[arg(long)]
     list: bool,
+    /// Only list those that need the daemon's release build
+    #[arg(long, hide = true, conflicts_with = "list")]
+    list_optimized: bool,
     /// Run every test this often
     #[arg(long, default_value_t = 1)]
     repeat: u32,
@@ -112,6 +117,7 @@ struct TestRun {
     verdict: Verdict,
     /// The machine's longest stall meanwhile.
     stall_ms: f64,
+    took_ms: f64,
 }
 
 impl TestRun {
@@ -133,16 +139,17 @@ impl TestRun {
                 println!("{shown}  longest stall of the machine: {stall_ms:.0} ms\nFAILED {name}: {reason}");
             }
         }
-        Ok(Self { test, lab, verdict, stall_ms })
+        Ok(Self { test, lab, verdict, stall_ms, took_ms: (end_ns - begin_ns) as f64 / 1e6 })
     }
 
     /// Repeats a test that failed during a stall. It has passed if every rerun passes.
     fn reconsider(&mut self, mut rerun: impl FnMut(&Test, &str) -> Result<(Verdict, String)>) -> Result<()> {
-        let Self { test, lab, verdict: Verdict::Failed(reason), stall_ms: stall_ms @ STALL_MIN_MS.. } =
-            &*self
-        else {
+        let Self { test, lab, verdict: Verdict::Failed(reason), stall_ms, .. } = &*self else {
             return Ok(());
         };
+        if !self.has_stalled() {
+            return Ok(());
+        }
         for number in 1..=RERUNS {
             let (verdict, shown) = rerun(test, &format!("{lab}.{number}"))?;
             if let Verdict::Failed(reason) | Verdict::Broken(reason) | Verdict::Skipped(reason) = verdict {
@@ -158,6 +165,10 @@ impl TestRun {
         Ok(())
     }
 
+    fn has_stalled(&self) -> bool {
+        self.stall_ms >= STALL_MIN_MS.max(STALL_SHARE_MIN * self.took_ms)
+    }
+
     const fn has_failed(&self) -> bool {
         matches!(self.verdict, Verdict::Failed(_) | Verdict::Broken(_))
     }
@@ -166,12 +177,19 @@ impl TestRun {
 /// Runs the tests that the arguments choose.
 pub fn run(args: &E2eArgs) -> Result<ExitCode> {
     let chosen: Vec<&Test> = groups().filter(|test| args.selects(test)).collect();
-    if args.list {
-        chosen.iter().for_each(|test| println!("{}", test.name));
+    if args.list || args.list_optimized {
+        let listed = chosen.iter().filter(|test| args.list || test.needs.contains(&Need::Optimized));
+        listed.for_each(|test| println!("{}", test.name));
         return Ok(ExitCode::SUCCESS);
     }
-    let is_watched = spaces::is_permitted() && !clock::is_guest();
-    let machine = is_watched.then(|| sweep().and_then(|()| Machine::start(false, 0, 0))).transpose()?;
+    ensure!(!chosen.is_empty() || !args.filter.is_empty(), "these sets have no tests");
+    if spaces::is_permitted() {
+        sweep()?;
+    }
+    // Without real-time priority, the monitor would take the tests' own load for stalls.
+    let is_watched =
+        !clock::is_guest() && matches!(thread::spawn(|| sched::enter_fifo(1)).join(), Ok(Ok(())));
+    let machine = is_watched.then(Machine::watch_coarsely).transpose()?;
     let all = (0..args.repeat).flat_map(|_| chosen.iter().copied()).enumerate();
     let (alone, beside): (Vec<_>, Vec<_>) = all.partition(|(_, test)| test.needs.contains(&Need::Machine));
     let first = |(number, test)| TestRun::first(args, number, test, machine.as_ref());
@@ -182,12 +200,9 @@ pub fn run(args: &E2eArgs) -> Result<ExitCode> {
         runs.iter_mut().try_for_each(|run| run.reconsider(|test, lab| execute(args, test, lab)))?;
     }
     let count = |is: fn(&TestRun) -> bool| runs.iter().filter(|run| is(run)).count();
-    let stalled = count(|run| run.stall_ms >= STALL_MIN_MS);
+    let stalled = count(TestRun::has_stalled);
     if stalled > 0 {
-        println!(
-            "the machine stalled for {STALL_MIN_MS} ms or more during {stalled} of {} tests",
-            runs.len()
-        );
+        println!("the machine stalled during {stalled} of {} tests", runs.len());
     }
     let (passed, failed) = (count(|run| run.verdict == Verdict::Passed), count(TestRun::has_failed));
     println!("{passed} passed, {failed} failed, {} skipped", runs.len() - passed - failed);
@@ -234,17 +249,18 @@ mod tests {
 
     #[test]
     fn only_a_stall_and_two_passes_excuse_a_failure() {
-        let is_excused = |verdict, stall_ms, reruns: &[Verdict]| {
-            let mut run = TestRun { test: groups().next().unwrap(), lab: String::new(), verdict, stall_ms };
+        let is_excused = |verdict, (stall_ms, took_ms), reruns: &[Verdict]| {
+            let mut run =
+                TestRun { test: groups().next().unwrap(), lab: String::new(), verdict, stall_ms, took_ms };
             let mut reruns = reruns.iter().cloned();
             run.reconsider(|_, _| Ok((reruns.next().expect("no further rerun"), String::new()))).unwrap();
             !run.has_failed()
         };
         let failed = || Verdict::Failed("late".into());
-        assert!(is_excused(failed(), STALL_MIN_MS, &[Verdict::Passed, Verdict::Passed]));
-        assert!(!is_excused(failed(), STALL_MIN_MS - 0.1, &[]));
-        assert!(!is_excused(Verdict::Broken("two holders".into()), 1000.0, &[]));
-        assert!(!is_excused(failed(), 1000.0, &[Verdict::Passed, failed()]));
-        assert!(!is_excused(failed(), 1000.0, &[Verdict::Skipped("no agent".into())]));
+        assert!(is_excused(failed(), (10.0, 3e3), &[Verdict::Passed, Verdict::Passed]));
+        assert!(!is_excused(failed(), (9.9, 1e3), &[]) && !is_excused(failed(), (100.0, 90e3), &[]));
+        assert!(!is_excused(Verdict::Broken("two holders".into()), (1e3, 3e3), &[]));
+        assert!(!is_excused(failed(), (1e3, 3e3), &[Verdict::Passed, failed()]));
+        assert!(!is_excused(failed(), (1e3, 3e3), &[Verdict::Skipped("no agent".into())]));
     }
 }

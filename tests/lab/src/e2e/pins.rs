@@ -423,7 +423,7 @@ fn others_than_root(ctx: &mut Ctx) -> Result<()> {
     all_hear(&lab)?;
     let n1 = lab.node("n1")?;
     // The workspace may be closed to others.
-    let copied = n1.output("sh", &["-c", "cp \"$(command -v ringbeat)\" /run/ringbeat-copy"])?;
+    let copied = n1.output("sh", &["-c", "install -m 755 \"$(command -v ringbeat)\" /run/ringbeat-copy"])?;
     ensure!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
     let as_nobody = || -> Result<(Option<i32>, String)> {
         let line = ["--reuid=65534", "--regid=65534", "--clear-groups", "/run/ringbeat-copy"];

@@ -9,7 +9,7 @@ pub(super) const TESTS: &[Test] = &[Test { name: "read_only/group", needs: ALL, 
 
 /// Gives the node its own /etc/group, and a copy of the command, because the workspace may be closed to others.
 const PREPARE: &str = r#"{ echo ringbeat:x:4242:; cat /etc/group; } >/run/group && mount --bind /run/group /etc/group &&
-cp "$(command -v ringbeat)" /run/ringbeat-copy && mkdir -p /run/ringbeat && chmod 0711 /run/ringbeat"#;
+install -m 755 "$(command -v ringbeat)" /run/ringbeat-copy && mkdir -p /run/ringbeat && chmod 0711 /run/ringbeat"#;
 const CONFIGURATION: &str = r#"# the old password was s3cr0
 [[resource]]
 name = "web"

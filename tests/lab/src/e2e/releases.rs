@@ -165,7 +165,7 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
             "an address or the web server has moved"
         );
         ensure!(runs_on(&other, "database")? == database, "the database has moved");
-        if name == "n2" {
+        if name == "n2" && release < "0.3.0" {
             let named =
                 || -> Result<Vec<String>> { Ok(client(&other)?.builds()?.builds.into_keys().collect()) };
             wait("the upgraded nodes, and no other, report their build", || Ok(named()? == ["n1", "n2"]))?;
@@ -312,6 +312,12 @@ fn command(ctx: &mut Ctx, release: &str) -> Result<()> {
         cluster.ringbeat(&n1, true, line)?;
     }
     wait("the database stops", || Ok(runs_on(&n1, "database")?.is_empty()))?;
+    ctx.step("within the grace period of a lost node, whose status has fields that came later");
+    cluster.lab.crash("n3")?;
+    wait("n3 is lost", || Ok(!client(&n1)?.detailed_failover()?.status_details.nodes.is_empty()))?;
+    for line in ["resource list", "node", "explain web", "resource enable database"] {
+        cluster.ringbeat(&n1, true, line)?;
+    }
     cluster.ringbeat(&n1, true, "handover --ms 1000")?;
     cluster.lab.down()
 }

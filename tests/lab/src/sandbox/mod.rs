@@ -20,11 +20,13 @@ use rustix::thread::{CapabilitySet, UnshareFlags, remove_capability_from_boundin
 
 use crate::bench::awake;
 use crate::lab::{self, cgroups};
-use crate::sys::process::{in_own_session, is_root};
+use crate::sys::process::{ProcessId, in_own_session, is_root};
 use crate::sys::{clock, sched, spaces};
 
 /// The name of the sandbox that a process runs in.
 pub(crate) const VARIABLE: &str = "RINGBEAT_SANDBOX";
+/// A name is this, the process id of the owner, a dot and a random number.
+const PREFIX: &str = "ringbeat-lab.";
 /// Joins the cgroups before `--`, and runs the rest.
 const JOIN: &str = r#"until [ "$1" = -- ]; do echo 0 > "$1/cgroup.procs"; shift; done; shift; exec "$@""#;
 
@@ -73,13 +75,16 @@ pub fn run(args: &SandboxArgs) -> Result<ExitCode> {
     if args.idle {
         sched::enter_idle().context("cannot enter SCHED_IDLE")?;
     }
-    let name = format!("ringbeat-lab.{}.{:08x}", std::process::id(), fastrand::u32(..));
+    let name = format!("{PREFIX}{}.{:08x}", std::process::id(), fastrand::u32(..));
     let mut shell = Command::new("sh");
     shell.args(["-ec", JOIN, "sh"]).env(VARIABLE, &name);
     if !spaces::is_permitted() {
         return Err(shell.arg("--").args(&args.command).exec()).context("cannot start sh");
     }
-    let mut cleaner = Command::new(env::current_exe()?);
+    remove_abandoned();
+    // A service manager that stops the run signals the cleaner too.
+    let mut cleaner = Command::new("sh");
+    cleaner.args(["-c", r#"trap '' HUP INT TERM; exec "$0" "$@""#]).arg(env::current_exe()?);
     cleaner.args(["sandbox-cleaner", &name]).stdin(Stdio::piped());
     let mut cleaner = in_own_session(&mut cleaner).spawn().context("cannot start the cleaner")?;
     let status = run_inside(&name, args, shell);
@@ -101,6 +106,9 @@ fn run_inside(name: &str, args: &SandboxArgs, mut shell: Command) -> Result<Exit
         shell.arg(group);
     }
     // SCHED_IDLE alone yields only within one session, and every daemon of a lab has its own.
+    if args.idle && cpu_group(name).is_none() {
+        eprintln!("note: no cgroup has the controller `cpu`, so background work may disturb timed tests");
+    }
     if let Some(group) = cpu_group(name).filter(|_| args.idle) {
         fs::create_dir_all(&group)?;
         // Before Linux 5.15 there is no such file.
@@ -122,7 +130,27 @@ fn run_inside(name: &str, args: &SandboxArgs, mut shell: Command) -> Result<Exit
 
 /// The hidden subcommand `sandbox-cleaner`: waits for the end of its input, and removes the sandbox.
 pub fn clean(name: &str) -> Result<()> {
+    ensure!(owner(name).is_some(), "{name:?} is not the name of a sandbox");
     io::stdin().read_to_end(&mut Vec::new())?;
+    remove(name)
+}
+
+fn owner(name: &str) -> Option<u32> {
+    let (pid, random) = name.strip_prefix(PREFIX)?.split_once('.')?;
+    u32::from_str_radix(random, 16).and(pid.parse()).ok()
+}
+
+/// Removes the sandboxes whose cleaner was killed with its owner.
+fn remove_abandoned() {
+    let names =
+        fs::read_dir("/tmp").into_iter().flatten().filter_map(|it| it.ok()?.file_name().into_string().ok());
+    for name in names.filter(|name| owner(name).is_some_and(|pid| ProcessId::of(pid).is_err())) {
+        // Another process may be doing the same.
+        _ = remove(&name);
+    }
+}
+
+fn remove(name: &str) -> Result<()> {
     let groups = cgroups::mount().map(|mount| mount.join(name)).into_iter().chain(cpu_group(name));
     // Every step is tried, whatever has failed before it.
     let mut results: Vec<Result<()>> = groups.map(|group| cgroups::destroy(&group)).collect();
@@ -144,4 +172,17 @@ fn temporary_directory(name: &str) -> PathBuf {
 /// The sandbox's own cgroup, unless the `cpu` controller is mounted as version 1.
 fn cpu_group(name: &str) -> Option<PathBuf> {
     awake::cpu_mount().ok().map(|mount| mount.join(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_other_path_passes_for_a_sandbox() {
+        assert_eq!(owner("ringbeat-lab.12.00ab34cd"), Some(12));
+        for name in ["", "/", "ringbeat-lab", "ringbeat-lab.12.ab/..", "ringbeat-lab../.ab", "system.slice"] {
+            assert_eq!(owner(name), None, "{name}");
+        }
+    }
 }
