@@ -154,6 +154,8 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
         let other = lab.nodes().find(|other| other.name() != name).context("another node")?;
         let since = client(&other)?.stats()?.events_told;
         cluster.replace(&node, next)?;
+        // From 0.3.0 on, the gates log their passes in a further map.
+        watch.tenures.refresh(lab)?;
         cluster.change(&node, &step)?;
         cluster.change(&other, &format!("after {step}"))?;
         watch.one_holder()?;
