@@ -173,6 +173,17 @@ impl Prober {
         self.log().rounds as f64 / self.since.elapsed().as_secs_f64()
     }
 
+    /// Waits until a request that is sent from now on is answered. Earlier requests then no longer count as lost.
+    pub(crate) fn wait_for_answer(&self, timeout: Duration) -> Result<()> {
+        let (since_ns, started) = (boottime_ns(), Instant::now());
+        while self.log().answers.last().is_none_or(|answer| answer.sent_ns < since_ns) {
+            anyhow::ensure!(started.elapsed() < timeout, "no node answers within {timeout:?}");
+            thread::sleep(Duration::from_millis(1));
+        }
+        self.log().asked.clear();
+        Ok(())
+    }
+
     /// The answers so far, in the order in which they came.
     pub(crate) fn answers(&self) -> Vec<Answer> {
         self.log().answers.clone()

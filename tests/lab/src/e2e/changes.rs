@@ -90,7 +90,7 @@ fn nodes(ctx: &mut Ctx) -> Result<()> {
     let (lab, four) = three_of_four(ctx)?;
     let watch = Watch::on(&lab)?;
     let held = holder(&lab)?;
-    wait("the address answers", || Ok(!watch.prober.answers().is_empty()))?;
+    watch.prober.wait_for_answer(PATIENCE)?;
     ctx.step("a node is added");
     for node in lab.nodes() {
         configure(&node, |_| version(&four, 1, 2))?;
@@ -188,7 +188,7 @@ fn witness(ctx: &mut Ctx) -> Result<()> {
     is_done(&lab, &OLD[..2], 2)?;
     let watch = Watch::on(&lab)?;
     let held = holder(&lab)?;
-    wait("the address answers", || Ok(!watch.prober.answers().is_empty()))?;
+    watch.prober.wait_for_answer(PATIENCE)?;
     ctx.step("a witness is added, and the rule for two taken out");
     let at = plain.rfind("[[node]]").context("there are nodes")?;
     let third =

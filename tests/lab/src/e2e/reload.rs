@@ -87,7 +87,7 @@ impl Serving {
         apply(&n1, SERVICE)?;
         wait("the service runs", || Ok(runs_on(&n1, "idle")?.len() == 1))?;
         let (watch, holder) = (Watch::on(&lab)?, holder(&lab)?);
-        wait("the address answers", || Ok(!watch.prober.answers().is_empty()))?;
+        watch.prober.wait_for_answer(PATIENCE)?;
         Ok(Self { lab, watch, settings, holder, keeps_gate: true })
     }
 

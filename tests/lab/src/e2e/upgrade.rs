@@ -76,7 +76,7 @@ fn one_at_a_time(ctx: &mut Ctx) -> Result<()> {
     let lab = of_build(ctx, (1, 1))?;
     let held = holder(&lab)?;
     let prober = Prober::watch(&lab, ADDRESS.parse::<Ipv4Addr>()?)?;
-    wait("it answers", || Ok(!prober.answers().is_empty()))?;
+    prober.wait_for_answer(PATIENCE)?;
     let nodes: Vec<Node<'_>> = lab.nodes().collect();
     for (done, node) in nodes.iter().enumerate() {
         upgrade(node, (1, Versions::OWN.newest))?;

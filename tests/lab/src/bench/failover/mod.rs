@@ -271,6 +271,8 @@ impl Bench<'_> {
         };
         for run in 0..runs {
             let holder = self.settle().map_err(|error| failed(&all, error))?;
+            // The gate opens before the address is added, which can wait for the RTNL lock.
+            prober.wait_for_answer(HEALING).map_err(|error| failed(&all, error))?;
             tenures.refresh(self.lab)?;
             drift(run);
             // In this order: no answer is to outlast its tenure.
