@@ -84,7 +84,7 @@ fn small(ctx: &mut Ctx) -> Result<()> {
     client(&n1)?.cleanup(None, None)?;
     wait("a failure is written down", is_noted)?;
     // This time it learns from its configuration what it is.
-    n3.start(&StartOptions::default())?;
+    n3.start(&StartOptions { executable: Some(optimized_daemon()?), ..StartOptions::default() })?;
     n3.wait_ready(PATIENCE)?;
     wait("the witness has caught up", is_abreast)?;
     is_small(ctx, &n3, "a start three changes behind")?;
