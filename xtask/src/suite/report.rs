@@ -139,7 +139,9 @@ impl Report {
             "ok" => {
                 let seconds =
                     rest.rsplit_once('(').and_then(|(_, end)| end.strip_suffix(" s)")?.parse().ok());
-                seconds.into_iter().for_each(|seconds| self.took(name, seconds));
+                seconds.into_iter().for_each(|seconds| {
+                    self.took(rest.rsplit_once(" (").map_or(name, |(title, _)| title.trim()), seconds)
+                });
             }
             "FAILED" if !rest.contains(" again: ") => self.failed(name),
             "skipped" => {
