@@ -78,12 +78,17 @@ impl Redactor {
         let is_free_form = is_free_form || FREE_FORM.contains(&name.to_lowercase().as_str());
         let is_secret = is_secret || is_free_form && (is_secret_name(name) || name == "recipients");
         if self.keeps_policy && !is_secret && answers::is_policy(name) {
-            return;
+            return self.hide_passwords(value);
         }
         match value {
             Value::Table(table) if self.keeps_policy && name == "attributes" => {
-                let secrets = table.iter_mut().filter(|(name, _)| is_secret_name(name));
-                secrets.for_each(|(name, value)| self.hide(name, value, true, true));
+                for (name, value) in table.iter_mut() {
+                    if is_secret_name(name) {
+                        self.hide(name, value, true, true)
+                    } else {
+                        self.hide_passwords(value)
+                    }
+                }
             }
             Value::Table(table) => {
                 table.iter_mut().for_each(|(name, value)| self.hide(name, value, is_free_form, is_secret))
@@ -98,7 +103,9 @@ impl Redactor {
                     self.hide(name, value, is_free_form || is_argument, is_secret);
                 }
             }
-            _ if !is_free_form || value.is_bool() || !is_secret && HARMLESS.contains(&name) => {}
+            _ if !is_free_form || value.is_bool() || !is_secret && HARMLESS.contains(&name) => {
+                self.hide_passwords(value)
+            }
             _ => {
                 let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
                 self.learn(&text);
@@ -112,6 +119,20 @@ impl Redactor {
                 self.secrets.extend((is_secret && !is_switch).then_some(text));
                 *value = Value::from(HIDDEN);
             }
+        }
+    }
+
+    /// A value that is shown may still contain a password, as a URL does.
+    fn hide_passwords(&mut self, value: &mut Value) {
+        match value {
+            Value::String(text) => {
+                self.learn(text);
+                // Without the learnt secrets: a weak one may be part of a name.
+                *text = Self::default().text(text);
+            }
+            Value::Array(values) => values.iter_mut().for_each(|value| self.hide_passwords(value)),
+            Value::Table(table) => table.iter_mut().for_each(|(_, value)| self.hide_passwords(value)),
+            _ => {}
         }
     }
 

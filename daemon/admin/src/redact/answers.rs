@@ -79,6 +79,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_password_inside_a_shown_value_is_hidden() {
+        let text = r#"node = [{ name = "n1", attributes = { replica = "pg://app:s3cr1@db/shop", dsn = ["password=s3cr2"] } }]
+            resource = [{ name = "share", parameters = { device = "smb://app:s3cr3@files" } }]
+            location = [{ rule = { all = [{ attribute = { name = "replica", value = "pg://app:s3cr1@db/shop" } }] } }]"#;
+        for mut redactor in [Redactor::for_answers(), Redactor::default()] {
+            let shown = redactor.configuration(text) + &redactor.text("bad login s3cr1");
+            assert!(!shown.contains("s3cr") && shown.contains("pg://app:(hidden)@db/shop"), "{shown}");
+        }
+    }
+
+    #[test]
     fn secrets_go_and_names_states_and_attributes_stay() {
         let text = r#"node = [{ name = "n1", attributes = { rack = "east", token = "s3cr1" } }]
             resource = [{ name = "db", parameters = { password = "start", passwd = "s3cr2", dsn = "s3cr3" } }]"#;

@@ -53,7 +53,7 @@ fn prepare(cluster: &Cluster<'_>, text: &str, name: &str, manner: &Manner) -> Re
         ),
         _ => invalid(name)(error),
     })?;
-    if text.contains(&format!("\"{HIDDEN}\"")) && !manner.force {
+    if has_hidden_value(&text) && !manner.force {
         return Err(refuse("it has hidden values; start from the output of `ringbeat config show` as root"));
     }
     validate::check(&desired, &cluster.nodes()?).map_err(invalid(name))?;
@@ -66,6 +66,11 @@ fn prepare(cluster: &Cluster<'_>, text: &str, name: &str, manner: &Manner) -> Re
         ));
     }
     Ok(text.into_owned())
+}
+
+/// The mark may be a whole value, or the password inside one. In a comment it means nothing.
+fn has_hidden_value(text: &str) -> bool {
+    text.contains(HIDDEN) && text.parse::<toml::Table>().is_ok_and(|table| table.to_string().contains(HIDDEN))
 }
 
 /// Makes an older version the desired state again.
