@@ -1,5 +1,6 @@
 //! Validation of a cluster configuration, the same in the command and in the daemon.
 
+use ringbeat_common::limits::NODES_MAX;
 use ringbeat_config::lenient;
 use ringbeat_core::policy::desired::{Desired, Fault, Notes};
 
@@ -34,6 +35,11 @@ pub fn check(desired: &Desired, nodes: &[String]) -> Result<(), InvalidConfig> {
     refuse_any(&faults(desired, nodes))
 }
 
+/// Like [`check`], with only the faults that prevent a plan.
+pub fn check_plannable(desired: &Desired, nodes: &[String]) -> Result<(), InvalidConfig> {
+    refuse_any(&desired.check(&nodes.iter().map(String::as_str).collect::<Vec<_>>()))
+}
+
 /// Like [`check`] for a change of the text `before`. A fault that `before` has too is tolerated if daemons can run with it: a
 /// reference to a removed node must not block moving a resource.
 pub fn check_change(desired: &Desired, before: &str, nodes: &[String]) -> Result<(), InvalidConfig> {
@@ -46,7 +52,13 @@ pub fn check_change(desired: &Desired, before: &str, nodes: &[String]) -> Result
 }
 
 fn faults(desired: &Desired, nodes: &[String]) -> Vec<Fault> {
-    desired.check(&nodes.iter().map(String::as_str).collect::<Vec<_>>())
+    let mut nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
+    let mut faults = desired.check(&nodes);
+    if nodes.is_empty() {
+        nodes.extend(desired.nodes.iter().map(|node| node.name.as_str()).take(NODES_MAX));
+    }
+    faults.extend(desired.shared_outlets(&nodes));
+    faults
 }
 
 fn refuse_any(faults: &[Fault]) -> Result<(), InvalidConfig> {
@@ -66,6 +78,13 @@ mod tests {
             check_change(&desired, &standby("n3"), &["n1".to_owned()]).is_ok()
         };
         assert_eq!(["n1", "n7"].map(is_accepted), [true, false]);
+    }
+
+    #[test]
+    fn a_shared_outlet_is_refused_unless_it_is_stored() {
+        let device = "[[fence_device]]\nname = 'a'\nagent = 'fence_xvm'\nparameters = { port = 'n1' }\n";
+        let is_accepted = |before| proposal(device, before, &["n1".to_owned(), "n2".to_owned()]).is_ok();
+        assert_eq!(["", device].map(is_accepted), [false, true]);
     }
 
     #[test]

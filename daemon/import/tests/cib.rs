@@ -370,6 +370,24 @@ fn settings_that_are_unsafe_without_pacemaker_are_left_to_fill_in() {
 }
 
 #[test]
+fn a_device_of_one_machine_gets_its_node_or_is_left_to_fill_in() {
+    for (agent, name, value, nodes, open) in [
+        ("fence_xvm", "port", "n2", &["n2"][..], 0),
+        ("fence_xvm", "port", "dynamic", &[], 0),
+        ("fence_apc", "plug", "3", &[], 1),
+        ("fence_ipmilan", "ipaddr", "bmc", &[], 1),
+    ] {
+        let resources = format!(
+            r#"<resources><primitive id="f" class="stonith" type="{agent}"><instance_attributes>
+               <nvpair name="{name}" value="{value}"/></instance_attributes></primitive></resources>"#
+        );
+        let cib = cib(&resources, "").expect("a CIB");
+        assert_eq!(cib.desired.fence_devices[0].nodes, nodes, "{resources}");
+        assert_eq!(cib.open.len(), open, "{resources}");
+    }
+}
+
+#[test]
 fn a_resource_that_needs_pacemaker_is_left_to_fill_in() {
     for (agent, parameters, open) in [
         ("ocf:pacemaker:controld", "", 1),

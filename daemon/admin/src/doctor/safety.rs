@@ -102,6 +102,9 @@ fn of_fencing(config: &Config, desired: Option<&Desired>) -> Option<Finding> {
         return Some(Finding::new("fencing", short, found, advice));
     }
     let nodes = config.nodes().iter().filter(|node| !node.witness()).map(|node| node.name());
+    if let Some(fault) = desired.shared_outlets(&nodes.clone().collect::<Vec<_>>()).into_iter().next() {
+        return Some(Finding::new("fencing", Health::Bad, fault.what, fault.hint.as_str()));
+    }
     let bare: Vec<&str> = nodes.filter(|node| desired.fence_levels(node).is_empty()).collect();
     Some(if bare.is_empty() && config.quorum().two_node && !has_lead(config, desired) {
         let found =
@@ -257,6 +260,7 @@ mod tests {
         };
         let device = "[[fence_device]]\nname = \"ipmi\"\nagent = \"fence_ipmilan\"\n";
         assert_eq!(find(&three, device).0, Health::Good);
+        assert_eq!(find(&three, &format!("{device}parameters.ip = 'bmc'")).0, Health::Bad);
         let unit = "[[resource]]\nname = 'mail'\nkind = 'systemd'\nagent = 'mail.service'\n";
         assert_eq!(find(&three, "[[resource]]\nname = 'ip'\nkind = 'address'").0, Health::Good);
         assert_eq!(find(&three, &format!("{unit}meta.fence = 'none'")).0, Health::Good);

@@ -229,7 +229,7 @@ impl Source {
         };
         if let Some(status) = status {
             let known: Vec<String> = status.nodes.iter().map(|node| node.name.clone()).collect();
-            validate::check(&desired, &known).map_err(invalid(&name))?;
+            validate::check_plannable(&desired, &known).map_err(invalid(&name))?;
             return Ok((desired, status, true));
         }
         // It names those nodes that it says something of; the configuration has all, unless it is of another cluster.
@@ -250,7 +250,7 @@ impl Source {
                 (named, status)
             }
         };
-        validate::check(&desired, &known).map_err(invalid(&name))?;
+        validate::check_plannable(&desired, &known).map_err(invalid(&name))?;
         Ok((desired, status, false))
     }
 

@@ -1,6 +1,6 @@
 //! Resources of class `stonith` to `[[fence_device]]`, and `fencing-topology` to `[[fence_level]]`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringbeat_core::policy::desired::{FenceDevice, FenceLevel, Node, Role, Value};
 
@@ -44,18 +44,6 @@ impl<'a> Converter<'a> {
             }
             return element.skip("it fences no node of this cluster");
         };
-        if plugin.is_some_and(|plugin| plugin.is_for_one_node) && nodes.len() != 1 {
-            let message =
-                format!("{} switches one machine, and would report any other as fenced", element.id());
-            self.leave_open(*element, message, "set `nodes` to that machine");
-        } else if nodes.is_empty()
-            && agent != glue::SBD_AGENT
-            && parameters.text("pcmk_host_check") != Some("none")
-        {
-            element.note(
-                "it has no host list, and Ringbeat does not ask the agent for one: set `nodes` unless it can fence every node",
-            );
-        }
         if !agent.starts_with("fence_") {
             let message = format!("`{agent}` is a plugin of cluster-glue, which Ringbeat cannot run");
             self.leave_open(*element, message, glue::advice(agent));
@@ -78,7 +66,7 @@ impl<'a> Converter<'a> {
         for_agent.retain(|name, value| {
             !(["port", "plug"].contains(&name.as_str()) && value.text() == Some("dynamic"))
         });
-        let device = FenceDevice {
+        let mut device = FenceDevice {
             name: self.name(*element, "fence device"),
             agent: agent.to_owned(),
             parameters: for_agent,
@@ -90,6 +78,27 @@ impl<'a> Converter<'a> {
             monitor_interval_ms: monitor_interval_ms(primitive),
             ..FenceDevice::default()
         };
+        if device.nodes.is_empty()
+            && device.plugs.is_empty()
+            && let Some(node) = device.fixed_plug().and_then(|plug| self.node_named(plug))
+        {
+            device.nodes = vec![node.name.clone()];
+        }
+        let mut outlets = BTreeSet::new();
+        let mut targets = self.desired.nodes.iter().filter(|node| device.is_for(&node.name));
+        let is_shared = targets.any(|node| !outlets.insert(device.outlet(&node.name)));
+        if is_shared || plugin.is_some_and(|plugin| plugin.is_for_one_node) && device.nodes.len() != 1 {
+            let message =
+                format!("{} switches one machine, and would report any other as fenced", element.id());
+            self.leave_open(*element, message, "set `nodes` to that machine");
+        } else if device.nodes.is_empty()
+            && agent != glue::SBD_AGENT
+            && parameters.text("pcmk_host_check") != Some("none")
+        {
+            element.note(
+                "it has no host list, and Ringbeat does not ask the agent for one: set `nodes` unless it can fence every node",
+            );
+        }
         let devices = match parameters.text("pcmk_delay_base").filter(|delays| delays.contains(':')) {
             Some(delays) => self.split_by_delay(*element, &device, delays),
             None => vec![FenceDevice {

@@ -17,6 +17,7 @@ mod device;
 mod memory;
 mod notes;
 mod notify;
+mod outlets;
 mod pattern;
 mod property;
 mod reach;

@@ -1,0 +1,89 @@
+//! Finds fence devices that would switch the same machine for two nodes. The fencing of one would hit the other, and count as done.
+
+use std::collections::BTreeMap;
+
+use super::{Desired, Fault, FenceDevice};
+
+/// Agents of management controllers, by the start of their names after `fence_`. They ignore the plug.
+const CONTROLLERS: [&str; 10] =
+    ["alom", "amt", "drac", "idrac", "ilo", "imm", "ipmilan", "redfish", "rsa", "rsb"];
+/// These start alike, and can address the blades of a chassis.
+const CHASSIS: [&str; 2] = ["drac5", "ilo_moonshot"];
+
+impl FenceDevice {
+    /// The outlet that its parameters name for every node without an entry in `plugs`.
+    pub fn fixed_plug(&self) -> Option<&str> {
+        self.parameter(&["plug", "port"])
+    }
+
+    /// What the agent switches when it is asked to fence this node.
+    pub fn outlet<'a>(&'a self, node: &'a str) -> &'a str {
+        let agent =
+            self.agent.rsplit('/').next().and_then(|it| it.strip_prefix("fence_")).unwrap_or_default();
+        let is_controller = CONTROLLERS.iter().any(|it| agent.starts_with(it))
+            && !CHASSIS.contains(&agent)
+            && self.parameter(&["port_as_ip"]).is_none_or(|it| ["0", "no", "off", "false"].contains(&it));
+        let address = self.parameter(&["ip", "ipaddr"]).filter(|_| is_controller);
+        address.or(self.plugs.get(node).map(String::as_str)).or(self.fixed_plug()).unwrap_or(node)
+    }
+
+    fn parameter(&self, names: &[&str]) -> Option<&str> {
+        names.iter().find_map(|name| self.parameters.get(*name)?.text().filter(|it| !it.is_empty()))
+    }
+}
+
+impl Desired {
+    /// One fault for each such device. This is not part of [`Self::check`], because a stored configuration must still run.
+    pub fn shared_outlets(&self, nodes: &[&str]) -> Vec<Fault> {
+        let mut users: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+        for node in nodes {
+            for device in self.fence_levels(node).into_iter().flatten() {
+                users.entry(device.name).or_default().push(node);
+            }
+        }
+        let faults = self.fence_devices.iter().filter_map(|device| {
+            let mut owners = BTreeMap::new();
+            let (one, other) = users.get(&device.name)?.iter().find_map(|node| {
+                Some((owners.insert(device.outlet(node), node).filter(|owner| *owner != node)?, node))
+            })?;
+            Some(Fault {
+                place: format!("fence device `{}`", device.name),
+                what: format!(
+                    "{} would switch the same machine to fence {one} and to fence {other}",
+                    device.name
+                ),
+                hint: "set `nodes` to the node that it controls, or give each node its own outlet in `plugs`"
+                    .to_owned(),
+            })
+        });
+        faults.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_nodes_must_not_share_an_outlet() {
+        let level =
+            |node: &str, device: &str| format!("\n[[fence_level]]\nnode = '{node}'\ndevices = ['{device}']");
+        for (agent, rest, is_shared) in [
+            ("fence_xvm", "", false),
+            ("fence_xvm", "parameters.port = 'n1'", true),
+            ("fence_xvm", "parameters.port = 'n1'\nnodes = ['n1']", false),
+            ("fence_apc", "parameters.plug = 3\nnodes = ['n1', 'n2']", true),
+            ("fence_apc", "parameters = { ip = 'pdu', plug = 3 }\nplugs.n2 = '4'", false),
+            ("fence_apc", "plugs = { n1 = '4', n2 = '4' }", true),
+            ("fence_apc", &format!("parameters.plug = 3{}", level("n2", "other")), false),
+            ("fence_apc", &format!("parameters.plug = 3\nnodes = ['n1']{}", level("n2", "a")), true),
+            ("/usr/sbin/fence_ilo4", "parameters.ipaddr = 'bmc'\nplugs.n2 = '4'", true),
+            ("fence_ipmilan", "parameters = { ip = 'bmc', port_as_ip = 1 }", false),
+            ("fence_ilo_moonshot", "parameters.ip = 'chassis'", false),
+        ] {
+            let text = format!("[[fence_device]]\nname = 'a'\nagent = '{agent}'\n{rest}");
+            let desired: Desired = toml::from_str(&text).unwrap();
+            assert_eq!(desired.shared_outlets(&["n1", "n2"]).len(), usize::from(is_shared), "{text}");
+        }
+    }
+}
