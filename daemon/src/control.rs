@@ -310,7 +310,7 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
                     write(stream, &Response::<()>::Error(ErrorReply::new(code::WRONG_STATE, text))).await?;
                 }
                 Ok(Request::Propose { from, author, reason, value, whole }) => {
-                    let answer = match door.validator.accept(value, &door.state).await {
+                    let answer = match door.validator.accept(value, whole, &door.state).await {
                         Ok(value) => {
                             state::propose(&door.state, state::Proposed { from, author, reason, value }).await
                         }

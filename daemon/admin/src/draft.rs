@@ -99,7 +99,7 @@ impl Draft {
     }
 
     /// Puts a new entry behind those of its list.
-    pub fn add(&mut self, list: &str, values: impl IntoIterator<Item = (&'static str, Value)>) {
+    pub fn add<'k>(&mut self, list: &str, values: impl IntoIterator<Item = (&'k str, Value)>) {
         let mut table = Table::new();
         for (key, value) in values {
             table.insert(key, Item::Value(value));

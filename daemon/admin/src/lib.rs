@@ -20,6 +20,7 @@ pub mod overview;
 pub mod readiness;
 pub mod redact;
 pub mod released_status;
+pub mod replacement;
 pub mod resource_index;
 pub mod resource_reload;
 pub mod settings;

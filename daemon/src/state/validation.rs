@@ -10,7 +10,7 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use ringbeat_admin::validate;
+use ringbeat_admin::{replacement, validate};
 use ringbeat_config::Config;
 use ringbeat_control::text::printable;
 use ringbeat_control::{ErrorReply, MESSAGE_BYTES_MAX, code};
@@ -63,11 +63,17 @@ impl ProposalValidator {
         self.0.overlaps.iter().for_each(|overlaps| overlaps.reconfigure(config));
     }
 
-    /// Returns `text` if it is a valid change of the present configuration.
+    /// Returns `text` if it is a valid change of the present configuration. A replacement of the whole keeps the bans of fence
+    /// handlers, whichever client proposes it.
     ///
     /// # Errors
     /// The text is invalid or too long, or the validation itself has failed.
-    pub async fn accept(&self, text: String, state: &StateDoor) -> Result<String, ErrorReply> {
+    pub async fn accept(
+        &self,
+        text: String,
+        is_whole: bool,
+        state: &StateDoor,
+    ) -> Result<String, ErrorReply> {
         if text.len() > STATE_VALUE_MAX {
             let message =
                 format!("the cluster configuration has {} bytes; the limit is {STATE_VALUE_MAX}", text.len());
@@ -78,6 +84,11 @@ impl ProposalValidator {
         let last = now.committed.clone().or_else(|| now.history.entries().iter().last().cloned());
         let validated = tokio::task::spawn_blocking(move || {
             let before = last.as_ref().map(|entry| entry.change.text()).unwrap_or_default();
+            let kept = if is_whole { replacement::keep_handler_bans(&before, &text) } else { Ok(None) };
+            let text = match kept {
+                Ok(kept) => kept.unwrap_or(text),
+                Err(error) => return Ok((text, Some(one_line(&error.faults)))),
+            };
             let faults = shared.faults(&text, &before)?;
             let faults = faults.or_else(|| shared.overlaps.as_ref()?.added_by(&before, &text));
             Ok((text, faults))
@@ -128,8 +139,7 @@ impl Shared {
 impl ValidationJob<'_> {
     /// The faults on one line; none if the text is valid.
     fn run(&self) -> Option<String> {
-        let faults = validate::proposal(&self.text, &self.before, &self.nodes).err()?.faults.join(". ");
-        Some(printable(&faults[..faults.floor_char_boundary(MESSAGE_BYTES_MAX)]).into_owned())
+        Some(one_line(&validate::proposal(&self.text, &self.before, &self.nodes).err()?.faults))
     }
 
     fn run_in(&self, mut child: Child) -> io::Result<Option<String>> {
@@ -155,6 +165,11 @@ pub(crate) fn child_main() -> ExitCode {
         writeln!(io::stdout(), "{}", serde_json::to_string(&job.run())?)
     };
     if answer().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn one_line(faults: &[String]) -> String {
+    let faults = faults.join(". ");
+    printable(&faults[..faults.floor_char_boundary(MESSAGE_BYTES_MAX)]).into_owned()
 }
 
 fn node_names(config: &Config) -> Vec<String> {

@@ -15,6 +15,7 @@ use ringbeat_admin::edits::Ground;
 use ringbeat_admin::error::EditError;
 use ringbeat_admin::inspection::{self, Remark};
 use ringbeat_admin::outlook::{Outlook, removed_running};
+use ringbeat_admin::replacement;
 use ringbeat_admin::span::Span;
 use ringbeat_admin::warnings::warnings;
 use ringbeat_control::text::printable;
@@ -185,7 +186,8 @@ impl Change<'_> {
 
     /// Replaces the given text and version, and prints nothing.
     pub(crate) fn replace_version(&self, base: (&str, Option<&str>), text: &str) -> Result<Applied, Failure> {
-        self.propose(base, text, true).map_err(|failure| self.explained(failure))
+        let kept = replacement::keep_handler_bans(base.0, text).map_err(invalid(NAME))?;
+        self.propose(base, kept.as_deref().unwrap_or(text), true).map_err(|failure| self.explained(failure))
     }
 
     /// Why a change is refused, with what to do where one of two nodes is alone.
@@ -237,6 +239,9 @@ impl Change<'_> {
         let outlook = status.as_ref().map(|status| Outlook::new(&desired, status));
         let mut applied = Applied::new(None, (before, after), outlook);
         applied.remarks = self.inspect(&former, &desired, is_whole)?;
+        if is_whole {
+            applied.remarks.extend(replacement::remarks(&former, &desired));
+        }
         // An edit is not warned of what it leaves as it was.
         let old = if is_whole { Vec::new() } else { warnings(&former) };
         applied.remarks.extend(warnings(&desired).into_iter().filter(|warning| !old.contains(warning)));

@@ -11,7 +11,7 @@ use ringbeat_core::policy::desired::Desired;
 
 use super::text_of;
 use crate::bench::failover::services::apply;
-use crate::e2e::expect::{all_up, status, wait};
+use crate::e2e::expect::{all_up, client, status, wait};
 use crate::e2e::{Ctx, page::Page, promotion::promoted};
 use crate::{LabSpec, Node};
 
@@ -93,6 +93,14 @@ pub(super) fn handler(ctx: &mut Ctx) -> Result<()> {
     wait("the node with the good disk is promoted", || Ok(promoted(&lab, good.name(), 2)? == good.name()))?;
     ringbeat(good, &["resource", "clear", "mirror"])?;
     expect(good, FENCE, "Consistent/DUnknown", PEER_FENCED, true)?;
+    expect(stale, FENCE, ALONE, 1, true)?;
+
+    ctx.step("the ban outlasts a replacement of the configuration, by the command and by another client");
+    fs::write(stale.root()?.join("run/own.toml"), format!("# edited\n{MIRROR}"))?;
+    let applied = ringbeat(stale, &["config", "apply", "/run/own.toml"])?;
+    ensure!(applied.contains("drbd-fence-r0 of DRBD's fence handler is kept"), "{applied}");
+    let from = client(stale)?.state(None)?.version;
+    client(stale)?.replace(from.as_deref(), "test", "", MIRROR)?;
     expect(stale, FENCE, ALONE, 1, true)?;
 
     ctx.step("a ban whose removal is in doubt is replaced");

@@ -1,0 +1,133 @@
+//! The effects of replacing the whole cluster configuration on settings that were made at run time.
+
+use ringbeat_core::policy::desired::{Desired, Location, Notes};
+
+use crate::draft::Draft;
+use crate::error::InvalidConfig;
+use crate::inspection::Remark;
+use crate::resource_index::ResourceIndex;
+use crate::validate::parse;
+
+/// Starts the names of the constraints of `ringbeat-drbd`.
+const HANDLER_PREFIX: &str = "drbd-fence-";
+const LIST: &str = "location";
+
+fn handler_bans(desired: &Desired) -> impl Iterator<Item = &Location> {
+    desired.locations.iter().filter(|it| it.name.starts_with(HANDLER_PREFIX))
+}
+
+/// `after` with the bans that a fence handler has added to `before`; none if it has them already. Such a ban is the only
+/// record that a replica is stale.
+///
+/// # Errors
+/// If `after` is malformed, or lacks the resource of a ban.
+pub fn keep_handler_bans(before: &str, after: &str) -> Result<Option<String>, InvalidConfig> {
+    let (before, after) = (Notes::split(before).0, Notes::split(after).0);
+    if !before.contains(HANDLER_PREFIX) {
+        return Ok(None);
+    }
+    // Only the locations: the rest may have keys of a later release.
+    #[derive(serde::Deserialize)]
+    struct StoredLocations {
+        #[serde(default)]
+        location: Vec<Location>,
+    }
+    let stored: StoredLocations =
+        toml::from_str(before).map_err(|error| InvalidConfig::new(error.message()))?;
+    let (old, new) = (Desired { locations: stored.location, ..Desired::default() }, parse(after)?);
+    let missing: Vec<&Location> = handler_bans(&old).filter(|ban| !new.locations.contains(ban)).collect();
+    if missing.is_empty() {
+        return Ok(None);
+    }
+    let (mut source, mut draft) = (Draft::parse(before)?, Draft::parse(after)?);
+    for Location { name, resource, .. } in missing {
+        // The clone may only have been renamed.
+        if draft.list_of(resource).is_none() {
+            return Err(InvalidConfig::new(format!(
+                "{resource} cannot be removed while {name} bans its stale replica; let DRBD resynchronise, or run \
+                 `ringbeat constraint remove {name}`"
+            )));
+        }
+        let fields = source.entry(LIST, name).into_iter().flat_map(|entry| entry.iter());
+        draft.remove(LIST, name);
+        draft.add(LIST, fields.filter_map(|(key, item)| Some((key, item.clone().into_value().ok()?))));
+    }
+    Ok(Some(draft.text()))
+}
+
+/// Names the bans that stay, and each standby and maintenance that ends.
+pub fn remarks(before: &Desired, after: &Desired) -> Vec<Remark> {
+    let remark = |what, hint| Remark { what, hint, nodes: vec!["all nodes".to_owned()], ..Remark::default() };
+    let mut ended: Vec<(String, &str)> = Vec::new();
+    if before.cluster.maintenance_mode && !after.cluster.maintenance_mode {
+        ended.push(("the cluster's maintenance".to_owned(), "maintenance_mode"));
+    }
+    for old in &before.nodes {
+        let new = after.nodes.iter().find(|it| it.name == old.name).cloned().unwrap_or_default();
+        for (key, was, is) in
+            [("standby", old.standby, new.standby), ("maintenance", old.maintenance, new.maintenance)]
+        {
+            ended.extend((was && !is).then(|| (format!("the {key} of {}", old.name), key)));
+        }
+    }
+    let indexes = [before, after].map(ResourceIndex::new);
+    for name in after.resources.iter().map(|it| &it.name).filter(|it| indexes[0].resource(it).is_some()) {
+        let [was, is] = indexes.each_ref().map(|index| index.meta(name).maintenance == Some(true));
+        ended.extend((was && !is).then(|| (format!("the maintenance of {name}"), "meta.maintenance")));
+    }
+    let ended = ended
+        .into_iter()
+        .map(|(what, key)| remark(format!("this ends {what}"), format!("to keep it, set {key} = true")));
+    let kept = handler_bans(before).map(|Location { name, .. }| {
+        remark(
+            format!("the constraint {name} of DRBD's fence handler is kept"),
+            format!("it ends when DRBD has resynchronised, or with `ringbeat constraint remove {name}`"),
+        )
+    });
+    ended.chain(kept).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "# mine\nclone = [{ name = 'mirror', of = 'drbd' }]\n";
+
+    fn banning(node: &str) -> String {
+        format!(
+            "{FILE}\n[[location]]\nname = 'drbd-fence-r0'\nresource = 'mirror'\nnode = '{node}'\nscore = '-INFINITY'\n"
+        )
+    }
+
+    #[test]
+    fn a_ban_outlives_a_file_without_it_and_a_rollback_to_another() {
+        let before = banning("n2");
+        assert_eq!(keep_handler_bans(&before, FILE).unwrap().as_ref(), Some(&before));
+        for after in [banning("n1"), format!("{FILE}location = []\n")] {
+            let kept = keep_handler_bans(&before, &after).unwrap().unwrap();
+            assert_eq!(parse(&kept).unwrap(), parse(&before).unwrap());
+        }
+        assert_eq!(keep_handler_bans(&before, &before).unwrap(), None);
+        assert_eq!(keep_handler_bans(&before.replace("drbd-fence", "ban"), FILE).unwrap(), None);
+        let error = keep_handler_bans(&before, &FILE.replace("mirror", "renamed")).unwrap_err();
+        assert!(error.to_string().contains("constraint remove drbd-fence-r0"), "{error}");
+    }
+
+    #[test]
+    fn the_end_of_a_standby_or_maintenance_is_named() {
+        let before = parse(
+            "cluster.maintenance_mode = true\nnode = [{ name = 'n1', standby = true, maintenance = true }]\n\
+             resource = [{ name = 'db', meta.maintenance = true }]",
+        );
+        let (before, after) = (before.unwrap(), parse("resource = [{ name = 'db' }]").unwrap());
+        let ended = [
+            "the cluster's maintenance",
+            "the standby of n1",
+            "the maintenance of n1",
+            "the maintenance of db",
+        ];
+        let named: Vec<String> = remarks(&before, &after).into_iter().map(|it| it.what).collect();
+        assert_eq!(named, ended.map(|it| format!("this ends {it}")));
+        assert!(remarks(&before, &before).is_empty() && remarks(&after, &before).is_empty());
+    }
+}
