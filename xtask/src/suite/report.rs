@@ -146,6 +146,9 @@ impl Report {
             "FAILED" if !rest.contains(" again: ") => self.failed(name),
             "skipped" => {
                 let reason = rest.split_once(": ").map_or(rest, |(_, reason)| reason);
+                let is_denied =
+                    ["root", "Permission denied", "not permitted"].iter().any(|it| reason.contains(it));
+                let reason = if is_denied { "needs root" } else { reason };
                 *self.results().skipped.entry(reason.to_owned()).or_default() += 1;
             }
             "repeated" => {
