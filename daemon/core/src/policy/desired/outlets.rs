@@ -82,7 +82,7 @@ mod tests {
             ("fence_ilo_moonshot", "parameters.ip = 'chassis'", false),
         ] {
             let text = format!("[[fence_device]]\nname = 'a'\nagent = '{agent}'\n{rest}");
-            let desired: Desired = toml::from_str(&text).unwrap();
+            let desired: Desired = toml::from_str(&text).expect("a configuration");
             assert_eq!(desired.shared_outlets(&["n1", "n2"]).len(), usize::from(is_shared), "{text}");
         }
     }
