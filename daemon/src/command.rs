@@ -96,13 +96,16 @@ pub fn run() -> ExitCode {
     }
     // The one-off commands report to whoever runs them.
     let is_daemon = !arguments.probe && !arguments.clear_pins && arguments.export_routes.is_none();
-    let log = logging::start(&if is_daemon { source::logging(path) } else { LoggingConfig::default() });
+    let (settings, is_witness) =
+        if is_daemon { source::early_settings(path) } else { (LoggingConfig::default(), false) };
+    let log = logging::start(&settings);
     if arguments.probe {
         return probe();
     }
-    if arguments.witness {
-        // Else only once the configuration has said so.
+    if arguments.witness || is_witness {
+        // Until now the kernel has mapped up to 2 MiB of code around each page that was touched.
         resident::keep_little();
+        resident::shed();
     }
     // A core dump would hold the cluster's keys.
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {

@@ -67,14 +67,15 @@ fn local_host(conf: &CorosyncConf) -> Result<LocalHost, Refusal> {
     Ok(host)
 }
 
-/// The log settings. A file that is refused gives the defaults, with which the refusal is then logged.
-pub(crate) fn logging(path: &Path) -> LoggingConfig {
+/// The log settings, and whether this node is a witness. A file that is refused gives the defaults, with which the
+/// refusal is then logged.
+pub(crate) fn early_settings(path: &Path) -> (LoggingConfig, bool) {
     let settings = match corosync_conf(path) {
-        Ok(Some(conf)) => Some(conf.logging().clone()),
+        Ok(Some(conf)) => Some((conf.logging().clone(), false)),
         // A pipe can be read only once.
-        Ok(None) if path.is_file() => {
-            Config::load(path, hostname().as_deref()).ok().map(|it| it.logging().clone())
-        }
+        Ok(None) if path.is_file() => Config::load(path, hostname().as_deref())
+            .ok()
+            .map(|it| (it.logging().clone(), it.own().witness())),
         _ => None,
     };
     settings.unwrap_or_default()
