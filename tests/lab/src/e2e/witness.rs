@@ -47,7 +47,11 @@ const BROKEN: &str =
 fn small(ctx: &mut Ctx) -> Result<()> {
     let lab = witness_among(ctx.spec(), &optimized_daemon()?)?;
     let (n1, n3) = (lab.node("n1")?, lab.node("n3")?);
-    let is_abreast = || has_all(&n3, &n1);
+    let is_abreast = || {
+        // The answer carries the whole text. Its cost is measured by itself, and must not add to that of a change.
+        quiet();
+        has_all(&n3, &n1)
+    };
     apply(&n1, WEB)?;
     is_small(ctx, &n3, "its start")?;
     for run in 0..ringbeat_test_support::usual_or_full(20, 100) {
