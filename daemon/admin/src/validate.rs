@@ -32,15 +32,19 @@ pub fn toml_error(text: &str, error: &toml::de::Error) -> InvalidConfig {
 
 /// Checks names, references and limits for a cluster of `nodes`. Without nodes, node names are not checked.
 pub fn check(desired: &Desired, nodes: &[String]) -> Result<(), InvalidConfig> {
-    refuse_any(&faults(desired, nodes))
+    let mut names: Vec<&str> = nodes.iter().map(String::as_str).collect();
+    if names.is_empty() {
+        names.extend(desired.nodes.iter().map(|node| node.name.as_str()).take(NODES_MAX));
+    }
+    refuse_any(&[faults(desired, nodes), desired.shared_outlets(&names)].concat())
 }
 
 /// Like [`check`], with only the faults that prevent a plan.
 pub fn check_plannable(desired: &Desired, nodes: &[String]) -> Result<(), InvalidConfig> {
-    refuse_any(&desired.check(&nodes.iter().map(String::as_str).collect::<Vec<_>>()))
+    refuse_any(&faults(desired, nodes))
 }
 
-/// Like [`check`] for a change of the text `before`. A fault that `before` has too is tolerated if daemons can run with it: a
+/// Like [`check_plannable`] for a change of the text `before`. A fault that `before` has too is tolerated if daemons can run with it: a
 /// reference to a removed node must not block moving a resource.
 pub fn check_change(desired: &Desired, before: &str, nodes: &[String]) -> Result<(), InvalidConfig> {
     let mut found = faults(desired, nodes);
@@ -52,13 +56,7 @@ pub fn check_change(desired: &Desired, before: &str, nodes: &[String]) -> Result
 }
 
 fn faults(desired: &Desired, nodes: &[String]) -> Vec<Fault> {
-    let mut nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    let mut faults = desired.check(&nodes);
-    if nodes.is_empty() {
-        nodes.extend(desired.nodes.iter().map(|node| node.name.as_str()).take(NODES_MAX));
-    }
-    faults.extend(desired.shared_outlets(&nodes));
-    faults
+    desired.check(&nodes.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 fn refuse_any(faults: &[Fault]) -> Result<(), InvalidConfig> {
@@ -78,13 +76,6 @@ mod tests {
             check_change(&desired, &standby("n3"), &["n1".to_owned()]).is_ok()
         };
         assert_eq!(["n1", "n7"].map(is_accepted), [true, false]);
-    }
-
-    #[test]
-    fn a_shared_outlet_is_refused_unless_it_is_stored() {
-        let device = "[[fence_device]]\nname = 'a'\nagent = 'fence_xvm'\nparameters = { port = 'n1' }\n";
-        let is_accepted = |before| proposal(device, before, &["n1".to_owned(), "n2".to_owned()]).is_ok();
-        assert_eq!(["", device].map(is_accepted), [false, true]);
     }
 
     #[test]

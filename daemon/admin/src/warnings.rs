@@ -39,6 +39,21 @@ fn missing_fencing(desired: &Desired) -> Option<Remark> {
     })
 }
 
+/// An error for each fence device that newly switches one machine for two nodes, and a warning for a stored one.
+/// `--force` overrides the error, so that an earlier backup can still be restored.
+pub fn shared_outlets(before: &Desired, after: &Desired, nodes: &[String]) -> Vec<Remark> {
+    let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
+    let stored = before.shared_outlets(&nodes);
+    let remarks = after.shared_outlets(&nodes).into_iter().map(|fault| Remark {
+        is_error: !stored.contains(&fault),
+        of: None,
+        what: fault.what,
+        hint: fault.hint,
+        nodes: vec!["all nodes".to_owned()],
+    });
+    remarks.collect()
+}
+
 /// All warnings about `desired`.
 pub fn warnings(desired: &Desired) -> Vec<Remark> {
     let mut warnings = Vec::from_iter(missing_fencing(desired));

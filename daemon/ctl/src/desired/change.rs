@@ -17,7 +17,7 @@ use ringbeat_admin::inspection::{self, Remark};
 use ringbeat_admin::outlook::{Outlook, removed_running};
 use ringbeat_admin::replacement;
 use ringbeat_admin::span::Span;
-use ringbeat_admin::warnings::warnings;
+use ringbeat_admin::warnings::{shared_outlets, warnings};
 use ringbeat_control::text::printable;
 use ringbeat_control::{
     Client, ClientError, DetailedFailoverReport, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code,
@@ -239,6 +239,7 @@ impl Change<'_> {
         let outlook = status.as_ref().map(|status| Outlook::new(&desired, status));
         let mut applied = Applied::new(None, (before, after), outlook);
         applied.remarks = self.inspect(&former, &desired, is_whole)?;
+        applied.remarks.extend(shared_outlets(&former, &desired, &self.cluster.nodes()?));
         if is_whole {
             applied.remarks.extend(replacement::remarks(&former, &desired));
         }

@@ -56,7 +56,7 @@ fn prepare(cluster: &Cluster<'_>, text: &str, name: &str, manner: &Manner) -> Re
     if has_hidden_value(&text) && !manner.force {
         return Err(refuse("it has hidden values; start from the output of `ringbeat config show` as root"));
     }
-    validate::check(&desired, &cluster.nodes()?).map_err(invalid(name))?;
+    validate::check_plannable(&desired, &cluster.nodes()?).map_err(invalid(name))?;
     // A failed `config show >FILE` or a full disk leaves such a file.
     let has_no_keys = || text.parse::<toml::Table>().is_ok_and(|table| table.is_empty());
     let has_nothing_to_lose = || cluster.desired().is_ok_and(|present| present.resources.is_empty());

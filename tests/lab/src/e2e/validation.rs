@@ -29,6 +29,7 @@ pub(super) const TESTS: &[Test] = &[
         timeout: LONG,
         run: |ctx| reload(ctx, "heartbeat:Dummy"),
     },
+    Test { name: "validation/shared_outlet", needs: super::ALL, timeout: LONG, run: shared_outlet },
 ];
 
 /// Makes a text the desired state by the command: its exit code and all that it says.
@@ -153,5 +154,29 @@ fn started_by_hand(ctx: &mut Ctx) -> Result<()> {
     wait("it was found there, and stopped", || Ok(!of("n3")?.exists()))?;
     wait("one runs", || Ok(runs_on(&n1, "dummy")? == ["n1"] && of("n1")?.exists() && is_at_rest(&n1)?))?;
     ensure!(!of("n3")?.exists(), "it is back on n3");
+    lab.down()
+}
+
+/// A new device with one outlet for all nodes needs `--force`, and a stored one is only warned of.
+fn shared_outlet(ctx: &mut Ctx) -> Result<()> {
+    let lab = super::expect::cluster(ctx, ctx.spec())?;
+    let (n1, file) = (lab.node("n1")?, lab.dir().join("cluster.toml"));
+    apply(&n1, "# empty\n")?;
+    std::fs::write(
+        &file,
+        "[[fence_device]]\nname = 'pdu'\nagent = '/bin/true'\nparameters = { plug = '3' }\n",
+    )?;
+    let file = file.to_string_lossy();
+    for (words, is_accepted) in [
+        (&["config", "apply", &file][..], false),
+        (&["config", "apply", &file, "--force"], true),
+        (&["node", "standby", "n2"], true),
+    ] {
+        let (code, text) = super::state::command(&n1, words)?;
+        ensure!(
+            (code == 0) == is_accepted && text.contains("would switch the same machine"),
+            "{words:?}: {text}"
+        );
+    }
     lab.down()
 }
