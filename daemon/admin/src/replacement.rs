@@ -16,14 +16,14 @@ fn handler_bans(desired: &Desired) -> impl Iterator<Item = &Location> {
     desired.locations.iter().filter(|it| it.name.starts_with(HANDLER_PREFIX))
 }
 
-/// `after` with the bans that a fence handler has added to `before`; none if it has them already. Such a ban is the only
-/// record that a replica is stale.
+/// `after` with the bans that a fence handler has in `before`; none if it has just those already. Such a ban is the only
+/// record that a replica is stale. One that was lifted must not return, because its node may be the primary by now.
 ///
 /// # Errors
 /// If `after` is malformed, or lacks the resource of a ban.
 pub fn keep_handler_bans(before: &str, after: &str) -> Result<Option<String>, InvalidConfig> {
     let (before, after) = (Notes::split(before).0, Notes::split(after).0);
-    if !before.contains(HANDLER_PREFIX) {
+    if !before.contains(HANDLER_PREFIX) && !after.contains(HANDLER_PREFIX) {
         return Ok(None);
     }
     // Only the locations: the rest may have keys of a later release.
@@ -36,10 +36,16 @@ pub fn keep_handler_bans(before: &str, after: &str) -> Result<Option<String>, In
         toml::from_str(before).map_err(|error| InvalidConfig::new(error.message()))?;
     let (old, new) = (Desired { locations: stored.location, ..Desired::default() }, parse(after)?);
     let missing: Vec<&Location> = handler_bans(&old).filter(|ban| !new.locations.contains(ban)).collect();
-    if missing.is_empty() {
+    let (mut source, mut draft) = (Draft::parse(before)?, Draft::parse(after)?);
+    // A cluster without the resource has lifted nothing, so a backup restored there keeps its bans.
+    let is_lifted = |ban: &&Location| !old.locations.contains(ban) && source.list_of(&ban.resource).is_some();
+    let lifted: Vec<&Location> = handler_bans(&new).filter(is_lifted).collect();
+    if missing.is_empty() && lifted.is_empty() {
         return Ok(None);
     }
-    let (mut source, mut draft) = (Draft::parse(before)?, Draft::parse(after)?);
+    for ban in lifted {
+        draft.remove(LIST, &ban.name);
+    }
     for Location { name, resource, .. } in missing {
         // The clone may only have been renamed.
         if draft.list_of(resource).is_none() {
@@ -55,9 +61,28 @@ pub fn keep_handler_bans(before: &str, after: &str) -> Result<Option<String>, In
     Ok(Some(draft.text()))
 }
 
+fn remark(what: String, hint: String) -> Remark {
+    Remark { what, hint, nodes: vec!["all nodes".to_owned()], ..Remark::default() }
+}
+
+/// Names the bans that [`keep_handler_bans`] has removed from `proposed` to give `kept`.
+pub fn lifted_bans(proposed: &str, kept: &str) -> Vec<Remark> {
+    let [proposed, kept] = [proposed, kept].map(|it| parse(Notes::split(it).0).unwrap_or_default());
+    let lifted = handler_bans(&proposed).filter(|ban| kept.locations.iter().all(|it| it.name != ban.name));
+    lifted
+        .map(|Location { name, .. }| {
+            remark(
+                format!(
+                    "the constraint {name} of DRBD's fence handler is no longer in force, and is left out"
+                ),
+                "if that replica is still stale, ban it with `ringbeat constraint location`".to_owned(),
+            )
+        })
+        .collect()
+}
+
 /// Names the bans that stay, and each standby and maintenance that ends.
 pub fn remarks(before: &Desired, after: &Desired) -> Vec<Remark> {
-    let remark = |what, hint| Remark { what, hint, nodes: vec!["all nodes".to_owned()], ..Remark::default() };
     let mut ended: Vec<(String, &str)> = Vec::new();
     if before.cluster.maintenance_mode && !after.cluster.maintenance_mode {
         ended.push(("the cluster's maintenance".to_owned(), "maintenance_mode"));
@@ -111,6 +136,15 @@ mod tests {
         assert_eq!(keep_handler_bans(&before.replace("drbd-fence", "ban"), FILE).unwrap(), None);
         let error = keep_handler_bans(&before, &FILE.replace("mirror", "renamed")).unwrap_err();
         assert!(error.to_string().contains("constraint remove drbd-fence-r0"), "{error}");
+    }
+
+    #[test]
+    fn a_lifted_ban_returns_only_together_with_its_resource() {
+        let old = banning("n2");
+        let kept = keep_handler_bans(FILE, &old).unwrap().unwrap();
+        assert_eq!(parse(&kept).unwrap(), parse(FILE).unwrap());
+        assert!(lifted_bans(&old, &kept)[0].what.contains("drbd-fence-r0"));
+        assert_eq!(keep_handler_bans("", &old).unwrap(), None);
     }
 
     #[test]

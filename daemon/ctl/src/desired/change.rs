@@ -187,7 +187,10 @@ impl Change<'_> {
     /// Replaces the given text and version, and prints nothing.
     pub(crate) fn replace_version(&self, base: (&str, Option<&str>), text: &str) -> Result<Applied, Failure> {
         let kept = replacement::keep_handler_bans(base.0, text).map_err(invalid(NAME))?;
-        self.propose(base, kept.as_deref().unwrap_or(text), true).map_err(|failure| self.explained(failure))
+        let proposed = self.propose(base, kept.as_deref().unwrap_or(text), true);
+        let mut applied = proposed.map_err(|failure| self.explained(failure))?;
+        applied.remarks.extend(kept.iter().flat_map(|kept| replacement::lifted_bans(text, kept)));
+        Ok(applied)
     }
 
     /// Why a change is refused, with what to do where one of two nodes is alone.

@@ -113,7 +113,19 @@ pub(super) fn handler(ctx: &mut Ctx) -> Result<()> {
     expect(stale, UNFENCE, MIRRORED, 0, true)?;
     expect(good, UNFENCE, ALONE, 0, true)?;
     expect(good, UNFENCE, "UpToDate/UpToDate\nUpToDate/Inconsistent", 0, true)?;
+    let banned = client(good)?.state(None)?;
+    ringbeat(good, &["config", "backup", "/run/banned.tar"])?;
     expect(good, UNFENCE, MIRRORED, 0, false)?;
+
+    ctx.step("a lifted ban does not return with an older configuration");
+    for [verb, source] in [["rollback", &banned.version.unwrap_or_default()], ["restore", "/run/banned.tar"]]
+    {
+        let said = ringbeat(good, &["config", verb, source])?;
+        ensure!(said.contains("no longer in force"), "{verb}: {said}");
+    }
+    let from = client(good)?.state(None)?.version;
+    client(good)?.replace(from.as_deref(), "test", "", &banned.value.unwrap_or_default())?;
+    expect(stale, UNFENCE, MIRRORED, 0, false)?;
 
     ctx.step("a primary without a majority waits for one");
     lab.partition(&[&["n1"], &["n2", "n3"]])?;
