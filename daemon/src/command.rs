@@ -16,10 +16,8 @@ use crate::exit::{Exit, Refusal};
 use crate::plane::features;
 use crate::source;
 use crate::sys::{realtime, resident};
-use crate::{corosync_conf, logging, route_export, start, state, witness};
+use crate::{corosync_conf, logging, persist, route_export, start, state, witness};
 
-/// A disk with less room is full, in bytes: a new store needs about as much.
-const ROOM_BYTES_MIN: u64 = 2 << 20;
 /// Before it ends for a full disk: systemd gives up after five starts within ten seconds.
 const FULL_PAUSE: Duration = Duration::from_secs(3);
 
@@ -171,7 +169,5 @@ fn abort_on_panic() {
 }
 
 fn is_disk_full(config: &Path) -> bool {
-    let disk =
-        source::load(config).ok().and_then(|(config, ..)| rustix::fs::statvfs(config.cluster().state()).ok());
-    disk.is_some_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_BYTES_MIN)
+    source::load(config).is_ok_and(|(config, ..)| persist::is_full(config.cluster().state()))
 }

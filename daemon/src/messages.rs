@@ -127,8 +127,8 @@ pub enum FailoverMessage {
     Claimed { id: u64, result: ClaimResult },
     /// The running notify script of this resource has ended.
     ScriptEnded { resource: String, script: String, result: Result<(), String> },
-    /// The resources that could not start on this node have changed. Each has its reason.
-    Obstacles(std::collections::BTreeMap<String, String>),
+    /// A repeated check of this machine has a new result.
+    Obstacles(ringbeat_adapters::health::Obstacles),
     /// A graceful restart is announced until this time, in ns.
     HandOver(u64),
     /// A request of the control socket.

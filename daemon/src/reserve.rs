@@ -7,21 +7,25 @@
 //!
 //! A clean stop waits its promises out and leaves a note that names the boot: the next start need not wait.
 
+use std::collections::VecDeque;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringbeat_common::limits::LEASE_MAX_NS;
-use ringbeat_mailbox::{LOSSLESS, Sender, Wake, mailbox};
+use ringbeat_core::node::state_files::DurableFile;
+use ringbeat_mailbox::{LOSSLESS, Mailbox, RecvTimeoutError, Sender, Wake, mailbox};
 use thiserror::Error;
 
-use crate::persist::{BOOT_ID, StateFile};
+use crate::persist::{BOOT_ID, SpaceWatch, StateFile};
 
 /// Between two tries of a disk that refuses.
 const AGAIN: Duration = Duration::from_millis(500);
+/// Between two checks of the free space.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why what was reserved cannot be known.
 #[derive(Debug, Error)]
@@ -62,6 +66,7 @@ enum Wish {
     Ceiling(u64),
     Lease(u64),
     File { path: PathBuf, text: String },
+    Watch(SpaceWatch),
 }
 
 /// The file, and the thread that writes it.
@@ -78,45 +83,35 @@ impl Reserve {
     /// Reads what former daemons reserved, and makes `lease_ns` durable before anything is promised for it. `wake` is
     /// written when a wish has come true.
     pub fn open(state: &Path, lease_ns: u64, wake: Wake) -> Result<Self, ReserveError> {
-        let path = state.join("views");
+        let path = state.join(DurableFile::Views.name());
         let disk = |source| ReserveError::Disk { path: path.clone(), source };
         let found = read(&path)?.unwrap_or(Reserved { ceiling: 0, lease_ns: 0 });
         let lease_ns = found.lease_ns.max(lease_ns);
         if found.lease_ns != lease_ns {
             StateFile::durable(&path).write(&text(Reserved { lease_ns, ..found })).map_err(disk)?;
         }
-        let (wanted, mut wishes) = mailbox(LOSSLESS, None);
+        let (wanted, wishes) = mailbox(LOSSLESS, None);
         let durable = Arc::new(AtomicU64::new(found.ceiling));
-        let told = Arc::clone(&durable);
         let written = Arc::new(AtomicU64::new(0));
-        let counted = Arc::clone(&written);
-        let failed = path.clone();
-        let run = move || {
-            let mut on_disk = Reserved { lease_ns, ..found };
-            while let Some(first) = wishes.blocking_recv() {
-                let (mut next, mut files) = (on_disk, Vec::new());
-                for wish in std::iter::once(first).chain(std::iter::from_fn(|| wishes.take())) {
-                    match wish {
-                        Wish::Ceiling(wish) => next.ceiling = wish.max(next.ceiling),
-                        Wish::Lease(wish) => next.lease_ns = wish.max(next.lease_ns),
-                        Wish::File { path, text } => files.push((path, text)),
-                    }
-                }
-                // Epochs first: a view may wait for them.
-                if std::mem::replace(&mut on_disk, next) != next {
-                    persist(&path, &text(next));
-                    told.store(next.ceiling, Ordering::Release);
-                }
-                for (path, text) in files {
-                    persist(&path, &text);
-                    counted.fetch_add(1, Ordering::Release);
-                }
-                wake.signal();
-            }
+        let on_disk = Reserved { lease_ns, ..found };
+        let writer = DiskWriter {
+            path: path.clone(),
+            on_disk,
+            next: on_disk,
+            files: VecDeque::new(),
+            absent: None,
+            durable: Arc::clone(&durable),
+            written: Arc::clone(&written),
+            wake,
         };
         let named = std::thread::Builder::new().name("ringbeat-disk".to_owned());
-        named.spawn(run).map_err(|source| ReserveError::Disk { path: failed, source })?;
+        named.spawn(move || writer.run(wishes)).map_err(disk)?;
         Ok(Self { wanted, durable, files: AtomicU64::new(0), written, found })
+    }
+
+    /// Has the thread run this check now, and then between its writes.
+    pub(crate) fn watch(&self, watch: SpaceWatch) {
+        self.wanted.send(Wish::Watch(watch));
     }
 
     /// What former daemons left.
@@ -152,12 +147,81 @@ impl Reserve {
     }
 }
 
-/// Writes until it is written.
-fn persist(path: &Path, text: &str) {
-    while let Err(error) = StateFile::durable(path).write(text) {
-        tracing::error!(path = %path.display(), %error, "cannot write a state file; retrying (check the disk)");
-        std::thread::sleep(AGAIN);
+/// The thread's state.
+struct DiskWriter {
+    path: PathBuf,
+    on_disk: Reserved,
+    next: Reserved,
+    /// They become durable in this order.
+    files: VecDeque<(PathBuf, String)>,
+    /// A failed write of `absent`. Its length has no bound and nothing waits for it, so it holds up no other file.
+    absent: Option<(PathBuf, String)>,
+    durable: Arc<AtomicU64>,
+    written: Arc<AtomicU64>,
+    wake: Wake,
+}
+
+impl DiskWriter {
+    fn run(mut self, mut wishes: Mailbox<Wish>) {
+        let (mut watch, mut check_at) = (None, Instant::now());
+        loop {
+            let first = match wishes.recv_timeout(if self.is_behind() { AGAIN } else { WATCH_INTERVAL }) {
+                Err(RecvTimeoutError::Disconnected) => return,
+                first => first.ok(),
+            };
+            for wish in first.into_iter().chain(std::iter::from_fn(|| wishes.take())) {
+                match wish {
+                    Wish::Ceiling(wish) => self.next.ceiling = wish.max(self.next.ceiling),
+                    Wish::Lease(wish) => self.next.lease_ns = wish.max(self.next.lease_ns),
+                    Wish::File { path, text } => self.files.push_back((path, text)),
+                    Wish::Watch(wish) => watch = Some(wish),
+                }
+            }
+            if self.is_behind() {
+                self.write();
+                self.wake.signal();
+            }
+            if let Some(watch) = watch.as_mut().filter(|_| Instant::now() >= check_at) {
+                check_at = Instant::now() + WATCH_INTERVAL;
+                watch.check();
+            }
+        }
     }
+
+    fn is_behind(&self) -> bool {
+        self.on_disk != self.next || !self.files.is_empty() || self.absent.is_some()
+    }
+
+    /// Writes as much as the disk takes.
+    fn write(&mut self) {
+        // Epochs first: a view may wait for them.
+        if self.on_disk != self.next {
+            if !persist(&self.path, &text(self.next)) {
+                return;
+            }
+            self.on_disk = self.next;
+            self.durable.store(self.next.ceiling, Ordering::Release);
+        }
+        self.absent.take_if(|(path, text)| persist(path, text));
+        while let Some((path, text)) = self.files.pop_front() {
+            let is_written = persist(&path, &text);
+            if path.ends_with(DurableFile::Absent.name()) {
+                self.absent = (!is_written).then_some((path, text));
+            } else if !is_written {
+                return self.files.push_front((path, text));
+            }
+            self.written.fetch_add(1, Ordering::Release);
+        }
+    }
+}
+
+/// Whether it is written.
+fn persist(path: &Path, text: &str) -> bool {
+    let written = StateFile::durable(path).write(text);
+    if let Err(error) = &written {
+        tracing::error!(path = %path.display(), %error, "cannot write a state file; retrying (check the disk)");
+    }
+    written.is_ok()
 }
 
 fn text(reserved: Reserved) -> String {
@@ -214,6 +278,27 @@ mod tests {
         assert!(reserve.is_written(number) && !reserve.is_written(number + 1) && path.exists());
         let (again, _) = open(folder.path(), 1_000_000).expect("again");
         assert_eq!(again.found(), Reserved { ceiling: 4096, lease_ns: 5_000_000 }, "the longest lease stays");
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_written_holds_up_no_epoch() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (reserve, wake) = open(folder.path(), 5).expect("new");
+        let until = |is_done: &dyn Fn() -> bool| {
+            let began = Instant::now();
+            while !is_done() {
+                assert!(began.elapsed() < Duration::from_secs(60));
+                wake.wait(AGAIN);
+            }
+        };
+        let [_, recovery, quorum] = ["later/absent", "recovery", "later/quorum"]
+            .map(|name| reserve.write(folder.path().join(name), "text".to_owned()));
+        until(&|| reserve.is_written(recovery));
+        reserve.want(4096);
+        until(&|| reserve.durable() == 4096);
+        assert!(!reserve.is_written(quorum));
+        fs::create_dir(folder.path().join("later")).expect("created");
+        until(&|| reserve.is_written(quorum) && folder.path().join("later/absent").exists());
     }
 
     #[test]

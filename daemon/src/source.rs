@@ -94,7 +94,7 @@ pub(crate) fn publish(path: &Path, config: &Config, text: &str) -> Result<(), Re
         tracing::info!("{}: {}: {}", note.at, note.key, note.text);
     }
     let saved = conf.saved_path();
-    if fs::read_to_string(&saved).is_ok_and(|before| before == text) {
+    if StateFile::durable(&saved).text() == text {
         return Ok(());
     }
     StateFile::durable(&saved)

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use ringbeat_adapters::health::Obstacles;
 use ringbeat_agents::Tree;
 use ringbeat_config::{Config, KeyFiles, Service};
 use ringbeat_core::node::floating::inherited;
@@ -32,11 +33,11 @@ use crate::failover::{self, Homes, Host, RestartFiles, Seat};
 use crate::identity::{self, ClusterIdentity};
 use crate::incarnation;
 use crate::keys::{KeySource, Keys};
-use crate::messages::{FailoverDoor, inbox};
+use crate::messages::{FailoverDoor, FailoverMessage, inbox};
 use crate::netlink::Netlink;
 use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::pacemaker::Pacemaker;
-use crate::persist::lock_file;
+use crate::persist::{SpaceWatch, lock_file};
 use crate::plane::features::{Feature, KernelSupport};
 use crate::plane::load::chain;
 use crate::plane::pins::{BPFFS, Pins};
@@ -216,6 +217,10 @@ fn start_daemon(
     let kept = failover(seat).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the failover thread: {error}"))
     })?;
+    let alarm = door.clone();
+    reserve.watch(SpaceWatch::new(&config, move |full| {
+        alarm.tell(FailoverMessage::Obstacles(Obstacles::FullDisks(full)));
+    }));
     warnings.extend(ring::warning(&config));
     let (journal, events) = crate::frontend::events::open(&config).map_err(|error| {
         Refusal::because(Exit::Failed, format!("cannot start the event log's thread: {error}"))

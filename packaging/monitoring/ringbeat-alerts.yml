@@ -58,6 +58,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write the cluster configuration"
           description: "Check the file system of /var/lib/ringbeat."
+      - alert: RingbeatDiskFull
+        expr: max by (job) (ringbeat_problem{code="disk_full"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node of {{ $labels.job }} has a full disk"
+          description: "`ringbeat mon -1` names the node and the directory."
       - alert: RingbeatResourceFailures
         expr: max by (job, resource, node) (ringbeat_resource_failures) > 0
         for: 5m

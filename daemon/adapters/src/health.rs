@@ -1,10 +1,10 @@
 //! Health reports: each node sends its build, the details of its failures, the results of its tracks and fence device tests,
-//! and the resources that it could not start, to all members.
+//! its full disks, and the resources that it could not start, to all members.
 //!
 //! They are for `ringbeat node`, `resources`, `explain` and `doctor` on any node; no decision depends on them. A report is JSON, is sent whole
 //! when it changes and after each view change, and is not persisted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringbeat_agents::{Agent, Code, Order, Outcome, Report};
@@ -37,6 +37,25 @@ struct NodeReport {
     /// Releases before 0.3.0 neither send nor read it.
     build: Option<NodeBuild>,
     checks: NodeChecks,
+    /// The daemon's directories whose disks are full.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    full_disks: Vec<String>,
+}
+
+/// The part of a [`NodeReport`] that a witness reads.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct DiskReport {
+    full_disks: Vec<String>,
+}
+
+/// The result of a repeated check of this machine.
+#[derive(Debug)]
+pub enum Obstacles {
+    /// By resource: why it could not start here.
+    Resources(BTreeMap<String, String>),
+    /// The daemon's directories whose disks are full.
+    FullDisks(Vec<String>),
 }
 
 /// The results of a node's repeated checks.
@@ -76,6 +95,8 @@ pub struct Health {
     own: Failures,
     own_checks: NodeChecks,
     checks: BTreeMap<u8, NodeChecks>,
+    own_full_disks: Vec<String>,
+    full_disks: BTreeMap<u8, Vec<String>>,
     monitor: DeviceMonitor,
     /// The view and the desired state by which devices were assigned to this node.
     assigned: (View, Option<Version>),
@@ -115,10 +136,23 @@ impl Health {
         all.map(|(slot, (resource, why))| ((resource.clone(), controller.name(slot)), why.clone())).collect()
     }
 
-    /// Takes the resources that could not start on this node.
-    pub fn set_obstacles(&mut self, obstacles: BTreeMap<String, String>) {
-        self.own_checks.obstacles =
-            obstacles.into_iter().map(|(resource, why)| (resource, cut(&why).to_owned())).collect();
+    /// The node and the directory of each full disk. This node's are known without a ring.
+    pub(crate) fn full_disks(&self, controller: &Controller) -> BTreeSet<(String, String)> {
+        let own = controller.own();
+        let peers = self.full_disks.iter().filter(|(slot, _)| **slot != own && controller.view().has(**slot));
+        let all = peers.chain([(&own, &self.own_full_disks)]);
+        all.flat_map(|(slot, full)| full.iter().map(|it| (controller.name(*slot), it.clone()))).collect()
+    }
+
+    /// Takes a new result of a check.
+    pub fn set_obstacles(&mut self, obstacles: Obstacles) {
+        match obstacles {
+            Obstacles::Resources(found) => {
+                self.own_checks.obstacles =
+                    found.into_iter().map(|(resource, why)| (resource, cut(&why).to_owned())).collect();
+            }
+            Obstacles::FullDisks(found) => self.own_full_disks = found,
+        }
         self.is_changed = true;
     }
 
@@ -174,7 +208,7 @@ impl Health {
         now_ns: u64,
     ) -> HealthWork {
         let mut work = HealthWork::default();
-        if controller.is_witness() || controller.is_apart() {
+        if controller.is_apart() {
             self.is_changed = false;
             return work;
         }
@@ -188,16 +222,26 @@ impl Health {
         } else {
             work.cancelled = self.monitor.interrupt();
         }
-        HealthWork { message: self.message(now_ns), ..work }
+        HealthWork { message: self.message(controller.is_witness(), now_ns), ..work }
     }
 
-    fn message(&mut self, now_ns: u64) -> Option<Bytes> {
+    fn message(&mut self, is_witness: bool, now_ns: u64) -> Option<Bytes> {
         if now_ns < self.not_before_ns || !std::mem::take(&mut self.is_changed) {
             return None;
         }
         let (failures, devices) = (self.own.latest().to_vec(), self.monitor.reports());
-        let report =
-            NodeReport { failures, devices, build: self.build.clone(), checks: self.own_checks.clone() };
+        let full_disks = self.own_full_disks.clone();
+        let report = if is_witness {
+            NodeReport { full_disks, ..NodeReport::default() }
+        } else {
+            NodeReport {
+                failures,
+                devices,
+                build: self.build.clone(),
+                checks: self.own_checks.clone(),
+                full_disks,
+            }
+        };
         let is_news = self.sent.as_ref() != Some(&report);
         let text = is_news.then(|| serde_json::to_vec(&report).ok()).flatten()?;
         (self.sent, self.not_before_ns) = (Some(report), now_ns + PAUSE_NS);
@@ -215,11 +259,14 @@ impl Health {
         if std::mem::replace(&mut self.assigned, (view, controller.version())).0 != view {
             self.expire(|slot| !view.has(slot));
             self.sent = None;
+            self.full_disks.retain(|slot, _| view.has(*slot));
             self.checks.retain(|slot, _| view.has(*slot));
             self.not_before_ns = now_ns + PAUSE_NS;
         }
         self.is_changed = true;
-        let Some(desired) = controller.desired() else { return Vec::new() };
+        let Some(desired) = controller.desired().filter(|_| !controller.is_witness()) else {
+            return Vec::new();
+        };
         self.own_checks.tracks.retain(|name, _| desired.tracks.iter().any(|it| it.name == *name));
         let nodes = controller.machine().member().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
         let own = controller.names().get(&controller.own()).map_or("", String::as_str);
@@ -235,10 +282,17 @@ impl Health {
     /// Takes a message of the ring. If it is a health report, returns its events.
     pub fn hear(&mut self, from: u8, message: &[u8], controller: &Controller) -> Option<HealthEvents> {
         let (text, mut events) = (health_report(message)?, HealthEvents::default());
-        let report = (!controller.is_witness()).then(|| serde_json::from_slice::<NodeReport>(text).ok());
-        let Some(NodeReport { failures, mut devices, build, checks }) = report.flatten() else {
+        if controller.is_witness() {
+            self.full_disks
+                .insert(from, serde_json::from_slice::<DiskReport>(text).unwrap_or_default().full_disks);
+            return Some(events);
+        }
+        let Ok(NodeReport { failures, mut devices, build, checks, full_disks }) =
+            serde_json::from_slice(text)
+        else {
             return Some(events);
         };
+        self.full_disks.insert(from, full_disks);
         self.builds.extend(build.map(|build| (from, (controller.view(), build))));
         let (node, before) = (controller.name(from), self.devices.remove(&from).unwrap_or_default());
         self.expire(|slot| slot == from);

@@ -181,6 +181,7 @@ impl Reporter<'_> {
         FailoverSample {
             facts: StandbyFacts {
                 obstacles: self.health.obstacles(self.controller),
+                full_disks: self.health.full_disks(self.controller),
                 armed: self.controller.machine().member().armed_nodes().map(str::to_owned).collect(),
                 device_tests: StandbyFacts::device_tests(&report.fence_devices),
             },

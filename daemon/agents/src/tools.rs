@@ -24,19 +24,27 @@ const TOOLS: [(&str, &str); 9] = [
     ("pacemakerd", include_str!("../tools/pacemakerd")),
 ];
 
-/// Writes them into a folder, where they are missing or those of another version.
+/// Writes them into a folder, where they are missing or those of another version. A full disk keeps that version's.
 pub(crate) fn install(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
-    for (name, text) in TOOLS {
-        let path = folder.join(name);
-        if fs::read_to_string(&path).ok().as_deref() != Some(text) {
-            // Under another name first: an agent may be calling the old one.
-            let new = folder.join(format!("{name}.new"));
-            fs::write(&new, text)?;
-            fs::set_permissions(&new, Permissions::from_mode(0o755))?;
-            fs::rename(&new, &path)?;
-        }
+    let differs =
+        |(name, text): &(&str, &str)| !fs::read_to_string(folder.join(name)).is_ok_and(|it| it == *text);
+    let changed: Vec<_> = TOOLS.into_iter().filter(differs).collect();
+    // All under other names first: an agent may be calling an old one, and they share `common`.
+    let new = |name: &str| folder.join(format!("{name}.new"));
+    let written = changed.iter().try_for_each(|(name, text)| {
+        fs::write(new(name), text)?;
+        fs::set_permissions(new(name), Permissions::from_mode(0o755))
+    });
+    let Err(error) = written else {
+        return changed.iter().try_for_each(|(name, _)| fs::rename(new(name), folder.join(name)));
+    };
+    changed.iter().for_each(|(name, _)| drop(fs::remove_file(new(name))));
+    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    if !is_full || !TOOLS.iter().all(|(name, _)| folder.join(name).exists()) {
+        return Err(error);
     }
+    tracing::warn!(%error, "cannot update {}; agents use the previous version's tools until you free space and restart ringbeatd", folder.display());
     Ok(())
 }
 
@@ -107,6 +115,18 @@ mod tests {
             let code = output.status.code().expect("it has ended by itself");
             assert_eq!(code == 0, errors.is_empty(), "{line}: {errors}");
             (String::from_utf8(output.stdout).expect("text"), code)
+        }
+    }
+
+    #[test]
+    fn a_full_disk_keeps_all_tools_of_the_previous_version() {
+        let run = Run::new();
+        let paths = ["common", "crm_node"].map(|name| run.folder.path().join(name));
+        paths.iter().for_each(|path| fs::write(path, "old").expect("written"));
+        std::os::unix::fs::symlink("/dev/full", paths[1].with_extension("new")).expect("a link");
+        for is_old in [true, false] {
+            install(run.folder.path()).expect("there are tools");
+            assert!(paths.iter().all(|path| (fs::read(path).expect("there") == b"old") == is_old));
         }
     }
 

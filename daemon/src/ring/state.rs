@@ -7,6 +7,7 @@ use ringbeat_config::Config;
 use ringbeat_core::limits::STATE_HISTORY_BYTES_OF_WITNESS;
 use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::node::replication::Replication;
+use ringbeat_core::node::state_files::{DurableFile, WITNESS_STORE_BYTES};
 use ringbeat_core::state::{self, Change, Outcome, Record};
 use ringbeat_mailbox::Wake;
 use ringbeat_store::Store;
@@ -39,8 +40,11 @@ pub(super) fn open(
         }
         courtesy.iter_mut().for_each(|courtesy| courtesy.look(boot_ns()));
     };
-    let (store, mut record) = Store::open(config.cluster().state(), boot_ns, pace, move || wake.signal())
-        .map_err(RingError::State)?;
+    let reserved =
+        if config.own().witness() { WITNESS_STORE_BYTES } else { DurableFile::Store.reserved_bytes() };
+    let (store, mut record) =
+        Store::open(config.cluster().state(), reserved, boot_ns, pace, move || wake.signal())
+            .map_err(RingError::State)?;
     if record.place.view.epoch > spec.ceiling {
         tracing::warn!(
             "the epoch file in the state directory was lost; this node's configuration store has no \

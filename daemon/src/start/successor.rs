@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use ringbeat_config::Config;
+use ringbeat_core::node::state_files::DurableFile;
 
 use super::{electorate, load, sysrq};
 use crate::agreed::{config_id, digest_of};
 use crate::exit::{Exit, Refusal};
 use crate::identity::ClusterIdentity;
 use crate::keys::Keys;
-use crate::persist::StateFile;
+use crate::persist::{StateFile, is_out_of_space};
 use crate::reserve;
 use crate::standing::KeptStanding;
 
@@ -39,6 +40,11 @@ pub fn check(path: &Path) -> Result<(), Refusal> {
     let probe = StateFile::durable(state.join(format!("check-{}", std::process::id())));
     let written = probe.write("\n");
     probe.remove();
+    let has_spare = |file: &DurableFile| StateFile::durable(state.join(file.name())).has_spare();
+    let needed = [DurableFile::Views, DurableFile::Electorate, DurableFile::Cluster];
+    if written.as_ref().is_err_and(is_out_of_space) && needed.iter().all(has_spare) {
+        return Ok(());
+    }
     written.map_err(|error| {
         Refusal::because(Exit::State, format!("cannot write to {}: {error}", state.display()))
     })

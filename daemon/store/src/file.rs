@@ -12,7 +12,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,6 +22,7 @@ use ringbeat_core::membership::electorate::Electorate;
 use ringbeat_core::state::{Entry, Place, Record};
 
 use crate::error::StoreError;
+use crate::space::FileSpace;
 
 /// The latest format that this version reads: a change may be packed. Each format is written only once it is needed: until then the
 /// versions before can read the file, too. From format 3 on there may be expired changes, which the next write removes.
@@ -51,13 +52,12 @@ const CACHE_BYTES: usize = 384 << 10;
 
 /// So much room is laid out at a time, in bytes: a record may come meanwhile, and has to wait.
 const LAY_BYTES: u64 = 512 << 10;
-/// The database's smallest page, and so the smallest hole.
-const PAGE_BYTES: usize = 4096;
 
 /// The open file.
 pub(crate) struct StoreFile {
     path: PathBuf,
     database: Database,
+    pub(crate) space: Arc<FileSpace>,
     /// The versions of the changes that it has, the oldest first. Before the history there may be expired ones, which every reader lets go of again.
     versions: Vec<Place>,
     /// Up to here nothing is to be [laid out](Self::lay_out), in bytes.
@@ -78,12 +78,15 @@ impl StoreFile {
         if head != MAGIC {
             return Err(StoreError::Foreign { path: path.to_owned() });
         }
-        let opened =
-            Database::builder().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).open(path);
+        let (space, backend) = FileSpace::open(path).map_err(disk)?;
+        let opened = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .set_check_integrity_on_open(true)
+            .create_with_backend(backend);
         let database = opened.map_err(|error| StoreError::of_database(path, error.into()))?;
         let (record, versions) = read(&database).map_err(|trouble| trouble.at(path))?;
-        let laid = fs::metadata(path).map_err(disk)?.len();
-        Ok((Self { path: path.to_owned(), database, versions, laid }, record))
+        let laid = space.used();
+        Ok((Self { path: path.to_owned(), database, space, versions, laid }, record))
     }
 
     /// Once it returns, exactly this is what a reader gets. After an error the file must be opened anew.
@@ -136,21 +139,13 @@ impl StoreFile {
     /// sets a length, and each commit into a hole would wait for the file system's own records, too. Zeros are written where zeros are
     /// read, so nothing changes, wherever this is cut short. After an error the file must be opened anew.
     pub(crate) fn lay_out(&mut self) -> io::Result<bool> {
-        let length = fs::metadata(&self.path)?.len();
+        let length = self.space.used();
         self.laid = self.laid.min(length);
         if self.laid == length {
             return Ok(false);
         }
-        let file = OpenOptions::new().read(true).write(true).open(&self.path)?;
-        let mut page = [0; PAGE_BYTES];
         let end = length.min(self.laid + LAY_BYTES);
-        for at in (self.laid..end).step_by(PAGE_BYTES) {
-            file.read_exact_at(&mut page, at)?;
-            if page == [0; PAGE_BYTES] {
-                file.write_all_at(&page, at)?;
-            }
-        }
-        file.sync_data()?;
+        self.space.fill_holes(self.laid..end)?;
         self.laid = end;
         Ok(end < length)
     }
@@ -386,6 +381,26 @@ mod tests {
         let blocks = std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&path).expect("there"));
         assert!(blocks > sparse, "no hole was filled");
         assert!(matches!(StoreFile::open(&path), Err(StoreError::InUse { .. })), "its lock holds");
+    }
+
+    /// Earlier releases open the file with the database's own backend.
+    #[test]
+    fn a_file_with_reserved_space_is_an_ordinary_database() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("state");
+        for last in [40, 3, 9] {
+            let (mut file, _) = StoreFile::open(&path).expect("opened");
+            file.space.reserve(8 << 20).expect("room");
+            file.write(&record(1..=last), false).expect("written");
+            let crashed = folder.path().join("crashed");
+            fs::copy(&path, &crashed).expect("copied");
+            drop(file);
+            assert_eq!(fs::metadata(&path).expect("there").len(), 8 << 20);
+            for path in [&path, &crashed] {
+                let plain = Database::builder().set_check_integrity_on_open(true).open(path).expect("valid");
+                assert!(read(&plain).is_ok_and(|(found, _)| found == record(1..=last)));
+            }
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@
 
 mod error;
 mod file;
+mod space;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::state::Record;
 use ringbeat_mailbox::{LOSSLESS, Mailbox, RecvTimeoutError, Sender, mailbox};
 
@@ -27,9 +29,11 @@ pub use self::error::StoreError;
 use self::file::StoreFile;
 
 /// The file's name in the state folder.
-pub const NAME: &str = "state.redb";
+pub const NAME: &str = DurableFile::Store.name();
 /// Between two tries of a disk that refuses.
 const AGAIN: Duration = Duration::from_millis(500);
+/// Between two tries to reserve space.
+const RESERVE_AGAIN: Duration = Duration::from_secs(2);
 
 /// Without a record for so long the thread has time for the file itself.
 const IDLE: Duration = Duration::from_millis(5);
@@ -59,10 +63,13 @@ impl Store {
     /// Opens the store of a state folder, or makes a new one, and gives what it holds. Its thread calls `pace` before each write, for its
     /// own scheduling, and `wake` each time that there is something to be asked for. `clock` gives ns.
     ///
+    /// The file gets `reserved_bytes` as soon as the disk has room, and keeps them.
+    ///
     /// # Errors
     /// It cannot be read or written, or it is not one: the daemon should not start, for it may have had a vote.
     pub fn open(
         folder: &Path,
+        reserved_bytes: u64,
         clock: fn() -> u64,
         pace: impl FnMut() + Send + 'static,
         wake: impl Fn() + Send + 'static,
@@ -72,7 +79,15 @@ impl Store {
         // The replica waits for each write before it asks for the next.
         let (orders, taken) = mailbox(LOSSLESS, None);
         let told = Arc::new(Told::default());
-        let writer = Writer { path, file: Some(file), taken, told: Arc::clone(&told), wake };
+        let writer = Writer {
+            path,
+            file: Some(file),
+            reserved_bytes,
+            lacks_space: false,
+            taken,
+            told: Arc::clone(&told),
+            wake,
+        };
         let named = thread::Builder::new().name("ringbeat-store".to_owned());
         let thread = named.spawn(move || writer.run(clock, pace)).map_err(StoreError::Thread)?;
         Ok((Self { orders, told, thread }, record))
@@ -115,6 +130,9 @@ struct Writer<F> {
     path: PathBuf,
     /// None after an error.
     file: Option<StoreFile>,
+    reserved_bytes: u64,
+    /// The last try to reserve them has failed.
+    lacks_space: bool,
     taken: Mailbox<Order>,
     told: Arc<Told>,
     wake: F,
@@ -122,6 +140,7 @@ struct Writer<F> {
 
 impl<F: Fn()> Writer<F> {
     fn run(mut self, clock: fn() -> u64, mut pace: impl FnMut()) {
+        self.reserve();
         while let Some(mut order) = self.next() {
             pace();
             while let Err(error) = self.write(&order) {
@@ -153,7 +172,29 @@ impl<F: Fn()> Writer<F> {
                 Err(_) => self.file = None,
             }
         }
+        while self.lacks_space {
+            self.reserve();
+            match self.taken.recv_timeout(RESERVE_AGAIN) {
+                Err(RecvTimeoutError::Timeout) => {}
+                taken => return taken.ok(),
+            }
+        }
         self.taken.blocking_recv()
+    }
+
+    fn reserve(&mut self) {
+        self.file = self.file.take().or_else(|| Some(StoreFile::open(&self.path).ok()?.0));
+        let Some(file) = &self.file else { return };
+        let reserved = file.space.reserve(self.reserved_bytes);
+        let (path, mib) = (self.path.display(), self.reserved_bytes >> 20);
+        match (&reserved, self.lacks_space) {
+            (Err(error), false) => {
+                tracing::warn!(%error, "cannot reserve {mib} MiB for {path}; it may not be writable on a full disk");
+            }
+            (Ok(()), true) => tracing::info!("{mib} MiB are now reserved for {path}"),
+            _ => {}
+        }
+        self.lacks_space = reserved.is_err();
     }
 
     fn write(&mut self, order: &Order) -> Result<(), StoreError> {

@@ -2,6 +2,8 @@
 //!
 //! Needs root, `unshare` and `mount`. Without them it says so, and fails where CI demands the run.
 
+use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -9,6 +11,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use ringbeat_common::view::View;
+use ringbeat_core::limits::{STATE_HISTORY_MAX, STATE_VALUE_MAX};
+use ringbeat_core::node::state_files::{DurableFile, WITNESS_STORE_BYTES};
 use ringbeat_core::state::{Change, Entry, Origin, Place, Record};
 use ringbeat_store::{Store, StoreError};
 
@@ -38,11 +42,15 @@ fn record(size: u64) -> Record {
 }
 
 fn open(folder: &Path) -> Result<(Store, Record, Receiver<()>), StoreError> {
+    open_with(folder, DurableFile::Store.reserved_bytes())
+}
+
+fn open_with(folder: &Path, reserved: u64) -> Result<(Store, Record, Receiver<()>), StoreError> {
     let (wake, woken) = channel();
     let woken_by = move || {
         let _ = wake.send(());
     };
-    let (store, record) = Store::open(folder, || 7, || {}, woken_by)?;
+    let (store, record) = Store::open(folder, reserved, || 7, || {}, woken_by)?;
     Ok((store, record, woken))
 }
 
@@ -90,6 +98,49 @@ fn a_full_disk_is_told_and_waited_for() {
     store.close().expect("closed");
     let (_, found, _) = open(folder.path()).expect("again");
     assert_eq!(found, record(4));
+}
+
+/// Takes every free block.
+fn fill(folder: &Path) {
+    let mut log = File::options().append(true).create(true).open(folder.join("log")).expect("a log");
+    while log.write_all(&[1; 4096]).is_ok() {}
+}
+
+/// The worst case: each history has the greatest size, or none, and shares no change with the one before.
+#[test]
+fn every_history_fits_the_reserved_space() {
+    if !inside() {
+        return;
+    }
+    let most = STATE_VALUE_MAX - 100;
+    let sizes =
+        [most, most, 9, 9, 9, 9, 65_400, 73_800, most, 9, 9, 300_000, most, 8200, 73_800, 73_800, most];
+    for (reserved, count) in
+        [(DurableFile::Store.reserved_bytes(), STATE_HISTORY_MAX), (WITNESS_STORE_BYTES, 2)]
+    {
+        let folder = tempfile::tempdir().expect("a folder");
+        mount(folder.path(), "size=48m");
+        let (mut last, mut rounds) = (Record::default(), (1..).zip(sizes.into_iter().cycle()));
+        for writes in [20, 1, 5, 2, 11, 7, 0] {
+            let (store, found, woken) = open_with(folder.path(), reserved).expect("opened");
+            assert!(found == last);
+            for (epoch, size) in rounds.by_ref().take(writes) {
+                let place = |index| Place { view: View::new(epoch, 1, 3, 5, 1), index };
+                let value = bytes::Bytes::from(vec![epoch as u8; size]);
+                let entry = |index| {
+                    let change = Change { from: place(index - 1), value: value.clone(), ..Change::default() };
+                    Arc::new(Entry { version: place(index), origin: Origin::default(), change })
+                };
+                last.history = (1..=count as u64).map(entry).collect();
+                store.write(last.clone(), false);
+                assert_eq!(wait(&store, &woken), Ok(()), "write {epoch} in {reserved} bytes");
+                fill(folder.path());
+            }
+            store.close().expect("closed");
+            fill(folder.path());
+        }
+        assert_eq!(fs::metadata(folder.path().join(ringbeat_store::NAME)).expect("there").len(), reserved);
+    }
 }
 
 #[test]

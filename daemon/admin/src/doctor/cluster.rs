@@ -144,6 +144,9 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Opti
             snapshot.configuration.store_hint.as_deref().unwrap_or("run doctor again in a few seconds"),
         ),
         "store_error" => ("store", "free space in the state directory, or repair its disk"),
+        "disk_full" => {
+            ("disk space", "free space there; `df` and `df -i` show whether blocks or inodes have run out")
+        }
         "duplicate_node" => ("nodes", "stop the wrong machine, then restart the daemon on the right one"),
         "failover_blocked" | "fencing_pending" => (
             "fencing",

@@ -27,6 +27,8 @@ pub use self::forecast::Forecaster;
 pub struct StandbyFacts {
     /// By resource and node: why a start would fail there.
     pub obstacles: BTreeMap<(String, String), String>,
+    /// The node and the directory of each full disk.
+    pub full_disks: BTreeSet<(String, String)>,
     /// The nodes whose watchdogs are armed.
     pub armed: BTreeSet<String>,
     /// By fence device and testing node: whether the last test has passed.

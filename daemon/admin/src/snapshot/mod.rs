@@ -140,7 +140,8 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         timings,
         events: events.totals.clone(),
     };
-    snapshot.problems = problems::find(&snapshot, &details.readiness, desired.cluster.stop_all_resources);
+    snapshot.problems =
+        problems::find(&snapshot, &details.readiness, &facts, desired.cluster.stop_all_resources);
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);
     (snapshot, details)
 }

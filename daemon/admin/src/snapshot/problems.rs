@@ -6,7 +6,7 @@ use ringbeat_control::{
     NodeSnapshot, Problem, ResourceSnapshot,
 };
 
-use crate::readiness::LossForecast;
+use crate::readiness::{LossForecast, StandbyFacts};
 
 /// A problem lists at most this many names, so that it stays one line.
 const NAMES_MAX: usize = 5;
@@ -39,13 +39,20 @@ impl ProblemList {
 }
 
 /// All problems, critical ones first.
-pub(super) fn find(snapshot: &ClusterSnapshot, forecasts: &[LossForecast], is_stopped: bool) -> Vec<Problem> {
+pub(super) fn find(
+    snapshot: &ClusterSnapshot,
+    forecasts: &[LossForecast],
+    facts: &StandbyFacts,
+    is_stopped: bool,
+) -> Vec<Problem> {
     let mut list = ProblemList::default();
     cluster(snapshot, &mut list);
     if is_stopped {
         list.add(Warning, "resources_stopped", "stop_all_resources is set: no resource runs");
     }
     nodes(snapshot, &mut list);
+    let full: Vec<String> = facts.full_disks.iter().map(|(node, path)| format!("{node} ({path})")).collect();
+    list.add_all(Warning, "disk_full", "disk full", full.iter());
     resources(snapshot, &mut list);
     fencing(snapshot, &mut list);
     links(snapshot, &mut list);

@@ -18,4 +18,5 @@ pub mod messages;
 pub mod reload;
 pub mod replication;
 pub mod restart;
+pub mod state_files;
 pub mod supervisor;

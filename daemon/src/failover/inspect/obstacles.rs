@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use ringbeat_adapters::health::Obstacles;
 use ringbeat_adapters::orders::agent_of;
 use ringbeat_admin::event_filter::resources_of;
 use ringbeat_admin::resource_index::ResourceIndex;
@@ -57,7 +58,7 @@ fn watch(desired: &ArcSwap<Desired>, host: &Host, door: &FailoverDoor) {
         let found = obstacles(&desired.load_full(), host);
         if found != known {
             known.clone_from(&found);
-            door.tell(FailoverMessage::Obstacles(found));
+            door.tell(FailoverMessage::Obstacles(Obstacles::Resources(found)));
         }
     }
 }

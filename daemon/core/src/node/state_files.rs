@@ -1,0 +1,90 @@
+//! The files of the state directory, and the space that is reserved so that they can be written on a full disk.
+
+use crate::limits::{STATE_HISTORY_BYTES_MAX, STATE_VALUE_MAX};
+
+/// The store holds two histories while one replaces the other, and its database grows by doubling. The rest is for its own pages.
+const STORE_FACTOR: u64 = 5;
+/// A witness reserves this for [`DurableFile::Store`]. Its longest history has two changes.
+pub const WITNESS_STORE_BYTES: u64 = STORE_FACTOR * 2 * STATE_VALUE_MAX as u64;
+/// The smallest block of a file system.
+pub const BLOCK_BYTES_MIN: u64 = 512;
+
+/// A file that has to survive a power failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DurableFile {
+    /// The cluster configuration, with fail counts and the mark of a sole survivor.
+    Store,
+    /// The ceiling of view epochs, and the longest lease.
+    Views,
+    /// The counter of incarnations.
+    Incarnation,
+    /// The voters, and the node configuration in force.
+    Electorate,
+    /// The state of the quorum options.
+    Quorum,
+    /// The nodes that have shut down or were fenced.
+    Absent,
+    /// The latest recovery.
+    Recovery,
+    /// The cluster's name and the ids of its keys.
+    Cluster,
+    /// The converted corosync.conf.
+    CorosyncConf,
+    /// The nodes found by discovery.
+    NodeList,
+    /// The last addresses of host names.
+    Hosts,
+}
+
+impl DurableFile {
+    /// Every file, those that membership needs first.
+    pub const ALL: [Self; 11] = [
+        Self::Views,
+        Self::Incarnation,
+        Self::Electorate,
+        Self::Quorum,
+        Self::Recovery,
+        Self::Cluster,
+        Self::Absent,
+        Self::CorosyncConf,
+        Self::NodeList,
+        Self::Hosts,
+        Self::Store,
+    ];
+
+    /// Its name in the state directory.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Store => "state.redb",
+            Self::Views => "views",
+            Self::Incarnation => "incarnation",
+            Self::Electorate => "electorate",
+            Self::Quorum => "quorum",
+            Self::Absent => "absent",
+            Self::Recovery => "recovery",
+            Self::Cluster => "cluster",
+            Self::CorosyncConf => "corosync.toml",
+            Self::NodeList => "nodes.toml",
+            Self::Hosts => "hosts",
+        }
+    }
+
+    /// The length up to which it can be written on a full disk; 0 if nothing is reserved.
+    ///
+    /// A text file with more than [`BLOCK_BYTES_MIN`] needs a format that allows trailing spaces.
+    pub const fn reserved_bytes(self) -> u64 {
+        match self {
+            Self::Store => STORE_FACTOR * STATE_HISTORY_BYTES_MAX as u64,
+            Self::Views | Self::Incarnation | Self::Quorum | Self::Recovery | Self::Cluster => {
+                BLOCK_BYTES_MIN
+            }
+            Self::Electorate | Self::CorosyncConf | Self::NodeList | Self::Hosts => 64 << 10,
+            Self::Absent => 256 << 10,
+        }
+    }
+
+    /// Whether only some node configurations use it. Its space is reserved once it exists.
+    pub const fn is_optional(self) -> bool {
+        matches!(self, Self::CorosyncConf | Self::NodeList | Self::Hosts)
+    }
+}
