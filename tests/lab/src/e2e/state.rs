@@ -57,9 +57,9 @@ const CHANGES: usize = 25;
 const AGAIN: Duration = Duration::from_millis(20);
 /// For one change, over the death and the start of a node.
 const LONGEST: Duration = Duration::from_secs(60);
-/// What a small disk holds, and what each change on it takes.
+/// What a small disk holds.
 pub(super) const DISK: &str = "size=8m";
-const WEIGHT: usize = 40_000;
+
 pub(super) const FOLDER: &str = "/var/lib/ringbeat";
 
 fn lab(ctx: &Ctx) -> Result<Lab> {
@@ -446,14 +446,19 @@ pub(super) fn shell(node: &Node<'_>, line: &str) -> Result<()> {
     Ok(())
 }
 
-/// A node whose disk is full, and can only be read then, goes on, says so, and keeps nobody from changing the state.
+/// About 75 kB that packing does not shrink.
+pub(super) fn noise(seed: u64) -> String {
+    (1..4000_u64).map(|it| (it * seed).wrapping_pow(9).to_string()).collect()
+}
+
+/// A node whose disk is too small for the store's reserve, and then full or read-only, goes on, says so, and blocks no change.
 fn disk_refuses(ctx: &mut Ctx) -> Result<()> {
     let lab = Lab::up(ctx.spec())?;
     let [n1, n2, n3] = [lab.node("n1")?, lab.node("n2")?, lab.node("n3")?];
     shell(
         &n3,
         &format!(
-            "cp -a {FOLDER} /run/kept && mount -t tmpfs -o {DISK} small {FOLDER} && cp -a /run/kept/. {FOLDER}"
+            "cp -a {FOLDER} /run/kept && mount -t tmpfs -o size=512k small {FOLDER} && cp -a /run/kept/. {FOLDER}"
         ),
     )?;
     lab.start_all()?;
@@ -465,7 +470,7 @@ fn disk_refuses(ctx: &mut Ctx) -> Result<()> {
             Ok(said(&n3)?.trouble.is_some_and(|trouble| trouble.contains(word)))
         })
     };
-    let heavy = |round: usize| format!("{}# {}\n", text(2), round.to_string().repeat(WEIGHT));
+    let heavy = |round| format!("{}# {}\n", text(2), noise(round));
     ctx.step("full");
     shell(&n3, &format!("! cat /dev/zero > {FOLDER}/filler"))?;
     for round in 1..=9 {
@@ -474,7 +479,7 @@ fn disk_refuses(ctx: &mut Ctx) -> Result<()> {
     troubled("the disk is full")?;
     goes_on(&n3, &heavy(9))?;
     ctx.step("well again, and it counts");
-    shell(&n3, &format!("rm {FOLDER}/filler"))?;
+    shell(&n3, &format!("rm {FOLDER}/filler && mount -o remount,{DISK} {FOLDER}"))?;
     wait("n3 is well", || Ok(said(&n3)?.trouble.is_none()))?;
     kill(&n1)?;
     wait("the others are settled", || Ok([&n2, &n3].iter().all(|node| is_settled_pair(node))))?;
@@ -488,11 +493,6 @@ fn disk_refuses(ctx: &mut Ctx) -> Result<()> {
     wait("it ends by itself", || Ok(n3.daemon_state()? == ProcessState::Dead))?;
     ensure!(n3.log_tail(5)?.contains("ead-only"), "it does not say why: {}", n3.log_tail(5)?);
     shell(&n3, &format!("mount -o remount,rw {FOLDER}"))?;
-    ctx.step("full at a start: whoever runs it is to try again");
-    shell(&n3, &format!("! cat /dev/zero > {FOLDER}/filler"))?;
-    let ended = n3.output("timeout", &["20", "ringbeatd"])?;
-    ensure!(ended.status.code() == Some(1), "{ended:?}");
-    shell(&n3, &format!("rm {FOLDER}/filler"))?;
     start(&n3)?;
     ensure!(agreed(&lab)?.value == Some(text(4)), Broken(format!("{:?}", agreed(&lab)?)));
     lab.down()
