@@ -116,8 +116,9 @@ const THINGS: [Thing; 3] = [
 ];
 
 /// What every test run needs. None of these packages has a server.
-const TEST_TOOLS: [Thing; 5] = [
+const TEST_TOOLS: [Thing; 6] = [
     tool("e2fsprogs", "tests make disks fail with `mkfs.ext4` and `chattr`", "chattr"),
+    tool("xfsprogs", "a test fills an XFS file system", "mkfs.xfs"),
     tool("procps", "tests find processes and set sysctls of the lab's nodes", "sysctl"),
     tool("tzdata", "tests of calendar rules name time zones", "zdump"),
     tool("nftables", "a firewall blocks the ring's port in the tests", "nft"),

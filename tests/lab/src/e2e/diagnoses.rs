@@ -41,7 +41,7 @@ command = ["/bin/false"]
 "#;
 
 /// Waits until a command prints all of `parts`, and returns its exit code.
-fn prints(node: &Node<'_>, words: &str, parts: &[&str]) -> Result<i32> {
+pub(super) fn prints(node: &Node<'_>, words: &str, parts: &[&str]) -> Result<i32> {
     let (words, last) = (words.split(' ').collect::<Vec<_>>(), std::cell::RefCell::new((0, String::new())));
     wait(&format!("{words:?} prints {parts:?}"), || {
         last.replace(command(node, &words)?);

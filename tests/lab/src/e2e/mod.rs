@@ -26,6 +26,7 @@ mod fencing;
 mod floating;
 mod forge;
 mod frame;
+mod full_disk;
 mod gateways;
 mod grace;
 mod groups;
@@ -272,6 +273,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         history::TESTS,
         doctor::TESTS,
         diagnoses::TESTS,
+        full_disk::TESTS,
         stops::TESTS,
         kinds::TESTS,
         moves::TESTS,

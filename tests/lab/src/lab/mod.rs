@@ -11,6 +11,7 @@ mod node;
 mod pins;
 mod read_only;
 mod state;
+pub(crate) mod state_disk;
 pub(crate) mod switch;
 mod topology;
 
@@ -418,6 +419,7 @@ fn end(dir: &Path) -> Result<()> {
     for (node, init) in inits {
         end_init(&node, init)?;
         cgroups::remove(&dir.join(&node));
+        state_disk::remove(&dir.join(&node));
     }
     logs::save_for_runner(dir)?;
     fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))

@@ -1,5 +1,6 @@
 //! The cluster of a series: an address with a claim and a notify script, a database, a promotable clone and a power switch.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::thread;
@@ -13,11 +14,13 @@ use super::model::{Allowance, Model, Power, Shape, Step};
 use crate::bench::{failover::services::apply, prober::Prober};
 use crate::e2e::expect::{client, status, wait, wait_for};
 use crate::e2e::fencing::Fence;
+use crate::e2e::full_disk::has_written_all;
 use crate::e2e::services::Agent;
 use crate::e2e::sheet::note;
 use crate::e2e::state::command;
 use crate::e2e::views::configure;
 use crate::e2e::{Broken, Ctx};
+use crate::lab::state_disk::{DiskFiller, FileSystem};
 use crate::web::ADDRESS;
 use crate::{Cut, Lab, LabSpec, Node, ProcessState, StartOptions, boottime_ns};
 
@@ -46,6 +49,7 @@ pub(super) struct Cluster {
     pub(super) model: Model,
     prober: Prober,
     fence: Fence,
+    fillers: BTreeMap<usize, DiskFiller>,
     lab: Lab,
     agent: Agent,
     log_path: PathBuf,
@@ -77,6 +81,7 @@ impl Cluster {
     pub(super) fn up(ctx: &Ctx, shape: Shape) -> Result<Self> {
         let model = Model::new(shape);
         let lab = Lab::up(LabSpec { nodes: model.nodes.len() as u8, addresses: Vec::new(), ..ctx.spec() })?;
+        lab.mount_state_disks(FileSystem::Ext4)?;
         for node in lab.nodes() {
             match shape {
                 Shape::Two => configure(&node, |text| format!("{text}\n[quorum]\ntwo_node = true\n"))?,
@@ -96,6 +101,7 @@ impl Cluster {
             prober: Prober::every(&lab, ADDRESS.parse()?, PROBE_NS)?,
             fence: Fence::new(&lab)?,
             agent: Agent::new(ctx, &AGENT.replace("LOG", &log_path.to_string_lossy()))?,
+            fillers: BTreeMap::new(),
             lab,
             log_path,
             log: AgentLog::default(),
@@ -109,7 +115,8 @@ impl Cluster {
     }
 
     pub(super) fn down(self) -> Result<()> {
-        drop((self.prober, self.fence));
+        self.lab.nodes().try_for_each(|node| has_written_all(&node))?;
+        drop((self.prober, self.fence, self.fillers));
         self.lab.down()
     }
 
@@ -181,6 +188,11 @@ agent = {fence:?}
         let through = through[self.number as usize % through.len()];
         // A recovery may discard a change that only the others have.
         let changes = self.model.can_commit() && next.can_commit() && !matches!(step, Step::Recover(_));
+        match step {
+            Step::Fill(node) => drop(self.fillers.insert(node, DiskFiller::start(&self.node(node)?)?)),
+            Step::Free(node) => drop(self.fillers.remove(&node)),
+            _ => {}
+        }
         let (done, is_acknowledged) = thread::scope(|scope| {
             let change = scope.spawn(|| changes && self.change(&next, through));
             (self.carry_out(step), change.join().unwrap_or(false))
@@ -216,7 +228,7 @@ agent = {fence:?}
                 self.lab.heal(None).map(drop)
             }
             Step::Reload => self.reload(),
-            Step::Maintenance(_) => Ok(()),
+            Step::Maintenance(_) | Step::Fill(_) | Step::Free(_) => Ok(()),
             Step::ReadOnly(node) => self.node(node)?.set_read_only(true),
             Step::Repair => self.model.read_only.map_or(Ok(()), |node| self.node(node)?.set_read_only(false)),
             Step::Recover(node) => {

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result};
 
 use self::cluster::Cluster;
 use self::model::Step::{
-    Blip, Crash, Maintenance, PowerLoss, ReadOnly, Recover, Reload, Repair, Restart, Start, Stop,
+    Blip, Crash, Fill, Free, Maintenance, PowerLoss, ReadOnly, Recover, Reload, Repair, Restart, Start, Stop,
 };
 use self::model::{Shape, Step};
 use super::{ALL, Ctx, Need, Test};
@@ -29,6 +29,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "series/two", needs: ALL, timeout: SHORT, run: two },
     Test { name: "series/witness", needs: ALL, timeout: SHORT, run: witness },
     Test { name: "series/three", needs: ALL, timeout: SHORT, run: three },
+    Test { name: "series/full_disks", needs: ALL, timeout: SHORT, run: full_disks },
     Test {
         name: "series/five",
         needs: ALL,
@@ -83,6 +84,12 @@ fn three(ctx: &mut Ctx) -> Result<()> {
     let absent = [Crash(0), Maintenance(Some(0)), Stop(0), Restart(1), Crash(2), Start(0), Maintenance(None)];
     let recovery =
         [ReadOnly(2), Blip(2, 100), Repair, Recover(1), Restart(1), Start(0), Start(2), PowerLoss(1)];
+    scripted(ctx, Shape::Three, &[&absent[..], &recovery].concat())
+}
+
+fn full_disks(ctx: &mut Ctx) -> Result<()> {
+    let absent = [Fill(0), Fill(1), Fill(2), Restart(0), Reload, Stop(2), Restart(1), Start(2), PowerLoss(0)];
+    let recovery = [Start(0), Recover(1), Restart(1), Start(0), Free(1), Start(2)];
     scripted(ctx, Shape::Three, &[&absent[..], &recovery].concat())
 }
 

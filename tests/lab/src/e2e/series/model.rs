@@ -1,5 +1,7 @@
 //! The steps of a series, when each is possible, and what it may disturb. After every step the cluster must be able to serve.
 
+use std::collections::BTreeSet;
+
 use crate::bench::failover::series::Random;
 
 /// The nodes of a cluster.
@@ -33,6 +35,10 @@ pub(super) enum Step {
     ReadOnly(usize),
     /// The read-only disk works again.
     Repair,
+    /// The node's disk fills up, and stays full across boots. That excuses nothing.
+    Fill(usize),
+    /// The full disk has room again.
+    Free(usize),
     /// All other nodes lose power, and this one is recovered.
     Recover(usize),
 }
@@ -63,6 +69,8 @@ pub(super) struct Model {
     pub(super) nodes: Vec<Power>,
     pub(super) maintenance: Option<usize>,
     pub(super) read_only: Option<usize>,
+    /// The nodes with full disks.
+    full: BTreeSet<usize>,
     /// The node that was recovered, until a majority is back.
     survivor: Option<usize>,
 }
@@ -74,7 +82,14 @@ impl Model {
             Shape::Witness | Shape::Three => 3,
             Shape::Five => 5,
         };
-        Self { shape, nodes: vec![Power::Running; count], maintenance: None, read_only: None, survivor: None }
+        Self {
+            shape,
+            nodes: vec![Power::Running; count],
+            maintenance: None,
+            read_only: None,
+            full: BTreeSet::new(),
+            survivor: None,
+        }
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = usize> {
@@ -127,8 +142,10 @@ impl Model {
             }
             Step::ReadOnly(node) => {
                 next.read_only = Some(node);
-                runs(node) && self.read_only.is_none()
+                runs(node) && self.read_only.is_none() && !self.full.contains(&node)
             }
+            Step::Fill(node) => self.read_only != Some(node) && next.full.insert(node),
+            Step::Free(node) => next.full.remove(&node),
             Step::Repair => next.read_only.take().is_some(),
             Step::Recover(node) => {
                 next.nodes.fill(Power::Off);
@@ -185,7 +202,7 @@ impl Model {
     pub(super) fn choose(&self, random: &mut Random) -> Step {
         loop {
             let node = random.below(self.nodes.len() as u64) as usize;
-            let step = match random.below(40) {
+            let step = match random.below(46) {
                 0..9 => Step::Restart(node),
                 9..11 => Step::Reload,
                 11..14 => Step::Maintenance(self.maintenance.is_none().then_some(node)),
@@ -197,6 +214,8 @@ impl Model {
                 35 => Step::Blip(node, 300 + random.below(1200)),
                 36 => Step::ReadOnly(node),
                 37..39 => Step::Repair,
+                39..42 => Step::Fill(node),
+                42..45 => Step::Free(node),
                 _ => Step::Recover(node),
             };
             if self.after(step).is_some() {
