@@ -53,12 +53,13 @@ impl RecoveryReport {
 
 pub(crate) fn run(cluster: &Cluster<'_>, options: &RecoverOptions) -> Result<Exit, Failure> {
     let mut client = cluster.client()?;
+    // Before the members, so that a node whose loss has just cost the majority is not among them.
+    let standing = client.state(None)?.standing;
     let (name, quorum) = (client.status()?.cluster, client.quorum()?);
     let names = |is_member: bool| -> Vec<String> {
         quorum.nodes.iter().filter(|node| node.member == is_member).map(|node| node.name.clone()).collect()
     };
     let (members, declared_off) = (names(true), names(false));
-    let standing = client.state(None)?.standing;
     let is_running = |state: &str| ["up", "stalled", "failed", "handover"].contains(&state);
     let heard =
         client.peers()?.into_iter().find(|it| declared_off.contains(&it.name) && is_running(&it.state));
