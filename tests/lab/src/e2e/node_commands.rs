@@ -38,6 +38,8 @@ start)
     ! answers || exit 0
     [ ! -e "$RINGBEAT_SETUP_ROOT/slow" ] || sleep 1.5
     [ ! -e "$RINGBEAT_SETUP_ROOT/broken" ] || exit 1
+    # Outside the node's cgroup, the daemons of parallel labs would remove each other's cgroups.
+    groups=$(findmnt -nft cgroup2 -o TARGET) && echo $$ >"$groups$(sed -n 's/^0:://p' /proc/1/cgroup)/cgroup.procs"
     setsid ringbeatd >>"$TOOLS/../log/$(uname -n).log" 2>&1 </dev/null 3>&- &
     for _ in $(seq 150); do answers && exit; sleep 0.1; done
     false ;;
