@@ -193,11 +193,6 @@ fn passwords(text: &str) -> Vec<std::ops::Range<usize>> {
             let assigned = assignments.find(|at| {
                 is_secret_name(word[..*at].rsplit(['/', '?', ',', ';', '=']).next().unwrap_or_default())
             });
-            let in_url = || {
-                let host = word.find("://")? + 3;
-                let at = host + word[host..].rfind('@')?;
-                Some(start + host + word[host..at].find(':')? + 1..start + at)
-            };
             if std::mem::take(&mut is_value_next) {
                 found.push(start..end);
             } else if let Some(at) = assigned {
@@ -206,12 +201,30 @@ fn passwords(text: &str) -> Vec<std::ops::Range<usize>> {
                 found.extend((at + 1 < word.len()).then_some(start + at + 1..end));
             } else {
                 is_value_next = word.starts_with("--") && is_secret_name(word);
-                found.extend(in_url());
             }
         }
         start = end + 1;
     }
+    found.extend(url_passwords(text));
+    found.sort_by_key(|range| range.start);
+    found.dedup_by(|next, last| {
+        let overlaps = next.start <= last.end;
+        last.end = if overlaps { last.end.max(next.end) } else { last.end };
+        overlaps
+    });
     found
+}
+
+/// A password may have any of the characters that separate options, and a word may have several URLs.
+fn url_passwords(text: &str) -> impl Iterator<Item = std::ops::Range<usize>> {
+    text.match_indices("://").filter_map(|(scheme_end, _)| {
+        let start = scheme_end + 3;
+        let url = text[start..].split("://").next()?;
+        let url =
+            url.split(|char: char| char.is_ascii_whitespace() || matches!(char, '"' | '\'' | '\\')).next()?;
+        let at = url.rfind('@')?;
+        Some(start + url[..at].find(':')? + 1..start + at)
+    })
 }
 
 #[cfg(test)]
@@ -271,6 +284,10 @@ mod tests {
         assert_eq!(
             clean(r#"{"r":"a --token t1 PW=\"t2\" x://u:t3@h"}"#),
             r#"{"r":"a --token * PW=\"*\" x://u:*@h"}"#
+        );
+        assert_eq!(
+            clean("x://u:a&b@h/db?sslkey=/k z://u:d@h,z://u:e@i"),
+            "x://u:*@h/db?sslkey=* z://u:*@h,z://u:*@i"
         );
         let harmless = r#"keys: uses key 01ab node="n1" token_ms=1000 author=root http://h:80/"#;
         assert_eq!(clean(harmless), harmless);
