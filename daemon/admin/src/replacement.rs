@@ -95,10 +95,18 @@ pub fn remarks(before: &Desired, after: &Desired) -> Vec<Remark> {
             ended.extend((was && !is).then(|| (format!("the {key} of {}", old.name), key)));
         }
     }
+    let mut managed = Vec::new();
     let indexes = [before, after].map(ResourceIndex::new);
     for name in after.resources.iter().map(|it| &it.name).filter(|it| indexes[0].resource(it).is_some()) {
         let [was, is] = indexes.each_ref().map(|index| index.meta(name).maintenance == Some(true));
         ended.extend((was && !is).then(|| (format!("the maintenance of {name}"), "meta.maintenance")));
+        let [was, is] = indexes.each_ref().map(|index| index.meta(name).is_managed == Some(false));
+        managed.extend((was && !is).then(|| {
+            remark(
+                format!("this manages {name} again"),
+                "to leave it alone, set meta.is_managed = false".to_owned(),
+            )
+        }));
     }
     let ended = ended
         .into_iter()
@@ -109,7 +117,7 @@ pub fn remarks(before: &Desired, after: &Desired) -> Vec<Remark> {
             format!("it ends when DRBD has resynchronised, or with `ringbeat constraint remove {name}`"),
         )
     });
-    ended.chain(kept).collect()
+    ended.chain(managed).chain(kept).collect()
 }
 
 #[cfg(test)]
