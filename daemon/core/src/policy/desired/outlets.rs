@@ -27,6 +27,13 @@ impl FenceDevice {
         address.or(self.plugs.get(node).map(String::as_str)).or(self.fixed_plug()).unwrap_or(node)
     }
 
+    /// Two devices for which this is equal drive the same hardware.
+    fn switch(&self) -> (&str, Vec<(&String, String)>) {
+        let parameters =
+            self.parameters.iter().filter(|(name, _)| !["plug", "port", "delay"].contains(&name.as_str()));
+        (&self.agent, parameters.map(|(name, value)| (name, value.to_string())).collect())
+    }
+
     fn parameter(&self, names: &[&str]) -> Option<&str> {
         names.iter().find_map(|name| self.parameters.get(*name)?.text().filter(|it| !it.is_empty()))
     }
@@ -41,19 +48,23 @@ impl Desired {
                 users.entry(device.name).or_default().push(node);
             }
         }
+        let mut owners = BTreeMap::new();
         let faults = self.fence_devices.iter().filter_map(|device| {
-            let mut owners = BTreeMap::new();
-            let (one, other) = users.get(&device.name)?.iter().find_map(|node| {
-                Some((owners.insert(device.outlet(node), node).filter(|owner| *owner != node)?, node))
+            let ((first, one), other) = users.get(&device.name)?.iter().find_map(|node| {
+                let owner = owners.insert((device.switch(), device.outlet(node)), (&device.name, node));
+                Some((owner.filter(|owner| owner.1 != node)?, node))
             })?;
+            let names =
+                if *first == device.name { first.clone() } else { format!("{first} and {}", device.name) };
             Some(Fault {
                 place: format!("fence device `{}`", device.name),
-                what: format!(
-                    "{} would switch the same machine to fence {one} and to fence {other}",
-                    device.name
-                ),
-                hint: "set `nodes` to the node that it controls, or give each node its own outlet in `plugs`"
-                    .to_owned(),
+                what: format!("{names} would switch the same machine to fence {one} and to fence {other}"),
+                hint: if *first == device.name {
+                    "set `nodes` to the node that it controls, or give each node its own outlet in `plugs`"
+                } else {
+                    "give each device the address and the outlet of its own node"
+                }
+                .to_owned(),
             })
         });
         faults.collect()
@@ -68,6 +79,12 @@ mod tests {
     fn two_nodes_must_not_share_an_outlet() {
         let level =
             |node: &str, device: &str| format!("\n[[fence_level]]\nnode = '{node}'\ndevices = ['{device}']");
+        let twins = |second: &str| {
+            format!(
+                "nodes = ['n1']\nparameters = {{ ip = 'pdu', plug = 3 }}\n[[fence_device]]\nname = 'b'\n\
+                     agent = 'fence_apc'\nnodes = ['n2']\nparameters = {{ {second} }}"
+            )
+        };
         for (agent, rest, is_shared) in [
             ("fence_xvm", "", false),
             ("fence_xvm", "parameters.port = 'n1'", true),
@@ -79,6 +96,9 @@ mod tests {
             ("fence_apc", &format!("parameters.plug = 3\nnodes = ['n1']{}", level("n2", "a")), true),
             ("/usr/sbin/fence_ilo4", "parameters.ipaddr = 'bmc'\nplugs.n2 = '4'", true),
             ("fence_ipmilan", "parameters = { ip = 'bmc', port_as_ip = 1 }", false),
+            ("fence_apc", &twins("ip = 'pdu', port = 3"), true),
+            ("fence_apc", &twins("ip = 'pdu', plug = 4"), false),
+            ("fence_apc", &twins("ip = 'other', plug = 3"), false),
             ("fence_ilo_moonshot", "parameters.ip = 'chassis'", false),
         ] {
             let text = format!("[[fence_device]]\nname = 'a'\nagent = '{agent}'\n{rest}");
