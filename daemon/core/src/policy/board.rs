@@ -246,6 +246,7 @@ pub(super) enum Cause {
     CopiesFull,
     TargetRole,
     TooActive,
+    ShutGate,
 }
 
 /// Why a unit is where it is.

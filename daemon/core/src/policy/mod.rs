@@ -48,6 +48,7 @@ mod preference;
 mod promotion;
 pub mod scene;
 pub mod score;
+mod shut_gate;
 pub mod status;
 mod steps;
 mod turn;
@@ -128,6 +129,7 @@ fn place<'a>(
     loop {
         let mut board = Board::new(desired, status, &stranded);
         board.apply_criteria();
+        board.avoid_shut_gates();
         board.apply_gateways(&exempt);
         delayed.iter().for_each(|unit| board.delay_failback(*unit));
         board.place_all();

@@ -360,7 +360,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         let untouched = found.maintained || board.hosts[host].maintenance;
         let rests = board.rests(unit, course);
         let running: Vec<u64> = match board.record(unit, host) {
-            Some(instance) if rests => instance.monitors.clone(),
+            Some(instance) if rests || !found.managed => instance.monitors.clone(),
             _ => Vec::new(),
         };
         let fits = |operation: &&Operation| {
