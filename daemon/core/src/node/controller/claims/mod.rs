@@ -57,6 +57,8 @@ struct ClaimedAddress {
     members: Option<u64>,
     /// Its claim held when it stopped here, and no other node has had it since.
     was_held: bool,
+    /// Another node has served it while it was started here, so it has to be claimed back even in maintenance.
+    was_displaced: bool,
 }
 
 impl ClaimedAddress {
@@ -99,6 +101,7 @@ impl ProviderClaims {
                 running: None,
                 members: None,
                 was_held: false,
+                was_displaced: false,
             };
             let entry = self.addresses.entry(Key::of(&resource.name)).or_insert(new);
             if entry.address != address {
@@ -125,6 +128,12 @@ impl ProviderClaims {
                 out.extend(entry.running.take().map(Output::CancelClaim));
                 entry.members = entry.members.map(|_| 0);
             }
+            if let Some(attempts) =
+                entry.attempts.as_mut().filter(|_| member.is_silent() && member.runs_elsewhere(key))
+            {
+                attempts.claim_again();
+                entry.was_displaced = true;
+            }
             if !is_holder {
                 let was_held = entry.attempts.take().map_or(entry.was_held, |it| it.is_held);
                 entry.was_held = was_held && member.is_serving() && !member.runs_elsewhere(key);
@@ -140,10 +149,12 @@ impl ProviderClaims {
 
     /// Begins the commands that are due. Returns the addresses that another node is to try.
     fn poll(&mut self, member: &Member, view: View, now_ns: u64, out: &mut VecDeque<Output>) -> Vec<Key> {
-        let mut exhausted = Vec::new();
+        let (mut exhausted, is_maintained) = (Vec::new(), member.is_maintained());
         for (key, entry) in self.addresses.iter_mut().filter(|(_, it)| it.running.is_none()) {
             let Some((attempts, claim)) = entry.attempts.as_mut().zip(entry.claim.as_ref()) else { continue };
-            let Some((_, fence)) = member.definition(&key.resource).filter(|(it, _)| !is_unmanaged(it))
+            let Some((_, fence)) = member
+                .definition(&key.resource)
+                .filter(|(it, _)| entry.was_displaced || !is_maintained && !is_unmanaged(it))
             else {
                 continue;
             };
@@ -198,6 +209,7 @@ impl Controller {
             .as_mut()
             .zip(entry.claim.as_ref())
             .and_then(|(it, claim)| it.end(result, claim, now_ns));
+        entry.was_displaced &= entry.attempts.as_ref().is_some_and(|it| !it.is_held || it.is_claim_next());
         self.outputs.extend(event.map(|event| Output::ClaimEvent { resource: key.name(), event }));
     }
 
@@ -213,7 +225,7 @@ impl Controller {
         self.follow_claims();
         self.claims.next_ns = None;
         let member = self.machine.member();
-        if self.is_apart || !member.is_serving() || member.is_maintained() {
+        if self.is_apart || !member.is_serving() {
             return;
         }
         for key in self.claims.poll(member, self.view, self.now_ns, &mut self.outputs) {
