@@ -81,8 +81,8 @@ pub fn init_main(name: &str, home: &Path) -> Result<()> {
         println!("{error:#}");
         return Err(error);
     }
-    println!("{READY}");
     // The tool may be gone already, and its terminal soon.
+    io::Write::write_all(&mut io::stdout(), format!("{READY}\n").as_bytes())?;
     let null: OwnedFd = OpenOptions::new().read(true).write(true).open("/dev/null")?.into();
     rustix::stdio::dup2_stdin(&null)?;
     rustix::stdio::dup2_stdout(&null)?;
