@@ -184,6 +184,7 @@ fn start_daemon(
         incarnation,
         ceiling: reserve.found().ceiling,
         resumed: store_role,
+        committed: saved.committed,
         main: main.clone(),
         failover: door.clone(),
     };

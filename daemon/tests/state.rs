@@ -36,6 +36,7 @@ fn node(folder: &Path, name: &str, port: u16) -> RingPlane {
     let incarnation = u64::from(config.own().id());
     let failover = FailoverDoor(inbox().expect("an eventfd").0);
     let spec = Spec {
+        committed: None,
         config: &config,
         in_force: None,
         paths: vec![LinkPath { id: 0, interface, own, peers }],

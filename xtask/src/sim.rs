@@ -53,6 +53,8 @@ enum Simulator {
     Failover,
     /// All of it together: views, lease, ring, state, failover, fencing, and resources that really run or do not
     Stack,
+    /// The same with a few lasting faults in a healthy cluster
+    Outages,
 }
 
 impl Simulator {
@@ -63,6 +65,7 @@ impl Simulator {
             Self::Ring => "strained_rings_keep_their_promises",
             Self::State => "state::the_promises_are_kept",
             Self::Failover => "odd_agents_and_builds_keep_their_promises",
+            Self::Outages => "outages_keep_their_promises",
             Self::Stack => "the_stack_keeps_its_promises",
         }
     }

@@ -267,4 +267,22 @@ pub enum Mutation {
     ClaimedWithoutLease,
     /// A claim that has held once is not checked again.
     ClaimUnchecked,
+    /// No disk space is reserved for the state files.
+    SpaceUnreserved,
+    /// A graceful restart does not hand over which configuration is committed.
+    CommitForgotten,
+    /// A new daemon does nothing until it has a committed configuration.
+    StoredIgnored,
+    /// A new daemon places resources by the configuration on its disk.
+    StoredTrusted,
+    /// A node counts as alone if its view has no other member, whomever it hears.
+    HeardIgnored,
+    /// A power-off counts although its target is still heard.
+    PowerOffTrusted,
+    /// A node does not report that its MASTER script may have ended after that of the next holder.
+    LateMasterUntold,
+    /// A majority commits changes that a sole survivor among its members cannot store.
+    SurvivorOutrun,
+    /// A node leaves its view because a peer in a graceful restart has not missed a lost node yet.
+    RestartUnawaited,
 }

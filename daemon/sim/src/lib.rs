@@ -8,6 +8,7 @@
 mod adversaries;
 mod clock;
 mod cluster;
+mod exemptions;
 mod invariants;
 mod kernel;
 mod node_rules;

@@ -3,10 +3,11 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use crate::exemptions;
 use crate::invariants::Broken;
 
 /// A sweep ends after so many failing seeds.
-const FAILURES_MAX: usize = 10;
+const FAILURES_MAX: usize = 40;
 
 /// A setting as it stands.
 pub(crate) fn text(name: &str) -> Option<String> {
@@ -67,11 +68,16 @@ pub(crate) fn sweep(
             failed.push((seed, promise));
         }
         count += 1;
+        exemptions::end_history();
         if failed.len() == FAILURES_MAX {
             break;
         }
     }
-    println!("{count} histories in {:.0} s", watch.passed().as_secs_f64());
+    println!(
+        "{count} histories in {:.0} s; exemptions used: {:?}",
+        watch.passed().as_secs_f64(),
+        exemptions::take_counts()
+    );
     if let Some((seed, promise)) = failed.first() {
         panic!("{}\nthat was seed {seed}, shrunk; failed: {failed:?}", explain(*seed, promise));
     }

@@ -12,6 +12,7 @@ use ringbeat_agents::{Action, Agent, Agents, Care, Code, Order, Outcome, Service
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::failover::{Act, Ended, Input, Key, Version};
+use ringbeat_core::node::controller::FenceMethod;
 use ringbeat_core::node::controller::{ActionResult, Controller};
 use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
 use ringbeat_core::policy::plan::Task;
@@ -175,7 +176,12 @@ impl ActionRunner {
         }
         for device in controller.desired().cloned().iter().flat_map(|desired| &desired.fence_devices) {
             if let Some(Ok(metadata)) = self.descriptions.find(&Agent::Fence(device.agent.clone())) {
-                controller.set_only_reboots(&device.agent, metadata.only_reboots());
+                let method = match (metadata.only_reboots(), metadata.can(ringbeat_agents::Action::Reboot)) {
+                    (true, _) => FenceMethod::Reboot,
+                    (_, true) => FenceMethod::Power,
+                    _ => FenceMethod::Fabric,
+                };
+                controller.set_fence_method(&device.agent, method);
             }
         }
     }

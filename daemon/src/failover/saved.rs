@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ringbeat_common::view::View;
 use ringbeat_core::failover::SavedState;
 use ringbeat_core::node::restart::{CheckState, RestartState, RunningState};
 use ringbeat_core::policy::desired::NotifyState;
-use ringbeat_core::state::StoreRole;
+use ringbeat_core::state::{Place, StoreRole};
 use serde::{Deserialize, Serialize};
 
 use crate::persist::StateFile;
@@ -32,6 +33,8 @@ struct GracefulRestart {
     failover: SavedState,
     #[serde(default)]
     may_presume: bool,
+    /// The three words of the view, and the index.
+    committed: Option<[u64; 4]>,
 }
 
 /// The files.
@@ -54,12 +57,15 @@ impl RestartFiles {
         }
         graceful.take_if(|it| it.incarnation != incarnation);
         let may_presume = graceful.as_ref().is_some_and(|it| it.may_presume);
+        let committed = graceful.as_ref().and_then(|it| it.committed);
         let (store, failover) = graceful.map(|it| (it.store, it.failover)).unzip();
         let state = RestartState {
             running,
             checks: parse_checks(&checks.text()).unwrap_or_default(),
             failover,
             may_presume,
+            committed: committed
+                .map(|[epoch, members, rest, index]| Place { view: View { epoch, members, rest }, index }),
         };
         checks.remove();
         (Self { restart, checks, incarnation }, state, store.unwrap_or_default())
@@ -83,7 +89,7 @@ impl RestartFiles {
     /// The daemon exits for a graceful restart that ends at `until_ns`.
     pub(super) fn save(
         &self,
-        RestartState { running, checks, failover, may_presume }: RestartState,
+        RestartState { running, checks, failover, may_presume, committed }: RestartState,
         store: StoreRole,
         until_ns: u64,
     ) {
@@ -94,6 +100,7 @@ impl RestartFiles {
             store,
             failover,
             may_presume,
+            committed: committed.map(|Place { view, index }| [view.epoch, view.members, view.rest, index]),
         });
         self.write(&Content { running, graceful });
     }

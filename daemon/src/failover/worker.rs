@@ -337,11 +337,13 @@ impl Worker {
                 }
                 Output::Unconfirmed(desired) => {
                     tracing::warn!(
-                        "availability_first: the peer is not heard, so this node runs the configuration on its own disk"
+                        "no majority has confirmed the cluster configuration yet; this node monitors and stops its resources by the copy on its disk"
                     );
                     self.runner.outdate();
                     self.main.send(MainMessage::AddressOptions(AddressOptions::of(&desired)));
                     self.main.send(MainMessage::Alerts(desired.alerts.clone()));
+                    self.inspector.watch(&desired);
+                    self.update_services();
                 }
                 Output::Draining(until_ns) => self.main.send(MainMessage::BusyUntil(until_ns)),
                 Output::Told(told) => {
@@ -386,6 +388,10 @@ impl Worker {
             self.controller.configure(version_of(entry), &desired, boot_ns());
             self.runner.share_metadata(&mut self.controller);
         }
+        self.update_services();
+    }
+
+    fn update_services(&mut self) {
         // A service that was left running is adopted first.
         self.carry_out();
         self.controller
@@ -397,7 +403,8 @@ impl Worker {
 
     fn misread(&mut self, version: Version, partial: Arc<Desired>, why: &str, is_committed: bool) {
         self.trouble = Some(format!("this version cannot apply the cluster configuration: {why}"));
-        let last = if self.controller.desired().is_none() { self.last_read(version) } else { None };
+        let last =
+            if self.controller.machine().member().is_unconfirmed() { self.last_read(version) } else { None };
         self.controller.configure_partly((version, partial), last, is_committed, boot_ns());
     }
 

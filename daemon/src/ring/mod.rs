@@ -97,6 +97,8 @@ pub struct Spec<'a> {
     pub ceiling: u64,
     /// The store's role before a graceful restart.
     pub resumed: ringbeat_core::state::StoreRole,
+    /// After a graceful restart: the last version that was known to be committed.
+    pub committed: Option<ringbeat_core::state::Place>,
     /// The main loop.
     pub main: Sender<MainMessage>,
     /// Who hears what is failover's.

@@ -56,7 +56,7 @@ pub(super) fn open(
     let life = getrandom::u64().map_err(RingError::Life)?;
     let mut replica = state::Config::new(config.own().slot(), life, voters(spec.in_force.unwrap_or(config)));
     replica.next = spec.in_force.map(|_| (digest_of(config_id(config)), voters(config)));
-    replica.resumed = spec.resumed;
+    (replica.resumed, replica.committed) = (spec.resumed, spec.committed);
     if config.own().witness() {
         replica.history_bytes = STATE_HISTORY_BYTES_OF_WITNESS;
     }

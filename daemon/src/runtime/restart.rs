@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ringbeat_core::membership::choice::bits;
-use ringbeat_core::state::{Short, Standing};
 
 use ringbeat_control::Event;
 use ringbeat_core::node::supervisor::Input;
@@ -64,21 +63,10 @@ impl Runtime {
         } else if !self.supervisor.may_hand_over() || !self.files.reserve.is_written(self.writes.new_list) {
             "the [[address]] entries are being changed; wait until `ringbeat quorum` shows no change, or use a \
              normal restart"
-        } else if self.lacks_votes_for_state() {
-            "too few nodes are online for the restarted daemon to load the cluster configuration; start the \
-             others or, with two nodes, power off the other one and run `ringbeat fence NODE --confirm`"
         } else {
             return self.socket_only_peer();
         };
         Some(text.to_owned())
-    }
-
-    fn lacks_votes_for_state(&self) -> bool {
-        let state = self.threads.ring.state().now();
-        state.standing == Standing::Short(Short::Votes)
-            && state.committed.is_some()
-            && !self.supervisor.membership().has_presumed_peer_down()
-            && self.quorum_report().quorate
     }
 
     /// Names a peer that only the daemon answers, because no link to it has XDP.

@@ -65,6 +65,7 @@ impl Living {
         let keys = Keys { used, next: None, former: None };
         let failover = FailoverDoor(inbox().expect("an eventfd").0);
         let spec = Spec {
+            committed: None,
             config: &config,
             in_force: None,
             paths: vec![path],

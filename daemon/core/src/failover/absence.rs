@@ -105,11 +105,9 @@ impl Clock {
 pub(super) struct Absences {
     /// The view, and whether it may act, as the clocks last saw them.
     state: (View, bool),
-    /// The last view that could act.
-    last_quorate: View,
     /// The view before the present one could not act.
     was_cut_off: bool,
-    /// That last view, or one since, had a member that knows no grace period.
+    /// The last view that could act, or one since, had a member that knows no grace period.
     pub(super) has_old_member: bool,
     /// Of other nodes, by slot.
     peers: BTreeMap<u8, Clock>,
@@ -155,10 +153,19 @@ impl Absences {
                 all.own.reading.total_ns = 0;
             }
             all.own.come_back(view, now_ns);
-            all.last_quorate = view;
         } else {
             all.own.run(now_ns);
         }
+    }
+
+    /// When this node lost quorum; none while it has quorum.
+    pub(super) fn quorum_lost_ns(&self) -> Option<u64> {
+        self.own.is_running.then(|| self.own.at_ns.saturating_sub(self.own.reading.current_ns))
+    }
+
+    /// A graceful restart does not begin the grace period anew.
+    pub(super) fn restore(&mut self, quorum_lost_ns: Option<u64>) {
+        (self.own.at_ns, self.own.is_running) = (quorum_lost_ns.unwrap_or(0), quorum_lost_ns.is_some());
     }
 
     /// This node's clocks, for its report.
@@ -179,7 +186,7 @@ impl Absences {
         let all = self;
         let is_fenced = member.catalogue.as_ref().is_some_and(|known| known.desired.cluster.stonith_enabled);
         // An older coordinator on the other side takes over at once, and without fencing nothing else prevents an overlap.
-        if !all.last_quorate.is_some() || all.has_old_member && !is_fenced {
+        if all.has_old_member && !is_fenced {
             return Reading { current_ns: u64::MAX, ..Reading::default() };
         }
         all.own.read(now_ns)

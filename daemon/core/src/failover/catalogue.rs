@@ -25,6 +25,13 @@ super::codec::wire_struct!(Version { view, index });
 impl Version {
     /// Stands for the configuration on a node's own disk, which no majority has confirmed. Every committed version is later.
     pub const UNCONFIRMED: Self = Self { view: View::NONE, index: u64::MAX };
+
+    /// How a node reports that it has this version only on its disk: below all committed ones, and in the same order.
+    pub(super) fn unconfirmed(self) -> Self {
+        const INDEX_MAX: u64 = 0xffff;
+        let index = self.view.epoch.saturating_mul(INDEX_MAX + 1).saturating_add(self.index.min(INDEX_MAX));
+        Self { view: View::NONE, index }
+    }
 }
 
 /// One desired state.

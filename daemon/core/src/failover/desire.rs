@@ -15,7 +15,8 @@ use crate::policy::desired::Desired;
 impl Failover {
     pub(super) fn desire(&mut self, version: Version, value: Arc<Desired>) {
         self.watch.configure(&value.cluster);
-        let news = self.member.catalogue.as_ref().map_or(News::Fact, |last| last.news(&value));
+        let last = self.member.catalogue.as_ref().filter(|_| !self.member.is_unconfirmed());
+        let news = last.map_or(News::Fact, |last| last.news(&value));
         self.desk.hear(news);
         if news != News::Nothing {
             self.takeovers.withdraw_starts(&mut self.member);
@@ -28,6 +29,7 @@ impl Failover {
             .removed_on_absent(&self.member, &catalogue)
             .into_iter()
             .for_each(|cleanup| self.by_hand.wish_cleanup(cleanup));
+        self.member.catalogue.iter().for_each(|before| self.member.protection.note(before, &catalogue));
         let catalogue = Arc::new(catalogue);
         (self.member.catalogue, self.member.partial) = (Some(Arc::clone(&catalogue)), None);
         self.member.own.traits.instead = Version::default();
@@ -38,7 +40,7 @@ impl Failover {
         }
         self.past.note_written(&mut self.member);
         let written = self.member.written_on(self.member.config.own).cloned().unwrap_or_default();
-        let mut updates = self.member.own.recall(&written, true);
+        let mut updates = self.member.own.recall(&written, version != Version::UNCONFIRMED);
         updates.extend(self.member.own.forget_removed(&catalogue));
         for update in updates {
             self.member.tell_news(Some(update));
@@ -60,6 +62,7 @@ impl Failover {
             .member
             .catalogue
             .as_ref()
+            .filter(|_| !self.member.is_unconfirmed() || last.is_none())
             .map(|catalogue| (catalogue.version, Arc::clone(&catalogue.desired)));
         let mut instead = Version::default();
         if let Some((before, last)) = known.or(last) {

@@ -1,6 +1,5 @@
 //! Which member carries out a fencing.
 
-use super::catalogue::Version;
 use super::member::Member;
 use crate::policy::plan::{Plan, Task};
 
@@ -33,8 +32,7 @@ pub(super) fn who_fences(member: &Member, slot: u8, plan: &Plan) -> Option<u8> {
     }
     let mut able = if well.is_empty() { others } else { well };
     // Who has just started does not know the devices yet.
-    let knows =
-        |slot: &u8| member.book.versions.get(slot).is_some_and(|version| *version != Version::default());
+    let knows = |slot: &u8| member.book.versions.get(slot).is_some_and(|version| version.view.is_some());
     if able.iter().any(knows) {
         able.retain(knows);
     }

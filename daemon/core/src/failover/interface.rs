@@ -73,6 +73,8 @@ pub enum Input {
     },
     /// Right before [`Input::Regular`]: whether that view has a lease by a sole survivor, as if it had a majority.
     Survivor(bool),
+    /// What this node knows of its right to start resources has changed.
+    Authority(super::Authority),
     /// The present view has won or lost its quorum without a change of members.
     Quorum {
         /// It has quorum.

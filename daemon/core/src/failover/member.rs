@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
+use super::authority::Authority;
 use super::book::Book;
 use super::catalogue::{Catalogue, Shelf, Version};
 use super::memory::ByResource;
 use super::own::Own;
+use super::protection::ProtectionChanges;
 use super::record::{Key, action_of, higher};
 use super::wire::{Message, Order, STARVING, Update};
 use super::{Config, Output, Timer, Told, short};
@@ -32,6 +34,8 @@ pub struct Member {
     pub(super) quorate: bool,
     /// See [`Input::Survivor`](super::Input::Survivor).
     pub(super) has_survivor: bool,
+    pub(super) authority: Authority,
+    pub(super) protection: ProtectionChanges,
     /// The configuration is transitional: what comes is heard, and nothing is done.
     pub(super) is_over: bool,
     pub(super) book: Book,
@@ -56,6 +60,8 @@ impl Member {
             view: View::NONE,
             quorate: false,
             has_survivor: false,
+            authority: Authority::default(),
+            protection: ProtectionChanges::default(),
             is_over: true,
             catalogue: None,
             partial: None,
@@ -74,11 +80,20 @@ impl Member {
     }
 
     /// An order to this node, in its own view.
-    pub(super) fn obey(&mut self, order: Order) {
+    pub(super) fn obey(&mut self, mut order: Order) {
         match order.task {
             Task::Release => {
                 self.own.traits.is_released = true;
                 self.outputs.push_back(Output::Released);
+            }
+            // A daemon that has just started would fail for lack of devices, and use up the attempts.
+            Task::Fence
+                if order.target != self.config.own
+                    && order.version.view.is_some()
+                    && self.known().is_none()
+                    && self.authority.stored.is_some() =>
+            {
+                self.own.postpone(order)
             }
             Task::Fence => {
                 self.own.fencing.insert(order.target, self.view);
@@ -92,8 +107,13 @@ impl Member {
                 });
             }
             _ => {
-                let after = if self.mutation == Mutation::TurnIgnored { Vec::new() } else { order.after };
-                let order = Order { after, ..order };
+                let after = if self.mutation == Mutation::TurnIgnored {
+                    Vec::new()
+                } else {
+                    std::mem::take(&mut order.after)
+                };
+                let version = self.version_for(&order);
+                let order = Order { after, version, ..order };
                 let shelf = Shelf { whole: self.catalogue.as_deref(), partial: self.partial.as_deref() };
                 let news = self.own.order(order, self.view, shelf, &mut self.outputs);
                 for update in news {

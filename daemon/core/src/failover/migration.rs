@@ -40,9 +40,22 @@ pub(super) fn remind_targets(member: &mut Member) {
 
 /// Something is being sent to this node just now, so it cannot be stopped there yet.
 pub(super) fn is_target(member: &Member, slot: u8) -> bool {
-    let members = member.book.nodes.iter().filter(|(source, _)| member.view.has(**source));
-    let mut records = members.flat_map(|(_, node)| node.records.values());
-    records.any(|it| it.in_flight == Some(Action::MigrateTo) && it.migration.is_some() && it.target == slot)
+    // A lost source may go on sending until it is fenced.
+    let awaits = |key: &Key| member.book.runners(key).any(|(runner, _)| runner == slot);
+    member.book.nodes.iter().any(|(source, node)| {
+        let mut records = node.records.iter().filter(|(_, it)| {
+            it.in_flight == Some(Action::MigrateTo) && it.migration.is_some() && it.target == slot
+        });
+        records.any(|(key, _)| member.view.has(*source) || awaits(key))
+    })
+}
+
+/// Something has left this node and is still arriving, so the stop that cleans up here cannot be planned yet.
+pub(super) fn is_source(member: &Member, slot: u8) -> bool {
+    ways(member).filter(|(source, ..)| *source == slot).any(|(_, target, key)| {
+        let record = member.book.nodes.get(&target).and_then(|node| node.records.get(&key));
+        record.is_some_and(|it| it.in_flight == Some(Action::MigrateFrom))
+    })
 }
 
 /// Source and target of all that is leaving a node, be it lost, or has left it and is not stopped there yet.

@@ -48,6 +48,7 @@
 //! | `gate` | may what runs here be reached? |
 //! | `takeover` | who takes an address over without waiting for a plan? |
 //! | `absence` | how long has each node been unreachable? |
+//! | `authority` | when is quorum not enough to place a resource? |
 //! | `ungated` | what may a sole survivor not take over? |
 //! | `watchdog` | which lost nodes have ended themselves? |
 //! | `memory` | what is to outlast all nodes? |
@@ -63,6 +64,7 @@
 //! and nowhere written down; what has failed there is.
 
 mod absence;
+mod authority;
 mod beginning;
 mod book;
 mod by_hand;
@@ -82,6 +84,7 @@ mod memory;
 mod meta;
 mod migration;
 mod own;
+mod protection;
 mod queries;
 mod record;
 mod restart;
@@ -101,6 +104,7 @@ use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
+pub use self::authority::Authority;
 pub use self::beginning::{Beginning, has_lease};
 use self::book::News;
 use self::catalogue::Catalogue;
@@ -198,6 +202,17 @@ impl Failover {
             Input::Nodes { peers, is_pair } => self.enrol(peers, is_pair),
             Input::Regular { view, quorate } => self.begin(view, quorate, now_ns),
             Input::Survivor(has_survivor) => self.member.has_survivor = has_survivor,
+            Input::Authority(authority) => {
+                let before = std::mem::replace(&mut self.member.authority, authority);
+                // A crashed daemon may have left resources for which `no_quorum_policy = "suicide"` is due.
+                self.member.own.traits.had_quorum |= authority.was_active
+                    && !before.was_active
+                    && self.member.own.records.values().any(|it| it.is_active() && it.is_unleased);
+                let is_unfenced =
+                    self.member.catalogue.as_ref().is_some_and(|it| !it.desired.cluster.stonith_enabled);
+                self.desk.is_stale |= before.is_presumed != authority.is_presumed
+                    || is_unfenced && (before.heard ^ authority.heard) & !self.member.view.members != 0;
+            }
             Input::Undecided => self.is_undecided = true,
             Input::Quorum { quorate } => {
                 self.is_undecided = false;
@@ -304,8 +319,9 @@ impl Failover {
                 self.member.submit(&Message::Traits(self.member.own.traits.clone()));
                 let is_witness =
                     self.member.config.peers.get(&self.member.config.own).is_some_and(|own| own.is_witness);
-                if is_witness || self.member.config.is_witness() || self.member.known().is_none() {
+                if is_witness || self.member.config.is_witness() || !self.has_resources_to_stop() {
                     // Nobody has anything to plan for it.
+                    self.member.own.is_exiting = true;
                     self.member.outputs.push_back(Output::Released);
                 }
             }
@@ -331,6 +347,7 @@ impl Failover {
             }
         }
         self.absences.track_absences(&self.member, now_ns);
+        self.member.own.is_frozen = self.member.is_frozen() || self.member.is_unconfirmed();
         self.keep_little();
         self.gate.open(&mut self.member);
         if self.member.book.is_whole() && !self.member.is_over {
@@ -386,6 +403,14 @@ impl Failover {
         self.desk.plan()
     }
 
+    /// Whether a shutdown has to wait for a plan. A daemon without a committed configuration has only what it has found running.
+    fn has_resources_to_stop(&self) -> bool {
+        let member = &self.member;
+        !member.is_unconfirmed()
+            || member.partial.is_some()
+            || member.authority.stored.is_some() && member.running().next().is_some()
+    }
+
     /// A witness keeps nothing that grows with resources times nodes.
     fn keep_little(&mut self) {
         if let Some(entries_max) = self.member.config.entries_max {
@@ -412,7 +437,7 @@ impl Failover {
         self.desk.begin(has_coordinated);
         self.faults.clear();
         self.member.timers = crate::timers::Timers::new();
-        let version = self.member.catalogue.as_ref().map(|catalogue| catalogue.version).unwrap_or_default();
+        let version = self.member.reported_version();
         let mut facts = self.member.own.facts(version, company);
         for fact in facts.iter_mut().filter(|_| self.member.mutation == Mutation::FlightForgotten) {
             if let wire::Fact::Record(_, _, record) = fact {
@@ -504,9 +529,6 @@ impl Failover {
         if catalogue.version != Version::UNCONFIRMED {
             self.watch.watch(&mut self.member, &catalogue, now_ns);
             self.past.remember(&mut self.member, &catalogue, now_ns);
-        } else if self.member.view.members.count_ones() > 1 {
-            // The peer may have a later configuration. The stores are about to agree on one.
-            return;
         }
         let source = StatusSource { past: &self.past, absences: &self.absences };
         self.desk.advance(&mut self.member, source, &mut self.takeovers, &catalogue, now_ns);

@@ -60,6 +60,10 @@ pub(super) struct Own {
     pub(super) is_migration_untold: bool,
     last: u64,
     quorate: bool,
+    /// It shuts down without waiting for a plan, so nothing would stop what it started now.
+    pub(super) is_exiting: bool,
+    /// Quorum does not let this node place resources; see `authority`.
+    pub(super) is_frozen: bool,
     /// Orders that follow from a desired state that has not come yet.
     held: Vec<Order>,
     /// Orders that wait for others of this node, and how those of this view have ended.
@@ -107,7 +111,7 @@ impl Own {
     pub(super) fn set_quorate(&mut self, quorate: bool) {
         self.quorate = quorate;
         self.traits.had_quorum |= quorate;
-        self.records.values_mut().for_each(|record| record.hold(quorate));
+        self.records.values_mut().for_each(|record| record.hold(quorate && !self.is_frozen));
     }
 
     /// What this node says of itself when a view begins. Orders of the view before that it has not begun are void.
@@ -240,6 +244,10 @@ impl Own {
         news
     }
 
+    pub(super) fn postpone(&mut self, order: Order) {
+        self.held.push(order);
+    }
+
     /// Orders that waited for this desired state.
     pub(super) fn take_held(&mut self) -> Vec<Order> {
         std::mem::take(&mut self.held)
@@ -259,6 +267,9 @@ impl Own {
                 task,
                 "this node's version cannot read the cluster configuration",
             ));
+        }
+        if self.is_exiting && matches!(task, Task::Start | Task::MigrateFrom) {
+            return Some(self.refuse(&key, task, "this node is shutting down"));
         }
         let is_known = self.definitions.contains_key(&key) || catalogue.resource(&key.resource).is_some();
         if !is_whole && task == Task::Probe && !is_known {
@@ -340,7 +351,8 @@ impl Own {
         }
         record.claim(order);
         record.begin(task);
-        record.hold(self.quorate);
+        record.is_held |= task == Task::Start;
+        record.hold(self.quorate && !self.is_frozen);
         let interval_ms = if let Task::Monitor(interval) = task { interval } else { 0 };
         let action = action_of(task).unwrap_or(Action::Monitor);
         let described = operation(&resource, action, interval_ms);
@@ -379,15 +391,24 @@ impl Own {
 
     /// Records the role in which a probe has found a failure, and returns the result without it.
     pub(super) fn note_failed_role(&mut self, id: u64, ended: Ended, catalogue: Option<&Catalogue>) -> Ended {
-        if ended != Ended::FailedPromoted {
+        // What the previous daemon left may be promoted, so no other instance must be promoted before it has stopped.
+        let is_left = |(key, task): &(Key, Task)| {
+            *task == Task::Probe
+                && plain(catalogue, key) == Role::Unpromoted
+                && self.records.get(key).is_some_and(|it| it.role == Role::Started)
+        };
+        let has_failed = matches!(ended, Ended::Failed | Ended::Unable | Ended::Refused);
+        if ended != Ended::FailedPromoted && !(has_failed && self.acts.get(&id).is_some_and(is_left)) {
             return ended;
         }
         let key =
             self.acts.get(&id).map(|(key, _)| key).filter(|key| plain(catalogue, key) == Role::Unpromoted);
         if let Some(record) = key.and_then(|key| self.records.get_mut(key)) {
+            // The other nodes may know it as unpromoted, so it must not be promoted again without quorum.
+            record.is_held &= record.role == Role::Promoted;
             record.role = Role::Promoted;
         }
-        Ended::Failed
+        if has_failed { ended } else { Ended::Failed }
     }
 
     /// What an action has come to: the news, if there are any.
@@ -424,8 +445,8 @@ impl Own {
         // It counts as running then, and its stop will be refused for the same reason.
         let is_pretended = is_ignored && task == Task::Start && ended != Ended::Failed;
         let ended = if is_ignored { Ended::Well } else { ended };
-        let ended = self.verify(&key, task, ended);
         let plain = plain(catalogue, &key);
+        let ended = self.verify(&key, task, ended, plain);
         let failed = self.records.get(&key).and_then(Record::failure);
         let outlasts = |failed| match task {
             // It stays down, or its node in standby, until that is forgotten: the policy sees it by that.
@@ -456,7 +477,7 @@ impl Own {
         if catalogue.is_some_and(|catalogue| cleanup::is_gone(&key, record, catalogue)) {
             record.clean();
         }
-        record.hold(self.quorate);
+        record.hold(self.quorate && !self.is_frozen);
         self.ended.insert((key.clone(), task), is_well);
         Some(Update { key, record: record.clone(), ended: Some((task, is_well)), reason })
     }
@@ -518,7 +539,7 @@ impl Own {
                 }
             }
         }
-        record.hold(self.quorate);
+        record.hold(self.quorate && !self.is_frozen);
         let record = record.clone();
         (record != before).then(|| Update { key: key.clone(), record, ended: None, reason })
     }

@@ -2,6 +2,7 @@
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use super::catalogue::Version;
@@ -46,6 +47,25 @@ impl Member {
         let is_single =
             self.catalogue.as_ref().is_some_and(|it| it.lone(&key.resource) == Some(Role::Started));
         is_single && self.book.is_whole() && self.book.runners(key).any(|(slot, _)| slot != self.config.own)
+    }
+
+    /// The names of the other members' attributes that have this prefix, without it.
+    pub fn others_attributes<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        let is_other = |slot: u8| slot != self.config.own && self.view.has(slot);
+        let others = self.book.nodes.iter().filter(move |(slot, _)| is_other(**slot));
+        others.flat_map(move |(_, node)| {
+            let from =
+                node.standing.traits.attributes.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+            from.map_while(move |(name, _)| name.strip_prefix(prefix))
+        })
+    }
+
+    /// Whether the other members of a view with quorum have got this attribute of this node.
+    pub fn has_shown_attribute(&self, name: &str) -> bool {
+        let own = self.book.nodes.get(&self.config.own).filter(|_| self.book.is_whole() && !self.is_over);
+        self.quorate
+            && self.view.members.count_ones() > 1
+            && own.is_some_and(|it| it.standing.traits.attributes.contains_key(name))
     }
 
     /// Whether the members take a resource for running on this node.
@@ -121,6 +141,21 @@ impl Member {
         self.is_started(key) && self.own.records.get(key).is_some_and(has_it)
     }
 
+    /// Whether this node may have the address under this name.
+    pub fn may_hold(&self, key: &Key, address: IpAddr) -> bool {
+        self.own.records.get(key).is_some_and(|it| it.addresses.contains(&address))
+    }
+
+    /// Whether this node serves, and knows enough to put back an address of the previous daemon.
+    pub fn may_resume(&self) -> bool {
+        self.is_serving() && self.book.is_whole() && !self.is_frozen()
+    }
+
+    /// Whether the coordinator has let this node shut down, which it does only after all probes.
+    pub const fn is_released(&self) -> bool {
+        self.own.traits.is_released
+    }
+
     /// Whether another member can run resources: it is no witness, and neither in standby nor in maintenance.
     pub fn has_other_node(&self) -> bool {
         let nodes = || self.catalogue.iter().flat_map(|known| &known.desired.nodes);
@@ -148,6 +183,18 @@ impl Member {
     /// All that this node does not know of by itself was looked for here since it started.
     pub fn is_searched(&self) -> bool {
         self.known().is_some_and(|catalogue| self.own.traits.searched == catalogue.foreign)
+    }
+
+    /// Whether every resource with an agent has a result here. The coordinator says so only with its next plan, which may be late.
+    pub fn has_probed_all(&self) -> bool {
+        let has_result = |name: &str| {
+            self.own
+                .records
+                .get(&Key::of(name))
+                .is_some_and(|it| it.definition != 0 && it.in_flight.is_none())
+        };
+        self.known()
+            .is_some_and(|known| known.fences().all(|(name, _)| !known.is_foreign(name) || has_result(name)))
     }
 
     /// The slot of the coordinator; none: there is no view, or there are only witnesses in it.

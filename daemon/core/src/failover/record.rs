@@ -153,7 +153,10 @@ impl Record {
 
     /// Keeps account of what the node may run without quorum.
     pub(super) fn hold(&mut self, quorate: bool) {
-        self.is_held = self.is_active() || self.is_held && !quorate;
+        // A probe that fails makes a resource count as active. The nodes with quorum never hear of that.
+        if quorate {
+            self.is_held = self.is_active();
+        }
     }
 
     /// A task that was ordered, as soon as that is known.

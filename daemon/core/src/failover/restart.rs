@@ -48,6 +48,14 @@ pub struct SavedState {
     report: StoredReport,
     /// The resources in a crash loop.
     crash_loops: Vec<String>,
+    /// The other members of the last view, in case one is lost during the restart.
+    #[serde(default)]
+    members: StoredReport,
+    /// When this node lost quorum, in ns since the boot.
+    #[serde(default)]
+    quorum_lost_ns: Option<u64>,
+    #[serde(default)]
+    had_quorum: bool,
 }
 
 /// Tracks whether the report of absent nodes has to be written anew.
@@ -103,16 +111,25 @@ impl Failover {
         );
         SavedState {
             report: StoredReport::new(self.member.view, facts),
+            members: StoredReport::new(
+                self.member.view,
+                self.member.book.member_pages(self.member.config.own),
+            ),
+            had_quorum: self.member.own.traits.had_quorum,
+            quorum_lost_ns: self.absences.quorum_lost_ns(),
             crash_loops: self.member().crash_loops().map(Key::name).collect(),
         }
     }
 
     /// Takes the state of a graceful restart, after [`Self::recall_absent`] and the resources that were left running.
     pub fn restore(&mut self, saved: &SavedState) {
-        let mut others = Vec::new();
+        let mut others = saved.members.read().unwrap_or_default().1;
+        self.member.own.traits.had_quorum |= saved.had_quorum;
+        self.absences.restore(saved.quorum_lost_ns);
         for fact in saved.report.read().unwrap_or_default().1 {
             match fact {
-                Fact::Record(slot, key, record) if slot == self.member.config.own => {
+                Fact::Record(slot, key, mut record) if slot == self.member.config.own => {
+                    record.promotion.take_if(|_| self.member.mutation == Mutation::ScoresForgotten);
                     self.member.own.records.entry(key).or_default().restore(&record);
                 }
                 fact => others.push(fact),

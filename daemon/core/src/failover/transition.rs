@@ -220,6 +220,8 @@ impl Desk {
         self.is_stale |= !(counts && self.finish(slot, None, Task::Fence));
         // A fenced node is not waited for.
         self.is_stale |= self.plan().is_some_and(|plan| !plan.waits.is_empty());
+        // What it was migrating to a node that shuts down can be stopped there only now.
+        self.is_stale |= self.plan().is_some_and(|plan| plan.steps.iter().any(|it| it.task == Task::Release));
     }
 
     /// Copies that are to hear of something that was begun; if `is_done`, those that can be told all of it and have not been.
@@ -284,7 +286,7 @@ impl Desk {
             self.plan_anew(member, source, takeovers, catalogue, now_ns);
         }
         self.hand_out(member, takeovers, catalogue, false);
-        takeovers.plan_takeovers(member, source, self.is_idle(), catalogue, now_ns);
+        takeovers.plan_takeovers(member, source, self.is_idle() && !member.is_frozen(), catalogue, now_ns);
     }
 
     /// A new plan would not end where the current one does.
@@ -309,8 +311,9 @@ impl Desk {
         catalogue: &Catalogue,
         now_ns: u64,
     ) {
-        let Some(status) = source.status(member, catalogue, now_ns) else { return };
-        let plan = self.failbacks.plan(&catalogue.desired, &status, now_ns);
+        let Some(mut status) = source.status(member, catalogue, now_ns) else { return };
+        let desired = member.limit_plan(&catalogue.desired, &mut status);
+        let plan = self.failbacks.plan(&desired, &status, now_ns);
         (self.is_stale, self.is_outdated) = (false, false);
         takeovers.outdate();
         self.rounds = if plan.is_idle() { 0 } else { self.rounds + 1 };
@@ -330,7 +333,7 @@ impl Desk {
         }
         self.tell_plan(member, &plan);
         note_searched(member, catalogue, &plan, &status);
-        if member.quorate && plan.locks != member.book.locks.1 {
+        if status.quorate && plan.locks != member.book.locks.1 {
             member.submit(&Message::Locks(plan.locks.clone()));
         }
         // Where nobody is left to tell, all have heard.
@@ -580,12 +583,16 @@ fn is_empty(member: &Member, transition: &Transition, slot: u8) -> bool {
     });
     let node = member.book.nodes.get(&slot);
     let is_busy = node.is_some_and(|node| node.records.values().any(|record| record.in_flight.is_some()));
-    !is_sought && !is_busy && !super::migration::is_target(member, slot)
+    !is_sought
+        && !is_busy
+        && !super::migration::is_target(member, slot)
+        && !super::migration::is_source(member, slot)
 }
 
 /// Without quorum a resource stays as it is if it would have to start where it was not.
 fn may_move(member: &Member, transition: &Transition, order: &Order, catalogue: &Catalogue) -> bool {
-    if member.quorate || catalogue.desired.cluster.no_quorum_policy == NoQuorumPolicy::Ignore {
+    let may_act = member.quorate || catalogue.desired.cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
+    if may_act && !member.is_frozen() {
         return true;
     }
     let Some(key) = &order.key else { return true };
@@ -594,8 +601,14 @@ fn may_move(member: &Member, transition: &Transition, order: &Order, catalogue: 
         return true;
     }
     let record = |slot: u8| member.book.nodes.get(&slot)?.records.get(key);
+    if order.task == Task::Demote
+        && catalogue.desired.cluster.no_quorum_policy == NoQuorumPolicy::Demote
+        && !member.quorate
+    {
+        return true;
+    }
     let starts = transition.items.iter().zip(&transition.plan.steps).filter(|(item, step)| {
-        item.key.as_ref() == Some(key) && matches!(step.task, Task::Start | Task::MigrateFrom)
+        item.key.as_ref() == Some(key) && matches!(step.task, Task::Start | Task::MigrateFrom | Task::Promote)
     });
     let mut places = starts.filter_map(|(item, _)| item.slot);
     places.all(|slot| record(slot).is_some_and(|record| record.is_held))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
-use super::{Act, Answer, Fate, Fencing, Input, Output};
+use super::{Act, Answer, Fate, Fencing, Input, Level, Output};
 use crate::policy::desired::{Desired, FenceAction};
 
 /// A node is spared once within so long, in ns: a daemon that dies again after each start would else never be taken over from.
@@ -102,7 +102,7 @@ impl Fencer {
     }
 
     fn renew(&mut self) {
-        if self.machine.pending().next().is_some() {
+        if self.machine.pending().next().is_some() || !self.machine.outputs.is_empty() {
             return;
         }
         let Some(desired) = self.wanted.take() else { return };
@@ -181,6 +181,11 @@ impl Fencer {
             (slot, None)
         };
         delayed.into_iter().map(judge).collect()
+    }
+
+    /// The target and its level, if this answer would complete a fencing.
+    pub fn completed_by(&self, order: u64, answer: Answer) -> Option<(u8, &Level)> {
+        self.machine.completed_by(order, answer)
     }
 
     /// What a device has come to.

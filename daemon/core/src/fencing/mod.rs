@@ -272,6 +272,15 @@ impl Fencing {
         self.history.iter()
     }
 
+    /// The target and its level, if this answer would complete a fencing.
+    fn completed_by(&self, order: u64, answer: Answer) -> Option<(u8, &Level)> {
+        let (target, pending) =
+            self.pending.iter().find(|(_, it)| matches!(it.at, At::Order(of, _) if of == order))?;
+        let level = self.levels.get(target)?.get(pending.level)?;
+        let last = if level.last()?.tells_power { Answer::IsOff } else { Answer::Done };
+        (pending.device + 1 == level.len() && answer == last).then_some((*target, level))
+    }
+
     fn want(&mut self, target: u8, fate: Fate, is_preferred: bool, now_ns: u64) {
         if let Some(pending) = self.pending.get_mut(&target) {
             pending.fate = pending.fate.max(fate);

@@ -31,6 +31,16 @@ impl Membership {
         }
     }
 
+    pub(super) fn set_restarting(&mut self, peers: u64, now_ns: u64) {
+        self.restarted = (self.slow_peers(now_ns) & !peers, now_ns + self.config.mute_ns);
+        self.restarting = peers;
+    }
+
+    /// The peers whose row may be out of date because of a graceful restart, in which they send no probes.
+    pub(super) const fn slow_peers(&self, now_ns: u64) -> u64 {
+        if now_ns < self.restarted.1 { self.restarting | self.restarted.0 } else { self.restarting }
+    }
+
     /// Whom the detector hears.
     pub(super) fn hears(&mut self, heard: u64, now_ns: u64) {
         for slot in bits(heard & !self.hears) {
@@ -91,6 +101,6 @@ impl Membership {
     /// The times at which that may change.
     pub(super) fn company_timeouts(&self) -> impl Iterator<Item = u64> {
         let mute = bits(self.hears & !(1 << self.config.own)).map(|slot| self.mute_at_ns(slot));
-        mute.chain(self.starved_at_ns())
+        mute.chain(self.starved_at_ns()).chain([self.restarted.1])
     }
 }

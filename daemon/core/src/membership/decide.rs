@@ -131,14 +131,22 @@ impl Membership {
 
     /// Whether this node would leave its view for a minority, only because a peer has yet to miss the same node. A long timeout
     /// ends at different times on each node, and DLM takes even a brief split for fatal. The wait ends once that peer moves on.
+    /// A peer in a graceful restart cannot move on before that ends, and its kernel keeps the lease of the view up meanwhile.
     fn awaits_slower_peer(&self, now_ns: u64) -> bool {
         let (view, heard) = (self.installed.view, self.own_row().heard);
         let is_slower = |row: &Row| {
             row.installed == view && row.hears(self.config.own) && row.heard & view.members & !heard != 0
         };
-        now_ns < self.choice_since_ns + self.ring_check.blip_timeout_ns / 4
-            && !self.quorum.voters().is_majority(self.choice)
-            && bits(heard & view.members & !self.choice).filter_map(|slot| self.row(slot)).any(is_slower)
+        let is_early = now_ns < self.choice_since_ns + self.ring_check.blip_timeout_ns / 4;
+        let awaited = if is_early {
+            heard
+        } else if self.mutation == Mutation::RestartUnawaited {
+            0
+        } else {
+            heard & self.slow_peers(now_ns)
+        };
+        !self.quorum.voters().is_majority(self.choice)
+            && bits(awaited & view.members & !self.choice).filter_map(|slot| self.row(slot)).any(is_slower)
     }
 
     /// Whether a daemon that has just started may still hear of nodes that it should not leave out.

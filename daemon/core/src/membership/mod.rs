@@ -319,6 +319,8 @@ pub struct Membership {
     said_ns: [u64; NODES_MAX],
     /// Slots that are in a graceful restart.
     restarting: u64,
+    /// Those whose restart has just ended, and the time by which they have missed a node that was lost during it.
+    restarted: (u64, u64),
     /// Since when the next view would have an epoch that is not on disk.
     starved_since_ns: Option<u64>,
     told_differs: u64,
@@ -418,6 +420,7 @@ impl Membership {
             fresh: 0,
             said_ns: [config.started_ns; NODES_MAX],
             restarting: 0,
+            restarted: (0, 0),
             starved_since_ns: None,
             told_differs: 0,
             lost: LostRing::default(),
@@ -481,7 +484,7 @@ impl Membership {
         self.after_pause(now_ns);
         self.excuse_restarts(now_ns);
         match input {
-            Input::Restarting { peers } => self.restarting = peers,
+            Input::Restarting { peers } => self.set_restarting(peers, now_ns),
             Input::Row { heard } => self.hears(heard, now_ns),
             Input::Able { resources } => {
                 let witness = self.witnesses >> self.config.own & 1 != 0;

@@ -108,8 +108,15 @@ pub enum ToController {
     Watchdog(bool),
     /// The whole cluster configuration was replaced, which ends the view.
     Renew,
-    /// The nodes whose daemon this node or another member hears.
-    Heard(u64),
+    /// The nodes that this node or another member hears.
+    Heard {
+        /// Also those whose kernel answers for a daemon that has died or stalled.
+        machines: u64,
+        /// Those whose daemon runs.
+        daemons: u64,
+    },
+    /// A peer has a new incarnation.
+    Restarted(u8),
     /// This node is shutting down.
     Leaving,
     /// After a reload: the nodes from the first view with this configuration id on; none if the change was taken back.
@@ -129,6 +136,8 @@ pub struct ViewStatus {
     pub has_survivor_outside: bool,
     /// Rises when other nodes may have served without this one, and no member can tell.
     pub gaps: u32,
+    /// The longest failure detection timeout, in ns.
+    pub timeout_ns: u64,
 }
 
 /// What the controller needs of the watchdog.
@@ -151,6 +160,11 @@ pub struct AddressOrder {
     pub view: View,
     /// What to do.
     pub action: AddressAction,
+}
+
+impl AddressOrder {
+    /// The id of an order whose result the controller ignores.
+    pub const UNAWAITED: u64 = u64::MAX;
 }
 
 /// What an [`AddressOrder`] asks for. An empty `interface` means the one in the address's network.

@@ -79,7 +79,7 @@ impl Replication {
     pub fn new(params: Params, config: state::Config, record: Record, mutation: Mutation) -> Self {
         let own = config.own;
         let replica = Replica::mutated(config, record, mutation);
-        Self {
+        let mut machine = Self {
             ring: Ring::mutated(own, params, mutation),
             groups: Groups::mutated(own, mutation),
             role: replica.role(),
@@ -93,7 +93,9 @@ impl Replication {
             now_ns: 0,
             mutation,
             outputs: VecDeque::new(),
-        }
+        };
+        machine.drain_replica();
+        machine
     }
 
     /// Takes a message of another thread. `wall_s` is the wall clock, in seconds.

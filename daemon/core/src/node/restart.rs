@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::controller::UnmanagedAddress;
 use crate::failover::SavedState;
 use crate::policy::desired::NotifyState;
+use crate::state::Place;
 
 /// What the next daemon on this machine cannot find out by itself. A reboot ends all of it.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +20,8 @@ pub struct RestartState {
     pub failover: Option<SavedState>,
     /// Counts like `failover`: with availability first, this node may go on without its peer.
     pub may_presume: bool,
+    /// Counts like `failover`: the version of the last committed configuration.
+    pub committed: Option<Place>,
 }
 
 /// What describes the resources that a daemon may leave behind. It is saved whenever it changes.
@@ -28,6 +31,9 @@ pub struct RunningState {
     pub attributes: BTreeMap<String, String>,
     /// The addresses that no other node would take over.
     pub addresses: Vec<UnmanagedAddress>,
+    /// A daemon of this boot has had a committed configuration, and none has begun to shut down or fenced itself since.
+    #[serde(default)]
+    pub is_active: bool,
 }
 
 /// The next daemon needs a moment to find this out again, and its first plan must not depend on that.

@@ -272,6 +272,13 @@ impl History {
         self.shorten(STATE_HISTORY_BYTES_MAX);
     }
 
+    /// The change with a committed version. If [`Self::push`] has dropped it, its successor has the same text and stands in.
+    pub(super) fn restore(&self, version: Place) -> Option<Arc<Entry>> {
+        let found = self.0.iter().find(|entry| entry.version >= version)?;
+        let fits = found.version == version || found.change.is_own() && found.change.from < version;
+        fits.then(|| Arc::new(Entry { version, ..Entry::clone(found) }))
+    }
+
     /// Lets go of the oldest until the rest has no more than so many bytes; never of the last.
     pub(super) fn shorten(&mut self, bytes_max: usize) {
         let mut bytes = 0;

@@ -40,7 +40,8 @@
 //!   other one has a vote again.
 //! * **Recovery.** An administrator's confirmation that all absent nodes are off makes a store sole among any number of
 //!   nodes, until a majority has a vote again. Changes that only the absent nodes had are given up: in a merge the
-//!   latest recovery wins before the greatest place.
+//!   latest recovery wins before the greatest place. A majority commits nothing without that store until its disk says
+//!   that it is sole no more.
 //!
 //! # Why it holds
 //!
@@ -153,13 +154,24 @@ pub struct Config {
     pub history_bytes: usize,
     /// After a graceful restart: the previous daemon's role. It had the same incarnation, so this store is still current.
     pub resumed: StoreRole,
+    /// After a graceful restart: the last version that the previous daemon knew to be committed.
+    pub committed: Option<Place>,
 }
 
 impl Config {
     /// With pieces and a history of the usual length.
     pub fn new(own: u8, life: u64, electorate: Electorate) -> Self {
         let (piece, history_bytes) = (STATE_PIECE, STATE_HISTORY_BYTES_MAX);
-        Self { own, life, electorate, next: None, piece, history_bytes, resumed: StoreRole::default() }
+        Self {
+            own,
+            life,
+            electorate,
+            next: None,
+            piece,
+            history_bytes,
+            resumed: StoreRole::default(),
+            committed: None,
+        }
     }
 }
 
@@ -322,7 +334,10 @@ impl Replica {
     pub fn mutated(config: Config, record: Record, mutation: Mutation) -> Self {
         let voters = Voters::new(config.electorate, config.own);
         let is_resumed = config.resumed.is_current && config.resumed.electorate == voters.digest;
+        let committed = config.committed.filter(|_| mutation != Mutation::CommitForgotten);
+        let committed = committed.and_then(|version| record.history.restore(version));
         Self {
+            outputs: committed.iter().map(|it| Output::Committed { version: it.version }).collect(),
             own: config.own,
             is_abreast: (record.is_sole || is_resumed)
                 && record.has_vote
@@ -343,9 +358,8 @@ impl Replica {
             fenced: View::NONE,
             recovered: (View::NONE, 0),
             recovery_s: None,
-            committed: None,
+            committed,
             proposals: Proposals::new(config.own, config.life, config.piece),
-            outputs: VecDeque::new(),
         }
     }
 
@@ -407,8 +421,8 @@ impl Replica {
         is_certain
     }
 
-    /// The state: the last change that is known to be committed. None before the first one, and after a start until a
-    /// view has settled.
+    /// The state: the last change that is known to be committed. None before the first one, and after a start other than a
+    /// graceful restart until a view has settled.
     pub const fn committed(&self) -> Option<&Arc<Entry>> {
         self.committed.as_ref()
     }

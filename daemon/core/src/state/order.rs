@@ -157,6 +157,7 @@ impl Replica {
                 self.stay.durable_at(slot).is_some_and(|durable| durable.has_vote && durable.index >= *index)
             };
             self.voters.is_majority(self.voters.sum(holds))
+                && (!self.stay.survivor_lacks(*index) || self.mutation == Mutation::SurvivorOutrun)
                 || is_sole_enough && voting().any(|durable| durable.is_sole && durable.index >= *index)
         };
         let Some(index) = voting().map(|durable| durable.index).filter(is_held).max() else { return };

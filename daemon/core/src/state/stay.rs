@@ -63,6 +63,13 @@ impl Stay {
         self.durable.get(usize::from(slot))?.as_ref()
     }
 
+    /// Whether a member could go on alone after a reboot, without the change at this index.
+    pub(super) fn survivor_lacks(&self, index: u64) -> bool {
+        let soles = self.merge.as_ref().map_or(0, |merge| merge.may_stay_sole);
+        let mut survivors = self.tells.iter().filter(|(slot, tell)| tell.is_sole && soles >> slot & 1 == 1);
+        survivors.any(|(slot, _)| self.durable_at(*slot).is_none_or(|it| it.is_sole && it.index < index))
+    }
+
     pub(super) fn is_settled(&self) -> bool {
         self.standing == Standing::Settled
     }
@@ -93,6 +100,8 @@ impl Replica {
         let Record { place, lineage, electorate, has_vote, is_sole, history } = self.told_record();
         let (version, life, is_abreast) = (history.version(), self.proposals.life(), self.is_abreast);
         let has_vote = has_vote && !self.is_outvoted;
+        // A reboot would bring the role back. Of two nodes, every majority has this store anyway.
+        let is_sole = is_sole || self.is_sole_on_disk && !self.voters.is_pair();
         let recovery_s = self.recovery_s.filter(|_| self.stay.protocol >= RECOVERY_PROTOCOL);
         let tell =
             Tell { place, version, lineage, life, electorate, has_vote, is_sole, is_abreast, recovery_s };

@@ -66,6 +66,8 @@ pub(crate) struct Log {
     /// The views that were installed under it, whatever became of their rings.
     pub(crate) installed: Vec<View>,
     pub(crate) has_died: bool,
+    /// Its state directory was wiped afterwards, so the next daemon is that of a new node.
+    pub(crate) was_wiped: bool,
 }
 
 impl Log {

@@ -160,7 +160,7 @@ fn odd_agents_and_builds_keep_their_promises() {
 
 caught! {
     old_orders_obeyed: nothing_old by OldOrdersObeyed in cut_off;
-    former_obeyed: single_active by FormerObeyed in mixed_builds;
+    former_obeyed: single_active by FormerObeyed in |number| mixed_builds(number + 550);
     orders_overtaken: single_active by OrdersOvertaken in noisy;
     ordered_unsafe: fence_before_start by OrderedUnsafe in cut_off;
     view_unchecked: nothing_old by ViewUnchecked in stalled;

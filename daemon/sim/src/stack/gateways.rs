@@ -1,5 +1,7 @@
 //! What gateways use: availability first, the failback delay, rules, a virtual MAC address and claims at a provider.
 
+use ringbeat_core::policy::desired::Node;
+
 use crate::stack::Seed;
 use crate::stack::scenes::{caught, holds};
 use crate::world::plan::{Fault, MS};
@@ -69,7 +71,6 @@ fn lone_boot(number: u64) -> Seed {
 /// Any faults and changes. Two may serve meanwhile, but no acknowledged change is lost, and one serves in the end.
 fn stormy_pair(number: u64) -> Seed {
     let (mut seed, ..) = pair(number);
-    seed.story.may_split = true;
     for _ in 0..6 {
         let (slot, dice) = (seed.dice.index(2) as u8, &mut seed.dice);
         let faults = [Fault::Crash(slot), Fault::Leave(slot), Fault::Parted(1), Fault::new(dice, 2, 1)];
@@ -109,6 +110,16 @@ fn claimed(number: u64) -> Seed {
     seed
 }
 
+/// The holder is in maintenance, so it keeps the address through a cut. The node that has taken it over is then lost.
+fn claimed_back(number: u64) -> Seed {
+    let node = Node { name: "n0".to_owned(), maintenance: true, ..Node::default() };
+    let seed = address(number, 3, 0, ", claim = '/claim', claim_attempts = 100");
+    let mut seed =
+        seed.edit(1, |desired| desired.nodes = vec![node.clone()]).edit(2, |desired| desired.nodes.clear());
+    seed.story.deeds.push((1000 * MS, Deed::Apply(1)));
+    seed.with([(1200, 500, Fault::Parted(1)), (3000, 9000, Fault::Crash(1))])
+}
+
 #[test]
 fn a_node_that_was_deaf_listens_first() {
     [replugged, replugged_alone, slow_port].into_iter().for_each(|seed| holds(12, seed));
@@ -132,11 +143,12 @@ fn a_failback_waits() {
 #[test]
 fn the_provider_follows_the_holder() {
     holds(100, claimed);
+    holds(30, claimed_back);
 }
 
 caught! {
-    replugged_presumes: single_active by PresumedAtOnce in replugged;
-    booted_presumes: single_active by PresumedAtOnce in slow_port;
+    replugged_presumes: expected_holder by PresumedAtOnce in replugged;
+    booted_presumes: expected_holder by PresumedAtOnce in slow_port;
     lone_boot_waits: expected_holder by LoneBootWaits in lone_boot;
     claimed_without_lease: holder_claims by ClaimedWithoutLease in claimed;
     claim_unchecked: claimed by ClaimUnchecked in claimed;

@@ -4,11 +4,13 @@ mod coordinator;
 mod gateways;
 mod grace;
 mod mutants;
+mod outages;
 mod readiness;
 mod released_status;
 mod restarts;
 mod scenes;
 mod scripts;
+mod startup;
 mod survivors;
 mod takeovers;
 

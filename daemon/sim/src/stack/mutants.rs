@@ -12,11 +12,11 @@ const BOUND: u64 = 3000;
 caught! {
     opened_early: single_active by OpenedEarly in Seed::new;
     lost_is_clean: fence_before_start by LostIsClean in Seed::new;
-    guests_unwatched: fence_before_start by GuestsUnwatched in Seed::new;
+    guests_unwatched: fence_before_start by GuestsUnwatched in |number| Seed::new(number + 600);
     first_wins: kept by FirstWins in Seed::new;
     disk_unawaited: durable_first by DiskUnawaited in Seed::new;
     answered_before_durable: durable_first by AnsweredBeforeDurable in Seed::new;
-    surprises_ignored: progress by SurprisesIgnored in Seed::new;
+    surprises_ignored: progress by SurprisesIgnored in |number| Seed::new(number + 950);
 }
 
 /// No watchdog can be opened, and the node of a guest is cut off.

@@ -75,7 +75,8 @@ pub(super) fn is_caught(promise: &str, mutation: Mutation, seed: fn(u64) -> Seed
     assert_caught(promise, BOUND, |number| history(&seed(number), mutation, &mut Tally::default()).0);
 }
 
-/// Each line is a test: some history of that kind breaks that promise under that mutation.
+/// Each line is a test: some history of that kind breaks that promise under that mutation. Where such histories are
+/// rare, an offset begins the search near one.
 macro_rules! caught {
     ($($test:ident: $promise:ident by $mutation:ident in $seed:expr;)*) => {
         $(

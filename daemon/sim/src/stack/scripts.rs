@@ -53,7 +53,8 @@ fn the_holder_runs_master_last() {
 
 caught! {
     master_needs_an_open_gate: notified by MasterBehindShutGate in seed;
-    master_is_repeated_after_another_holder: notified by MasterNotRepeated in seed;
+    master_is_repeated_after_another_holder: notified by MasterNotRepeated in |number| seed(number + 880);
+    master_is_repeated_after_a_late_script: notified by LateMasterUntold in seed;
 }
 
 /// The holder regains quorum with a node that has rebooted since it served with another holder.
@@ -65,7 +66,9 @@ fn master_is_repeated_when_no_member_remembers_the_other_holder() {
         (seed.story.deeds, seed.story.traps, seed.story.late_permille) = (Vec::new(), Vec::new(), 0);
         let faults =
             [(2500, 400, Fault::Parted(1)), (2620, 1400, Fault::Parted(2)), (2650, 150, Fault::Crash(2))];
-        seed.plan.faults = faults.map(|(at_ms, lasts_ms, fault)| (at_ms * MS, lasts_ms * MS, fault)).to_vec();
+        seed.plan.faults =
+            faults.map(|(at_ms, lasts_ms, fault)| ((at_ms + 1000) * MS, lasts_ms * MS, fault)).to_vec();
+        seed.plan.trouble_ns += 1000 * MS;
         let (broken, trace) = history(&seed, mutation, &mut Tally::default());
         assert_eq!(broken.iter().any(|it| it.0 == "notified"), breaks, "{}", trace.join("\n"));
     }

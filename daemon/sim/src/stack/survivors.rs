@@ -92,7 +92,7 @@ fn failed_disk(number: u64) -> Seed {
     let faults =
         [(4300, 1900, Fault::DiskFails(0)), (6000, 1000, Fault::Crash(0)), (6500, 2500, Fault::Parted(1))];
     seed.plan.faults.extend(faults.map(|(at_ms, lasts_ms, fault)| (at_ms * MS, lasts_ms * MS, fault)));
-    seed.story.deeds.push((7500 * MS, Deed::Apply(0)));
+    seed.story.deeds.extend([5000, 7500].map(|at_ms| (at_ms * MS, Deed::Apply(0))));
     seed.plan.trouble_ns = 9500 * MS;
     seed
 }
@@ -121,6 +121,7 @@ fn no_node_acts_on_authority_that_it_cannot_prove() {
 }
 
 caught! {
+    survivor_outrun: one_line by SurvivorOutrun in failed_disk;
     heard_confirmed: truly_off by HeardConfirmed in mistaken_recovery;
     ring_loss_missed: ring_goes_on by RingLossMissed in mistaken_recovery;
     ungated_started: fence_before_start by UngatedStarted in ungated;
@@ -155,9 +156,7 @@ fn a_survivor_behind_a_firewall_is_not_served_beside() {
 
 #[test]
 fn a_recovery_outranks_later_epochs() {
-    let lost: Vec<_> =
-        broken(interrupted_return, 10, Mutation::None).into_iter().filter(|it| it.1 == "kept").collect();
-    assert_eq!(lost, []);
+    holds(50, interrupted_return);
 }
 
 #[test]
@@ -169,10 +168,7 @@ fn a_recovery_outlasts_the_return_of_the_others() {
 
 #[test]
 fn the_others_wait_until_a_survivor_has_given_up_its_role_on_disk() {
-    // The wait lasts while the survivor is down, so nobody serves meanwhile.
-    let unsafe_ones: Vec<_> =
-        broken(failed_disk, 10, Mutation::None).into_iter().filter(|it| it.1 != "served").collect();
-    assert_eq!(unsafe_ones, []);
+    holds(50, failed_disk);
     for mutation in [Mutation::GivenUpInMemory, Mutation::SurvivorForgotten] {
         let broken = broken(failed_disk, 10, mutation);
         assert!(broken.iter().any(|(_, promise, _)| *promise == "one_holder"), "{mutation:?}: {broken:?}");

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ringbeat_common::limits::{SERVICE_GATE, SHUT_GATE};
 use ringbeat_common::maps::Desired as GateEntry;
 use ringbeat_core::node::floating::{Addition, Command, ConfiguredAddress, Input, Output, Presence, Report};
+use ringbeat_core::policy::desired::Action;
 
 use super::World;
 use super::controller::Job;
@@ -90,10 +91,11 @@ impl World {
         if let Some(report) = self.execute(slot, command) {
             self.tell_addresses(slot, Input::Report(report));
         }
-        let hangs = is_change && self.calm.is_none() && self.dice.permille(self.upper.story.agents.hangs);
+        let hangs = is_change && self.is_stormy() && self.dice.permille(self.upper.story.agents.hangs);
         let wait_ns = if hangs { self.dice.within(20, 1100) * MS } else { self.dice.within(10, 200) * US };
         self.daemon(slot).address_busy_ns = self.now_ns + wait_ns;
         if hangs {
+            self.note_failure(slot, None, Action::Stop);
             self.disturbed();
         }
         self.wake_at(slot, Thread::Address, self.now_ns + wait_ns);
@@ -103,9 +105,10 @@ impl World {
         }
     }
 
-    fn fails(&mut self) -> bool {
-        let fails = self.calm.is_none() && self.upper.story.netlink_fails(&mut self.dice);
+    fn fails(&mut self, slot: u8, action: Action) -> bool {
+        let fails = self.is_stormy() && self.upper.story.netlink_fails(&mut self.dice);
         if fails {
+            self.note_failure(slot, None, action);
             self.disturbed();
         }
         fails
@@ -113,7 +116,11 @@ impl World {
 
     fn execute(&mut self, slot: u8, command: Command) -> Option<Report> {
         let stamp_ns = self.local_ns(slot);
-        let fails = matches!(command, Command::Add(_) | Command::Remove(_)) && self.fails();
+        let fails = match command {
+            Command::Add(_) => self.fails(slot, Action::Start),
+            Command::Remove(_) => self.fails(slot, Action::Stop),
+            _ => false,
+        };
         let host = &mut self.upper.machines[usize::from(slot)].host;
         match command {
             Command::Add(Addition { ticket, placement, .. })
@@ -165,7 +172,10 @@ impl World {
     /// The gate applies to announcements too. Other nodes that have the address take them for a claim.
     fn announce(&mut self, slot: u8, address: IpAddr, ifindex: u32) {
         let is_current = self.upper.machines[usize::from(slot)].host.ifindex == ifindex;
-        if !is_current || !self.passes(slot, address) || self.dice.permille(self.plan.loss_permille) {
+        if !is_current
+            || !self.passes(slot, address)
+            || self.is_stormy() && self.dice.permille(self.plan.loss_permille)
+        {
             return;
         }
         self.service.neighbours.insert(address, slot);
@@ -190,7 +200,8 @@ impl World {
 
     pub(crate) fn check_addresses(&mut self, slot: u8) {
         if self.wrong.is_empty() {
-            self.wrong.extend(promises::floating::broken(self, slot));
+            let broken = promises::floating::broken(self, slot);
+            self.wrong.extend(broken);
         }
     }
 
@@ -210,6 +221,7 @@ impl World {
 
     /// The service interface loses its carrier, or gets it back.
     pub(crate) fn set_carrier(&mut self, slot: u8, is_up: bool) {
+        self.note_failure(slot, None, Action::Start);
         let host = &mut self.upper.machines[usize::from(slot)].host;
         host.outages = if is_up { host.outages.saturating_sub(1) } else { host.outages + 1 };
         let ifindex = host.ifindex;

@@ -13,7 +13,7 @@ pub(crate) struct Agents {
     pub(crate) running: BTreeMap<Key, Process>,
     /// Monitors with an interval.
     pub(crate) monitors: BTreeMap<u64, Key>,
-    /// When copies here last heard of a promotion, or started.
+    /// When copies here last heard of a promotion, started or were demoted.
     pub(crate) heard: BTreeMap<Key, u64>,
     /// The same for their promotions.
     pub(crate) promoted: BTreeMap<Key, u64>,
@@ -57,7 +57,7 @@ impl Agents {
     /// An action has come to its end; `is_well`: nothing went wrong.
     pub(crate) fn end(&mut self, act: &Act, is_well: bool) -> Ended {
         match act.task {
-            Task::Probe => {
+            Task::Probe if is_well => {
                 // A former daemon may have begun to start it: whoever finds it running need not know.
                 if let Some(process) = self.running.get_mut(&act.key) {
                     process.is_up = true;
@@ -80,9 +80,11 @@ impl Agents {
             }
             Task::Stop => {
                 self.running.remove(&act.key);
+                self.promoted.remove(&act.key);
             }
             Task::Promote | Task::Demote => {
                 let Some(process) = self.running.get_mut(&act.key) else { return Ended::Stopped };
+                self.promoted.remove(&act.key);
                 process.role = if act.task == Task::Promote { Role::Promoted } else { Role::Unpromoted };
             }
             _ => {}

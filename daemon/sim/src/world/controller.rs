@@ -9,14 +9,15 @@ use ringbeat_core::node::controller::{
 };
 use ringbeat_core::node::floating::{self, AddressOptions};
 use ringbeat_core::node::messages::{ToController, ToSupervisor};
-use ringbeat_core::node::supervisor;
+use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
 use ringbeat_core::policy::desired::Kind;
+use ringbeat_core::policy::plan::Task;
 use ringbeat_core::state::Entry;
 
 use super::node::Daemon;
 use super::plan::{Fault, MS};
-use super::promises::{agreed_status, nothing_old, undisturbed};
+use super::promises::{agreed_status, needless, nothing_old, undisturbed};
 use super::resources::Happening;
 use super::threads::Thread;
 use super::{Event, World};
@@ -139,8 +140,9 @@ impl World {
             let mut readable = history.filter(|it| {
                 story.value(&it.change.value).is_some_and(|it| Arc::ptr_eq(it, &story.desired[0]))
             });
-            let last =
-                readable.find(|it| it.version < entry.version).filter(|_| controller.desired().is_none());
+            let last = readable
+                .find(|it| it.version < entry.version)
+                .filter(|_| controller.machine().member().is_unconfirmed());
             let last = last.and_then(|it| Some((version_of(it), story.read(it)?)));
             controller.configure_partly((version_of(entry), Arc::clone(&desired)), last, true, now_ns);
         } else {
@@ -187,7 +189,7 @@ impl World {
                 }
             }
             Output::Absent(report) => {
-                if self.disk_waits(slot).is_none() {
+                if self.disk_waits(slot, DurableFile::Absent).is_none() {
                     self.nodes[usize::from(slot)].disk.absent = report;
                 }
             }
@@ -210,11 +212,19 @@ impl World {
                 self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(&desired)))
             }
             Output::Draining(Some(_)) => self.note(|| format!("{slot} waits for its actions")),
-            Output::Draining(None) if self.upper.story.refusal_ns.is_some() => {
-                self.tell_main(slot, supervisor::Input::Stop)
-            }
+            Output::Draining(None) if self.upper.story.refusal_ns.is_some() => self.shut_down(slot),
             Output::Draining(None) => self.restart_gracefully(slot),
             Output::Told(told) => {
+                if let failover::Told::Ordered {
+                    task: Task::MigrateTo,
+                    target: Some(target),
+                    key: Some(key),
+                    ..
+                } = &told
+                {
+                    // It may arrive at any time.
+                    self.facts.episode.ungated |= 1 << target;
+                }
                 self.upper.met.fenced +=
                     u64::from(matches!(told, failover::Told::Fenced { is_dead: true, .. }));
                 self.note(|| format!("{slot} {told:?}"));
@@ -223,6 +233,8 @@ impl World {
             Output::SelfFence(reason) => {
                 self.note(|| format!("{slot} fences itself: {reason}"));
                 self.upper.met.ended_itself += 1;
+                self.observe();
+                self.wrong.extend(needless::fencing(self, slot));
                 let lasts_ns = self.dice.within(20, RESTART_MS) * MS;
                 self.befall(lasts_ns, Fault::Kill(slot));
             }

@@ -2,9 +2,11 @@
 
 use ringbeat_core::failover::Input;
 use ringbeat_core::node::supervisor;
+use ringbeat_core::policy::desired::Action;
 use ringbeat_core::state::Record;
 
 use crate::world::controller::Job;
+use crate::world::node::Disk;
 use crate::world::plan::{Fault, MS};
 use crate::world::resources::Happening;
 use crate::world::story::Deed;
@@ -41,23 +43,25 @@ impl World {
             | Deed::Die(..)
             | Deed::Tamper(..)
             | Deed::Unplug(..)
-            | Deed::Recreate(_) => self.calm.is_none(),
-            Deed::Fence(slot, _)
-            | Deed::Vouch(slot, _)
-            | Deed::Leave(slot)
-            | Deed::Recover(slot)
-            | Deed::Restart(slot) => self.calm.is_none() && is_well(slot),
-            Deed::Lose(slot) => self.calm.is_none() && is_well(slot) && self.may_lose(slot),
+            | Deed::Recreate(_) => self.is_stormy(),
+            Deed::Fence(slot, _) | Deed::Vouch(slot, _) | Deed::Leave(slot) | Deed::Recover(slot) => {
+                self.is_stormy() && is_well(slot)
+            }
+            // The daemon refuses it if the next one could not write.
+            Deed::Restart(slot) => self.is_stormy() && is_well(slot) && !self.has_failed_disk(slot),
+            Deed::Lose(slot) => self.is_stormy() && is_well(slot) && self.may_lose(slot),
         };
         if !goes {
             return;
         }
         self.upper.met.deeds[deed.kind()] += 1;
         self.note(|| format!("{deed:?}"));
+        self.busy_for(0);
         match deed {
             Deed::Apply(version) => self.wish(version),
             Deed::Cleanup => self.clean_up(),
             Deed::Fence(by, slot) => {
+                self.facts.episode.dead |= 1 << slot;
                 let reason = "somebody wants it".to_owned();
                 self.tell_failover(by, Job::Input(Input::Fence { slot, reason }));
             }
@@ -78,28 +82,50 @@ impl World {
                 let key = running.keys().nth(usize::from(which) % running.len().max(1)).cloned();
                 if let Some(key) = key {
                     machine.end(&key);
+                    self.note_failure(slot, Some(&key.resource), Action::Monitor);
                     self.count_doubles();
                 }
             }
-            Deed::Tamper(slot, which) => self.tamper(slot, which),
+            Deed::Tamper(slot, which) => {
+                self.note_failure(slot, None, Action::Monitor);
+                self.tamper(slot, which);
+            }
             Deed::Restart(slot) => self.tell_failover(slot, Job::Drain),
-            Deed::Recreate(slot) => self.recreate_interface(slot),
+            Deed::Recreate(slot) => {
+                self.note_failure(slot, None, Action::Start);
+                self.recreate_interface(slot);
+            }
             Deed::Unplug(slot, ms) => {
                 self.set_carrier(slot, false);
                 self.after(u64::from(ms) * MS, Event::Above(Happening::Plugged(slot)));
             }
-            Deed::Leave(slot) => self.tell_main(slot, supervisor::Input::Stop),
+            Deed::Leave(slot) => self.shut_down(slot),
             Deed::Lose(slot) => {
                 let lasts_ns = self.dice.within(50, 2000) * MS;
                 self.befall(lasts_ns, Fault::Crash(slot));
                 let machine = &mut self.upper.machines[usize::from(slot)];
                 (machine.record, machine.disk) = (Record::default(), machine.disk + 1);
+                if self.plan.next.is_none() && self.dice.permille(500) {
+                    // The whole state directory. The salt of a real incarnation makes it a new one.
+                    let disk = &mut self.nodes[usize::from(slot)].disk;
+                    *disk = Disk { life: disk.life, ..Disk::default() };
+                    self.logs[self.nodes[usize::from(slot)].daemon.log].was_wiped = true;
+                }
                 self.upper.met.lost_stores += 1;
             }
         }
     }
 
+    /// A second signal does not wait for the resources.
+    pub(crate) fn shut_down(&mut self, slot: u8) {
+        self.daemon(slot).is_leaving ^= true;
+        self.facts.episode.leaving |= 1 << slot;
+        self.tell_main(slot, supervisor::Input::Stop);
+    }
+
     fn clean_up(&mut self) {
+        self.facts.episode.has_change = true;
+        self.busy_for(0);
         let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive;
         if let Some(slot) = (0..self.plan.nodes).find(lives) {
             self.tell_failover(slot, Job::Input(Input::Cleanup { resource: None, slot: None }));

@@ -1,12 +1,14 @@
 //! What goes wrong begins, and is mended.
 
 use ringbeat_common::maps::latch;
+use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
 
 use super::node::Found;
-use super::plan::{Fault, MS, Plan};
+use super::plan::{Fault, MS};
+use super::promises::timely;
 use super::wires::Wires;
-use super::{Event, QUIET_NS, World};
+use super::{Event, Phase, QUIET_NS, World};
 use crate::invariants::progress::Progress;
 
 /// All nodes are together, their ring turns, nothing waits and every address is served so long after the last fault, at the
@@ -23,9 +25,8 @@ impl World {
             let node = &self.nodes[usize::from(slot)];
             node.is_alive && !node.is_stopping() && !self.stands_still(slot)
         };
-        let concerns_daemon = !matches!(what, Fault::DiskHangs(_) | Fault::DiskFails(_) | Fault::Slew(..));
         let (_, slot) = what.kind();
-        if self.calm.is_some() || (concerns_daemon && slot.is_some_and(|slot| !is_fit(slot))) {
+        if self.calm.is_some() || (!what.outlasts_daemon() && slot.is_some_and(|slot| !is_fit(slot))) {
             return;
         }
         self.strike(fault);
@@ -37,8 +38,12 @@ impl World {
         self.note(|| format!("{what:?}"));
         self.in_force.push(fault);
         match what {
-            Fault::Kill(slot) => self.dies(slot, latch::GONE),
+            Fault::Kill(slot) => {
+                self.daemon(slot).is_leaving = false;
+                self.dies(slot, latch::GONE);
+            }
             Fault::Crash(slot) => {
+                self.daemon(slot).is_leaving = false;
                 self.dies(slot, latch::GONE);
                 self.nodes[usize::from(slot)].is_up = false;
                 self.upper.machines[usize::from(slot)].crash();
@@ -54,6 +59,8 @@ impl World {
             }
             // The second signal does not wait for the resources.
             Fault::Leave(slot) if self.nodes[usize::from(slot)].is_alive => {
+                self.daemon(slot).is_leaving = false;
+                self.facts.episode.leaving |= 1 << slot;
                 self.signal(slot, [Input::Stop, Input::Stop])
             }
             Fault::Slew(slot, rate) => self.nodes[usize::from(slot)].clock.slew(self.now_ns, rate),
@@ -81,6 +88,9 @@ impl World {
     /// A daemon ends by itself. After a shutdown that no fault has asked for it is started again.
     pub(crate) fn exits(&mut self, slot: u8, state: u64) {
         self.dies(slot, state);
+        if state == latch::GONE && self.daemon(slot).is_leaving {
+            self.wrong.extend(timely::left_running(self, slot));
+        }
         let is_planned = self.in_force.iter().any(|fault| self.plan.faults[*fault].2 == Fault::Leave(slot));
         if state == latch::GONE && !is_planned {
             let stays_away = self.upper.story.leaver == Some(slot) && self.calm.is_none();
@@ -98,13 +108,21 @@ impl World {
     pub(crate) fn end(&mut self, fault: usize) {
         let Some(place) = self.in_force.iter().position(|of| *of == fault) else { return };
         let what = self.plan.faults[fault].2;
+        let is_brief = matches!(what, Fault::Replace(_) | Fault::Configure(_) | Fault::Reload(_));
+        if self.phase == Phase::Lasting && fault < self.planned_faults && !is_brief {
+            return;
+        }
         if let Fault::Kill(slot)
         | Fault::Crash(slot)
         | Fault::Replace(slot)
         | Fault::Leave(slot)
         | Fault::Configure(slot) = what
-            && (self.disk_waits(slot).is_some() || self.nodes[usize::from(slot)].is_alive)
+            && (self.disk_waits(slot, DurableFile::Incarnation).is_some()
+                || self.nodes[usize::from(slot)].is_alive)
         {
+            if self.has_stalled_daemon() {
+                self.busy_for(0);
+            }
             // No daemon starts without a number of its own on disk, or before the last one has ended.
             return self.after(10 * MS, Event::End { fault });
         }
@@ -117,6 +135,11 @@ impl World {
             Fault::Replace(slot) | Fault::Configure(slot) => {
                 self.nodes[usize::from(slot)].disk.is_next |= matches!(what, Fault::Configure(_));
                 self.restart(slot, Found::Handover);
+            }
+            Fault::Edited(slot)
+                if self.daemon(slot).is_misconfigured && self.nodes[usize::from(slot)].is_alive =>
+            {
+                self.befall(MS, Fault::Kill(slot))
             }
             Fault::Pause(slot) => self.paused &= !(1 << slot),
             Fault::Freeze(slot) => self.frozen &= !(1 << slot),
@@ -132,23 +155,30 @@ impl World {
     fn changed(&mut self) {
         self.wires = Wires::new(&self.plan, &self.in_force);
         self.disturbed();
+        self.busy_for(0);
+        self.observe();
+        for (at_ns, event) in std::mem::take(&mut self.parked) {
+            self.after(MS - (self.now_ns - at_ns) % MS, event);
+        }
         for slot in 0..self.plan.nodes {
             self.look_at_gates(slot);
         }
     }
 
-    /// Nothing more goes wrong from here on, and everybody is there; who never reaches whom again is settled, too.
-    pub(crate) fn calm_down(&mut self) {
-        let is_disk = |plan: &Plan, fault: usize| {
-            matches!(plan.faults[fault].2, Fault::DiskHangs(_) | Fault::DiskFails(_))
-        };
+    pub(crate) fn end_faults(&mut self) {
+        self.phase = Phase::Mended;
         // A daemon that starts needs its disk.
         let mut faults = self.in_force.clone();
-        faults.sort_by_key(|fault| !is_disk(&self.plan, *fault));
+        faults.sort_by_key(|fault| !self.plan.faults[*fault].2.outlasts_daemon());
         for fault in faults {
             self.end(fault);
         }
         (self.plan.loss_permille, self.plan.late_permille, self.plan.twice_permille) = (0, 0, 0);
+    }
+
+    /// Nothing more goes wrong from here on, and everybody is there; who never reaches whom again is settled, too.
+    pub(crate) fn calm_down(&mut self) {
+        self.end_faults();
         for slot in 0..self.plan.nodes {
             let node = &mut self.nodes[usize::from(slot)];
             // Who missed it gets it now.
@@ -160,6 +190,7 @@ impl World {
             } else if self.plan.next.is_some()
                 && !std::mem::replace(&mut node.disk.is_next, true)
                 && !node.is_stopping()
+                && node.is_alive
             {
                 self.dies(slot, latch::GONE);
                 self.restart(slot, Found::Pins);

@@ -10,14 +10,14 @@ use ringbeat_core::node::controller::{DeviceAction, DeviceOrder};
 use ringbeat_core::node::floating::{self, inherited};
 use ringbeat_core::node::messages::AddressOrder;
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
-use ringbeat_core::policy::desired::{Desired, NotifyState};
+use ringbeat_core::policy::desired::{Action, Desired, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
 use crate::world::controller::Job;
 use crate::world::machine::{Armed, Gate};
 use crate::world::plan::{Fault, MS};
 use crate::world::promises::notified::ScriptRun;
-use crate::world::promises::{self, actions, undisturbed};
+use crate::world::promises::{self, actions, needless, undisturbed};
 use crate::world::resources::Happening;
 use crate::world::story::Odds;
 use crate::world::{Event, World};
@@ -38,7 +38,7 @@ pub(crate) enum Fate {
 
 impl World {
     fn fate(&mut self, odds: Odds) -> Fate {
-        if self.calm.is_some() {
+        if self.calm.is_some() || !self.is_stormy() && odds.fails != 1000 {
             return Fate::Well;
         }
         let (fails, hangs, lies) =
@@ -56,13 +56,27 @@ impl World {
         if !matches!(act.task, Task::Monitor(_)) {
             self.note(|| format!("{slot} begins to {} {}", act.task, act.key.resource));
             self.upper.met.acts += 1;
+            self.observe();
+            self.busy_for(0);
         }
-        let rules =
-            [actions::out_of_turn, actions::stops_refused, actions::of_former_view, undisturbed::by_action];
+        let rules = [
+            actions::out_of_turn,
+            actions::stops_refused,
+            actions::of_former_view,
+            undisturbed::by_action,
+            needless::stop,
+        ];
         self.wrong.extend(rules.map(|broken| broken(self, slot, act)).into_iter().flatten());
         self.upper.number += 1;
         self.upper.plans.begun(act, self.upper.number);
         self.upper.number
+    }
+
+    /// `resource` is none for a failure of the service network.
+    pub(crate) fn note_failure(&mut self, slot: u8, resource: Option<&str>, action: Action) {
+        self.facts.failures.add(slot, resource, action);
+        self.facts.episode.surprises += 1;
+        self.busy_for(0);
     }
 
     /// Whether a node refuses a start, as for a missing agent.
@@ -73,6 +87,7 @@ impl World {
             && self.calm.is_none()
             && self.upper.story.refusing >> slot & 1 == 1;
         if refuses {
+            self.note_failure(slot, Some(&act.key.resource), Action::Start);
             self.daemon(slot).refused.insert(act.key.clone());
         } else if matches!(act.task, Task::Start | Task::Probe | Task::MigrateFrom) {
             self.daemon(slot).refused.remove(&act.key);
@@ -89,6 +104,8 @@ impl World {
         }
         let number = self.begin_action(slot, &act);
         self.upper.machines[usize::from(slot)].begin(&act, number);
+        let target_boot = act.target.map(|it| (act.key.clone(), self.upper.machines[usize::from(it)].boot));
+        self.upper.machines[usize::from(slot)].migrations.extend(target_boot);
         if let Task::Monitor(_) = act.task {
             let id = act.id;
             return self.after(50 * MS, Event::Above(Happening::Looks { slot, session, id }));
@@ -109,9 +126,20 @@ impl World {
     /// A notify script begins.
     pub(crate) fn run_script(&mut self, slot: u8, state: NotifyState, resource: String) {
         self.note(|| format!("{slot} notifies {} of {resource}", state.word()));
-        let (session, view) = (self.nodes[usize::from(slot)].session, self.daemon(slot).controller.view());
+        let session = self.nodes[usize::from(slot)].session;
         self.wrong.extend(undisturbed::by_script(self, slot, state));
-        self.upper.scripts.push(ScriptRun { slot, view, resource: resource.clone(), state });
+        self.wrong.extend(
+            (state == NotifyState::Master)
+                .then(|| promises::notified::beside_holder(self, slot, &resource))
+                .flatten(),
+        );
+        self.upper.scripts.push(ScriptRun {
+            slot,
+            ended_ns: None,
+            was_late: false,
+            resource: resource.clone(),
+            state,
+        });
         self.moment(slot);
         let most_ms = if self.dice.permille(200) { 900 } else { 20 };
         let wait_ns = self.dice.within(MS, most_ms * MS);
@@ -135,11 +163,21 @@ impl World {
                 let ended = self.upper.machines[usize::from(slot)].agents.end(&act, is_well);
                 if act.task == Task::Start && self.upper.story.crashing >> slot & 1 == 1 {
                     self.upper.machines[usize::from(slot)].end(&act.key);
+                    self.note_failure(slot, Some(&act.key.resource), Action::Monitor);
                 }
+                if ended == Ended::Failed {
+                    let action = if act.task == Task::Stop { Action::Stop } else { Action::Start };
+                    self.note_failure(slot, Some(&act.key.resource), action);
+                }
+                self.busy_for(0);
                 self.count_doubles();
                 self.look_at_all(slot);
                 self.moment(slot);
                 if self.is_present(slot, session) {
+                    if act.task == Task::Probe {
+                        let now_ns = self.now_ns;
+                        self.daemon(slot).probed_ns.entry(act.key.resource.clone()).or_insert(now_ns);
+                    }
                     if (act.task, ended) == (Task::Promote, Ended::Well) {
                         self.upper.machines[usize::from(slot)]
                             .agents
@@ -170,7 +208,11 @@ impl World {
 
     /// Something arrives on another machine, if there is one: whatever is said of it.
     fn migrates(&mut self, slot: u8, act: &Act) -> bool {
-        let Some(target) = act.target.filter(|target| self.nodes[usize::from(*target)].is_up) else {
+        let boot = self.upper.machines[usize::from(slot)].migrations.remove(&act.key);
+        let is_there = |it: &u8| {
+            self.nodes[usize::from(*it)].is_up && boot == Some(self.upper.machines[usize::from(*it)].boot)
+        };
+        let Some(target) = act.target.filter(is_there) else {
             return false;
         };
         let moved = self.upper.machines[usize::from(slot)].hand_over(&act.key);
@@ -221,6 +263,9 @@ impl World {
         // Without a note of its start, a service that is found counts as up.
         machine.agents.running.entry(key.clone()).and_modify(|process| process.is_up = true);
         let ended = machine.agents.look(&key);
+        if ended == Ended::Stopped && !is_over {
+            self.note_failure(slot, Some(&key.resource), Action::Monitor);
+        }
         self.count_doubles();
         self.tell_failover(
             slot,
@@ -236,7 +281,7 @@ impl World {
             let (definition, is_finished) = machine.starts.get(key).cloned().unzip();
             controller.found(
                 key.clone(),
-                machine.gate(key) == Gate::Leased,
+                machine.gate(key) != Gate::Open,
                 definition,
                 is_finished == Some(false),
                 now_ns,
@@ -286,6 +331,7 @@ impl World {
         }
         self.note(|| format!("{slot} is ended by its watchdog"));
         self.upper.met.watched += 1;
+        self.wrong.extend(needless::reset(self, slot));
         let lasts_ns = self.dice.within(100, 1000) * MS;
         self.befall(lasts_ns, Fault::Crash(slot));
     }
@@ -293,19 +339,29 @@ impl World {
     /// A fence device is to do something.
     pub(crate) fn switch(&mut self, slot: u8, order: &DeviceOrder) {
         let (order, act, target) = (order.id, order.action, order.target);
+        self.observe();
         self.wrong.extend(undisturbed::by_fencing(self, target));
+        self.wrong.extend((act == DeviceAction::Off).then(|| needless::fencing(self, target)).flatten());
         let fate = self.fate(self.upper.story.devices);
+        self.facts.failures.devices += u32::from(fate != Fate::Well);
         let wait_ns = if fate == Fate::Hangs { 2000 * MS } else { self.dice.within(5, 300) * MS };
         let (boot, session) =
             (self.upper.machines[usize::from(slot)].boot, self.nodes[usize::from(slot)].session);
+        self.busy_for(wait_ns);
         let happening = Happening::Switched { slot, boot, session, order, act, target, fate };
         self.after(wait_ns, Event::Above(happening));
+    }
+
+    fn has_wrong_outlet(&self) -> bool {
+        self.upper.story.has_wrong_outlet && self.is_stormy()
     }
 
     fn switched(&mut self, target: u8, act: DeviceAction, fate: Fate) -> Answer {
         // One that took too long may have done its work.
         let is_done = fate == Fate::Well || fate == Fate::Hangs && self.dice.permille(500);
         match act {
+            DeviceAction::Status if self.has_wrong_outlet() => return Answer::IsOff,
+            DeviceAction::Off if self.has_wrong_outlet() => self.facts.failures.devices += 1,
             DeviceAction::Status if fate != Fate::Well => return Answer::Failed,
             DeviceAction::Status if self.nodes[usize::from(target)].is_up => return Answer::IsOn,
             DeviceAction::Status => return Answer::IsOff,
@@ -326,12 +382,10 @@ impl World {
     /// Something that follows from others, and that nobody has planned. What was wrong with that node alone is over with it.
     pub(crate) fn befall(&mut self, lasts_ns: u64, what: Fault) {
         let (_, concerned) = what.kind();
-        let is_daemon =
-            |fault: Fault| !matches!(fault, Fault::DiskHangs(_) | Fault::DiskFails(_) | Fault::Slew(..));
         let faults = &self.plan.faults;
         self.in_force.retain(|fault| {
             let other = faults[*fault].2;
-            concerned.is_none() || other.kind().1 != concerned || !is_daemon(other)
+            concerned.is_none() || other.kind().1 != concerned || other.outlasts_daemon()
         });
         if let Some(slot) = concerned {
             self.paused &= !(1 << slot);

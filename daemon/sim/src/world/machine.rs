@@ -24,8 +24,6 @@ pub(crate) enum Gate {
     LeasedPrimary,
     /// None.
     Open,
-    /// None, and it may run as often as it likes.
-    Free,
 }
 
 /// A watchdog that is armed.
@@ -50,6 +48,8 @@ pub(crate) struct Machine {
     pub(crate) disk: u32,
     /// How each was started, and whether a daemon has seen it run.
     pub(crate) starts: BTreeMap<Key, (Arc<Resource>, bool)>,
+    /// The target's boot at the start of each migration from here. A reboot breaks the connection.
+    pub(crate) migrations: BTreeMap<Key, u32>,
     pub(crate) watchdog: Option<Armed>,
     pub(crate) host: Host,
     /// The runtime files.
@@ -65,15 +65,13 @@ impl Machine {
         if act.task == Task::Start {
             let gate = match act.fence {
                 Fence::Lease => Gate::Leased,
-                Fence::Required => Gate::Open,
-                Fence::None => Gate::Free,
+                Fence::Required | Fence::None => Gate::Open,
             };
             self.gates.insert(act.key.clone(), gate);
         } else if act.task == Task::Promote {
             let gate = match self.gate(&act.key) {
-                _ if act.fence == Fence::None => Gate::Free,
                 Gate::Leased | Gate::LeasedPrimary => Gate::LeasedPrimary,
-                Gate::Open | Gate::Free => Gate::Open,
+                Gate::Open => Gate::Open,
             };
             self.gates.insert(act.key.clone(), gate);
         }
@@ -109,10 +107,9 @@ impl Machine {
         seen.chain(noted).collect::<BTreeSet<_>>().into_iter()
     }
 
-    /// An act begins, or has ended. On every other boot nothing is noted, as by an older build.
+    /// An act begins, or has ended.
     pub(crate) fn note_start(&mut self, act: &Act, ended: Option<Ended>) {
         match StartNote::of(act, ended) {
-            _ if self.boot % 2 == 1 => {}
             StartNote::Keep => {}
             StartNote::Write { is_finished } => {
                 self.starts.insert(act.key.clone(), (Arc::clone(&act.resource), is_finished));
@@ -128,6 +125,11 @@ impl Machine {
 
     pub(crate) fn gate(&self, key: &Key) -> Gate {
         self.gates.get(key).copied().unwrap_or(Gate::Open)
+    }
+
+    /// Whether something may be reached here without a lease.
+    pub(crate) fn has_ungated(&self) -> bool {
+        self.agents.running.keys().any(|key| self.gate(key) == Gate::Open)
     }
 
     /// It is off: nothing runs, and the disk stays.
@@ -158,7 +160,7 @@ impl World {
             return false;
         }
         match machine.gate(key) {
-            Gate::Open | Gate::Free => true,
+            Gate::Open => true,
             Gate::Leased | Gate::LeasedPrimary => {
                 let is_ajar = node.kernel.table.load(GATES + 2 * SERVICE_GATE) != 0;
                 is_ajar && node.kernel.is_open(SERVICE_GATE as u8, self.local_ns(slot))
@@ -171,8 +173,7 @@ impl World {
     pub(crate) fn lone(&self, slot: u8) -> impl Iterator<Item = (&Key, &Process)> {
         let machine = &self.upper.machines[usize::from(slot)];
         machine.agents.running.iter().filter(|(key, process)| {
-            let is_lone = !self.upper.cloned.contains(&key.resource) || process.role == Role::Promoted;
-            is_lone && machine.gate(key) != Gate::Free
+            !self.upper.cloned.contains(&key.resource) || process.role == Role::Promoted
         })
     }
 }

@@ -6,6 +6,7 @@ mod addresses;
 mod agents;
 mod controller;
 mod deeds;
+mod facts;
 mod faults;
 mod group_log;
 mod groups;
@@ -32,9 +33,11 @@ use ringbeat_common::frame::Frame;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::messages::ToSupervisor;
+use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
 use ringbeat_core::srp;
 
+use self::facts::Facts;
 use self::group_log::GroupLog;
 use self::node::Node;
 use self::plan::{Fault, MS, Plan, US};
@@ -44,6 +47,7 @@ use self::story::Story;
 use self::threads::Thread;
 use self::wires::Wires;
 use crate::adversaries::state;
+use crate::exemptions::Exemption;
 use crate::invariants::progress::{Progress, Standing};
 use crate::invariants::{self, Broken, History, Log};
 use crate::queue::EventQueue;
@@ -59,6 +63,20 @@ pub(crate) const QUIET_NS: u64 = 2500 * MS;
 const REFRESHED_NS: u64 = 5500 * MS;
 /// Between two looks at whether it is so.
 const LOOK_NS: u64 = 5 * MS;
+
+/// A fault shows within this time, and the cluster's response has ended within the other.
+const RESPONSE_NS: (u64, u64) = (300 * MS, 120_000 * MS);
+
+/// The parts of a history before an administrator repairs what is left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Faults begin and end, and agents fail.
+    Stormy,
+    /// The faults that are in force stay, until the cluster has done what is due.
+    Lasting,
+    /// They have ended.
+    Mended,
+}
 
 /// What happens at a time.
 #[derive(Debug)]
@@ -168,6 +186,12 @@ pub(crate) struct World {
     /// Daemons and machines that stand still.
     pub(crate) paused: u64,
     pub(crate) frozen: u64,
+    /// The events that wait for them, each with its time.
+    parked: Vec<(u64, Event)>,
+    pub(crate) phase: Phase,
+    /// So many faults are of the plan. The later ones are consequences.
+    planned_faults: usize,
+    pub(crate) facts: Facts,
     pub(crate) calm: Option<Progress>,
     pub(crate) service: Service,
     pub(crate) logs: Vec<Log>,
@@ -199,6 +223,10 @@ impl World {
             wires: Wires::new(&plan, &[]),
             paused: 0,
             frozen: 0,
+            parked: Vec::new(),
+            phase: Phase::Stormy,
+            planned_faults: plan.faults.len(),
+            facts: Facts::new(&plan),
             calm: None,
             service: Service::new(&plan),
             logs: Vec::new(),
@@ -231,8 +259,20 @@ impl World {
         if self.upper.story.must_fence && self.upper.met.fenced == 0 {
             self.wrong.push(("fenced_in_time", "the lost node is still waited for".to_owned()));
         }
+        if self.upper.story.has_resources() {
+            self.phase = Phase::Lasting;
+            self.note(|| "the faults last".to_owned());
+            self.await_response();
+            if self.wrong.is_empty() {
+                self.end_faults();
+                self.await_response();
+            }
+        }
+        if !self.wrong.is_empty() {
+            return;
+        }
         self.calm_down();
-        while self.wrong.is_empty() {
+        while self.wrong.is_empty() && !self.awaits_recovery() {
             self.run_until(self.now_ns + LOOK_NS);
             let (now_ns, apart) = (self.now_ns, self.apart());
             let Some(calm) = &mut self.calm else { break };
@@ -247,12 +287,27 @@ impl World {
         }
     }
 
+    pub(crate) fn is_stormy(&self) -> bool {
+        self.phase == Phase::Stormy
+    }
+
+    fn await_response(&mut self) {
+        let end_ns = self.now_ns + RESPONSE_NS.1;
+        self.run_until(self.facts.changed_ns + RESPONSE_NS.0);
+        while self.wrong.is_empty()
+            && let Some(pending) = promises::timely::pending(self)
+        {
+            self.wrong.extend((self.now_ns >= end_ns).then_some(pending));
+            self.run_until(self.now_ns + RESPONSE_NS.0);
+        }
+    }
+
     /// Lost announcements are made up for by the next refresh, and the last scripts may not have begun yet.
     fn settle_addresses(&mut self) {
         let end_ns = self.now_ns + REFRESHED_NS;
         while self.wrong.is_empty()
             && let Some(broken) =
-                promises::floating::unsettled(self).or_else(|| promises::notified::broken(self))
+                promises::floating::unsettled(self, u64::MAX).or_else(|| promises::notified::broken(self))
         {
             self.wrong.extend((self.now_ns >= end_ns).then_some(broken));
             self.run_until(self.now_ns + LOOK_NS);
@@ -263,10 +318,12 @@ impl World {
     pub(crate) fn verdict(&mut self) -> Vec<Broken> {
         let mut broken = std::mem::take(&mut self.wrong);
         let has_ended = broken.iter().all(|(promise, _)| *promise == "progress");
-        broken.extend(invariants::broken(&History::new(&self.logs), has_ended));
-        broken.extend(groups::broken(self));
+        let of_views =
+            invariants::broken(&History::new(&self.logs), has_ended).into_iter().chain(groups::broken(self));
+        broken.extend(of_views.filter(|_| !Exemption::LostStore.excuses(self.has_reused_epochs())));
         if broken.is_empty() {
-            self.upper.log.last = self.nodes[0].replica().committed().map(|entry| entry.version);
+            let on_disk = self.upper.machines.iter().map(|it| it.record.history.version()).max();
+            self.upper.log.last = self.nodes[0].replica().committed().map(|entry| entry.version).or(on_disk);
         }
         if self.upper.story.has_resources() {
             broken.extend(state::invariants::broken(&self.upper.log));
@@ -297,7 +354,12 @@ impl World {
             Event::Begin { fault } => return self.begin(fault),
             Event::End { fault } => return self.end(fault),
             Event::Look => {
+                self.observe();
                 self.look_at_service();
+                promises::single_active::forget_ended(self);
+                if self.now_ns.is_multiple_of(40 * LOOK_NS) {
+                    self.wrong.extend(promises::timely::overdue(self));
+                }
                 return self.after(LOOK_NS, Event::Look);
             }
             Event::Message { to: slot, .. } | Event::Ring { to: slot, .. } | Event::Reserved { slot, .. } => {
@@ -312,11 +374,16 @@ impl World {
         if !self.is_present(slot, session.unwrap_or(node.session)) {
             return;
         }
-        let is_write =
-            matches!(event, Event::Reserved { .. } | Event::Recorded { .. } | Event::Stored { .. });
-        if let Some(wait_ns) =
-            self.stands_still(slot).then_some(MS).or_else(|| self.disk_waits(slot).filter(|_| is_write))
-        {
+        if self.stands_still(slot) {
+            return self.parked.push((self.now_ns, event));
+        }
+        let wait_ns = match event {
+            Event::Reserved { .. } => self.disk_waits(slot, DurableFile::Views),
+            Event::Recorded { .. } => self.disk_waits(slot, DurableFile::Electorate),
+            Event::Stored { .. } => self.disk_waits(slot, DurableFile::Store),
+            _ => None,
+        };
+        if let Some(wait_ns) = wait_ns {
             return self.after(wait_ns, event);
         }
         match event {
@@ -359,7 +426,7 @@ impl World {
             return;
         }
         if self.frozen >> slot & 1 == 1 {
-            return self.after(MS, event);
+            return self.parked.push((self.now_ns, event));
         }
         match event {
             Event::Beat { link, boot, .. } => self.beat(slot, link, boot),

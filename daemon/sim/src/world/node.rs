@@ -21,7 +21,7 @@ use ringbeat_core::node::messages::ToReplication;
 use ringbeat_core::node::replication::Replication;
 use ringbeat_core::node::restart::{RestartState, RunningState};
 use ringbeat_core::node::supervisor::{
-    self, EarlierLeases, Input, PreviousConfig, Startup, Supervisor, WatchdogConfig,
+    self, EarlierLeases, Handover, Input, PreviousConfig, Startup, Supervisor, WatchdogConfig,
 };
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::quorum::Voters;
@@ -30,7 +30,7 @@ use ringbeat_core::state::{self, Replica, StoreRole};
 
 use super::controller::{Job, version_of};
 use super::group_log::GroupLog;
-use super::plan::{MS, Plan};
+use super::plan::{Fault, MS, Plan};
 use super::programs::Programs;
 use super::threads::Thread;
 use super::{Event, World};
@@ -42,11 +42,13 @@ use crate::table::Call;
 /// Bytes of a packet's payload.
 pub(crate) const PAYLOAD: usize = 1380;
 /// A token is lost after so many deadlines. Like the times below it is short, so that histories are.
-const TOKEN_DEADLINES: u64 = 12;
+pub(crate) const TOKEN_DEADLINES: u64 = 12;
 const DAMPING: Damping = Damping { min_ns: 10 * MS, max_ns: 20 * MS, memory_ns: 1000 * MS };
 const HELLO_NS: u64 = 20 * MS;
-const STALL_NS: u64 = 1000 * MS;
+pub(crate) const STALL_NS: u64 = 1000 * MS;
 const MUTE_NS: u64 = 2000 * MS;
+/// The first and the next node configuration have 1 and 2.
+const EDITED_VERSION: u64 = 3;
 
 pub(crate) struct Node {
     pub(crate) clock: Skewed,
@@ -62,7 +64,7 @@ pub(crate) struct Node {
 }
 
 /// The state directory, beside the store.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Disk {
     /// Epochs up to here may have been announced.
     pub(crate) ceiling: u64,
@@ -111,8 +113,16 @@ pub(crate) struct Daemon {
     pub(crate) cancelled: BTreeSet<u64>,
     /// The resources whose last start was refused.
     pub(crate) refused: BTreeSet<Key>,
+    /// When it has probed each resource, in true time.
+    pub(crate) probed_ns: BTreeMap<String, u64>,
+    /// When it started.
+    pub(crate) started_ns: u64,
     /// It has waited for its actions, and is about to restart gracefully.
     pub(crate) is_drained: bool,
+    /// It was asked once to shut down, and no fault has cut that short.
+    pub(crate) is_leaving: bool,
+    /// It has started with an edited node configuration.
+    pub(crate) is_misconfigured: bool,
     /// When it last installed a view, in true time.
     pub(crate) installed_ns: u64,
     /// Epochs are on their way to its disk.
@@ -295,7 +305,10 @@ impl World {
         // While the list changes, the gates may be those of either list.
         let changes_list =
             disk.record.outgoing().is_some() && self.plan.addresses(true) != self.plan.addresses(false);
-        if found == Found::Handover && (is_late || changes_list || !lease::can_go_on(&node.kernel)) {
+        let is_mended = node.daemon.is_misconfigured && !self.faults().any(|it| it == Fault::Edited(slot));
+        if found == Found::Handover
+            && (is_late || changes_list || is_mended || !lease::can_go_on(&node.kernel))
+        {
             found = Found::Pins;
         }
         disk.life += u32::from(found != Found::Handover);
@@ -345,6 +358,7 @@ impl World {
                 Found::Handover => self.nodes[usize::from(slot)].replica().role(),
                 _ => StoreRole::default(),
             },
+            committed: machine.saved.committed.filter(|_| found == Found::Handover),
             ..state::Config::new(slot, proposer, voters(is_next))
         };
         let params = Params::usual(deadline_ns, TOKEN_DEADLINES * deadline_ns, PAYLOAD);
@@ -373,14 +387,25 @@ impl World {
         let mut config = supervisor_config(&self.plan, slot, kernel.node.incarnation, &disk.record);
         (config.membership.ceiling, config.membership.quiet_until_ns) =
             (disk.ceiling, earlier.recover(&kernel, now_ns));
-        (config.watchdog.has_device, config.watchdog.is_witness) = (story.armed >> slot & 1 == 1, is_witness);
+        let is_misconfigured = match found {
+            Found::Handover => self.nodes[usize::from(slot)].daemon.is_misconfigured,
+            _ => self.plan.next.is_none() && self.faults().any(|it| it == Fault::Edited(slot)),
+        };
+        if is_misconfigured {
+            (config.membership.config_version, config.handshake.config_version) =
+                (EDITED_VERSION, EDITED_VERSION);
+        }
+        story.set_watchdog(slot, &mut config.watchdog);
         let armed_watchdog = machine.watchdog.map(|armed| ((armed.timeout_ns / (1000 * MS)) as u32, true));
         let startup = Startup {
             store,
             recovery: disk.recovery,
             armed_watchdog,
             may_presume: found == Found::Handover && machine.saved.may_presume,
-            handover: (found == Found::Handover).then(|| kernel.adopt(now_ns)),
+            handover: (found == Found::Handover).then(|| Handover {
+                standing: Some(self.nodes[usize::from(slot)].membership().quorum().own().standing),
+                ..kernel.adopt(now_ns)
+            }),
             ..startup()
         };
         self.sessions += 1;
@@ -410,7 +435,11 @@ impl World {
             checks: BTreeMap::new(),
             cancelled: BTreeSet::new(),
             refused: BTreeSet::new(),
+            probed_ns: BTreeMap::new(),
+            started_ns: self.now_ns,
             is_drained: false,
+            is_leaving: false,
+            is_misconfigured,
             installed_ns: 0,
             writes: 0,
             writing: None,
@@ -443,6 +472,12 @@ impl World {
     fn begins(&mut self, slot: u8, found: Found) {
         let boot = self.nodes[usize::from(slot)].boot;
         if found != Found::Handover {
+            self.facts.started_ns[usize::from(slot)] = self.now_ns;
+            self.facts.episode.interrupted |=
+                self.slots(|it| self.nodes.get(usize::from(it)).is_some_and(|it| it.daemon.is_drained));
+            (0..self.plan.nodes).for_each(|peer| self.facts.network.hear_anew(slot, peer, self.now_ns));
+            self.facts.pair.current &= !(1 << slot);
+            self.facts.episode.dead |= u64::from(found == Found::Pins) << slot;
             self.after(MS, Event::Tick { slot, boot });
             for link in 0..self.plan.links {
                 let phase_ns = self.dice.within(0, self.plan.interval_ns);
@@ -469,6 +504,7 @@ impl World {
         self.feed_addresses(slot, floating::Input::TakeOver { table, kept });
         self.feed_addresses(slot, floating::Input::Tick);
         self.main_round(slot);
+        self.wake(slot, Thread::Ring);
         self.wake(slot, Thread::Failover);
     }
 }

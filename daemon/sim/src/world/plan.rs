@@ -52,10 +52,16 @@ pub(crate) enum Fault {
     Configure(u8),
     /// The running daemon takes the next configuration.
     Reload(u8),
+    /// The disk of one has no free block.
+    DiskFull(u8),
+    /// Only the writes of its store fail.
+    StoreFails(u8),
+    /// Its node configuration was edited. A daemon that starts with it is heard, and cannot join the others.
+    Edited(u8),
 }
 
 impl Fault {
-    pub(crate) const KINDS: usize = 16;
+    pub(crate) const KINDS: usize = 19;
 
     /// Its number, and whom it is about alone.
     pub(crate) const fn kind(self) -> (usize, Option<u8>) {
@@ -76,12 +82,28 @@ impl Fault {
             Self::Slew(slot, _) => (13, Some(slot)),
             Self::Configure(slot) => (14, Some(slot)),
             Self::Reload(_) => (15, None),
+            Self::DiskFull(slot) => (16, Some(slot)),
+            Self::StoreFails(slot) => (17, Some(slot)),
+            Self::Edited(slot) => (18, Some(slot)),
         }
+    }
+
+    /// Whether it is a fault of a node's files or clock, which outlasts the daemon.
+    pub(crate) const fn outlasts_daemon(self) -> bool {
+        matches!(
+            self,
+            Self::DiskHangs(_)
+                | Self::DiskFails(_)
+                | Self::DiskFull(_)
+                | Self::StoreFails(_)
+                | Self::Edited(_)
+                | Self::Slew(..)
+        )
     }
 
     pub(crate) fn new(dice: &mut SplitMix, nodes: u8, links: u8) -> Self {
         let (one, other) = (dice.index(usize::from(nodes)) as u8, dice.index(usize::from(nodes)) as u8);
-        match dice.within(0, 16) {
+        match dice.within(0, 19) {
             0 | 14 => Self::Kill(one),
             1 | 15 => Self::Crash(one),
             2 => Self::Pause(one),
@@ -95,6 +117,9 @@ impl Fault {
             10 => Self::DiskFails(one),
             11 => Self::Replace(one),
             12 => Self::Leave(one),
+            16 => Self::DiskFull(one),
+            17 => Self::StoreFails(one),
+            18 => Self::Edited(one),
             _ => Self::Slew(one, dice.within(RATES.0, RATES.1 + 1)),
         }
     }

@@ -48,7 +48,7 @@ impl World {
     }
 
     pub(crate) fn talk(&mut self) {
-        if self.calm.is_some() || self.plan.talk_ns == 0 {
+        if !self.is_stormy() || self.plan.talk_ns == 0 {
             return;
         }
         self.after(self.plan.talk_ns, Event::Talk);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ringbeat_core::node::controller::{ClaimResult, ClaimRun};
+use ringbeat_core::policy::desired::Action;
 
 use super::controller::Job;
 use super::plan::MS;
@@ -63,7 +64,7 @@ impl World {
         {
             self.wrong.push(("holder_claims", format!("{slot} claims {address} without its lease")));
         }
-        let longest_ms = if self.calm.is_none() && self.dice.permille(400) { 2000 } else { 50 };
+        let longest_ms = if self.is_stormy() && self.dice.permille(400) { 2000 } else { 50 };
         let (wait_ns, session) =
             (self.dice.within(1, longest_ms) * MS, self.nodes[usize::from(slot)].session);
         self.after(
@@ -77,12 +78,15 @@ impl World {
         &mut self,
         ProviderCall { slot, session, id, address, is_claim }: ProviderCall,
     ) {
-        let (fails, provider) = (self.calm.is_none() && self.dice.permille(300), &mut self.upper.provider);
+        let (fails, provider) = (self.is_stormy() && self.dice.permille(300), &mut self.upper.provider);
         provider.pending_claims -= u32::from(is_claim);
         if is_claim && (!fails || self.dice.permille(300)) {
             provider.targets.insert(address, slot);
         }
         let status = if fails { 2 } else { i32::from(provider.targets.get(&address) != Some(&slot)) };
+        if status != 0 {
+            self.note_failure(slot, None, Action::Start);
+        }
         if self.is_present(slot, session) {
             self.tell_failover(slot, Job::Claimed(id, ClaimResult::Exited(status)));
         }

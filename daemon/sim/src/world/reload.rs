@@ -1,6 +1,7 @@
 //! A running daemon takes the next node configuration.
 
 use ringbeat_core::node::reload::{NodeSettings, RunningNode};
+use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
 
 use super::node::supervisor_config;
@@ -15,7 +16,9 @@ impl World {
         if node.disk.is_next || !self.plan.lists(slot, true) {
             return;
         }
-        let is_able = node.is_alive && !self.stands_still(slot) && self.disk_waits(slot).is_none();
+        let is_able = node.is_alive
+            && !self.stands_still(slot)
+            && self.disk_waits(slot, DurableFile::Electorate).is_none();
         let settings = |id: u32| NodeSettings {
             id,
             content_id: id,
@@ -31,7 +34,8 @@ impl World {
         let (roster, node) = (self.roster(true), &mut self.nodes[usize::from(slot)]);
         node.disk.record = node.disk.record.clone().start(&self.plan.electorate(true)).expect("the next one");
         (node.disk.is_next, node.kernel.now_ns) = (true, now_ns);
-        let config = supervisor_config(&self.plan, slot, node.incarnation(slot), &node.disk.record);
+        let mut config = supervisor_config(&self.plan, slot, node.incarnation(slot), &node.disk.record);
+        self.upper.story.set_watchdog(slot, &mut config.watchdog);
         node.daemon.supervisor.reconfigure(config, roster, &mut node.kernel, now_ns).expect("it was checked");
         self.note(|| format!("{slot} has reloaded"));
         self.disturbed();

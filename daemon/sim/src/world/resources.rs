@@ -13,6 +13,7 @@ use super::plan::{MS, Plan};
 use super::promises::agreed_status::Statuses;
 use super::promises::fresh_plan::PlanLog;
 use super::promises::notified::ScriptRun;
+use super::promises::single_active::Doubles;
 use super::provider::{Provider, ProviderCall};
 use super::story::{Deed, Story, Trap};
 use super::{Event, World, promises};
@@ -134,6 +135,7 @@ pub(crate) struct Upper {
     moments: u64,
     /// Something runs twice, heard or not.
     pub(crate) is_doubled: bool,
+    pub(crate) doubles: Doubles,
     pub(crate) plans: PlanLog,
     pub(crate) statuses: Statuses,
     pub(crate) scripts: Vec<ScriptRun>,
@@ -154,6 +156,7 @@ impl Upper {
             number: 0,
             moments: 0,
             is_doubled: false,
+            doubles: Doubles::new(),
             plans: PlanLog::default(),
             statuses: Statuses::new(),
             scripts: Vec::new(),
@@ -167,6 +170,9 @@ impl Upper {
 impl World {
     /// Something happens on a node; perhaps somebody has waited for that.
     pub(crate) fn moment(&mut self, slot: u8) {
+        if !self.is_stormy() {
+            return;
+        }
         self.upper.moments += 1;
         let moments = self.upper.moments;
         let due: Vec<Trap> =
@@ -183,7 +189,8 @@ impl World {
     /// Something runs or is open that was not before.
     pub(crate) fn look_at_all(&mut self, slot: u8) {
         if self.upper.is_doubled && self.wrong.is_empty() {
-            self.wrong.extend(promises::single_active::broken(self, slot));
+            let broken = promises::single_active::broken(self, slot);
+            self.wrong.extend(broken);
         }
     }
 
@@ -201,12 +208,13 @@ impl World {
                 }
                 // Agents are processes of their own.
                 if self.frozen >> slot & 1 == 1 {
-                    return self.after(MS, Event::Above(event));
+                    return self.parked.push((self.now_ns, Event::Above(event)));
                 }
                 return self.agent_ends(event);
             }
             Happening::Notified { slot, session, resource } => {
                 if self.is_present(*slot, *session) {
+                    promises::notified::note_end(self, *slot, resource);
                     self.tell_failover(*slot, Job::ScriptEnded(resource.clone()));
                 }
                 return;
@@ -217,7 +225,7 @@ impl World {
             }
         };
         if self.is_present(slot, session) && self.stands_still(slot) {
-            self.after(MS, Event::Above(event));
+            self.parked.push((self.now_ns, Event::Above(event)));
         } else if self.is_present(slot, session) && matches!(event, Happening::Checks { .. }) {
             self.run_check(slot, id);
         } else if self.is_present(slot, session) {
@@ -233,7 +241,7 @@ impl World {
         }
         self.upper.machines[usize::from(slot)].agents.monitors.clear();
         self.upper.machines[usize::from(slot)].agents.promoted.clear();
-        let is_written = self.dice.permille(500);
+        let is_written = self.dice.permille(500) && !self.has_failed_disk(slot);
         if let Some(record) = self.daemon(slot).writing.take().filter(|_| is_written) {
             self.write(slot, record);
         }

@@ -8,17 +8,20 @@ use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::{self, Words as _};
 use ringbeat_core::membership::choice::bits;
 
+use crate::exemptions::Exemption;
 use crate::invariants::one_holder;
-use crate::world::node::Node;
+use crate::world::node::{Node, TOKEN_DEADLINES};
 use crate::world::plan::{Fault, MS, Plan, US};
-use crate::world::{Event, World};
+use crate::world::{Event, LOOK_NS, World};
 use ringbeat_core::node::supervisor::Input;
 
-/// So long after the last change of who lives and who reaches whom a quorum that is well serves every address. Of that are
-/// 100 ms for which a node that starts waits for all others.
-const SERVED_NS: u64 = 200 * MS;
-/// So long after a node's ring port was blocked the others have a ring without it.
+/// So long after the last change of who lives and who reaches whom a quorum that is well serves every address, beside the
+/// time for which a node that starts waits for all others.
+const SERVED_NS: u64 = 100 * MS;
+/// So long after a node's blocked port has broken the ring the others have one without it, or after three token timeouts.
 const RING_NS: u64 = 2000 * MS;
+/// While the token passes, it takes this much longer until a node that lacks a message gives the ring up.
+const UNRECEIVED_NS: u64 = 4000 * MS;
 
 /// What is known of the addresses.
 pub(crate) struct Service {
@@ -26,6 +29,8 @@ pub(crate) struct Service {
     last: Vec<Option<u8>>,
     /// When something went wrong or was mended last.
     changed_ns: u64,
+    /// For how long no majority has had a ring since then.
+    ringless_ns: u64,
     /// Since when each is served by whom; and how often leases had lapsed then.
     steady: Vec<Option<(u8, u64)>>,
     /// The client's neighbour cache. Only announcements change it.
@@ -38,6 +43,7 @@ impl Service {
         Self {
             last: vec![None; resources],
             changed_ns: 0,
+            ringless_ns: 0,
             steady: vec![None; resources],
             neighbours: BTreeMap::new(),
         }
@@ -70,8 +76,11 @@ impl World {
         let now_ns = self.local_ns(slot);
         if !matches!(Kind::from_u8(frame.kind()), Some(Kind::Probe | Kind::Answer)) {
             self.tell_main(slot, Input::Handshake { link: frame.link(), frame });
-        } else if let Ok((_, Some(answer))) = self.nodes[usize::from(slot)].kernel.receive(&frame, now_ns) {
-            self.send_frame(slot, frame.sender(), answer);
+        } else if let Ok((_, answer)) = self.nodes[usize::from(slot)].kernel.receive(&frame, now_ns) {
+            match answer {
+                Some(answer) => self.send_frame(slot, frame.sender(), answer),
+                None => self.observe_answer(slot, frame.sender()),
+            }
         }
     }
 
@@ -128,36 +137,33 @@ impl World {
     /// Something has changed that may cost a lease.
     pub(crate) fn disturbed(&mut self) {
         self.service.changed_ns = self.now_ns;
+        self.service.ringless_ns = 0;
         self.service.steady.fill(None);
     }
 
     /// A quorum of nodes that hear one another and nobody else, and are well.
     fn has_quorum(&self) -> bool {
-        let is_disturbed = self.in_force.iter().any(|fault| {
-            let kind = self.plan.faults[*fault].2;
-            !matches!(kind, Fault::Kill(_) | Fault::Crash(_) | Fault::Parted(_) | Fault::RingOnly(..))
-        });
-        // A node that starts takes epochs above all that it had reserved, so the others have to write before they follow it.
-        if is_disturbed || self.nodes.iter().any(|node| node.is_alive && node.daemon.writes > 0) {
-            return false;
-        }
+        let network = &self.facts.network;
         // A node that only one configuration has may be left out.
         let is_listed = |slot: u8| self.plan.lists(slot, false) && self.plan.lists(slot, true);
-        let lives = |slot: &u8| self.nodes[usize::from(*slot)].is_alive && is_listed(*slot);
-        let alive = (0..self.plan.nodes).filter(lives).fold(0u64, |set, slot| set | 1 << slot);
-        bits(alive).any(|slot| {
-            let hears = |one: u8| {
-                let reached = bits(alive)
-                    .filter(|other| *other == one || self.wires.between(self.plan.links, one, *other) != 0);
-                reached.fold(0u64, |set, other| set | 1 << other)
-            };
+        let listed = self.slots(is_listed);
+        let edited = self.slots(|slot| self.nodes[usize::from(slot)].daemon.is_misconfigured);
+        bits(network.running & listed).any(|slot| {
+            let hears = |one: u8| network.heard[usize::from(one)] & listed;
             let group = hears(slot);
-            self.plan.has_quorum(group) && bits(group).all(|other| hears(other) == group)
+            self.plan.has_quorum(group & !edited) && bits(group).all(|other| hears(other) == group)
         })
     }
 
-    pub(crate) const fn is_quiet_for(&self, time_ns: u64) -> bool {
-        self.now_ns - self.service.changed_ns >= time_ns
+    /// Whether something keeps a majority that hears each other from a view with a lease.
+    fn is_held_up(&self) -> bool {
+        // A node that starts takes epochs above all that it had reserved, so the others have to write before they follow it.
+        let awaits_disk = self.nodes.iter().any(|node| node.is_alive && node.daemon.writes > 0)
+            || self.plan.next.is_some() && self.slots(|slot| self.has_failed_disk(slot)) != 0;
+        Exemption::StalledDaemon.excuses(self.has_stalled_daemon())
+            || Exemption::FailedResource.excuses(self.facts.failures.any_of_network())
+            || Exemption::FailedDisk.excuses(awaits_disk)
+            || Exemption::Recovery.excuses(self.facts.has_recovered && self.survivors() != 0)
     }
 
     /// One node cannot be reached on the ring's port, and nothing else is wrong: a majority of the others has a ring without it.
@@ -168,12 +174,19 @@ impl World {
         });
         let Some(suspects) = blocked.reduce(|all, one| all & one) else { return };
         let everybody = u64::MAX >> (64 - self.plan.nodes);
-        let is_due = self.is_quiet_for(RING_NS);
         let turns =
             |node: &Node| node.ring().is_operational() && self.plan.has_quorum(node.ring().view().members);
         let is_possible =
             suspects != 0 && bits(suspects).all(|slot| self.plan.has_quorum(everybody & !(1 << slot)));
-        if is_due && is_possible && !self.nodes.iter().any(turns) {
+        // A ring does not use every direction all the time, so it can outlast the start of the block.
+        let limit_ns = RING_NS;
+        self.service.ringless_ns += LOOK_NS * u64::from(is_possible && !self.nodes.iter().any(turns));
+        let token_passes =
+            || (0..self.plan.nodes).all(|slot| self.wires.lets_ring(slot, (slot + 1) % self.plan.nodes));
+        let ringless_ns = self.service.ringless_ns;
+        if ringless_ns > limit_ns
+            && !Exemption::BlockedRing.excuses(token_passes() && ringless_ns < limit_ns + UNRECEIVED_NS)
+        {
             self.wrong.push(("ring_goes_on", "no majority has a ring".to_owned()));
         }
     }
@@ -186,11 +199,10 @@ impl World {
             return;
         }
         let passed_ns = self.now_ns - self.service.changed_ns.max(crate::world::BEGIN_NS);
+        let startup_ns = 100 * MS;
         for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
-            // A view that a late commit causes may take a round of heartbeats to get its lease.
-            let is_new_view = self.now_ns < self.counts.announced_ns + 2 * self.plan.interval_ns;
-            if passed_ns < SERVED_NS || holder.is_none() && is_new_view {
+            if passed_ns < startup_ns + SERVED_NS || holder.is_none() && self.is_held_up() {
                 continue;
             }
             let Some(holder) = holder else {
@@ -198,13 +210,9 @@ impl World {
                     format!("nobody serves address {resource}, {} ms after the last change", passed_ns / MS);
                 return self.wrong.push(("served", how));
             };
-            // What is lost or late may be all that granted it.
-            if self.plan.loss_permille + self.plan.late_permille != 0 {
-                continue;
-            }
             let lapses = self.nodes[usize::from(holder)].kernel.table.load(lease::LAPSES);
             let before = *self.service.steady[usize::from(resource)].get_or_insert((holder, lapses));
-            if before != (holder, lapses) {
+            if before != (holder, lapses) && !self.is_held_up() {
                 let how = format!(
                     "address {resource} was served by (node, lapses) {before:?}, now {:?}",
                     (holder, lapses)

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use ringbeat_core::membership;
+use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::Proposal;
 use ringbeat_core::node::messages::ToController;
+use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::state::{Change, Entry, OWN_AUTHOR, Origin, Outcome, Place, Record, Standing};
+use ringbeat_core::state::{Change, Entry, OWN_AUTHOR, Origin, Outcome, Place, Record, Short, Standing};
 
 use super::controller::Job;
 use super::plan::{Fault, MS};
@@ -14,6 +16,7 @@ use super::resources::Happening;
 use super::story::NUMBER_BYTES;
 use super::{Event, World};
 use crate::adversaries::state::log::{Answer, Commit};
+use crate::exemptions::Exemption;
 
 /// Between two tries of a disk that refuses.
 const DISK_AGAIN_NS: u64 = 500 * MS;
@@ -28,11 +31,14 @@ impl World {
         self.dice.within(1, if is_slow { 300 } else { 10 }) * MS
     }
 
-    /// After how long the disk of a node is to be tried again, if it does not write.
-    pub(crate) fn disk_waits(&self, slot: u8) -> Option<u64> {
-        self.in_force.iter().find_map(|fault| match self.plan.faults[*fault].2 {
+    /// After how long a write is to be tried again, if the disk does not take it.
+    pub(crate) fn disk_waits(&self, slot: u8, file: DurableFile) -> Option<u64> {
+        let has_room = file.reserved_bytes() != 0 && self.mutation != Mutation::SpaceUnreserved;
+        self.faults().find_map(|fault| match fault {
             Fault::DiskHangs(of) if of == slot => Some(MS),
             Fault::DiskFails(of) if of == slot => Some(DISK_AGAIN_NS),
+            Fault::DiskFull(of) if of == slot && !has_room => Some(DISK_AGAIN_NS),
+            Fault::StoreFails(of) if of == slot && file == DurableFile::Store => Some(DISK_AGAIN_NS),
             _ => None,
         })
     }
@@ -74,8 +80,16 @@ impl World {
     pub(crate) fn committed(&mut self, slot: u8, entry: Arc<Entry>) {
         let (version, life) = (entry.version, self.nodes[usize::from(slot)].session.into());
         let is_durable = self.upper.log.is_durable(&self.upper.electorate, version);
-        if !entry.change.is_own() || !self.upper.story.has_recovery() {
-            self.upper.log.commits.push(Commit { slot, life, version, is_durable });
+        self.upper.log.commits.push(Commit { slot, life, version, is_durable });
+        if let Some(desired) = self.upper.story.value(&entry.change.value)
+            && self.facts.configuration.as_ref().is_none_or(|(known, _)| *known < version)
+        {
+            if self.facts.desired() != Some(desired) {
+                self.facts.episode.has_change = true;
+                self.facts.changed_ns = self.facts.changed_ns.max(self.now_ns);
+                self.facts.episode.surprises += 1;
+            }
+            self.facts.configuration = Some((version, Arc::clone(desired)));
         }
         self.note(|| format!("{slot} knows that {} is committed", name(version)));
         self.tell_failover(slot, Job::Committed(entry));
@@ -170,9 +184,7 @@ impl World {
         let version = if let Outcome::Committed { version } = outcome { version } else { Place::NONE };
         let is_durable = self.upper.log.is_durable(&self.upper.electorate, version);
         let origin = Origin { slot, life: self.daemon(slot).proposer, number };
-        if !self.upper.log.bases.contains_key(&origin) || !self.upper.story.has_recovery() {
-            self.upper.log.answers.push(Answer { origin, outcome, is_durable });
-        }
+        self.upper.log.answers.push(Answer { origin, outcome, is_durable });
         self.moment(slot);
         if let Some((_, from)) = self.daemon(slot).proposal.take_if(|it| it.0 == number) {
             self.tell_failover(slot, Job::Answered(from));
@@ -190,14 +202,52 @@ impl World {
         self.upper.wishes -= 1;
     }
 
-    /// Whether the state survives the loss of this node's store: the others have a majority that knows it.
+    /// Whether every acknowledged change survives the loss of this node's store.
     pub(crate) fn may_lose(&self, slot: u8) -> bool {
-        let has_it = |other: &u8| {
-            let record = &self.upper.machines[usize::from(*other)].record;
-            *other != slot && record.has_vote && record.place != Place::NONE
-        };
-        let others = (0..self.plan.nodes).filter(has_it).fold(0, |set, other| set | 1 << other);
-        self.plan.has_quorum(others) && others.count_ones() + 1 == u32::from(self.plan.nodes)
+        let others = self.slots(|other| {
+            let record = &self.upper.machines[usize::from(other)].record;
+            other != slot && record.has_vote && record.place != Place::NONE
+        });
+        let is_one_of_two = self.plan.nodes == 2 && self.facts.pair.current == 0b11 && self.survivors() == 0;
+        (self.plan.has_quorum(others) || is_one_of_two)
+            && others.count_ones() + 1 == u32::from(self.plan.nodes)
+    }
+
+    /// One of two nodes has lost its store, and the other has restarted since they were together. An administrator has to decide.
+    pub(crate) fn awaits_recovery(&self) -> bool {
+        let is_empty = |slot: u8| self.upper.machines[usize::from(slot)].record.lineage == 0;
+        let refuses = self.nodes.iter().all(|it| it.replica().standing() == Standing::Short(Short::Lost));
+        Exemption::LostStore.excuses(
+            refuses && self.plan.nodes == 2 && self.slots(is_empty) != 0 && self.facts.pair.current == 0,
+        )
+    }
+
+    /// Whether a node without its state directory has installed a view that is no later than one of its former self.
+    pub(crate) fn has_reused_epochs(&self) -> bool {
+        (0..self.logs.len()).filter(|at| self.logs[*at].was_wiped).any(|at| {
+            let [before, after] = <[_; 2]>::from(self.logs.split_at(at + 1)).map(|logs| {
+                logs.iter()
+                    .filter(|it| it.slot == self.logs[at].slot)
+                    .flat_map(|it| &it.installed)
+                    .map(|it| it.epoch)
+            });
+            after.min().is_some_and(|epoch| Some(epoch) <= before.max())
+        })
+    }
+
+    /// A recovery gives up the changes that its survivor lacks.
+    pub(crate) fn discard_unknown_changes(&mut self, survivor: u8) {
+        self.facts.has_recovered = true;
+        let (log, last) =
+            (&mut self.upper.log, self.upper.machines[usize::from(survivor)].record.history.version());
+        let lost: Vec<Place> =
+            log.commits.iter().map(|it| it.version).filter(|it| !log.has(last, *it)).collect();
+        if Exemption::Recovery.excuses(!lost.is_empty()) {
+            log.commits.retain(|it| !lost.contains(&it.version));
+            log.answers.retain(
+                |it| !matches!(it.outcome, Outcome::Committed { version } if lost.contains(&version)),
+            );
+        }
     }
 }
 

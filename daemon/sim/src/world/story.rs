@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use ringbeat_core::node::supervisor::WatchdogConfig;
 use ringbeat_core::policy::desired::{
     Action, Desired, Fence, FenceDevice, Kind, Location, Node, OnFail, Operation, Role,
 };
@@ -16,7 +17,7 @@ use crate::clock::RATES;
 use crate::splitmix::SplitMix;
 use crate::world::plan::{Fault, MS, Plan};
 use crate::world::promises::undisturbed::Steady;
-use crate::world::wanted::{add_addresses, desired};
+use crate::world::wanted::{add_addresses, desired, make_promotable};
 
 /// Desired states of a history, one after the other, at the most.
 const VERSIONS_MAX: u64 = 5;
@@ -149,8 +150,8 @@ pub(crate) struct Story {
     pub(crate) leaver: Option<u8>,
     /// Some node has to be fenced before the trouble ends.
     pub(crate) must_fence: bool,
-    /// Availability comes first, so two nodes may serve an address.
-    pub(crate) may_split: bool,
+    /// Until the trouble ends, fence devices switch another machine, and report that it is off.
+    pub(crate) has_wrong_outlet: bool,
     /// A node that is fenced does not come back.
     pub(crate) keeps_power_off: bool,
     /// Heartbeats use the cable of the service interface.
@@ -269,9 +270,8 @@ impl Story {
         }
     }
 
-    /// A recovery gives up what the absent nodes have persisted by themselves.
-    pub(crate) fn has_recovery(&self) -> bool {
-        self.deeds.iter().any(|(_, deed)| matches!(deed, Deed::Recover(_)))
+    pub(crate) fn set_watchdog(&self, slot: u8, config: &mut WatchdogConfig) {
+        (config.has_device, config.is_witness) = (self.armed >> slot & 1 == 1, self.witness == Some(slot));
     }
 
     /// Netlink fails as often as agents do.
@@ -368,13 +368,7 @@ fn states(dice: &mut SplitMix, nodes: u8, watchdog_ms: u64) -> Vec<Arc<Desired>>
             });
         }
     }
-    for clone in first.clones.iter().filter(|clone| clone.promotable) {
-        // A service knows no promotion.
-        for resource in first.resources.iter_mut().filter(|resource| resource.name == clone.of) {
-            (resource.kind, resource.agent) = (Some(Kind::Ocf), Some("heartbeat:Stateful".to_owned()));
-            resource.parameters.clear();
-        }
-    }
+    make_promotable(&mut first);
     for at in 0..first.resources.len() {
         if dice.permille(250) {
             change_fence(&mut first, at);

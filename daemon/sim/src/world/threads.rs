@@ -6,6 +6,7 @@ use ringbeat_common::view::View;
 use ringbeat_core::failover::inspection::health_report;
 use ringbeat_core::membership::{self, choice::bits};
 use ringbeat_core::node::messages::{AddressState, ToController, ToReplication, ToSupervisor};
+use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::{Input, Output, ROUND_NS, ViewEvent};
 use ringbeat_core::node::{floating, replication};
 use ringbeat_core::srp;
@@ -60,11 +61,14 @@ impl World {
 
     /// A thread has something to do; it takes a moment until it runs, and now and then a long one.
     pub(crate) fn wake(&mut self, slot: u8, thread: Thread) {
-        let is_late = self.calm.is_none() && self.dice.permille(self.upper.story.late_permille);
+        let is_late = self.is_stormy() && self.dice.permille(self.upper.story.late_permille);
         // The main loop may wait for real-time threads above it; failover's has nothing to lose but time.
         let most_ms = if thread == Thread::Failover { self.upper.story.late_ms } else { 40 };
         let wait_ns =
             if is_late { self.dice.within(1, most_ms) * MS } else { self.dice.within(5 * US, 60 * US) };
+        if wait_ns > 40 * MS {
+            self.busy_for(wait_ns);
+        }
         self.wake_at(slot, thread, self.now_ns + wait_ns);
     }
 
@@ -171,10 +175,6 @@ impl World {
             Output::Told(told) if matches!(told.kind, ToldKind::LinkLate | ToldKind::LinkUp { .. }) => {}
             Output::Told(told) => {
                 self.note(|| format!("{slot}: {} {:?}", told.kind.name(), told.slot));
-                // Lost and late heartbeats can add up to a false alarm.
-                if told.kind == ToldKind::PeerDown && self.plan.loss_permille + self.plan.late_permille != 0 {
-                    self.disturbed();
-                }
             }
             Output::Event { event, view, .. } => {
                 self.note(|| format!("{slot} in {}: {event:?}", name(&view)));
@@ -195,6 +195,9 @@ impl World {
             Output::Replication(message) => {
                 if matches!(message, ToReplication::Freeze) {
                     self.counts.announced_ns = self.now_ns;
+                }
+                if matches!(message, ToReplication::Recover(_)) {
+                    self.discard_unknown_changes(slot);
                 }
                 self.tell_ring(slot, message);
             }
@@ -241,6 +244,8 @@ impl World {
         match *output {
             membership::Output::Reserve { ceiling } => {
                 node.daemon.writes += 1;
+                // The others do not wait for so slow a disk.
+                self.facts.episode.starved |= u64::from(wait_ns > 90 * MS) << slot;
                 self.after(wait_ns, Event::Reserved { slot, life, session, ceiling });
             }
             membership::Output::Parted => {
@@ -251,7 +256,7 @@ impl World {
                 self.use_addresses(slot, is_next);
                 self.after(wait_ns, Event::Recorded { slot, session, is_done: true })
             }
-            membership::Output::Recovery(mark) if self.disk_waits(slot).is_none() => {
+            membership::Output::Recovery(mark) if self.disk_waits(slot, DurableFile::Recovery).is_none() => {
                 self.nodes[usize::from(slot)].disk.recovery = mark;
             }
             membership::Output::ProbeRing { peers } => {

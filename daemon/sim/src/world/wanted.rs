@@ -99,6 +99,16 @@ pub(crate) fn desired(dice: &mut SplitMix) -> Desired {
     desired
 }
 
+/// Gives the resources of promotable clones an agent that can promote.
+pub(crate) fn make_promotable(desired: &mut Desired) {
+    for clone in desired.clones.iter().filter(|clone| clone.promotable) {
+        for resource in desired.resources.iter_mut().filter(|resource| resource.name == clone.of) {
+            (resource.kind, resource.agent) = (Some(Kind::Ocf), Some("heartbeat:Stateful".to_owned()));
+            resource.parameters.clear();
+        }
+    }
+}
+
 /// Two addresses, which change places in the second state, or change their names.
 pub(crate) fn add_addresses(first: &mut Desired, second: &mut Desired, is_swap: bool) {
     // One that is taken away is seen as the others are.

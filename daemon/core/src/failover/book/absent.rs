@@ -8,6 +8,7 @@
 
 use ringbeat_common::view::View;
 
+use super::bound::BLANK;
 use super::{Book, Node};
 use crate::failover::record::Record;
 use crate::failover::wire::{Fact, Standing};
@@ -90,6 +91,18 @@ impl Book {
         let mut facts = self.pages(|slot, _| absent >> slot & 1 != 0);
         facts.push(Fact::Locks(self.locks.0, self.locks.1.clone()));
         facts.extend(self.losses.iter().map(|(slot, losses)| Fact::Losses(*slot, *losses)));
+        facts
+    }
+
+    /// The same of the other members. The ring may have taken orders for them that this machine has not got any more, so what
+    /// runs there counts as unknown, unless another member of the view remembers.
+    pub(in crate::failover) fn member_pages(&self, own: u8) -> Vec<Fact> {
+        let mut facts = self.pages(|slot, _| slot != own && self.view.has(slot) && self.is_whole());
+        for fact in &mut facts {
+            if let Fact::Node(_, standing) = fact {
+                standing.traits.searched = BLANK;
+            }
+        }
         facts
     }
 

@@ -13,7 +13,7 @@ use crate::failover::wire::Standing;
 use crate::mutation::Mutation;
 
 /// In the place of the digest of what was looked for on a node.
-const BLANK: u64 = u64::MAX;
+pub(super) const BLANK: u64 = u64::MAX;
 
 /// What has lost its records and attributes.
 #[derive(Clone, Copy, Debug, Default)]

@@ -103,7 +103,7 @@ impl Own {
         if ended == Ended::Stopped {
             end_monitors(&mut self.acts, (&key, record), outputs);
         }
-        record.hold(self.quorate);
+        record.hold(self.quorate && !self.is_frozen);
         Some(Update { key, record: record.clone(), ended: None, reason: reason.to_string() })
     }
 }

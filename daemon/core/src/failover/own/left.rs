@@ -25,7 +25,7 @@ impl Own {
     ) {
         let record = self.records.entry(key.clone()).or_default();
         (record.role, record.is_unleased) = (Role::Started, !is_gated);
-        record.hold(self.quorate);
+        record.is_held = true;
         let Some(definition) = definition else { return };
         if can_be_leased(&definition) {
             let fence = if is_gated { Fence::Lease } else { Fence::Required };
@@ -45,7 +45,7 @@ impl Own {
     pub(in crate::failover) fn abandon(&mut self, key: Key) -> Option<Update> {
         let record = self.records.get_mut(&key)?;
         (record.role, record.addresses) = (Role::Stopped, Vec::new());
-        record.hold(self.quorate);
+        record.hold(self.quorate && !self.is_frozen);
         Some(Update { key, record: record.clone(), ended: None, reason: String::new() })
     }
 
@@ -80,7 +80,7 @@ impl Own {
 
     /// What the end of an action says of something that was left. A probe asks by the present definition: what it does not find may run
     /// by the former one all the same, and has to be stopped by that.
-    pub(super) fn verify(&mut self, key: &Key, task: Task, ended: Ended) -> Ended {
+    pub(super) fn verify(&mut self, key: &Key, task: Task, ended: Ended, plain: Role) -> Ended {
         let is_void = matches!(task, Task::NotifyBefore(_) | Task::NotifyAfter(_));
         let Some(former) = self.unverified.get(key).filter(|_| !is_void).cloned() else { return ended };
         if ended == Ended::Cancelled {
@@ -98,7 +98,9 @@ impl Own {
             _ if digest(&former) != record.definition => {
                 record.definition = UNKNOWN;
                 self.definitions.insert(key.clone(), former);
-                Ended::Well
+                // Its role is unknown too.
+                record.is_held &= plain != Role::Unpromoted;
+                if plain == Role::Unpromoted { Ended::Promoted } else { Ended::Well }
             }
             // An agent that cannot look has not seen it stopped.
             Ended::Unable | Ended::Refused => Ended::Failed,

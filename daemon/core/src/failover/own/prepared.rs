@@ -54,6 +54,6 @@ impl Own {
         (record.definition, record.is_unleased) = (start.definition, false);
         record.addresses = resource.address().into_iter().collect();
         record.begin(Task::Start);
-        record.hold(self.quorate);
+        record.hold(self.quorate && !self.is_frozen);
     }
 }

@@ -14,7 +14,7 @@ use crate::policy::plan::Task;
 
 /// The ids of orders that belong to no action. Actions are numbered from 1.
 pub(super) const OPEN: u64 = 0;
-pub(super) const UNAWAITED: u64 = u64::MAX;
+pub(super) const UNAWAITED: u64 = AddressOrder::UNAWAITED;
 
 /// An address that the previous daemon held through a graceful restart. It is on its interface, behind its gate.
 #[derive(Clone, Debug, PartialEq, Eq)]

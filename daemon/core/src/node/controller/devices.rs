@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
+use super::power_off::PowerOffCheck;
 use crate::fencing::{Act, Answer, Fate, Fencer, Step};
 use crate::policy::desired::{Desired, FenceDevice};
 
@@ -15,6 +16,19 @@ const FIRST_POWER_ON: u64 = 1 << 63;
 
 const CONFIRMED: &str = "confirmed by an administrator";
 const UNCONFIGURED: &str = "the node is no longer configured";
+const STILL_HEARD: &str = "the device reports success, but the node's heartbeats are still received; check that the device \
+                           switches this node (its plug or address)";
+
+/// How a fence agent stops a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FenceMethod {
+    /// It powers the node off. That is assumed of an agent without metadata.
+    Power,
+    /// It has `reboot` and no `off`.
+    Reboot,
+    /// It has no `reboot`: it cuts the node off from storage or a network, and the node keeps running.
+    Fabric,
+}
 
 /// What a fence agent is asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,8 +143,9 @@ pub struct FenceDevices {
     orders: BTreeMap<u64, DeviceOrder>,
     /// The last error for each target.
     faults: BTreeMap<u8, String>,
-    /// Agents that have `reboot` and no `off`.
-    pub(super) only_reboot: BTreeSet<String>,
+    /// By agent.
+    pub(super) methods: BTreeMap<String, FenceMethod>,
+    pub(super) power_off: PowerOffCheck,
     /// Devices, with their targets, that were last asked for `reboot` in place of `off`.
     rebooted: BTreeSet<(String, u8)>,
 }
@@ -144,7 +159,8 @@ impl FenceDevices {
             powered_on: BTreeMap::new(),
             orders: BTreeMap::new(),
             faults: BTreeMap::new(),
-            only_reboot: BTreeSet::new(),
+            methods: BTreeMap::new(),
+            power_off: PowerOffCheck::default(),
             rebooted: BTreeSet::new(),
         }
     }
@@ -226,7 +242,20 @@ impl FenceDevices {
                 self.faults.insert(target, text);
             }
         }
-        self.fencer.answered(id, answer, now_ns);
+        self.pass_on(id, answer, now_ns);
+    }
+
+    fn pass_on(&mut self, id: u64, answer: Answer, now_ns: u64) {
+        let devices = &self.fencer.desired().fence_devices;
+        let is_fabric =
+            |it: &&FenceDevice| it.unfence || self.methods.get(&it.agent) == Some(&FenceMethod::Fabric);
+        let cuts_power = |name: &str| devices.iter().filter(is_fabric).all(|it| it.name != name);
+        match self.fencer.completed_by(id, answer) {
+            Some((target, level)) if level.iter().all(|it| cuts_power(&it.name)) => {
+                self.power_off.hold(id, target, answer, now_ns)
+            }
+            _ => self.fencer.answered(id, answer, now_ns),
+        }
     }
 
     fn powered(&mut self, slot: u8, error: Option<String>) {
@@ -246,6 +275,13 @@ impl FenceDevices {
 
     pub(super) fn poll(&mut self, now_ns: u64) -> Option<DeviceStep> {
         loop {
+            while let Some((id, held)) = self.power_off.release(now_ns) {
+                if held.answer == Answer::IsOn {
+                    tracing::error!(node = self.names.get(&held.target), "fencing failed: {STILL_HEARD}");
+                    self.faults.insert(held.target, STILL_HEARD.to_owned());
+                }
+                self.fencer.answered(id, held.answer, now_ns);
+            }
             let (id, device, act, target) = match self.fencer.poll(now_ns)? {
                 Step::Order { order, device, act, target } => (order, device, act, target),
                 Step::CallOff { order } => return Some(DeviceStep::Cancel(order)),
@@ -269,13 +305,16 @@ impl FenceDevices {
                     self.orders.insert(id, order.clone());
                     return Some(DeviceStep::Run(order));
                 }
-                Err(answer) => self.fencer.answered(id, answer, now_ns),
+                Err(answer) => self.pass_on(id, answer, now_ns),
             }
         }
     }
 
     /// The agent's action, or the answer if no agent has to run.
     fn action(&mut self, device: &str, act: Act, target: u8) -> Result<DeviceAction, Answer> {
+        if act == Act::Off {
+            self.power_off.begin(target);
+        }
         let used = (device.to_owned(), target);
         match act {
             Act::Off if self.reboots(device, target) => {
@@ -313,7 +352,8 @@ impl FenceDevices {
             && devices.find(|found| found.name == device).is_some_and(|FenceDevice { agent, .. }| {
                 // Its `off` halts the node, and its `on` only clears the node's slot on the disk.
                 let is_sbd = agent.rsplit('/').next() == Some("fence_sbd");
-                self.only_reboot.contains(agent) || is_sbd && self.fencer.fate(target) == Some(Fate::Reboot)
+                self.methods.get(agent) == Some(&FenceMethod::Reboot)
+                    || is_sbd && self.fencer.fate(target) == Some(Fate::Reboot)
             })
     }
 
@@ -335,7 +375,7 @@ impl FenceDevices {
 
     /// Whether an agent is running for a fencing.
     pub(super) fn is_asking(&self) -> bool {
-        self.orders.range(..FIRST_POWER_ON).next().is_some()
+        self.orders.range(..FIRST_POWER_ON).next().is_some() || self.power_off.next_timeout().is_some()
     }
 
     /// The fencings that have not ended.
@@ -440,7 +480,7 @@ mod tests {
             "[[fence_device]]\nname = 'a'\nagent = 'reset'\n[[fence_device]]\nname = 'b'\nagent = 'reset'\n\
              [[fence_level]]\nnode = 'n2'\ndevices = ['a', 'b']",
         );
-        devices.only_reboot.insert("reset".to_owned());
+        devices.methods.insert("reset".to_owned(), FenceMethod::Reboot);
         assert_eq!(first_order(&mut devices).action, Off);
     }
 

@@ -101,6 +101,10 @@ impl Ledger {
         !is_left || self.is_blocked || now_ns >= cleanup.until_ns
     }
 
+    pub(super) fn version(&self) -> Option<Version> {
+        self.committed.as_ref().map(|(version, _)| *version)
+    }
+
     fn is_empty(&self) -> bool {
         self.attributes.is_empty() && self.memory.is_none()
     }

@@ -14,6 +14,7 @@ mod interface;
 mod ledger;
 mod notifications;
 mod outages;
+mod power_off;
 mod presumption;
 mod queries;
 mod requests;
@@ -21,6 +22,7 @@ mod restart;
 mod resumption;
 mod retries;
 mod roster;
+mod startup;
 mod survival;
 mod unfencing;
 mod watchdog;
@@ -43,7 +45,7 @@ use self::claims::ProviderClaims;
 pub use self::claims::{ClaimEvent, ClaimResult, ClaimRun};
 use self::devices::DeviceStep;
 pub use self::devices::{
-    DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, parameters_for,
+    DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, FenceMethod, parameters_for,
 };
 use self::drain::Drain;
 pub use self::interface::{Config, Output, Roster};
@@ -56,6 +58,7 @@ pub use self::requests::RequestError;
 pub use self::resumption::UnmanagedAddress;
 use self::resumption::{Removals, Resumptions};
 use self::retries::Retries;
+use self::startup::StartupWaits;
 use self::survival::Survival;
 pub use self::survival::{RecoveryError, StoreCondition};
 use self::unfencing::Unfencing;
@@ -102,6 +105,7 @@ pub struct Controller {
     unfencing: Unfencing,
     survival: Survival,
     presumption: Presumption,
+    startup: StartupWaits,
     claims: ProviderClaims,
     /// The last regular configuration of the ring, and whether it has ended.
     view: View,
@@ -148,6 +152,7 @@ impl Controller {
             unfencing: Unfencing::default(),
             survival: Survival::default(),
             presumption: Presumption::default(),
+            startup: StartupWaits::default(),
             claims: ProviderClaims::new(mutation),
             view: View::NONE,
             is_apart: true,
@@ -204,13 +209,23 @@ impl Controller {
             }
             ToController::Watchdog(is_armed) => self.give(Input::Watchdog { is_armed }),
             ToController::NextRoster(next) => self.config.next = next,
-            ToController::Heard(slots) => self.survival.heard = slots,
+            ToController::Heard { machines, daemons } => {
+                self.survival.heard = machines;
+                self.devices.power_off.hear(if self.mutation == Mutation::PowerOffTrusted {
+                    0
+                } else {
+                    machines
+                });
+                self.change_authority(|it| it.heard = daemons);
+            }
+            ToController::Restarted(slot) => self.devices.power_off.restarted(slot),
             ToController::Renew => self.give(Input::Renew),
             ToController::Leaving => {
                 self.busy_until_ns = Some(0);
                 if self.mutation != Mutation::HoldKept {
                     self.drain.cancel();
                 }
+                self.save_active(false);
                 self.give(Input::Leaving);
             }
         }
@@ -229,7 +244,7 @@ impl Controller {
     /// A cluster configuration is committed.
     pub fn configure(&mut self, version: Version, desired: &Arc<Desired>, now_ns: u64) {
         (self.now_ns, self.version) = (now_ns, Some(version));
-        self.ledger.commit(version, desired);
+        self.commit(version, desired);
         self.apply(version, desired);
     }
 
@@ -264,8 +279,7 @@ impl Controller {
     ) {
         self.now_ns = now_ns;
         if is_committed {
-            self.presumption.stored = None;
-            self.ledger.commit(version, &partial);
+            self.commit(version, &partial);
             self.prepare(&partial);
         } else {
             self.update_watchdog(Some(partial.cluster.stonith_watchdog_timeout_ms));
@@ -316,15 +330,14 @@ impl Controller {
         }
     }
 
-    /// Whether a fence agent has `reboot` and no `off`, by its metadata.
-    pub fn set_only_reboots(&mut self, agent: &str, only_reboots: bool) {
-        self.devices.only_reboot.remove(agent);
-        self.devices.only_reboot.extend(only_reboots.then(|| agent.to_owned()));
+    /// How a fence agent works, by its metadata.
+    pub fn set_fence_method(&mut self, agent: &str, method: FenceMethod) {
+        self.devices.methods.insert(agent.to_owned(), method);
     }
 
     /// The running notify script of a resource has ended.
     pub fn script_ended(&mut self, resource: &str) {
-        self.notifications.end(resource);
+        self.notifications.end(resource, self.now_ns);
     }
 
     /// To be called before [`Self::tick`]. `is_up` tells whether the interface for an address works; its name may be empty.
@@ -396,6 +409,8 @@ impl Controller {
             self.notifications.next_timeout(self.now_ns),
             self.checks.next_timeout(),
             self.presumption.next_timeout(),
+            self.startup.next_timeout(),
+            self.devices.power_off.next_timeout(),
             self.claims.next_timeout(),
             self.ledger.next_timeout(self.now_ns),
             self.drain.next_timeout(self.now_ns),
@@ -408,7 +423,8 @@ impl Controller {
         (self.view, self.is_apart) = (view, false);
         self.switch_roster(view);
         self.survival.enter(view, protocol);
-        self.notifications.enter(status.gaps);
+        self.notifications.enter(status);
+        self.devices.power_off.timeout_ns = status.timeout_ns;
         // A recovery changes the view at once, and the fencing is then dispatched again.
         bits(self.survival.vouched).for_each(|slot| self.devices.fencer.vouch(slot, view));
         self.give(Input::Survivor(status.has_survivor));
@@ -445,13 +461,13 @@ impl Controller {
                 _ => return,
             },
             failover::Output::Fence { slot, reason, .. } if slot == self.config.own => {
-                Output::SelfFence(reason)
+                self.fence_self(reason)
             }
             failover::Output::Fence { slot, is_preferred, reason } => {
                 let report = self.devices.report(slot, &reason, self.wall_ms());
                 return self.devices.fence(slot, self.view, is_preferred, report, self.now_ns);
             }
-            failover::Output::Starve { reason } if self.config.has_sysrq => Output::SelfFence(reason),
+            failover::Output::Starve { reason } if self.config.has_sysrq => self.fence_self(reason),
             failover::Output::Starve { reason } => {
                 tracing::error!(
                     reason,
@@ -614,6 +630,9 @@ impl Controller {
             self.outputs
                 .extend(self.notifications.start().map(|(state, script)| Output::Script { state, script }));
         }
+        for (name, value) in self.notifications.late_runs(&self.machine, now_ns) {
+            self.publish(&name, value);
+        }
         if self.notifications.take_release(now_ns) {
             self.save_addresses();
             self.outputs.push_back(Output::Released);
@@ -622,7 +641,9 @@ impl Controller {
 
     fn update_unfencing(&mut self) {
         let own = self.names.get(&self.config.own);
-        self.unfencing.update(self.view, own.and(self.desired.as_ref()), own.map_or("", String::as_str));
+        let desired =
+            self.desired.as_ref().filter(|_| self.saved.is_active || self.ledger.version().is_some());
+        self.unfencing.update(self.view, own.and(desired), own.map_or("", String::as_str));
     }
 
     fn run_unfencing(&mut self) {
@@ -662,21 +683,13 @@ impl Controller {
 
     /// Tells the supervisor whether this node may presume its peer down, and records which absent nodes run nothing.
     fn update_survival(&mut self) {
-        let is_alone = self.view.members == 1 << self.config.own
-            && !self.is_leaving()
-            && self.machine.member().is_even_pair();
-        let waits = self.mutation != Mutation::PresumedAtOnce;
-        if let Some((version, desired)) = self.presumption.take_stored(is_alone, waits, self.now_ns) {
-            self.version = Some(version);
-            self.outputs.push_back(Output::Unconfirmed(Arc::clone(&desired)));
-            self.apply(Version::UNCONFIRMED, &desired);
-        }
+        self.run_startup();
         if let Some(gateways) = &mut self.presumption.gateways {
             let present = self.machine.member().attributes().get(GATEWAYS_ATTRIBUTE).map(String::as_str);
             let value = gateways.poll(present, self.now_ns).map(str::to_owned);
             self.publish(GATEWAYS_ATTRIBUTE, value);
         }
-        let changes = self.presumption.changes(self.machine.member());
+        let changes = self.presumption.changes(self.machine.member(), self.startup.awaits_peer);
         self.outputs.extend(changes.into_iter().flatten().map(Output::Supervisor));
         self.outputs.extend(self.machine.changed_absence().map(Output::Absent));
     }

@@ -1,15 +1,11 @@
-//! `availability_first`: when this node may presume its silent peer down, and when it runs the configuration on its own disk.
-
-use std::sync::Arc;
+//! `availability_first`: when this node may presume its silent peer down.
 
 use super::Output;
-use crate::failover::{Member, Version};
+use crate::failover::Member;
 use crate::limits::LISTEN_NS;
 use crate::node::messages::ToSupervisor;
-use crate::policy::desired::{Desired, Properties};
+use crate::policy::desired::Properties;
 
-/// A new daemon waits so long for its peer, in ns.
-const BOOT_WAIT_NS: u64 = 3_000_000_000;
 /// The gateways are lost once none has answered for so long, in ns.
 const GATEWAY_LOSS_NS: u64 = 1_000_000_000;
 
@@ -21,10 +17,6 @@ pub(super) struct Presumption {
     /// The last values that were sent to the supervisor.
     pub(super) may_presume: bool,
     is_holder: Option<bool>,
-    /// The newest configuration on disk, if it has availability first, until one is in force.
-    pub(super) stored: Option<(Version, Arc<Desired>)>,
-    /// When that is used.
-    stored_at_ns: Option<u64>,
 }
 
 /// The results of the ping check of the gateways.
@@ -58,7 +50,6 @@ impl GatewayState {
 
 impl Presumption {
     pub(super) fn configure(&mut self, cluster: &Properties, is_two_node: bool) {
-        (self.stored, self.stored_at_ns) = (None, None);
         self.is_availability_first = cluster.is_availability_first(is_two_node);
         let new = GatewayState { is_reached: self.may_presume, latest: None, steady_at_ns: None };
         let gateways = self.gateways.take().unwrap_or(new);
@@ -68,25 +59,14 @@ impl Presumption {
     /// Goes on after a graceful restart.
     pub(super) const fn restore(&mut self, may_presume: bool) {
         self.may_presume = may_presume;
-        self.is_availability_first = may_presume && self.stored.is_some();
-    }
-
-    /// The stored configuration, once this node has been alone for long enough. A graceful restart does not wait again.
-    pub(super) fn take_stored(
-        &mut self,
-        is_alone: bool,
-        waits: bool,
-        now_ns: u64,
-    ) -> Option<(Version, Arc<Desired>)> {
-        let wait_ns = if waits && !self.may_presume { BOOT_WAIT_NS } else { 0 };
-        self.stored_at_ns =
-            (is_alone && self.stored.is_some()).then(|| self.stored_at_ns.unwrap_or(now_ns + wait_ns));
-        self.stored_at_ns.take_if(|at_ns| *at_ns <= now_ns).and_then(|_| self.stored.take())
+        self.is_availability_first = may_presume;
     }
 
     /// The messages for the supervisor, once after each change.
-    pub(super) fn changes(&mut self, member: &Member) -> [Option<ToSupervisor>; 2] {
-        let may = self.is_availability_first && self.gateways.as_ref().is_none_or(|it| it.is_reached);
+    pub(super) fn changes(&mut self, member: &Member, awaits_peer: bool) -> [Option<ToSupervisor>; 2] {
+        let may = self.is_availability_first
+            && (!awaits_peer || self.may_presume)
+            && self.gateways.as_ref().is_none_or(|it| it.is_reached);
         let is_holder = may.then(|| member.is_holder());
         [
             is_holder.filter(|it| self.is_holder.replace(*it) != Some(*it)).map(ToSupervisor::Holder),
@@ -101,6 +81,6 @@ impl Presumption {
     }
 
     pub(super) fn next_timeout(&self) -> Option<u64> {
-        self.stored_at_ns.or_else(|| self.gateways.as_ref()?.steady_at_ns)
+        self.gateways.as_ref()?.steady_at_ns
     }
 }

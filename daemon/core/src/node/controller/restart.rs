@@ -3,11 +3,12 @@
 use core::net::IpAddr;
 use std::sync::Arc;
 
-use super::{Controller, InheritedAddress, Output, place_of};
-use crate::failover::{Input, Key, StoredAbsence, Version};
+use super::{Controller, InheritedAddress, Output, StartupWaits, place_of};
+use crate::failover::{Authority, Input, Key, StoredAbsence, Version};
 use crate::mutation::Mutation;
 use crate::node::restart::{CheckState, RestartState, RunningState};
 use crate::policy::desired::{Desired, Notes, Resource};
+use crate::state::Place;
 
 impl Controller {
     /// Takes what the state directory says of absent nodes.
@@ -24,11 +25,66 @@ impl Controller {
         }
     }
 
-    /// Takes the newest configuration on this node's disk. With availability first, a node that stays alone runs it.
+    /// Takes the newest configuration on this node's disk, which need not be committed.
     pub fn recall_configuration(&mut self, version: Version, desired: Arc<Desired>) {
-        let applies = desired.cluster.is_availability_first(self.latest_roster().is_two_node)
+        self.startup.awaits_peer = desired.cluster.is_availability_first(self.latest_roster().is_two_node);
+        if self.mutation != Mutation::StoredIgnored || self.startup.awaits_peer {
+            self.startup.stored = Some((version, desired));
+            self.change_authority(|it| it.stored = Some(version));
+        }
+    }
+
+    pub(super) fn change_authority(&mut self, change: impl FnOnce(&mut Authority)) {
+        let mut authority = self.machine.member().authority();
+        change(&mut authority);
+        self.give(Input::Authority(authority));
+    }
+
+    pub(super) fn run_startup(&mut self) {
+        // A node that served alone before a graceful restart does not wait again.
+        let waits = !self.presumption.may_presume && self.mutation != Mutation::PresumedAtOnce;
+        let others =
+            if self.mutation == Mutation::HeardIgnored { 0 } else { self.machine.member().authority().heard };
+        let is_alone = self.view.members | others == 1 << self.own()
+            && !self.is_leaving()
+            && self.machine.member().is_even_pair()
             && self.mutation != Mutation::LoneBootWaits;
-        self.presumption.stored = applies.then_some((version, desired));
+        if !self.view.is_some() {
+            return;
+        }
+        if self.startup.ends_peer_wait(is_alone, waits, self.now_ns) {
+            tracing::warn!(
+                "availability_first: the peer is not heard, so this node runs the configuration on its own disk"
+            );
+            self.change_authority(|it| it.is_presumed = true);
+        }
+        let member = self.machine.member();
+        let is_needed = self.startup.stored.is_some() && member.needs_configuration();
+        if let Some((version, desired)) =
+            self.startup.take_stored(is_needed, waits && !member.authority().is_presumed, self.now_ns)
+        {
+            self.version = Some(version);
+            self.outputs.push_back(Output::Unconfirmed(Arc::clone(&desired)));
+            self.apply(Version::UNCONFIRMED, &desired);
+        }
+    }
+
+    pub(super) fn commit(&mut self, version: Version, desired: &Arc<Desired>) {
+        self.startup = StartupWaits::default();
+        self.ledger.commit(version, desired);
+        self.save_active(!self.is_leaving());
+    }
+
+    /// The next daemon must not fence itself again for the same reason.
+    pub(super) fn fence_self(&mut self, reason: String) -> Output {
+        self.save_active(false);
+        Output::SelfFence(reason)
+    }
+
+    pub(super) fn save_active(&mut self, is_active: bool) {
+        if std::mem::replace(&mut self.saved.is_active, is_active) != is_active {
+            self.outputs.push_back(Output::Save(self.saved.clone()));
+        }
     }
 
     /// Reports a resource that the previous daemon left running. This must precede the first view: a node that hears that nothing
@@ -84,10 +140,14 @@ impl Controller {
     /// Takes what the previous daemon has saved. It comes last, because it adds to the resources that were found.
     pub fn restore(
         &mut self,
-        RestartState { mut running, mut checks, failover, may_presume }: RestartState,
+        RestartState { mut running, mut checks, failover, may_presume, .. }: RestartState,
         now_ns: u64,
     ) {
         self.presumption.restore(may_presume);
+        if running.is_active {
+            self.change_authority(|it| it.was_active = true);
+            self.save_active(true);
+        }
         match self.mutation {
             Mutation::ScoresForgotten => running.attributes.clear(),
             Mutation::ChecksForgotten => checks = CheckState::default(),
@@ -113,9 +173,10 @@ impl Controller {
             self.machine.member().attributes().clone().into_iter().partition(|it| self.checks.sets(&it.0));
         let notified = self.notifications.saved().map(|(name, state)| (name.to_owned(), state)).collect();
         RestartState {
-            running: RunningState { attributes, addresses: self.saved.addresses.clone() },
+            running: RunningState { attributes, ..self.saved.clone() },
             checks: CheckState { attributes: checked, notified },
             failover: Some(self.machine.save()),
+            committed: self.ledger.version().map(|Version { view, index }| Place { view, index }),
             may_presume: self.presumption.may_presume,
         }
     }

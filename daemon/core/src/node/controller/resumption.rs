@@ -87,7 +87,9 @@ impl Controller {
     pub(super) fn unmanaged_addresses(&self) -> Vec<UnmanagedAddress> {
         let pending = self.resumptions.0.values().map(|it| (&it.key, Arc::clone(&it.resource), it.is_leased));
         let held = self.held_addresses().filter(|(key, resource, _)| {
-            is_unmanaged(resource) && self.resumptions.0.values().all(|it| it.key != **key)
+            // The configuration may have given the resource another address, which this node has never held.
+            let is_held = resource.address().is_some_and(|it| self.machine.member().may_hold(key, it));
+            is_held && is_unmanaged(resource) && self.resumptions.0.values().all(|it| it.key != **key)
         });
         held.chain(pending)
             .map(|(_, it, is_leased)| UnmanagedAddress { resource: Resource::clone(&it), is_leased })
@@ -170,7 +172,7 @@ impl Controller {
                 Ok((address, interface))
                     if !is_outdated && !self.machine.member().is_held_elsewhere(&it.key) =>
                 {
-                    if self.machine.member().is_serving() && self.desired.is_some() {
+                    if self.machine.member().may_resume() && self.desired.is_some() {
                         it.is_ordered = true;
                         self.addresses.0.insert(address, it.key.clone());
                         let action = AddressAction::Hold { address, interface, is_leased: it.is_leased };

@@ -30,6 +30,12 @@ impl WatchdogNeed {
 
     /// Follows the probes of `machine`.
     pub(super) fn note_probes(&mut self, machine: &Failover) {
-        self.is_probed = self.is_probed || machine.member().is_searched();
+        let member = machine.member();
+        // The last question is expensive, and matters only without a lease.
+        let is_urgent = !member.is_serving() && self.demand.is_some_and(|it| it.timeout_ms != 0);
+        self.is_probed = self.is_probed
+            || member.is_searched()
+            || member.is_released()
+            || is_urgent && member.has_probed_all();
     }
 }

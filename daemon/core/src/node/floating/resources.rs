@@ -434,7 +434,10 @@ fn interface_for(
 }
 
 fn wait(id: u64, address: IpAddr, table: &mut Lifecycle) -> Progress {
-    table.records.entry(address).and_modify(|record| record.waiting.push(id));
+    // A failure is reported to the orders that wait, and as a loss only if there is none.
+    if id != AddressOrder::UNAWAITED {
+        table.records.entry(address).and_modify(|record| record.waiting.push(id));
+    }
     Progress::Waiting
 }
 

@@ -79,7 +79,7 @@ struct Reported {
     /// The peers in a graceful restart.
     restarting: u64,
     /// The nodes that cannot be declared off.
-    running: u64,
+    running: (u64, u64),
     edges: [u8; NODES_MAX],
     view: View,
     quorate: bool,
@@ -141,7 +141,7 @@ impl Supervisor {
             reported: Reported {
                 row: 0,
                 restarting: 0,
-                running: 0,
+                running: (0, 0),
                 edges: [0; NODES_MAX],
                 view,
                 quorate: false,
@@ -408,9 +408,10 @@ impl Supervisor {
 
     /// A stalled or dead daemon is not in the row, but its machine is on.
     fn report_running(&mut self) {
-        let running = self.membership.heard_by_members() | self.detector.heard_without_daemon();
-        if std::mem::replace(&mut self.reported.running, running) != running {
-            self.outputs.push_back(Output::Controller(ToController::Heard(running)));
+        let daemons = self.membership.heard_by_members();
+        let machines = daemons | self.detector.heard_without_daemon();
+        if std::mem::replace(&mut self.reported.running, (machines, daemons)) != (machines, daemons) {
+            self.outputs.push_back(Output::Controller(ToController::Heard { machines, daemons }));
         }
     }
 
@@ -424,6 +425,7 @@ impl Supervisor {
         self.detector.handle(detector::Input::Accepted { slot, incarnation, previous, stamp_ns }, stamp_ns);
         self.aim(kernel);
         self.continuity.accept(slot);
+        self.outputs.push_back(Output::Controller(ToController::Restarted(slot)));
         self.outputs.push_back(Output::Accepted { slot, incarnation });
         self.update_keys(keyring::Input::Accepted { slot }, stamp_ns);
         self.update_views(membership::Input::Accepted { slot, incarnation }, kernel, stamp_ns);
@@ -522,6 +524,7 @@ impl Supervisor {
             self.continuity.install(view.members, |slots| ballot.has_quorum(slots));
         }
         let status = ViewStatus {
+            timeout_ns: self.config.longest_timeout_ns(),
             gaps: self.continuity.gaps,
             quorate: self.membership.quorum().verdict().decided(),
             is_silent: !gates::serves(kernel),

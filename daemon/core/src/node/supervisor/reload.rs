@@ -38,6 +38,12 @@ impl PreviousConfig {
 }
 
 impl Config {
+    /// Of all links, also under the outgoing configuration.
+    pub(super) fn longest_timeout_ns(&self) -> u64 {
+        let links = self.detector.links.iter().chain(self.previous.iter().flat_map(|it| &it.links));
+        links.map(|it| it.deadline_ns).fold(self.blip_timeout_ns, u64::max)
+    }
+
     /// The outgoing terms, if their address list is not the configured one.
     pub(super) fn other_list(&self) -> Option<&ViewTerms> {
         let terms = self.previous.as_ref().map(|previous| &previous.terms);

@@ -124,7 +124,9 @@ impl Watchdog {
             }
             // An inherited one is fed until it can be disarmed.
             let is_due = is_wanted || self.inherited_s.is_some();
-            if is_due && now.has_lease && now_ns >= self.retry_ns && !now.is_stopping {
+            // It would reset a node that has no lease, although nothing needs that.
+            let is_needless = self.inherited_s.is_some() && !self.demand.needs_fencing;
+            if is_due && (now.has_lease || is_needless) && now_ns >= self.retry_ns && !now.is_stopping {
                 self.arm(is_wanted, out);
             }
             return;

@@ -41,6 +41,10 @@ pub(crate) struct Log {
     pub(crate) disks: Vec<((u8, u32, u64), Place)>,
     /// Whose disks have ever had a version, and whether one of them decided alone then.
     held: BTreeMap<Place, (u64, bool)>,
+    /// The version on each disk, by node and the number of the disk.
+    heads: BTreeMap<(u8, u32), Place>,
+    /// The first write that has taken a committed version from a disk.
+    pub(crate) overwritten: Option<String>,
     /// The state on which all agreed at the end, if they did.
     pub(crate) last: Option<Place>,
     /// What did not come about at the end.
@@ -73,6 +77,14 @@ impl Log {
     /// A record is on a node's disk, the one with this number.
     pub(crate) fn written(&mut self, slot: u8, disk: u32, record: &Record) {
         self.disks.push(((slot, disk, record.lineage), record.place));
+        let head = record.history.version();
+        if let Some(before) = self.heads.insert((slot, disk), head).filter(|before| !self.has(head, *before))
+            && let Some(lost) =
+                self.commits.iter().find(|it| self.has(before, it.version) && !self.has(head, it.version))
+        {
+            self.overwritten
+                .get_or_insert(format!("{slot} has overwritten {:?}, which was committed", lost.version));
+        }
         // A short history holds what it has come from as well as a long one.
         let line: Vec<Place> = self.line(record.history.version()).map(|entry| entry.version).collect();
         for version in line {

@@ -21,6 +21,7 @@ use self::faults::Fence;
 use crate::adversaries::state::log::{Answer, Commit, Log};
 use crate::adversaries::state::plan::Plan;
 use crate::adversaries::state::rings::{End, NODES, Posted, Ring};
+use crate::exemptions::Exemption;
 use crate::splitmix::SplitMix;
 
 /// Steps in which all must be quiet, once nothing goes wrong.
@@ -505,14 +506,24 @@ impl World {
             self.work(slot);
         }
         let replicas = || voters.iter().filter_map(|slot| self.nodes[usize::from(*slot)].replica.as_ref());
+        let votes = |has: &dyn Fn(&Record) -> bool| -> u32 {
+            let all = self.electorate.votes().iter();
+            all.filter(|(slot, _)| has(&self.nodes[usize::from(*slot)].disk.record))
+                .map(|it| u32::from(it.1))
+                .sum()
+        };
+        let has_majority =
+            2 * votes(&|it| it.has_vote && it.electorate == self.electorate) > votes(&|_| true);
         // After some losses, or when the nodes changed faster than the state, somebody has to decide.
-        let may_refuse = self.tally.empty > 0 || self.tally.electorates > 1;
+        let may_refuse = !has_majority && (self.tally.empty > 0 || self.tally.electorates > 1);
         let is_short = |short: Short| replicas().all(|replica| replica.standing() == Standing::Short(short));
-        if self.plan.stranger.is_some() && is_short(Short::Strangers) {
+        if Exemption::ForeignStore
+            .excuses(self.plan.stranger.is_some() && !has_majority && is_short(Short::Strangers))
+        {
             self.tally.strangers += 1;
             return None;
         }
-        if may_refuse && is_short(Short::Lost) {
+        if Exemption::LostStore.excuses(may_refuse && is_short(Short::Lost)) {
             self.tally.refused += 1;
             return None;
         }

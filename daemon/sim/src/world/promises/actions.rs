@@ -4,6 +4,7 @@ use ringbeat_core::failover::{Act, Key};
 use ringbeat_core::node::controller::brings_up;
 use ringbeat_core::policy::plan::Task;
 
+use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::World;
 use crate::world::plan::MS;
@@ -14,10 +15,10 @@ pub(crate) fn out_of_turn(world: &World, slot: u8, act: &Act) -> Option<Broken> 
         world.nodes[usize::from(slot)].daemon.controller.desired().filter(|_| act.task == Task::Start)?;
     let mut pairs = desired.groups.iter().flat_map(|group| group.members.windows(2));
     let first = &pairs.find(|pair| pair[1] == act.key.resource)?[0];
-    // An unmanaged resource has no steps in a plan, even if its start is still running.
-    desired.resources.iter().find(|it| it.name == *first && it.meta.is_managed != Some(false))?;
+    let is_unmanaged =
+        desired.resources.iter().any(|it| it.name == *first && it.meta.is_managed == Some(false));
     let process = world.upper.machines[usize::from(slot)].agents.running.get(&Key::of(first))?;
-    (!process.is_up)
+    (!process.is_up && !Exemption::UnmanagedMember.excuses(is_unmanaged))
         .then(|| ("in_turn", format!("{slot} begins to start {} before {first} is up", act.key.resource)))
 }
 

@@ -7,6 +7,7 @@ use ringbeat_core::failover::Version;
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::Moment;
 
+use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::World;
 
@@ -21,14 +22,25 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
     let count = daemon.delivered.entry(controller.view()).or_default();
     *count += 1;
     let place = (controller.view(), *count, controller.version()?);
-    let is_compared = !controller.is_apart() && !controller.is_witness() && !is_old;
-    let mut status = is_compared.then(|| controller.machine().status(now_ns))??;
-    // Clocks differ, so failures expire at different times, and a loss of quorum is not a message.
-    (status.now, status.quorate, status.majority) = (Moment(0), true, true);
-    status.nodes.iter_mut().for_each(|node| {
-        (node.unreachable_ms, node.rejoin_ms, node.may_rejoin, node.standby) = (None, None, false, false)
-    });
+    // A witness shows no resources, and a daemon without a committed configuration says that its status may be out of date.
+    let is_shown =
+        !controller.is_apart() && !controller.is_witness() && !controller.machine().member().is_unconfirmed();
+    let mut status =
+        (is_shown && !Exemption::OldBuild.excuses(is_old)).then(|| controller.machine().status(now_ns))??;
+    // These are readings of the node's clock.
+    status.now = Moment(0);
+    status
+        .nodes
+        .iter_mut()
+        .for_each(|it| (it.unreachable_ms, it.rejoin_ms, it.may_rejoin) = (None, None, false));
     let (first, before) = world.upper.statuses.entry(place).or_insert_with(|| (slot, status.clone()));
-    (*before != status)
+    (*before != status && !Exemption::LocalStatus.excuses(shared(before) == shared(&status)))
         .then(|| ("same_status", format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}")))
+}
+
+/// A loss of quorum is not a message, and the failure behind a standby expires by each node's clock.
+fn shared(status: &Status) -> Status {
+    let mut status = Status { quorate: true, majority: true, ..status.clone() };
+    status.nodes.iter_mut().for_each(|it| it.standby = false);
+    status
 }

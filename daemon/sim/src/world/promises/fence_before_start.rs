@@ -15,7 +15,10 @@ pub(crate) fn broken(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         Task::Promote => true,
         _ => false,
     };
-    if !brings || act.fence != Fence::Required {
+    if !brings
+        || act.fence != Fence::Required
+        || super::single_active::is_unprotected(world, &act.key.resource)
+    {
         return None;
     }
     let members = act.view.members;

@@ -4,6 +4,7 @@ use ringbeat_core::failover::Act;
 use ringbeat_core::policy::desired::{Fence, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
+use super::single_active::NOTICE_NS;
 use crate::invariants::Broken;
 use crate::world::plan::MS;
 use crate::world::{BEGIN_NS, World};
@@ -21,7 +22,7 @@ pub(crate) enum Steady {
 
 fn steady(world: &World) -> Option<Steady> {
     let (from_ns, steady) = world.upper.story.steady?;
-    (world.now_ns >= BEGIN_NS + from_ns && world.calm.is_none()).then_some(steady)
+    (world.now_ns >= BEGIN_NS + from_ns && world.is_stormy()).then_some(steady)
 }
 
 pub(crate) fn by_action(world: &World, slot: u8, act: &Act) -> Option<Broken> {
@@ -48,7 +49,6 @@ pub(crate) fn by_fencing(world: &World, target: u8) -> Option<Broken> {
 
 /// A node that has been running and within reach for a while cannot be declared off.
 pub(crate) fn by_confirmation(world: &World, slot: u8, target: u8) -> Option<Broken> {
-    let runs = world.nodes[usize::from(target)].is_alive && !world.stands_still(target);
-    (runs && world.wires.between(world.plan.links, slot, target) != 0 && world.is_quiet_for(500 * MS))
+    (world.now_ns > world.facts.network.heard_since_ns(slot, target)? + NOTICE_NS)
         .then(|| ("truly_off", format!("{slot} accepts that {target} is off")))
 }

@@ -1,15 +1,18 @@
 //! `[[notify]]` on this node: what the scripts of each resource have been told, and which one runs next.
 
+mod late;
 mod queue;
 mod state;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use self::late::{MasterRuns, is_late_elsewhere};
 use self::queue::Queue;
 use self::state::Observation;
 use crate::failover::{Failover, Key};
 use crate::mutation::Mutation;
+use crate::node::messages::ViewStatus;
 use crate::policy::desired::{Desired, Facts, Moment, NotifyScript, NotifyState};
 use crate::policy::score::Score;
 
@@ -52,7 +55,8 @@ pub struct Notifications {
     watched: BTreeMap<String, Watched>,
     states: BTreeMap<String, Notified>,
     queues: BTreeMap<String, Queue>,
-    /// The last [`ViewStatus::gaps`](crate::node::messages::ViewStatus::gaps).
+    master_runs: MasterRuns,
+    /// The last [`ViewStatus::gaps`].
     gaps: u32,
     /// When this node will have been without quorum, or behind a shut gate, for long enough, in ns.
     backup_at_ns: Option<u64>,
@@ -99,7 +103,8 @@ impl Notifications {
     }
 
     /// A view begins.
-    pub(super) fn enter(&mut self, gaps: u32) {
+    pub(super) fn enter(&mut self, ViewStatus { gaps, timeout_ns, .. }: ViewStatus) {
+        self.master_runs.timeout_ns = timeout_ns;
         if std::mem::replace(&mut self.gaps, gaps) != gaps {
             self.states.values_mut().for_each(|it| it.is_outdated |= it.state == NotifyState::Master);
         }
@@ -109,7 +114,10 @@ impl Notifications {
     pub(super) fn follow(&mut self, machine: &Failover, is_availability_first: bool, now_ns: u64) {
         self.backup_at_ns =
             (!machine.member().is_serving()).then(|| self.backup_at_ns.unwrap_or(now_ns + OUTAGE_NS));
-        if machine.member().is_serving() && !is_availability_first {
+        self.master_runs.was_cut_off |= !machine.member().is_serving();
+        if self.states.is_empty()
+            || machine.member().is_serving() && !is_availability_first && !late::is_any(machine.member())
+        {
             return;
         }
         for (name, notified) in self.states.iter_mut().filter(|(_, it)| it.state == NotifyState::Master) {
@@ -121,6 +129,7 @@ impl Notifications {
                 notified.is_outdated = self.mutation != Mutation::MasterNotRepeated;
                 queue.skip_master(name);
             }
+            notified.is_outdated |= is_late_elsewhere(machine.member(), name);
         }
     }
 
@@ -130,7 +139,11 @@ impl Notifications {
             let (before, seen) = (self.states.get(name), self.observe(watched, facts));
             let state = seen.next_state(before.map(|it| it.state))?;
             let is_due = |it: &Notified| {
-                it.state != state || it.is_outdated && seen.is_serving && !watched.has_rival(facts.machine)
+                it.state != state
+                    || it.is_outdated
+                        && seen.is_serving
+                        && !watched.has_rival(facts.machine)
+                        && !is_late_elsewhere(facts.machine.member(), name)
             };
             before.is_none_or(is_due).then(|| (name.clone(), state))
         });
@@ -139,16 +152,37 @@ impl Notifications {
             self.queues.entry(resource.clone()).or_default().skip_master(&resource);
             self.restore(resource.clone(), state);
             self.queue(&resource, |_| true);
+            let is_late =
+                state == NotifyState::Master && is_late_elsewhere(facts.machine.member(), &resource);
+            self.states.insert(resource, Notified { state, is_outdated: is_late });
         }
+    }
+
+    /// The attributes that report a late run for MASTER, to be set or removed.
+    pub(super) fn late_runs(&mut self, machine: &Failover, now_ns: u64) -> Vec<(String, Option<String>)> {
+        let is_held = |it: &Watched| {
+            !it.has_rival(machine) && it.members.iter().all(|key| machine.member().is_started(key))
+        };
+        let changes = self.master_runs.changes(
+            machine.member(),
+            |name| self.watched.get(name).is_none_or(is_held),
+            now_ns,
+        );
+        if self.mutation == Mutation::LateMasterUntold { Vec::new() } else { changes }
     }
 
     /// The scripts that may begin now.
     pub(super) fn start(&mut self) -> impl Iterator<Item = (NotifyState, NotifyScript)> {
         self.queues.retain(|_, queue| !queue.is_idle());
-        self.queues.values_mut().filter_map(Queue::start)
+        self.queues.values_mut().filter_map(Queue::start).inspect(|(state, script)| {
+            if *state == NotifyState::Master {
+                self.master_runs.begin(&script.resource);
+            }
+        })
     }
 
-    pub(super) fn end(&mut self, resource: &str) {
+    pub(super) fn end(&mut self, resource: &str, now_ns: u64) {
+        self.master_runs.end(resource, now_ns);
         self.queues.get_mut(resource).into_iter().for_each(Queue::end);
     }
 

@@ -1,0 +1,67 @@
+//! A MASTER script can end after that of the next holder, and take the traffic back. Its node then sets an attribute until the
+//! script has ended and the members have seen the attribute. The holder runs its own script again when the attribute is gone.
+
+use std::collections::BTreeMap;
+
+use crate::failover::Member;
+
+const PREFIX: &str = "#late-master-";
+/// A node notices that it is cut off within its failure detection timeout and this time, in ns.
+const NOTICE_NS: u64 = 500_000_000;
+
+/// This node's runs for MASTER.
+#[derive(Debug, Default)]
+pub(super) struct MasterRuns {
+    /// By resource: when the last one ended; none while it runs.
+    ended_ns: BTreeMap<String, Option<u64>>,
+    /// In this round: the resources for which one has ended, and whether this node has been without quorum or behind a shut gate.
+    just_ended: Vec<String>,
+    pub(super) was_cut_off: bool,
+    pub(super) timeout_ns: u64,
+}
+
+impl MasterRuns {
+    pub(super) fn begin(&mut self, resource: &str) {
+        self.ended_ns.insert(resource.to_owned(), None);
+    }
+
+    /// Any script of the resource has ended.
+    pub(super) fn end(&mut self, resource: &str, now_ns: u64) {
+        if let Some(ended_ns @ None) = self.ended_ns.get_mut(resource) {
+            *ended_ns = Some(now_ns);
+            self.just_ended.push(resource.to_owned());
+        }
+    }
+
+    /// The attributes to set or remove. `holds`: this node, and no other member, runs the resource.
+    pub(super) fn changes(
+        &mut self,
+        member: &Member,
+        holds: impl Fn(&str) -> bool,
+        now_ns: u64,
+    ) -> Vec<(String, Option<String>)> {
+        let (was_cut_off, just_ended) =
+            (std::mem::take(&mut self.was_cut_off), std::mem::take(&mut self.just_ended));
+        self.ended_ns.retain(|_, it| it.is_none_or(|at_ns| now_ns < at_ns + self.timeout_ns + NOTICE_NS));
+        let late = self.ended_ns.iter().filter(|(name, ended_ns)| {
+            was_cut_off || (ended_ns.is_none() || just_ended.contains(name)) && !holds(name)
+        });
+        let late: Vec<String> = late.map(|(name, _)| format!("{PREFIX}{name}")).collect();
+        let is_over = |name: &&String| {
+            name.starts_with(PREFIX) && !late.contains(name) && member.has_shown_attribute(name)
+        };
+        let over: Vec<_> =
+            member.attributes().keys().filter(is_over).map(|name| (name.clone(), None)).collect();
+        late.into_iter().map(|name| (name, Some("1".to_owned()))).chain(over).collect()
+    }
+}
+
+/// Whether another member has such a run.
+pub(super) fn is_late_elsewhere(member: &Member, resource: &str) -> bool {
+    member.others_attributes(PREFIX).any(|name| name == resource)
+}
+
+/// The same for any resource.
+pub(super) fn is_any(member: &Member) -> bool {
+    member.others_attributes(PREFIX).next().is_some()
+}

@@ -1,0 +1,92 @@
+//! What a daemon may do before a majority has confirmed its configuration, and a fence device that switches the wrong machine.
+
+use ringbeat_core::policy::desired::NoQuorumPolicy;
+
+use crate::stack::Seed;
+use crate::stack::scenes::{FENCED, caught, holds};
+use crate::world::plan::{Fault, MS};
+use crate::world::promises::undisturbed::Steady;
+use crate::world::story::Deed;
+
+const ADDRESS: &str = "location = [{ name = 'there', resource = 'ip', node = 'n0', score = 50 }]\n\
+    [[resource]]\nname = 'ip'\nkind = 'address'\nparameters = { address = '192.0.2.1/24', interface = 'eth0' }";
+
+/// The holder's daemon crashes while the peer's store fails, so the next daemon never learns of a commit.
+fn crash_beside_a_failed_store(number: u64) -> Seed {
+    let seed = Seed::quiet(number, 2, ADDRESS)
+        .with([(1000, 9000, Fault::StoreFails(1)), (1500, 100, Fault::Kill(0))]);
+    let mut seed = seed.edit(0, |desired| desired.cluster.grace_period_ms = 3000);
+    (seed.plan.two_node, seed.story.holders) = (true, vec![(3400 * MS, 0)]);
+    seed
+}
+
+/// An idle node's daemon crashes, and starts behind a cut. It needs no quorum, and must neither fence the others nor start anything.
+fn start_behind_a_cut(number: u64) -> Seed {
+    let seed = Seed::quiet(number, 3, FENCED)
+        .with([(1000, 200, Fault::Kill(2)), (1050, 9000, Fault::Parted(0b100))]);
+    let mut seed = seed.edit(0, |desired| desired.cluster.no_quorum_policy = NoQuorumPolicy::Ignore);
+    seed.story.steady = Some((1000 * MS, Steady::Resources));
+    seed
+}
+
+/// An idle node is cut off and restarted, and agents fail. A failed probe must not let it start the resource.
+fn failed_probe(number: u64) -> Seed {
+    let mut seed = Seed::quiet(number, 3, FENCED).with([(1000, 9000, Fault::Parted(0b100))]);
+    seed.story.deeds.push((1500 * MS, Deed::Restart(2)));
+    seed.story.agents.fails = 250;
+    seed
+}
+
+/// The primary's daemon is restarted, and its probe may fail, so that the role is unknown.
+fn unknown_role(number: u64) -> Seed {
+    let resource = format!(
+        "{}[[clone]]\nname = 'all'\nof = 'r0'\npromotable = true",
+        FENCED.replace("Dummy", "Stateful")
+    );
+    let mut seed = Seed::quiet(number, 2, &resource);
+    seed.story.deeds.extend([1000, 1800, 2600].map(|at_ms| (at_ms * MS, Deed::Restart(0))));
+    seed.story.agents.fails = 150;
+    seed
+}
+
+/// The holder's daemon dies or stalls, and its kernel goes on answering.
+fn wrong_outlet(number: u64) -> Seed {
+    let fault = [Fault::Kill(0), Fault::Pause(0)][number as usize % 2];
+    let mut seed = Seed::quiet(number, 3, FENCED).with([(1000, 9000, fault)]);
+    (seed.story.has_wrong_outlet, seed.plan.trouble_ns) = (true, 9000 * MS);
+    seed
+}
+
+/// An idle node is lost while the other one restarts gracefully.
+fn loss_during_a_restart(number: u64) -> Seed {
+    let mut seed = Seed::quiet(number, 3, &ADDRESS.replace("n0", "n2")).with([(1010, 9000, Fault::Crash(0))]);
+    seed.story.deeds.push((1000 * MS, Deed::Restart(1)));
+    seed.story.holders = (1000..2000).step_by(10).map(|at_ms| (at_ms * MS, 2)).collect();
+    seed
+}
+
+#[test]
+fn a_holder_serves_through_a_loss_during_a_restart() {
+    holds(30, loss_during_a_restart);
+}
+
+#[test]
+fn a_new_daemon_does_no_less_and_no_more_than_it_may() {
+    [crash_beside_a_failed_store, start_behind_a_cut].into_iter().for_each(|seed| holds(30, seed));
+}
+
+#[test]
+fn a_failed_probe_starts_and_promotes_nothing_twice() {
+    [failed_probe, unknown_role].into_iter().for_each(|seed| holds(200, seed));
+}
+
+#[test]
+fn a_power_off_does_not_count_while_its_target_is_heard() {
+    holds(30, wrong_outlet);
+}
+
+caught! {
+    restart_unawaited: expected_holder by RestartUnawaited in loss_during_a_restart;
+    stored_trusted: undisturbed by StoredTrusted in start_behind_a_cut;
+    power_off_trusted: fence_before_start by PowerOffTrusted in wrong_outlet;
+}

@@ -1,0 +1,93 @@
+//! The reasons that the cluster has had to act since it was last healthy and at rest.
+
+use std::collections::BTreeSet;
+
+use ringbeat_core::policy::desired::NoQuorumPolicy;
+
+use crate::world::World;
+use crate::world::plan::MS;
+
+/// A healthy cluster in which nothing has happened for so long, beyond its configured delays, has nothing left to do.
+const REST_NS: u64 = 2000 * MS;
+/// The longest pause between two plans, on a slow clock.
+const BACKOFF_NS: u64 = 11_500 * MS;
+/// Plans cannot have been slowed down by fewer actions.
+const BACKOFF_ACTIONS: u32 = 8;
+
+#[derive(Debug, Default)]
+pub(crate) struct Episode {
+    /// The nodes that some partition with quorum has lacked; all, if there was none.
+    pub(crate) impaired: u64,
+    /// The nodes that have lost their links to another.
+    pub(crate) cut: u64,
+    /// The nodes whose daemon has died or stalled, or that an administrator has asked to fence.
+    pub(crate) dead: u64,
+    /// The nodes that were asked to shut down.
+    pub(crate) leaving: u64,
+    /// The nodes that were in a graceful restart when another daemon started, which they could not accept.
+    pub(crate) interrupted: u64,
+    /// See [`World::starved`].
+    pub(crate) starved: u64,
+    /// The nodes that have run something without a gate.
+    pub(crate) ungated: u64,
+    /// A machine has stalled, so its timeouts are longer for a while.
+    pub(crate) has_stall: bool,
+    /// The configuration has changed, or failures were cleaned up.
+    pub(crate) has_change: bool,
+    /// The resources that have run twice.
+    pub(crate) doubled: BTreeSet<String>,
+    /// Failed actions, probes that have found something, and changes: each causes a new plan.
+    pub(crate) surprises: u32,
+}
+
+impl Episode {
+    /// How long the coordinator may pause between two plans.
+    pub(crate) const fn backoff_ns(&self) -> u64 {
+        if self.surprises >= BACKOFF_ACTIONS { BACKOFF_NS } else { 0 }
+    }
+}
+
+impl World {
+    pub(super) fn observe_episode(&mut self) {
+        let (all, starved) = (self.slots(|_| true), self.starved());
+        let common =
+            self.facts.partitions.iter().map(|it| it.members).reduce(|all, it| all & it).unwrap_or(0);
+        let ungated = self.slots(|slot| self.upper.machines[usize::from(slot)].has_ungated());
+        let armed = self.slots(|slot| self.upper.machines[usize::from(slot)].watchdog.is_some());
+        let leaving = self.slots(|slot| self.nodes[usize::from(slot)].daemon.is_leaving);
+        // A node that shuts down may take the quorum along at any moment.
+        let has_quorum = leaving == 0 || self.pair().is_some() || self.plan.has_quorum(common & !leaving);
+        let ignores_quorum =
+            self.facts.desired().is_some_and(|it| it.cluster.no_quorum_policy == NoQuorumPolicy::Ignore);
+        let network = &self.facts.network;
+        let is_duel = (self.plan.two_node || ignores_quorum) && network.cliques.len() > 1;
+        // A stall ends, or is given up on, at another time for each peer too. So does a crash while timeouts are being changed.
+        let is_apart = |one: u8, other: u8| {
+            self.wires.between(self.plan.links, one, other) == 0
+                || !self.wires.lets_ring(one, other)
+                || !self.wires.lets_ring(other, one)
+                || self.stands_still(other)
+                || self.plan.reloaded.is_some() && !self.nodes[usize::from(other)].is_up
+        };
+        let cut = if self.in_force.is_empty() {
+            0
+        } else {
+            self.slots(|one| (0..self.plan.nodes).any(|other| other != one && is_apart(one, other)))
+        };
+        let delay_ms = self.facts.desired().and_then(|it| it.defaults.failback_delay_ms).unwrap_or(0);
+        let rest_ns = REST_NS + delay_ms * MS + self.facts.episode.backoff_ns();
+        let (facts, is_healthy) = (&mut self.facts, common == all && starved == 0 && self.upper.wishes == 0);
+        if is_healthy && self.now_ns > facts.changed_ns + rest_ns {
+            (facts.episode, facts.watched) = (Episode::default(), armed);
+        }
+        facts.watched &= !(common & facts.episode.dead | leaving);
+        // Partitions that all may act fence each other.
+        facts.episode.impaired |= if is_duel || !has_quorum { all } else { all & !common };
+        facts.episode.dead |= all & !facts.network.running & !leaving;
+        facts.episode.has_stall |= self.frozen != 0;
+        facts.episode.cut |= cut;
+        facts.episode.leaving |= leaving;
+        facts.episode.starved |= starved;
+        facts.episode.ungated |= ungated;
+    }
+}

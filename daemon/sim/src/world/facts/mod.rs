@@ -1,0 +1,98 @@
+//! What has really happened in a history: who is powered, who hears whom, which disk writes and which action has failed.
+//!
+//! The promises are judged by this, never by what a daemon believes.
+
+mod episode;
+mod failures;
+mod network;
+mod partitions;
+
+use std::sync::Arc;
+
+use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::state::Place;
+
+pub(crate) use self::episode::Episode;
+pub(crate) use self::failures::{Failures, related};
+pub(crate) use self::network::Connectivity;
+pub(crate) use self::partitions::{PairHistory, Partition};
+use super::World;
+use super::plan::Plan;
+
+pub(crate) struct Facts {
+    pub(crate) network: Connectivity,
+    pub(crate) pair: PairHistory,
+    /// The sets of nodes that may provide service.
+    pub(crate) partitions: Vec<Partition>,
+    pub(crate) episode: Episode,
+    pub(crate) failures: Failures,
+    /// An administrator has declared a majority off.
+    pub(crate) has_recovered: bool,
+    /// The latest configuration that was committed.
+    pub(crate) configuration: Option<(Place, Arc<Desired>)>,
+    /// When a fault last began or ended, or an administrator, an agent or a fence device did something.
+    pub(crate) changed_ns: u64,
+    /// The nodes whose watchdog was armed when the cluster was last at rest, and that have not rejoined since.
+    pub(crate) watched: u64,
+    /// When each node's daemon last started, other than by a graceful restart.
+    pub(crate) started_ns: Vec<u64>,
+    /// When each node's disk last took all writes.
+    pub(crate) written_ns: Vec<u64>,
+}
+
+impl Facts {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        let nodes = usize::from(plan.nodes);
+        Self {
+            network: Connectivity::new(nodes),
+            pair: PairHistory::default(),
+            partitions: Vec::new(),
+            episode: Episode { has_change: true, ..Episode::default() },
+            failures: Failures::default(),
+            has_recovered: false,
+            configuration: None,
+            watched: 0,
+            changed_ns: super::BEGIN_NS,
+            started_ns: vec![super::BEGIN_NS; nodes],
+            written_ns: vec![0; nodes],
+        }
+    }
+
+    pub(crate) fn desired(&self) -> Option<&Desired> {
+        self.configuration.as_ref().map(|(_, desired)| &**desired)
+    }
+}
+
+impl World {
+    /// The nodes of which something is true.
+    pub(crate) fn slots(&self, holds: impl Fn(u8) -> bool) -> u64 {
+        (0..self.plan.nodes).filter(|slot| holds(*slot)).fold(0, |set, slot| set | 1 << slot)
+    }
+
+    /// Something happens that takes so long, and that the cluster cannot hurry.
+    pub(crate) fn busy_for(&mut self, time_ns: u64) {
+        self.facts.changed_ns = self.facts.changed_ns.max(self.now_ns + time_ns);
+    }
+
+    /// Brings the facts up to date.
+    pub(crate) fn observe(&mut self) {
+        for slot in 0..self.plan.nodes {
+            if !self.has_failed_disk(slot) {
+                self.facts.written_ns[usize::from(slot)] = self.now_ns;
+            }
+        }
+        self.observe_network();
+        if self.upper.story.has_resources() {
+            self.observe_pair();
+            self.facts.partitions = partitions::find(self);
+            self.observe_episode();
+        }
+    }
+
+    /// The nodes whose disk has failed before it could take what the start of some daemon needs.
+    pub(crate) fn starved(&self) -> u64 {
+        let started_ns = self.facts.started_ns.iter().copied().max().unwrap_or_default();
+        let needed_ns = started_ns.max(self.facts.network.met_ns) + partitions::SETTLED_NS;
+        self.slots(|slot| self.has_failed_disk(slot) && self.facts.written_ns[usize::from(slot)] < needed_ns)
+    }
+}

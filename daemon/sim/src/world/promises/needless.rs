@@ -1,0 +1,96 @@
+//! No node is fenced or reset, and no resource is stopped or demoted, without a fault or a request that needs it.
+//!
+//! A graceful restart, a reload, a full disk, a drifting clock and the loss of one of two links never do.
+
+use ringbeat_core::failover::Act;
+use ringbeat_core::policy::desired::{Fence, Kind};
+use ringbeat_core::policy::plan::Task;
+
+use super::single_active::NOTICE_NS;
+use crate::exemptions::Exemption;
+use crate::invariants::Broken;
+use crate::world::World;
+use crate::world::facts::related;
+use crate::world::plan::MS;
+
+/// A daemon that starts alone has a view, and uses its stored configuration, within this time.
+const FIRST_PLAN_NS: u64 = 1600 * MS;
+
+fn is_condemned(world: &World, slot: u8) -> bool {
+    world.facts.episode.dead >> slot & 1 == 1
+        || world.upper.story.desired.iter().any(|it| world.facts.failures.condemn(it, slot))
+}
+
+/// A node with a failed disk drops out, and may take the quorum of the others along.
+fn is_starved(world: &World, slot: u8) -> bool {
+    let episode = &world.facts.episode;
+    let has_quorum = world.plan.has_quorum(world.slots(|_| true) & !episode.starved & !episode.impaired);
+    Exemption::FailedDisk.excuses(episode.starved >> slot & 1 == 1 || episode.starved != 0 && !has_quorum)
+}
+
+/// Links fail and return at different times, so a view can briefly leave out the wrong end of one. The grace period hides that.
+fn is_cut(world: &World, slot: u8, has_grace: bool) -> bool {
+    let spread_ms = if world.facts.episode.has_stall { 2500 } else { 500 };
+    let is_hidden =
+        has_grace && world.upper.story.desired.iter().all(|it| it.cluster.grace_period_ms >= spread_ms);
+    // So can the loss of one node before another has rejoined.
+    let episode = &world.facts.episode;
+    let steady = world.slots(|_| true) & !(episode.impaired | episode.dead | episode.leaving);
+    let may_lack_quorum = world.pair().is_none() && !world.plan.has_quorum(steady);
+    Exemption::EitherEnd.excuses((episode.cut >> slot & 1 == 1 || may_lack_quorum) && !is_hidden)
+        || Exemption::StalledDaemon.excuses(world.facts.episode.interrupted >> slot & 1 == 1)
+}
+
+/// A device is asked to power a node off, or the node fences itself.
+pub(crate) fn fencing(world: &World, target: u8) -> Option<Broken> {
+    let is_needed = world.facts.episode.impaired >> target & 1 == 1 || is_condemned(world, target);
+    (!is_needed
+        && !is_starved(world, target)
+        && !is_cut(world, target, true)
+        && !Exemption::Unprobed
+            .excuses(world.facts.episode.leaving >> target & 1 == 1 && is_unprobed(world, target)))
+    .then(|| ("needless_fencing", format!("{target} is healthy, and is fenced")))
+}
+
+/// Whether a daemon cannot know yet that nothing runs on its node.
+fn is_unprobed(world: &World, slot: u8) -> bool {
+    let daemon = &world.nodes[usize::from(slot)].daemon;
+    let resources = world.facts.desired().into_iter().flat_map(|it| &it.resources);
+    let mut probes =
+        resources.filter(|it| it.kind == Some(Kind::Ocf)).map(|it| daemon.probed_ns.get(&it.name));
+    world.now_ns < daemon.started_ns + FIRST_PLAN_NS
+        || probes.any(|at_ns| at_ns.is_none_or(|it| world.now_ns < it + NOTICE_NS))
+}
+
+/// A watchdog resets its node.
+pub(crate) fn reset(world: &World, slot: u8) -> Option<Broken> {
+    let episode = &world.facts.episode;
+    let is_needed = (episode.impaired & episode.ungated) >> slot & 1 == 1 || is_condemned(world, slot);
+    (!is_needed
+        && !is_starved(world, slot)
+        && !Exemption::StalledDaemon.excuses(episode.interrupted >> slot & 1 == 1)
+        && !Exemption::Unprobed.excuses(episode.impaired >> slot & 1 == 1 && is_unprobed(world, slot)))
+    .then(|| ("needless_reset", format!("the watchdog of {slot} resets it")))
+}
+
+pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
+    let (episode, failures, name) = (&world.facts.episode, &world.facts.failures, act.key.resource.as_str());
+    let desired = world.facts.desired().filter(|_| matches!(act.task, Task::Stop | Task::Demote))?;
+    let (names, absent) = (related(desired, name), episode.impaired | episode.leaving | episode.dead);
+    let may_move = desired.defaults.resource_stickiness.is_none()
+        || names.len() > 1
+        || desired.locations.iter().any(|it| it.resource == name);
+    let is_needed = episode.has_change
+        || absent >> slot & 1 == 1
+        || episode.doubled.contains(name)
+        || failures.any_of(desired, &names)
+        || failures.ban(desired, &names, slot)
+        || may_move && (absent != 0 || !failures.is_empty())
+        || act.task == Task::Demote && world.upper.story.has_changing_scores;
+    let is_excused = || {
+        is_starved(world, slot)
+            || is_cut(world, slot, act.fence != Fence::Lease)
+            || Exemption::FailedDisk.excuses(may_move && episode.starved != 0)
+    };
+    (!is_needed && !is_excused()).then(|| ("needless_stop", format!("{slot} begins to {} {name}", act.task)))
+}

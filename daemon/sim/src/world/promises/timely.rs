@@ -1,0 +1,244 @@
+//! What is due while a fault lasts: service returns if the remaining nodes may provide it, a node without quorum stops its
+//! resources, and a double ends once its nodes can join each other.
+
+use ringbeat_core::failover::{Key, watchdog_wait_ms};
+use ringbeat_core::membership::choice::bits;
+use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, Role};
+
+use super::single_active::{is_availability_first, keeps_resources};
+use super::{floating, notified};
+use crate::exemptions::Exemption;
+use crate::invariants::Broken;
+use crate::world::facts::related;
+use crate::world::plan::MS;
+use crate::world::{BEGIN_NS, World};
+
+/// The cluster takes its next step within this time, beside the configured delays and the time that agents take.
+const STEP_NS: u64 = 6000 * MS;
+
+/// What has been due for too long.
+pub(crate) fn overdue(world: &World) -> Option<Broken> {
+    let delays = world.upper.story.desired.iter().map(|it| match it.cluster.stonith_watchdog_timeout_ms {
+        0 => it.longest_delay_ms(),
+        _ => it.longest_delay_ms() + watchdog_wait_ms(&it.cluster),
+    });
+    let due_ns = world.facts.changed_ns + STEP_NS + delays.max()? * MS;
+    let late_ns = world.now_ns.checked_sub(due_ns)?;
+    pending(world).filter(|_| !Exemption::Backoff.excuses(late_ns < world.facts.episode.backoff_ns()))
+}
+
+/// What the cluster has yet to do.
+pub(crate) fn pending(world: &World) -> Option<Broken> {
+    let desired = world.facts.desired()?;
+    desired.resources.iter().filter(|it| is_managed(desired, &it.name)).find_map(|resource| {
+        let broken = unserved(world, desired, resource)
+            .or_else(|| unstopped(world, desired, resource))
+            .or_else(|| doubled(world, resource))
+            .or_else(|| misdirected(world, resource))?;
+        let is_blocked = world.facts.failures.block(desired, &related(desired, &resource.name))
+            // A blocked double keeps the gate of all services shut.
+            || world.facts.failures.block(desired, &world.facts.episode.doubled.iter().map(String::as_str).collect())
+            || world.upper.story.refusing != 0 && retries_in_place(desired);
+        let is_excused = Exemption::FailedResource.excuses(is_blocked)
+            || Exemption::OldBuild.excuses(world.upper.story.old_builds != 0 && world.calm.is_none());
+        (!is_excused).then_some(broken)
+    })
+}
+
+/// A start that keeps failing is tried on the same node again and again.
+fn retries_in_place(desired: &Desired) -> bool {
+    !desired.cluster.start_failure_is_fatal
+        || desired.resources.iter().any(|it| it.meta.failure_timeout_ms.is_some())
+}
+
+/// An address that has one holder is announced, routed and claimed there, and that node has run MASTER last.
+fn misdirected(world: &World, resource: &Resource) -> Option<Broken> {
+    let holders = resource.address().map(|_| servers(world, resource)).filter(|it| it.count_ones() == 1)?;
+    let members = world.facts.partitions.iter().map(|it| it.members).reduce(|all, it| all & it)?;
+    let holder = bits(holders & members).next()?;
+    let broken = floating::unsettled(world, holders).or_else(|| {
+        notified::broken_among(world, resource, holder, members & !world.facts.episode.leaving)
+    })?;
+    (!Exemption::FailedDisk.excuses(world.starved() != 0)
+        && !lacks_state(world, members, holders)
+        && !has_blocked_ring(world, members))
+    .then_some(broken)
+}
+
+fn is_managed(desired: &Desired, name: &str) -> bool {
+    let names = related(desired, name);
+    !desired.cluster.maintenance_mode
+        && !desired.resources.iter().any(|it| names.contains(&*it.name) && it.meta.is_managed == Some(false))
+}
+
+/// The nodes on which clients reach a resource; of a promotable clone, the promoted instance.
+fn servers(world: &World, resource: &Resource) -> u64 {
+    let key = Key::of(&resource.name);
+    let is_promotable = world
+        .facts
+        .desired()
+        .is_some_and(|it| it.clones.iter().any(|it| it.promotable && it.of == key.resource));
+    world.slots(|slot| match resource.address() {
+        Some(address) => world.serves_address(slot, address),
+        None => {
+            let process = world.upper.machines[usize::from(slot)].agents.running.get(&key);
+            process.is_some_and(|it| !is_promotable || it.role == Role::Promoted)
+                && world.is_reachable(slot, &key)
+        }
+    })
+}
+
+fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Broken> {
+    let (facts, names, cluster) = (&world.facts, related(desired, &resource.name), &desired.cluster);
+    let tied = || desired.resources.iter().filter(|it| names.contains(&*it.name));
+    let has =
+        |fence: Fence| tied().any(|it| desired.fence(it.kind, it.meta.fence, world.plan.two_node) == fence);
+    let is_locked = cluster.shutdown_lock && facts.episode.leaving != 0;
+    if cluster.stop_all_resources || is_locked || tied().any(|it| it.meta.target_role == Some(Role::Stopped))
+    {
+        return None;
+    }
+    let eligible = world.slots(|slot| {
+        world.upper.story.witness != Some(slot)
+            && !world.nodes[usize::from(slot)].daemon.is_leaving
+            && !desired.nodes.iter().any(|it| it.standby && it.name == format!("n{slot}"))
+    });
+    // The cluster may choose any of the partitions.
+    let sets = || facts.partitions.iter().map(|it| it.members);
+    let Some(members) = sets().reduce(|all, it| all | it) else {
+        Exemption::NotCurrent
+            .excuses(world.plan.two_node && facts.network.running != 0 && servers(world, resource) == 0);
+        return None;
+    };
+    let may_serve =
+        facts.partitions.iter().all(|it| it.members & eligible != 0 && (it.has_lease || !has(Fence::Lease)));
+    let heard = bits(members).fold(u64::MAX, |all, slot| all & facts.network.heard[usize::from(slot)]);
+    if !may_serve
+        || servers(world, resource)
+            & (members
+                | heard
+                | world.slots(|slot| world.plan.has_quorum(facts.network.heard[usize::from(slot)])))
+            != 0
+    {
+        return None;
+    }
+    let banned = world.slots(|slot| facts.failures.ban(desired, &names, slot));
+    let is_excused = |members: u64| {
+        Exemption::FailedResource.excuses(members & eligible & !banned == 0)
+            || lacks_state(world, members, eligible & !banned)
+            || Exemption::NoFencing.excuses(awaits_fencing(
+                world,
+                members,
+                has(Fence::Required) || has(Fence::None),
+            ))
+            || has_blocked_ring(world, members)
+    };
+    (!sets().any(is_excused))
+        .then(|| ("service", format!("nodes {members:b} may run {}, and do not", resource.name)))
+}
+
+/// Whether the members' disks keep them from running something on one of the `eligible` nodes.
+fn lacks_state(world: &World, members: u64, eligible: u64) -> bool {
+    let (starved, survivors) = (world.starved() & members, world.survivors());
+    let voting = members & world.slots(|slot| world.upper.machines[usize::from(slot)].record.has_vote);
+    let is_enough = |set: u64| world.plan.has_quorum(set) && set & eligible != 0;
+    Exemption::FailedDisk.excuses(starved != 0 && !is_enough(voting & !starved))
+        || Exemption::LostStore
+            .excuses(voting != members && !world.plan.has_quorum(voting) && voting & survivors == 0)
+        || Exemption::Recovery.excuses(world.facts.has_recovered && survivors & !members != 0)
+}
+
+fn has_blocked_ring(world: &World, members: u64) -> bool {
+    let is_blocked = |slot: u8| {
+        bits(world.slots(|peer| peer != slot && world.nodes[usize::from(peer)].is_alive))
+            .any(|peer| !world.wires.lets_ring(slot, peer) || !world.wires.lets_ring(peer, slot))
+    };
+    Exemption::BlockedRing.excuses(!world.plan.has_quorum(members) && bits(members).any(is_blocked))
+}
+
+/// Whether some node would have to be fenced, and cannot be.
+fn awaits_fencing(world: &World, members: u64, is_ungated: bool) -> bool {
+    let (story, Some(desired)) = (&world.upper.story, world.facts.desired()) else { return false };
+    let condemned = world.slots(|slot| world.facts.failures.condemn(desired, slot));
+    let lost = world.slots(|slot| story.witness != Some(slot)) & !(members & !world.starved());
+    // What was started without a gate stays so.
+    let was_ungated =
+        || story.desired.iter().flat_map(|it| &it.resources).any(|it| it.meta.fence == Some(Fence::Required));
+    if condemned == 0 && (lost == 0 || !is_ungated && !was_ungated()) {
+        return false;
+    }
+    if !desired.cluster.stonith_enabled {
+        let accepts_doubles = desired.cluster.availability_first == Some(true)
+            || desired.cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
+        let is_heard = bits(members).any(|slot| world.facts.network.heard[usize::from(slot)] & lost != 0);
+        return condemned & lost != 0
+            || world.pair().is_some() && !accepts_doubles
+            || is_heard && keeps_resources(world, desired);
+    }
+    let lacks_devices =
+        story.devices.fails == 1000 || world.facts.failures.devices >= desired.cluster.stonith_max_attempts;
+    // A daemon that has started anew does not know whose watchdog was armed.
+    let has_watchdogs = story.desired.iter().all(|it| it.cluster.stonith_watchdog_timeout_ms != 0)
+        && lost & !world.facts.watched | condemned == 0
+        && bits(members).all(|slot| world.facts.started_ns[usize::from(slot)] == BEGIN_NS);
+    lacks_devices && !has_watchdogs
+}
+
+fn unstopped(world: &World, desired: &Desired, resource: &Resource) -> Option<Broken> {
+    let (network, key) = (&world.facts.network, Key::of(&resource.name));
+    let must_end = |role: Role| match desired.cluster.no_quorum_policy {
+        NoQuorumPolicy::Stop | NoQuorumPolicy::Suicide => true,
+        NoQuorumPolicy::Demote => role == Role::Promoted || !world.upper.cloned.contains(&resource.name),
+        NoQuorumPolicy::Freeze | NoQuorumPolicy::Ignore => false,
+    };
+    // One of two nodes has quorum by these rules, or as the survivor once the other's daemon has ended.
+    let may_be_alone = world.pair().is_some()
+        && (world.plan.two_node
+            || is_availability_first(world)
+            || world.facts.episode.dead | world.facts.episode.leaving != 0);
+    let slot = bits(network.running).filter(|_| !may_be_alone).find(|slot| {
+        let (heard, machine) = (network.heard[usize::from(*slot)], &world.upper.machines[usize::from(*slot)]);
+        machine.agents.running.get(&key).is_some_and(|it| must_end(it.role))
+            && !world.plan.has_quorum(heard)
+            && heard & world.survivors() == 0
+    })?;
+    // A node that was cut off goes by the configuration that it has.
+    let is_due = world.upper.story.desired.iter().all(|it| is_managed(it, &resource.name));
+    let is_excused = || {
+        let is_arriving = resource.meta.allow_migrate == Some(true)
+            && !world.upper.machines[usize::from(slot)].starts.contains_key(&key);
+        Exemption::NoFencing.excuses(is_arriving)
+            || Exemption::LostStore
+                .excuses(world.upper.machines[usize::from(slot)].record.history.head().is_none())
+            || has_blocked_ring(world, network.heard[usize::from(slot)])
+            || Exemption::FailedDisk.excuses(world.starved() >> slot & 1 == 1)
+    };
+    (is_due && !is_excused())
+        .then(|| ("stopped_without_quorum", format!("{slot} has no quorum, and runs {}", resource.name)))
+}
+
+fn doubled(world: &World, resource: &Resource) -> Option<Broken> {
+    let is_plain_clone =
+        world.facts.desired()?.clones.iter().any(|it| it.of == resource.name && !it.promotable);
+    let common = world.facts.partitions.iter().map(|it| it.members).reduce(|all, it| all & it)?;
+    let both = servers(world, resource) & common;
+    let is_excused =
+        || Exemption::FailedDisk.excuses(world.starved() & both != 0) || lacks_state(world, common, both);
+    (both.count_ones() > 1 && !is_plain_clone && !is_excused())
+        .then(|| ("double_ends", format!("nodes {both:b} can join each other, and serve {}", resource.name)))
+}
+
+/// A daemon that was asked once to shut down has exited.
+pub(crate) fn left_running(world: &World, slot: u8) -> Option<Broken> {
+    let all = || world.upper.story.desired.iter();
+    let mut running = world.upper.machines[usize::from(slot)].agents.running.keys().map(|it| &it.resource);
+    let name = running.find(|name| {
+        let is_known = world.upper.machines[usize::from(slot)].starts.contains_key(&Key::of(name))
+            || world.nodes[usize::from(slot)].daemon.probed_ns.contains_key(*name);
+        all().all(|it| is_managed(it, name))
+            && !Exemption::Unprobed.excuses(!is_known)
+            && !Exemption::FailedResource
+                .excuses(all().any(|it| world.facts.failures.block(it, &related(it, name))))
+    })?;
+    Some(("clean_shutdown", format!("{slot} has shut down, and runs {name}")))
+}
