@@ -13,7 +13,7 @@ fn blips(number: u64) -> Seed {
     });
     let is_blackout = number.is_multiple_of(2);
     for at_ms in [1500, 5500] {
-        let (lasts_ms, dice) = (seed.dice.within(if is_blackout { 100 } else { 5 }, 2500), &mut seed.dice);
+        let (lasts_ms, dice) = (seed.dice.within(if is_blackout { 200 } else { 5 }, 2500), &mut seed.dice);
         let sides = if is_blackout {
             (0..seed.plan.nodes).map(|slot| 1 << slot).collect()
         } else {
