@@ -19,7 +19,8 @@ pub(crate) fn broken(log: &Log) -> Option<String> {
         let found = there.get(&answer.origin);
         let is_right = match answer.outcome {
             Outcome::Committed { version } => found == Some(&version),
-            Outcome::Stale { .. } => found.is_none(),
+            // A history drops a daemon's own change when the next follows, so a repetition looks new. The daemon ignores the outcome.
+            Outcome::Stale { .. } => found.is_none() || log.bases.contains_key(&answer.origin),
             Outcome::Unknown => true,
         };
         (!is_right).then(|| format!("{answer:?}, and it is {found:?}"))
