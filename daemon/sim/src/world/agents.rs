@@ -31,7 +31,7 @@ pub(crate) struct Process {
 
 impl Agents {
     pub(crate) fn begin(&mut self, act: &Act, now_ns: u64) {
-        if matches!(act.task, Task::Start | Task::NotifyAfter(Action::Promote)) {
+        if matches!(act.task, Task::Start | Task::Demote | Task::NotifyAfter(Action::Promote)) {
             self.heard.insert(act.key.clone(), now_ns);
         }
         match act.task {
