@@ -199,7 +199,7 @@ impl World {
             return;
         }
         let passed_ns = self.now_ns - self.service.changed_ns.max(crate::world::BEGIN_NS);
-        let startup_ns = 100 * MS;
+        let startup_ns = (20 * self.plan.interval_ns).max(100 * MS);
         for resource in self.plan.kept_addresses() {
             let holder = self.holder(resource);
             if passed_ns < startup_ns + SERVED_NS || holder.is_none() && self.is_held_up() {
