@@ -179,7 +179,7 @@ impl World {
         let is_possible =
             suspects != 0 && bits(suspects).all(|slot| self.plan.has_quorum(everybody & !(1 << slot)));
         // A ring does not use every direction all the time, so it can outlast the start of the block.
-        let limit_ns = RING_NS;
+        let limit_ns = RING_NS.max(3 * TOKEN_DEADLINES * self.plan.deadline_ns(true));
         self.service.ringless_ns += LOOK_NS * u64::from(is_possible && !self.nodes.iter().any(turns));
         let token_passes =
             || (0..self.plan.nodes).all(|slot| self.wires.lets_ring(slot, (slot + 1) % self.plan.nodes));
