@@ -224,6 +224,7 @@ impl World {
                 {
                     // It may arrive at any time.
                     self.facts.episode.ungated |= 1 << target;
+                    self.daemon(*target).refused.remove(key);
                 }
                 self.upper.met.fenced +=
                     u64::from(matches!(told, failover::Told::Fenced { is_dead: true, .. }));
