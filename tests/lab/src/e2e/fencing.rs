@@ -48,6 +48,7 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test { name: "fencing/next_try_after_one_that_hangs", needs: ALL, timeout: LONG, run: next_try },
     Test { name: "fencing/a_blind_device_is_believed", needs: ALL, timeout: LONG, run: blind },
+    Test { name: "fencing/a_heard_node_is_not_off", needs: ALL, timeout: LONG, run: still_heard },
     Test { name: "fencing/off_and_on_by_hand", needs: ALL, timeout: LONG, run: by_hand },
     Test { name: "fencing/back_within_the_delay", needs: ALL, timeout: LONG, run: back_within_the_delay },
 ];
@@ -338,5 +339,16 @@ fn back_within_the_delay(ctx: &mut Ctx) -> Result<()> {
     disk.sheet.one_started()?;
     let asked = disk.fence.asked()?;
     ensure!(asked.iter().filter(|it| *it == "work off").count() == 1, "not once: {asked:?}");
+    disk.lab.down()
+}
+
+/// The first device switches nothing and has no status. The node's kernel goes on answering, so the next level is used.
+fn still_heard(ctx: &mut Ctx) -> Result<()> {
+    let disk = Disk::up(ctx, &["lie", "work"], "is_blind = true\nattempts = 1")?;
+    disk.lab.node("n3")?.kill()?;
+    disk.goes_elsewhere()?;
+    disk.sheet.one_started()?;
+    let found = disk.fence.asked()?.join(", ");
+    ensure!(found.starts_with("lie off, work off"), "the devices were asked otherwise: {found}");
     disk.lab.down()
 }

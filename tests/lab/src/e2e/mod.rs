@@ -46,6 +46,7 @@ mod memory;
 mod monitoring;
 mod moves;
 mod network;
+mod new_daemon;
 mod node_commands;
 mod outages;
 mod pacemaker;
@@ -248,6 +249,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         unmoved::TESTS,
         outages::TESTS,
         ungated::TESTS,
+        new_daemon::TESTS,
         twins::TESTS,
         codes::TESTS,
         locks::TESTS,
