@@ -1,5 +1,6 @@
 //! Which member carries out a fencing.
 
+use super::catalogue::Version;
 use super::member::Member;
 use crate::policy::plan::{Plan, Task};
 
@@ -32,9 +33,16 @@ pub(super) fn who_fences(member: &Member, slot: u8, plan: &Plan) -> Option<u8> {
     }
     let mut able = if well.is_empty() { others } else { well };
     // Who has just started does not know the devices yet.
-    let knows = |slot: &u8| member.book.versions.get(slot).is_some_and(|version| version.view.is_some());
+    let knows =
+        |slot: &u8| member.book.versions.get(slot).is_some_and(|version| *version != Version::default());
     if able.iter().any(knows) {
         able.retain(knows);
+    }
+    // The copy on a new daemon's disk may be out of date.
+    let is_confirmed =
+        |slot: &u8| member.book.versions.get(slot).is_some_and(|version| version.view.is_some());
+    if able.iter().any(is_confirmed) {
+        able.retain(is_confirmed);
     }
     // Nor does he know them who cannot read of them.
     if able.iter().any(|slot| !member.cannot_read(*slot)) {
