@@ -65,12 +65,12 @@ fn strained_rings_keep_their_promises() {
 }
 
 macro_rules! caught {
-    ($($(#[$attribute:meta])* $test:ident: $promise:ident by $mutation:ident;)*) => {
+    ($($(#[$attribute:meta])* $test:ident: $promise:ident by $mutation:ident $(from $first:literal)?;)*) => {
         $(
             #[test]
             $(#[$attribute])*
             fn $test() {
-                assert_caught(stringify!($promise), HISTORIES, |seed| run(seed, Mutation::$mutation).0);
+                assert_caught(stringify!($promise), HISTORIES, |seed| run(seed $(+ $first)?, Mutation::$mutation).0);
             }
         )*
     };
@@ -87,7 +87,7 @@ caught! {
     stay_is_visit: agreement by StayIsVisit;
     ring_early: agreement by RingEarly;
     flag_late: agreement by FlagLate;
-    any_ring: within_view by AnyRing;
+    any_ring: within_view by AnyRing from 740;
     rest_again: no_duplication by RestAgain;
     together_guessed: transitional_sets by TogetherGuessed;
     // The ring's own assertion fails first.

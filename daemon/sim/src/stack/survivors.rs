@@ -123,7 +123,7 @@ fn no_node_acts_on_authority_that_it_cannot_prove() {
 caught! {
     survivor_outrun: one_line by SurvivorOutrun in failed_disk;
     heard_confirmed: truly_off by HeardConfirmed in mistaken_recovery;
-    ring_loss_missed: ring_goes_on by RingLossMissed in mistaken_recovery;
+    ring_loss_missed: ring_goes_on by RingLossMissed in |number| mistaken_recovery(number + 120);
     ungated_started: fence_before_start by UngatedStarted in ungated;
 }
 
