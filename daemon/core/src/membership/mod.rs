@@ -643,6 +643,7 @@ impl Membership {
         if at >= NODES_MAX || slot == self.config.own || self.lives[at] == incarnation {
             return;
         }
+        self.await_incarnation(slot, now_ns);
         self.lives[at] = incarnation;
         self.latest[at] = (incarnation >> 32) as u32;
         self.choice_is_old = true;

@@ -26,6 +26,8 @@ use crate::state::StoreRole;
 pub(super) const RECOVERY_EPOCHS: u64 = 1_000_000_000;
 /// The unit of a recovery's time in a row, which has 29 bits for it.
 const RANK_SECONDS: u64 = 16;
+/// A new incarnation is heard within so many intervals after its handshake.
+const FIRST_BEAT_INTERVALS: u64 = 20;
 
 /// The reasons this node has to go on alone.
 #[derive(Clone, Copy, Debug, Default)]
@@ -122,6 +124,15 @@ impl Membership {
             return;
         }
         self.survivor.listen_until_ns = now_ns + LISTEN_NS + self.config.interval_ns;
+    }
+
+    /// A peer that was heard has proved a new incarnation. The gap until its first heartbeat is no silence.
+    pub(super) fn await_incarnation(&mut self, slot: u8, now_ns: u64) {
+        let was_heard = self.lives[usize::from(slot)] != 0 && self.hears >> slot & 1 == 1;
+        if was_heard && self.partner() == Some(slot) && !self.survivor.has_presumed {
+            let until_ns = now_ns + FIRST_BEAT_INTERVALS * self.config.interval_ns;
+            self.survivor.listen_until_ns = self.survivor.listen_until_ns.max(until_ns);
+        }
     }
 
     /// Brings the own row and the quorum rule up to date.
