@@ -297,7 +297,12 @@ impl Own {
         let known = self.definitions.get(&key).filter(|_| !brings).or(configured).cloned();
         let record = self.records.entry(key.clone()).or_default();
         let is_busy = record.in_flight.is_some() && action_of(task).is_some();
-        if task == Task::Stop && !is_busy && record.start_failed && !record.is_active() {
+        // It was removed on its way here, before this node had begun to receive it.
+        let is_void = task == Task::Stop && known.is_none() && record.migration == Some(Migration::Awaited);
+        if is_void {
+            *record = Record::default();
+        }
+        if is_void || task == Task::Stop && !is_busy && record.start_failed && !record.is_active() {
             // It was ordered before the start was known to be refused. There is nothing to stop, and trying may fail.
             self.ended.insert((key.clone(), task), true);
             return Some(Update {

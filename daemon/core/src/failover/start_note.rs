@@ -29,6 +29,8 @@ impl StartNote {
                 Task::Start | Task::Probe | Task::MigrateFrom | Task::Reload,
                 Some(Ended::Well | Ended::Promoted),
             ) => Self::Write { is_finished: true },
+            // The next daemon probes it, and needs the definition to stop it.
+            (Task::MigrateFrom, None) => Self::Write { is_finished: true },
             // Its agent would refuse the stop, too, and the next daemon would not know that that is harmless.
             (Task::Start, Some(Ended::Refused)) => Self::Forget,
             (Task::Start, _) => Self::Write { is_finished: false },
