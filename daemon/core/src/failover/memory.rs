@@ -110,7 +110,10 @@ impl Past {
         if is_dead {
             // The book forgets what ran there, and its failures with it.
             let failures = self.failures_on(member, slot);
-            self.absent.insert(slot, failures);
+            // This node's stored copy may be out of date, and must not hide the committed one.
+            if failures != member.written_on(slot).cloned().unwrap_or_default() {
+                self.absent.insert(slot, failures);
+            }
         }
         self.told += 1;
         self.is_new = true;
