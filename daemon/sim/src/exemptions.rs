@@ -20,6 +20,8 @@ macro_rules! exemptions {
 exemptions! {
     /// A resource that nothing protects starts while a node that was left out of the view has yet to stop it.
     UnprotectedOverlap: "Overlap without fencing",
+    /// A change has protected a resource, and the cluster has not been healthy and at rest since.
+    NewProtection: "Protection that was just enabled",
     /// An action or a resource has failed, and the configuration says to wait for a cleanup.
     FailedResource: "Failed resource",
     /// A lost node may run a resource that has no gate, and neither a device nor its watchdog can fence it.
@@ -44,7 +46,8 @@ exemptions! {
     StalledDaemon: "Stalled or restarting daemon",
     /// The predecessor of a group's member became unmanaged while it was starting.
     UnmanagedMember: "Unmanaged group member",
-    /// Members differ in what is no message: quorum, the survivor's role and what their clocks decide.
+    /// Members differ in what is no message: quorum, the survivor's role and what their clocks decide. A new daemon
+    /// differs in more until its configuration is confirmed.
     LocalStatus: "Status of each node",
     /// A new daemon loses its lease, or is shut down, before it has probed its resources.
     Unprobed: "Before the first probe",

@@ -30,6 +30,7 @@ mod wires;
 
 use bytes::Bytes;
 use ringbeat_common::frame::Frame;
+use ringbeat_common::view::View;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::messages::ToSupervisor;
@@ -320,7 +321,12 @@ impl World {
         let has_ended = broken.iter().all(|(promise, _)| *promise == "progress");
         let of_views =
             invariants::broken(&History::new(&self.logs), has_ended).into_iter().chain(groups::broken(self));
-        broken.extend(of_views.filter(|_| !Exemption::LostStore.excuses(self.has_reused_epochs())));
+        broken.extend(of_views.filter(|(promise, _)| {
+            // Only a view id that is really used twice can confuse the other promises.
+            let clashes =
+                |new: &View, old: &View| new.epoch == old.epoch || *promise == "rising" && new < old;
+            !Exemption::LostStore.excuses(self.has_reused_view(clashes))
+        }));
         if broken.is_empty() {
             let on_disk = self.upper.machines.iter().map(|it| it.record.history.version()).max();
             self.upper.log.last = self.nodes[0].replica().committed().map(|entry| entry.version).or(on_disk);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ringbeat_common::view::View;
 use ringbeat_core::membership;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::controller::Proposal;
@@ -86,6 +87,7 @@ impl World {
         {
             if self.facts.desired() != Some(desired) {
                 self.facts.episode.has_change = true;
+                self.facts.episode.replaced.extend(self.facts.configuration.take().map(|it| it.1));
                 self.facts.changed_ns = self.facts.changed_ns.max(self.now_ns);
                 self.facts.episode.surprises += 1;
             }
@@ -222,16 +224,13 @@ impl World {
         )
     }
 
-    /// Whether a node without its state directory has installed a view that is no later than one of its former self.
-    pub(crate) fn has_reused_epochs(&self) -> bool {
+    /// Whether a node without its state directory has installed a view that clashes with one of its former self.
+    pub(crate) fn has_reused_view(&self, clashes: impl Fn(&View, &View) -> bool) -> bool {
         (0..self.logs.len()).filter(|at| self.logs[*at].was_wiped).any(|at| {
-            let [before, after] = <[_; 2]>::from(self.logs.split_at(at + 1)).map(|logs| {
-                logs.iter()
-                    .filter(|it| it.slot == self.logs[at].slot)
-                    .flat_map(|it| &it.installed)
-                    .map(|it| it.epoch)
+            let [before, mut after] = <[_; 2]>::from(self.logs.split_at(at + 1)).map(|logs| {
+                logs.iter().filter(|it| it.slot == self.logs[at].slot).flat_map(|it| &it.installed)
             });
-            after.min().is_some_and(|epoch| Some(epoch) <= before.max())
+            after.any(|new| before.clone().any(|old| clashes(new, old)))
         })
     }
 

@@ -1,8 +1,9 @@
 //! The reasons that the cluster has had to act since it was last healthy and at rest.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use ringbeat_core::policy::desired::NoQuorumPolicy;
+use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy};
 
 use crate::world::World;
 use crate::world::plan::MS;
@@ -34,6 +35,8 @@ pub(crate) struct Episode {
     pub(crate) has_stall: bool,
     /// The configuration has changed, or failures were cleaned up.
     pub(crate) has_change: bool,
+    /// The configurations that have been replaced. A node that is cut off may still act on one.
+    pub(crate) replaced: Vec<Arc<Desired>>,
     /// The resources that have run twice.
     pub(crate) doubled: BTreeSet<String>,
     /// Failed actions, probes that have found something, and changes: each causes a new plan.

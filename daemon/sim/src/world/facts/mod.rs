@@ -18,6 +18,7 @@ pub(crate) use self::network::Connectivity;
 pub(crate) use self::partitions::{PairHistory, Partition};
 use super::World;
 use super::plan::Plan;
+use crate::exemptions::Exemption;
 
 pub(crate) struct Facts {
     pub(crate) network: Connectivity,
@@ -60,6 +61,12 @@ impl Facts {
 
     pub(crate) fn desired(&self) -> Option<&Desired> {
         self.configuration.as_ref().map(|(_, desired)| &**desired)
+    }
+
+    /// Whether the user has accepted a risk, in the latest configuration or in one that it has just replaced.
+    pub(crate) fn accepts(&self, risk: impl Fn(&Desired) -> bool) -> bool {
+        self.desired().is_some_and(&risk)
+            || Exemption::NewProtection.excuses(self.episode.replaced.iter().any(|it| risk(it)))
     }
 }
 

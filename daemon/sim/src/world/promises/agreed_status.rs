@@ -22,9 +22,9 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
     let count = daemon.delivered.entry(controller.view()).or_default();
     *count += 1;
     let place = (controller.view(), *count, controller.version()?);
-    // A witness shows no resources, and a daemon without a committed configuration says that its status may be out of date.
-    let is_shown =
-        !controller.is_apart() && !controller.is_witness() && !controller.machine().member().is_unconfirmed();
+    // A witness shows no resources.
+    let is_shown = !controller.is_apart() && !controller.is_witness();
+    let is_unconfirmed = controller.machine().member().is_unconfirmed();
     let mut status =
         (is_shown && !Exemption::OldBuild.excuses(is_old)).then(|| controller.machine().status(now_ns))??;
     // These are readings of the node's clock.
@@ -33,6 +33,9 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
         .nodes
         .iter_mut()
         .for_each(|it| (it.unreachable_ms, it.rejoin_ms, it.may_rejoin) = (None, None, false));
+    if Exemption::LocalStatus.excuses(is_unconfirmed) {
+        return None;
+    }
     let (first, before) = world.upper.statuses.entry(place).or_insert_with(|| (slot, status.clone()));
     (*before != status && !Exemption::LocalStatus.excuses(shared(before) == shared(&status)))
         .then(|| ("same_status", format!("at {place:?} {first} knows\n{before:#?}\nand {slot}\n{status:#?}")))

@@ -15,10 +15,7 @@ pub(crate) fn broken(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         Task::Promote => true,
         _ => false,
     };
-    if !brings
-        || act.fence != Fence::Required
-        || super::single_active::is_unprotected(world, &act.key.resource)
-    {
+    if !brings || act.fence != Fence::Required {
         return None;
     }
     let members = act.view.members;
@@ -31,5 +28,5 @@ pub(crate) fn broken(world: &World, slot: u8, act: &Act) -> Option<Broken> {
         "{slot} begins to {} {} while {lost} is lost, not fenced, and has it",
         act.task, act.key.resource
     );
-    Some(("fence_before_start", how))
+    (!super::single_active::is_unprotected(world, &act.key.resource)).then_some(("fence_before_start", how))
 }

@@ -9,6 +9,7 @@ use super::floating::holders;
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::World;
+use crate::world::facts::related;
 
 /// A run of a notify script.
 #[derive(Debug)]
@@ -45,8 +46,11 @@ pub(crate) fn broken_among(world: &World, address: &Resource, holder: u8, member
     bits(members).filter(|slot| world.upper.story.witness != Some(*slot)).find_map(|slot| {
         let state = runs.clone().rfind(|run| run.slot == slot).map(|run| run.state);
         let expected = if slot == holder { NotifyState::Master } else { NotifyState::Backup };
-        let is_banned = state == Some(NotifyState::Fault) && !world.facts.failures.is_empty();
-        (state != Some(expected) && !is_banned)
+        let desired = world.facts.desired()?;
+        let is_banned = state == Some(NotifyState::Fault)
+            && slot != holder
+            && world.facts.failures.ban(desired, &related(desired, resource), slot);
+        (state != Some(expected) && !Exemption::FailedResource.excuses(is_banned))
             .then(|| ("notified", format!("{holder} holds {resource}, and {slot} was last told {state:?}")))
     })
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ringbeat_core::failover::Key;
-use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy};
+use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
 
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
@@ -36,7 +36,7 @@ pub(crate) fn broken(world: &mut World, slot: u8) -> Option<Broken> {
 /// Whether the user has chosen to protect a resource neither by a lease nor by fencing.
 pub(crate) fn is_unprotected(world: &World, name: &str) -> bool {
     let is_two_node = world.plan.two_node;
-    world.upper.story.desired.iter().any(|desired| {
+    world.facts.accepts(|desired| {
         let Some(resource) = desired.resources.iter().find(|it| it.name == name) else { return false };
         let may_split = world.pair().is_none()
             || is_two_node
@@ -50,8 +50,7 @@ pub(crate) fn is_unprotected(world: &World, name: &str) -> bool {
 }
 
 pub(crate) fn is_availability_first(world: &World) -> bool {
-    world.pair().is_some()
-        && world.upper.story.desired.iter().any(|it| it.cluster.is_availability_first(world.plan.two_node))
+    world.pair().is_some() && world.facts.accepts(|it| it.cluster.is_availability_first(world.plan.two_node))
 }
 
 /// Whether a node that is left out of the view goes on running its resources.
@@ -74,9 +73,9 @@ pub(crate) fn judge(
         return None;
     }
     let heard_ns = world.now_ns - world.facts.network.heard_since_ns(one, other)?;
-    let mut resources = world.upper.story.desired.iter().flat_map(|it| &it.resources);
+    let is_unfenced = |it: &Resource| it.name == name && it.meta.fence == Some(Fence::None);
     let may_overlap = world.facts.episode.doubled.contains(name) && name.parse::<IpAddr>().is_err()
-        || resources.any(|it| it.name == name && it.meta.fence == Some(Fence::None))
+        || world.facts.accepts(|it| it.resources.iter().any(is_unfenced))
         || name.parse::<IpAddr>().is_err() && !keeps_resources(world, world.facts.desired()?);
     let is_left_out = (world.facts.episode.impaired | world.facts.episode.cut | world.facts.episode.starved)
         & (1 << one | 1 << other)
