@@ -20,8 +20,17 @@ use crate::sys::host::hostname;
 const FILE: &str = "cluster";
 const UUID: &str = "totem.cluster_uuid";
 /// The files that belong to one cluster. Those that identify it move last, so an interrupted move is repeated.
-const CLUSTER_FILES: [&str; 8] =
-    ["state.redb", "quorum", "absent", "recovery", "corosync.toml", "nodes.toml", "electorate", FILE];
+const CLUSTER_FILES: [&str; 9] = [
+    "state.redb",
+    "legacy-agents",
+    "quorum",
+    "absent",
+    "recovery",
+    "corosync.toml",
+    "nodes.toml",
+    "electorate",
+    FILE,
+];
 
 /// The file `cluster`.
 #[derive(Serialize, Deserialize)]

@@ -145,7 +145,11 @@ fn by_agents(wanted: &Desired, descriptions: &Descriptions) -> Option<Vec<Findin
                 hint: "install the package that provides it; until then this node cannot use the device"
                     .to_owned(),
             }),
-            Err(Silence::Failed(why)) => findings.push(mute(name, agent, why)),
+            Err(Silence::Failed(why)) => findings.push(Finding {
+                hint: "add a `metadata` action, which lists `reboot` only if the agent switches the power"
+                    .to_owned(),
+                ..mute(name, agent, why)
+            }),
         }
     }
     Some(findings)

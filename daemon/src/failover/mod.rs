@@ -6,6 +6,7 @@ mod absent;
 mod agent_state;
 mod config_events;
 mod inspect;
+mod legacy_agents;
 mod proposer;
 mod read_ahead;
 mod reading;

@@ -35,6 +35,8 @@ pub(super) struct ActionRunner {
     pub(super) descriptions: Descriptions,
     pub(super) starts: Starts,
     pub(super) reloads: ResourceReloads,
+    /// See [`super::legacy_agents`].
+    pub(super) legacy_agents: BTreeSet<String>,
     /// The resources of [`Self::adopt`], by the ids of their orders.
     adopting: BTreeMap<u64, Key>,
     /// Since when the agents' status may be out of date, in ns.
@@ -67,6 +69,7 @@ impl ActionRunner {
             descriptions: Descriptions::default(),
             starts: Starts::new(config.cluster().control()),
             reloads,
+            legacy_agents: BTreeSet::new(),
             adopting: BTreeMap::new(),
             outdated_ns: None,
             informed: None,
@@ -175,14 +178,20 @@ impl ActionRunner {
             controller.handle(Input::Reloadable { agent, parameters }, boot_ns());
         }
         for device in controller.desired().cloned().iter().flat_map(|desired| &desired.fence_devices) {
-            if let Some(Ok(metadata)) = self.descriptions.find(&Agent::Fence(device.agent.clone())) {
-                let method = match (metadata.only_reboots(), metadata.can(ringbeat_agents::Action::Reboot)) {
-                    (true, _) => FenceMethod::Reboot,
-                    (_, true) => FenceMethod::Power,
-                    _ => FenceMethod::Fabric,
-                };
-                controller.set_fence_method(&device.agent, method);
-            }
+            let method = match self.descriptions.find(&Agent::Fence(device.agent.clone())) {
+                Some(Ok(metadata)) => {
+                    // Should it time out later, it is still no script without metadata.
+                    self.legacy_agents.remove(&device.agent);
+                    match (metadata.only_reboots(), metadata.can(Action::Reboot)) {
+                        (true, _) => FenceMethod::Reboot,
+                        (_, true) => FenceMethod::Power,
+                        _ => FenceMethod::Fabric,
+                    }
+                }
+                Some(Err(_)) if self.legacy_agents.contains(&device.agent) => FenceMethod::Fabric,
+                _ => continue,
+            };
+            controller.set_fence_method(&device.agent, method);
         }
     }
 

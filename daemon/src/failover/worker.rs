@@ -31,6 +31,7 @@ use super::Seat;
 use super::absent::AbsentFile;
 use super::config_events::config_events;
 use super::inspect::Inspector;
+use super::legacy_agents;
 use super::proposer::NoteProposer;
 use super::read_ahead::Reader;
 use super::reading::{self, Reading};
@@ -110,6 +111,16 @@ impl Worker {
         };
         worker.controller.recall_absent(worker.absent.read(&worker.state.now()));
         worker.recall();
+        let history = worker.state.now().history;
+        let stored = || {
+            history
+                .head()
+                .filter(|_| !own.witness())
+                .map(|it| reading::in_part(Notes::split(&it.change.text()).0))
+        };
+        let (agents, write) = legacy_agents::load(config.cluster().state(), || stored().unwrap_or_default());
+        worker.runner.legacy_agents = agents;
+        write.into_iter().for_each(|it| worker.main.send(it));
         worker.runner.report_left(cgroups.as_ref(), &mut worker.controller);
         let kept = worker.inherit(&inherited);
         worker.controller.restore(saved, boot_ns());
