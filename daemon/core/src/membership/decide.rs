@@ -90,7 +90,7 @@ impl Membership {
         let doubtful = self.own_row().heard & !self.choice;
         let doubtful =
             bits(doubtful).any(|slot| self.row(slot).is_some_and(|row| row.hears(self.config.own)));
-        if doubtful && now_ns < self.settle_ns() {
+        if (doubtful || !lonely && self.expects_survivor()) && now_ns < self.settle_ns() {
             return;
         }
         let mine = self.announced.view;

@@ -129,7 +129,9 @@ impl Membership {
     /// A peer that was heard has proved a new incarnation. The gap until its first heartbeat is no silence.
     pub(super) fn await_incarnation(&mut self, slot: u8, now_ns: u64) {
         let was_heard = self.lives[usize::from(slot)] != 0 && self.hears >> slot & 1 == 1;
-        if was_heard && self.partner() == Some(slot) && !self.survivor.has_presumed {
+        // A member would take the quorum along, and this node would stop its resources.
+        let is_outside = self.partner() == Some(slot) && !self.installed.view.has(slot);
+        if was_heard && is_outside && !self.survivor.has_presumed {
             let until_ns = now_ns + FIRST_BEAT_INTERVALS * self.config.interval_ns;
             self.survivor.listen_until_ns = self.survivor.listen_until_ns.max(until_ns);
         }
@@ -184,6 +186,13 @@ impl Membership {
         let voters = self.quorum.voters();
         let votes = bits(voters.everybody).map(|slot| (slot, voters.votes[usize::from(slot)]));
         self.survivor.store.electorate == Electorate::new(votes).digest()
+    }
+
+    /// Whether the choice drops one of two voters, and the other has yet to say that it survives.
+    pub(super) fn expects_survivor(&self) -> bool {
+        let partner = |slot: u8| self.quorum.voters().partner_of(slot);
+        let mut partners = bits(self.installed.view.members & !self.choice).filter_map(partner);
+        partners.any(|slot| (self.choice & !self.survivors()) >> slot & 1 == 1)
     }
 
     pub(super) fn survivors(&self) -> u64 {
