@@ -46,6 +46,7 @@ pub mod probing;
 pub mod protocol;
 pub mod quorum;
 pub mod slab;
+pub mod slots;
 pub mod srp;
 pub mod state;
 mod timers;

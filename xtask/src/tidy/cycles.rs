@@ -1,17 +1,21 @@
-//! The top modules of the daemon do not import one another in a cycle, so each can be read and tested before its users.
+//! The top modules of the daemon and of its core do not import one another in a cycle, so each can be read and tested before its users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::lexer;
 use crate::sources::{Finding, Source};
 
-const ROOT: &str = "daemon/src/";
+const ROOTS: [&str; 2] = ["daemon/src/", "daemon/core/src/"];
 
 /// Names the modules that are part of a cycle, if there are any.
 pub(super) fn check(files: &[Source]) -> Option<Finding> {
+    ROOTS.iter().find_map(|root| check_crate(root, files))
+}
+
+fn check_crate(root: &str, files: &[Source]) -> Option<Finding> {
     let mut imports: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for file in files {
-        let Some(path) = file.path.strip_prefix(ROOT).and_then(|path| path.strip_suffix(".rs")) else {
+        let Some(path) = file.path.strip_prefix(root).and_then(|path| path.strip_suffix(".rs")) else {
             continue;
         };
         let module = path.split('/').next().unwrap_or(path);
@@ -29,7 +33,7 @@ pub(super) fn check(files: &[Source]) -> Option<Finding> {
     let cycle: Vec<&str> = imports.into_keys().collect();
     let text =
         format!("import cycle among {}: move what they share into a module of its own", cycle.join(", "));
-    (!cycle.is_empty()).then(|| Finding { path: format!("{ROOT}lib.rs"), line: 1, text, is_warning: false })
+    (!cycle.is_empty()).then(|| Finding { path: format!("{root}lib.rs"), line: 1, text, is_warning: false })
 }
 
 /// The modules in what follows `crate::`, which is a path or a list of paths.
@@ -54,7 +58,7 @@ mod tests {
                 ("leaf.rs", ""),
                 ("b/x.rs", last),
             ]
-            .map(|(path, text)| Source { path: format!("{ROOT}{path}"), text: text.into() })
+            .map(|(path, text)| Source { path: format!("daemon/core/src/{path}"), text: text.into() })
         };
         assert_eq!(check(&files("use crate::leaf; // see crate::a")), None);
         let found = check(&files("use crate::leaf; fn f() { crate::a::g() }")).unwrap();

@@ -24,27 +24,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 pub use self::fencer::{Fencer, Step};
 pub use self::unfence::{Access, NodeCondition, Unfencer};
+pub use crate::policy::desired::{Device, Level};
 
 /// Ended fencings that are remembered.
 pub const HISTORY_MAX: usize = 128;
 /// Between two attempts with one device, in ns: what has refused at once may be busy.
 pub const ATTEMPT_PAUSE_NS: u64 = 500_000_000;
-
-/// Something that turns a node off and on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Device {
-    /// As it is configured.
-    pub name: String,
-    /// How often it is tried, once at the least.
-    pub attempts: u32,
-    /// In front of its first use for a target, in ns.
-    pub delay_ns: u64,
-    /// It can tell whether the power is on, and is asked.
-    pub tells_power: bool,
-}
-
-/// Devices of which all must succeed.
-pub type Level = Vec<Device>;
 
 /// What shall become of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,6 +15,7 @@ use ringbeat_common::view::View;
 use super::row::Row;
 use crate::limits::MEMBERSHIP_STEPS;
 use crate::quorum::{Rule, Voters};
+pub use crate::slots::bits;
 
 /// What the choice looks at.
 #[derive(Clone, Copy, Debug)]
@@ -121,15 +122,6 @@ fn turned(mut sets: [u64; NODES_MAX]) -> [u64; NODES_MAX] {
         low ^= low << width;
     }
     sets
-}
-
-/// The slots of a set, the lowest first.
-pub fn bits(mut set: u64) -> impl Iterator<Item = u8> {
-    std::iter::from_fn(move || {
-        let slot = (set != 0).then(|| set.trailing_zeros() as u8);
-        set &= set.wrapping_sub(1);
-        slot
-    })
 }
 
 fn best(edges: &[u64; NODES_MAX], present: u64, rank: impl Fn(u64) -> Rank) -> u64 {

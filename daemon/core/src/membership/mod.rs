@@ -60,13 +60,13 @@ pub use self::reload::{ReloadError, ViewTerms};
 use self::ring_check::RingCheck;
 use self::row::Row;
 use self::rows::Rows;
+pub use self::survivor::StoreRole;
 use self::survivor::Survivor;
 use crate::limits::{
     SETTLE_INTERVALS, START_WAIT_INTERVALS, START_WAIT_MAX_NS, START_WAIT_MIN_NS, YIELD_INTERVALS, YIELDS_MAX,
 };
 use crate::mutation::Mutation;
 use crate::quorum::{self, Quorum, Said, Verdict, Voters};
-use crate::state::StoreRole;
 
 /// What goes in.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,7 +20,6 @@ use super::electorate::Electorate;
 use super::{Membership, Output, Row};
 use crate::limits::LISTEN_NS;
 use crate::mutation::Mutation;
-use crate::state::StoreRole;
 
 /// A recovery skips this many epochs, so that its views and versions are later than any that the absent nodes know.
 pub(super) const RECOVERY_EPOCHS: u64 = 1_000_000_000;
@@ -28,6 +27,19 @@ pub(super) const RECOVERY_EPOCHS: u64 = 1_000_000_000;
 const RANK_SECONDS: u64 = 16;
 /// A new incarnation is heard within so many intervals after its handshake.
 const FIRST_BEAT_INTERVALS: u64 = 20;
+
+/// What a store may do without the other nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct StoreRole {
+    /// The [digest](Electorate::digest) of the nodes and votes in which this holds.
+    pub electorate: u64,
+    /// Of two nodes: the other one cannot have gone on without this one.
+    pub is_current: bool,
+    /// It decides alone, or would after a restart.
+    pub is_sole: bool,
+    /// When its state was last recovered, in seconds since 1970; 0 if never.
+    pub recovered_s: u64,
+}
 
 /// The reasons this node has to go on alone.
 #[derive(Clone, Copy, Debug, Default)]

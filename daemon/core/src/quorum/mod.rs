@@ -39,8 +39,8 @@ pub use self::rule::{
 };
 pub use self::verdict::{Takeover, Verdict, Why};
 use crate::limits::PAUSE_NS;
-use crate::membership::choice::bits;
 use crate::mutation::Mutation;
+use crate::slots::bits;
 
 /// What a machine is built for.
 #[derive(Clone, Debug, PartialEq, Eq)]

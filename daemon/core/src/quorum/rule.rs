@@ -8,7 +8,7 @@
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::siphash::siphash24;
 
-use crate::membership::choice::bits;
+use crate::slots::bits;
 
 /// `last_man_standing_window` unless told otherwise, in ms.
 pub const WINDOW_MS: u32 = 10_000;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::{Config, Input, Output, Quorum, Rule, Said, Voters};
-use crate::membership::choice::bits;
 use crate::mutation::Mutation;
+use crate::slots::bits;
 
 /// The nodes, and the views that they are in.
 #[derive(Clone, Debug)]

@@ -91,7 +91,7 @@ struct Ids(u64);
 
 impl fmt::Display for Ids {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, slot) in crate::membership::choice::bits(self.0).enumerate() {
+        for (at, slot) in crate::slots::bits(self.0).enumerate() {
             write!(out, "{}{}", if at == 0 { "" } else { ", " }, u32::from(slot) + 1)?;
         }
         Ok(())

@@ -134,6 +134,7 @@ use self::wire::{Acknowledged, Message, PACKING};
 use crate::limits::{
     STATE_HISTORY_BYTES_MAX, STATE_PIECE, STATE_PROPOSALS_MAX, STATE_TEXT_MAX, STATE_VALUE_MAX,
 };
+pub use crate::membership::StoreRole;
 use crate::membership::electorate::Electorate;
 use crate::mutation::Mutation;
 
@@ -266,19 +267,6 @@ pub enum Standing {
     Settled,
     /// They cannot.
     Short(Short),
-}
-
-/// What a store may do without the other nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct StoreRole {
-    /// The [digest](Electorate::digest) of the nodes and votes in which this holds.
-    pub electorate: u64,
-    /// Of two nodes: the other one cannot have gone on without this one.
-    pub is_current: bool,
-    /// It decides alone, or would after a restart.
-    pub is_sole: bool,
-    /// When its state was last recovered, in seconds since 1970; 0 if never.
-    pub recovered_s: u64,
 }
 
 /// What can be told of the store once the present write is durable.

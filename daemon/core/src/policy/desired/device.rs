@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::Desired;
 use super::resource::is_default;
 use super::value::Value;
-use crate::fencing::{Device, Level};
 
 /// `[[fence_device]]`: a fence agent with what it has to be told.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -79,6 +78,22 @@ impl FenceDevice {
         }
     }
 }
+
+/// Something that turns a node off and on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Device {
+    /// As it is configured.
+    pub name: String,
+    /// How often it is tried, once at the least.
+    pub attempts: u32,
+    /// In front of its first use for a target, in ns.
+    pub delay_ns: u64,
+    /// It can tell whether the power is on, and is asked.
+    pub tells_power: bool,
+}
+
+/// Devices of which all must succeed.
+pub type Level = Vec<Device>;
 
 impl Desired {
     /// The levels by which a node is fenced; none: it cannot be.

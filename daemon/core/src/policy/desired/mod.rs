@@ -40,7 +40,7 @@ pub use check::{
 };
 pub use claim::{CLAIMS_MAX, ProviderClaim};
 pub use constraint::{Colocation, Discovery, Location, Order, OrderKind, ResourceSet};
-pub use device::{FenceDevice, FenceLevel};
+pub use device::{Device, FenceDevice, FenceLevel, Level};
 pub use memory::{FAILURES_MAX, FENCINGS_MAX, Failures, Fencing, Losses, Memory};
 pub use notes::{NOTES_MAX, Notes};
 pub use notify::{NOTIFY_SCRIPTS_MAX, NotifyScript, NotifyState, STATE_PLACEHOLDER};
