@@ -14,6 +14,7 @@
 
 pub use self::ballot::{Ballot, reaches};
 pub use self::drift::{DRIFT_MAX_PERCENT, set_drift};
+pub use self::effect::{FrameEffect, take_frame};
 pub use self::pause::expire_after_pause;
 pub use self::services::{admits, front, open_services};
 pub use self::words::*;
@@ -22,6 +23,7 @@ use crate::view::View;
 
 mod ballot;
 mod drift;
+mod effect;
 mod pause;
 mod services;
 mod words;

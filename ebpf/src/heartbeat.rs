@@ -10,14 +10,13 @@ use aya_ebpf::helpers::generated::{bpf_csum_diff, bpf_spin_lock, bpf_spin_unlock
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::Drop;
 use ringbeat_common::event::Event;
-use ringbeat_common::frame::{FRAME_BYTES, FRAME_WORDS, Frame, Kind, VERSION, flags};
+use ringbeat_common::frame::{FRAME_BYTES, FRAME_WORDS, Frame, Kind, VERSION};
 use ringbeat_common::histogram::{self, BUCKETS, Histogram};
 use ringbeat_common::lease::{self, Counted, Serving, Whole};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
 use ringbeat_common::maps::{Link, Node};
 use ringbeat_common::slot::{Local, Snapshot};
 use ringbeat_common::test_session;
-use ringbeat_common::view::View;
 use ringbeat_common::watch::{after_proof, state};
 
 use crate::ingress::{Ingress, at};
@@ -161,7 +160,9 @@ fn take_in(
         }
     }
     if proves {
-        of_lease(frame, lease, serving, now_ns);
+        if lease::take_frame(lease, serving, frame, now_ns) == Counted::Gained {
+            maps::tell_lease(1, now_ns, lease::until_us(lease) * 1000, serving.generation);
+        }
         seen(frame, index, now_ns);
         if !answer {
             test_session::overheard(&TestMap, index, now_ns);
@@ -174,23 +175,6 @@ fn take_in(
         measure(frame, index, now_ns);
     }
     Ok(now_ns)
-}
-
-/// What a frame that proves life says of the lease: its sender has none any more, or grants to this node.
-#[inline(always)]
-fn of_lease(frame: &Frame, lease: &maps::LeaseWords, serving: &Serving, now_ns: u64) {
-    if frame.flags() & (flags::GONE | flags::RELEASED) != 0 {
-        lease::ended::<Whole, _>(lease, serving, frame.sender(), now_ns);
-    } else if frame.flags() & flags::GRANT != 0 {
-        let view = View { epoch: frame.view_epoch(), members: frame.view_members(), rest: frame.0[9] };
-        let counted =
-            lease::count::<Whole, _>(lease, serving, frame.sender(), &view, frame.returned(), now_ns);
-        if counted == Counted::Gained {
-            maps::tell_lease(1, now_ns, lease::until_us(lease) * 1000, serving.generation);
-        }
-    } else {
-        lease::expire_after_pause(lease, serving, frame, now_ns);
-    }
 }
 
 /// The peer has proven life: the timer's cell starts anew, and a change of state is told.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::Drop;
 use ringbeat_common::event::Event;
-use ringbeat_common::frame::{Frame, Kind, flags};
+use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::{self, Counted, Installation, Serving, Words};
 use ringbeat_common::limits::{TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS, cell};
 use ringbeat_common::maps::{Counters, Latch, Node, latch};
@@ -176,15 +176,8 @@ impl Kernel {
     }
 
     fn count(&mut self, frame: &Frame, serving: Serving, now_ns: u64) {
-        let slot = frame.sender();
-        if frame.flags() & (flags::GONE | flags::RELEASED) != 0 {
-            self.call(Call::Ended { serving, slot, now_ns });
-        } else if frame.flags() & flags::GRANT != 0 {
-            let view = View { epoch: frame.view_epoch(), members: frame.view_members(), rest: frame.0[9] };
-            let counted = self.call(Call::Count { serving, slot, view, stamp_ns: frame.returned(), now_ns });
-            if matches!(counted, Gave::Counted(Counted::Gained)) {
-                self.events.push(userspace::lease_gained(self, serving.generation, now_ns));
-            }
+        if matches!(self.call(Call::for_frame(frame, serving, now_ns)), Gave::Counted(Counted::Gained)) {
+            self.events.push(userspace::lease_gained(self, serving.generation, now_ns));
         }
     }
 

@@ -7,7 +7,10 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use ringbeat_common::lease::{self, Ballot, Counted, Installation, Rule, Serving, Stamped, Whole, Words};
+use ringbeat_common::frame::Frame;
+use ringbeat_common::lease::{
+    self, Ballot, Counted, FrameEffect, Installation, Rule, Serving, Stamped, Whole, Words,
+};
 use ringbeat_common::limits::NODES_MAX;
 pub(crate) use ringbeat_common::userspace::LocalTable as Table;
 use ringbeat_common::view::View;
@@ -100,6 +103,7 @@ fn until_of_newest(table: &Table, generation: u64) -> u64 {
 #[derive(Clone, Copy)]
 pub(crate) struct Functions {
     counting: Counting,
+    notices_pauses: bool,
     grant: fn(&Stepped<'_>, &Serving, u8, u64, u64) -> bool,
     pub(crate) count: fn(&Stepped<'_>, &Serving, u8, &View, u64, u64) -> Counted,
     ended: fn(&Stepped<'_>, &Serving, u8, u64),
@@ -114,6 +118,7 @@ impl Functions {
     pub(crate) fn of<R: Rule>() -> Self {
         Self {
             counting: Counting::Whole,
+            notices_pauses: true,
             grant: |words, serving, slot, received_ns, now_ns| {
                 lease::grant::<R, _>(words, serving, slot, received_ns, now_ns)
             },
@@ -131,6 +136,10 @@ impl Functions {
 
     pub(crate) fn whole() -> Self {
         Self::of::<Whole>()
+    }
+
+    pub(crate) const fn with_pauses(self, notices_pauses: bool) -> Self {
+        Self { notices_pauses, ..self }
     }
 
     /// The whole rule, counted otherwise.
@@ -161,6 +170,11 @@ pub(crate) enum Call {
         slot: u8,
         now_ns: u64,
     },
+    Pause {
+        serving: Serving,
+        frame: Frame,
+        now_ns: u64,
+    },
     Announce {
         view: View,
         owned: u64,
@@ -179,6 +193,20 @@ pub(crate) enum Call {
     },
     Adopt,
     Release,
+}
+
+impl Call {
+    /// [`lease::take_frame`], as a call whose rule can be mutated.
+    pub(crate) fn for_frame(frame: &Frame, serving: Serving, now_ns: u64) -> Self {
+        let slot = frame.sender();
+        match FrameEffect::of(frame) {
+            FrameEffect::Ended => Self::Ended { serving, slot, now_ns },
+            FrameEffect::Grant(view) => {
+                Self::Count { serving, slot, view, stamp_ns: frame.returned(), now_ns }
+            }
+            FrameEffect::NoGrant => Self::Pause { serving, frame: *frame, now_ns },
+        }
+    }
 }
 
 /// What a call gave.
@@ -231,6 +259,12 @@ impl Progress {
             }
             Call::Ended { serving, slot, now_ns } => {
                 (functions.ended)(&words, serving, *slot, *now_ns);
+                Gave::Nothing
+            }
+            Call::Pause { serving, frame, now_ns } => {
+                if functions.notices_pauses {
+                    lease::expire_after_pause(&words, serving, frame, *now_ns);
+                }
                 Gave::Nothing
             }
             Call::Announce { view, owned } => Gave::NotBefore((functions.announce)(&words, view, *owned)),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::{DROPS_MAX, Drop};
 use ringbeat_common::event::Event;
-use ringbeat_common::frame::{Frame, Kind, VERSION, flags};
+use ringbeat_common::frame::{Frame, Kind, VERSION};
 use ringbeat_common::histogram::Histogram;
 use ringbeat_common::lease::{self, Counted, Serving, Whole};
 use ringbeat_common::limits::{
@@ -19,7 +19,6 @@ use ringbeat_common::maps::{Counters, Latch, Node, Tick, Trips, latch};
 use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::test_session::{self, cell_row};
 use ringbeat_common::userspace;
-use ringbeat_common::view::View;
 use ringbeat_common::watch::{Survey, Watch, state};
 
 use super::lease::{LeaseCells, LeaseMemory};
@@ -212,16 +211,8 @@ impl Table {
 
     fn of_lease(&mut self, frame: &Frame, serving: &Serving, now_ns: u64) {
         let words = LeaseCells(&self.lease);
-        if frame.flags() & (flags::GONE | flags::RELEASED) != 0 {
-            lease::ended::<Whole, _>(&words, serving, frame.sender(), now_ns);
-        } else if frame.flags() & flags::GRANT != 0 {
-            let view = View { epoch: frame.view_epoch(), members: frame.view_members(), rest: frame.0[9] };
-            let (slot, stamp_ns) = (frame.sender(), frame.returned());
-            if lease::count::<Whole, _>(&words, serving, slot, &view, stamp_ns, now_ns) == Counted::Gained {
-                self.tell(userspace::lease_gained(&words, serving.generation, now_ns));
-            }
-        } else {
-            lease::expire_after_pause(&words, serving, frame, now_ns);
+        if lease::take_frame(&words, serving, frame, now_ns) == Counted::Gained {
+            self.tell(userspace::lease_gained(&words, serving.generation, now_ns));
         }
     }
 

@@ -3,7 +3,7 @@
 //! have the same order.
 
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
-use ringbeat_common::frame::{Frame, Kind, flags};
+use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::Serving;
 use ringbeat_common::maps::{Latch, Node as Door, latch};
 use ringbeat_common::slot::{Local, Snapshot};
@@ -203,20 +203,14 @@ impl World<'_> {
             self.tally.met(Met::Stale);
             return self.answers(run);
         }
-        let slot = run.peer as u8;
-        if frame.flags() & (flags::GONE | flags::RELEASED) != 0 {
-            self.tally.met(Met::Ended);
-            trace!(self, "{} hears that {} is gone", run.node, run.peer);
-            let serving = self.seen_last(run);
-            run.call = Progress::new(Call::Ended { serving, slot, now_ns: run.now_ns });
-        } else if frame.flags() & flags::GRANT != 0 {
-            self.tally.met(Met::Counted);
-            let view = View { epoch: frame.view_epoch(), members: frame.view_members(), rest: frame.0[9] };
-            let serving = self.seen_last(run);
-            let (stamp_ns, now_ns) = (frame.returned(), run.now_ns);
-            run.call = Progress::new(Call::Count { serving, slot, view, stamp_ns, now_ns });
-        } else {
-            return self.answers(run);
+        run.call = Progress::new(Call::for_frame(&frame, self.seen_last(run), run.now_ns));
+        match run.call.call {
+            Call::Ended { .. } => {
+                self.tally.met(Met::Ended);
+                trace!(self, "{} hears that {} is gone", run.node, run.peer);
+            }
+            Call::Count { .. } => self.tally.met(Met::Counted),
+            _ => {}
         }
         Some(Stage::Lease)
     }
