@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringbeat_admin::snapshot::NodeSample;
+use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{
     DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport,
     QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status,
-    TestReport, code, encode, parse_request,
+    TestReport, code, encode,
 };
 use ringbeat_core::node::messages::ToController;
 use ringbeat_mailbox::{Mailbox, Sender, TrySendError, Wake, mailbox};
@@ -30,6 +31,7 @@ use crate::messages::{FailoverDoor, StateDoor};
 use crate::plane::load::chain;
 use crate::read_only::{self, ReadOnlyAccess};
 use crate::reload::Reloader;
+use crate::request::ClientRequest;
 use crate::state;
 use crate::state::validation::ProposalValidator;
 use crate::stop::SuccessorCheck;
@@ -112,6 +114,11 @@ impl ControlHandle {
     /// The quorum, unless the main loop does not answer.
     pub async fn quorum(&self) -> Option<QuorumReport> {
         if let Reply::Quorum(quorum) = self.ask(Request::Quorum).await { Some(*quorum) } else { None }
+    }
+
+    /// The main loop's operations that are under way.
+    pub async fn operations(&self) -> Result<Vec<OperationReport>, ErrorReply> {
+        sample(&self.door).await.map(|it| it.operations)
     }
 
     /// Reloads the node configuration, or only checks it.
@@ -267,11 +274,29 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
             let request = match lines.next_line() {
                 Ok(None) => break,
                 Ok(Some(line)) if stream.read_only.is_some() => {
-                    parse_request(line).and_then(read_only::permit)
+                    ClientRequest::parse(line).and_then(read_only::permit)
                 }
-                Ok(Some(line)) => parse_request(line),
+                Ok(Some(line)) => ClientRequest::parse(line),
                 // The rest of an oversized line cannot be told from a request.
                 Err(error) => return write(stream, &Response::<()>::Error(error)).await,
+            };
+            let request = match request {
+                Ok(ClientRequest::Members(wanted)) => {
+                    let turn = match &stream.read_only {
+                        Some(access) => Some(access.inspection.lock().await),
+                        None => None,
+                    };
+                    let report = door.failover.inspect(wanted).await;
+                    drop(turn);
+                    write(stream, &Response::from(report)).await?;
+                    continue;
+                }
+                Ok(ClientRequest::Operation(action)) => {
+                    write(stream, &Response::from(door.failover.admin(action).await)).await?;
+                    continue;
+                }
+                Ok(ClientRequest::Node(request)) => Ok(request),
+                Err(error) => Err(error),
             };
             match request {
                 Err(error) => write(stream, &Response::<()>::Error(error)).await?,
@@ -320,15 +345,6 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
                         door.failover.send(ToController::Renew);
                     }
                     write(stream, &Response::from(answer)).await?;
-                }
-                Ok(Request::Inspect { wanted }) => {
-                    let turn = match &stream.read_only {
-                        Some(access) => Some(access.inspection.lock().await),
-                        None => None,
-                    };
-                    let report = door.failover.inspect(wanted).await;
-                    drop(turn);
-                    write(stream, &Response::from(report)).await?;
                 }
                 Ok(Request::Failover) => {
                     let (report, builds) =

@@ -1,13 +1,13 @@
 //! Which cluster the state directory belongs to. The state of another one is set aside at the start, and never deleted.
 //!
-//! A cluster is known by its name, its key and its nodes. Any one of them may change, so the state is another cluster's
-//! only if two differ. The name and the nodes are in the file `electorate`. The file `cluster` has the ids of the keys.
+//! The name and the nodes are in the file `electorate`. The file `cluster` has the ids of the keys.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use ringbeat_config::{Config, KeySet};
+use ringbeat_core::node::admin::IdentityChange;
 use serde::{Deserialize, Serialize};
 
 use crate::electorate;
@@ -83,25 +83,26 @@ impl<'a> ClusterIdentity<'a> {
         };
         let both = saved.as_ref().zip(self.config);
         let has_other_nodes = both.is_some_and(|(saved, next)| nodes(saved) != nodes(next));
-        // A raised version says that the change is meant. In a converted corosync.conf it may be raised for any change.
+        // In a converted corosync.conf the version may be raised for any change.
         let is_successor = both.is_some_and(|(saved, next)| {
             next.corosync().is_none() && next.cluster().version() > saved.cluster().version()
         });
-        // `pcs cluster setup` writes a new one, also for the same name and nodes.
         let uuids = both.and_then(|(saved, next)| saved.cmap_value(UUID).zip(next.cmap_value(UUID)));
         let has_other_uuid = uuids.is_some_and(|(saved, next)| saved != next);
-        let is_other = if name == self.name {
-            has_other_key && (has_other_nodes || has_other_uuid) && !is_successor
-        } else {
-            has_other_key || has_other_nodes
-        };
-        // Debian's sample corosync.conf has run once, and was then edited into a real cluster.
         let is_sample = |it: &Config| {
             let is_loopback =
                 it.own().addresses().iter().all(|at| at.ip().is_some_and(|ip| ip.is_loopback()));
             it.corosync().is_some() && name == "debian" && it.nodes().len() == 1 && is_loopback
         };
-        (is_other || has_other_nodes && saved.as_ref().is_some_and(is_sample)).then(|| name.to_owned())
+        let change = IdentityChange {
+            name: name != self.name,
+            key: has_other_key,
+            nodes: has_other_nodes,
+            uuid: has_other_uuid,
+            is_successor,
+            was_sample: saved.as_ref().is_some_and(is_sample),
+        };
+        change.is_other_cluster().then(|| name.to_owned())
     }
 
     /// Moves the state of another cluster into a new directory, and says so. The caller holds the lock of the state directory.

@@ -8,7 +8,6 @@
 pub mod address;
 pub mod agreed;
 pub mod carrier;
-mod cluster_start;
 pub mod command;
 mod connections;
 pub mod control;
@@ -32,6 +31,7 @@ pub mod plane;
 pub mod protocol;
 mod read_only;
 pub mod reload;
+mod request;
 pub mod reserve;
 pub mod ring;
 mod route_export;

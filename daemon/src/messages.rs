@@ -9,16 +9,18 @@ use ringbeat_adapters::scripts::ScriptNotice;
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
+use ringbeat_control::admin::{AdminAction, OperationReport};
 use ringbeat_control::{
     BuildReport, DetailedFailoverReport, ErrorReply, Event, InspectionReport, Request, code,
 };
 use ringbeat_core::failover::Told;
-use ringbeat_core::failover::inspection::{Finding, Question};
+use ringbeat_core::failover::inspection::{Finding, MemberRequest, Question};
+use ringbeat_core::node::admin::{RecoveryCause, Requester};
 use ringbeat_core::node::controller::{CheckResult, ClaimResult};
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
 use ringbeat_core::policy::desired::Alert;
-use ringbeat_core::state::{Change, Entry, History, Outcome, ProposeError, Standing, StoreRole};
+use ringbeat_core::state::{Change, Entry, History, Outcome, ProposeError, StoreCondition};
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use tokio::sync::oneshot;
 
@@ -137,8 +139,12 @@ pub enum FailoverMessage {
     Builds(oneshot::Sender<BuildReport>),
     /// The snapshot publisher asks for a copy of the current state.
     Sample(oneshot::Sender<FailoverSample>),
-    /// Asks all nodes whether they could apply this cluster configuration.
-    Inspect { wanted: String, reply: Reply<InspectionReport> },
+    /// Begins, checks or reports an operation.
+    Admin { action: AdminAction, reply: Reply<OperationReport> },
+    /// A client of the Corosync service asks for a recovery.
+    Recover { cause: RecoveryCause, by: Requester, reply: Reply<OperationReport> },
+    /// Asks all members.
+    Inspect { wanted: MemberRequest, reply: Reply<InspectionReport> },
     /// This node's files were checked for such a question.
     Seen { question: Question, findings: Vec<Finding> },
     /// This node has checked itself for `doctor`.
@@ -188,8 +194,18 @@ impl FailoverDoor {
         self.call(FailoverMessage::Sample).await
     }
 
-    /// Asks all nodes whether they could apply a cluster configuration, and waits for those that answer.
-    pub async fn inspect(&self, wanted: String) -> Result<InspectionReport, ErrorReply> {
+    /// Begins, checks or reports an operation.
+    pub async fn admin(&self, action: AdminAction) -> Result<OperationReport, ErrorReply> {
+        self.call(|reply| FailoverMessage::Admin { action, reply }).await.unwrap_or_else(stopping)
+    }
+
+    /// Begins a recovery.
+    pub async fn recover(&self, cause: RecoveryCause, by: Requester) -> Result<OperationReport, ErrorReply> {
+        self.call(|reply| FailoverMessage::Recover { cause, by, reply }).await.unwrap_or_else(stopping)
+    }
+
+    /// Asks all members, and waits for those that answer.
+    pub async fn inspect(&self, wanted: MemberRequest) -> Result<InspectionReport, ErrorReply> {
         self.call(|reply| FailoverMessage::Inspect { wanted, reply }).await.unwrap_or_else(stopping)
     }
 
@@ -210,8 +226,8 @@ pub type Answer = Result<Outcome, ProposeError>;
 /// The state as this node knows it.
 #[derive(Clone, Debug)]
 pub struct StateNow {
-    /// Whether changes come about, and if not, why.
-    pub standing: Standing,
+    /// Whether changes come about, and what the store may do alone.
+    pub condition: StoreCondition,
     /// The last change that is known to be committed.
     pub committed: Option<Arc<Entry>>,
     /// That one and those before it, as far as they are kept; perhaps some after it that are not committed yet.
@@ -220,10 +236,6 @@ pub struct StateNow {
     pub durable_ns: Option<u64>,
     /// What keeps the store from writing.
     pub trouble: Option<String>,
-    /// What the store may do without the other nodes.
-    pub role: StoreRole,
-    /// The store has had this cluster's state, even if that was empty.
-    pub has_joined: bool,
     /// The last view that the store has taken, if it has a vote.
     pub last_view: Option<View>,
 }
@@ -239,13 +251,11 @@ impl StateDoor {
     /// A door with no ring behind it: there is no configuration, and a proposal ends at once.
     pub fn without_ring() -> Self {
         let now = StateNow {
-            standing: Standing::Apart,
+            condition: StoreCondition::default(),
             committed: None,
             history: History::default(),
             durable_ns: None,
             trouble: None,
-            role: StoreRole::default(),
-            has_joined: false,
             last_view: None,
         };
         Self { ring: mailbox(1, None).0, now: Arc::new(Mutex::new(now)) }
@@ -256,9 +266,9 @@ impl StateDoor {
         self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The same for its standing alone.
-    pub fn standing(&self) -> Standing {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner).standing
+    /// The same for its condition alone.
+    pub fn condition(&self) -> StoreCondition {
+        self.now.lock().unwrap_or_else(PoisonError::into_inner).condition
     }
 
     /// Proposes a change. The answer comes once it is durable on a majority, or has lost to another one, which may take any

@@ -5,15 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
-use ringbeat_admin::doctor::NODE_CHECK_REQUEST;
 use ringbeat_admin::redact::Redactor;
-use ringbeat_admin::why::HISTORY_REQUEST;
+use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{DiscoveryStep, ErrorReply, Request, Response, code, encode};
+use ringbeat_core::failover::inspection::MemberRequest;
 use ringbeat_core::policy::desired::Notes;
 use ringbeat_core::state::Place;
 use tokio::sync::Mutex;
 
 use crate::messages::StateDoor;
+use crate::request::ClientRequest;
 
 const GROUP: &str = "ringbeat";
 
@@ -32,26 +33,24 @@ pub(crate) fn share_socket(path: &Path) -> Option<u32> {
 }
 
 /// Refuses every request that is not known to change nothing.
-pub(crate) fn permit(request: Request) -> Result<Request, ErrorReply> {
+pub(crate) fn permit(request: ClientRequest) -> Result<ClientRequest, ErrorReply> {
     match &request {
-        Request::Status
-        | Request::Link
-        | Request::Peers
-        | Request::Stats
-        | Request::Events { .. }
-        | Request::EventLog
-        | Request::Snapshot { .. }
-        | Request::Quorum
-        | Request::Keys
-        | Request::State { .. }
-        | Request::Failover
-        | Request::Discovery { step: DiscoveryStep::Show } => Ok(request),
-        // Other inspections run agents that the client names, or reload resources.
-        Request::Inspect { wanted }
-            if wanted == NODE_CHECK_REQUEST || wanted.starts_with(HISTORY_REQUEST) =>
-        {
-            Ok(request)
-        }
+        ClientRequest::Members(MemberRequest::Query(_))
+        | ClientRequest::Operation(AdminAction::Progress { .. })
+        | ClientRequest::Node(
+            Request::Status
+            | Request::Link
+            | Request::Peers
+            | Request::Stats
+            | Request::Events { .. }
+            | Request::EventLog
+            | Request::Snapshot { .. }
+            | Request::Quorum
+            | Request::Keys
+            | Request::State { .. }
+            | Request::Failover
+            | Request::Discovery { step: DiscoveryStep::Show },
+        ) => Ok(request),
         _ => Err(ErrorReply::new(code::DENIED, format!("the group {GROUP} has read-only access"))),
     }
 }

@@ -252,9 +252,6 @@ fn start_daemon(
                 format!("cannot open the control socket {}: {error}", socket.display()),
             )
         })?;
-    if !config.own().witness() {
-        asks.handle.spawn(crate::cluster_start::resume_resources(asks.handle.clone(), ring.state().clone()));
-    }
     let corosync = corosync
         .map(|(listeners, ends)| {
             CorosyncService::start(

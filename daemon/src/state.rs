@@ -5,6 +5,7 @@ pub mod validation;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringbeat_adapters::operations::standing_name;
 use ringbeat_control::{ChangeReport, Committed, ErrorReply, StateReport, code};
 use ringbeat_core::policy::desired::Notes;
 use ringbeat_core::state::{Change, Entry, History, OWN_AUTHOR, Outcome, Place, Short, Standing};
@@ -50,7 +51,7 @@ pub(crate) fn summary(now: &StateNow) -> StateReport {
 }
 
 fn describe(now: &StateNow, entry: Option<&Entry>) -> StateReport {
-    let (standing, hint) = standing(now.standing);
+    let (standing, hint) = standing(now.condition.standing);
     // What is on too few disks may yet be lost. After a start nobody knows which that is, until there is a majority.
     let is_told =
         |entry: &&Arc<Entry>| now.committed.as_ref().is_none_or(|last| entry.version <= last.version);
@@ -107,7 +108,7 @@ pub async fn propose(door: &StateDoor, proposed: Proposed) -> Result<Committed, 
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => return Err(ErrorReply::new(code::INTERNAL, "the daemon is stopping")),
             Err(_) => {
-                let (standing, hint) = standing(door.now().standing);
+                let (standing, hint) = standing(door.condition().standing);
                 let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
                 let text = "timed out before the change was persisted on a majority of the nodes; it may have been \
                      applied, or may be once a majority is back, so check `ringbeat config show` before you \
@@ -174,46 +175,35 @@ fn change(entry: &Entry) -> ChangeReport {
 }
 
 const fn standing(standing: Standing) -> (&'static str, Option<&'static str>) {
-    match standing {
-        Standing::Apart => ("apart", None),
-        Standing::Merging => ("merging", None),
-        Standing::Founding => ("founding", Some("Waiting for a voter to persist the cluster configuration.")),
-        Standing::Settled => ("settled", None),
-        Standing::Short(Short::Votes) => (
-            "short of votes",
-            Some(
-                "More nodes with an up-to-date configuration store must be online; at the first start, and \
-                 after a change of nodes, all of them. If the absent nodes are off and will stay off, see \
-                 `ringbeat cluster recover --help`.",
-            ),
-        ),
-        Standing::Short(Short::Lost) => (
-            "lost",
-            Some(
-                "Too many nodes have lost their configuration store. Bring back a node that still has one, \
-                 or remove state.redb on all nodes and start with an empty configuration.",
-            ),
-        ),
-        Standing::Short(Short::Strangers) => (
-            "strangers",
-            Some("Some nodes have the configuration store of another cluster: remove state.redb on them."),
-        ),
-        Standing::Short(Short::Late) => (
-            "late",
-            Some(
-                "A node's configuration store is from a later view than the current one. This resolves \
-                 itself with the next views.",
-            ),
-        ),
-        Standing::Short(Short::Unreadable) => {
-            ("unreadable", Some("The members run incompatible versions: upgrade this node."))
+    let hint = match standing {
+        Standing::Apart | Standing::Merging | Standing::Settled => return (standing_name(standing), None),
+        Standing::Founding => "Waiting for a voter to persist the cluster configuration.",
+        Standing::Short(Short::Votes) => {
+            "More nodes with an up-to-date configuration store must be online; at the first start, and \
+             after a change of nodes, all of them. If the absent nodes are off and will stay off, see \
+             `ringbeat cluster recover --help`."
         }
-    }
+        Standing::Short(Short::Lost) => {
+            "Nodes have lost their configuration store. Run `ringbeat cluster recover` on the node with the \
+             newest one that is left; `ringbeat mon` names it."
+        }
+        Standing::Short(Short::Strangers) => {
+            "Some nodes have the configuration store of another cluster; `ringbeat mon` names them. Stop \
+             ringbeatd there, rename state.redb to state.redb.former, and start it."
+        }
+        Standing::Short(Short::Late) => {
+            "A node's configuration store is from a later view than the current one. This resolves \
+             itself with the next views."
+        }
+        Standing::Short(Short::Unreadable) => "The members run incompatible versions: upgrade this node.",
+    };
+    (standing_name(standing), Some(hint))
 }
 
 #[cfg(test)]
 mod tests {
     use ringbeat_common::view::View;
+    use ringbeat_core::state::StoreCondition;
 
     use super::*;
 
@@ -224,13 +214,11 @@ mod tests {
             Change { author: "ann".to_owned(), time_ms: 5, value: "a = 1".into(), ..Change::default() };
         let entry = Arc::new(Entry { version: place, change, ..Entry::default() });
         let now = StateNow {
-            standing: Standing::Settled,
+            condition: StoreCondition { standing: Standing::Settled, ..Default::default() },
             committed: Some(Arc::clone(&entry)),
             history: std::iter::once(entry).collect(),
             durable_ns: None,
             trouble: None,
-            role: Default::default(),
-            has_joined: true,
             last_view: None,
         };
         let report = super::report(&now, None).expect("there is one");
@@ -249,13 +237,11 @@ mod tests {
         let told = |committed: Option<u64>| {
             let (committed, history) = (committed.map(entry), [1, 2].map(entry).into_iter().collect());
             let now = StateNow {
-                standing: Standing::Apart,
+                condition: StoreCondition { standing: Standing::Apart, ..Default::default() },
                 committed,
                 history,
                 durable_ns: None,
                 trouble: None,
-                role: Default::default(),
-                has_joined: true,
                 last_view: None,
             };
             super::report(&now, None).expect("a report").changes.len()

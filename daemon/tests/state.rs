@@ -84,7 +84,7 @@ fn a_change_is_on_both_disks_before_it_is_told() {
     let start = || [node(folders[0].path(), "n1", port), node(folders[1].path(), "n2", port)];
     let mut nodes = start();
     together(&mut nodes, 1);
-    until("settled", || nodes.iter().all(|node| node.state().now().standing == Standing::Settled));
+    until("settled", || nodes.iter().all(|node| node.state().now().condition.standing == Standing::Settled));
     let change = |from, value: Vec<u8>| Change {
         from,
         author: "ann".to_owned(),

@@ -133,15 +133,17 @@ impl Health {
     /// By resource and node: why it could not start there.
     pub(crate) fn obstacles(&self, controller: &Controller) -> BTreeMap<(String, String), String> {
         let all = self.checks.iter().flat_map(|(slot, checks)| checks.obstacles.iter().map(|it| (*slot, it)));
-        all.map(|(slot, (resource, why))| ((resource.clone(), controller.name(slot)), why.clone())).collect()
+        all.map(|(slot, (resource, why))| ((resource.clone(), controller.nodes().name(slot)), why.clone()))
+            .collect()
     }
 
     /// The node and the directory of each full disk. This node's are known without a ring.
     pub(crate) fn full_disks(&self, controller: &Controller) -> BTreeSet<(String, String)> {
-        let own = controller.own();
+        let own = controller.nodes().own;
         let peers = self.full_disks.iter().filter(|(slot, _)| **slot != own && controller.view().has(**slot));
         let all = peers.chain([(&own, &self.own_full_disks)]);
-        all.flat_map(|(slot, full)| full.iter().map(|it| (controller.name(*slot), it.clone()))).collect()
+        all.flat_map(|(slot, full)| full.iter().map(|it| (controller.nodes().name(*slot), it.clone())))
+            .collect()
     }
 
     /// Takes a new result of a check.
@@ -174,8 +176,10 @@ impl Health {
     pub fn builds(&self, controller: &Controller) -> BuildReport {
         let current = self.builds.iter().filter(|(_, (view, _))| *view == controller.view());
         let mut report = BuildReport::default();
-        report.builds.extend(current.map(|(slot, (_, build))| (controller.name(*slot), build.clone())));
-        report.builds.extend(self.build.clone().map(|build| (controller.name(controller.own()), build)));
+        report
+            .builds
+            .extend(current.map(|(slot, (_, build))| (controller.nodes().name(*slot), build.clone())));
+        report.builds.extend(self.build.clone().map(|build| (controller.nodes().own_name(), build)));
         report
     }
 
@@ -269,7 +273,7 @@ impl Health {
         };
         self.own_checks.tracks.retain(|name, _| desired.tracks.iter().any(|it| it.name == *name));
         let nodes = controller.machine().member().resource_nodes().map(|(slot, name)| (name, view.has(slot)));
-        let own = controller.names().get(&controller.own()).map_or("", String::as_str);
+        let own = controller.nodes().names.get(&controller.nodes().own).map_or("", String::as_str);
         self.monitor.assign(desired, own, &nodes.collect::<Vec<_>>());
         // Any node may have to fence, and has to know by then whether an agent can power off.
         let agents = desired.fence_devices.iter().map(|device| Agent::Fence(device.agent.clone()));
@@ -294,7 +298,7 @@ impl Health {
         };
         self.full_disks.insert(from, full_disks);
         self.builds.extend(build.map(|build| (from, (controller.view(), build))));
-        let (node, before) = (controller.name(from), self.devices.remove(&from).unwrap_or_default());
+        let (node, before) = (controller.nodes().name(from), self.devices.remove(&from).unwrap_or_default());
         self.expire(|slot| slot == from);
         let known = self.checks.entry(from).or_default();
         events.tracks = track_notices((from, &node), &known.tracks, &checks.tracks);
@@ -362,13 +366,13 @@ impl Health {
             return None;
         }
         let operation = task.map(|task| task.to_string());
-        let failure = if *slot == controller.own() {
+        let failure = if *slot == controller.nodes().own {
             self.is_changed = true;
             self.own.record(&resource, operation, reason, time_ms).clone()
         } else {
             Failures::default().record(&resource, operation, reason, time_ms).clone()
         };
-        let (node, exit_code) = (controller.name(*slot), failure.exit_code);
+        let (node, exit_code) = (controller.nodes().name(*slot), failure.exit_code);
         self.insert(*slot, FailedAction { node, ..failure });
         exit_code
     }

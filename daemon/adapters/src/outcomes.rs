@@ -3,7 +3,9 @@
 use ringbeat_agents::{Action, Attribute, Code, Outcome, Scope};
 use ringbeat_core::failover::{Act, Ended};
 use ringbeat_core::fencing::Answer;
-use ringbeat_core::node::controller::{ActionResult, AttributeScope, CheckResult, Controller, brings_up};
+use ringbeat_core::node::controller::{
+    ActionResult, AttributeScope, CheckResult, Controller, ControllerInput, brings_up,
+};
 use ringbeat_core::policy::desired::Kind;
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::policy::status::HardError;
@@ -11,10 +13,17 @@ use ringbeat_core::policy::status::HardError;
 /// Reports the outcome of an action.
 pub fn finish(outcome: Outcome, controller: &mut Controller, now_ns: u64) {
     let Outcome { id, code, reason, started_ns, exit_status, .. } = outcome;
-    let Some(act) = controller.actions().get(&id).map(|running| &running.act) else { return };
+    let Some(act) = controller.actions().get(&id).map(|running| &running.act) else {
+        // It may be a reload.
+        let ended =
+            if matches!(code, Code::Success | Code::Cancelled) { ended_by(code) } else { Ended::Failed };
+        let reason =
+            if reason.is_empty() { format!("exit code {}", exit_status.unwrap_or(1)) } else { reason };
+        return controller.handle(ControllerInput::ReloadEnded { id, ended, reason }, now_ns);
+    };
     if code == Code::Cancelled && brings_up(act.task) {
         // These are never cancelled, so its permission has expired.
-        return controller.retry(id, now_ns);
+        return controller.handle(ControllerInput::ActionLate(id), now_ns);
     }
     let is_script = matches!(act.resource.kind, Some(Kind::Ocf | Kind::Lsb));
     let ended = match code {
@@ -28,7 +37,7 @@ pub fn finish(outcome: Outcome, controller: &mut Controller, now_ns: u64) {
         _ => ended_by(code),
     };
     let error = exit_status.and_then(|status| hard_error(act, status));
-    controller.action_ended(ActionResult { id, ended, reason, error }, now_ns);
+    controller.handle(ControllerInput::ActionEnded(ActionResult { id, ended, reason, error }), now_ns);
 }
 
 /// What the outcome of a fence agent means.
@@ -93,5 +102,5 @@ pub fn set_attribute(
         Scope::NodeUtilization => AttributeScope::NodeUtilization(node),
         Scope::ResourceUtilization => AttributeScope::ResourceUtilization(node),
     };
-    controller.set_attribute(scope, name, value, now_ns);
+    controller.handle(ControllerInput::Attribute { scope, name, value }, now_ns);
 }

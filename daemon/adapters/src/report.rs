@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ringbeat_admin::overview::{has_pending_claim, is_idle};
 use ringbeat_admin::readiness::StandbyFacts;
-use ringbeat_admin::released_status;
+use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{ActReport, DetailedFailoverReport, ErrorReply, FailoverReport, FencingReport, code};
 use ringbeat_core::node::controller::{Controller, DeviceReport};
 use ringbeat_core::policy::desired::{Desired, Fencing};
@@ -12,6 +12,7 @@ use ringbeat_core::policy::status::{NodeState, NodeStatus};
 use ringbeat_core::policy::{self, Status};
 
 use crate::health::Health;
+use crate::{operations, released_status};
 
 /// Why a witness cannot tell what runs.
 pub(crate) const EXCUSE: &str =
@@ -30,6 +31,8 @@ pub struct FailoverSample {
     pub status: Option<Status>,
     /// What a takeover would meet.
     pub facts: StandbyFacts,
+    /// The operations that are under way, or need a person.
+    pub operations: Vec<OperationReport>,
 }
 
 /// What reports are made of.
@@ -49,9 +52,9 @@ pub struct Reporter<'a> {
 impl Reporter<'_> {
     /// Fencings that have not ended, whoever carries them out. Since when is known only there.
     fn pending(&self) -> Vec<FencingReport> {
-        let others = self.controller.others_fencings().map(|(slot, by, why)| FencingReport {
-            node: self.controller.name(slot),
-            by: self.controller.name(by),
+        let others = self.controller.machine().others_fencings().map(|(slot, by, why)| FencingReport {
+            node: self.controller.nodes().name(slot),
+            by: self.controller.nodes().name(by),
             reason: why.to_owned(),
             outcome: "pending".to_owned(),
             ..FencingReport::default()
@@ -64,7 +67,7 @@ impl Reporter<'_> {
         let outcome = is_done.map_or("pending", |is_done| if is_done { "done" } else { "failed" }).to_owned();
         FencingReport {
             node,
-            by: self.controller.name(self.controller.own()),
+            by: self.controller.nodes().own_name(),
             reason,
             time_ms,
             outcome,
@@ -85,18 +88,17 @@ impl Reporter<'_> {
     fn blank(&self) -> Status {
         let is_there = |slot: &u8| !self.controller.is_apart() && self.controller.view().has(*slot);
         let state = |slot: &u8| if is_there(slot) { NodeState::Online } else { NodeState::Offline };
-        let nodes = self.controller.names().iter();
+        let nodes = self.controller.nodes().names.iter();
         let nodes = nodes.map(|(slot, name)| NodeStatus { state: state(slot), ..NodeStatus::online(name) });
         Status { nodes: nodes.collect(), ..Status::default() }
     }
 
     /// Nodes that are to be fenced, and cannot be: what waits for that waits for people.
     fn unfenced(&self) -> Option<String> {
-        let told = self
-            .controller
-            .machine()
-            .unfenced()
-            .map(|(slot, why)| format!("{} could not be fenced: {why}", self.controller.name(slot)));
+        let told =
+            self.controller.machine().unfenced().map(|(slot, why)| {
+                format!("{} could not be fenced: {why}", self.controller.nodes().name(slot))
+            });
         Some(told.collect::<Vec<String>>().join("; ")).filter(|told| !told.is_empty())
     }
 
@@ -115,7 +117,7 @@ impl Reporter<'_> {
         };
         let machine = self.controller.machine();
         let successors =
-            machine.successors().map(|(name, slot)| (name.to_owned(), self.controller.name(slot)));
+            machine.successors().map(|(name, slot)| (name.to_owned(), self.controller.nodes().name(slot)));
         let mut answer = DetailedFailoverReport::default();
         answer.report = FailoverReport {
             reloadable: machine.member().reloadable(),
@@ -161,7 +163,7 @@ impl Reporter<'_> {
                 .machine()
                 .member()
                 .coordinator()
-                .map(|slot| self.controller.name(slot)),
+                .map(|slot| self.controller.nodes().name(slot)),
             version: self.version.clone(),
             acts: acts.collect(),
             trouble: self.trouble.clone().or(excuse),
@@ -186,6 +188,7 @@ impl Reporter<'_> {
                 device_tests: StandbyFacts::device_tests(&report.fence_devices),
             },
             report,
+            operations: operations::reports(self.controller, None),
             fencing_error: self.unfenced(),
             desired: self.controller.desired().cloned(),
             status,

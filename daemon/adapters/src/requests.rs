@@ -2,7 +2,7 @@
 
 use ringbeat_control::{ErrorReply, Request, code};
 use ringbeat_core::failover::Input;
-use ringbeat_core::node::controller::{Controller, PendingCleanup, StoreCondition};
+use ringbeat_core::node::controller::{Controller, NodeRequest, PendingCleanup};
 
 use crate::report::EXCUSE;
 
@@ -13,33 +13,29 @@ const ATTRIBUTE_BYTES_MAX: usize = 128;
 pub fn execute(
     request: Request,
     controller: &mut Controller,
-    store: StoreCondition,
     now_ns: u64,
 ) -> Result<Option<PendingCleanup>, ErrorReply> {
     let refused = |text: String| ErrorReply::new(code::WRONG_STATE, text);
-    match request {
+    let request = match request {
         // It could not tell when that is written down.
         Request::Cleanup { .. } if controller.is_witness() => return Err(refused(EXCUSE.to_owned())),
         Request::Cleanup { resource, node } => {
             let slot = node.as_ref().map(|node| slot_of(node, controller)).transpose()?;
-            return Ok(Some(controller.cleanup(resource, slot, now_ns)));
+            NodeRequest::Cleanup { resource, slot }
         }
         Request::Fence { confirmed: false, .. } | Request::TurnOn { .. } if controller.is_witness() => {
             let text =
                 "this node is a witness and does not use fence devices; run the command on another node";
             return Err(refused(text.to_owned()));
         }
-        Request::Fence { node, reason, confirmed, stays_off } => {
-            let slot = slot_of(&node, controller)?;
-            if confirmed {
-                controller.confirm_off(slot, store).map_err(|error| refused(error.to_string()))?;
-            }
-            controller.fence(slot, reason, stays_off, now_ns);
-        }
+        Request::Fence { node, reason, confirmed, stays_off } => NodeRequest::Fence {
+            slot: slot_of(&node, controller)?,
+            reason,
+            is_confirmed: confirmed,
+            stays_off,
+        },
         Request::TurnOn { node, reason } => {
-            controller
-                .power_on(slot_of(&node, controller)?, &reason, now_ns)
-                .map_err(|error| refused(error.to_string()))?;
+            NodeRequest::PowerOn { slot: slot_of(&node, controller)?, reason }
         }
         Request::SetAttribute { name, value } => {
             let is_long = name.len().max(value.as_ref().map_or(0, String::len)) > ATTRIBUTE_BYTES_MAX;
@@ -49,15 +45,16 @@ pub fn execute(
                 return Err(ErrorReply::new(code::OUT_OF_RANGE, text));
             }
             controller.handle(Input::Attribute { name, value }, now_ns);
+            return Ok(None);
         }
-        _ => {}
-    }
-    Ok(None)
+        _ => return Ok(None),
+    };
+    controller.request(request).map_err(|error| refused(error.to_string()))
 }
 
-fn slot_of(name: &str, controller: &Controller) -> Result<u8, ErrorReply> {
-    controller.slot_of(name).ok_or_else(|| {
-        let all: Vec<&str> = controller.names().values().map(String::as_str).collect();
+pub(crate) fn slot_of(name: &str, controller: &Controller) -> Result<u8, ErrorReply> {
+    controller.nodes().slot_of(name).ok_or_else(|| {
+        let all: Vec<&str> = controller.nodes().names.values().map(String::as_str).collect();
         ErrorReply::new(code::OUT_OF_RANGE, format!("no node {name:?}; the nodes are {}", all.join(", ")))
     })
 }

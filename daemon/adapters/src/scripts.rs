@@ -27,7 +27,7 @@ pub fn notify_notice(
     result: Result<(), String>,
     controller: &Controller,
 ) -> ScriptNotice {
-    let (slot, node) = (controller.own(), controller.name(controller.own()));
+    let (slot, node) = (controller.nodes().own, controller.nodes().own_name());
     let (event, outcome) = match result {
         Ok(()) => (ScriptEvent::NotifyDone, format!("succeeded on {node}")),
         Err(error) => (ScriptEvent::NotifyFailed, format!("failed on {node}: {}", cut(&error))),

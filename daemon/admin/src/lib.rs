@@ -5,7 +5,6 @@
 #![forbid(unsafe_code)]
 
 pub mod canonical;
-pub mod cluster_stop;
 pub mod difference;
 pub mod doctor;
 pub mod draft;
@@ -19,10 +18,8 @@ pub mod outlook;
 pub mod overview;
 pub mod readiness;
 pub mod redact;
-pub mod released_status;
 pub mod replacement;
 pub mod resource_index;
-pub mod resource_reload;
 pub mod settings;
 pub mod snapshot;
 pub mod span;

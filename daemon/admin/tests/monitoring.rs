@@ -55,7 +55,16 @@ fn snapshot_of(desired: &Desired, status: &Status) -> ClusterSnapshot {
     snapshot::build(
         SnapshotInputs {
             time_ms: 0,
-            node: NodeSample { status: daemon, quorum, peers, links, stats, timings, membership },
+            node: NodeSample {
+                operations: Vec::new(),
+                status: daemon,
+                quorum,
+                peers,
+                links,
+                stats,
+                timings,
+                membership,
+            },
             store: StateReport {
                 standing: "settled".to_owned(),
                 version: version.clone(),

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use socket2::{Domain, SockAddr, Socket, Type};
 use thiserror::Error;
 
+use crate::admin::{AdminAction, AdminLine};
 use crate::{
     ClusterSnapshot, Committed, ErrorReply, EventRecord, FailoverReport, HandoverReport, InspectionReport,
     KeyStep, KeysReport, LinkReport, PeerReport, QuorumReport, RESPONSE_BYTES_MAX, Request, Response,
@@ -240,6 +241,18 @@ impl Client {
 
     /// Sends any request whose answer is one line. `T` must be what the request is answered by.
     pub fn ask<T: DeserializeOwned>(&mut self, request: Request) -> Result<T, ClientError> {
+        self.exchange(request)
+    }
+
+    /// Sends the request `admin`. Each action names the type of its answer.
+    ///
+    /// # Errors
+    /// The daemon does not answer, or refuses.
+    pub fn admin<T: DeserializeOwned>(&mut self, action: &AdminAction) -> Result<T, ClientError> {
+        self.exchange(AdminLine::Admin(action))
+    }
+
+    fn exchange<T: DeserializeOwned>(&mut self, request: impl serde::Serialize) -> Result<T, ClientError> {
         // A daemon that turns a client away says why and closes at once: its word may be there though ours was not read.
         let sent = self.send(request);
         match (self.receive(), sent) {
@@ -249,7 +262,7 @@ impl Client {
         }
     }
 
-    fn send(&mut self, request: Request) -> Result<(), ClientError> {
+    fn send(&mut self, request: impl serde::Serialize) -> Result<(), ClientError> {
         let mut line =
             serde_json::to_vec(&request).map_err(|source| ClientError::NotUnderstood { source })?;
         line.push(b'\n');

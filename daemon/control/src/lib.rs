@@ -11,6 +11,7 @@
 //! | part | what |
 //! |---|---|
 //! | [`Request`] | what may be asked |
+//! | [`admin`] | administrative operations |
 //! | [`Response`], [`ErrorReply`] | how it is answered |
 //! | [`values`] | what is told, one module for each request |
 //! | [`framing`] | lines and bounds, without any I/O: the daemon's side |
@@ -21,6 +22,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod admin;
 mod client;
 mod event;
 pub mod framing;

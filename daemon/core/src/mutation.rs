@@ -285,4 +285,18 @@ pub enum Mutation {
     SurvivorOutrun,
     /// A node leaves its view because a peer in a graceful restart has not missed a lost node yet.
     RestartUnawaited,
+    /// An operation does not wait for its resources to stop.
+    StopUnawaited,
+    /// A recovery declares one node after the other off, until one is refused.
+    RecoveryByNode,
+    /// Only the node that was asked for an operation continues it.
+    OperationOrphaned,
+    /// A phase of an operation counts only once it is committed.
+    PhaseNeedsCommit,
+    /// A node uses a new key without waiting for its peers.
+    KeyUnawaited,
+    /// A reload may queue behind another action.
+    ReloadQueued,
+    /// A frame that proves a pause of this machine does not end its lease.
+    PauseUnnoticed,
 }

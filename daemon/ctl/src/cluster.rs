@@ -80,7 +80,7 @@ impl Cluster<'_> {
 
 /// What is true by a report; none while members have still to say what they run.
 pub(crate) fn status_of(answer: &DetailedFailoverReport) -> Result<Option<Status>, Failure> {
-    let status = ringbeat_admin::released_status::read(answer);
+    let status = ringbeat_adapters::released_status::read(answer);
     let source = |error: toml::de::Error| serde_json::Error::custom(error.message());
     Ok(status.map_err(|error| ClientError::NotUnderstood { source: source(error) })?)
 }

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use ringbeat_admin::doctor::{self, Finding, Health, NODE_CHECK_REQUEST, NodeCheck};
+use ringbeat_admin::doctor::{self, Finding, Health, NodeCheck};
 use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_config::Config;
+use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{Client, ClientError, KernelFeature};
 use ringbeat_core::policy::desired::Desired;
 
@@ -58,7 +59,8 @@ fn ask_cluster(
     let mut client = Client::connect(socket)?;
     // Every node watches its links for a moment, so all do that at once.
     let (own, others) = std::thread::scope(|scope| {
-        let others = scope.spawn(|| Client::connect(socket)?.inspect(NODE_CHECK_REQUEST));
+        let others = scope
+            .spawn(|| crate::legacy::ask_members(&mut Client::connect(socket)?, AdminAction::CheckNodes {}));
         (NodeCheck::take(&mut client), others.join().ok().and_then(Result::ok))
     });
     let own = own?;

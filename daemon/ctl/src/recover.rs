@@ -1,21 +1,20 @@
-//! `ringbeat cluster recover`: the remaining nodes serve again after the majority was lost.
-//!
-//! It confirms each absent node as off, as `fence --confirm` does. With the last one the daemon begins the recovery.
+//! `ringbeat cluster recover`: the remaining nodes serve again after the majority of nodes or stores was lost.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
+use ringbeat_control::admin::{AdminAction, Operation, OperationState};
 use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::legacy;
+use crate::operation::{self, OperationChannel, accepted};
 use crate::table::Screen;
 
 /// How long the command waits for the cluster to serve.
 const TIMEOUT: Duration = Duration::from_secs(15);
-const POLL: Duration = Duration::from_millis(50);
 /// The standing of a store that cannot commit for lack of nodes.
 pub(crate) const SHORT_OF_VOTES: &str = "short of votes";
 
@@ -40,7 +39,9 @@ struct RecoveryReport {
 impl RecoveryReport {
     fn render(&self, _: Screen) -> String {
         let (members, off) = (self.members.join(", "), self.declared_off.join(", "));
-        if self.serving {
+        if self.serving && off.is_empty() {
+            format!("recovered: the cluster continues on {members}, with the configuration of this node\n")
+        } else if self.serving {
             format!(
                 "recovered: the cluster continues on {members}\n\
                  Start {off} only with working heartbeat links to {members}.\n"
@@ -52,66 +53,52 @@ impl RecoveryReport {
 }
 
 pub(crate) fn run(cluster: &Cluster<'_>, options: &RecoverOptions) -> Result<Exit, Failure> {
-    let mut client = cluster.client()?;
+    let mut daemon = *cluster;
     // Before the members, so that a node whose loss has just cost the majority is not among them.
-    let standing = client.state(None)?.standing;
-    let (name, quorum) = (client.status()?.cluster, client.quorum()?);
+    let off = cluster.client()?.quorum()?.nodes.into_iter().map(|node| node.name).collect();
+    let checked = daemon.request(&AdminAction::Check { operation: Operation::Recover { off } })?;
+    checked.map(accepted).transpose()?;
+    let (name, quorum) = (cluster.client()?.status()?.cluster, cluster.client()?.quorum()?);
     let names = |is_member: bool| -> Vec<String> {
         quorum.nodes.iter().filter(|node| node.member == is_member).map(|node| node.name.clone()).collect()
     };
     let (members, declared_off) = (names(true), names(false));
-    let is_running = |state: &str| ["up", "stalled", "failed", "handover"].contains(&state);
-    let heard =
-        client.peers()?.into_iter().find(|it| declared_off.contains(&it.name) && is_running(&it.state));
-    drop(client);
-    if standing != SHORT_OF_VOTES {
-        return Err(Failure::Wish {
-            what: format!(
-                "nothing was changed: the cluster has not lost its majority (its state is \"{standing}\")"
-            ),
-            help: "see `ringbeat status`; to declare one node off, use `ringbeat fence NODE --confirm`"
-                .to_owned(),
-        });
-    }
-    if let Some(peer) = heard {
-        return Err(Failure::Wish {
-            what: format!(
-                "nothing was changed: {} is not off, because its heartbeats are received",
-                peer.name
-            ),
-            help: "power it off, or find out why it does not join: `ringbeat doctor`".to_owned(),
-        });
-    }
     if !options.yes {
         confirm(cluster, &name, &members, &declared_off)?;
     }
-    let mut client = cluster.client()?;
-    for node in &declared_off {
-        client.confirm_off(node, &options.reason)?;
-    }
-    let (end, mut serving) = (Instant::now() + TIMEOUT, false);
-    while !serving && Instant::now() < end {
-        thread::sleep(POLL);
-        serving = client.quorum()?.quorate && client.state(None)?.standing == "settled";
-    }
+    let serving = match daemon
+        .request(&operation::begin(Operation::Recover { off: declared_off.clone() }, &options.reason))?
+    {
+        Some(begun) => {
+            daemon.follow(accepted(begun)?, TIMEOUT, |it| cluster.output.progress(it))?.state
+                == OperationState::Done
+        }
+        None => legacy::recover(&mut cluster.client()?, &declared_off, &options.reason, TIMEOUT)?,
+    };
+    cluster.output.progress("");
     cluster.output.value(&RecoveryReport { members, declared_off, serving }, RecoveryReport::render)?;
     Ok(if serving { Exit::Fine } else { Exit::NotAsWanted })
 }
 
 fn confirm(cluster: &Cluster<'_>, name: &str, members: &[String], absent: &[String]) -> Result<(), Failure> {
     let (members, absent) = (members.join(", "), absent.join(", "));
-    let question = format!(
-        "This declares {absent} off, and starts all resources on {members}.\n\
-         If a declared node still runs, resources run twice and data can be lost. Check the machines, not the network.\n\
-         Configuration changes that only {absent} stored are discarded.\n\
-         Type the cluster's name, {name}, to continue: "
-    );
-    match cluster.output.ask(&question)? {
+    let (effect, step, advice) = if absent.is_empty() {
+        let effect = "This gives all nodes the configuration of this node, and starts the resources.\n\
+                      If a node that has lost its state served alone before, its configuration changes are missing, and the data here may be stale.";
+        (effect.to_owned(), "the recovery".to_owned(), "")
+    } else {
+        let effect = format!(
+            "This declares {absent} off, and starts all resources on {members}.\n\
+             If a declared node still runs, resources run twice and data can be lost. Check the machines, not the network.\n\
+             Configuration changes that only {absent} stored are discarded."
+        );
+        (effect, format!("declaring {absent} off"), "make sure that they are off, then ")
+    };
+    match cluster.output.ask(&format!("{effect}\nType the cluster's name, {name}, to continue: "))? {
         Some(typed) if typed == name => Ok(()),
         _ => Err(Failure::Wish {
-            what: format!("nothing was changed: declaring {absent} off was not confirmed"),
-            help: "make sure that they are off, then type the cluster's name when asked, or add --yes"
-                .to_owned(),
+            what: format!("nothing was changed: {step} was not confirmed"),
+            help: format!("{advice}type the cluster's name when asked, or add --yes"),
         }),
     }
 }

@@ -13,16 +13,19 @@ use ringbeat_admin::marks::{self, Wish};
 use ringbeat_admin::settings::{Operation, Setting};
 use ringbeat_admin::span::Span;
 use ringbeat_control::FailedAction;
+use ringbeat_control::admin::{self, AdminAction, OperationCause, OperationState};
 use ringbeat_core::policy::desired::Role;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
-use crate::desired::change::{Change, Manner, Outcome, outcome_text, wait};
+use crate::desired::change::{Change, Manner, Outcome, outcome_text};
 use crate::desired::{STORED, invalid};
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
 use crate::group::{self, GroupVerb};
+use crate::legacy;
+use crate::operation::{self, OperationChannel, accepted};
 use crate::overview::{Overview, Row, rows};
 use crate::property::{self, PropertyVerb};
 use crate::render;
@@ -389,8 +392,7 @@ fn cleaned_text(cleaned: &Cleaned, screen: Screen) -> String {
     format!("cleared the failures of {resource} on {node}\n{outcome}")
 }
 
-/// Disables it, waits, and sets its role as it was before.
-fn restart(cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
+fn restart(mut cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
     let (name, desired) = (case.name.as_str(), cluster.desired()?);
     let before = edits::own_meta(&desired, name).target_role;
     if before.or(edits::inherited(&desired, name).target_role) == Some(Role::Stopped) {
@@ -403,22 +405,29 @@ fn restart(cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
     let patience = case.manner.wait.unwrap_or(RESTART_PATIENCE);
     let manner = Manner { wait: Some(patience), ..case.manner.clone() };
     let change = Change { cluster, manner: &manner, words, about: vec![name.to_owned()] };
-    let stop = |draft: &mut Draft, ground: &Ground| edits::enable(draft, ground, name, false);
+    let dry_run = Manner { check: true, ..manner.clone() };
+    let mut preview = Change { manner: &dry_run, ..change.clone() }
+        .commit(|draft, ground| edits::enable(draft, ground, name, false))?;
+    preview.start_again();
+    let operation = admin::Operation::RestartResource { name: name.to_owned() };
     if manner.check {
-        let mut preview = change.commit(stop)?;
-        preview.start_again();
+        let checked = cluster.send(&AdminAction::Check { operation })?;
+        checked.filter(|it| it.cause == Some(OperationCause::Configuration)).map(accepted).transpose()?;
         return change.finish(preview);
     }
-    let stopped = change.commit(stop)?;
-    let is_stopped = wait(&cluster, stopped.version.as_deref(), patience);
-    // Whatever came of it, it is not left disabled.
-    let unwatched = Manner { wait: None, ..manner.clone() };
-    let again = Change { cluster, manner: &unwatched, words: change.words.clone(), about: Vec::new() };
-    let started =
-        again.commit(|draft, _| edits::set_role(draft, name, before)).map_err(|failure| Failure::Wish {
-            what: format!("{name} was stopped, and not started again: {}", failure.message()),
-            help: format!("start it with `ringbeat resource enable {name}`"),
-        })?;
-    let exit = change.finish(started)?;
-    Ok(if is_stopped?.0 { exit } else { Exit::NotAsWanted })
+    let begun = cluster.request(&operation::begin(operation, &change.reason()))?;
+    let Some(begun) = begun.filter(|it| it.cause != Some(OperationCause::OlderRelease)) else {
+        return legacy::restart(&change, name, before, patience);
+    };
+    let report = cluster.follow(accepted(begun)?, patience.0, |it| change.cluster.output.progress(it))?;
+    cluster.output.progress("");
+    preview.version = cluster.client()?.state(None)?.version;
+    let exit = change.finish(preview)?;
+    // The wait for the rest of the cluster may have outlasted a slow restart.
+    let report = cluster.follow(report, Duration::from_millis(1), |_| ())?;
+    if report.state == OperationState::Done {
+        return Ok(exit);
+    }
+    cluster.output.warn(&report.line());
+    Ok(Exit::NotAsWanted)
 }

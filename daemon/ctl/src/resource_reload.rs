@@ -1,7 +1,7 @@
 //! `ringbeat resource reload`: has running resources read their own configuration files again, on any node.
 
 use clap::Args;
-use ringbeat_admin::resource_reload::ReloadRequest;
+use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{FindingReport, InspectionReport};
 use ringbeat_core::policy::desired::Kind;
 use serde::Serialize;
@@ -56,12 +56,12 @@ pub(crate) fn run(cluster: &Cluster<'_>, options: &ReloadOptions) -> Result<Exit
             help: "see `ringbeat resources`; a floating IP has no reload".to_owned(),
         });
     }
-    let request = ReloadRequest {
+    let request = AdminAction::ReloadResources {
         resources: rows.iter().map(Row::own).collect(),
         node: node.clone(),
         signal: signal.clone(),
     };
-    let report = cluster.client()?.inspect(&request.subject())?;
+    let report = crate::legacy::ask_members(&mut cluster.client()?, request)?;
     let results: Vec<_> = rows.iter().map(|row| result_of(row, &report)).collect();
     cluster.output.value(&results, |results, _| results.iter().map(line).collect())?;
     Ok(if results.iter().all(|it| it.reason.is_none()) { Exit::Fine } else { Exit::NotAsWanted })

@@ -63,6 +63,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
         }
         Verb::Cluster { verb: ClusterVerb::Change(verb) } => setup::node_change::run(output, verb),
         Verb::Cluster { verb: ClusterVerb::Recover(options) } => crate::recover::run(&cluster, options),
+        Verb::Cluster { verb: ClusterVerb::Relay { action } } => crate::operation::relay(cluster, action),
         Verb::Cluster { verb: ClusterVerb::Nodes } => discovery::run(&cluster, DiscoveryStep::Show),
         Verb::Cluster { verb: ClusterVerb::Confirm { nodes } } => discovery::confirm(&cluster, *nodes),
         Verb::Cluster { verb: ClusterVerb::Add { node } } => {

@@ -28,10 +28,10 @@ fn a_gate_that_was_opened_in_another_view_is_ignored() {
     let mut controller = Controller::new(config, Mutation::None);
     let view = |epoch| View::new(epoch, 0, 1, 5000, 1);
     let status = ViewStatus { quorate: Some(true), is_silent: true, ..ViewStatus::default() };
-    controller.receive(ToController::Regular { view: view(4), status, protocol: 4 }, 0);
+    controller.handle(ToController::Regular { view: view(4), status, protocol: 4 }, 0);
     let mut changes = |epoch| {
         let before = format!("{:?}", controller.machine());
-        controller.receive(ToController::Address { id: 0, result: Ok(AddressState::Open(view(epoch))) }, 0);
+        controller.handle(ToController::Address { id: 0, result: Ok(AddressState::Open(view(epoch))) }, 0);
         before != format!("{:?}", controller.machine())
     };
     assert_eq!([changes(3), changes(4)], [false, true]);

@@ -11,6 +11,7 @@ use std::{io, thread};
 
 use ringbeat_config::Config;
 use ringbeat_control::Request;
+use ringbeat_core::node::admin::RecoveryCause;
 use ringbeat_core::node::messages::ToController;
 use ringbeat_core::quorum::{Verdict, Why};
 use ringbeat_corosync::channel::{QuorumVerdict, ServerEnd, Update, UpdateSender};
@@ -139,10 +140,16 @@ impl Engine for DaemonEngine {
         self.control.spawn(async move {
             let (what, result) = match command {
                 Command::Reload => ("cannot complete the reload", reload::run(&control).await),
-                Command::CancelWait => ("cannot cancel wait_for_all", recovery::cancel_wait(&control).await),
-                Command::LowerExpected(_) => {
-                    ("cannot lower the expected votes", recovery::lower_expected(&control).await)
-                }
+                Command::CancelWait => (
+                    "cannot cancel wait_for_all",
+                    recovery::run(&control, RecoveryCause::Unblock, "quorum.cancel_wait_for_all was set")
+                        .await,
+                ),
+                Command::LowerExpected(_) => (
+                    "cannot lower the expected votes",
+                    recovery::run(&control, RecoveryCause::ExpectedVotes, "the expected votes were lowered")
+                        .await,
+                ),
                 Command::DumpEvents => {
                     let written = blackbox::dump(control.events().kept(None, None)).await;
                     ("cannot write the blackbox", written.map_err(|why| (CommandError::Refused, why)))

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringbeat_control::{ChangedKey, ErrorReply, KeysReport, QuorumReport, ReloadReport, Request, code};
+use ringbeat_control::admin::{OperationCause, OperationKind};
+use ringbeat_control::{ChangedKey, ErrorReply, ReloadReport, code};
 use ringbeat_corosync::CommandError;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::control::{ControlHandle, Reply};
+use crate::control::ControlHandle;
 use crate::keys::ROTATION_WAITS;
 use crate::reload::AUTHKEY;
 
@@ -70,35 +71,23 @@ async fn reload_when_settled(control: &ControlHandle) -> Result<ReloadReport, Er
 
 /// Why the reload is not in force yet.
 async fn obstacle(control: &ControlHandle, report: &ReloadReport) -> Option<String> {
-    let (Some(quorum), Reply::Keys(keys)) = (control.quorum().await, control.ask(Request::Keys).await) else {
-        return Some("the daemon's main loop does not respond".to_owned());
+    let operations = match control.operations().await {
+        Ok(operations) => operations,
+        Err(error) => return Some(error.message),
     };
-    let is_pending = |change: &ChangedKey| {
-        change.after.as_ref() != Some(&keys.used) || keys.former.is_some() || keys.next == change.before
-    };
-    if report.applied.iter().filter(|change| change.key == AUTHKEY).any(is_pending) {
-        return Some(ROTATION_WAITS.to_owned());
-    }
-    unfinished_change(&quorum, &keys)
-}
-
-/// `quorum` lists the nodes in force, and `loaded` those of the new file.
-fn unfinished_change(quorum: &QuorumReport, loaded: &KeysReport) -> Option<String> {
-    let change = quorum.change.as_ref()?;
-    let awaited = change.waits_for.join(", ");
-    if change.stage != "ready" || !change.can_begin || !quorum.quorate || awaited.is_empty() {
-        return Some(
-            "the change of nodes or votes needs a majority, and is not complete; see `ringbeat quorum`"
-                .to_owned(),
-        );
-    }
-    // pcs starts a new node only after the reload has succeeded.
-    let stays = |id: u8| loaded.nodes.iter().any(|node| node.id == id);
-    if quorum.nodes.iter().all(|node| stays(node.id) && !change.waits_for.contains(&node.name)) {
-        tracing::info!("the new node list counts once corosync.service is started on {awaited}");
-        return None;
-    }
-    Some(format!(
-        "it waits for {awaited}: start or reload them with the same corosync.conf, or remove them from it"
-    ))
+    operations.iter().find_map(|it| match it.kind {
+        OperationKind::RotateKey if report.applied.iter().any(|it| it.key == AUTHKEY) => {
+            Some(ROTATION_WAITS.to_owned())
+        }
+        // pcs starts a new node only after the reload has succeeded.
+        OperationKind::ChangeNodes if it.cause == Some(OperationCause::StartDaemons) => {
+            tracing::info!(
+                "the new node list counts once corosync.service is started on {}",
+                it.nodes.join(", ")
+            );
+            None
+        }
+        OperationKind::ChangeNodes => Some(it.line()),
+        _ => None,
+    })
 }

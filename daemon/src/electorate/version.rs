@@ -4,7 +4,7 @@
 //! the other nodes take the higher version from its heartbeats. To membership that is the same as an edit of every file.
 
 use ringbeat_config::Config;
-use ringbeat_core::membership::electorate::Tenure;
+use ringbeat_core::node::admin::first_version;
 
 use super::{NEXT_VERSION, read};
 use crate::agreed::{config_id_at, digest_of};
@@ -27,9 +27,7 @@ pub fn automatic_version(file: &Config, hostname: Option<&str>) -> Option<u64> {
     };
     let text = StateFile::durable(&path).text();
     let pending = text.lines().find_map(|line| line.strip_prefix(NEXT_VERSION)?.parse::<u64>().ok());
-    let pending =
-        pending.filter(|it| *it >= least && matches!(tenure(*it), Some(Tenure::Next | Tenure::Joint)));
-    pending.or_else(|| (least..=u32::MAX.into()).find(|version| tenure(*version) != Some(Tenure::Left)))
+    first_version(least, pending, tenure)
 }
 
 /// A converted corosync.conf and its text, with another version.

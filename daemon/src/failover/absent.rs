@@ -28,7 +28,7 @@ impl AbsentFile {
     pub(super) fn read(&self, store: &StateNow) -> StoredAbsence {
         let text = StateFile::durable(&self.0).text();
         let ids = text.lines().filter_map(|line| line.trim().parse::<usize>().ok());
-        let ids = ids.filter(|id| store.role.is_sole && (1..=NODES_MAX).contains(id));
+        let ids = ids.filter(|id| store.condition.role.is_sole && (1..=NODES_MAX).contains(id));
         StoredAbsence {
             store_view: store.last_view,
             report: serde_json::from_str(&text)
@@ -57,7 +57,7 @@ mod tests {
         std::fs::write(folder.path().join("absent"), "0\n3\n64\n65\nn2\n").unwrap();
         let (file, mut store) = (AbsentFile::new(folder.path()), StateDoor::without_ring().now());
         assert_eq!(file.read(&store).off, 0);
-        store.role.is_sole = true;
+        store.condition.role.is_sole = true;
         assert_eq!(file.read(&store).off, 1 << 63 | 0b100);
         assert_eq!(file.read(&store).report, None, "it is replaced in the first view");
     }

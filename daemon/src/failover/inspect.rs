@@ -17,19 +17,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringbeat_adapters::descriptions::Descriptions;
 use ringbeat_adapters::looks::Looks;
-use ringbeat_admin::doctor::NODE_CHECK_REQUEST;
-use ringbeat_admin::resource_reload::ReloadRequest;
-use ringbeat_admin::why::HISTORY_REQUEST;
+use ringbeat_adapters::{legacy, members};
 use ringbeat_control::{ErrorReply, FindingReport, InspectionReport, code};
-use ringbeat_core::failover::inspection::{self, Finding, Inspection};
+use ringbeat_core::failover::inspection::{self, Finding, Inspection, MemberQuery, MemberRequest, Question};
 use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::protocol;
 
 use super::Host;
 use super::reading::parse;
 use super::runner::ActionRunner;
 use crate::messages::{FailoverDoor, FailoverMessage, Reply};
 use crate::sys::clock::boot_ns;
-use ringbeat_core::node::controller::Controller;
+use ringbeat_core::node::controller::{Controller, ControllerInput};
 
 /// The questions that are being asked here, and those that are being answered.
 pub(super) struct Inspector {
@@ -61,8 +60,16 @@ impl Inspector {
     }
 
     /// Asks all members what only they can know of a state.
-    pub(super) fn ask_all(&mut self, wanted: &str, reply: Reply<InspectionReport>) {
-        match self.inspection.ask(wanted, boot_ns()) {
+    pub(super) fn ask_all(
+        &mut self,
+        mut wanted: MemberRequest,
+        reply: Reply<InspectionReport>,
+        controller: &Controller,
+    ) {
+        if controller.machine().member().protocol() < protocol::OPERATIONS {
+            wanted = MemberRequest::Validate(legacy::encode(wanted));
+        }
+        match self.inspection.ask(&wanted, boot_ns()) {
             Some(number) => drop(self.inspecting.insert(number, reply)),
             None => {
                 let text =
@@ -80,13 +87,13 @@ impl Inspector {
         controller: &Controller,
     ) {
         let Some(reply) = self.inspecting.remove(&number) else { return };
-        let away = controller.names().iter().filter(|(slot, _)| !found.contains_key(slot));
+        let away = controller.nodes().names.iter().filter(|(slot, _)| !found.contains_key(slot));
         let mut report = InspectionReport {
             away: away.map(|(_, name)| name.clone()).collect(),
             ..InspectionReport::default()
         };
         for (slot, findings) in found {
-            let node = controller.name(slot);
+            let node = controller.nodes().name(slot);
             let Some(findings) = findings else {
                 report.silent.push(node);
                 continue;
@@ -107,7 +114,7 @@ impl Inspector {
     /// Carries out what that machine says, and returns its messages for the ring.
     pub(super) fn carry_out(
         &mut self,
-        controller: &Controller,
+        controller: &mut Controller,
         runner: &mut ActionRunner,
     ) -> Vec<(Bytes, bool)> {
         let mut messages = Vec::new();
@@ -117,57 +124,64 @@ impl Inspector {
                 inspection::Output::Answer { number, findings } => {
                     self.answer_inspection(number, findings, controller)
                 }
-                inspection::Output::Look { question, subject } if subject == NODE_CHECK_REQUEST => {
-                    node_check::start(self.host.clone(), self.door.clone(), question);
-                }
-                // A witness carries out nothing.
-                inspection::Output::Look { question, .. } if controller.is_witness() => {
-                    self.inspect(inspection::Input::Looked { question, findings: Vec::new() });
-                }
-                inspection::Output::Look { question, subject } if subject.starts_with(HISTORY_REQUEST) => {
-                    history::start(self.host.clone(), self.door.clone(), question, subject);
-                }
-                inspection::Output::Look { question, subject } => {
-                    if let Some(request) = ReloadRequest::parse(&subject) {
-                        let ActionRunner { reloads, agents, descriptions, .. } = runner;
-                        reloads.begin(question, &request, controller, agents, descriptions);
-                        reloads.take_answers().for_each(|answer| self.inspect(answer));
-                        continue;
+                inspection::Output::Look { question, subject } => match legacy::decode(subject) {
+                    MemberRequest::Query(MemberQuery::NodeCheck) => {
+                        node_check::start(self.host.clone(), self.door.clone(), question)
                     }
-                    let wanted = match read(&subject) {
-                        Ok(wanted) => wanted,
+                    // A witness carries out nothing.
+                    _ if controller.is_witness() => {
+                        self.inspect(inspection::Input::Looked { question, findings: Vec::new() })
+                    }
+                    MemberRequest::Query(MemberQuery::History(scope)) => {
+                        history::start(
+                            self.host.clone(),
+                            self.door.clone(),
+                            question,
+                            members::history_query(scope),
+                        );
+                    }
+                    MemberRequest::Reload(request) => {
+                        controller.handle(ControllerInput::Reload { question, request }, boot_ns())
+                    }
+                    MemberRequest::Validate(text) => match read(&text) {
+                        Ok(wanted) => self.validate(question, wanted, controller, runner),
                         Err(finding) => {
-                            let findings = vec![finding];
-                            self.inspect(inspection::Input::Looked { question, findings });
-                            continue;
+                            self.inspect(inspection::Input::Looked { question, findings: vec![finding] })
                         }
-                    };
-                    let (door, files, host) = (self.door.clone(), wanted.clone(), self.host.clone());
-                    let watchdog = Self::unusable_watchdog(&wanted, controller);
-                    let in_use = Self::addresses_in_use(controller);
-                    let own = controller.name(controller.own());
-                    let look = move || {
-                        let conflicts = conflicts::conflicts(&files, &host, &in_use);
-                        let findings = files::files(&files, &host)
-                            .into_iter()
-                            .chain(files::missing_scripts(&files, &own))
-                            .chain(conflicts)
-                            .chain(watchdog)
-                            .collect();
-                        door.tell(FailoverMessage::Seen { question, findings });
-                    };
-                    if let Err(error) =
-                        std::thread::Builder::new().name("ringbeat-look".to_owned()).spawn(look)
-                    {
-                        tracing::warn!(%error, "cannot start a thread to validate the cluster configuration on this node");
-                        continue;
-                    }
-                    let orders = self.looks.begin(question, wanted, &mut runner.descriptions);
-                    orders.into_iter().for_each(|order| runner.agents.order(order));
-                }
+                    },
+                },
             }
         }
         messages
+    }
+
+    fn validate(
+        &mut self,
+        question: Question,
+        wanted: Desired,
+        controller: &Controller,
+        runner: &mut ActionRunner,
+    ) {
+        let (door, files, host) = (self.door.clone(), wanted.clone(), self.host.clone());
+        let watchdog = Self::unusable_watchdog(&wanted, controller);
+        let in_use = Self::addresses_in_use(controller);
+        let own = controller.nodes().own_name();
+        let look = move || {
+            let conflicts = conflicts::conflicts(&files, &host, &in_use);
+            let findings = files::files(&files, &host)
+                .into_iter()
+                .chain(files::missing_scripts(&files, &own))
+                .chain(conflicts)
+                .chain(watchdog)
+                .collect();
+            door.tell(FailoverMessage::Seen { question, findings });
+        };
+        if let Err(error) = std::thread::Builder::new().name("ringbeat-look".to_owned()).spawn(look) {
+            tracing::warn!(%error, "cannot start a thread to validate the cluster configuration on this node");
+            return;
+        }
+        let orders = self.looks.begin(question, wanted, &mut runner.descriptions);
+        orders.into_iter().for_each(|order| runner.agents.order(order));
     }
 
     /// Watchdog fencing is refused for two nodes. Where it is configured already, other changes only get a warning.
@@ -204,9 +218,7 @@ impl Inspector {
 
 /// The state that somebody wants, or what of it this build does not know.
 fn read(subject: &str) -> Result<Desired, Finding> {
-    let subject = subject.strip_prefix(ringbeat_admin::inspection::NEEDS_RELEASE_0_3).unwrap_or(subject);
-    let subject = subject.strip_prefix(ringbeat_control::NEEDS_OPTIONAL_INTERFACE).unwrap_or(subject);
-    parse(subject).map_err(|error| Finding {
+    parse(legacy::without_markers(subject)).map_err(|error| Finding {
         is_error: true,
         of: String::new(),
         what: format!("this node cannot read it: {error}"),

@@ -11,16 +11,14 @@ use ringbeat_core::policy::desired::Desired;
 use crate::messages::MainMessage;
 use crate::persist::StateFile;
 
-/// The agents, and at the first start the request to write them. `stored` reads the configuration on this node's disk.
-pub(super) fn load(
-    state: &Path,
-    stored: impl FnOnce() -> Desired,
-) -> (BTreeSet<String>, Option<MainMessage>) {
+/// The agents, and at the first start the request to write them. `stored` is the configuration on this node's disk.
+pub(super) fn load(state: &Path, stored: Option<&Desired>) -> (BTreeSet<String>, Option<MainMessage>) {
     let path = state.join("legacy-agents");
     match StateFile::durable(&path).read() {
         Ok(Some(text)) => (text.lines().map(str::to_owned).collect(), None),
         Ok(None) => {
-            let agents: BTreeSet<String> = stored().fence_devices.into_iter().map(|it| it.agent).collect();
+            let agents: BTreeSet<String> =
+                stored.iter().flat_map(|it| &it.fence_devices).map(|it| it.agent.clone()).collect();
             let text = agents.iter().flat_map(|agent| [agent, "\n"]).collect();
             (agents, Some(MainMessage::Write { path, text }))
         }
@@ -39,12 +37,12 @@ mod tests {
         };
         for (first, expected) in [(with("/opt/cut"), vec!["/opt/cut"]), (Desired::default(), vec![])] {
             let folder = tempfile::tempdir().unwrap();
-            let (agents, Some(MainMessage::Write { path, text })) = load(folder.path(), || first) else {
+            let (agents, Some(MainMessage::Write { path, text })) = load(folder.path(), Some(&first)) else {
                 panic!()
             };
             assert!(agents.iter().eq(expected));
             std::fs::write(path, text).unwrap();
-            assert_eq!(load(folder.path(), || with("/opt/new")).0, agents);
+            assert_eq!(load(folder.path(), Some(&with("/opt/new"))).0, agents);
         }
     }
 }

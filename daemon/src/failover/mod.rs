@@ -10,7 +10,6 @@ mod legacy_agents;
 mod proposer;
 mod read_ahead;
 mod reading;
-mod reloads;
 mod roster;
 mod runner;
 mod saved;

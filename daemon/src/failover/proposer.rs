@@ -1,9 +1,11 @@
 //! Turns the controller's notes into changes of the cluster configuration, and reports their answers.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use ringbeat_adapters::legacy;
 use ringbeat_core::failover::Version;
-use ringbeat_core::node::controller::{Controller, Proposal};
+use ringbeat_core::node::controller::{Controller, ControllerInput, Proposal};
 use ringbeat_core::policy::desired::Notes;
 use ringbeat_core::state::{Change, Entry, OWN_AUTHOR};
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
@@ -22,7 +24,8 @@ impl NoteProposer {
     pub(super) fn propose(&mut self, proposal: &Proposal, state: &StateDoor, controller: &mut Controller) {
         match self.change(proposal) {
             Ok(change) => self.pending = Some((proposal.from, state.propose(change))),
-            Err(why) => controller.proposal_ended(proposal.from, Err(why), boot_ns()),
+            Err(why) => controller
+                .handle(ControllerInput::ProposalEnded { from: proposal.from, result: Err(why) }, boot_ns()),
         }
     }
 
@@ -32,14 +35,23 @@ impl NoteProposer {
         let (text, notes) = Notes::split(&last_text);
         // The controller has not seen notes that this version cannot read, and would overwrite them.
         toml::from_str::<Notes>(notes).map_err(|error| error.to_string())?;
-        let notes = toml::to_string(&proposal.notes).map_err(|error| error.to_string())?;
+        let Proposal { mut notes, author, reason, .. } = proposal.clone();
+        let (text, author, reason) = match legacy::remove_stop(&mut notes, text) {
+            Some((text, reason)) => (Cow::Owned(text), "cluster start".to_owned(), reason),
+            None => (Cow::Borrowed(text), author.unwrap_or_else(|| OWN_AUTHOR.to_owned()), reason),
+        };
+        let notes = toml::to_string(&notes).map_err(|error| error.to_string())?;
         Ok(Change {
             from: last.version,
-            author: OWN_AUTHOR.to_owned(),
+            author,
             time_ms: wall_ns() / 1_000_000,
-            reason: proposal.reason.clone(),
-            value: Notes::join(text, &notes).into(),
+            reason,
+            value: Notes::join(&text, &notes).into(),
         })
+    }
+
+    pub(super) fn withdraw(&mut self) {
+        self.pending = None;
     }
 
     pub(super) fn poll(&mut self, controller: &mut Controller) {
@@ -49,7 +61,7 @@ impl NoteProposer {
             Err(TryRecvError::Closed) => Err("the ring has stopped".to_owned()),
             Ok(answer) => answer.map(drop).map_err(|error| error.to_string()),
         };
-        controller.proposal_ended(*from, result, boot_ns());
+        controller.handle(ControllerInput::ProposalEnded { from: *from, result }, boot_ns());
         self.pending = None;
     }
 }

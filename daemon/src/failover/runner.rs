@@ -6,19 +6,23 @@ use std::sync::Arc;
 
 use ringbeat_adapters::descriptions::Descriptions;
 use ringbeat_adapters::known::known;
+use ringbeat_adapters::members::reload_order;
 use ringbeat_adapters::orders::{agent_of, care_of, look_at, order_of};
 use ringbeat_adapters::outcomes::ended_by;
-use ringbeat_agents::{Action, Agent, Agents, Care, Code, Order, Outcome, Service, Settings, Tree};
+use ringbeat_agents::{
+    Action, Agent, Agents, Care, Code, Order, Outcome, Service, Settings, Tree, send_reload_signal,
+};
 use ringbeat_common::view::View;
 use ringbeat_config::Config;
 use ringbeat_core::failover::{Act, Ended, Input, Key, Version};
+use ringbeat_core::node::admin::ReloadOrder;
 use ringbeat_core::node::controller::FenceMethod;
-use ringbeat_core::node::controller::{ActionResult, Controller};
+use ringbeat_core::node::controller::{ActionResult, Controller, ControllerInput};
+use ringbeat_core::node::restart::LeftResource;
 use ringbeat_core::policy::desired::{Desired, Fence, Kind, Resource};
 use ringbeat_core::policy::plan::Task;
 
 use super::Homes;
-use super::reloads::ResourceReloads;
 use super::starts::Starts;
 use crate::sys::clock::boot_ns;
 
@@ -34,7 +38,7 @@ pub(super) struct ActionRunner {
     pub(super) agents: Agents,
     pub(super) descriptions: Descriptions,
     pub(super) starts: Starts,
-    pub(super) reloads: ResourceReloads,
+    cgroups: Option<Tree>,
     /// See [`super::legacy_agents`].
     pub(super) legacy_agents: BTreeSet<String>,
     /// The resources of [`Self::adopt`], by the ids of their orders.
@@ -48,7 +52,7 @@ pub(super) struct ActionRunner {
 impl ActionRunner {
     /// A witness has no agents.
     pub(super) fn start(config: &Config, homes: Homes, actions_max: usize) -> io::Result<Self> {
-        let reloads = ResourceReloads::new(homes.cgroups.clone());
+        let cgroups = homes.cgroups.clone();
         let settings = || Settings {
             cgroups: homes.cgroups,
             gate: homes.gate,
@@ -68,7 +72,7 @@ impl ActionRunner {
             },
             descriptions: Descriptions::default(),
             starts: Starts::new(config.cluster().control()),
-            reloads,
+            cgroups,
             legacy_agents: BTreeSet::new(),
             adopting: BTreeMap::new(),
             outdated_ns: None,
@@ -76,8 +80,9 @@ impl ActionRunner {
         })
     }
 
-    /// Reports the services and agents' resources that the previous daemon left running.
-    pub(super) fn report_left(&self, cgroups: Option<&Tree>, controller: &mut Controller) {
+    /// The services and agents' resources that the previous daemon left running.
+    pub(super) fn left(&self) -> Vec<LeftResource> {
+        let cgroups = self.cgroups.as_ref();
         let mut starts = self.starts.read();
         let mut names: BTreeSet<String> = cgroups.into_iter().flat_map(Tree::running).collect();
         let is_ungated = |name: &String| cgroups.is_some_and(|tree| tree.is_in_the_open(name));
@@ -90,12 +95,13 @@ impl ActionRunner {
                 self.starts.forget(&Key::of(name));
             }
         }
-        for name in names {
+        let left = names.into_iter().map(|name| {
             let start = starts.remove(&name);
             let is_unfinished = start.as_ref().is_some_and(|start| !start.is_finished);
             let definition = start.map(|start| Arc::new(start.resource));
-            controller.found(Key::of(&name), gated.contains(&name), definition, is_unfinished, boot_ns());
-        }
+            LeftResource { key: Key::of(&name), is_gated: gated.contains(&name), definition, is_unfinished }
+        });
+        left.collect()
     }
 
     /// Supervises a service that was left running. Without a definition, kills the resource's processes.
@@ -128,7 +134,6 @@ impl ActionRunner {
 
     pub(super) fn run(&mut self, act: &Act, begin_by_ns: Option<u64>, controller: &mut Controller) {
         self.starts.note(act, None);
-        self.reloads.before(act, &self.agents);
         // An agent that is told of a promotion must find it in the status. Thousands of probes would each cost a status.
         let is_current = self.informed == Some((controller.view(), controller.version()));
         if act.resource.kind == Some(Kind::Ocf) && (act.task != Task::Probe || !is_current) {
@@ -136,8 +141,13 @@ impl ActionRunner {
         }
         match order_of(act, &self.descriptions) {
             Ok(order) => self.agents.order(Order { begin_by_ns, ..order }),
-            Err(reason) => controller.action_ended(
-                ActionResult { id: act.id, ended: Ended::Unable, reason, error: None },
+            Err(reason) => controller.handle(
+                ControllerInput::ActionEnded(ActionResult {
+                    id: act.id,
+                    ended: Ended::Unable,
+                    reason,
+                    error: None,
+                }),
                 boot_ns(),
             ),
         }
@@ -145,6 +155,21 @@ impl ActionRunner {
         if act.task == Task::Start {
             self.set_care(&act.key, controller);
         }
+    }
+
+    /// A service gets a signal, and any other resource an action of its agent.
+    pub(super) fn reload(&self, reload: &ReloadOrder, controller: &mut Controller) {
+        let result = match reload_order(reload, &self.descriptions) {
+            Ok(Order { agent: Agent::Service(_), .. }) => {
+                let tree = self.cgroups.as_ref().ok_or_else(|| "cgroup v2 is not available".to_owned());
+                tree.and_then(|tree| send_reload_signal(tree, &reload.key.name(), reload.signal.as_deref()))
+            }
+            Ok(order) => return self.agents.order(order),
+            Err(reason) => Err(reason),
+        };
+        let (ended, reason) =
+            result.map_or_else(|why| (Ended::Failed, why), |()| (Ended::Well, String::new()));
+        controller.handle(ControllerInput::ReloadEnded { id: reload.id, ended, reason }, boot_ns());
     }
 
     /// Sets what follows the death of a running service.
@@ -191,7 +216,8 @@ impl ActionRunner {
                 Some(Err(_)) if self.legacy_agents.contains(&device.agent) => FenceMethod::Fabric,
                 _ => continue,
             };
-            controller.set_fence_method(&device.agent, method);
+            controller
+                .handle(ControllerInput::FenceMethod { agent: device.agent.clone(), method }, boot_ns());
         }
     }
 
@@ -216,12 +242,12 @@ impl ActionRunner {
             && let Some(mut status) = controller.machine().status(boot_ns())
         {
             // An attribute that was set here a moment ago is still on its way through the ring.
-            let own = controller.name(controller.own());
+            let own = controller.nodes().own_name();
             if let Some(node) = status.nodes.iter_mut().find(|node| node.name == own) {
                 let set = controller.machine().member().attributes().iter();
                 node.attributes = set.map(|(name, value)| (name.clone(), value.as_str().into())).collect();
             }
-            self.agents.inform(known(controller.own(), controller.names(), desired, &status));
+            self.agents.inform(known(controller.nodes().own, &controller.nodes().names, desired, &status));
             self.informed = Some((controller.view(), controller.version()));
         }
     }

@@ -9,19 +9,20 @@ use std::sync::Arc;
 use ringbeat_adapters::health::Health;
 use ringbeat_adapters::report::Reporter;
 use ringbeat_adapters::scripts::notify_notice;
-use ringbeat_adapters::{orders, outcomes, requests};
+use ringbeat_adapters::{legacy, members, operations, orders, outcomes, requests};
 use ringbeat_agents::{Outcome, Report};
 use ringbeat_control::{DetailedFailoverReport, Event, NodeBuild};
 use ringbeat_core::failover::inspection::{self, is_of_inspection};
 use ringbeat_core::failover::{Input, Key, Version};
 use ringbeat_core::limits::WITNESS_ENTRIES_MAX;
 use ringbeat_core::mutation::Mutation;
+use ringbeat_core::node::admin::AdminRequest;
 use ringbeat_core::node::controller::{
-    self, Check, ClaimEvent, Controller, FIRST_DEVICE_ORDER, InheritedAddress, Output, PendingCleanup,
-    StoreCondition,
+    self, Check, ClaimEvent, Controller, ControllerInput, FIRST_DEVICE_ORDER, Output, PendingCleanup,
 };
 use ringbeat_core::node::floating::AddressOptions;
 use ringbeat_core::node::messages::{ToController, ToReplication, ToSupervisor};
+use ringbeat_core::node::restart::{Inheritance, LoadedConfiguration};
 use ringbeat_core::policy::desired::{Desired, Notes};
 use ringbeat_core::state::{Entry, Place};
 use ringbeat_mailbox::Sender;
@@ -90,7 +91,6 @@ impl Worker {
             witness_entries_max: own.witness().then_some(WITNESS_ENTRIES_MAX),
             has_sysrq: sysrq.is_some(),
         };
-        let cgroups = homes.cgroups.clone();
         let mut worker = Self {
             controller: Controller::new(settings, Mutation::None),
             inbox,
@@ -109,47 +109,37 @@ impl Worker {
             shedding: Shedding::default(),
             sysrq,
         };
-        worker.controller.recall_absent(worker.absent.read(&worker.state.now()));
-        worker.recall();
-        let history = worker.state.now().history;
-        let stored = || {
-            history
-                .head()
-                .filter(|_| !own.witness())
-                .map(|it| reading::in_part(Notes::split(&it.change.text()).0))
-        };
-        let (agents, write) = legacy_agents::load(config.cluster().state(), || stored().unwrap_or_default());
+        let store = worker.state.now();
+        let head = store.history.head().filter(|_| !own.witness());
+        let stored = head.map(|entry| worker.load(entry, reading::read(&entry.change.text())));
+        let (agents, write) =
+            legacy_agents::load(config.cluster().state(), stored.as_ref().map(|it| &*it.desired));
         worker.runner.legacy_agents = agents;
         write.into_iter().for_each(|it| worker.main.send(it));
-        worker.runner.report_left(cgroups.as_ref(), &mut worker.controller);
-        let kept = worker.inherit(&inherited);
-        worker.controller.restore(saved, boot_ns());
-        Ok((worker, kept))
-    }
-
-    /// Failures here in lives before this one, as this node's disk has them. Whether that is committed is known later.
-    fn recall(&mut self) {
-        let history = self.state.now().history;
-        let Some(last) = history.head().filter(|_| !self.controller.is_witness()) else { return };
-        let text = last.change.text();
-        let notes: Notes = toml::from_str(Notes::split(&text).1).unwrap_or_default();
-        self.controller.recall_failures(&notes, boot_ns());
-        // Else it would be given something to do before it hears that again.
-        match reading::read(&text) {
-            (partial, Some(why)) => self.misread(version_of(last), partial, &why, false),
-            (desired, None) => self.controller.recall_configuration(version_of(last), desired),
-        }
-    }
-
-    fn inherit(&mut self, inherited: &[InheritedAddress]) -> BTreeSet<IpAddr> {
-        let history = self.state.now().history;
-        let entries = history.entries().iter().rev().filter(|_| !inherited.is_empty());
+        let entries = store.history.entries().iter().rev().filter(|_| !inherited.is_empty());
         let mut texts: Vec<String> =
             entries.map(|entry| Notes::split(&entry.change.text()).0.to_owned()).collect();
         // Most changes are of the notes behind them.
         texts.dedup();
-        let history: Vec<Desired> = texts.iter().map(|text| reading::in_part(text)).collect();
-        inherited.iter().filter_map(|it| self.controller.inherit(it, &history, boot_ns())).collect()
+        let found = Inheritance {
+            absent: worker.absent.read(&store),
+            stored,
+            resources: worker.runner.left(),
+            addresses: inherited,
+            history: texts.iter().map(|text| reading::in_part(text)).collect(),
+            saved,
+        };
+        let kept = worker.controller.restore(found, boot_ns());
+        Ok((worker, kept))
+    }
+
+    fn feed(&mut self, input: ControllerInput) {
+        self.controller.handle(input, boot_ns());
+    }
+
+    /// Also before each request, whose answer must not rest on an older condition of the store.
+    fn begin_round(&mut self) {
+        self.feed(ControllerInput::Round { store: self.state.condition(), wall_ns: wall_ns() });
     }
 
     /// Runs until the main loop has gone.
@@ -157,12 +147,12 @@ impl Worker {
         loop {
             let now_ns = boot_ns();
             courtesy.look(now_ns);
-            self.controller.begin_round(self.state.standing(), now_ns, wall_ns());
+            self.begin_round();
             self.inbox.wake.clear();
             while let Some(message) = self.inbox.mailbox.take() {
                 if let FailoverMessage::End(restart) = message {
                     return restart.iter().for_each(|it| {
-                        self.files.save(self.controller.save(), self.state.now().role, it.until_ns)
+                        self.files.save(self.controller.save(), self.state.condition().role, it.until_ns)
                     });
                 }
                 self.take(message);
@@ -192,7 +182,7 @@ impl Worker {
             })
         };
         controller.check_interfaces(is_up, boot_ns());
-        controller.tick(boot_ns());
+        controller.handle(ControllerInput::Tick, boot_ns());
         if is_due(self.inspector.inspection.next_timeout()) {
             self.inspector.inspect(inspection::Input::Timeout);
         }
@@ -241,10 +231,10 @@ impl Worker {
             }
             FailoverMessage::Claimed { id, result } => {
                 self.scripts.stop(id);
-                self.controller.claim_ended(id, result, boot_ns());
+                self.feed(ControllerInput::ClaimEnded { id, result });
             }
             FailoverMessage::ScriptEnded { resource, script, result } => {
-                self.controller.script_ended(&resource);
+                self.feed(ControllerInput::ScriptEnded(resource.clone()));
                 self.main.send(MainMessage::Script(notify_notice(
                     resource,
                     &script,
@@ -265,20 +255,32 @@ impl Worker {
             FailoverMessage::HandOver(until_ns) => {
                 self.files.save_checks(self.controller.save().checks, until_ns)
             }
-            FailoverMessage::Drain => self.controller.drain(),
+            FailoverMessage::Drain => self.feed(ControllerInput::Drain),
             FailoverMessage::Asked { request, reply } => {
-                let now = self.state.now();
-                let store =
-                    StoreCondition { standing: now.standing, role: now.role, has_joined: now.has_joined };
-                match requests::execute(request, &mut self.controller, store, boot_ns()) {
+                self.begin_round();
+                match requests::execute(request, &mut self.controller, boot_ns()) {
                     Ok(Some(cleaning)) => self.cleanups.push((cleaning, reply)),
                     // Whoever asked may be gone.
                     result => drop(reply.send(result.and_then(|_| self.reporter().report()))),
                 }
             }
+            FailoverMessage::Admin { action, reply } => {
+                self.begin_round();
+                let _ = reply.send(operations::execute(action, &mut self.controller));
+            }
+            FailoverMessage::Recover { cause, by, reply } => {
+                self.begin_round();
+                let _ = reply.send(Ok(operations::begin(
+                    &AdminRequest::Recover(cause),
+                    Some(by),
+                    &mut self.controller,
+                )));
+            }
             FailoverMessage::Builds(reply) => drop(reply.send(self.health.builds(&self.controller))),
             FailoverMessage::Sample(reply) => drop(reply.send(self.reporter().sample())),
-            FailoverMessage::Inspect { wanted, reply } => self.inspector.ask_all(&wanted, reply),
+            FailoverMessage::Inspect { wanted, reply } => {
+                self.inspector.ask_all(wanted, reply, &self.controller)
+            }
             FailoverMessage::Seen { question, findings } => {
                 self.inspector.looks.seen(question, findings);
                 self.inspector.end_looks(&self.runner.descriptions);
@@ -313,13 +315,31 @@ impl Worker {
         if !matches!(message, ToController::MayBegin { .. } | ToController::Watchdog(_)) {
             self.runner.outdate();
         }
-        self.controller.receive(message, boot_ns());
+        self.controller.handle(message, boot_ns());
     }
 
     fn carry_out(&mut self) {
         while let Some(output) = self.controller.poll_output() {
             match output {
                 Output::Run { act, begin_by_ns } => self.runner.run(&act, begin_by_ns, &mut self.controller),
+                Output::Reload(reload) => self.runner.reload(&reload, &mut self.controller),
+                Output::Reloaded { question, results } => {
+                    for (key, result) in &results {
+                        match result {
+                            Ok(()) => tracing::info!(resource = key.name(), "reloaded the resource"),
+                            Err(reason) => tracing::warn!(
+                                resource = key.name(),
+                                reason = reason.to_string(),
+                                "cannot reload the resource"
+                            ),
+                        }
+                    }
+                    self.inspector.inspect(inspection::Input::Looked {
+                        question,
+                        findings: members::reload_findings(results),
+                    });
+                }
+                Output::WithdrawProposal => self.proposer.withdraw(),
                 Output::Device(order) => self.runner.agents.order(orders::device_order(order)),
                 Output::Cancel(id) => self.runner.agents.cancel(id),
                 Output::Ended { act, ended } => self.runner.ended(&act, ended),
@@ -367,7 +387,7 @@ impl Worker {
                 Output::Replication(message) => self.state.ring.send(RingMessage::Node(message)),
             }
         }
-        let messages = self.inspector.carry_out(&self.controller, &mut self.runner);
+        let messages = self.inspector.carry_out(&mut self.controller, &mut self.runner);
         self.submit(messages);
     }
 
@@ -382,21 +402,19 @@ impl Worker {
         self.proposer.committed = Some(Arc::clone(entry));
         self.runner.outdate();
         self.main.send(MainMessage::AddressOptions(AddressOptions::of(&desired)));
-        if let Some(error) = error {
+        if let Some(error) = &error {
             tracing::error!(
                 error,
                 "this version cannot apply the cluster configuration, so no resource starts here; \
                  upgrade this node"
             );
-            self.misread(version_of(entry), desired, &error, true);
-        } else {
-            config_events(self.controller.desired().map(Arc::as_ref), &desired, entry)
-                .for_each(|it| self.main.send(it));
-            self.trouble = None;
-            if !self.controller.is_witness() {
-                self.inspector.watch(&desired);
-            }
-            self.controller.configure(version_of(entry), &desired, boot_ns());
+        } else if !self.controller.is_witness() {
+            self.inspector.watch(&desired);
+        }
+        let (before, loaded) = (self.controller.desired().cloned(), self.load(entry, (desired, error)));
+        self.feed(ControllerInput::Committed(loaded));
+        if let Some(after) = self.controller.desired().filter(|_| self.trouble.is_none()) {
+            config_events(before.as_deref(), after, entry).for_each(|it| self.main.send(it));
             self.runner.share_metadata(&mut self.controller);
         }
         self.update_services();
@@ -412,11 +430,15 @@ impl Worker {
             .for_each(|key| self.runner.set_care(key, &self.controller));
     }
 
-    fn misread(&mut self, version: Version, partial: Arc<Desired>, why: &str, is_committed: bool) {
-        self.trouble = Some(format!("this version cannot apply the cluster configuration: {why}"));
-        let last =
-            if self.controller.machine().member().is_unconfirmed() { self.last_read(version) } else { None };
-        self.controller.configure_partly((version, partial), last, is_committed, boot_ns());
+    fn load(&mut self, entry: &Entry, (mut desired, error): Reading) -> LoadedConfiguration {
+        let (version, is_partial) = (version_of(entry), error.is_some());
+        self.trouble = error.map(|why| format!("this version cannot apply the cluster configuration: {why}"));
+        if !is_partial {
+            legacy::add_stop(&mut desired, &self.state.now().history, entry.version);
+        }
+        let needs_fallback = is_partial && self.controller.machine().member().is_unconfirmed();
+        let fallback = if needs_fallback { self.last_read(version) } else { None };
+        LoadedConfiguration { version, desired, is_partial, fallback }
     }
 
     /// The last state before this one that can be read, if this node's disk still has it.
@@ -475,14 +497,8 @@ impl Worker {
             return;
         }
         if outcome.id >= FIRST_DEVICE_ORDER {
-            controller.device_answered(
-                outcome.id,
-                outcomes::device_answer(&outcome),
-                &outcome.reason,
-                boot_ns(),
-            );
-        } else if self.runner.reloads.ended(&outcome) {
-            self.runner.reloads.take_answers().for_each(|answer| self.inspector.inspect(answer));
+            let answer = outcomes::device_answer(&outcome);
+            self.feed(ControllerInput::DeviceAnswered { id: outcome.id, answer, reason: outcome.reason });
         } else if self.runner.descriptions.heard(&outcome) || self.inspector.looks.heard(&outcome) {
             self.runner.share_metadata(controller);
             self.inspector.end_looks(&self.runner.descriptions);

@@ -245,10 +245,11 @@ impl SnapshotPublisher {
         let deadline = Instant::now() + SAMPLE_TIMEOUT;
         let silent =
             |thread| ErrorReply::new(code::INTERNAL, format!("the daemon's {thread} does not answer"));
-        let node = timeout(SAMPLE_TIMEOUT, sample).await.map_err(|_| silent("main loop"))??;
+        let mut node = timeout(SAMPLE_TIMEOUT, sample).await.map_err(|_| silent("main loop"))??;
         let failover = tokio::time::timeout_at(deadline, self.failover.sample()).await;
-        let FailoverSample { report, fencing_error, desired, status, facts } =
+        let FailoverSample { report, fencing_error, desired, status, facts, operations } =
             failover.ok().flatten().ok_or_else(|| silent("failover thread"))?;
+        node.operations.extend(operations);
         let state = self.state.now();
         self.version = state.committed.as_ref().map(|entry| entry.version);
         let is_witness = node.quorum.nodes.iter().any(|it| it.id == node.status.node_id && it.witness);

@@ -117,13 +117,11 @@ impl StateSeat {
 fn now(machine: &Replication, store: &Store) -> StateNow {
     let replica = machine.replica();
     StateNow {
-        standing: replica.standing(),
+        condition: replica.condition(),
         committed: replica.committed().cloned(),
         history: replica.record().history.clone(),
         durable_ns: store.durable_ns(),
         trouble: store.trouble(),
-        role: replica.role(),
-        has_joined: replica.record().lineage != 0,
         last_view: replica.last_view(),
     }
 }

@@ -4,9 +4,9 @@
 //! would part (`ringbeat_core::keyring`).
 
 use ringbeat_control::{ErrorReply, Event, KeyStep, KeysReport, NodeKeys, code};
-use ringbeat_core::detector::PeerState;
-use ringbeat_core::keyring::{Held, KeyRotation, Step};
+use ringbeat_core::keyring::{Held, Step};
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::mutation::Mutation;
 
 use super::Runtime;
 use super::events::record;
@@ -19,10 +19,7 @@ use ringbeat_core::node::supervisor::Input;
 impl Runtime {
     /// Begins a rotation to the keys that a reload has read. Returns the id of the key that it replaces.
     pub(super) fn reload_keys(&mut self, keys: Keys, dry_run: bool) -> u64 {
-        // A peer's reload can advance an earlier rotation before this one arrives. Until the old key is dropped, the
-        // change is still to be reported.
-        let is_retired = |id: &u64| self.rotation.is_some() && !keys.held().accepts(*id);
-        let before = self.keys.held().all().find(is_retired).unwrap_or(self.keys.used.cluster_id);
+        let before = self.key_change.replaced_key(&keys.held(), &self.supervisor);
         if !dry_run {
             let absent =
                 self.supervisor.peers().filter(|slot| self.supervisor.detector().heard() >> slot & 1 == 0);
@@ -33,39 +30,35 @@ impl Runtime {
                     "{node} is absent; to rejoin, it needs the new key file, and a reload or a start"
                 );
             }
-            self.rotation = Some((KeyRotation::new(keys.held()), keys));
+            self.key_change.begin(keys.held());
+            self.reloaded_keys = Some(keys);
             self.continue_rotation();
         }
         before
     }
 
     pub(super) fn continue_rotation(&mut self) {
-        let Some((mut rotation, target)) = self.rotation.take() else { return };
-        let detector = self.supervisor.detector();
-        let has_ended = |slot: &u8| {
-            matches!(detector.peer_state(*slot), PeerState::Leaving | PeerState::Left | PeerState::Gone)
+        let Some(Held { used, next, former }) = self.key_change.poll(&self.supervisor, Mutation::None) else {
+            return;
         };
-        let ended = self.supervisor.peers().filter(has_ended).fold(0, |set, slot| set | 1 << slot);
-        let step = rotation.next_step(self.supervisor.keyring(), detector.heard(), ended);
-        let find = |id: u64| self.keys.all().chain(target.all()).find(|key| key.cluster_id == id).copied();
-        let keys = step.and_then(|Held { used, next, former }| {
-            Some(Keys { used: find(used)?, next: next.and_then(find), former: former.and_then(find) })
-        });
-        let has_failed = keys.is_some_and(|keys| self.take_keys(keys, u64::MAX).is_err());
-        if !has_failed && self.keys.held() != target.held() {
-            self.rotation = Some((rotation, target));
+        let known = || self.keys.all().chain(self.reloaded_keys.iter().flat_map(Keys::all));
+        let find = |id: u64| known().find(|key| key.cluster_id == id).copied();
+        let keys =
+            find(used).map(|used| Keys { used, next: next.and_then(find), former: former.and_then(find) });
+        if keys.is_none_or(|keys| self.load_keys(keys).is_err()) {
+            self.key_change.cancel();
         }
     }
 
     /// Uses and accepts these keys from now on, unless that parts this node from one that is not among `without`.
     pub fn take_keys(&mut self, keys: Keys, without: u64) -> Result<(), ErrorReply> {
+        self.may_hold(&keys.held(), without)?;
+        self.key_change.cancel();
+        if keys.held() == *self.supervisor.keyring().held() { Ok(()) } else { self.load_keys(keys) }
+    }
+
+    fn load_keys(&mut self, keys: Keys) -> Result<(), ErrorReply> {
         let held = keys.held();
-        if held == *self.supervisor.keyring().held() {
-            self.rotation = None;
-            return Ok(());
-        }
-        self.may_hold(&held, without)?;
-        self.rotation = None;
         // Everything accepts the keys before anybody is told that it does.
         let frames = keys.frames();
         self.kernel.identity.keys = frames;

@@ -35,8 +35,8 @@ use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::test_session::FIRST_TEST_CELL;
 use ringbeat_config::Config;
 use ringbeat_control::{DaemonState, Event, EventRecord, Realtime, incarnation_text};
-use ringbeat_core::keyring::KeyRotation;
 use ringbeat_core::mutation::Mutation;
+use ringbeat_core::node::admin::{DaemonRestart, KeyChange};
 use ringbeat_core::node::floating::{self as addresses, FloatingIps};
 use ringbeat_core::node::supervisor::{
     GateChange, Handover, Input, Output, ROUND_NS, Startup, Supervisor, ViewEvent,
@@ -53,7 +53,6 @@ pub use self::floating::AddressPort;
 use self::floating::{ThisHost, configured, event_of};
 pub use self::kernel::KernelPort;
 use self::links::Links;
-use self::restart::RestartProgress;
 use self::watchdog::WatchdogDevice;
 use crate::address::AddressThread;
 use crate::carrier::Downcheck;
@@ -139,8 +138,9 @@ pub struct Runtime {
     threads: Threads,
     kernel: KernelPort,
     keys: Keys,
-    /// The way to the keys that the last reload has read.
-    rotation: Option<(KeyRotation, Keys)>,
+    key_change: KeyChange,
+    /// The keys that the last reload has read.
+    reloaded_keys: Option<Keys>,
     links: Links,
     address_port: AddressPort,
     floating: FloatingIps,
@@ -157,7 +157,9 @@ pub struct Runtime {
     /// When the round under way began.
     now_ns: u64,
     look_ns: u64,
-    restart: RestartProgress,
+    restart: DaemonRestart,
+    /// The end of the last announced restart.
+    restart_until_ns: u64,
     /// The supervisor has said to exit, and whether that is for a graceful restart.
     exit: Option<bool>,
     /// When this daemon started.
@@ -196,7 +198,7 @@ impl Runtime {
             standing: files.standing.under(kernel.plane.lease().installed().epoch),
         });
         let watchdog = WatchdogDevice::new(config);
-        let store = threads.ring.state().now().role;
+        let store = threads.ring.state().condition().role;
         let recovery = recovery::read(config.cluster().state());
         let startup = Startup {
             keys: keys.held(),
@@ -219,12 +221,14 @@ impl Runtime {
             drift: DriftBound::apply(config, &kernel),
             active_ns: now_ns,
             reloading: None,
-            rotation: None,
+            key_change: KeyChange::default(),
+            reloaded_keys: None,
             carrier: carrier.ok(),
             downcheck: Downcheck::new(config.ring().totem().downcheck_ms),
             now_ns,
             look_ns: 0,
-            restart: RestartProgress::default(),
+            restart: DaemonRestart::default(),
+            restart_until_ns: 0,
             exit: None,
             since_ns: now_ns,
             round_max_ns: 0,
@@ -305,7 +309,7 @@ impl Runtime {
     fn wait(&self) {
         let now_ns = boot_ns();
         let timeouts =
-            [self.supervisor.next_timeout(), Some(self.floating.next_timeout()), self.restart.exit_at_ns];
+            [self.supervisor.next_timeout(), Some(self.floating.next_timeout()), self.restart.next_timeout()];
         // The quorum of Corosync's clients expires unless each round renews it.
         let is_idle = now_ns >= self.active_ns + IDLE_AFTER_NS && self.threads.corosync.is_none();
         let round_ns = if is_idle { self.look_ns.min(now_ns + IDLE_ROUND_NS) } else { now_ns + ROUND_NS };

@@ -61,21 +61,23 @@ impl Runtime {
         let name = self.events.name_of(membership.survivor()?);
         let absent = membership.quorum().voters().everybody & !membership.installed().view.members;
         let absent = bits(absent).map(|slot| self.events.name_of(slot)).collect::<Vec<String>>().join(", ");
-        Some(if membership.has_presumed_peer_down() && !self.threads.ring.state().now().role.is_current {
-            format!(
-                "availability_first: {name} has started without {absent}, which may run the same resources and may have a \
+        Some(
+            if membership.has_presumed_peer_down() && !self.threads.ring.state().condition().role.is_current {
+                format!(
+                    "availability_first: {name} has started without {absent}, which may run the same resources and may have a \
                  later configuration. Changes fail until it is back. If it is gone for good, run `ringbeat cluster recover`"
-            )
-        } else if membership.has_presumed_peer_down() {
-            format!(
-                "availability_first: {name} runs resources without {absent}, which is unreachable and may \
+                )
+            } else if membership.has_presumed_peer_down() {
+                format!(
+                    "availability_first: {name} runs resources without {absent}, which is unreachable and may \
                  run the same ones. If it is off, run `ringbeat fence {absent} --confirm --reason TEXT`"
-            )
-        } else {
-            format!(
-                "{name} continues as the sole survivor: nothing can fail over from it until {absent} can rejoin"
-            )
-        })
+                )
+            } else {
+                format!(
+                    "{name} continues as the sole survivor: nothing can fail over from it until {absent} can rejoin"
+                )
+            },
+        )
     }
 
     /// Why a node that has never joined has no quorum.

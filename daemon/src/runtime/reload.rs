@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ringbeat_config::{Config, Service};
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::node::admin::version_to_adopt;
 use ringbeat_core::node::floating::Input;
 use ringbeat_core::node::reload::{NodeSettings, RunningNode};
 
@@ -55,20 +56,14 @@ impl Runtime {
         if !self.info.has_automatic_version || self.reloading.is_some() {
             return;
         }
-        let (config, membership) = (&self.info.config, self.supervisor.membership());
-        let own = digest_of(config_id(config));
-        let differs = |slot: &u8| {
-            let loaded = membership
-                .row(*slot)
-                .map(|row| if row.incoming() == 0 { row.config } else { row.incoming() });
-            loaded.is_some_and(|id| id != own)
+        let (config, kernel) = (&self.info.config, &self.kernel);
+        let version_at = |slot: u8| {
+            let ids =
+                bits(kernel.heard_on(slot).into()).map(|link| kernel.plane.slot(link, slot).config_version);
+            ids.filter(|id| config_id_at(config, version_of(*id)) == *id).map(version_of).max()
         };
-        let ids = bits(self.supervisor.detector().heard()).filter(differs).flat_map(|slot| {
-            let kernel = &self.kernel;
-            bits(kernel.heard_on(slot).into()).map(move |link| kernel.plane.slot(link, slot).config_version)
-        });
-        let highest = ids.filter(|id| config_id_at(config, version_of(*id)) == *id).map(version_of).max();
-        if let Some(version) = highest.filter(|version| *version > config.cluster().version()) {
+        let own = (digest_of(config_id(config)), config.cluster().version());
+        if let Some(version) = version_to_adopt(&self.supervisor, own, version_at) {
             let (config, text) = renumbered(config, self.files.electorate.own_text(), version);
             let (reply, _) = tokio::sync::oneshot::channel();
             self.reload(Reload { config: Arc::new(config), text, dry_run: false, reply });
@@ -95,7 +90,7 @@ impl Runtime {
         if self.reloading.is_some() {
             return Err("another reload is waiting for the disk; check the state directory".to_owned());
         }
-        let (loaded, store) = (&self.info.config, self.threads.ring.state().standing());
+        let (loaded, store) = (&self.info.config, self.threads.ring.state().condition().standing);
         let in_force = settings(self.files.electorate.outgoing().map_or(loaded, |(before, _)| before));
         let node = RunningNode { loaded: settings(loaded), in_force, supervisor: &self.supervisor, store };
         node.check(&settings(config), self.now_ns).map_err(|error| error.to_string())?;

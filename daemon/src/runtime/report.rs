@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_adapters::operations;
 use ringbeat_admin::readiness::MembershipFacts;
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_common::drops::Drop;
@@ -16,6 +17,7 @@ use ringbeat_control::{
 };
 use ringbeat_core::detector;
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::node::admin::{RestartObstacle, change_progress};
 use ringbeat_core::protocol::Versions;
 use ringbeat_core::quorum::Takeover;
 
@@ -104,7 +106,18 @@ fn sample(runtime: &Runtime) -> NodeSample {
     let (status, links) = (status(runtime), links(runtime));
     let timeout_us = links.iter().map(|link| link.deadline_us).max().unwrap_or_default();
     let addresses = status.addresses.iter().map(|it| it.address.clone());
+    let (supervisor, own) = (&runtime.supervisor, runtime.kernel.identity.slot);
+    let pending = [
+        change_progress(supervisor, own),
+        runtime.key_change.report(supervisor, own),
+        runtime.restart.report(),
+    ];
     NodeSample {
+        operations: pending
+            .into_iter()
+            .flatten()
+            .map(|it| operations::report(it, |slot| runtime.events.name_of(slot)))
+            .collect(),
         membership: MembershipFacts::new(runtime.supervisor.membership(), addresses, timeout_us, |slot| {
             name(runtime, slot)
         }),
@@ -129,8 +142,10 @@ fn handover(runtime: &mut Runtime, ms: u32, keys: Option<Keys>) -> Reply {
             "the daemon is shutting down, and has already released its resources",
         ));
     }
-    if let Some(why) = runtime.restart_obstacle(keys.map(|keys| keys.used.cluster_id)) {
-        return Reply::Error(ErrorReply::new(code::WRONG_STATE, why));
+    if let Some(obstacle) =
+        runtime.restart_conditions().obstacle(&runtime.supervisor, keys.map(|keys| keys.used.cluster_id))
+    {
+        return Reply::Error(ErrorReply::new(code::WRONG_STATE, runtime.obstacle_text(obstacle)));
     }
     Reply::Handover(HandoverReport { ms, until_ns: runtime.hand_over(ms) })
 }
@@ -150,7 +165,8 @@ fn status(runtime: &Runtime) -> Status {
     warnings.extend(runtime.threads.pacemaker.warnings());
     let mut support = runtime.info.support.clone();
     if support.has(Feature::GracefulRestart).is_ok() {
-        support.note(Feature::GracefulRestart, runtime.socket_only_peer().map_or(Ok(()), Err));
+        let obstacle = RestartObstacle::socket_peer(&runtime.supervisor, runtime.kernel_links());
+        support.note(Feature::GracefulRestart, obstacle.map_or(Ok(()), |it| Err(runtime.obstacle_text(it))));
     }
     if realtime::is_over_budget() {
         realtime.granted = false;
@@ -196,7 +212,7 @@ fn status(runtime: &Runtime) -> Status {
             verdict.why
         ));
     }
-    if runtime.rotation.is_some() {
+    if runtime.key_change.is_pending(&runtime.supervisor) {
         warnings.push(crate::keys::ROTATION_WAITS.to_owned());
     } else if runtime.supervisor.keyring().held().all().count() > 1 {
         warnings

@@ -1,10 +1,10 @@
-//! Whether a graceful restart is possible, and the one that a signal asks for.
+//! Carries out a graceful restart.
 
 use std::time::Duration;
 
-use ringbeat_core::membership::choice::bits;
-
+use ringbeat_adapters::operations::restart_obstacle;
 use ringbeat_control::Event;
+use ringbeat_core::node::admin::{RestartConditions, RestartObstacle, RestartStep};
 use ringbeat_core::node::supervisor::Input;
 
 use ringbeat_mailbox::{RecvTimeoutError, mailbox};
@@ -15,69 +15,31 @@ use crate::messages::{FailoverMessage, PendingRestart};
 use crate::plane::Mode;
 use crate::sys::clock::boot_ns;
 
-/// Between announcing a graceful restart and exiting, so that the peers hear of it.
-const DELAY_NS: u64 = 30_000_000;
 /// The least time that a restart may take. After an upgrade the kernel verifies new programs, which on a busy
 /// machine outlasts the default `daemon_stall_ms`; a late daemon would have its node fenced.
 const WINDOW_MS: u32 = 10_000;
-/// A restart by signal waits so long for actions and scripts, or until the running actions time out.
-const DRAIN_NS: u64 = 30_000_000_000;
 /// The longest wait for the failover thread to save its state.
 const SAVE_NS: u64 = 2_000_000_000;
 
-/// The stages of a graceful restart.
-#[derive(Default)]
-pub(super) struct RestartProgress {
-    /// It waits for the failover thread: the cluster id of the next daemon's key, and the end of the wait.
-    draining: Option<(u64, u64)>,
-    /// When the daemon exits for a restart by signal.
-    pub(super) exit_at_ns: Option<u64>,
-    /// The end of the last announced restart.
-    until_ns: u64,
-}
-
-impl RestartProgress {
-    /// Takes [`MainMessage::BusyUntil`](crate::messages::MainMessage::BusyUntil).
-    pub(super) fn set_busy(&mut self, busy_until_ns: Option<u64>) {
-        if let Some((_, until_ns)) = &mut self.draining {
-            *until_ns = busy_until_ns.map_or(0, |busy_ns| busy_ns.max(*until_ns));
-        }
-    }
-}
-
 impl Runtime {
-    /// Why the kernel could not stand in for this daemon during a restart. `key` is the cluster id of the next daemon's key.
-    pub fn restart_obstacle(&self, key: Option<u64>) -> Option<String> {
-        if let Some(trouble) = self.threads.ring.state().now().trouble {
-            return Some(format!("the next daemon could not open the configuration store: {trouble}"));
-        }
-        let text = if key.is_some_and(|key| key != self.keys.used.cluster_id) {
-            "the key file has changed"
-        } else if self.info.config.corosync().is_some() {
-            "the clients of the Corosync service would lose their connections, and Pacemaker would fence this \
-             node; use a normal restart"
-        } else if !self.kernel.plane.is_kernel() {
-            "heartbeats use plain sockets, which stop with the daemon; use a normal restart"
-        } else if self.info.pins.is_none() {
-            "the BPF programs are not pinned, so they stop with the daemon; use a normal restart"
-        } else if !self.supervisor.may_hand_over() || !self.files.reserve.is_written(self.writes.new_list) {
-            "the [[address]] entries are being changed; wait until `ringbeat quorum` shows no change, or use a \
-             normal restart"
-        } else {
-            return self.socket_only_peer();
-        };
-        Some(text.to_owned())
-    }
-
-    /// Names a peer that only the daemon answers, because no link to it has XDP.
-    pub fn socket_only_peer(&self) -> Option<String> {
+    pub(super) fn kernel_links(&self) -> u8 {
         let links = self.kernel.links.iter().zip(&self.links.all);
         let with_xdp = links.filter(|(_, view)| view.binding.datapath.mode != Mode::Socket);
-        let with_xdp = with_xdp.fold(0u8, |set, (link, _)| set | 1 << link.id);
-        let mut peers = bits(self.supervisor.detector().heard() & !(1 << self.kernel.identity.slot));
-        let slot = peers.find(|slot| self.supervisor.detector().links_of(*slot) & with_xdp == 0)?;
-        let name = self.info.config.nodes().iter().find(|node| node.slot() == slot)?.name();
-        Some(format!("heartbeats of {name} are answered only on sockets, which stop with the daemon"))
+        with_xdp.fold(0, |set, (link, _)| set | 1 << link.id)
+    }
+
+    pub(super) fn restart_conditions(&self) -> RestartConditions {
+        RestartConditions {
+            store_error: self.threads.ring.state().now().trouble,
+            serves_corosync: self.info.config.corosync().is_some(),
+            kernel_links: self.kernel.plane.is_kernel().then(|| self.kernel_links()),
+            is_pinned: self.info.pins.is_some(),
+            is_list_written: self.files.reserve.is_written(self.writes.new_list),
+        }
+    }
+
+    pub(super) fn obstacle_text(&self, obstacle: RestartObstacle) -> String {
+        restart_obstacle(obstacle, |slot| self.events.name_of(slot))
     }
 
     /// The longest graceful restart.
@@ -88,7 +50,7 @@ impl Runtime {
     /// Announces a planned restart of this daemon; gives its end.
     pub(super) fn hand_over(&mut self, ms: u32) -> u64 {
         let until_ns = boot_ns() + u64::from(ms) * 1_000_000;
-        self.restart.until_ns = until_ns;
+        self.restart_until_ns = until_ns;
         self.feed(Input::HandOver(until_ns));
         self.threads.failover.tell(FailoverMessage::HandOver(until_ns));
         self.events.journal.tell(record(Event::Handover { ms }, boot_ns()));
@@ -100,33 +62,32 @@ impl Runtime {
         let (now_ns, is_running) = (self.now_ns, !self.supervisor.is_stopping());
         match self.threads.stop.take_restart().filter(|_| is_running) {
             Some(Ok(key)) => {
-                self.restart.draining = Some((key, now_ns + DRAIN_NS));
+                self.restart.begin(key, now_ns);
                 self.threads.failover.tell(FailoverMessage::Drain);
             }
             Some(Err(why)) => return refuse(&why),
             None => {}
         }
-        if let Some((key, _)) =
-            self.restart.draining.take_if(|(_, until_ns)| is_running && now_ns >= *until_ns)
-        {
-            if let Some(why) = self.restart_obstacle(Some(key)) {
-                return refuse(&why);
-            }
-            if !self.supervisor.is_leaving() {
-                self.hand_over(self.restart_window_ms());
-                self.restart.exit_at_ns = Some(now_ns + DELAY_NS);
-            }
+        if self.restart.next_timeout().is_none_or(|at_ns| now_ns < at_ns) {
+            return false;
         }
-        self.restart.exit_at_ns.take_if(|at_ns| now_ns >= *at_ns).is_some()
+        let host = self.restart_conditions();
+        match self.restart.poll(&self.supervisor, &host, now_ns) {
+            Some(RestartStep::Announce) => _ = self.hand_over(self.restart_window_ms()),
+            Some(RestartStep::ShutDown(obstacle)) => return refuse(&self.obstacle_text(obstacle)),
+            Some(RestartStep::Exit) => return true,
+            None => {}
+        }
+        false
     }
 
     /// Ends the failover thread. For a graceful restart, waits until that has saved its state.
     pub(super) fn end_failover(&self, is_graceful: bool) {
         let (done, mut saved) = mailbox(1, None);
-        let restart = is_graceful.then_some(PendingRestart { until_ns: self.restart.until_ns, done });
+        let restart = is_graceful.then_some(PendingRestart { until_ns: self.restart_until_ns, done });
         self.threads.failover.tell(FailoverMessage::End(restart));
         // The next daemon needs most of the time that is left.
-        let wait_ns = SAVE_NS.min(self.restart.until_ns.saturating_sub(boot_ns()) / 4);
+        let wait_ns = SAVE_NS.min(self.restart_until_ns.saturating_sub(boot_ns()) / 4);
         if is_graceful && saved.recv_timeout(Duration::from_nanos(wait_ns)) == Err(RecvTimeoutError::Timeout)
         {
             tracing::warn!("the failover thread has not saved its state in time; absent nodes may be fenced");

@@ -16,7 +16,7 @@ pub use self::cluster::{cluster_findings, quorum_only};
 pub use self::devices::device_findings;
 pub use self::kernel::kernel_findings;
 pub use self::node::NodeCheck;
-pub use self::nodes::{NODE_CHECK_REQUEST, STATE_DISK, node_findings};
+pub use self::nodes::{STATE_DISK, node_findings};
 pub use self::placement::placement_findings;
 pub use self::readiness::{client_network_finding, readiness_findings};
 pub use self::safety::safety_findings;

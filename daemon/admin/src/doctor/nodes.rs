@@ -5,10 +5,6 @@ use ringbeat_control::InspectionReport;
 use super::node::{NodeCheck, SETTINGS};
 use super::{Finding, Health};
 
-/// The text of an `inspect` request that makes every member check itself. It is no configuration, so an older daemon answers
-/// with an error that has no subject.
-pub const NODE_CHECK_REQUEST: &str = "doctor = true\n";
-
 /// The check that only a daemon makes, because a hung disk would hang the command.
 pub const STATE_DISK: &str = "state disk";
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{Client, ClientError, ClusterSnapshot, Request};
 use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::{CLAIMED_PREFIX, NodeState, Status};
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::readiness::LossForecast;
 
-/// All are empty on a witness, without quorum, and from a daemon before 0.3.0.
+/// All but the operations are empty on a witness, without quorum, and from a daemon before 0.3.0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SnapshotDetails {
@@ -19,6 +20,8 @@ pub struct SnapshotDetails {
     pub tracks: BTreeMap<String, BTreeMap<String, bool>>,
     /// By address resource with a `claim`: whether the provider sends it to its holder.
     pub claims: BTreeMap<String, bool>,
+    /// The administrative operations that are under way, or need a person.
+    pub operations: Vec<OperationReport>,
 }
 
 /// The whole answer to `snapshot`.
@@ -46,6 +49,7 @@ impl SnapshotDetails {
         let claimed = desired.resources.iter().filter(|it| desired.whole(it).claim().is_some());
         Self {
             readiness,
+            operations: Vec::new(),
             tracks: desired.tracks.iter().map(|it| (it.name.clone(), results(&it.name))).collect(),
             claims: claimed.map(|it| (it.name.clone(), is_held(&it.name))).collect(),
         }

@@ -7,6 +7,7 @@ mod problems;
 
 use std::collections::BTreeMap;
 
+use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{
     ClusterSnapshot, ConfigurationSnapshot, FailoverReport, FailoverSnapshot, HealthLevel, InstanceSnapshot,
     InstanceState, LinkReport, LocationSnapshot, MemberState, NodeSnapshot, PeerReport, PeerTimings,
@@ -39,6 +40,8 @@ pub struct NodeSample {
     pub timings: Vec<PeerTimings>,
     /// What the loss of each member would do to quorum.
     pub membership: MembershipFacts,
+    /// The operations that are under way, or need a person.
+    pub operations: Vec<OperationReport>,
 }
 
 /// Everything that a snapshot is built from.
@@ -68,7 +71,7 @@ pub struct SnapshotInputs<'a> {
 pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (ClusterSnapshot, SnapshotDetails) {
     let SnapshotInputs { time_ms, node, store, mut report, fencing_error, desired, status, events, facts } =
         inputs;
-    let NodeSample { status: daemon, quorum, peers, links, stats, timings, membership } = node;
+    let NodeSample { status: daemon, quorum, peers, links, stats, timings, membership, operations } = node;
     let stale = Stale::of(quorum.quorate, &store);
     let configuration = configuration(store, desired);
     let empty = Desired::default();
@@ -104,7 +107,7 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
     if quorum.quorate {
         failover.resources.iter_mut().for_each(forget_recovered);
     }
-    let details = if failover.known && quorum.quorate {
+    let mut details = if failover.known && quorum.quorate {
         let blank = Status::default();
         let status = status.as_ref().unwrap_or(&blank);
         SnapshotDetails::new(desired, status, cache.update(desired, status, &facts, &membership))
@@ -140,8 +143,8 @@ pub fn build(inputs: SnapshotInputs<'_>, cache: &mut ReadinessCache) -> (Cluster
         timings,
         events: events.totals.clone(),
     };
-    snapshot.problems =
-        problems::find(&snapshot, &details.readiness, &facts, desired.cluster.stop_all_resources);
+    details.operations = operations;
+    snapshot.problems = problems::find(&snapshot, &details, &facts, desired.cluster.stop_all_resources);
     snapshot.health = snapshot.problems.first().map_or(HealthLevel::Ok, |problem| problem.severity);
     (snapshot, details)
 }

@@ -1,11 +1,13 @@
 //! Finds the problems in a snapshot. They decide the exit code of `ringbeat mon` and the metric `ringbeat_health`.
 
 use ringbeat_control::HealthLevel::{Critical, Warning};
+use ringbeat_control::admin::OperationKind;
 use ringbeat_control::{
     ClusterSnapshot, DaemonState, EdgeState, HealthLevel, InstanceState, LinkState, MemberState,
     NodeSnapshot, Problem, ResourceSnapshot,
 };
 
+use super::SnapshotDetails;
 use crate::readiness::{LossForecast, StandbyFacts};
 
 /// A problem lists at most this many names, so that it stays one line.
@@ -41,14 +43,19 @@ impl ProblemList {
 /// All problems, critical ones first.
 pub(super) fn find(
     snapshot: &ClusterSnapshot,
-    forecasts: &[LossForecast],
+    details: &SnapshotDetails,
     facts: &StandbyFacts,
     is_stopped: bool,
 ) -> Vec<Problem> {
     let mut list = ProblemList::default();
     cluster(snapshot, &mut list);
+    details.operations.iter().for_each(|it| list.add(Warning, "operation_pending", it.line()));
     if is_stopped {
-        list.add(Warning, "resources_stopped", "stop_all_resources is set: no resource runs");
+        let mut kinds = details.operations.iter().map(|it| it.kind);
+        let is_operation =
+            kinds.any(|it| matches!(it, OperationKind::StopCluster | OperationKind::StartCluster));
+        let cause = if is_operation { "the cluster is stopped" } else { "stop_all_resources is set" };
+        list.add(Warning, "resources_stopped", format!("{cause}: no resource runs"));
     }
     nodes(snapshot, &mut list);
     let full: Vec<String> = facts.full_disks.iter().map(|(node, path)| format!("{node} ({path})")).collect();
@@ -58,7 +65,7 @@ pub(super) fn find(
     links(snapshot, &mut list);
     snapshot.status.warnings.iter().for_each(|warning| list.add(Warning, "daemon_warning", warning));
     if snapshot.configuration.maintenance_mode != Some(true) {
-        readiness(forecasts, &mut list);
+        readiness(&details.readiness, &mut list);
     }
     list.0.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     list.0

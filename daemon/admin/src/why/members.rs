@@ -11,8 +11,6 @@ use super::{Change, NO_CAUSE, node_changes, resource_changes};
 use crate::event_filter::is_of_resource;
 use crate::event_log::time_of;
 
-/// Begins the text of an `inspect` request for a [`HistoryQuery`]. An older daemon answers with an error.
-pub const HISTORY_REQUEST: &str = "why ";
 /// Smaller differences between the nodes' clocks are the ring's own delay, in ms.
 const SKEW_MIN_MS: i64 = 200;
 /// A node without quorum notices a partition up to this much earlier or later than the others, in ms.

@@ -11,7 +11,7 @@ mod tests;
 use ringbeat_control::{Event, EventRecord};
 use serde::{Deserialize, Serialize};
 
-pub use self::members::{HISTORY_REQUEST, HistoryQuery, NodeHistory, join};
+pub use self::members::{HistoryQuery, NodeHistory, join};
 pub use self::node::node_changes;
 pub use self::resource::resource_changes;
 use crate::event_log::time_of;

@@ -6,8 +6,8 @@
 //! out.
 //!
 //! ```text
-//! byte 0   33        byte 1   version, 1        byte 2   kind: 0 ask, 1 answer, 2 health
-//! ask      number (8), then what is to be looked at, as text
+//! byte 0   33        byte 1   version, 1        byte 2   kind: 0 validate, 1 answer, 2 health, 3 node check, 4 history, 5 reload
+//! request  number (8), then the fields of its `MemberRequest`; kinds from 3 on need version 8 of the ring
 //! answer   slot of who has asked, number (8), then a list of findings
 //! health   unasked: what the sender reports of its failures and fence devices, opaque to this machine
 //! ```
@@ -15,10 +15,13 @@
 //!
 //! Deliberately not here: what is looked at, and how; and whether a finding is a reason to change nothing.
 
+mod request;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub use self::request::{HistoryScope, MemberQuery, MemberRequest, ResourceReload};
 use super::codec::{Wire, wire_struct};
 use crate::limits::RING_MESSAGE_MAX;
 
@@ -112,7 +115,7 @@ pub enum Output {
         /// For this question.
         question: Question,
         /// At this.
-        subject: String,
+        subject: MemberRequest,
     },
     /// All have answered, or are not waited for any more.
     Answer {
@@ -147,8 +150,9 @@ impl Inspection {
     }
 
     /// Asks all members; [`Output::Answer`] has the number that this gives. None: too many questions are open, or this one is too long.
-    pub fn ask(&mut self, subject: &str, now_ns: u64) -> Option<u64> {
-        if self.open.len() >= QUESTIONS_MAX || subject.len() > SUBJECT_MAX {
+    pub fn ask(&mut self, subject: &MemberRequest, now_ns: u64) -> Option<u64> {
+        let (kind, subject) = subject.encode();
+        if self.open.len() >= QUESTIONS_MAX || subject.len() > SUBJECT_MAX + size_of::<u32>() {
             return None;
         }
         // Answers to a life before this one are to nobody.
@@ -157,9 +161,9 @@ impl Inspection {
         let findings = members.map(|slot| (slot, None)).collect();
         self.open.insert(self.last, Open { until_ns: now_ns.saturating_add(PATIENCE_NS), findings });
         let mut bytes = BytesMut::new();
-        bytes.put_slice(&[MARK, VERSION, 0]);
+        bytes.put_slice(&[MARK, VERSION, kind]);
         self.last.put(&mut bytes);
-        subject.to_string().put(&mut bytes);
+        bytes.put_slice(&subject);
         self.outputs.push_back(Output::Submit { bytes: bytes.freeze() });
         self.tell_ended(now_ns);
         Some(self.last)
@@ -205,11 +209,11 @@ impl Inspection {
         let [MARK, VERSION, kind] = [u8::take(bytes)?, u8::take(bytes)?, u8::take(bytes)?] else {
             return None;
         };
-        if kind == 0 {
+        if kind != 1 {
             let question = Question { slot: from, number: u64::take(bytes)? };
-            let subject = String::take(bytes).filter(|_| bytes.is_empty())?;
+            let subject = MemberRequest::decode(kind, bytes)?;
             self.outputs.push_back(Output::Look { question, subject });
-        } else if kind == 1 && u8::take(bytes)? == self.own {
+        } else if u8::take(bytes)? == self.own {
             let number = u64::take(bytes)?;
             let findings = Vec::take(bytes).filter(|_| bytes.is_empty())?;
             *self.open.get_mut(&number)?.findings.get_mut(&from)? = Some(findings);
@@ -260,7 +264,7 @@ mod tests {
         for node in &mut nodes {
             node.handle(Input::Regular { members: 0b111 }, S);
         }
-        assert_eq!(nodes[1].ask("subject", S), Some(S));
+        assert_eq!(nodes[1].ask(&MemberRequest::Validate("subject".to_owned()), S), Some(S));
         let mut ring = VecDeque::new();
         loop {
             for from in 0..3u8 {
@@ -270,8 +274,11 @@ mod tests {
                         Output::Submit { bytes } => ring.push_back((from, bytes)),
                         Output::Look { question, subject } => {
                             assert_eq!(
-                                (question, subject.as_str()),
-                                (Question { slot: 1, number: S }, "subject")
+                                (question, subject),
+                                (
+                                    Question { slot: 1, number: S },
+                                    MemberRequest::Validate("subject".to_owned())
+                                )
                             );
                             if from < 2 || !is_silent {
                                 let findings = vec![finding(&from.to_string())];
@@ -317,9 +324,12 @@ mod tests {
     fn no_more_than_there_is_room_for() {
         let mut node = Inspection::new(0);
         node.handle(Input::Regular { members: 0b11 }, S);
-        assert_eq!(node.ask(&"x".repeat(SUBJECT_MAX + 1), S), None);
-        assert!((0..QUESTIONS_MAX).all(|_| node.ask(&"x".repeat(SUBJECT_MAX), S).is_some()));
-        assert_eq!(node.ask("x", S), None);
+        assert_eq!(node.ask(&MemberRequest::Validate("x".repeat(SUBJECT_MAX + 1)), S), None);
+        assert!(
+            (0..QUESTIONS_MAX)
+                .all(|_| node.ask(&MemberRequest::Validate("x".repeat(SUBJECT_MAX)), S).is_some())
+        );
+        assert_eq!(node.ask(&MemberRequest::Validate("x".to_owned()), S), None);
         node.outputs.clear();
         let findings = vec![finding(&"x".repeat(99_000)); 99];
         node.handle(Input::Looked { question: Question { slot: 1, number: 1 }, findings }, S);
@@ -334,7 +344,7 @@ mod tests {
             (bytes[0], bytes[1], bytes[2]) = (MARK, VERSION, kind);
             let mut node = Inspection::new(0);
             node.handle(Input::Regular { members: 1 }, S);
-            node.ask("x", S);
+            node.ask(&MemberRequest::Validate("x".to_owned()), S);
             node.handle(Input::Deliver { from: 0, bytes: bytes.into() }, S);
         }
     }

@@ -503,6 +503,16 @@ impl Failover {
         self.desk.hear(News::Fact);
     }
 
+    /// The id and the meta attributes for an action on a running instance that is no step of a plan.
+    pub(crate) fn reserve_action(&mut self, key: &Key) -> (u64, BTreeMap<String, String>) {
+        self.member.own.reserve_action(key)
+    }
+
+    /// The fencings that are pending on other nodes, each with its target, executor and reason.
+    pub fn others_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
+        self.pending_fencings().filter(|(slot, by, _)| *by != self.member.config.own || slot == by)
+    }
+
     /// Who is being fenced, by which member, and why, if this node has heard that.
     pub fn pending_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
         self.member.book.fencing.iter().map(|(slot, by)| (*slot, *by, self.past.reason_for(*slot)))

@@ -244,6 +244,11 @@ impl Own {
         news
     }
 
+    pub(super) fn reserve_action(&mut self, key: &Key) -> (u64, BTreeMap<String, String>) {
+        self.last += 1;
+        (self.last, self.metas.get(key).cloned().unwrap_or_default())
+    }
+
     pub(super) fn postpone(&mut self, order: Order) {
         self.held.push(order);
     }

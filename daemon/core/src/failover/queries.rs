@@ -32,6 +32,26 @@ impl Member {
         own.is_some_and(|own| nodes.any(|node| node.name == own.name && node.maintenance))
     }
 
+    /// Whether the view has quorum.
+    pub const fn is_quorate(&self) -> bool {
+        self.quorate
+    }
+
+    /// Whether the lease rests on a sole survivor.
+    pub const fn has_survivor(&self) -> bool {
+        self.has_survivor
+    }
+
+    /// The version of messages that all members speak.
+    pub const fn protocol(&self) -> u8 {
+        self.protocol
+    }
+
+    /// The votes of a set of nodes.
+    pub fn votes_of(&self, slots: u64) -> u32 {
+        self.config.peers.iter().filter(|(slot, _)| slots >> **slot & 1 == 1).map(|(_, it)| it.votes).sum()
+    }
+
     /// Whether this node has quorum, and its gate of services is not shut.
     pub const fn is_serving(&self) -> bool {
         self.quorate && !self.own.traits.is_silent

@@ -9,6 +9,9 @@ use super::{Failover, Key};
 use crate::mutation::Mutation;
 use crate::protocol::Versions;
 
+/// The last version that has changed reports. A later one would keep the previous release from reading the files.
+const STORED_PROTOCOL: u8 = 7;
+
 /// A report as it is sent in the ring, with its version and its view. Files keep it, so every later build has to read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -16,7 +19,7 @@ pub struct StoredReport(Vec<u8>);
 
 impl StoredReport {
     fn new(view: View, facts: Vec<Fact>) -> Self {
-        Self(Message::Report { is_last: true, facts }.to_bytes(Versions::OWN.newest, view).into())
+        Self(Message::Report { is_last: true, facts }.to_bytes(STORED_PROTOCOL, view).into())
     }
 
     /// None if it is empty, damaged or of a later build.

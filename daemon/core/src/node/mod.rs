@@ -12,6 +12,7 @@
 //!
 //! They log through `tracing`, which has no effect on their outputs.
 
+pub mod admin;
 pub mod controller;
 pub mod floating;
 pub mod messages;

@@ -1,13 +1,66 @@
 //! Everything that one daemon hands to the next, beside the kernel's maps and the state directory.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::controller::UnmanagedAddress;
-use crate::failover::SavedState;
-use crate::policy::desired::NotifyState;
+use super::admin::SavedOperations;
+use super::controller::{InheritedAddress, UnmanagedAddress};
+use crate::failover::{Key, SavedState, StoredAbsence, Version};
+use crate::policy::desired::{Desired, NotifyState, Resource};
 use crate::state::Place;
+
+/// What a new daemon finds on its node. The controller needs it before the first view: a node that hears that nothing runs here
+/// may start it elsewhere.
+#[derive(Debug)]
+pub struct Inheritance {
+    /// What the state directory says of absent nodes.
+    pub absent: StoredAbsence,
+    /// The newest configuration on disk, which need not be committed.
+    pub stored: Option<LoadedConfiguration>,
+    /// The resources that the previous daemon left running.
+    pub resources: Vec<LeftResource>,
+    /// The same for addresses.
+    pub addresses: Vec<InheritedAddress>,
+    /// The configurations on disk, newest first, in which those addresses have their names.
+    pub history: Vec<Desired>,
+    /// What the previous daemon has saved.
+    pub saved: RestartState,
+}
+
+/// A cluster configuration, as far as this build can read it.
+#[derive(Clone, Debug)]
+pub struct LoadedConfiguration {
+    /// Its version.
+    pub version: Version,
+    /// With its notes.
+    pub desired: Arc<Desired>,
+    /// Only a part could be read, so the node keeps to the configuration before.
+    pub is_partial: bool,
+    /// If it is partial, and the daemon has had none yet: the newest readable one on disk.
+    pub fallback: Option<(Version, Arc<Desired>)>,
+}
+
+impl LoadedConfiguration {
+    /// One that could be read.
+    pub const fn whole(version: Version, desired: Arc<Desired>) -> Self {
+        Self { version, desired, is_partial: false, fallback: None }
+    }
+}
+
+/// A resource that the previous daemon left running.
+#[derive(Debug)]
+pub struct LeftResource {
+    /// The instance.
+    pub key: Key,
+    /// It is behind the gate of services.
+    pub is_gated: bool,
+    /// What it was started with.
+    pub definition: Option<Arc<Resource>>,
+    /// Its start was not seen to end.
+    pub is_unfinished: bool,
+}
 
 /// What the next daemon on this machine cannot find out by itself. A reboot ends all of it.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +87,9 @@ pub struct RunningState {
     /// A daemon of this boot has had a committed configuration, and none has begun to shut down or fenced itself since.
     #[serde(default)]
     pub is_active: bool,
+    /// Its part in administrative operations.
+    #[serde(default)]
+    pub operations: SavedOperations,
 }
 
 /// The next daemon needs a moment to find this out again, and its first plan must not depend on that.

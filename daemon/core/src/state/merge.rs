@@ -75,9 +75,9 @@ pub enum Short {
     /// The stores that have a vote have no majority here, and not all voters are here.
     Votes,
     /// All voters are here, and those that were taken out or whose stores came back empty may alone have had what was
-    /// acknowledged. Somebody has to decide: to go on from nothing, empty the stores of all nodes.
+    /// acknowledged. An administrator has to recover the cluster from the newest store that is left.
     Lost,
-    /// All voters are here, and some have the state of another cluster in their stores. Empty those.
+    /// All voters are here, and some have the state of another cluster in their stores. Those have to be set aside.
     Strangers,
     /// A member has a later view in its store: the epochs of this one's members were lost.
     Late,

@@ -103,6 +103,7 @@
 //! by a majority of the configured votes, or not at all.
 
 mod arrival;
+mod condition;
 mod entry;
 mod lineage;
 mod merge;
@@ -122,6 +123,7 @@ use ringbeat_common::limits::NODES_MAX;
 use ringbeat_common::view::View;
 use thiserror::Error;
 
+pub use self::condition::StoreCondition;
 pub use self::entry::{Change, Entry, History, OWN_AUTHOR, Origin, Place, Record};
 pub use self::lineage::RECOVERY_PROTOCOL;
 pub use self::merge::Short;

@@ -1,5 +1,6 @@
 //! A view begins: its members tell what they have, and go on from one state.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use ringbeat_common::view::View;
 
 use super::arrival::Arrival;
 use super::entry::{Place, Record};
+use super::lineage::recovered_s;
 use super::merge::{Merge, Short, Voters, merge};
 use super::wire::{Acknowledged, Message, PACKING, Piece, Tell};
 use super::{Outcome, Output, RECOVERY_PROTOCOL, Replica, Standing};
@@ -68,6 +70,24 @@ impl Stay {
         let soles = self.merge.as_ref().map_or(0, |merge| merge.may_stay_sole);
         let mut survivors = self.tells.iter().filter(|(slot, tell)| tell.is_sole && soles >> slot & 1 == 1);
         survivors.any(|(slot, _)| self.durable_at(*slot).is_none_or(|it| it.is_sole && it.index < index))
+    }
+
+    /// See [`StoreCondition::advised`](super::StoreCondition::advised).
+    pub(super) fn advised(&self) -> u64 {
+        let kept = || self.tells.iter().filter(|(_, tell)| tell.lineage != 0);
+        let rank = |(slot, tell): &&(u8, Tell)| (recovered_s(tell.lineage), tell.place, Reverse(*slot));
+        match self.standing {
+            Standing::Short(Short::Lost) => kept().max_by_key(rank).map_or(0, |(slot, _)| 1 << slot),
+            Standing::Short(Short::Strangers) => {
+                let filled = || kept().filter(|(_, tell)| tell.version != Place::NONE);
+                let size = |tell: &Tell| filled().filter(|(_, it)| it.lineage == tell.lineage).count();
+                let largest = filled().max_by_key(|it| (size(&it.1), rank(it))).map(|(_, tell)| tell.lineage);
+                filled()
+                    .filter(|(_, it)| Some(it.lineage) != largest)
+                    .fold(0, |set, (slot, _)| set | 1 << slot)
+            }
+            _ => 0,
+        }
     }
 
     pub(super) fn is_settled(&self) -> bool {

@@ -303,7 +303,7 @@ impl Change<'_> {
         }
     }
 
-    fn reason(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         let mut reason = match &self.manner.reason {
             Some(reason) => format!("{}: {reason}", self.words),
             None => self.words.clone(),

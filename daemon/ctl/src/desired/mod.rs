@@ -201,7 +201,7 @@ pub(crate) fn parse_edited(
 }
 
 /// Who it is, for the history.
-fn author() -> String {
+pub(crate) fn author() -> String {
     let named = ["SUDO_USER", "USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
     named
         .filter(|name| !name.is_empty())

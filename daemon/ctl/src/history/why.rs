@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use jiff::Timestamp;
-use ringbeat_admin::why::{Change, HISTORY_REQUEST, HistoryQuery, NodeHistory, join};
+use ringbeat_admin::why::{Change, HistoryQuery, NodeHistory, join};
 use ringbeat_control::text::printable;
 use ringbeat_control::{Event, EventRecord};
 use serde::Serialize;
@@ -57,8 +57,10 @@ struct Answer<'a> {
 impl Answer<'_> {
     /// This node's own `events` count where the members cannot be asked, and where they reach further back than their answers.
     fn search(&mut self, query: &HistoryQuery, events: &[EventRecord], members: Option<&Cluster<'_>>) {
-        let request = format!("{HISTORY_REQUEST}{}", serde_json::json!(query));
-        let report = members.and_then(|it| it.client().ok()?.inspect(&request).ok()).unwrap_or_default();
+        let request = ringbeat_adapters::members::history_action(query.clone());
+        let report = members
+            .and_then(|it| crate::legacy::ask_members(&mut it.client().ok()?, request).ok())
+            .unwrap_or_default();
         self.missing = [report.silent, report.away].concat();
         let mut histories: BTreeMap<String, NodeHistory> = BTreeMap::new();
         for finding in report.findings {

@@ -39,7 +39,16 @@ pub(crate) enum ClusterVerb {
     ///
     /// Declares all absent nodes off. If one of them still runs, resources run twice and data can be lost. Run it on
     /// one node only. Configuration changes that only the absent nodes stored are discarded.
+    ///
+    /// If all nodes are online and too many have lost their state, continues with the configuration of this node.
     Recover(RecoverOptions),
+    /// Pass a request to this node's daemon, for `cluster stop` and `cluster start` on another node.
+    #[command(hide = true)]
+    Relay {
+        /// The action of an `admin` request, as JSON.
+        #[arg(value_parser = crate::operation::parse_action)]
+        action: ringbeat_control::admin::AdminAction,
+    },
     /// Show the nodes found for a corosync.conf that lists none.
     Nodes,
     /// Confirm that the nodes found are the whole cluster, to give it quorum.

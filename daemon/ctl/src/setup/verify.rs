@@ -5,6 +5,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringbeat_control::admin::{AdminAction, OperationReport};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,7 @@ use super::error::{ErrorKind, SetupError};
 use super::install::with_journal;
 use super::plan::SetupPlan;
 use super::shell::{NodeShell, STEP_TIMEOUT, on_all};
+use crate::operation::OperationChannel;
 use crate::table::{Screen, Tone, one_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -100,6 +102,21 @@ pub(super) fn query<T: DeserializeOwned>(
 /// The answer of a `ringbeat` subcommand, or its error.
 pub(super) fn ask<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Result<T, SetupError> {
     query(shell, verb)?.map_err(|output| failure(shell, verb, &output))
+}
+
+impl OperationChannel for NodeShell {
+    type Error = SetupError;
+
+    fn send(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, SetupError> {
+        let quoted = serde_json::json!(action).to_string().replace('\'', r"'\''");
+        // An older command does not know the verb.
+        let script = format!(
+            "if ringbeat cluster relay --help >/dev/null 2>&1; then ringbeat -o json cluster relay '{quoted}'; else echo null; fi"
+        );
+        let output = self.run("ask ringbeatd", &script, STEP_TIMEOUT)?;
+        let report = serde_json::from_str(&output.stdout).ok().filter(|_| output.succeeded);
+        report.ok_or_else(|| failure(self, "cluster relay", &(output.stdout + &output.stderr)))
+    }
 }
 
 pub(super) fn failure(shell: &NodeShell, verb: &str, output: &str) -> SetupError {

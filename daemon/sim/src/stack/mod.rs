@@ -4,6 +4,7 @@ mod coordinator;
 mod gateways;
 mod grace;
 mod mutants;
+mod operations;
 mod outages;
 mod readiness;
 mod released_status;

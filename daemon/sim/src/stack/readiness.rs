@@ -106,7 +106,7 @@ fn forecast(world: &World, lost: u8) -> LossForecast {
     let (controller, desired) = (&node.daemon.controller, &story.desired[0]);
     let armed = controller.machine().member().armed_nodes().map(str::to_owned).collect();
     let mut facts = StandbyFacts { armed, ..StandbyFacts::default() };
-    for (slot, name) in controller.names() {
+    for (slot, name) in &controller.nodes().names {
         let is_unplugged = world.upper.machines[usize::from(*slot)].host.outages > 0;
         let refused = desired.resources.iter().filter(|it| {
             if it.kind == Some(Kind::Address) { is_unplugged } else { story.refusing >> slot & 1 != 0 }
@@ -119,8 +119,9 @@ fn forecast(world: &World, lost: u8) -> LossForecast {
         facts.device_tests.extend(tests);
     }
     let timeout_us = world.plan.deadline_ns(false) / 1000;
-    let membership =
-        MembershipFacts::new(node.membership(), std::iter::empty(), timeout_us, |slot| controller.name(slot));
+    let membership = MembershipFacts::new(node.membership(), std::iter::empty(), timeout_us, |slot| {
+        controller.nodes().name(slot)
+    });
     let status = controller.machine().status(world.local_ns(0)).expect("all have reported");
     Forecaster::new(desired, &status, &facts, &membership).forecast(&membership.losses[usize::from(lost)])
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ringbeat_admin::released_status;
+use ringbeat_adapters::released_status;
 use ringbeat_control::DetailedFailoverReport;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::Score;

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use ringbeat_core::failover::{self, Ended, Version};
 use ringbeat_core::fencing::Answer;
+use ringbeat_core::node::admin::AdminRequest;
 use ringbeat_core::node::controller::{
-    ActionResult, Check, CheckResult, ClaimResult, Output, StoreCondition,
+    ActionResult, Check, CheckResult, ClaimResult, ControllerInput, NodeRequest, Output,
 };
 use ringbeat_core::node::floating::{self, AddressOptions};
 use ringbeat_core::node::messages::{ToController, ToSupervisor};
+use ringbeat_core::node::restart::LoadedConfiguration;
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
 use ringbeat_core::policy::desired::Kind;
@@ -17,7 +19,7 @@ use ringbeat_core::state::Entry;
 
 use super::node::Daemon;
 use super::plan::{Fault, MS};
-use super::promises::{agreed_status, needless, nothing_old, undisturbed};
+use super::promises::{agreed_status, needless, nothing_old, operations, undisturbed};
 use super::resources::Happening;
 use super::threads::Thread;
 use super::{Event, World};
@@ -42,8 +44,8 @@ pub(crate) enum Job {
     Input(failover::Input),
     /// An administrator confirms that a node is off.
     Confirm(u8),
-    /// An administrator asks for a graceful restart.
-    Drain,
+    Operation(AdminRequest),
+    Control(Box<ControllerInput>),
     /// An action has a result.
     Ended {
         id: u64,
@@ -71,7 +73,8 @@ impl World {
     pub(crate) fn failover_round(&mut self, slot: u8) {
         let (now_ns, wall_ns) = (self.local_ns(slot), self.wall_ns());
         let Daemon { controller, replication, .. } = self.daemon(slot);
-        controller.begin_round(replication.replica().standing(), now_ns, wall_ns);
+        controller
+            .handle(ControllerInput::Round { store: replication.replica().condition(), wall_ns }, now_ns);
         while self.drain_controller(slot)
             && let Some(job) = self.daemon(slot).jobs.pop_front()
         {
@@ -79,51 +82,53 @@ impl World {
         }
         let is_up = self.upper.machines[usize::from(slot)].host.outages == 0;
         self.daemon(slot).controller.check_interfaces(|_, _| is_up, now_ns);
-        self.daemon(slot).controller.tick(now_ns);
+        self.daemon(slot).controller.handle(ControllerInput::Tick, now_ns);
         self.drain_controller(slot);
         let next_ns = self.daemon(slot).controller.next_timeout().unwrap_or(u64::MAX);
         self.set_timer(slot, Thread::Failover, next_ns.min(now_ns + ROUND_NS));
     }
 
     fn take_job(&mut self, slot: u8, job: Job, now_ns: u64) {
-        let Daemon { controller, replication, read_ahead, .. } = &mut self.nodes[usize::from(slot)].daemon;
+        let Daemon { controller, read_ahead, .. } = &mut self.nodes[usize::from(slot)].daemon;
         let reason = "as the dice would have it".to_owned();
         match job {
             Job::Message(message @ ToController::Deliver { .. }) => {
                 let (was_apart, before) =
                     (controller.is_apart(), controller.actions().keys().copied().collect());
-                controller.receive(message, now_ns);
+                controller.handle(message, now_ns);
                 self.wrong.extend(was_apart.then(|| nothing_old::broken(controller, &before)).flatten());
                 let broken = agreed_status::broken(self, slot);
                 self.wrong.extend(broken);
             }
-            Job::Message(message) => controller.receive(message, now_ns),
+            Job::Message(message) => controller.handle(message, now_ns),
             Job::Input(input) => controller.handle(input, now_ns),
             Job::Pending(entry) => *read_ahead = self.upper.story.read(&entry).map(|it| (entry.version, it)),
             Job::Committed(entry) => self.configure(slot, &entry, now_ns),
-            Job::Answered(from) => controller.proposal_ended(from, Ok(()), now_ns),
-            Job::Drain => controller.drain(),
+            Job::Answered(from) => {
+                controller.handle(ControllerInput::ProposalEnded { from, result: Ok(()) }, now_ns)
+            }
+            Job::Control(input) => controller.handle(*input, now_ns),
+            Job::Operation(request) => self.begin_operation(slot, &request),
             Job::Confirm(target) => {
-                let replica = replication.replica();
-                let store = StoreCondition {
-                    standing: replica.standing(),
-                    role: replica.role(),
-                    has_joined: replica.record().lineage != 0,
-                };
-                if controller.confirm_off(target, store).is_ok() {
-                    controller.fence(target, reason, None, now_ns);
+                if controller
+                    .request(NodeRequest::Fence { slot: target, reason, is_confirmed: true, stays_off: None })
+                    .is_ok()
+                {
                     self.wrong.extend(undisturbed::by_confirmation(self, slot, target));
                 }
             }
-            Job::Ended { id, ended } => {
-                controller.action_ended(ActionResult { id, ended, reason, error: None }, now_ns)
-            }
+            Job::Ended { id, ended } => controller.handle(
+                ControllerInput::ActionEnded(ActionResult { id, ended, reason, error: None }),
+                now_ns,
+            ),
             Job::Checked { id, result } => {
                 controller.check_ended(id, result, now_ns);
             }
-            Job::Claimed(id, result) => controller.claim_ended(id, result, now_ns),
-            Job::ScriptEnded(resource) => controller.script_ended(&resource),
-            Job::Device { id, answer } => controller.device_answered(id, answer, &reason, now_ns),
+            Job::Claimed(id, result) => controller.handle(ControllerInput::ClaimEnded { id, result }, now_ns),
+            Job::ScriptEnded(resource) => controller.handle(ControllerInput::ScriptEnded(resource), now_ns),
+            Job::Device { id, answer } => {
+                controller.handle(ControllerInput::DeviceAnswered { id, answer, reason }, now_ns)
+            }
         }
     }
 
@@ -135,6 +140,7 @@ impl World {
         let Some(desired) = ahead.or_else(|| story.read(entry)) else { return };
         let desired = if controller.is_witness() { Arc::default() } else { desired };
         let is_first = story.value(&entry.change.value).is_some_and(|it| Arc::ptr_eq(it, &story.desired[0]));
+        let mut loaded = LoadedConfiguration::whole(version_of(entry), Arc::clone(&desired));
         if story.old_builds >> slot & 1 == 1 && self.calm.is_none() && !is_first && !controller.is_witness() {
             let history = self.upper.machines[usize::from(slot)].record.history.entries().iter().rev();
             let mut readable = history.filter(|it| {
@@ -144,10 +150,9 @@ impl World {
                 .find(|it| it.version < entry.version)
                 .filter(|_| controller.machine().member().is_unconfirmed());
             let last = last.and_then(|it| Some((version_of(it), story.read(it)?)));
-            controller.configure_partly((version_of(entry), Arc::clone(&desired)), last, true, now_ns);
-        } else {
-            controller.configure(version_of(entry), &desired, now_ns);
+            (loaded.is_partial, loaded.fallback) = (true, last);
         }
+        controller.handle(ControllerInput::Committed(loaded), now_ns);
         self.daemon(slot).configured = Some(entry.clone());
         self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(&desired)));
     }
@@ -166,7 +171,7 @@ impl World {
         let (now_ns, machine) = (self.local_ns(slot), &mut self.upper.machines[usize::from(slot)]);
         match output {
             Output::Run { act, begin_by_ns: Some(by_ns) } if now_ns > by_ns => {
-                self.daemon(slot).controller.retry(act.id, now_ns);
+                self.daemon(slot).controller.handle(ControllerInput::ActionLate(act.id), now_ns);
             }
             Output::Run { act, .. } => {
                 machine.note_start(&act, None);
@@ -211,9 +216,26 @@ impl World {
             Output::Unconfirmed(desired) => {
                 self.tell_addresses(slot, floating::Input::Options(AddressOptions::of(&desired)))
             }
-            Output::Draining(Some(_)) => self.note(|| format!("{slot} waits for its actions")),
-            Output::Draining(None) if self.upper.story.refusal_ns.is_some() => self.shut_down(slot),
-            Output::Draining(None) => self.restart_gracefully(slot),
+            Output::Draining(until_ns) => {
+                self.daemon(slot).restart.set_busy(until_ns);
+                self.continue_restart(slot);
+            }
+            Output::Reload(reload) => {
+                self.wrong.extend(operations::reload(self, slot, &reload.key));
+                let (session, wait_ns) =
+                    (self.nodes[usize::from(slot)].session, self.dice.within(MS, 500 * MS));
+                self.after(wait_ns, Event::Above(Happening::Reloaded { slot, session, id: reload.id }));
+            }
+            Output::Reloaded { results, .. } => self.note(|| format!("{slot} has reloaded {results:?}")),
+            Output::WithdrawProposal => {
+                let daemon = self.daemon(slot);
+                daemon
+                    .proposal
+                    .take()
+                    .into_iter()
+                    .for_each(|(number, _)| daemon.replication.withdraw(number));
+                self.wake(slot, Thread::Ring);
+            }
             Output::Told(told) => {
                 if let failover::Told::Ordered {
                     task: Task::MigrateTo,

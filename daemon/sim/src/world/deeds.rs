@@ -1,6 +1,8 @@
 //! What people do to the cluster, and what becomes of processes by themselves.
 
 use ringbeat_core::failover::Input;
+use ringbeat_core::node::admin::{AdminRequest, RecoveryCause};
+use ringbeat_core::node::controller::ControllerInput;
 use ringbeat_core::node::supervisor;
 use ringbeat_core::policy::desired::Action;
 use ringbeat_core::state::Record;
@@ -44,9 +46,11 @@ impl World {
             | Deed::Tamper(..)
             | Deed::Unplug(..)
             | Deed::Recreate(_) => self.is_stormy(),
-            Deed::Fence(slot, _) | Deed::Vouch(slot, _) | Deed::Leave(slot) | Deed::Recover(slot) => {
-                self.is_stormy() && is_well(slot)
-            }
+            Deed::Fence(slot, _)
+            | Deed::Vouch(slot, _)
+            | Deed::Leave(slot)
+            | Deed::Recover(slot)
+            | Deed::Command(slot, _) => self.is_stormy() && is_well(slot),
             // The daemon refuses it if the next one could not write.
             Deed::Restart(slot) => self.is_stormy() && is_well(slot) && !self.has_failed_disk(slot),
             Deed::Lose(slot) => self.is_stormy() && is_well(slot) && self.may_lose(slot),
@@ -70,12 +74,9 @@ impl World {
                 self.tell_failover(by, Job::Confirm(slot))
             }
             Deed::Vouch(..) => {}
-            Deed::Recover(by) => {
-                let members = self.nodes[usize::from(by)].membership().installed().view.members;
-                for slot in (0..self.plan.nodes).filter(|slot| members >> slot & 1 == 0) {
-                    self.tell_failover(by, Job::Confirm(slot));
-                }
-            }
+            Deed::Recover(by) => self
+                .tell_failover(by, Job::Operation(AdminRequest::Recover(RecoveryCause::Command(u64::MAX)))),
+            Deed::Command(slot, command) => self.command(slot, command),
             Deed::Die(slot, which) => {
                 let machine = &mut self.upper.machines[usize::from(slot)];
                 let running = &machine.agents.running;
@@ -90,7 +91,11 @@ impl World {
                 self.note_failure(slot, None, Action::Monitor);
                 self.tamper(slot, which);
             }
-            Deed::Restart(slot) => self.tell_failover(slot, Job::Drain),
+            Deed::Restart(slot) => {
+                let (key, now_ns) = (self.upper.admin.keys(slot).used, self.local_ns(slot));
+                self.daemon(slot).restart.begin(key, now_ns);
+                self.tell_failover(slot, Job::Control(Box::new(ControllerInput::Drain)));
+            }
             Deed::Recreate(slot) => {
                 self.note_failure(slot, None, Action::Start);
                 self.recreate_interface(slot);

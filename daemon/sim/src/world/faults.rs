@@ -1,6 +1,7 @@
 //! What goes wrong begins, and is mended.
 
 use ringbeat_common::maps::latch;
+use ringbeat_core::node::admin::{RestartConditions, RestartStep};
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
 
@@ -51,7 +52,14 @@ impl World {
             }
             Fault::Reload(slot) => self.reload(slot),
             Fault::Pause(slot) => self.paused |= 1 << slot,
-            Fault::Freeze(slot) => self.frozen |= 1 << slot,
+            Fault::Freeze(slot) => {
+                self.frozen |= 1 << slot;
+                if self.upper.story.misses_pauses {
+                    let node = &mut self.nodes[usize::from(slot)];
+                    node.clock.stand(self.now_ns, lasts_ns);
+                    node.resumed_ns = Some(self.now_ns + lasts_ns);
+                }
+            }
             Fault::Replace(slot) | Fault::Configure(slot) => {
                 let window_ms = if self.daemon(slot).is_drained { 10_000 } else { self.dice.within(10, 400) };
                 let until_ns = self.local_ns(slot) + window_ms * MS;
@@ -70,8 +78,30 @@ impl World {
         self.changed();
     }
 
-    /// The controller has nothing in progress.
-    pub(crate) fn restart_gracefully(&mut self, slot: u8) {
+    pub(crate) fn continue_restart(&mut self, slot: u8) {
+        let now_ns = self.local_ns(slot);
+        if self.daemon(slot).restart.next_timeout().is_none_or(|at_ns| now_ns < at_ns) {
+            return;
+        }
+        let host = RestartConditions {
+            store_error: self.has_failed_disk(slot).then(String::new),
+            serves_corosync: false,
+            kernel_links: Some(u8::MAX),
+            is_pinned: self.upper.story.refusal_ns.is_none(),
+            is_list_written: true,
+        };
+        let daemon = self.daemon(slot);
+        match daemon.restart.poll(&daemon.supervisor, &host, now_ns) {
+            // No fault begins any more, so the controller holds its actions in vain.
+            Some(RestartStep::Announce) if self.calm.is_some() => self.busy_for(2500 * MS),
+            Some(RestartStep::Announce) => self.restart_gracefully(slot),
+            Some(RestartStep::ShutDown(_)) => self.shut_down(slot),
+            // The fault that stands for the restart has sent the signal.
+            Some(RestartStep::Exit) | None => {}
+        }
+    }
+
+    fn restart_gracefully(&mut self, slot: u8) {
         let daemon = self.daemon(slot);
         if !daemon.supervisor.is_stopping() && !std::mem::replace(&mut daemon.is_drained, true) {
             let lasts_ns = self.dice.within(20, 600) * MS;
@@ -94,7 +124,8 @@ impl World {
         let is_planned = self.in_force.iter().any(|fault| self.plan.faults[*fault].2 == Fault::Leave(slot));
         if state == latch::GONE && !is_planned {
             let stays_away = self.upper.story.leaver == Some(slot) && self.calm.is_none();
-            self.befall(if stays_away { self.plan.trouble_ns } else { MS }, Fault::Leave(slot));
+            let lasts_ns = if stays_away { self.plan.trouble_ns } else { self.downtime_ns(slot) };
+            self.befall(lasts_ns, Fault::Leave(slot));
         }
     }
 

@@ -4,16 +4,17 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ringbeat_core::failover::{Act, Ended, Input, Key};
+use ringbeat_core::failover::{Act, Ended, Input, Key, StoredAbsence};
 use ringbeat_core::fencing::Answer;
 use ringbeat_core::node::controller::{DeviceAction, DeviceOrder};
 use ringbeat_core::node::floating::{self, inherited};
 use ringbeat_core::node::messages::AddressOrder;
+use ringbeat_core::node::restart::{Inheritance, LeftResource, LoadedConfiguration, RestartState};
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
 use ringbeat_core::policy::desired::{Action, Desired, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
-use crate::world::controller::Job;
+use crate::world::controller::{Job, version_of};
 use crate::world::machine::{Armed, Gate};
 use crate::world::plan::{Fault, MS};
 use crate::world::promises::notified::ScriptRun;
@@ -67,6 +68,7 @@ impl World {
             needless::stop,
         ];
         self.wrong.extend(rules.map(|broken| broken(self, slot, act)).into_iter().flatten());
+        promises::operations::note_action(self, slot, act);
         self.upper.number += 1;
         self.upper.plans.begun(act, self.upper.number);
         self.upper.number
@@ -274,26 +276,35 @@ impl World {
     }
 
     /// Reports what a daemon before this one has left running. Returns the addresses that go on.
-    pub(crate) fn finds_left(&mut self, slot: u8) -> BTreeSet<IpAddr> {
+    pub(crate) fn finds_left(&mut self, slot: u8, saved: RestartState) -> BTreeSet<IpAddr> {
         let (now_ns, machine) = (self.local_ns(slot), &mut self.upper.machines[usize::from(slot)]);
-        let controller = &mut self.nodes[usize::from(slot)].daemon.controller;
+        let (node, mut resources) = (&mut self.nodes[usize::from(slot)], Vec::new());
         for key in machine.left() {
             let (definition, is_finished) = machine.starts.get(key).cloned().unzip();
-            controller.found(
-                key.clone(),
-                machine.gate(key) != Gate::Open,
+            resources.push(LeftResource {
+                key: key.clone(),
+                is_gated: machine.gate(key) != Gate::Open,
                 definition,
-                is_finished == Some(false),
-                now_ns,
-            );
+                is_unfinished: is_finished == Some(false),
+            });
         }
         let entries = machine.record.history.entries().iter().rev();
         let history: Vec<Desired> = entries
             .filter_map(|entry| self.upper.story.value(&entry.change.value))
             .map(|it| Desired::clone(it))
             .collect();
-        let inherited = inherited(&machine.host.entries(), |ifindex| machine.host.interface_name(ifindex));
-        inherited.iter().filter_map(|it| controller.inherit(it, &history, now_ns)).collect()
+        let addresses = inherited(&machine.host.entries(), |ifindex| machine.host.interface_name(ifindex));
+        let absent = StoredAbsence {
+            store_view: node.replica().last_view(),
+            report: Some(node.disk.absent.clone()),
+            off: 0,
+        };
+        let head = machine.record.history.head().filter(|_| !node.daemon.controller.is_witness());
+        let stored =
+            head.and_then(|it| Some(LoadedConfiguration::whole(version_of(it), self.upper.story.read(it)?)));
+        node.daemon
+            .controller
+            .restore(Inheritance { absent, stored, resources, addresses, history, saved }, now_ns)
     }
 
     /// The supervisor has admitted an order for an address.

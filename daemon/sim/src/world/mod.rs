@@ -3,6 +3,7 @@
 //! Each daemon is the shipped machines, from the detector to the controller, by its node's own clock.
 
 mod addresses;
+pub(crate) mod administrator;
 mod agents;
 mod controller;
 mod deeds;
@@ -214,7 +215,7 @@ impl World {
     ) -> Self {
         let mut world = Self {
             mutation,
-            functions,
+            functions: functions.with_pauses(mutation != Mutation::PauseUnnoticed),
             dice,
             now_ns: BEGIN_NS,
             events: EventQueue::new(),
@@ -273,7 +274,7 @@ impl World {
             return;
         }
         self.calm_down();
-        while self.wrong.is_empty() && !self.awaits_recovery() {
+        while self.wrong.is_empty() {
             self.run_until(self.now_ns + LOOK_NS);
             let (now_ns, apart) = (self.now_ns, self.apart());
             let Some(calm) = &mut self.calm else { break };
@@ -364,7 +365,14 @@ impl World {
                 self.look_at_service();
                 promises::single_active::forget_ended(self);
                 if self.now_ns.is_multiple_of(40 * LOOK_NS) {
-                    self.wrong.extend(promises::timely::overdue(self));
+                    self.wrong.extend(
+                        promises::timely::overdue(self).or_else(|| promises::operations::stuck(self)),
+                    );
+                    self.follow_operations();
+                }
+                for slot in bits(self.slots(|slot| self.nodes[usize::from(slot)].resumed_ns.is_some())) {
+                    let broken = promises::floating::broken(self, slot);
+                    self.wrong.extend(broken);
                 }
                 return self.after(LOOK_NS, Event::Look);
             }

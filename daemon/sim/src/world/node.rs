@@ -7,7 +7,7 @@ use ringbeat_common::lease::{self, PROMISE_QUARTERS};
 use ringbeat_common::maps::latch;
 use ringbeat_common::view::View;
 use ringbeat_core::detector::{self, Damping};
-use ringbeat_core::failover::{Act, Key, Peer, StoredAbsence, StoredReport, Version};
+use ringbeat_core::failover::{Act, Key, Peer, StoredReport, Version};
 use ringbeat_core::handshake;
 use ringbeat_core::keyring::Held;
 use ringbeat_core::membership::electorate::{Electorate, Record};
@@ -15,6 +15,7 @@ use ringbeat_core::membership::joint::Outgoing;
 use ringbeat_core::membership::{
     self, Membership, NodeConfig, RecoveryMark, ResourceConfig, Timing, ViewTerms,
 };
+use ringbeat_core::node::admin::{DaemonRestart, KeyChange};
 use ringbeat_core::node::controller::{self, Check, Controller, Roster};
 use ringbeat_core::node::floating::{self, FloatingIps};
 use ringbeat_core::node::messages::ToReplication;
@@ -28,7 +29,7 @@ use ringbeat_core::quorum::Voters;
 use ringbeat_core::srp::{Params, Ring};
 use ringbeat_core::state::{self, Replica, StoreRole};
 
-use super::controller::{Job, version_of};
+use super::controller::Job;
 use super::group_log::GroupLog;
 use super::plan::{Fault, MS, Plan};
 use super::programs::Programs;
@@ -56,6 +57,8 @@ pub(crate) struct Node {
     /// Rises with each new plane. The timers of an earlier one are void.
     pub(crate) boot: u32,
     pub(crate) is_up: bool,
+    /// The end of a pause that its clock has missed, in true time.
+    pub(crate) resumed_ns: Option<u64>,
     pub(crate) disk: Disk,
     pub(crate) is_alive: bool,
     /// Each daemon has its own.
@@ -84,6 +87,10 @@ pub(crate) struct Daemon {
     pub(crate) floating: FloatingIps,
     pub(crate) replication: Replication,
     pub(crate) controller: Controller,
+    pub(crate) key_change: KeyChange,
+    pub(crate) restart: DaemonRestart,
+    /// It has found a cluster stop on its disk, after a boot or a clean shutdown.
+    pub(crate) has_started_into_stop: bool,
     pub(crate) inputs: VecDeque<Input>,
     pub(crate) address_inputs: VecDeque<floating::Input>,
     pub(crate) commands: VecDeque<floating::Command>,
@@ -373,15 +380,7 @@ impl World {
             witness_entries_max: is_witness.then_some(story.witness_entries_max),
             has_sysrq: false,
         };
-        let mut controller = Controller::new(controller, self.mutation);
-        let store_view = replication.replica().last_view();
-        controller.recall_absent(StoredAbsence { store_view, report: Some(disk.absent.clone()), off: 0 });
-        if let Some(head) = machine.record.history.head().filter(|_| !is_witness)
-            && let Some(desired) = story.read(head)
-        {
-            controller.recall_failures(&desired.notes, now_ns);
-            controller.recall_configuration(version_of(head), desired);
-        }
+        let controller = Controller::new(controller, self.mutation);
         let has_table = matches!(found, Found::Pins | Found::Handover);
         let earlier = EarlierLeases { has_table, is_clean: found == Found::Clean, longest_ns: deadline_ns };
         let mut config = supervisor_config(&self.plan, slot, kernel.node.incarnation, &disk.record);
@@ -406,7 +405,7 @@ impl World {
                 standing: Some(self.nodes[usize::from(slot)].membership().quorum().own().standing),
                 ..kernel.adopt(now_ns)
             }),
-            ..startup()
+            keys: self.upper.admin.keys(slot),
         };
         self.sessions += 1;
         self.logs.push(Log::new(slot, self.sessions));
@@ -415,6 +414,9 @@ impl World {
             supervisor: Supervisor::new(config, startup, &mut kernel, self.mutation, now_ns),
             replication,
             controller,
+            key_change: KeyChange::default(),
+            restart: DaemonRestart::default(),
+            has_started_into_stop: false,
             inputs: VecDeque::new(),
             floating: FloatingIps::new(is_witness, self.mutation),
             address_inputs: VecDeque::new(),
@@ -447,7 +449,17 @@ impl World {
             log: self.logs.len() - 1,
             programs: Programs::default(),
         };
-        Node { clock, kernel, boot: 0, is_up: true, disk, is_alive: true, session: self.sessions, daemon }
+        Node {
+            clock,
+            kernel,
+            boot: 0,
+            is_up: true,
+            resumed_ns: None,
+            disk,
+            is_alive: true,
+            session: self.sessions,
+            daemon,
+        }
     }
 
     pub(super) fn roster(&self, is_next: bool) -> Roster {
@@ -485,9 +497,7 @@ impl World {
             }
         }
         self.clear_addresses(slot, found == Found::Handover);
-        let kept = self.finds_left(slot);
-        let (now_ns, mut saved) =
-            (self.local_ns(slot), std::mem::take(&mut self.upper.machines[usize::from(slot)].saved));
+        let mut saved = std::mem::take(&mut self.upper.machines[usize::from(slot)].saved);
         if found != Found::Handover && saved.failover.is_some() {
             // The restart has taken too long.
             saved = RestartState {
@@ -495,7 +505,9 @@ impl World {
                 ..RestartState::default()
             };
         }
-        self.daemon(slot).controller.restore(saved, now_ns);
+        self.daemon(slot).has_started_into_stop =
+            !saved.running.is_active && super::promises::operations::has_stop(self, slot);
+        let kept = self.finds_left(slot, saved);
         let disk = &self.nodes[usize::from(slot)].disk;
         let (is_next, is_changing) = (disk.is_next, disk.record.outgoing().is_some());
         self.use_addresses(slot, is_next);

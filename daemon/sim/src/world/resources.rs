@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringbeat_core::failover::Act;
+use ringbeat_core::failover::{Act, Ended};
 use ringbeat_core::membership::electorate::Electorate;
-use ringbeat_core::node::controller::DeviceAction;
+use ringbeat_core::node::admin::HostAction;
+use ringbeat_core::node::controller::{ControllerInput, DeviceAction};
 
+use super::administrator::Administrator;
 use super::controller::Job;
 use super::hands::Fate;
 use super::machine::Machine;
@@ -24,6 +26,13 @@ use crate::adversaries::state::log::Log;
 pub(crate) enum Happening {
     First,
     Deed(usize),
+    HostStep(HostAction, u8),
+    /// The reload of a resource ends.
+    Reloaded {
+        slot: u8,
+        session: u32,
+        id: u64,
+    },
     /// The service interface has its carrier back.
     Plugged(u8),
     /// Somebody applies a desired state.
@@ -140,6 +149,7 @@ pub(crate) struct Upper {
     pub(crate) statuses: Statuses,
     pub(crate) scripts: Vec<ScriptRun>,
     pub(crate) provider: Provider,
+    pub(crate) admin: Administrator,
     pub(crate) met: Met,
 }
 
@@ -161,6 +171,7 @@ impl Upper {
             statuses: Statuses::new(),
             scripts: Vec::new(),
             provider: Provider::default(),
+            admin: Administrator::default(),
             met: Met::default(),
             story,
         }
@@ -198,6 +209,15 @@ impl World {
         let (slot, session, id) = match &event {
             Happening::First => return self.first_of_all(),
             Happening::Deed(number) => return self.deed(*number),
+            Happening::HostStep(action, slot) => return self.host_step(*action, *slot),
+            Happening::Reloaded { slot, session, id } => {
+                if self.is_present(*slot, *session) {
+                    let ended =
+                        ControllerInput::ReloadEnded { id: *id, ended: Ended::Well, reason: String::new() };
+                    self.tell_failover(*slot, Job::Control(Box::new(ended)));
+                }
+                return;
+            }
             Happening::Plugged(slot) => return self.set_carrier(*slot, true),
             Happening::Provider(call) => return self.answer_call(*call),
             Happening::Apply { version } => return self.apply(*version),

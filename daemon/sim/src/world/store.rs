@@ -5,11 +5,11 @@ use std::sync::Arc;
 use ringbeat_common::view::View;
 use ringbeat_core::membership;
 use ringbeat_core::mutation::Mutation;
-use ringbeat_core::node::controller::Proposal;
+use ringbeat_core::node::controller::{ControllerInput, Proposal};
 use ringbeat_core::node::messages::ToController;
 use ringbeat_core::node::state_files::DurableFile;
 use ringbeat_core::node::supervisor::Input;
-use ringbeat_core::state::{Change, Entry, OWN_AUTHOR, Origin, Outcome, Place, Record, Short, Standing};
+use ringbeat_core::state::{Change, Entry, OWN_AUTHOR, Origin, Outcome, Place, Record, Standing};
 
 use super::controller::Job;
 use super::plan::{Fault, MS};
@@ -91,6 +91,12 @@ impl World {
                 self.facts.changed_ns = self.facts.changed_ns.max(self.now_ns);
                 self.facts.episode.surprises += 1;
             }
+            let operations =
+                self.upper.story.read(&entry).map(|it| it.notes.operations.clone()).unwrap_or_default();
+            if operations != self.facts.operations {
+                (self.facts.operations, self.facts.episode.has_change) = (operations, true);
+                self.facts.changed_ns = self.facts.changed_ns.max(self.now_ns);
+            }
             self.facts.configuration = Some((version, Arc::clone(desired)));
         }
         self.note(|| format!("{slot} knows that {} is committed", name(version)));
@@ -166,7 +172,10 @@ impl World {
                 let origin = Origin { slot, life: daemon.proposer, number };
                 self.upper.log.bases.insert(origin, change.from);
             }
-            Err(error) => daemon.controller.proposal_ended(proposal.from, Err(error.to_string()), now_ns),
+            Err(error) => daemon.controller.handle(
+                ControllerInput::ProposalEnded { from: proposal.from, result: Err(error.to_string()) },
+                now_ns,
+            ),
         }
         self.wake(slot, super::Thread::Ring);
     }
@@ -213,15 +222,6 @@ impl World {
         let is_one_of_two = self.plan.nodes == 2 && self.facts.pair.current == 0b11 && self.survivors() == 0;
         (self.plan.has_quorum(others) || is_one_of_two)
             && others.count_ones() + 1 == u32::from(self.plan.nodes)
-    }
-
-    /// One of two nodes has lost its store, and the other has restarted since they were together. An administrator has to decide.
-    pub(crate) fn awaits_recovery(&self) -> bool {
-        let is_empty = |slot: u8| self.upper.machines[usize::from(slot)].record.lineage == 0;
-        let refuses = self.nodes.iter().all(|it| it.replica().standing() == Standing::Short(Short::Lost));
-        Exemption::LostStore.excuses(
-            refuses && self.plan.nodes == 2 && self.slots(is_empty) != 0 && self.facts.pair.current == 0,
-        )
     }
 
     /// Whether a node without its state directory has installed a view that clashes with one of its former self.

@@ -15,6 +15,7 @@ use ringbeat_core::state::Entry;
 
 use crate::clock::RATES;
 use crate::splitmix::SplitMix;
+use crate::world::administrator::Command;
 use crate::world::plan::{Fault, MS, Plan};
 use crate::world::promises::undisturbed::Steady;
 use crate::world::wanted::{add_addresses, desired, make_promotable};
@@ -52,6 +53,8 @@ pub(crate) enum Deed {
     Recreate(u8),
     /// A daemon is asked for a graceful restart, which waits for its actions.
     Restart(u8),
+    /// An administrative operation is asked of a node.
+    Command(u8, Command),
 }
 
 impl Deed {
@@ -69,7 +72,7 @@ impl Deed {
             Self::Tamper(..) => 7,
             Self::Unplug(..) => 8,
             Self::Recreate(_) => 9,
-            Self::Restart(_) => 10,
+            Self::Restart(_) | Self::Command(..) => 10,
         }
     }
 }
@@ -123,6 +126,8 @@ pub(crate) struct Story {
     /// The longest that one takes which does not hang.
     pub(crate) agents_ms: u64,
     pub(crate) devices: Odds,
+    /// The clock of a frozen machine stands still too.
+    pub(crate) misses_pauses: bool,
     /// Nodes with a watchdog.
     pub(crate) armed: u64,
     /// Nodes whose watchdog cannot be opened while there is trouble.

@@ -123,6 +123,12 @@ impl World {
             inputs.push(Input::CheckLease);
         }
         inputs.into_iter().for_each(|input| self.supervise(slot, input));
+        let Daemon { key_change, supervisor, .. } = &mut self.nodes[usize::from(slot)].daemon;
+        if let Some(keys) = key_change.poll(supervisor, self.mutation) {
+            self.wrong.extend(super::promises::operations::keys(self, slot, &keys));
+            self.supervise(slot, Input::Keys(keys));
+        }
+        self.continue_restart(slot);
         let daemon = self.daemon(slot);
         let mut inputs = std::mem::take(&mut daemon.address_inputs);
         if now_ns >= daemon.downcheck_ns {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringbeat_admin::event_log;
-use ringbeat_admin::why::{HISTORY_REQUEST, HistoryQuery, NodeHistory};
+use ringbeat_admin::why::{HistoryQuery, NodeHistory};
 use ringbeat_control::Client;
 use ringbeat_core::failover::inspection::{Finding, Question};
 
@@ -19,11 +19,11 @@ const RUNNING_MAX: usize = 4;
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
 /// A node that cannot read its history does not answer, and `why` reports that.
-pub(super) fn start(host: Host, door: FailoverDoor, question: Question, subject: String) {
+pub(super) fn start(host: Host, door: FailoverDoor, question: Question, query: HistoryQuery) {
     let now_ms = (wall_ns() / 1_000_000).cast_signed();
     let search = move || {
         if RUNNING.fetch_add(1, Ordering::Relaxed) < RUNNING_MAX
-            && let Some(what) = answer(&host, &subject, now_ms)
+            && let Some(what) = answer(&host, &query, now_ms)
         {
             door.tell(FailoverMessage::Checked {
                 question,
@@ -39,8 +39,7 @@ pub(super) fn start(host: Host, door: FailoverDoor, question: Question, subject:
     }
 }
 
-fn answer(host: &Host, subject: &str, now_ms: i64) -> Option<String> {
-    let query: HistoryQuery = serde_json::from_str(subject.strip_prefix(HISTORY_REQUEST)?).ok()?;
+fn answer(host: &Host, query: &HistoryQuery, now_ms: i64) -> Option<String> {
     let logged = event_log::read_latest(&event_log::directory(&host.state), EVENTS_MAX, |it| query.needs(it));
     let mut client = Client::connect(&host.control).ok()?;
     let mut recent = client.events(None, None).ok()?;

@@ -172,7 +172,12 @@ fn run_speaking(protocol: u8, input: &[u8]) {
             }
             TRANSITIONAL => node.give(Input::Transitional),
             LOST => node.sent.clear(),
-            ASK => drop(node.inspection.ask(&String::from_utf8_lossy(bytes), S)),
+            ASK => {
+                drop(node.inspection.ask(
+                    &inspection::MemberRequest::Validate(String::from_utf8_lossy(bytes).into_owned()),
+                    S,
+                ))
+            }
             _ if what & FROM == 0 => {
                 for bytes in std::mem::take(&mut node.sent) {
                     node.deliver(0, bytes);
@@ -231,7 +236,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut question = Vec::new();
     let mut asker = Inspection::new(1);
     asker.handle(inspection::Input::Regular { members: 0b111 }, S);
-    asker.ask(DESIRED, S);
+    asker.ask(&inspection::MemberRequest::Validate(DESIRED.to_owned()), S);
     while let Some(output) = asker.poll_output() {
         if let inspection::Output::Submit { bytes } = output {
             put(&mut question, 1, &bytes);

@@ -135,7 +135,7 @@ pub(super) fn stays(lab: &Lab, node: &Option<String>) -> Result<()> {
 
 pub(super) fn report(node: &Node<'_>) -> Result<(FailoverReport, Option<Status>)> {
     let answer = client(node)?.detailed_failover()?;
-    let status = ringbeat_admin::released_status::read(&answer)?;
+    let status = ringbeat_adapters::released_status::read(&answer)?;
     Ok((answer.report, status))
 }
 

@@ -32,11 +32,17 @@ pub enum AttributeScope {
 
 impl Controller {
     /// An agent has set an attribute, or deleted it.
-    pub fn set_attribute(&mut self, scope: AttributeScope, name: String, value: Option<String>, now_ns: u64) {
-        let (own, ledger) = (self.name(self.own()), &mut self.ledger);
+    pub(super) fn set_attribute(
+        &mut self,
+        scope: AttributeScope,
+        name: String,
+        value: Option<String>,
+        now_ns: u64,
+    ) {
+        let (own, ledger) = (self.nodes.own_name(), &mut self.ledger);
         match (scope, &self.desired) {
             (AttributeScope::Transient(node), _) => {
-                if let Some(slot) = self.slot_of(&node) {
+                if let Some(slot) = self.nodes.slot_of(&node) {
                     self.handle(Input::AttributeOf { slot, name, value }, now_ns);
                 }
             }

@@ -7,7 +7,9 @@ use super::checks::Check;
 use super::claims::{ClaimEvent, ClaimRun};
 use super::devices::DeviceOrder;
 use super::ledger::Proposal;
+use crate::failover::inspection::Question;
 use crate::failover::{Act, Ended, Key, Peer, StoredReport, Told};
+use crate::node::admin::{ReloadOrder, ReloadResults};
 use crate::node::messages::{ToReplication, ToSupervisor};
 use crate::node::restart::RunningState;
 use crate::policy::desired::{Desired, Fence, NotifyScript, NotifyState, Resource};
@@ -53,13 +55,17 @@ pub struct Config {
 pub enum Output {
     /// Runs an agent. If it has not begun by `begin_by_ns`, it is cancelled and retried.
     Run { act: Act, begin_by_ns: Option<u64> },
+    /// Has a running instance read its own files again.
+    Reload(ReloadOrder),
+    /// All reloads of a request have ended.
+    Reloaded { question: Question, results: ReloadResults },
     /// Runs a fence agent.
     Device(DeviceOrder),
     /// Cancels the agent with this id.
     Cancel(u64),
     /// An action has ended.
     Ended { act: Act, ended: Ended },
-    /// Runs a notify script. The next one of its resource waits for [`Controller::script_ended`](super::Controller::script_ended).
+    /// Runs a notify script. The next one of its resource waits for [`ControllerInput::ScriptEnded`](super::ControllerInput::ScriptEnded).
     Script { state: NotifyState, script: NotifyScript },
     /// This resource does not run here, so the next daemon need not know of it.
     Forget(Key),
@@ -67,15 +73,17 @@ pub enum Output {
     Adopt { key: Key, definition: Option<(Arc<Resource>, Fence)> },
     /// Writes the report of absent nodes to the state directory. Nothing waits for it.
     Absent(StoredReport),
-    /// Proposes new notes. The next proposal waits for [`Controller::proposal_ended`](super::Controller::proposal_ended).
+    /// Proposes new notes. The next proposal waits for [`ControllerInput::ProposalEnded`](super::ControllerInput::ProposalEnded).
     Propose(Proposal),
+    /// Withdraws the last proposal, which then gets no answer.
+    WithdrawProposal,
     /// Saves this for the next daemon, in place of the last one.
     Save(RunningState),
     /// Repeats a check. Its results go to [`Controller::check_ended`](super::Controller::check_ended).
     StartCheck { id: u64, check: Check },
     /// Ends a check.
     StopCheck(u64),
-    /// Runs a command for the provider. Its result goes to [`Controller::claim_ended`](super::Controller::claim_ended).
+    /// Runs a command for the provider. Its result goes to [`ControllerInput::ClaimEnded`](super::ControllerInput::ClaimEnded).
     Claim(ClaimRun),
     /// Ends that command.
     CancelClaim(u64),

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use crate::failover::{Ended, Key, Version};
 use crate::limits::STATE_TEXT_MAX;
-use crate::policy::desired::{Desired, Memory, Notes};
+use crate::node::admin::Requester;
+use crate::policy::desired::{Desired, Memory, Notes, StoredOperation};
 use crate::policy::status::HardError;
 use crate::state::Standing;
 
@@ -39,6 +40,8 @@ pub struct Proposal {
     pub notes: Box<Notes>,
     /// For the history.
     pub reason: String,
+    /// Who has asked for a new operation in them.
+    pub author: Option<String>,
 }
 
 /// A cleanup takes effect at once, and is answered when it is on the disks too.
@@ -80,6 +83,7 @@ pub struct Ledger {
     /// By node (none: the whole cluster) and name.
     attributes: BTreeMap<(Option<String>, String), Option<String>>,
     memory: Option<Box<Memory>>,
+    operations: Option<(Vec<StoredOperation>, Option<Requester>)>,
     committed: Option<(Version, Arc<Desired>)>,
     stage: Stage,
     /// Nothing is committed until nodes or their disks are back.
@@ -106,7 +110,16 @@ impl Ledger {
     }
 
     fn is_empty(&self) -> bool {
-        self.attributes.is_empty() && self.memory.is_none()
+        self.attributes.is_empty() && self.memory.is_none() && self.operations.is_none()
+    }
+
+    /// They are made from the committed ones, so they have to be set again before each proposal.
+    pub(super) fn set_operations(&mut self, operations: Option<(Vec<StoredOperation>, Option<Requester>)>) {
+        self.operations = operations.filter(|_| self.committed.is_some());
+    }
+
+    pub(super) const fn withdraw(&mut self) {
+        self.stage = Stage::Ready;
     }
 
     pub(super) fn write(&mut self, node: Option<String>, name: String, value: Option<String>) {
@@ -145,7 +158,7 @@ impl Ledger {
                 "cannot persist fail counts and fencing history; they are lost if all nodes restart"
             );
         }
-        self.stage = Stage::Ready;
+        (self.stage, self.operations) = (Stage::Ready, None);
     }
 
     /// Returns the result unless it has to wait.
@@ -195,13 +208,19 @@ impl Ledger {
             notes.memory = Memory::clone(memory);
             names.push("fail counts and fencing history".to_owned());
         }
+        if let Some((operations, _)) = &self.operations {
+            notes.operations.clone_from(operations);
+            names.push("the progress of an operation".to_owned());
+        }
         if self.is_empty() {
             return None;
         }
-        let mut reason = format!("persisted: {}", names.join(", "));
+        let (author, reason) =
+            self.operations.as_ref().and_then(|it| it.1.clone()).map(|it| (it.author, it.reason)).unzip();
+        let mut reason = reason.unwrap_or_else(|| format!("persisted: {}", names.join(", ")));
         reason.truncate(reason.floor_char_boundary(STATE_TEXT_MAX));
         self.stage = Stage::Proposed;
-        Some(Proposal { from, notes, reason })
+        Some(Proposal { from, notes, reason, author })
     }
 
     pub(super) fn next_timeout(&self, now_ns: u64) -> Option<u64> {

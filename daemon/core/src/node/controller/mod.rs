@@ -10,9 +10,11 @@ mod checks;
 mod claims;
 mod devices;
 mod drain;
+mod inputs;
 mod interface;
 mod ledger;
 mod notifications;
+mod operations;
 mod outages;
 mod power_off;
 mod presumption;
@@ -28,7 +30,7 @@ mod unfencing;
 mod watchdog;
 
 use core::net::IpAddr;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -48,45 +50,44 @@ pub use self::devices::{
     DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, FenceMethod, parameters_for,
 };
 use self::drain::Drain;
+pub use self::inputs::ControllerInput;
 pub use self::interface::{Config, Output, Roster};
 pub use self::ledger::{ActionResult, Ledger, PendingCleanup, Proposal};
 use self::notifications::NodeFacts;
 pub use self::notifications::Notifications;
 use self::outages::Outages;
 use self::presumption::Presumption;
-pub use self::requests::RequestError;
+pub use self::requests::{NodeRequest, RequestError};
 pub use self::resumption::UnmanagedAddress;
 use self::resumption::{Removals, Resumptions};
 use self::retries::Retries;
+pub use self::roster::NodeNames;
 use self::startup::StartupWaits;
+pub use self::survival::RecoveryError;
 use self::survival::Survival;
-pub use self::survival::{RecoveryError, StoreCondition};
 use self::unfencing::Unfencing;
 use self::watchdog::WatchdogNeed;
+use super::admin::{AdminMachine, ResourceReloads};
 use super::messages::{
-    AddressAction, AddressError, AddressOrder, AddressState, ToController, ToReplication, ToSupervisor,
-    ViewStatus,
+    AddressAction, AddressError, AddressOrder, AddressState, ToReplication, ToSupervisor, ViewStatus,
 };
-use super::restart::RunningState;
+use super::restart::{LoadedConfiguration, RunningState};
 use crate::failover::{self, Act, Beginning, Ended, Failover, Input, Key, Told, Version};
-use crate::fencing::Answer;
 use crate::membership::choice::bits;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
 use crate::policy::plan::Task;
 use crate::policy::status::{GATEWAYS_ATTRIBUTE, HardError};
-use crate::state::Standing;
-
-/// The supervisor's permission to begin holds for so long, in ns. An action that was queued or stalled for longer asks again.
-const PERMISSION_NS: u64 = 100_000_000;
-/// The wall clock was set if it is off by more than this, in ns.
-const CLOCK_STEP_NS: u64 = 1_000_000_000;
+use crate::state::StoreCondition;
 
 /// The machine of the failover thread.
 pub struct Controller {
     config: Config,
     mutation: Mutation,
-    names: BTreeMap<u8, String>,
+    nodes: NodeNames,
+    admin: AdminMachine,
+    reloads: ResourceReloads,
+    store: StoreCondition,
     machine: Failover,
     actions: Actions,
     addresses: Addresses,
@@ -165,87 +166,13 @@ impl Controller {
             wall_ahead_ns: 0,
             messages: Vec::new(),
             outputs: VecDeque::new(),
-            names,
+            nodes: NodeNames { own, names },
+            admin: AdminMachine::new(mutation),
+            reloads: ResourceReloads::default(),
+            store: StoreCondition::default(),
             config,
             mutation,
         }
-    }
-
-    /// Takes a message of another thread.
-    pub fn receive(&mut self, message: ToController, now_ns: u64) {
-        self.now_ns = now_ns;
-        match message {
-            ToController::Regular { view, status, protocol } => self.enter(view, status, protocol),
-            ToController::Transitional(_) => {
-                self.is_apart = true;
-                self.give(Input::Transitional);
-            }
-            ToController::Quorum(quorate) => self.give(Input::Quorum { quorate }),
-            ToController::Deliver { from, bytes } => self.give(Input::Deliver { from, bytes }),
-            ToController::MayBegin { id, may, at_ns } if claims::IDS.contains(&id) => {
-                self.outputs.extend(self.claims.permit(id, may.then_some(at_ns + PERMISSION_NS), now_ns));
-            }
-            ToController::MayBegin { id, may, at_ns } if may || self.mutation == Mutation::ViewUnchecked => {
-                self.actions.running.entry(id).and_modify(|running| running.waits = false);
-                self.dispatch(id, Some(at_ns + PERMISSION_NS));
-            }
-            ToController::MayBegin { id, .. } => {
-                self.end(id, Ended::Cancelled, "the membership changed".to_owned(), None);
-            }
-            ToController::Address { id, result } => self.address_result(id, result),
-            ToController::AddressLost { address, why } => {
-                if let Some(key) = self.addresses.0.get(&address).cloned() {
-                    self.give(Input::Changed { key, ended: Ended::Failed, reason: why });
-                }
-            }
-            ToController::RoutingError { address, error } => self.publish_routing_error(address, error),
-            ToController::Withdrawn(view) => self.give(Input::Withdrawn { view }),
-            ToController::TakenOver(starts) => {
-                for act in starts.iter().map(|start| start.act.clone()) {
-                    self.addresses.0.extend(place_of(&act.resource).map(|(it, _)| (it, act.key.clone())));
-                    self.actions.running.insert(act.id, RunningAction { act, since_ns: now_ns, waits: true });
-                }
-                self.give(Input::TakenOver(starts));
-            }
-            ToController::Watchdog(is_armed) => self.give(Input::Watchdog { is_armed }),
-            ToController::NextRoster(next) => self.config.next = next,
-            ToController::Heard { machines, daemons } => {
-                self.survival.heard = machines;
-                self.devices.power_off.hear(if self.mutation == Mutation::PowerOffTrusted {
-                    0
-                } else {
-                    machines
-                });
-                self.change_authority(|it| it.heard = daemons);
-            }
-            ToController::Restarted(slot) => self.devices.power_off.restarted(slot),
-            ToController::Renew => self.give(Input::Renew),
-            ToController::Leaving => {
-                self.busy_until_ns = Some(0);
-                if self.mutation != Mutation::HoldKept {
-                    self.drain.cancel();
-                }
-                self.save_active(false);
-                self.give(Input::Leaving);
-            }
-        }
-        if self.view.is_some() {
-            self.notifications.follow(&self.machine, self.presumption.is_availability_first, now_ns);
-            self.follow_claims();
-        }
-    }
-
-    /// Takes an input that needs no other step, such as an attribute, a cleanup or a resource that has failed by itself.
-    pub fn handle(&mut self, input: Input, now_ns: u64) {
-        self.now_ns = now_ns;
-        self.give(input);
-    }
-
-    /// A cluster configuration is committed.
-    pub fn configure(&mut self, version: Version, desired: &Arc<Desired>, now_ns: u64) {
-        (self.now_ns, self.version) = (now_ns, Some(version));
-        self.commit(version, desired);
-        self.apply(version, desired);
     }
 
     fn apply(&mut self, version: Version, desired: &Arc<Desired>) {
@@ -258,7 +185,7 @@ impl Controller {
         self.adopt_left();
         self.presumption.configure(&desired.cluster, self.latest_roster().is_two_node);
         if !self.is_witness() {
-            let own = self.name(self.config.own);
+            let own = self.nodes.own_name();
             let checks = Checks::of(desired, &own, self.presumption.gateways.is_some());
             let steps = self.checks.configure(checks, self.machine.member().attributes());
             self.follow_checks(steps);
@@ -268,16 +195,10 @@ impl Controller {
         self.save_addresses();
     }
 
-    /// This build can read only `partial` of a configuration, so it keeps to the one before. `last` is the newest readable one on
-    /// disk, for a daemon that has had none yet. Only a committed one decides about what the previous daemon left.
-    pub fn configure_partly(
-        &mut self,
-        (version, partial): (Version, Arc<Desired>),
-        last: Option<(Version, Arc<Desired>)>,
-        is_committed: bool,
-        now_ns: u64,
-    ) {
-        self.now_ns = now_ns;
+    /// Only a committed one decides about what the previous daemon left.
+    fn configure_partly(&mut self, loaded: LoadedConfiguration, is_committed: bool) {
+        let LoadedConfiguration { version, desired: partial, fallback: last, .. } = loaded;
+        self.admin.set_unreadable();
         if is_committed {
             self.commit(version, &partial);
             self.prepare(&partial);
@@ -297,50 +218,13 @@ impl Controller {
         }
     }
 
-    /// An agent has a result. A monitor has one each time it reports.
-    pub fn action_ended(&mut self, result: ActionResult, now_ns: u64) {
-        self.now_ns = now_ns;
-        // Nothing waits for the result of a monitor.
-        let is_monitor = self.actions.running.get(&result.id).is_some_and(RunningAction::is_monitor);
-        let due = if is_monitor { Some(result) } else { self.ledger.hold(result, now_ns) };
-        due.into_iter().for_each(|it| self.end(it.id, it.ended, it.reason, it.error));
-    }
-
-    /// The proposal that was made `from` this version has an answer, or could not be made.
-    pub fn proposal_ended(&mut self, from: Version, result: Result<(), String>, now_ns: u64) {
-        match result {
-            Ok(()) => self.ledger.answer(from, now_ns),
-            Err(why) => self.ledger.give_up(&why),
-        }
-    }
-
-    /// An action has not begun within its permission, and asks for another.
-    pub fn retry(&mut self, id: u64, now_ns: u64) {
-        self.now_ns = now_ns;
+    fn retry(&mut self, id: u64) {
         if let Some(running) = self.actions.running.get(&id) {
             self.begin(running.act.clone());
         }
     }
 
-    /// A fence agent has ended.
-    pub fn device_answered(&mut self, id: u64, answer: Answer, reason: &str, now_ns: u64) {
-        self.now_ns = now_ns;
-        if !self.unfencing.answered(id, answer, reason, now_ns) {
-            self.devices.answered(id, answer, reason, now_ns, self.wall_ms());
-        }
-    }
-
-    /// How a fence agent works, by its metadata.
-    pub fn set_fence_method(&mut self, agent: &str, method: FenceMethod) {
-        self.devices.methods.insert(agent.to_owned(), method);
-    }
-
-    /// The running notify script of a resource has ended.
-    pub fn script_ended(&mut self, resource: &str) {
-        self.notifications.end(resource, self.now_ns);
-    }
-
-    /// To be called before [`Self::tick`]. `is_up` tells whether the interface for an address works; its name may be empty.
+    /// To be called before [`ControllerInput::Tick`]. `is_up` tells whether the interface for an address works; its name may be empty.
     pub fn check_interfaces(&mut self, is_up: impl FnMut(IpAddr, &str) -> bool, now_ns: u64) {
         for Key { resource, .. } in self.outages.due(&self.machine, is_up, now_ns) {
             tracing::info!(resource, "its interface is up: it may be started here again");
@@ -349,20 +233,8 @@ impl Controller {
         }
     }
 
-    /// Begins a round. Rules with times and failure timeouts go by the wall clock, which may be set.
-    pub fn begin_round(&mut self, store: Standing, now_ns: u64, wall_ns: u64) {
-        self.now_ns = now_ns;
-        self.ledger.set_standing(store);
-        let ahead_ns = wall_ns.saturating_sub(now_ns);
-        if ahead_ns.abs_diff(self.wall_ahead_ns) > CLOCK_STEP_NS {
-            self.wall_ahead_ns = ahead_ns;
-            self.handle(Input::Calendar { now: Moment(wall_ns / 1_000_000_000) }, now_ns);
-        }
-    }
-
-    /// Ends a round, after all waiting inputs.
-    pub fn tick(&mut self, now_ns: u64) {
-        self.now_ns = now_ns;
+    fn tick(&mut self, now_ns: u64) {
+        self.run_operations();
         self.run_ledger();
         let steps = self.checks.poll(now_ns);
         self.follow_checks(steps);
@@ -405,6 +277,7 @@ impl Controller {
     pub fn next_timeout(&self) -> Option<u64> {
         let fencing = self.devices.fencer.next_timeout().filter(|_| !self.unfencing.delays_fencing());
         let parts = [
+            self.admin.next_timeout(self.now_ns),
             self.outages.next_timeout(),
             self.notifications.next_timeout(self.now_ns),
             self.checks.next_timeout(),
@@ -502,6 +375,9 @@ impl Controller {
     }
 
     fn begin(&mut self, act: Act) {
+        if matches!(act.task, Task::Stop | Task::Demote) {
+            self.outputs.extend(self.reloads.of(&act.key).map(Output::Cancel));
+        }
         let (id, beginning) = (act.id, Beginning { view: act.view, is_leased: act.fence == Fence::Lease });
         // The supervisor checks a leased address in the same step in which it adds it.
         let is_leased_address = act.resource.kind == Some(Kind::Address) && beginning.is_leased;
@@ -640,7 +516,7 @@ impl Controller {
     }
 
     fn update_unfencing(&mut self) {
-        let own = self.names.get(&self.config.own);
+        let own = self.nodes.names.get(&self.config.own);
         let desired =
             self.desired.as_ref().filter(|_| self.saved.is_active || self.ledger.version().is_some());
         self.unfencing.update(self.view, own.and(desired), own.map_or("", String::as_str));
@@ -667,7 +543,7 @@ impl Controller {
             && !self.is_apart
             && let Some(condition) =
                 self.unfencing.condition(&self.machine, &self.actions, !self.left.is_empty(), now_ns)
-            && let Some(own) = self.names.get(&self.config.own)
+            && let Some(own) = self.nodes.names.get(&self.config.own)
         {
             let orders = self.unfencing.poll(condition, (self.config.own, own), now_ns);
             self.outputs.extend(orders.into_iter().map(Output::Device));
@@ -675,7 +551,7 @@ impl Controller {
         let Some(verdict) = self.unfencing.verdict(&self.actions, now_ns) else { return };
         for id in std::mem::take(&mut self.unfencing.waiting) {
             match &verdict {
-                Ok(()) => self.retry(id, now_ns),
+                Ok(()) => self.retry(id),
                 Err(reason) => self.end(id, Ended::Unable, reason.clone(), None),
             }
         }

@@ -5,16 +5,11 @@ use std::sync::Arc;
 
 use ringbeat_common::view::View;
 
-use super::{Controller, FenceDevices, Ledger, Notifications, RunningAction};
+use super::{Controller, FenceDevices, Ledger, NodeNames, Notifications, RunningAction};
 use crate::failover::{Failover, Version};
 use crate::policy::desired::Desired;
 
 impl Controller {
-    /// The fencings that are pending on other nodes, each with its target, executor and reason.
-    pub fn others_fencings(&self) -> impl Iterator<Item = (u8, u8, &str)> {
-        self.machine.pending_fencings().filter(|(slot, by, _)| *by != self.config.own || slot == by)
-    }
-
     /// The coordinator's machine.
     pub const fn machine(&self) -> &Failover {
         &self.machine
@@ -30,19 +25,9 @@ impl Controller {
         &self.devices
     }
 
-    /// This node's slot.
-    pub const fn own(&self) -> u8 {
-        self.config.own
-    }
-
-    /// The nodes' names, by slot.
-    pub const fn names(&self) -> &BTreeMap<u8, String> {
-        &self.names
-    }
-
-    /// A node's name; its id if it is not configured.
-    pub fn name(&self, slot: u8) -> String {
-        self.names.get(&slot).cloned().unwrap_or_else(|| format!("#{}", u32::from(slot) + 1))
+    /// The nodes in force.
+    pub const fn nodes(&self) -> &NodeNames {
+        &self.nodes
     }
 
     /// The view of the last operational ring.
@@ -71,7 +56,7 @@ impl Controller {
     }
 
     /// Whether this node is shutting down.
-    pub const fn is_leaving(&self) -> bool {
+    pub(super) const fn is_leaving(&self) -> bool {
         self.busy_until_ns.is_some()
     }
 
@@ -83,10 +68,5 @@ impl Controller {
     /// What is on its way to the disks.
     pub const fn ledger(&self) -> &Ledger {
         &self.ledger
-    }
-
-    /// The slot of the node with this name.
-    pub fn slot_of(&self, name: &str) -> Option<u8> {
-        self.names.iter().find(|(_, known)| *known == name).map(|(slot, _)| *slot)
     }
 }

@@ -1,11 +1,12 @@
 //! What an administrator asks for: a cleanup, to fence a node, to take it for off, or to power it on.
 
 use super::ledger::PendingCleanup;
-use super::survival::{RecoveryError, StoreCondition};
+use super::survival::RecoveryError;
 use super::{Controller, Output};
 use crate::failover::Input;
 use crate::fencing::Fate;
 use crate::mutation::Mutation;
+use crate::slots::bits;
 
 /// Why a request is refused. The strings are the names of nodes.
 #[derive(Debug, thiserror::Error)]
@@ -27,47 +28,72 @@ pub enum RequestError {
     BeingFenced(String),
 }
 
-impl Controller {
+/// A request that takes effect at once.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum NodeRequest {
     /// Clears the failures of one resource or all, on one node or all.
-    pub fn cleanup(&mut self, resource: Option<String>, slot: Option<u8>, now_ns: u64) -> PendingCleanup {
-        self.handle(Input::Cleanup { resource: resource.clone(), slot }, now_ns);
-        PendingCleanup::new(resource, slot.map(|slot| self.name(slot)), now_ns)
+    Cleanup { resource: Option<String>, slot: Option<u8> },
+    /// Fences a node. If it `is_confirmed` off, that needs no device. `stays_off` overrides the configured action.
+    Fence { slot: u8, reason: String, is_confirmed: bool, stays_off: Option<bool> },
+    /// Powers a node on.
+    PowerOn { slot: u8, reason: String },
+}
+
+impl Controller {
+    /// Carries a request out. A cleanup is returned, because it has yet to reach the disks.
+    pub fn request(&mut self, request: NodeRequest) -> Result<Option<PendingCleanup>, RequestError> {
+        match request {
+            NodeRequest::Cleanup { resource, slot } => {
+                self.give(Input::Cleanup { resource: resource.clone(), slot });
+                return Ok(Some(PendingCleanup::new(
+                    resource,
+                    slot.map(|slot| self.nodes.name(slot)),
+                    self.now_ns,
+                )));
+            }
+            NodeRequest::Fence { slot, reason, is_confirmed, stays_off } => {
+                if is_confirmed {
+                    self.confirm_off(1 << slot)?;
+                }
+                self.fence(slot, reason, stays_off);
+            }
+            NodeRequest::PowerOn { slot, reason } => self.power_on(slot, &reason)?,
+        }
+        Ok(None)
     }
 
-    /// An administrator asks for a fencing. `stays_off` overrides the configured action.
-    pub fn fence(&mut self, slot: u8, reason: String, stays_off: Option<bool>, now_ns: u64) {
+    pub(super) fn fence(&mut self, slot: u8, reason: String, stays_off: Option<bool>) {
         let fate = stays_off.map(|off| if off { Fate::Off } else { Fate::Reboot });
         self.devices.fencer.wish(slot, self.view, fate);
-        self.handle(Input::Fence { slot, reason }, now_ns);
+        self.give(Input::Fence { slot, reason });
     }
 
-    /// An administrator confirms that a node is off, so its fencing in this view needs no device.
-    pub fn confirm_off(&mut self, slot: u8, store: StoreCondition) -> Result<(), RequestError> {
+    /// Takes all of these nodes for off, or none. Their fencing in this view needs no device.
+    pub(super) fn confirm_off(&mut self, slots: u64) -> Result<(), RequestError> {
         if self.is_apart {
             return Err(RequestError::NoMembership);
         }
-        if self.view.has(slot) {
-            return Err(RequestError::Member(self.name(slot)));
+        if let Some(slot) = bits(slots & self.view.members).next() {
+            return Err(RequestError::Member(self.nodes.name(slot)));
         }
-        let nodes = self.names.keys().fold(0, |set, slot| set | 1 << slot);
-        if let Some(heard) = self.survival.contradiction(slot, nodes)
+        let nodes = self.nodes.slots();
+        if let Some(heard) = self.survival.contradiction(slots, nodes)
             && self.mutation != Mutation::HeardConfirmed
         {
-            return Err(RequestError::Heard(self.name(heard)));
+            return Err(RequestError::Heard(self.nodes.name(heard)));
         }
-        self.outputs.extend(self.survival.confirm(slot, nodes, store)?.map(Output::Supervisor));
-        self.devices.fencer.vouch(slot, self.view);
+        self.outputs.extend(self.survival.confirm(slots, nodes, self.store)?.map(Output::Supervisor));
+        bits(slots).for_each(|slot| self.devices.fencer.vouch(slot, self.view));
         Ok(())
     }
 
-    /// An administrator asks for a node to be powered on.
-    pub fn power_on(&mut self, slot: u8, reason: &str, now_ns: u64) -> Result<(), RequestError> {
-        self.now_ns = now_ns;
-        let node = self.name(slot);
+    fn power_on(&mut self, slot: u8, reason: &str) -> Result<(), RequestError> {
+        let node = self.nodes.name(slot);
         if !self.is_apart && self.view.has(slot) {
             return Err(RequestError::AlreadyOn(node));
         }
-        if self.others_fencings().any(|(target, ..)| target == slot)
+        if self.machine.others_fencings().any(|(target, ..)| target == slot)
             || self.devices.pending().any(|it| it.node == node)
         {
             return Err(RequestError::BeingFenced(node));

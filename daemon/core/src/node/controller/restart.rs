@@ -1,32 +1,47 @@
 //! What a controller takes from the previous daemon before its first view, what it leaves for the next, and when it can end without harm.
 
 use core::net::IpAddr;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Controller, InheritedAddress, Output, StartupWaits, place_of};
-use crate::failover::{Authority, Input, Key, StoredAbsence, Version};
+use crate::failover::{Authority, Input, Key, Version};
 use crate::mutation::Mutation;
-use crate::node::restart::{CheckState, RestartState, RunningState};
-use crate::policy::desired::{Desired, Notes, Resource};
+use crate::node::restart::{CheckState, Inheritance, LeftResource, RestartState, RunningState};
+use crate::policy::desired::Desired;
 use crate::state::Place;
 
 impl Controller {
-    /// Takes what the state directory says of absent nodes.
-    pub fn recall_absent(&mut self, stored: StoredAbsence) {
+    /// Takes what a new daemon finds. Returns the inherited addresses that go on; all others must be removed.
+    pub fn restore(&mut self, found: Inheritance, now_ns: u64) -> BTreeSet<IpAddr> {
+        let Inheritance { absent, stored, resources, addresses, history, saved } = found;
+        self.now_ns = now_ns;
         if self.mutation != Mutation::AbsenceForgotten {
-            self.machine.recall_absent(stored);
+            self.machine.recall_absent(absent);
         }
-    }
-
-    /// Takes this node's fail counts from the newest notes on its disk, which need not be committed.
-    pub fn recall_failures(&mut self, notes: &Notes, now_ns: u64) {
-        if let Some(failures) = notes.memory.failures.get(&self.name(self.own())).cloned() {
-            self.handle(Input::Recalled { failures }, now_ns);
+        self.saved.operations = saved.running.operations.clone();
+        let desired = stored.as_ref().map(|it| &*it.desired);
+        self.admin.restore(saved.running.operations.clone(), saved.running.is_active, desired);
+        if let Some(failures) = desired.and_then(|it| it.notes.memory.failures.get(&self.nodes.own_name())) {
+            self.give(Input::Recalled { failures: failures.clone() });
         }
+        match stored {
+            // Else it would be given something to do before it hears that again.
+            Some(stored) if stored.is_partial => self.configure_partly(stored, false),
+            Some(stored) => self.recall_configuration(stored.version, stored.desired),
+            None => {}
+        }
+        for LeftResource { key, is_gated, definition, is_unfinished } in resources {
+            self.left.push((key.clone(), definition.clone()));
+            self.give(Input::Left { key, is_gated, definition, is_unfinished });
+        }
+        let kept = addresses.iter().filter_map(|it| self.inherit(it, &history, now_ns)).collect();
+        self.restore_saved(saved, now_ns);
+        kept
     }
 
     /// Takes the newest configuration on this node's disk, which need not be committed.
-    pub fn recall_configuration(&mut self, version: Version, desired: Arc<Desired>) {
+    fn recall_configuration(&mut self, version: Version, desired: Arc<Desired>) {
         self.startup.awaits_peer = desired.cluster.is_availability_first(self.latest_roster().is_two_node);
         if self.mutation != Mutation::StoredIgnored || self.startup.awaits_peer {
             self.startup.stored = Some((version, desired));
@@ -45,7 +60,7 @@ impl Controller {
         let waits = !self.presumption.may_presume && self.mutation != Mutation::PresumedAtOnce;
         let others =
             if self.mutation == Mutation::HeardIgnored { 0 } else { self.machine.member().authority().heard };
-        let is_alone = self.view.members | others == 1 << self.own()
+        let is_alone = self.view.members | others == 1 << self.config.own
             && !self.is_leaving()
             && self.machine.member().is_even_pair()
             && self.mutation != Mutation::LoneBootWaits;
@@ -65,7 +80,8 @@ impl Controller {
         {
             self.version = Some(version);
             self.outputs.push_back(Output::Unconfirmed(Arc::clone(&desired)));
-            self.apply(Version::UNCONFIRMED, &desired);
+            let planned = self.admin.configure(&desired, false);
+            self.apply(Version::UNCONFIRMED, &planned);
         }
     }
 
@@ -87,28 +103,8 @@ impl Controller {
         }
     }
 
-    /// Reports a resource that the previous daemon left running. This must precede the first view: a node that hears that nothing
-    /// runs here may start it elsewhere.
-    pub fn found(
-        &mut self,
-        key: Key,
-        is_gated: bool,
-        definition: Option<Arc<Resource>>,
-        is_unfinished: bool,
-        now_ns: u64,
-    ) {
-        self.left.push((key.clone(), definition.clone()));
-        self.handle(Input::Left { key, is_gated, definition, is_unfinished }, now_ns);
-    }
-
-    /// The same for an address. `history` has the configurations on disk, newest first. Returns the name under which the address
-    /// goes on; none if it must be removed.
-    pub fn inherit(
-        &mut self,
-        inherited: &InheritedAddress,
-        history: &[Desired],
-        now_ns: u64,
-    ) -> Option<IpAddr> {
+    /// Returns the address if it goes on.
+    fn inherit(&mut self, inherited: &InheritedAddress, history: &[Desired], now_ns: u64) -> Option<IpAddr> {
         let Some(resource) = inherited.resource(history) else {
             tracing::info!(address = %inherited.address, "a floating IP kept over the restart matches no known resource, and is not adopted");
             return None;
@@ -138,7 +134,7 @@ impl Controller {
     }
 
     /// Takes what the previous daemon has saved. It comes last, because it adds to the resources that were found.
-    pub fn restore(
+    fn restore_saved(
         &mut self,
         RestartState { mut running, mut checks, failover, may_presume, .. }: RestartState,
         now_ns: u64,
@@ -199,7 +195,7 @@ impl Controller {
     }
 
     /// A graceful restart is asked for. It would interrupt running actions, fencings and scripts.
-    pub fn drain(&mut self) {
+    pub(super) fn drain(&mut self) {
         self.drain.is_waiting = true;
         self.outputs.push_back(Output::Draining(Some(self.actions.busy_until_ns())));
     }
@@ -209,6 +205,7 @@ impl Controller {
             && self.actions.busy_until_ns() == 0
             && !self.devices.is_asking()
             && self.notifications.is_idle()
+            && self.reloads.is_idle()
             && self.ledger.is_idle()
         {
             self.drain.end(self.now_ns);

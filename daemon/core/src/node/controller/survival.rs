@@ -6,18 +6,7 @@ use ringbeat_common::view::View;
 
 use crate::membership::choice::bits;
 use crate::node::messages::ToSupervisor;
-use crate::state::{RECOVERY_PROTOCOL, Short, Standing, StoreRole};
-
-/// The condition of this node's configuration store.
-#[derive(Clone, Copy, Debug)]
-pub struct StoreCondition {
-    /// Whether changes can be committed.
-    pub standing: Standing,
-    /// What it may do without the other nodes.
-    pub role: StoreRole,
-    /// It has had this cluster's configuration.
-    pub has_joined: bool,
-}
+use crate::state::{RECOVERY_PROTOCOL, Short, Standing, StoreCondition};
 
 #[derive(Debug, Default)]
 pub(super) struct Survival {
@@ -54,22 +43,22 @@ impl Survival {
         self.protocol = protocol;
     }
 
-    /// A node that is heard, although the confirmation of `slot` would rest on its being off.
-    pub(super) fn contradiction(&self, slot: u8, nodes: u64) -> Option<u8> {
-        let confirmed = self.confirmed | 1 << slot;
+    /// A node that is heard, although the confirmation of `slots` would rest on its being off.
+    pub(super) fn contradiction(&self, slots: u64, nodes: u64) -> Option<u8> {
+        let confirmed = self.confirmed | slots;
         let is_last = nodes & !self.members & !confirmed == 0;
-        bits(self.heard & if is_last { confirmed } else { 1 << slot }).next()
+        bits(self.heard & if is_last { confirmed } else { slots }).next()
     }
 
-    /// An administrator confirms that `slot`, one of `nodes`, is off. With the last absent node a recovery begins, if the
+    /// An administrator confirms that `slots`, some of `nodes`, are off. With the last absent node a recovery begins, if the
     /// members cannot go on otherwise. Returns the message for the supervisor.
     pub(super) fn confirm(
         &mut self,
-        slot: u8,
+        slots: u64,
         nodes: u64,
         store: StoreCondition,
     ) -> Result<Option<ToSupervisor>, RecoveryError> {
-        let confirmed = self.confirmed | 1 << slot;
+        let confirmed = self.confirmed | slots;
         let is_last = nodes & !self.members & !confirmed == 0;
         // A current store of two nodes goes on after any fencing, and gives nothing up.
         let recovers = is_last && store.standing == Standing::Short(Short::Votes) && !store.role.is_current;
@@ -79,7 +68,7 @@ impl Survival {
         if recovers && self.protocol < RECOVERY_PROTOCOL {
             return Err(RecoveryError::OlderRelease);
         }
-        (self.confirmed, self.vouched) = (confirmed, self.vouched | 1 << slot);
+        (self.confirmed, self.vouched) = (confirmed, self.vouched | slots);
         let message = if recovers { ToSupervisor::Recover } else { ToSupervisor::CancelWait };
         Ok(is_last.then(|| message(self.members)))
     }

@@ -17,6 +17,7 @@ mod device;
 mod memory;
 mod notes;
 mod notify;
+mod operations;
 mod outlets;
 mod pattern;
 mod property;
@@ -44,6 +45,8 @@ pub use device::{Device, FenceDevice, FenceLevel, Level};
 pub use memory::{FAILURES_MAX, FENCINGS_MAX, Failures, Fencing, Losses, Memory};
 pub use notes::{NOTES_MAX, Notes};
 pub use notify::{NOTIFY_SCRIPTS_MAX, NotifyScript, NotifyState, STATE_PLACEHOLDER};
+pub(crate) use operations::known_operations;
+pub use operations::{OperationKind, OperationPhase, StoredOperation};
 pub use pattern::ResourcePattern;
 pub use property::{
     FenceAction, Health, HealthStrategy, NoQuorumPolicy, Node, PlacementStrategy, Properties,

@@ -10,6 +10,7 @@ use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
 use super::memory::Memory;
+use super::{StoredOperation, known_operations};
 use crate::policy::utilization;
 
 /// The line between the text and the notes.
@@ -30,6 +31,14 @@ pub struct Notes {
     /// Of nodes.
     #[serde(default)]
     pub nodes: BTreeMap<String, BTreeMap<String, String>>,
+    /// The administrative operations that are under way, and the last ones that have ended.
+    #[serde(
+        default,
+        rename = "operation",
+        deserialize_with = "known_operations",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub operations: Vec<StoredOperation>,
     /// What the cluster remembers itself.
     #[serde(default, skip_serializing_if = "Memory::is_empty")]
     pub memory: Memory,
@@ -79,7 +88,10 @@ impl Notes {
 
     /// There are none.
     pub fn is_empty(&self) -> bool {
-        self.cluster.is_empty() && self.nodes.is_empty() && self.memory.is_empty()
+        self.cluster.is_empty()
+            && self.nodes.is_empty()
+            && self.operations.is_empty()
+            && self.memory.is_empty()
     }
 }
 

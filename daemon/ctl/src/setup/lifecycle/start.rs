@@ -3,12 +3,14 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringbeat_admin::cluster_stop::{PROPERTY, START_REASON, pending};
+use ringbeat_adapters::legacy::{START_REASON, STOP_PROPERTY, pending_stop};
+use ringbeat_control::admin::{Operation, OperationState};
 use ringbeat_control::{FailoverReport, QuorumReport, StateReport};
 use serde_json::Value;
 
 use super::NodeSelection;
 use super::nodes::SelectedNodes;
+use crate::operation::{self, OperationChannel};
 use crate::output::Output;
 use crate::setup::error::{ErrorKind, SetupError};
 use crate::setup::install;
@@ -34,7 +36,8 @@ pub(super) fn run(
     }
     output.narrate(|_| "Waiting for quorum and resources\n".to_owned());
     let deadline = Instant::now() + selection.wait.0;
-    while let Some(problem) = advance(&mut nodes.shells[0], &nodes.names)? {
+    let asked = nodes.names.iter().position(|name| !nodes.is_witness(name)).unwrap_or(0);
+    while let Some(problem) = advance(&mut nodes.shells[asked], &nodes.names)? {
         if Instant::now() >= deadline {
             let message = format!("after {} s, {problem}", selection.wait.0.as_secs());
             return Err(SetupError::new(
@@ -51,7 +54,7 @@ pub(super) fn run(
     }
     let text = ask::<StateReport>(&mut nodes.shells[0], "config show")?.value.unwrap_or_default();
     if crate::desired::parse_stored(&text).is_ok_and(|it| it.cluster.stop_all_resources) {
-        output.warn(&format!("no resource runs until `ringbeat property unset {PROPERTY}`"));
+        output.warn(&format!("no resource runs until `ringbeat property unset {STOP_PROPERTY}`"));
     }
     Ok(())
 }
@@ -67,9 +70,14 @@ fn advance(shell: &mut NodeShell, names: &[String]) -> Result<Option<String>, Se
         return Ok(Some(format!("the configuration store is {}", store.standing)));
     }
     // A daemon does this at its start, but after an interrupted stop none may have started.
-    if pending(&store.changes).is_some() {
-        let _ = query::<Value>(shell, &format!("property unset {PROPERTY} --reason '{START_REASON}'"))?;
-        return Ok(Some(format!("{PROPERTY} is still set")));
+    match shell.send(&operation::begin(Operation::StartCluster, "cluster start --all"))? {
+        Some(report) if report.state != OperationState::Done => return Ok(Some(report.line())),
+        None if pending_stop(store.changes.iter(), |it| &it.reason).is_some() => {
+            let _ =
+                query::<Value>(shell, &format!("property unset {STOP_PROPERTY} --reason '{START_REASON}'"))?;
+            return Ok(Some(format!("{STOP_PROPERTY} is still set")));
+        }
+        _ => {}
     }
     let overview: Value = ask(shell, "resources")?;
     let is_idle = matches!(overview["standing"].as_str(), Some("idle" | "empty" | FailoverReport::UNSEEN))

@@ -1,8 +1,9 @@
 //! Stops daemons. If no node remains, resources stop first, in their order and while there is quorum.
 
-use ringbeat_admin::cluster_stop::{PROPERTY, STOP_REASON};
+use ringbeat_adapters::legacy::{STOP_PROPERTY, STOP_REASON};
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::span::Span;
+use ringbeat_control::admin::{Operation, OperationCause, OperationState};
 use ringbeat_control::{QuorumReport, StateReport};
 use ringbeat_core::policy::desired::NoQuorumPolicy;
 use ringbeat_core::policy::{Plan, Task};
@@ -11,6 +12,7 @@ use serde::Deserialize;
 use super::NodeSelection;
 use super::nodes::SelectedNodes;
 use crate::exit::Exit;
+use crate::operation::{self, OperationChannel};
 use crate::output::Output;
 use crate::setup::error::{ErrorKind, SetupError};
 use crate::setup::install::STOP_TIMEOUT;
@@ -81,11 +83,33 @@ fn prepare(output: Output, nodes: &mut SelectedNodes, wait: Span) -> Result<(), 
         }
         warn_of_stranded(output, &mut nodes.shells[index], &nodes.names)?;
     } else if leaving.iter().filter(|node| !nodes.is_witness(&node.name)).count() > 1 {
-        check_policy(&mut nodes.shells[index])?;
-        output.narrate(|_| "Stopping all resources\n".to_owned());
-        stop_resources(&mut nodes.shells[index], wait)?;
+        let runs_resources =
+            |name: &String| !nodes.is_witness(name) && leaving.iter().any(|it| it.name == *name);
+        let index = nodes.names.iter().position(runs_resources).unwrap_or(index);
+        stop_resources(output, &mut nodes.shells[index], wait)?;
     }
     Ok(())
+}
+
+fn stop_resources(output: Output, shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {
+    let begun = shell.request(&operation::begin(Operation::StopCluster, "cluster stop --all"))?;
+    let Some(begun) = begun.filter(|it| it.cause != Some(OperationCause::OlderRelease)) else {
+        check_policy(shell)?;
+        output.narrate(|_| "Stopping all resources\n".to_owned());
+        return stop_by_property(shell, wait);
+    };
+    if begun.state == OperationState::Refused {
+        let help = format!("nothing was changed; {}", begun.next_step.unwrap_or_default());
+        return Err(SetupError::new(ErrorKind::Refused, begun.text, &help));
+    }
+    output.narrate(|_| "Stopping all resources\n".to_owned());
+    let report = shell.follow(begun, wait.0, |text| output.narrate(|_| format!("  {text}\n")))?;
+    if report.state == OperationState::Done || report.cause == Some(OperationCause::StopDaemons) {
+        return Ok(());
+    }
+    let help = "no daemon was stopped. Add --force to go on, or start the other resources again with \
+                `ringbeat cluster start --all`";
+    Err(SetupError::new(ErrorKind::NoQuorum, "some resources have not stopped", help).quoting(&report.line()))
 }
 
 /// A daemon that stops leaves unmanaged resources running, and nothing would watch them.
@@ -146,11 +170,12 @@ fn check_policy(shell: &mut NodeShell) -> Result<(), SetupError> {
     Ok(())
 }
 
-fn stop_resources(shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {
+/// For a cluster with a member of 0.3.0 or earlier.
+fn stop_by_property(shell: &mut NodeShell, wait: Span) -> Result<(), SetupError> {
     let task = "stop the resources";
     // An old failure is no reason to give up, so the list below decides.
     let script = format!(
-        "ringbeat property set {PROPERTY}=true --force --reason '{STOP_REASON}' --wait={}ms || [ $? = {} ]",
+        "ringbeat property set {STOP_PROPERTY}=true --force --reason '{STOP_REASON}' --wait={}ms || [ $? = {} ]",
         wait.ms(),
         Exit::NotAsWanted as u8
     );

@@ -1,7 +1,6 @@
 //! `ringbeat cluster add-node`, `remove-node` and `replace-node`: a change of nodes in a running cluster, from one member.
 //!
-//! The order keeps an interrupted change safe. Removed nodes stop before any file drops them, because a node that is not in
-//! the file is never fenced. This node's file is written first, so a second run finds the change there and completes it.
+//! The core has the order of the steps. This node's file is written first, so a second run finds the change there and completes it.
 
 mod edit;
 mod member;
@@ -14,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use ringbeat_config::{CONFIG_PATH, Config, KeyChange};
 use ringbeat_control::{ChangedKey, QuorumReport, ReloadReport};
+use ringbeat_core::node::admin::{self, HostAction, HostStep, LeaverError};
+use ringbeat_core::slots::bits;
 use serde::Serialize;
 
 use self::edit::NodeListEdit;
@@ -212,11 +213,8 @@ impl NodeChange {
     fn carry_out(&mut self, timeout: Duration) -> Result<(), SetupError> {
         self.check_unchanged()?;
         let mut stopped = Vec::new();
-        let result = self.stop_leavers(&mut stopped).and_then(|()| {
-            self.write_files()?;
-            self.start_and_reload()?;
-            self.wait(timeout)
-        });
+        let result =
+            self.steps().try_for_each(|step| self.take(step, &mut stopped)).and_then(|()| self.wait(timeout));
         result.map_err(|mut error| {
             if !stopped.is_empty() {
                 error.help.push_str(&format!(
@@ -234,21 +232,55 @@ impl NodeChange {
         SetupError::collect(self.members.iter_mut().map(|(member, _)| member.check_unchanged())).map(drop)
     }
 
-    fn stop_leavers(&mut self, stopped: &mut Vec<String>) -> Result<(), SetupError> {
-        for (name, shell) in &mut self.leavers {
-            self.output.narrate(|_| format!("Stopping {name}\n"));
-            member::stop(shell)?;
-            stopped.push(name.clone());
-            let deadline = Instant::now() + DEPARTURE_TIMEOUT;
-            while let Err(error) = check_leaver(&mut self.members[0].0, name, false) {
-                if Instant::now() >= deadline {
-                    return Err(error);
-                }
-                thread::sleep(POLL_INTERVAL);
-            }
-            member::retire(shell)?;
+    /// In these steps a node is a position in its own list, because a new machine can have the slot of the one that it replaces.
+    fn steps(&self) -> impl Iterator<Item = HostStep> + use<> {
+        let all = |count: usize| (0..count).fold(0, |set, at| set | 1 << at);
+        let returning = self.newcomers.iter().enumerate().filter(|(_, it)| it.is_returning);
+        let change = admin::NodeChange {
+            leavers: all(self.leavers.len()),
+            members: if self.needs_reload { all(self.members.len()) } else { 0 },
+            newcomers: all(self.newcomers.len()),
+            returning: returning.fold(0, |set, (at, _)| set | 1 << at),
+        };
+        change.steps()
+    }
+
+    fn take(&mut self, step: HostStep, stopped: &mut Vec<String>) -> Result<(), SetupError> {
+        if step.action == HostAction::WriteFile {
+            return self.write_files();
         }
-        Ok(())
+        bits(step.nodes).map(usize::from).try_for_each(|at| match step.action {
+            HostAction::StopDaemon => {
+                let (name, shell) = &mut self.leavers[at];
+                self.output.narrate(|_| format!("Stopping {name}\n"));
+                member::stop(shell).map(|()| stopped.push(name.clone()))
+            }
+            HostAction::Retire => {
+                let ((name, shell), deadline) = (&mut self.leavers[at], Instant::now() + DEPARTURE_TIMEOUT);
+                while let Err(error) = check_leaver(&mut self.members[0].0, name, false) {
+                    if Instant::now() >= deadline {
+                        return Err(error);
+                    }
+                    thread::sleep(POLL_INTERVAL);
+                }
+                member::retire(shell)
+            }
+            HostAction::SetStateAside => member::set_state_aside(&mut self.newcomers[at].shell),
+            HostAction::Install => {
+                let Newcomer { shell, facts, text, .. } = &mut self.newcomers[at];
+                install::write_files(shell, facts, &NodeAction::needed(facts), text, &self.key)
+            }
+            HostAction::StartDaemon => {
+                let Newcomer { shell, facts, name, .. } = &mut self.newcomers[at];
+                self.output.narrate(|_| format!("Starting {name}\n"));
+                install::start(shell, &NodeAction::needed(facts))
+            }
+            HostAction::Reload => {
+                self.output.narrate(|_| format!("Reloading {}\n", self.members[at].0.name));
+                self.members[at].0.reload(false)
+            }
+            other => unreachable!("{other:?} is no step of a change of nodes"),
+        })
     }
 
     /// Writes the members' files, and takes them back if a daemon would refuse its own.
@@ -262,29 +294,6 @@ impl NodeChange {
         if let Err(error) = SetupError::collect(checks) {
             changed.iter_mut().rev().try_for_each(|(member, _)| member.write(&member.text.clone()))?;
             return Err(error);
-        }
-        self.newcomers.iter_mut().try_for_each(|it| {
-            if it.is_returning {
-                member::set_state_aside(&mut it.shell)?;
-            }
-            install::write_files(
-                &mut it.shell,
-                &it.facts,
-                &NodeAction::needed(&it.facts),
-                &it.text,
-                &self.key,
-            )
-        })
-    }
-
-    fn start_and_reload(&mut self) -> Result<(), SetupError> {
-        for Newcomer { shell, facts, name, .. } in &mut self.newcomers {
-            self.output.narrate(|_| format!("Starting {name}\n"));
-            install::start(shell, &NodeAction::needed(facts))?;
-        }
-        for (member, _) in self.members.iter_mut().filter(|_| self.needs_reload) {
-            self.output.narrate(|_| format!("Reloading {}\n", member.name));
-            member.reload(false)?;
         }
         Ok(())
     }
@@ -366,18 +375,23 @@ fn checked_host(mut shell: NodeShell, name: &str) -> Result<NodeShell, SetupErro
 /// Refuses to drop a node that may still run resources.
 fn check_leaver(own: &mut Member, name: &str, may_run: bool) -> Result<(), SetupError> {
     let rows: Vec<NodeRow> = ask(&mut own.shell, "node")?;
-    match rows.iter().find(|row| row.name == name) {
-        Some(row) if row.flags.iter().any(|flag| flag == "maintenance") => Err(refusal(
+    let Some(row) = rows.iter().find(|row| row.name == name) else { return Ok(()) };
+    match admin::check_leaver(
+        row.flags.iter().any(|flag| flag == "maintenance"),
+        row.state == "offline",
+        may_run,
+    ) {
+        Err(LeaverError::InMaintenance) => Err(refusal(
             format!("{name} is in maintenance, so its resources would keep running"),
             "end the maintenance with `ringbeat node unmaintenance`",
         )),
-        Some(row) if !may_run && row.state != "offline" => Err(refusal(
+        Err(LeaverError::Unclean) => Err(refusal(
             format!(
                 "{name} has not shut down cleanly, and may still run resources (its state: {})",
                 row.state
             ),
             "fence it, or power it off for good and add --off",
         )),
-        _ => Ok(()),
+        Ok(()) => Ok(()),
     }
 }

@@ -79,8 +79,10 @@ impl World {
         };
         let delay_ms = self.facts.desired().and_then(|it| it.defaults.failback_delay_ms).unwrap_or(0);
         let rest_ns = REST_NS + delay_ms * MS + self.facts.episode.backoff_ns();
+        let is_restarting =
+            self.facts.operations.iter().any(|it| !it.phase.has_ended() && !it.stops_cluster());
         let (facts, is_healthy) = (&mut self.facts, common == all && starved == 0 && self.upper.wishes == 0);
-        if is_healthy && self.now_ns > facts.changed_ns + rest_ns {
+        if is_healthy && !is_restarting && self.now_ns > facts.changed_ns + rest_ns {
             (facts.episode, facts.watched) = (Episode::default(), armed);
         }
         facts.watched &= !(common & facts.episode.dead | leaving);

@@ -9,7 +9,7 @@ mod partitions;
 
 use std::sync::Arc;
 
-use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::policy::desired::{Desired, StoredOperation};
 use ringbeat_core::state::Place;
 
 pub(crate) use self::episode::Episode;
@@ -31,6 +31,8 @@ pub(crate) struct Facts {
     pub(crate) has_recovered: bool,
     /// The latest configuration that was committed.
     pub(crate) configuration: Option<(Place, Arc<Desired>)>,
+    /// The operations in it.
+    pub(crate) operations: Vec<StoredOperation>,
     /// When a fault last began or ended, or an administrator, an agent or a fence device did something.
     pub(crate) changed_ns: u64,
     /// The nodes whose watchdog was armed when the cluster was last at rest, and that have not rejoined since.
@@ -52,6 +54,7 @@ impl Facts {
             failures: Failures::default(),
             has_recovered: false,
             configuration: None,
+            operations: Vec::new(),
             watched: 0,
             changed_ns: super::BEGIN_NS,
             started_ns: vec![super::BEGIN_NS; nodes],

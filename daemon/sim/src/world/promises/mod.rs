@@ -9,6 +9,7 @@ pub(crate) mod fresh_plan;
 pub(crate) mod needless;
 pub(crate) mod nothing_old;
 pub(crate) mod notified;
+pub(crate) mod operations;
 pub(crate) mod progress;
 pub(crate) mod single_active;
 pub(crate) mod timely;

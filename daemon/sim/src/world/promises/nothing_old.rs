@@ -14,6 +14,6 @@ pub(crate) fn broken(controller: &Controller, before: &BTreeSet<u64>) -> Option<
     let act = new.into_iter().find(|act| !matches!(act.task, Task::NotifyAfter(_) | Task::Probe))?;
     Some((
         "nothing_old",
-        format!("{} begins to {} {} after its view", controller.own(), act.task, act.key.resource),
+        format!("{} begins to {} {} after its view", controller.nodes().own, act.task, act.key.resource),
     ))
 }

@@ -16,6 +16,9 @@ pub(crate) fn missing(world: &World) -> Option<String> {
     if world.upper.wishes > 0 {
         return Some("a change has not come about".to_owned());
     }
+    if let Some((slot, operation)) = super::operations::pending(world).next() {
+        return Some(format!("{slot} has {operation:?}"));
+    }
     let committed =
         |slot: u8| world.nodes[usize::from(slot)].replica().committed().map(|entry| entry.version);
     if let Some((slot, _)) = parts().find(|(slot, _)| committed(*slot) != committed(0)) {

@@ -6,7 +6,7 @@ use ringbeat_core::membership::choice::bits;
 use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, Role};
 
 use super::single_active::{is_availability_first, keeps_resources};
-use super::{floating, notified};
+use super::{floating, notified, operations};
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::facts::related;
@@ -124,7 +124,8 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
     }
     let banned = world.slots(|slot| facts.failures.ban(desired, &names, slot));
     let is_excused = |members: u64| {
-        Exemption::FailedResource.excuses(members & eligible & !banned == 0)
+        operations::is_stop_wanted(world, members)
+            || Exemption::FailedResource.excuses(members & eligible & !banned == 0)
             || lacks_state(world, members, eligible & !banned)
             || Exemption::NoFencing.excuses(awaits_fencing(
                 world,

@@ -198,7 +198,7 @@ impl ProviderClaims {
 
 impl Controller {
     /// Takes the result of [`Output::Claim`].
-    pub fn claim_ended(&mut self, id: u64, result: ClaimResult, now_ns: u64) {
+    pub(super) fn claim_ended(&mut self, id: u64, result: ClaimResult, now_ns: u64) {
         let Some((key, entry)) = self.claims.addresses.iter_mut().find(|(_, it)| it.running == Some(id))
         else {
             return;

@@ -1,0 +1,306 @@
+//! Administrative operations on the control socket: their requests, and their progress in released types and in words.
+
+use ringbeat_control::admin::{
+    AdminAction, Operation, OperationCause as Cause, OperationKind, OperationReport, OperationState,
+};
+use ringbeat_control::{ErrorReply, code};
+use ringbeat_core::limits::STATE_TEXT_MAX;
+use ringbeat_core::node::admin::{
+    AdminOperation, AdminProgress, AdminRequest, FailureReason, HostAction, HostStep, OperationName,
+    RecoveryCause, RefusalReason, Requester, RestartObstacle, WaitReason,
+};
+use ringbeat_core::node::controller::Controller;
+use ringbeat_core::slots::bits;
+use ringbeat_core::state::{OWN_AUTHOR, Short, Standing};
+
+use crate::requests::slot_of;
+
+/// A text names so many resources.
+const NAMES_MAX: usize = 5;
+
+/// Carries out an action that is about an operation.
+pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<OperationReport, ErrorReply> {
+    let unknown = || ErrorReply::new(code::BAD_REQUEST, "this daemon does not know that operation");
+    let (operation, by) = match action {
+        AdminAction::Begin { author, reason, .. } if author.len().max(reason.len()) > STATE_TEXT_MAX => {
+            return Err(ErrorReply::new(
+                code::TOO_LARGE,
+                format!("an author or a reason is limited to {STATE_TEXT_MAX} bytes"),
+            ));
+        }
+        AdminAction::Begin { operation, author, reason } => {
+            // The history hides the cluster's own entries.
+            let author = if author == OWN_AUTHOR { format!("user {author}") } else { author };
+            (operation, Some(Requester { author, reason }))
+        }
+        AdminAction::Check { operation } => (operation, None),
+        AdminAction::Progress { id } => {
+            let text = "this node does not know the operation, as when no majority has stored it in time; check `ringbeat mon` before you repeat it";
+            return reports(controller, Some(id))
+                .pop()
+                .ok_or_else(|| ErrorReply::new(code::OUT_OF_RANGE, text));
+        }
+        _ => return Err(unknown()),
+    };
+    let request = match operation {
+        Operation::StopCluster => AdminRequest::StopCluster,
+        Operation::StartCluster => AdminRequest::StartCluster,
+        Operation::RestartResource { name } => AdminRequest::RestartResource(name),
+        Operation::Recover { off } => {
+            let off =
+                off.iter().try_fold(0, |set, name| slot_of(name, controller).map(|slot| set | 1 << slot))?;
+            AdminRequest::Recover(RecoveryCause::Command(off))
+        }
+        _ => return Err(unknown()),
+    };
+    Ok(begin(&request, by, controller))
+}
+
+/// See [`Controller::begin_operation`].
+pub fn begin(request: &AdminRequest, by: Option<Requester>, controller: &mut Controller) -> OperationReport {
+    report(controller.begin_operation(request, by), |slot| controller.nodes().name(slot))
+}
+
+pub(crate) fn reports(controller: &Controller, id: Option<u64>) -> Vec<OperationReport> {
+    controller.operations(id).into_iter().map(|it| report(it, |slot| controller.nodes().name(slot))).collect()
+}
+
+/// A cause, the nodes that it is about, its text, and the next step. In both texts, `@` stands for those nodes.
+struct Wording(Cause, u64, String, &'static str);
+
+/// The released form. `name` gives the name of a slot.
+pub fn report(operation: AdminOperation, name: impl Fn(u8) -> String) -> OperationReport {
+    let mut report = OperationReport::default();
+    report.id = operation.id;
+    report.kind = match operation.name {
+        OperationName::StopCluster => OperationKind::StopCluster,
+        OperationName::StartCluster => OperationKind::StartCluster,
+        OperationName::Recover => OperationKind::Recover,
+        OperationName::RotateKey => OperationKind::RotateKey,
+        OperationName::RestartDaemon => OperationKind::RestartDaemon,
+        OperationName::ChangeNodes => OperationKind::ChangeNodes,
+        OperationName::RestartResource(resource) => {
+            report.resource = Some(resource);
+            OperationKind::RestartResource
+        }
+    };
+    let (state, Wording(cause, nodes, text, step)) = match operation.progress {
+        AdminProgress::Waiting(reason) => (OperationState::Waiting, wait(reason)),
+        AdminProgress::Refused(reason) => (OperationState::Refused, refusal(reason)),
+        AdminProgress::Failed(reason) => (OperationState::Failed, failure(reason)),
+        AdminProgress::Done => {
+            (report.state, report.text) = (OperationState::Done, "done".to_owned());
+            return report;
+        }
+    };
+    (report.state, report.cause, report.nodes) = (state, Some(cause), bits(nodes).map(name).collect());
+    let names = report.nodes.join(", ");
+    report.text = if nodes == 0 { text } else { text.replace('@', &names) };
+    report.next_step = (!step.is_empty()).then(|| step.replace('@', &names));
+    report
+}
+
+fn list(mut names: Vec<String>) -> String {
+    let more = names.len().saturating_sub(NAMES_MAX);
+    names.truncate(NAMES_MAX);
+    names.join(", ") + &if more == 0 { String::new() } else { format!(" and {more} more") }
+}
+
+fn places(places: &[(String, String)]) -> String {
+    list(places.iter().map(|(resource, node)| format!("{resource} on {node}")).collect())
+}
+
+fn wait(reason: WaitReason) -> Wording {
+    let (cause, nodes, what) = match reason {
+        WaitReason::Store => (Cause::Store, 0, "a majority to store it".to_owned()),
+        WaitReason::Quorum => (Cause::Quorum, 0, "a majority; see `ringbeat quorum`".to_owned()),
+        WaitReason::Join(0) => {
+            (Cause::Actions, 0, "30 s, because `cluster stop` may still be running".to_owned())
+        }
+        WaitReason::Join(nodes) => (Cause::AbsentNodes, nodes, "@, 30 s at most".to_owned()),
+        WaitReason::Stop(active) => (Cause::NotStopped, 0, format!("the stop of {}", places(&active))),
+        WaitReason::Start(names) => (Cause::NotStarted, 0, format!("the start of {}", list(names))),
+        WaitReason::Actions => (Cause::Actions, 0, "pending actions".to_owned()),
+        WaitReason::Host(step) => return host_step(step),
+    };
+    Wording(cause, nodes, format!("waiting for {what}"), "")
+}
+
+fn host_step(HostStep { action, nodes }: HostStep) -> Wording {
+    let (text, step) = match action {
+        HostAction::StopDaemon => (
+            "all resources have stopped",
+            "run `ringbeat cluster stop --all` to stop the daemons, or `ringbeat cluster start --all` to go back",
+        ),
+        HostAction::StartDaemon | HostAction::Install => ("it waits for @", "start the daemon there"),
+        HostAction::Reload | HostAction::WriteFile | HostAction::Retire => (
+            "it waits for @",
+            "start or reload them with the same node configuration, or remove them from it",
+        ),
+        HostAction::Recover => (
+            "nodes have lost their configuration store, and @ has the newest one that is left",
+            "run `ringbeat cluster recover` on @",
+        ),
+        HostAction::SetStateAside => (
+            "the configuration store of @ is another cluster's",
+            "stop ringbeatd there, rename state.redb to state.redb.former, and start it",
+        ),
+        HostAction::ReloadKey => ("the new key is missing on @", "copy the key file there, and reload"),
+        HostAction::AddKey => ("the new key is missing on @", "run `ringbeat key add` there"),
+        HostAction::UseKey => ("the former key is in use on @", "run `ringbeat key use` there"),
+        HostAction::DropKey => ("@ still accepts the former key", "run `ringbeat key drop` there"),
+    };
+    let cause = match action {
+        HostAction::StopDaemon => Cause::StopDaemons,
+        HostAction::StartDaemon => Cause::StartDaemons,
+        _ => Cause::HostStep,
+    };
+    Wording(cause, nodes, text.to_owned(), step)
+}
+
+fn refusal(reason: RefusalReason) -> Wording {
+    let (cause, nodes, text, step): (Cause, u64, &str, &'static str) = match reason {
+        RefusalReason::NotReady => (
+            Cause::NotReady,
+            0,
+            "this node has not joined a cluster yet, or lacks its configuration",
+            "see `ringbeat status`, and try again",
+        ),
+        RefusalReason::NoMajority => {
+            (Cause::Store, 0, "no majority of the nodes can store the operation", "see `ringbeat doctor`")
+        }
+        RefusalReason::OlderRelease => {
+            (Cause::OlderRelease, 0, "a member runs a release without this operation", "upgrade it first")
+        }
+        RefusalReason::Witness => {
+            (Cause::WrongNode, 0, "this node is a witness", "run the command on a node that runs resources")
+        }
+        RefusalReason::TooMany => {
+            (Cause::NotReady, 0, "too many operations are under way", "see `ringbeat mon`, and try again")
+        }
+        RefusalReason::NoSuchResource => {
+            (Cause::Configuration, 0, "no resource, group or clone has that name", "see `ringbeat resources`")
+        }
+        RefusalReason::Disabled => (
+            Cause::Configuration,
+            0,
+            "the resource is disabled, or all resources are stopped",
+            "see `ringbeat mon`",
+        ),
+        RefusalReason::Unmanaged(active) => (
+            Cause::Configuration,
+            0,
+            &format!("unmanaged resources would keep running: {}", places(&active)),
+            "end the maintenance, or manage them again",
+        ),
+        RefusalReason::SelfFencing => (
+            Cause::Configuration,
+            0,
+            "no_quorum_policy is suicide, so the last node would fence itself",
+            "first run `ringbeat property set no_quorum_policy=stop`",
+        ),
+        RefusalReason::NotNeeded(standing) => (
+            Cause::NotNeeded,
+            0,
+            &format!("the cluster has not lost its majority (its state is \"{}\")", standing_name(standing)),
+            "see `ringbeat status`; to declare one node off, use `ringbeat fence NODE --confirm`",
+        ),
+        RefusalReason::HasMajority => (
+            Cause::NotNeeded,
+            0,
+            "the members are a majority",
+            "to expect fewer votes, change corosync.conf on all nodes, and run `corosync-cfgtool -R`",
+        ),
+        RefusalReason::Heard(nodes) => (
+            Cause::Heard,
+            nodes,
+            "@ is not off: its heartbeats are received",
+            "power it off, or find out why it does not join: `ringbeat doctor`",
+        ),
+        RefusalReason::Unconfirmed(nodes) => (
+            Cause::AbsentNodes,
+            nodes,
+            "@ is absent too, and was not confirmed off",
+            "check its power, and run the command again",
+        ),
+        RefusalReason::NeverJoined => (
+            Cause::WrongNode,
+            0,
+            "this node has never had the cluster configuration, so a recovery would replace it with an empty one",
+            "run the command on a node that has been a member",
+        ),
+        RefusalReason::Instead(step) => return host_step(step),
+    };
+    Wording(cause, nodes, text.to_owned(), step)
+}
+
+fn failure(reason: FailureReason) -> Wording {
+    let (cause, text, step): (Cause, &str, &'static str) = match reason {
+        FailureReason::NotStopped(active) => (
+            Cause::NotStopped,
+            &format!("no stop is confirmed for {}", places(&active)),
+            "see `ringbeat resources`",
+        ),
+        FailureReason::NotStarted => {
+            (Cause::NotStarted, "it has not started again", "see `ringbeat resources`")
+        }
+        FailureReason::Superseded => (Cause::Superseded, "the cluster was started again", ""),
+        FailureReason::OlderRelease => (
+            Cause::OlderRelease,
+            "cancelled, because a node of an older release has joined",
+            "run the command again",
+        ),
+        FailureReason::NotServing => (
+            Cause::Quorum,
+            "the absent nodes are declared off, but that is not enough",
+            "see `ringbeat quorum`",
+        ),
+    };
+    Wording(cause, 0, text.to_owned(), step)
+}
+
+/// The released word for the state of the store.
+pub const fn standing_name(standing: Standing) -> &'static str {
+    match standing {
+        Standing::Apart => "apart",
+        Standing::Merging => "merging",
+        Standing::Founding => "founding",
+        Standing::Settled => "settled",
+        Standing::Short(Short::Votes) => "short of votes",
+        Standing::Short(Short::Lost) => "lost",
+        Standing::Short(Short::Strangers) => "strangers",
+        Standing::Short(Short::Late) => "late",
+        Standing::Short(Short::Unreadable) => "unreadable",
+    }
+}
+
+/// Why there can be no graceful restart.
+pub fn restart_obstacle(obstacle: RestartObstacle, name: impl Fn(u8) -> String) -> String {
+    let text = match obstacle {
+        RestartObstacle::Store(error) => {
+            return format!("the next daemon could not open the configuration store: {error}");
+        }
+        RestartObstacle::SocketPeer(slot) => {
+            return format!(
+                "heartbeats of {} are answered only on sockets, which stop with the daemon",
+                name(slot)
+            );
+        }
+        RestartObstacle::KeyChanged => "the key file has changed",
+        RestartObstacle::CorosyncClients => {
+            "the clients of the Corosync service would lose their connections, and Pacemaker would fence this \
+             node; use a normal restart"
+        }
+        RestartObstacle::Sockets => {
+            "heartbeats use plain sockets, which stop with the daemon; use a normal restart"
+        }
+        RestartObstacle::Unpinned => {
+            "the BPF programs are not pinned, so they stop with the daemon; use a normal restart"
+        }
+        RestartObstacle::AddressChange => {
+            "the [[address]] entries are being changed; wait until `ringbeat quorum` shows no change, or use a \
+             normal restart"
+        }
+    };
+    text.to_owned()
+}

@@ -1,0 +1,219 @@
+//! The request `admin`: administrative operations, and questions to all members. A daemon before 0.4.0 answers `bad_request`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{ErrorReply, REQUEST_BYTES_MAX, code};
+
+/// What `admin` asks for. On the socket it is `{"request": "admin", "action": NAME, ...}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum AdminAction {
+    /// Begins an operation; answered at once by an [`OperationReport`]. `author` and `reason` go into the history.
+    Begin {
+        operation: Operation,
+        author: String,
+        #[serde(default)]
+        reason: String,
+    },
+    /// Changes nothing; the report says `refused`, or `done` if the operation could begin.
+    Check { operation: Operation },
+    /// Answered by the report of the operation with this id, or by `out_of_range`.
+    Progress { id: u64 },
+    /// Each member checks itself; answered by an [`InspectionReport`](crate::InspectionReport), as the two below.
+    CheckNodes {},
+    /// Each member searches its event log for the last `count` changes of a node, or else of resources.
+    History {
+        node: Option<String>,
+        #[serde(default)]
+        resources: Vec<String>,
+        count: u64,
+        until_ms: Option<u64>,
+    },
+    /// Running resources read their own files again, on one node or all. Services get `signal`.
+    ReloadResources { resources: Vec<String>, node: Option<String>, signal: Option<String> },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "request", rename_all = "snake_case")]
+pub(crate) enum AdminLine<T> {
+    Admin(T),
+}
+
+impl AdminAction {
+    /// Reads a line; none if that is another request.
+    pub fn parse(line: &[u8]) -> Option<Result<Self, ErrorReply>> {
+        #[derive(Deserialize)]
+        struct Head {
+            request: String,
+        }
+        let is_admin =
+            line.len() <= REQUEST_BYTES_MAX && serde_json::from_slice::<Head>(line).ok()?.request == "admin";
+        is_admin.then(|| match serde_json::from_slice(line) {
+            Ok(AdminLine::Admin(action)) => Ok(action),
+            Err(error) => Err(ErrorReply::new(code::BAD_REQUEST, error.to_string())),
+        })
+    }
+}
+
+/// An operation that a client can begin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Stops all resources, and then waits for the daemons to be stopped.
+    StopCluster,
+    /// Ends such a stop.
+    StartCluster,
+    /// Restarts a resource, group or clone.
+    RestartResource {
+        /// Its name.
+        name: String,
+    },
+    /// Lets the members go on without a majority of nodes or stores.
+    Recover {
+        /// The nodes that are known to be off. No other node may be absent.
+        off: Vec<String>,
+    },
+}
+
+/// An operation at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OperationReport {
+    /// For [`AdminAction::Progress`]; none if no client has begun it.
+    pub id: Option<u64>,
+    /// What it is.
+    pub kind: OperationKind,
+    /// The resource of a restart.
+    pub resource: Option<String>,
+    /// How far it is.
+    pub state: OperationState,
+    /// What it waits for, or why it was refused or has failed.
+    pub cause: Option<OperationCause>,
+    /// The nodes that the cause is about.
+    pub nodes: Vec<String>,
+    /// The cause in words.
+    pub text: String,
+    /// What an administrator has to do.
+    pub next_step: Option<String>,
+}
+
+impl OperationReport {
+    /// All of it on one line.
+    pub fn line(&self) -> String {
+        let name = match self.kind {
+            OperationKind::StopCluster => "cluster stop",
+            OperationKind::StartCluster => "cluster start",
+            OperationKind::RestartResource => "restart of ",
+            OperationKind::Recover => "recovery",
+            OperationKind::RotateKey => "key rotation",
+            OperationKind::RestartDaemon => "graceful restart",
+            OperationKind::ChangeNodes => "change of the node configuration",
+            OperationKind::Unknown => "operation",
+        };
+        let step = self.next_step.as_ref().map(|it| format!("; {it}")).unwrap_or_default();
+        format!("{name}{}: {}{step}", self.resource.as_deref().unwrap_or_default(), self.text)
+    }
+}
+
+/// The kinds of operations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the names explain the variants")]
+pub enum OperationKind {
+    StopCluster,
+    StartCluster,
+    RestartResource,
+    Recover,
+    RotateKey,
+    RestartDaemon,
+    ChangeNodes,
+    /// Of a later release.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// How far an operation is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum OperationState {
+    /// It is in force.
+    Done,
+    /// Nothing was changed.
+    Refused,
+    /// It has begun, and has not reached its aim.
+    Failed,
+    /// It is under way.
+    #[default]
+    #[serde(other)]
+    Waiting,
+}
+
+/// What an operation waits for, or why it was refused or has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum OperationCause {
+    /// No majority has stored it.
+    Store,
+    /// There is no quorum.
+    Quorum,
+    /// Nodes are absent.
+    AbsentNodes,
+    /// Resources have not stopped.
+    NotStopped,
+    /// Resources have not started.
+    NotStarted,
+    /// Other actions have to end.
+    Actions,
+    /// Daemons have to be stopped.
+    StopDaemons,
+    /// Daemons have to be started.
+    StartDaemons,
+    /// Another step on a host is needed.
+    HostStep,
+    /// The request can be repeated in a moment.
+    NotReady,
+    /// A member's release lacks the operation.
+    OlderRelease,
+    /// Another node has to be asked.
+    WrongNode,
+    /// The cluster configuration rules it out.
+    Configuration,
+    /// There is nothing to recover from.
+    NotNeeded,
+    /// An absent node is heard.
+    Heard,
+    /// Another operation has ended it.
+    Superseded,
+    /// Of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_read_whole_or_refused() {
+        let parse =
+            |rest: &str| AdminAction::parse(format!(r#"{{"request":"admin",{rest}}}"#).as_bytes()).unwrap();
+        let operation = Operation::RestartResource { name: "db".into() };
+        assert_eq!(
+            parse(r#""action":"check","operation":{"restart_resource":{"name":"db"}}"#),
+            Ok(AdminAction::Check { operation })
+        );
+        assert!(
+            parse(r#""action":"check","operation":{"restart_resource":{"name":"db","node":"n1"}}"#).is_err()
+        );
+        assert!(parse(r#""action":"check_nodes","all":true"#).is_err());
+        assert_eq!(AdminAction::parse(br#"{"request":"status"}"#), None);
+    }
+}

@@ -1,0 +1,377 @@
+//! The controller's operations. Any member begins one, and whichever node coordinates continues it.
+//!
+//! A cluster stop is ended by the daemons that start into it, after a boot or a clean shutdown.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringbeat_common::limits::NODES_MAX;
+use serde::{Deserialize, Serialize};
+
+use super::journal::OperationJournal;
+use super::phases::{self, TargetResources};
+use super::recovery::{self, RecoveryPlan, RunningRecovery};
+use super::{
+    AdminOperation, AdminProgress, AdminRequest, OperationName, RefusalReason, Requester, WaitReason,
+};
+use crate::failover::Failover;
+use crate::mutation::Mutation;
+use crate::policy::desired::{
+    Desired, NoQuorumPolicy, OperationKind, OperationPhase, Role, StoredOperation, known_operations,
+};
+use crate::state::{Standing, StoreCondition};
+use crate::{policy, protocol};
+
+const MS: u64 = 1_000_000;
+/// How long a quorate cluster that starts waits for its other nodes. Resources that start without them may move when they join.
+const JOIN_WAIT_NS: u64 = 30_000 * MS;
+/// A phase is given up when no action has run for so long.
+const PHASE_TIMEOUT_NS: u64 = 60_000 * MS;
+/// The least and the most time between two checks. Each may cost a plan.
+const CHECK_NS: (u64, u64) = (50 * MS, 500 * MS);
+const ACTIVE_MAX: usize = 32;
+
+/// What the controller knows.
+pub(crate) struct ClusterFacts<'a> {
+    pub(crate) machine: &'a Failover,
+    /// The configuration as the planner has it.
+    pub(crate) desired: Option<&'a Desired>,
+    pub(crate) own: u8,
+    /// The members of the operational ring; 0 if there is none.
+    pub(crate) members: u64,
+    pub(crate) nodes: u64,
+    /// The machines that a member hears.
+    pub(crate) heard: u64,
+    pub(crate) protocol: u8,
+    pub(crate) store: StoreCondition,
+    pub(crate) is_witness: bool,
+    pub(crate) is_leaving: bool,
+    pub(crate) now_ns: u64,
+    pub(crate) wall_ms: u64,
+}
+
+impl ClusterFacts<'_> {
+    fn may_act(&self) -> bool {
+        let ignores_quorum =
+            self.desired.is_some_and(|it| it.cluster.no_quorum_policy == NoQuorumPolicy::Ignore);
+        self.members != 0 && (self.machine.member().is_quorate() || ignores_quorum)
+    }
+}
+
+/// What the next daemon of this boot has to know.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SavedOperations {
+    /// The cluster stop that this node has started into.
+    inherited_stop: Option<u64>,
+    /// Phases that are in force here, and that no majority has stored.
+    #[serde(deserialize_with = "known_operations")]
+    ahead: Vec<StoredOperation>,
+}
+
+/// The operations of the whole cluster, and this node's recovery.
+#[derive(Debug, Default)]
+pub struct AdminMachine {
+    journal: OperationJournal,
+    /// The configuration as it is stored; none if this node cannot read it.
+    configured: Option<Arc<Desired>>,
+    /// The ids of the operations that the planner's configuration follows.
+    overlaid: Vec<u64>,
+    /// A daemon of this boot has had a committed configuration, so any later stop is meant for this one too.
+    was_active: bool,
+    inherited_stop: Option<u64>,
+    /// The stop on this node's disk, if its resources had stopped. Otherwise its command may still be at work.
+    finished_stop: Option<u64>,
+    resume_at_ns: Option<u64>,
+    /// By id and phase: when this coordinator first saw it, and when an action last ran.
+    clocks: BTreeMap<(u64, OperationPhase), (u64, u64)>,
+    check_at_ns: Option<u64>,
+    start_id: Option<u64>,
+    recovery: Option<RunningRecovery>,
+    last_ms: u64,
+    mutation: Mutation,
+}
+
+impl AdminMachine {
+    pub(crate) fn new(mutation: Mutation) -> Self {
+        Self { mutation, ..Self::default() }
+    }
+
+    pub(crate) fn restore(&mut self, saved: SavedOperations, was_active: bool, stored: Option<&Desired>) {
+        (self.journal.current, self.inherited_stop, self.was_active) =
+            (saved.ahead, saved.inherited_stop, was_active);
+        let mut stored = stored.iter().flat_map(|it| &it.notes.operations);
+        self.finished_stop =
+            stored.find(|it| it.stops_cluster() && it.phase != OperationPhase::Stopping).map(|it| it.id);
+    }
+
+    pub(crate) fn save(&self) -> SavedOperations {
+        SavedOperations { inherited_stop: self.inherited_stop, ahead: self.journal.ahead() }
+    }
+
+    /// Takes a configuration, and returns the planner's.
+    pub(crate) fn configure(&mut self, desired: &Arc<Desired>, is_committed: bool) -> Arc<Desired> {
+        self.journal.load(&desired.notes.operations);
+        if !self.was_active {
+            self.inherited_stop = self.stop().map(|it| it.id);
+        }
+        self.was_active |= is_committed;
+        self.configured = Some(Arc::clone(desired));
+        self.overlay(Arc::clone(desired))
+    }
+
+    pub(crate) fn set_unreadable(&mut self) {
+        self.configured = None;
+    }
+
+    fn overlay(&mut self, mut desired: Arc<Desired>) -> Arc<Desired> {
+        self.overlaid.clear();
+        for operation in self.journal.current.iter().filter(|it| it.has_overlay()) {
+            operation.overlay(Arc::make_mut(&mut desired));
+            self.overlaid.push(operation.id);
+        }
+        desired
+    }
+
+    fn stop(&self) -> Option<&StoredOperation> {
+        self.journal.current.iter().rfind(|it| it.stops_cluster())
+    }
+
+    fn next_id(&mut self, facts: &ClusterFacts<'_>) -> u64 {
+        let stored_ms = self.journal.current.iter().map(|it| it.id / NODES_MAX as u64).max().unwrap_or(0);
+        self.last_ms = facts.wall_ms.max(self.last_ms.max(stored_ms) + 1);
+        self.last_ms * NODES_MAX as u64 + u64::from(facts.own)
+    }
+
+    /// Begins an operation, or without a requester only checks that it could. The controller carries the plan out.
+    pub(crate) fn begin(
+        &mut self,
+        request: &AdminRequest,
+        by: Option<Requester>,
+        facts: &ClusterFacts<'_>,
+    ) -> Result<Option<(u64, RecoveryPlan)>, RefusalReason> {
+        let id = self.next_id(facts);
+        let kind = match request {
+            AdminRequest::Recover(cause) => {
+                let plan = recovery::plan(*cause, facts)?;
+                return Ok(by.map(|_| {
+                    // A repeated request joins the first one.
+                    let id = self.recovery.as_ref().map_or(id, |it| it.id);
+                    self.recovery = Some(RunningRecovery::new(id, *cause, facts));
+                    (id, plan)
+                }));
+            }
+            AdminRequest::StopCluster | AdminRequest::StartCluster
+                if facts.store.is_empty && facts.store.standing == Standing::Settled =>
+            {
+                return Ok(None);
+            }
+            _ if facts.is_witness => return Err(RefusalReason::Witness),
+            AdminRequest::StartCluster if self.configured.is_none() || !facts.may_act() => {
+                return Err(RefusalReason::NotReady);
+            }
+            AdminRequest::StartCluster => {
+                return Ok(by.map(|_| {
+                    self.end_all(StoredOperation::stops_cluster, OperationPhase::Done, facts.now_ns);
+                    (*self.start_id.get_or_insert(id), RecoveryPlan::Nothing)
+                }));
+            }
+            AdminRequest::StopCluster => OperationKind::StopCluster,
+            AdminRequest::RestartResource(name) => OperationKind::RestartResource(name.clone()),
+        };
+        let operation = self.checked(StoredOperation::new(id, kind), facts)?;
+        Ok(by.map(|by| {
+            self.journal.add(operation, by, facts.now_ns);
+            (id, RecoveryPlan::Nothing)
+        }))
+    }
+
+    fn checked(
+        &self,
+        mut operation: StoredOperation,
+        facts: &ClusterFacts<'_>,
+    ) -> Result<StoredOperation, RefusalReason> {
+        let member = facts.machine.member();
+        if matches!(facts.store.standing, Standing::Short(_)) {
+            return Err(RefusalReason::NoMajority);
+        }
+        let is_ready =
+            facts.may_act() && facts.store.standing == Standing::Settled && !member.is_unconfirmed();
+        let known = self.configured.as_deref().zip(facts.machine.status(facts.now_ns));
+        let (desired, status) = known.filter(|_| is_ready).ok_or(RefusalReason::NotReady)?;
+        if facts.protocol < protocol::OPERATIONS {
+            return Err(RefusalReason::OlderRelease);
+        }
+        if self.journal.active().chain(self.journal.uncommitted()).count() >= ACTIVE_MAX {
+            return Err(RefusalReason::TooMany);
+        }
+        let targets = TargetResources::new(&operation.kind, desired, &status, member);
+        match &operation.kind {
+            OperationKind::StopCluster if desired.cluster.no_quorum_policy == NoQuorumPolicy::Suicide => {
+                return Err(RefusalReason::SelfFencing);
+            }
+            OperationKind::StopCluster => {}
+            OperationKind::RestartResource(name) => {
+                let names = desired.primitives_of(name);
+                if names.is_empty() {
+                    return Err(RefusalReason::NoSuchResource);
+                }
+                let is_stopped = desired.cluster.stop_all_resources || self.stop().is_some();
+                if is_stopped || names.iter().all(|name| is_disabled(desired, name)) {
+                    return Err(RefusalReason::Disabled);
+                }
+                operation.running = targets.running();
+            }
+        }
+        let unmanaged = targets.unmanaged();
+        if unmanaged.is_empty() { Ok(operation) } else { Err(RefusalReason::Unmanaged(unmanaged)) }
+    }
+
+    fn end_all(&mut self, is_meant: fn(&StoredOperation) -> bool, phase: OperationPhase, now_ns: u64) {
+        for operation in self.journal.active().filter(|it| is_meant(it)).cloned().collect::<Vec<_>>() {
+            self.journal.advance(StoredOperation { phase, ..operation }, now_ns);
+        }
+    }
+
+    /// Takes the steps that are due. Returns the planner's configuration if that has changed.
+    pub(crate) fn tick(&mut self, facts: &ClusterFacts<'_>) -> Option<Arc<Desired>> {
+        self.recovery.iter_mut().for_each(|it| it.tick(facts));
+        let is_ready = self.configured.is_some() && facts.may_act();
+        if is_ready && facts.protocol < protocol::OPERATIONS {
+            // An older coordinator would leave them in the notes, for a later one to carry out.
+            self.end_all(|it| !it.is_property, OperationPhase::Cancelled, facts.now_ns);
+        }
+        self.resume(is_ready, facts);
+        self.coordinate(is_ready && facts.machine.member().coordinator() == Some(facts.own), facts);
+        if self.mutation != Mutation::PhaseNeedsCommit {
+            self.journal.enact(!matches!(facts.store.standing, Standing::Short(_)), facts.now_ns);
+        }
+        let wanted = self.journal.current.iter().filter(|it| it.has_overlay()).map(|it| &it.id);
+        let configured = self.configured.clone().filter(|_| !wanted.eq(&self.overlaid))?;
+        Some(self.overlay(configured))
+    }
+
+    fn resume(&mut self, is_ready: bool, facts: &ClusterFacts<'_>) {
+        let stop = self
+            .stop()
+            .filter(|it| Some(it.id) == self.inherited_stop && it.phase != OperationPhase::Stopping);
+        if stop.is_some() && is_ready && !facts.is_leaving {
+            let at_ns = *self.resume_at_ns.get_or_insert(facts.now_ns + JOIN_WAIT_NS);
+            if at_ns <= facts.now_ns
+                || facts.members == facts.nodes && self.finished_stop == self.inherited_stop
+            {
+                self.end_all(StoredOperation::stops_cluster, OperationPhase::Done, facts.now_ns);
+            }
+        }
+    }
+
+    fn coordinate(&mut self, is_coordinator: bool, facts: &ClusterFacts<'_>) {
+        let now_ns = facts.now_ns;
+        let is_due = |it: &&StoredOperation| {
+            is_coordinator
+                && it.phase != OperationPhase::Stopped
+                && (self.mutation != Mutation::OperationOrphaned
+                    || it.id % NODES_MAX as u64 == u64::from(facts.own))
+        };
+        let due: Vec<StoredOperation> = self.journal.active().filter(is_due).cloned().collect();
+        let clock =
+            |key: (u64, OperationPhase)| (key, self.clocks.get(&key).copied().unwrap_or((now_ns, now_ns)));
+        self.clocks = due.iter().map(|it| clock((it.id, it.phase))).collect();
+        let pauses =
+            self.clocks.values().map(|(since_ns, _)| ((now_ns - since_ns) / 8).clamp(CHECK_NS.0, CHECK_NS.1));
+        let is_time = self.check_at_ns.take_if(|at_ns| *at_ns <= now_ns).is_some();
+        self.check_at_ns =
+            pauses.min().map(|pause_ns| (now_ns + pause_ns).min(self.check_at_ns.unwrap_or(u64::MAX)));
+        let status = (is_time && !due.is_empty()).then(|| facts.machine.status(now_ns)).flatten();
+        let Some((desired, status)) = facts.desired.zip(status) else { return };
+        let (plan, is_held) =
+            (LazyCell::new(|| policy::plan(desired, &status)), due.iter().any(|it| it.phase.holds()));
+        for mut operation in due {
+            let targets = TargetResources::new(&operation.kind, desired, &status, facts.machine.member());
+            let (_, busy_ns) = self.clocks.entry((operation.id, operation.phase)).or_default();
+            if targets.is_cluster_busy() {
+                *busy_ns = now_ns;
+            }
+            let has_timed_out = now_ns >= *busy_ns + PHASE_TIMEOUT_NS;
+            if self.mutation == Mutation::StopUnawaited
+                && operation.phase.holds()
+                && !operation.stops_cluster()
+            {
+                operation.phase = OperationPhase::Starting;
+                self.journal.advance(operation, now_ns);
+            } else if let Some(next) = targets.advance(&operation, || &*plan, (is_held, has_timed_out)) {
+                self.journal.advance(next, now_ns);
+            }
+        }
+    }
+
+    /// Returns whether a new operation has waited too long for its commit, so that its proposal has to be withdrawn.
+    pub(crate) fn expire(&mut self, now_ns: u64) -> bool {
+        self.journal.expire(now_ns)
+    }
+
+    /// The operations that are to be stored, if they differ from the committed ones.
+    pub(crate) fn proposal(&self) -> Option<(Vec<StoredOperation>, Option<Requester>)> {
+        self.configured.as_ref().and_then(|_| self.journal.proposal())
+    }
+
+    pub(crate) fn next_timeout(&self, now_ns: u64) -> Option<u64> {
+        let times = [self.check_at_ns, self.resume_at_ns, self.journal.next_timeout()];
+        times.into_iter().flatten().filter(|at_ns| *at_ns > now_ns).min()
+    }
+
+    /// The operation with this id; without one, all that are under way or need a person.
+    pub(crate) fn report(&self, id: Option<u64>, facts: &ClusterFacts<'_>) -> Vec<AdminOperation> {
+        let mut all = Vec::new();
+        let name = |it: &StoredOperation| match &it.kind {
+            OperationKind::StopCluster => OperationName::StopCluster,
+            OperationKind::RestartResource(name) => OperationName::RestartResource(name.clone()),
+        };
+        let is_meant = |it: &&StoredOperation| id.map_or(!it.phase.has_ended(), |id| it.id == id);
+        let storing = AdminProgress::Waiting(WaitReason::Store);
+        for it in self.journal.uncommitted().filter(is_meant) {
+            all.push(AdminOperation { id: Some(it.id), name: name(it), progress: storing.clone() });
+        }
+        let status = LazyCell::new(|| facts.machine.status(facts.now_ns).filter(|_| facts.may_act()));
+        for asked in self.journal.current.iter().filter(is_meant) {
+            // A later stop has taken the place of an earlier one.
+            let it = self.stop().filter(|stop| stop.kind == asked.kind).unwrap_or(asked);
+            let is_resuming =
+                id.is_none() && Some(it.id) == self.inherited_stop && it.phase != OperationPhase::Stopping;
+            let progress = match facts.desired.zip(status.as_ref()) {
+                _ if it.phase.has_ended() => phases::result(it),
+                None => AdminProgress::Waiting(WaitReason::Quorum),
+                Some(_) if is_resuming => {
+                    AdminProgress::Waiting(WaitReason::Join(facts.nodes & !facts.members))
+                }
+                Some((desired, status)) => {
+                    TargetResources::new(&it.kind, desired, status, facts.machine.member())
+                        .progress(it, facts.members)
+                }
+            };
+            let name = if is_resuming { OperationName::StartCluster } else { name(it) };
+            all.push(AdminOperation { id: Some(asked.id), name, progress });
+        }
+        if id.is_some() && id == self.start_id {
+            let progress = self.stop().map_or(AdminProgress::Done, |_| storing);
+            all.push(AdminOperation { id, name: OperationName::StartCluster, progress });
+        }
+        let is_waiting = |it: &AdminOperation| matches!(it.progress, AdminProgress::Waiting(_));
+        let recovery = self.recovery.as_ref().map(RunningRecovery::report);
+        let recovery = recovery.filter(|it| if id.is_some() { it.id == id } else { is_waiting(it) });
+        let advice = recovery::next_step(facts.store).filter(|_| id.is_none()).map(WaitReason::Host);
+        all.extend(recovery.or(advice.map(|it| AdminOperation::waiting(OperationName::Recover, it))));
+        all
+    }
+}
+
+/// The resource's own `target_role` counts first, then those of its group and its clone.
+fn is_disabled(desired: &Desired, name: &str) -> bool {
+    let group = desired.groups.iter().find(|it| it.members.iter().any(|member| member == name));
+    let clone = desired.clones.iter().find(|it| it.of == group.map_or(name, |it| &it.name));
+    let own =
+        desired.resources.iter().find(|it| it.name == name).and_then(|it| desired.whole(it).meta.target_role);
+    let outer = [group.map(|it| &it.meta), clone.map(|it| &it.meta), Some(&desired.defaults)];
+    own.or_else(|| outer.into_iter().flatten().find_map(|it| it.target_role)) == Some(Role::Stopped)
+}

@@ -1,0 +1,97 @@
+//! The stored operations, and this node's changes to them.
+//!
+//! A new operation counts once it is committed. A later phase counts without a commit if none can be had, because a resource
+//! must not stay stopped for lack of a disk or a peer.
+
+use std::collections::BTreeMap;
+
+use super::Requester;
+use crate::policy::desired::{OperationPhase, StoredOperation};
+
+/// A phase waits so long for its commit, in ns. Without that wait, the next coordinator would repeat the phase before.
+const PHASE_WAIT_NS: u64 = 2_000_000_000;
+/// A new operation is withdrawn after so long, in ns. Later it would come as a surprise.
+const BEGIN_WAIT_NS: u64 = 4_000_000_000;
+/// So many operations stay stored after their end, for the commands that wait for them.
+const ENDED_MAX: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct OperationJournal {
+    stored: Vec<StoredOperation>,
+    /// Those in force on this node, the oldest first.
+    pub(super) current: Vec<StoredOperation>,
+    /// Next phases by id, each with the end of its wait.
+    next: BTreeMap<u64, (StoredOperation, u64)>,
+    new: Vec<(StoredOperation, Requester, u64)>,
+}
+
+fn is_ahead(own: &StoredOperation, stored: &StoredOperation) -> bool {
+    own.id == stored.id && own.phase > stored.phase && !stored.phase.has_ended()
+}
+
+impl OperationJournal {
+    pub(super) fn load(&mut self, stored: &[StoredOperation]) {
+        let merged = stored.iter().map(|it| self.current.iter().find(|own| is_ahead(own, it)).unwrap_or(it));
+        (self.current, self.stored) = (merged.cloned().collect(), stored.to_vec());
+        self.next.retain(|_, (own, _)| stored.iter().any(|it| is_ahead(own, it)));
+        self.new.retain(|(own, ..)| stored.iter().all(|it| it.id != own.id));
+    }
+
+    pub(super) fn add(&mut self, operation: StoredOperation, by: Requester, now_ns: u64) {
+        self.new.push((operation, by, now_ns + BEGIN_WAIT_NS));
+    }
+
+    pub(super) fn advance(&mut self, operation: StoredOperation, now_ns: u64) {
+        let (next, _) = self.next.entry(operation.id).or_insert((operation.clone(), now_ns + PHASE_WAIT_NS));
+        if is_ahead(&operation, next) {
+            *next = operation;
+        }
+    }
+
+    /// Puts the phases in force that wait no longer.
+    pub(super) fn enact(&mut self, can_commit: bool, now_ns: u64) {
+        for (_, (next, _)) in self.next.extract_if(.., |_, (_, at_ns)| !can_commit || *at_ns <= now_ns) {
+            self.current.iter_mut().filter(|it| is_ahead(&next, it)).for_each(|it| it.clone_from(&next));
+        }
+    }
+
+    /// Returns whether a new operation was given up.
+    pub(super) fn expire(&mut self, now_ns: u64) -> bool {
+        self.new.extract_if(.., |(.., at_ns)| *at_ns <= now_ns).count() > 0
+    }
+
+    pub(super) fn uncommitted(&self) -> impl Iterator<Item = &StoredOperation> {
+        self.new.iter().map(|(operation, ..)| operation)
+    }
+
+    pub(super) fn active(&self) -> impl Iterator<Item = &StoredOperation> {
+        self.current.iter().filter(|it| !it.phase.has_ended())
+    }
+
+    /// The phases that are in force without a commit.
+    pub(super) fn ahead(&self) -> Vec<StoredOperation> {
+        self.current.iter().filter(|it| !self.stored.contains(it)).cloned().collect()
+    }
+
+    /// What is to be stored, if that differs. It has at most one new operation, so that the history names each requester.
+    pub(super) fn proposal(&self) -> Option<(Vec<StoredOperation>, Option<Requester>)> {
+        if self.next.is_empty() && self.new.is_empty() && self.current == self.stored {
+            return None;
+        }
+        let latest = self.current.iter().map(|it| self.next.get(&it.id).map_or(it, |(next, _)| next));
+        let (mut all, active): (Vec<_>, Vec<_>) = latest.cloned().partition(|it| it.phase.has_ended());
+        all.drain(..all.len().saturating_sub(ENDED_MAX));
+        all.extend(active);
+        let new = self.new.first();
+        if new.is_some_and(|(it, ..)| it.stops_cluster()) {
+            // Daemons that are about to end the earlier stop must not end this one.
+            all.iter_mut().filter(|it| it.stops_cluster()).for_each(|it| it.phase = OperationPhase::Done);
+        }
+        all.extend(new.map(|(it, ..)| it.clone()));
+        Some((all, new.map(|(_, by, _)| by.clone())))
+    }
+
+    pub(super) fn next_timeout(&self) -> Option<u64> {
+        self.new.iter().map(|it| it.2).chain(self.next.values().map(|it| it.1)).min()
+    }
+}

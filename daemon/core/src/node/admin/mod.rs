@@ -1,0 +1,39 @@
+//! Administrative operations. Each is a pure machine with typed progress; the command only asks, waits and does host steps.
+//!
+//! | file | operations | state | runs in |
+//! |---|---|---|---|
+//! | `cluster` | stop and start of the cluster, restart of a resource | the configuration's notes | the controller |
+//! | `recovery` | recovery | the store | the controller |
+//! | `resource_reload` | reload of a resource | none | the controller |
+//! | `keys` | key rotation | the key files | the main loop |
+//! | `daemon_restart` | graceful restart | none | the main loop |
+//! | `node_change` | adding and removing nodes | the node configurations, and `electorate` | the main loop |
+//!
+//! These types are internal and may grow. `ringbeat-adapters` converts them for the control socket.
+
+mod cluster;
+mod daemon_restart;
+mod identity;
+mod journal;
+mod keys;
+mod node_change;
+mod phases;
+mod progress;
+mod recovery;
+mod resource_reload;
+
+pub(crate) use self::cluster::ClusterFacts;
+pub use self::cluster::{AdminMachine, SavedOperations};
+pub use self::daemon_restart::{DaemonRestart, RestartConditions, RestartObstacle, RestartStep};
+pub use self::identity::IdentityChange;
+pub use self::keys::KeyChange;
+pub use self::node_change::{
+    LeaverError, NodeChange, change_progress, check_leaver, first_version, version_to_adopt,
+};
+pub use self::progress::{
+    AdminOperation, AdminProgress, AdminRequest, FailureReason, HostAction, HostStep, OperationName,
+    RecoveryCause, RefusalReason, Requester, WaitReason,
+};
+pub(crate) use self::recovery::RecoveryPlan;
+pub(crate) use self::resource_reload::ResourceReloads;
+pub use self::resource_reload::{ReloadError, ReloadOrder, ReloadResults};

@@ -1,0 +1,163 @@
+//! What the status of the resources means for a stored operation.
+
+use std::collections::BTreeSet;
+
+use super::{AdminProgress, FailureReason, HostAction, WaitReason};
+use crate::failover::Member;
+use crate::policy::desired::{Desired, Fence, OperationKind, OperationPhase, Role, StoredOperation};
+use crate::policy::plan::{Plan, Task};
+use crate::policy::status::{Instance, NodeState, Status};
+
+/// The resources of one operation.
+pub(super) struct TargetResources<'a> {
+    /// None: all, also those that are no longer configured.
+    names: Option<BTreeSet<String>>,
+    desired: &'a Desired,
+    status: &'a Status,
+    member: &'a Member,
+}
+
+fn places<'a>(instances: impl Iterator<Item = &'a Instance>) -> Vec<(String, String)> {
+    instances.map(|it| (it.resource.clone(), it.node.clone())).collect()
+}
+
+impl<'a> TargetResources<'a> {
+    pub(super) fn new(
+        kind: &OperationKind,
+        desired: &'a Desired,
+        status: &'a Status,
+        member: &'a Member,
+    ) -> Self {
+        let names = match kind {
+            OperationKind::StopCluster => None,
+            OperationKind::RestartResource(name) => Some(desired.primitives_of(name)),
+        };
+        Self { names, desired, status, member }
+    }
+
+    fn has(&self, resource: &str) -> bool {
+        self.names.as_ref().is_none_or(|names| names.contains(resource))
+    }
+
+    fn is_online(&self, instance: &Instance) -> bool {
+        self.status.nodes.iter().any(|it| it.name == instance.node && it.state == NodeState::Online)
+    }
+
+    fn active(&self) -> impl Iterator<Item = &'a Instance> {
+        let may_run = |it: &Instance| it.role.is_active() || it.in_flight.is_some() && self.is_online(it);
+        self.status.instances.iter().filter(move |it| self.has(&it.resource) && may_run(it))
+    }
+
+    /// Without those on lost nodes that their gate has silenced.
+    fn unstopped(&self) -> Vec<(String, String)> {
+        let is_leased =
+            |it: &Instance| self.member.definition(&it.resource).is_some_and(|it| it.1 == Fence::Lease);
+        places(self.active().filter(|it| self.is_online(it) || it.unleased || !is_leased(it)))
+    }
+
+    pub(super) fn running(&self) -> BTreeSet<String> {
+        let runs = |it: &&Instance| it.role != Role::Stopped && it.failed.is_none() && self.is_online(it);
+        self.active().filter(runs).map(|it| it.resource.clone()).collect()
+    }
+
+    pub(super) fn unmanaged(&self) -> Vec<(String, String)> {
+        places(self.active().filter(|it| {
+            let meta = self.member.definition(&it.resource).map(|(resource, _)| resource.meta.clone());
+            self.is_online(it)
+                && it.role.is_active()
+                && (meta.is_some_and(|it| it.is_managed == Some(false) || it.maintenance == Some(true))
+                    || self.desired.nodes.iter().any(|node| node.name == it.node && node.maintenance))
+        }))
+    }
+
+    fn has_action(&self) -> bool {
+        self.active().any(|it| it.in_flight.is_some() && self.is_online(it))
+    }
+
+    /// Whether any resource has an action on a member. The operation's own may be waiting for it.
+    pub(super) fn is_cluster_busy(&self) -> bool {
+        self.status.instances.iter().any(|it| it.in_flight.is_some() && self.is_online(it))
+    }
+
+    /// The operation in its next phase, if that has come. `is_held`: some operation holds resources stopped.
+    pub(super) fn advance<'p>(
+        &self,
+        operation: &StoredOperation,
+        plan: impl FnOnce() -> &'p Plan,
+        (is_held, has_timed_out): (bool, bool),
+    ) -> Option<StoredOperation> {
+        use OperationPhase::{Blocked, Done, NotStarted, NotStopped, Starting, Stopped};
+        let is_stopped = self.unstopped().is_empty();
+        if self.has_action() || operation.phase == Stopped || operation.phase == Blocked && !is_stopped {
+            return None;
+        }
+        let plan = plan();
+        let mut planned = plan.steps.iter().filter_map(|it| it.resource.as_ref());
+        if planned.any(|name| self.has(name)) && !has_timed_out {
+            return None;
+        }
+        // A failure is final only if nothing else can mend it.
+        let may_change = !has_timed_out
+            && (self.is_cluster_busy()
+                || !plan.waits.is_empty()
+                || plan.steps.iter().any(|it| matches!(it.task, Task::Fence | Task::Probe | Task::Start)));
+        let mut next = operation.clone();
+        next.phase = match &operation.kind {
+            _ if operation.phase.holds() && !is_stopped && may_change => return None,
+            OperationKind::StopCluster if is_stopped => Stopped,
+            OperationKind::StopCluster => Blocked,
+            OperationKind::RestartResource(_) if operation.phase.holds() => {
+                let is_lost = |state: NodeState| matches!(state, NodeState::Unseen | NodeState::Unclean);
+                let unknown = self.status.nodes.iter().filter(|it| is_lost(it.state) && !it.probed);
+                next.unstopped =
+                    self.active().map(|it| &it.node).chain(unknown.map(|it| &it.name)).cloned().collect();
+                Starting
+            }
+            OperationKind::RestartResource(_) => {
+                let running = self.running();
+                next.unstopped.retain(|node| self.active().any(|it| it.node == *node && self.is_online(it)));
+                next.running.clear();
+                if !next.unstopped.is_empty() {
+                    NotStopped
+                } else if !running.is_empty() && operation.running.is_subset(&running) {
+                    Done
+                } else if may_change || is_held && !has_timed_out {
+                    return None;
+                } else {
+                    NotStarted
+                }
+            }
+        };
+        Some(next)
+    }
+
+    /// The progress of an operation that has not ended.
+    pub(super) fn progress(&self, operation: &StoredOperation, members: u64) -> AdminProgress {
+        let unstopped = self.unstopped();
+        AdminProgress::Waiting(match operation.phase {
+            OperationPhase::Starting => {
+                let stopped: Vec<String> = operation.running.difference(&self.running()).cloned().collect();
+                if stopped.is_empty() { WaitReason::Actions } else { WaitReason::Start(stopped) }
+            }
+            OperationPhase::Stopped if unstopped.is_empty() => HostAction::StopDaemon.on(members),
+            _ if unstopped.is_empty() => WaitReason::Actions,
+            OperationPhase::Blocked | OperationPhase::Stopped if !self.has_action() => {
+                return AdminProgress::Failed(FailureReason::NotStopped(unstopped));
+            }
+            _ => WaitReason::Stop(unstopped),
+        })
+    }
+}
+
+/// The result of an operation that has ended.
+pub(super) fn result(operation: &StoredOperation) -> AdminProgress {
+    AdminProgress::Failed(match (&operation.kind, operation.phase) {
+        (_, OperationPhase::Cancelled) => FailureReason::OlderRelease,
+        (OperationKind::StopCluster, _) => FailureReason::Superseded,
+        (OperationKind::RestartResource(name), OperationPhase::NotStopped) => FailureReason::NotStopped(
+            operation.unstopped.iter().map(|it| (name.clone(), it.clone())).collect(),
+        ),
+        (_, OperationPhase::Done) => return AdminProgress::Done,
+        _ => FailureReason::NotStarted,
+    })
+}

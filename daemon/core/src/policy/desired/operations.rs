@@ -1,0 +1,147 @@
+//! Administrative operations of the whole cluster, as the [notes](super::Notes) store them.
+//!
+//! An operation never edits the configuration. While it holds resources stopped, the planner gets a changed copy.
+
+use std::collections::BTreeSet;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::{Desired, Role};
+
+/// What an operation does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OperationKind {
+    /// Holds all resources stopped until the cluster starts again.
+    StopCluster,
+    /// Stops a resource, group or clone, and lets it start again.
+    RestartResource(String),
+}
+
+/// How far an operation is. Phases only rise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OperationPhase {
+    /// Its resources are being stopped.
+    Stopping,
+    /// Of a cluster stop: some resource cannot be stopped.
+    Blocked,
+    /// Of a cluster stop: the daemons may be stopped.
+    Stopped,
+    /// Its resources may run again.
+    Starting,
+    /// It has ended, as it has in all later phases.
+    Done,
+    /// A resource may have kept running.
+    NotStopped,
+    /// A resource does not run again.
+    NotStarted,
+    /// A node whose release would ignore it has joined.
+    Cancelled,
+}
+
+impl OperationPhase {
+    /// Whether the resources are held stopped.
+    pub fn holds(self) -> bool {
+        self < Self::Starting
+    }
+
+    /// Whether no phase follows.
+    pub fn has_ended(self) -> bool {
+        self >= Self::Done
+    }
+}
+
+/// One operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredOperation {
+    /// Unique in the cluster.
+    pub id: u64,
+    /// What it does.
+    pub kind: OperationKind,
+    /// How far it is.
+    pub phase: OperationPhase,
+    /// Of a restart: the resources that ran when it began.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub running: BTreeSet<String>,
+    /// Of a restart: the nodes on which no stop was seen.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unstopped: BTreeSet<String>,
+    /// It stands for the `stop_all_resources` by which an older release has stopped the cluster, and is in no notes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_property: bool,
+}
+
+impl StoredOperation {
+    /// In its first phase.
+    pub fn new(id: u64, kind: OperationKind) -> Self {
+        let (running, unstopped) = (BTreeSet::new(), BTreeSet::new());
+        Self { id, kind, phase: OperationPhase::Stopping, running, unstopped, is_property: false }
+    }
+
+    /// Whether it holds the whole cluster stopped.
+    pub fn stops_cluster(&self) -> bool {
+        self.kind == OperationKind::StopCluster && self.phase.holds()
+    }
+
+    /// Whether [`Self::overlay`] changes anything.
+    pub fn has_overlay(&self) -> bool {
+        self.phase.holds() != self.is_property
+    }
+
+    /// Makes the changes that the planner is to see.
+    pub fn overlay(&self, desired: &mut Desired) {
+        match &self.kind {
+            _ if !self.has_overlay() => {}
+            OperationKind::StopCluster => desired.cluster.stop_all_resources = self.phase.holds(),
+            OperationKind::RestartResource(name) => {
+                let names = desired.primitives_of(name);
+                for resource in desired.resources.iter_mut().filter(|it| names.contains(&it.name)) {
+                    resource.meta.target_role = Some(Role::Stopped);
+                }
+            }
+        }
+    }
+}
+
+impl Desired {
+    /// The resource with this name, or those in the group or clone.
+    pub fn primitives_of(&self, name: &str) -> BTreeSet<String> {
+        let name = self.clones.iter().find(|it| it.name == name).map_or(name, |it| &it.of);
+        match self.groups.iter().find(|it| it.name == name) {
+            Some(group) => group.members.iter().cloned().collect(),
+            None => self.resources.iter().filter(|it| it.name == name).map(|it| it.name.clone()).collect(),
+        }
+    }
+}
+
+/// Skips the operations of later releases, which would otherwise make all notes unreadable.
+pub(crate) fn known_operations<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Vec<StoredOperation>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Entry {
+        Known(StoredOperation),
+        Unknown(IgnoredAny),
+    }
+    let entries = Vec::deserialize(input)?.into_iter();
+    Ok(entries.filter_map(|it| if let Entry::Known(known) = it { Some(known) } else { None }).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Notes;
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_read_beside_unknown_operations() {
+        let text = "operation = [{ id = 1, kind = 'stop_cluster', phase = 'stopped' }, { id = 2, kind = 'drill' },
+                                 { id = 3, kind = { restart_resource = 'db' }, phase = 'starting', running = ['db'] }]";
+        let notes: Notes = toml::from_str(text).unwrap();
+        let found: Vec<_> = notes.operations.iter().map(|it| (it.id, it.phase)).collect();
+        assert_eq!(found, [(1, OperationPhase::Stopped), (3, OperationPhase::Starting)]);
+        assert_eq!(toml::from_str(&toml::to_string(&notes).unwrap()), Ok(notes));
+    }
+}

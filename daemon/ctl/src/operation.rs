@@ -1,0 +1,105 @@
+//! Begins an administrative operation, and follows it. The cluster goes on if the command ends.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationReport, OperationState};
+use ringbeat_control::{Client, ClientError, code};
+use ringbeat_core::limits::STATE_TEXT_MAX;
+
+use crate::cluster::Cluster;
+use crate::exit::Exit;
+use crate::failure::Failure;
+
+const POLL: Duration = Duration::from_millis(100);
+/// For a change of the membership to end.
+const READY_TIMEOUT: Duration = Duration::from_secs(4);
+/// For a daemon that restarts.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A way to a daemon.
+pub(crate) trait OperationChannel {
+    type Error;
+
+    /// None: the daemon's release has no operations.
+    fn send(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, Self::Error>;
+
+    /// Repeats a request while the daemon is not ready for it.
+    fn request(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, Self::Error> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        loop {
+            let report = self.send(action)?;
+            if report.as_ref().is_none_or(|it| it.cause != Some(OperationCause::NotReady))
+                || Instant::now() >= deadline
+            {
+                return Ok(report);
+            }
+            thread::sleep(POLL);
+        }
+    }
+
+    /// Waits until it has ended or needs a host step, or until the timeout. `show` gets each new reason to wait.
+    fn follow(
+        &mut self,
+        mut report: OperationReport,
+        timeout: Duration,
+        show: impl Fn(&str),
+    ) -> Result<OperationReport, Self::Error> {
+        let (begun, mut answered, mut shown) = (Instant::now(), Instant::now(), report.text.clone());
+        while let (OperationState::Waiting, None, Some(id)) = (report.state, &report.next_step, report.id)
+            && begun.elapsed() < timeout
+        {
+            if shown != report.text {
+                shown.clone_from(&report.text);
+                show(&shown);
+            }
+            thread::sleep(POLL);
+            match self.send(&AdminAction::Progress { id }) {
+                Ok(Some(next)) => (report, answered) = (next, Instant::now()),
+                Ok(None) => break,
+                Err(error) if answered.elapsed() >= ANSWER_TIMEOUT => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(report)
+    }
+}
+
+impl OperationChannel for Cluster<'_> {
+    type Error = Failure;
+
+    fn send(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, Failure> {
+        match Client::connect(self.socket)?.admin(action) {
+            Err(ClientError::Refused(reply)) if reply.code == code::BAD_REQUEST => Ok(None),
+            report => Ok(Some(report?)),
+        }
+    }
+}
+
+/// The request to begin an operation in this user's name.
+pub(crate) fn begin(operation: Operation, reason: &str) -> AdminAction {
+    let reason = reason[..reason.floor_char_boundary(STATE_TEXT_MAX)].to_owned();
+    AdminAction::Begin { operation, author: crate::desired::author(), reason }
+}
+
+/// Turns a refusal into an error.
+pub(crate) fn accepted(report: OperationReport) -> Result<OperationReport, Failure> {
+    if report.state != OperationState::Refused {
+        return Ok(report);
+    }
+    Err(Failure::Wish {
+        what: format!("nothing was changed: {}", report.text),
+        help: report.next_step.unwrap_or_default(),
+    })
+}
+
+/// Passes an action on for a command on another node.
+pub(crate) fn relay(mut cluster: Cluster<'_>, action: &AdminAction) -> Result<Exit, Failure> {
+    let report = cluster.send(action)?;
+    cluster.output.value(&report, |report, _| report.iter().map(|it| it.line() + "\n").collect())?;
+    Ok(Exit::Fine)
+}
+
+pub(crate) fn parse_action(text: &str) -> Result<AdminAction, serde_json::Error> {
+    serde_json::from_str(text)
+}

@@ -1,0 +1,69 @@
+//! An administrator works on a cluster during its faults: commands are begun, repeated and abandoned at any phase.
+
+use crate::splitmix::SplitMix;
+use crate::stack::scenes::{caught, holds};
+use crate::stack::{Seed, outages};
+use crate::world::administrator::Command;
+use crate::world::plan::{Fault, MS};
+use crate::world::story::Deed;
+
+const HISTORIES: u64 = 1500;
+
+fn seed(number: u64) -> Seed {
+    let (mut seed, mut dice) = (outages::seed(number), SplitMix::new(number ^ 0x6164_6d69));
+    let (nodes, end_ns) = (seed.plan.nodes, seed.plan.trouble_ns);
+    seed.plan.faults.retain(|_| dice.permille(700));
+    seed.story.agents_ms = [40, 400][dice.index(2)];
+    let mut times: Vec<u64> =
+        seed.plan.faults.iter().map(|it| it.0).chain(seed.story.deeds.iter().map(|it| it.0)).collect();
+    times.push(dice.within(2500 * MS, end_ns));
+    for _ in 0..dice.within(1, 5) {
+        // Close to a fault, or to another command.
+        let at_ns = (times[dice.index(times.len())] + dice.within(0, 900 * MS) - 600 * MS).max(2000 * MS);
+        let (slot, which) = (dice.index(nodes.into()) as u8, dice.next() as u8);
+        times.push(at_ns);
+        let command = match dice.index(13) {
+            0..4 => Command::Restart(which),
+            4..6 => Command::Stop,
+            6 => Command::Start,
+            7 => Command::Reload,
+            8 => Command::Recover,
+            9 => Command::RotateKey,
+            _ => {
+                // A machine is replaced, in half of the cases after a power cut.
+                seed.story.deeds.push((at_ns, Deed::Lose(slot)));
+                let others = if dice.permille(500) { 0..nodes } else { 0..0 };
+                seed.plan
+                    .faults
+                    .extend(others.map(|it| (at_ns + 5 * MS, dice.within(50, 3000) * MS, Fault::Crash(it))));
+                continue;
+            }
+        };
+        if command == Command::Stop && dice.permille(300) {
+            // Long enough for a node that starts alone.
+            seed.plan.trouble_ns = end_ns + 50_000 * MS;
+        }
+        seed.story.deeds.push((at_ns, Deed::Command(slot, command)));
+        if dice.permille(300) {
+            seed.story.deeds.push((
+                at_ns + dice.within(0, 800 * MS),
+                Deed::Command(dice.index(nodes.into()) as u8, command),
+            ));
+        }
+    }
+    seed
+}
+
+#[test]
+fn operations_keep_their_promises() {
+    holds(HISTORIES, seed);
+}
+
+caught! {
+    stop_unawaited: done_in_force by StopUnawaited in seed;
+    recovery_by_node: refused_unchanged by RecoveryByNode in seed;
+    operation_orphaned: operation_ends by OperationOrphaned in seed;
+    phase_needs_commit: service by PhaseNeedsCommit in seed;
+    key_unawaited: keys_accepted by KeyUnawaited in seed;
+    reload_queued: reload_of_running by ReloadQueued in seed;
+}

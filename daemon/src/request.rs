@@ -1,0 +1,28 @@
+//! A line of the control socket as a typed request.
+
+use ringbeat_adapters::{legacy, members};
+use ringbeat_control::admin::AdminAction;
+use ringbeat_control::{ErrorReply, Request, parse_request};
+use ringbeat_core::failover::inspection::MemberRequest;
+
+pub(crate) enum ClientRequest {
+    /// For all members.
+    Members(MemberRequest),
+    /// About an administrative operation.
+    Operation(AdminAction),
+    /// Any other.
+    Node(Request),
+}
+
+impl ClientRequest {
+    pub(crate) fn parse(line: &[u8]) -> Result<Self, ErrorReply> {
+        Ok(match parse_request(line) {
+            Ok(Request::Inspect { wanted }) => Self::Members(legacy::decode(MemberRequest::Validate(wanted))),
+            Ok(request) => Self::Node(request),
+            Err(error) => {
+                let action = AdminAction::parse(line).ok_or(error)??;
+                members::request(action.clone()).map_or(Self::Operation(action), Self::Members)
+            }
+        })
+    }
+}
