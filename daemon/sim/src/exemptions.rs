@@ -22,6 +22,8 @@ exemptions! {
     UnprotectedOverlap: "Overlap without fencing",
     /// A change has protected a resource, and the cluster has not been healthy and at rest since.
     NewProtection: "Protection that was just enabled",
+    /// The clock of a machine has missed a pause, and no frame has proved that yet.
+    MissedPause: "Paused virtual machine",
     /// An action or a resource has failed, and the configuration says to wait for a cleanup.
     FailedResource: "Failed resource",
     /// A lost node may run a resource that has no gate, and neither a device nor its watchdog can fence it.

@@ -6,6 +6,7 @@ mod grace;
 mod mutants;
 mod operations;
 mod outages;
+mod pauses;
 mod readiness;
 mod released_status;
 mod restarts;

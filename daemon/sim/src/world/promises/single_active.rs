@@ -12,7 +12,7 @@ use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource};
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::World;
-use crate::world::plan::MS;
+use crate::world::plan::{Fault, MS};
 
 /// Two nodes that can hear each other know that within this time.
 pub(crate) const NOTICE_NS: u64 = 300 * MS;
@@ -59,6 +59,27 @@ pub(crate) fn keeps_resources(world: &World, desired: &Desired) -> bool {
         || matches!(desired.cluster.no_quorum_policy, NoQuorumPolicy::Ignore | NoQuorumPolicy::Freeze)
 }
 
+/// The peers' frames prove a pause that was longer than a promise. Otherwise the lease runs out.
+fn has_missed_pause(world: &World, slot: u8) -> bool {
+    world.nodes[usize::from(slot)].resumed_ns.is_some_and(|resumed_ns| {
+        let promise_ns = world.plan.deadline_ns(false) / 4 * 5 + 2 * world.plan.interval_ns;
+        let is_long = world
+            .plan
+            .faults
+            .iter()
+            .any(|(_, lasts_ns, it)| *it == Fault::Freeze(slot) && *lasts_ns > promise_ns);
+        let is_heard = (0..world.plan.nodes)
+            .any(|it| it != slot && world.wires.between(world.plan.links, slot, it) != 0);
+        world.now_ns
+            < resumed_ns
+                + if is_heard && is_long {
+                    world.plan.interval_ns + MS
+                } else {
+                    world.plan.deadline_ns(false)
+                }
+    })
+}
+
 /// Two nodes serve the same thing now.
 pub(crate) fn judge(
     world: &mut World,
@@ -66,6 +87,9 @@ pub(crate) fn judge(
     is_accepted: bool,
     [one, other]: [u8; 2],
 ) -> Option<Broken> {
+    if Exemption::MissedPause.excuses(has_missed_pause(world, one) || has_missed_pause(world, other)) {
+        return None;
+    }
     if !is_accepted {
         return Some(("single_active", format!("{name} serves on {one} and on {other}")));
     }
