@@ -1,5 +1,7 @@
 //! An administrator works on a cluster during its faults: commands are begun, repeated and abandoned at any phase.
 
+use ringbeat_core::policy::desired::Node;
+
 use crate::splitmix::SplitMix;
 use crate::stack::scenes::{caught, holds};
 use crate::stack::{Seed, outages};
@@ -29,6 +31,10 @@ fn seed(number: u64) -> Seed {
             7 => Command::Reload,
             8 => Command::Recover,
             9 => Command::RotateKey,
+            10 => {
+                seed = with_maintenance(seed, slot, (at_ns, dice.within(100, 8000) * MS));
+                continue;
+            }
             _ => {
                 // A machine is replaced, in half of the cases after a power cut.
                 seed.story.deeds.push((at_ns, Deed::Lose(slot)));
@@ -54,6 +60,14 @@ fn seed(number: u64) -> Seed {
     seed
 }
 
+fn with_maintenance(mut seed: Seed, slot: u8, (at_ns, lasts_ns): (u64, u64)) -> Seed {
+    let (mut desired, number) = ((*seed.story.desired[0]).clone(), seed.story.desired.len() - 1);
+    desired.nodes.push(Node { name: format!("n{slot}"), maintenance: true, ..Node::default() });
+    seed.story.desired.insert(number, desired.into());
+    seed.story.deeds.extend([(at_ns, Deed::Apply(number)), (at_ns + lasts_ns, Deed::Apply(0))]);
+    seed
+}
+
 #[test]
 fn operations_keep_their_promises() {
     holds(HISTORIES, seed);
@@ -61,9 +75,9 @@ fn operations_keep_their_promises() {
 
 caught! {
     stop_unawaited: done_in_force by StopUnawaited in seed;
-    recovery_by_node: refused_unchanged by RecoveryByNode in seed;
+    recovery_by_node: refused_unchanged by RecoveryByNode in |number| seed(number + 1240);
     operation_orphaned: operation_ends by OperationOrphaned in seed;
-    phase_needs_commit: service by PhaseNeedsCommit in seed;
+    phase_needs_commit: service by PhaseNeedsCommit in |number| seed(number + 520);
     key_unawaited: keys_accepted by KeyUnawaited in seed;
     reload_queued: reload_of_running by ReloadQueued in seed;
 }

@@ -40,9 +40,14 @@ pub(crate) fn pending(world: &World) -> Option<Broken> {
             || world.facts.failures.block(desired, &world.facts.episode.doubled.iter().map(String::as_str).collect())
             || world.upper.story.refusing != 0 && retries_in_place(desired);
         let is_excused = Exemption::FailedResource.excuses(is_blocked)
+            || Exemption::Maintenance.excuses(world.facts.episode.replaced.iter().map(|it| &**it).chain([desired]).any(has_maintenance))
             || Exemption::OldBuild.excuses(world.upper.story.old_builds != 0 && world.calm.is_none());
         (!is_excused).then_some(broken)
     })
+}
+
+fn has_maintenance(desired: &Desired) -> bool {
+    desired.nodes.iter().any(|it| it.maintenance)
 }
 
 /// A start that keeps failing is tried on the same node again and again.
@@ -237,6 +242,9 @@ pub(crate) fn left_running(world: &World, slot: u8) -> Option<Broken> {
         let is_known = world.upper.machines[usize::from(slot)].starts.contains_key(&Key::of(name))
             || world.nodes[usize::from(slot)].daemon.probed_ns.contains_key(*name);
         all().all(|it| is_managed(it, name))
+            && !Exemption::Maintenance.excuses(
+                all().flat_map(|it| &it.nodes).any(|it| it.maintenance && it.name == format!("n{slot}")),
+            )
             && !Exemption::Unprobed.excuses(!is_known)
             && !Exemption::FailedResource
                 .excuses(all().any(|it| world.facts.failures.block(it, &related(it, name))))
