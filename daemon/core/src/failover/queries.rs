@@ -37,6 +37,11 @@ impl Member {
         self.quorate
     }
 
+    /// Whether all members have said what they run.
+    pub fn has_all_reports(&self) -> bool {
+        self.book.is_whole()
+    }
+
     /// Whether the lease rests on a sole survivor.
     pub const fn has_survivor(&self) -> bool {
         self.has_survivor

@@ -50,6 +50,8 @@ pub(super) struct Survivor {
     pub(super) is_idle: bool,
     /// It presumes nothing before this time, because it has only just become able to hear.
     pub(super) listen_until_ns: u64,
+    /// The nodes outside the view whose first heartbeat is awaited, and until when.
+    restarted: (u64, u64),
     /// The other node's incarnation whose gates are closed for good.
     ended: Option<u64>,
     /// The first epoch of a recovery.
@@ -78,7 +80,7 @@ impl Membership {
     /// The nodes that this one hears, or that another member of the installed view says it hears.
     pub fn heard_by_members(&self) -> u64 {
         let members = bits(self.installed.view.members & self.hears).filter_map(|slot| self.row(slot));
-        members.fold(self.hears, |set, row| set | row.heard)
+        members.fold(self.hears | self.restarted(), |set, row| set | row.heard)
     }
 
     /// Whether this node serves although its silent peer may do the same.
@@ -142,11 +144,18 @@ impl Membership {
     pub(super) fn await_incarnation(&mut self, slot: u8, now_ns: u64) {
         let was_heard = self.lives[usize::from(slot)] != 0 && self.hears >> slot & 1 == 1;
         // A member would take the quorum along, and this node would stop its resources.
-        let is_outside = self.partner() == Some(slot) && !self.installed.view.has(slot);
-        if was_heard && is_outside && !self.survivor.has_presumed {
-            let until_ns = now_ns + FIRST_BEAT_INTERVALS * self.config.interval_ns;
+        if !was_heard || self.installed.view.has(slot) {
+            return;
+        }
+        let until_ns = now_ns + FIRST_BEAT_INTERVALS * self.config.interval_ns;
+        self.survivor.restarted = (self.restarted() | 1 << slot, until_ns);
+        if self.partner() == Some(slot) && !self.survivor.has_presumed {
             self.survivor.listen_until_ns = self.survivor.listen_until_ns.max(until_ns);
         }
+    }
+
+    const fn restarted(&self) -> u64 {
+        if self.looked_ns < self.survivor.restarted.1 { self.survivor.restarted.0 } else { 0 }
     }
 
     /// Brings the own row and the quorum rule up to date.

@@ -142,6 +142,7 @@ impl Notifications {
                 it.state != state
                     || it.is_outdated
                         && seen.is_serving
+                        && facts.machine.member().has_all_reports()
                         && !watched.has_rival(facts.machine)
                         && !is_late_elsewhere(facts.machine.member(), name)
             };
