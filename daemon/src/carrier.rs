@@ -4,8 +4,7 @@
 
 use ipnet::IpNet;
 
-use crate::netlink::{Netlink, NetlinkError};
-use crate::sys::socket::{interface_flags, interface_index};
+use crate::sys::socket::{interface_flags, interface_index, interface_name, interface_type};
 
 /// ARPHRD_ETHER of linux/if_arp.h.
 const TYPE_ETHER: u16 = 1;
@@ -52,12 +51,12 @@ pub fn fault(interface: &str) -> Option<&'static str> {
 /// Why no service address can be on the interface, whatever its state: its gate reads Ethernet headers. One on `lo` is gated
 /// where its packets leave. An interface keeps what it is for as long as it has its number.
 pub fn unsuited(ifindex: u32) -> Option<String> {
-    match Netlink::open().and_then(|mut netlink| netlink.kind(ifindex)) {
+    let ask = || interface_type(&interface_name(ifindex).ok_or(rustix::io::Errno::NODEV)?);
+    // It may be renamed between the two calls.
+    match ask().or_else(|_| ask()) {
         Ok(TYPE_ETHER | libc::ARPHRD_LOOPBACK) => None,
         Ok(kind) => Some(format!("not an Ethernet interface (type {kind}); floating IPs need Ethernet")),
-        Err(NetlinkError::Refused(error)) if error.raw_os_error() == Some(libc::ENODEV) => {
-            Some("no such interface".to_owned())
-        }
+        Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Some("no such interface".to_owned()),
         Err(error) => Some(format!("cannot read the interface type: {error}")),
     }
 }

@@ -36,8 +36,6 @@ const DATAGRAM_BYTES: usize = 64 * 1024;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// A dump that a change has interrupted is made anew, so often.
 const DUMPS_MAX: usize = 8;
-/// Where the type of an interface stands in its message: in `ifi_type` of `struct ifinfomsg`.
-const TYPE_AT: std::ops::Range<usize> = 18..20;
 
 /// The protocol (IFA_PROTO) that marks an address as added by Ringbeat. `ip -d address` shows it as `proto 0x72`.
 const MARK: AddressProtocol = AddressProtocol::Other(0x72);
@@ -267,19 +265,6 @@ impl Netlink {
         self.exchange(RouteNetlinkMessage::SetLink(message), NLM_F_ACK, |_| Ok(())).map(drop)
     }
 
-    /// The type of an interface (ARPHRD of linux/if_arp.h).
-    pub fn kind(&mut self, ifindex: u32) -> Result<u16, NetlinkError> {
-        let mut message = LinkMessage::default();
-        message.header.index = ifindex;
-        let mut kind = None;
-        self.exchange(RouteNetlinkMessage::GetLink(message), NLM_F_ACK, |bytes| {
-            let Some(&[low, high]) = bytes.get(TYPE_AT) else { return Ok(()) };
-            kind = Some(u16::from_ne_bytes([low, high]));
-            Ok(())
-        })?;
-        kind.ok_or_else(|| NetlinkError::Unanswered(format!("no data for interface {ifindex}")))
-    }
-
     /// Asks, and hands every message of the answer to `take`. False if a change has interrupted the dump.
     pub(crate) fn exchange(
         &mut self,
@@ -392,14 +377,16 @@ mod tests {
         let found = netlink.addresses().expect("a dump");
         let lo = found.iter().find(|found| found.address.is_loopback()).expect("an address of lo");
         assert_eq!((lo.address, lo.prefix_len), (IpAddr::from([127, 0, 0, 1]), 8));
-        // ARPHRD_LOOPBACK.
-        assert_eq!(netlink.kind(lo.ifindex).expect("lo"), 772);
     }
 
     #[test]
     fn what_the_kernel_refuses_is_no_silence() {
         let mut netlink = Netlink::open().expect("netlink");
-        let refused = netlink.kind(i32::MAX as u32).expect_err("there is no such interface");
+        let mut message = LinkMessage::default();
+        message.header.index = i32::MAX as u32;
+        let refused = netlink
+            .exchange(RouteNetlinkMessage::GetLink(message), NLM_F_ACK, |_| Ok(()))
+            .expect_err("there is no such interface");
         let NetlinkError::Refused(error) = refused else { panic!("{refused}") };
         assert_eq!(error.raw_os_error(), Some(libc::ENODEV));
         assert!(!netlink.addresses().expect("the next request").is_empty());

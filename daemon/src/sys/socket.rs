@@ -139,6 +139,13 @@ pub fn interface_flags(interface: &str) -> io::Result<i32> {
     Ok(i32::from(unsafe { request.ifr_ifru.ifru_flags }))
 }
 
+/// The type of an interface (ARPHRD of linux/if_arp.h). Unlike netlink, this does not wait for the RTNL lock.
+pub fn interface_type(interface: &str) -> io::Result<u16> {
+    let request = ask_interface(interface, libc::SIOCGIFHWADDR)?;
+    // SAFETY: the call has just written this member.
+    Ok(unsafe { request.ifr_ifru.ifru_hwaddr.sa_family })
+}
+
 /// The longest packet that an interface carries, in bytes, its Ethernet header not counted.
 pub fn interface_mtu(interface: &str) -> io::Result<usize> {
     let request = ask_interface(interface, libc::SIOCGIFMTU)?;
