@@ -5,6 +5,7 @@
 
 mod found;
 mod mutants;
+mod node_changes;
 mod reloads;
 mod rings;
 mod scale;
