@@ -19,7 +19,7 @@ use ringbeat_core::state::Entry;
 
 use super::node::Daemon;
 use super::plan::{Fault, MS};
-use super::promises::{agreed_status, needless, nothing_old, operations, undisturbed};
+use super::promises::{agreed_status, needless, nothing_old, operations, timely, undisturbed};
 use super::resources::Happening;
 use super::threads::Thread;
 use super::{Event, World};
@@ -252,7 +252,13 @@ impl World {
                     u64::from(matches!(told, failover::Told::Fenced { is_dead: true, .. }));
                 self.note(|| format!("{slot} {told:?}"));
             }
-            Output::Released => self.tell_main(slot, Input::Message(ToSupervisor::Released)),
+            Output::Released => {
+                // What a node in maintenance leaves running has no supervisor, as after a crash.
+                let has_ungated = machine.has_ungated();
+                self.facts.episode.dead |=
+                    u64::from(has_ungated && timely::is_maintained(self, slot)) << slot;
+                self.tell_main(slot, Input::Message(ToSupervisor::Released));
+            }
             Output::SelfFence(reason) => {
                 self.note(|| format!("{slot} fences itself: {reason}"));
                 self.upper.met.ended_itself += 1;

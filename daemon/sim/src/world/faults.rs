@@ -120,9 +120,6 @@ impl World {
         self.dies(slot, state);
         if state == latch::GONE && self.daemon(slot).is_leaving {
             self.wrong.extend(timely::left_running(self, slot));
-            // What it leaves running has no supervisor, as after a crash.
-            self.facts.episode.dead |=
-                u64::from(self.upper.machines[usize::from(slot)].has_ungated()) << slot;
         }
         let is_planned = self.in_force.iter().any(|fault| self.plan.faults[*fault].2 == Fault::Leave(slot));
         if state == latch::GONE && !is_planned {

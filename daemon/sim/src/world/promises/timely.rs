@@ -46,6 +46,12 @@ pub(crate) fn pending(world: &World) -> Option<Broken> {
     })
 }
 
+pub(crate) fn is_maintained(world: &World, slot: u8) -> bool {
+    let configurations = world.facts.episode.replaced.iter().map(|it| &**it).chain(world.facts.desired());
+    let mut nodes = configurations.flat_map(|it| &it.nodes);
+    Exemption::Maintenance.excuses(nodes.any(|it| it.maintenance && it.name == format!("n{slot}")))
+}
+
 fn has_maintenance(desired: &Desired) -> bool {
     desired.nodes.iter().any(|it| it.maintenance)
 }
@@ -242,9 +248,7 @@ pub(crate) fn left_running(world: &World, slot: u8) -> Option<Broken> {
         let is_known = world.upper.machines[usize::from(slot)].starts.contains_key(&Key::of(name))
             || world.nodes[usize::from(slot)].daemon.probed_ns.contains_key(*name);
         all().all(|it| is_managed(it, name))
-            && !Exemption::Maintenance.excuses(
-                all().flat_map(|it| &it.nodes).any(|it| it.maintenance && it.name == format!("n{slot}")),
-            )
+            && !is_maintained(world, slot)
             && !Exemption::Unprobed.excuses(!is_known)
             && !Exemption::FailedResource
                 .excuses(all().any(|it| world.facts.failures.block(it, &related(it, name))))
