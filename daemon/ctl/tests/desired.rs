@@ -114,7 +114,11 @@ impl Node {
                 let mut reader = BufReader::new(stream.try_clone().expect("a second end"));
                 let mut line = Vec::new();
                 while reader.read_until(b'\n', &mut line).expect("a request") > 0 {
-                    let answer = daemon.answer(parse_request(&line).expect("a good request"));
+                    let answer = match parse_request(&line) {
+                        Ok(request) => daemon.answer(request),
+                        // As release 0.3.0 answers `admin`.
+                        Err(error) => encode(&Response::<()>::Error(error)),
+                    };
                     stream.write_all(&answer).expect("it listens");
                     line.clear();
                 }

@@ -173,10 +173,10 @@ fn run_speaking(protocol: u8, input: &[u8]) {
             TRANSITIONAL => node.give(Input::Transitional),
             LOST => node.sent.clear(),
             ASK => {
-                drop(node.inspection.ask(
+                node.inspection.ask(
                     &inspection::MemberRequest::Validate(String::from_utf8_lossy(bytes).into_owned()),
                     S,
-                ))
+                );
             }
             _ if what & FROM == 0 => {
                 for bytes in std::mem::take(&mut node.sent) {

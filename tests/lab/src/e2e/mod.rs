@@ -4,6 +4,7 @@
 //! clean up harms no other. To add tests, write a module with a `TESTS` table and name it in `groups`.
 
 mod address;
+mod admin_operations;
 mod agent_environment;
 mod bench;
 mod bench_failover;
@@ -239,6 +240,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         node_commands::TESTS,
         resource_reload::TESTS,
         lifecycle::TESTS,
+        admin_operations::TESTS,
         read_only::TESTS,
         reload_links::TESTS,
         discovery::TESTS,

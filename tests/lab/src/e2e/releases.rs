@@ -30,6 +30,7 @@ macro_rules! from_each {
             Test { name: concat!("releases/failover_with_", $release), needs: NEEDS, timeout: LONG, run: |ctx| failover(ctx, $release) },
             Test { name: concat!("releases/state_of_", $release), needs: NEEDS, timeout: LONG, run: |ctx| state(ctx, $release) },
             Test { name: concat!("releases/command_of_", $release), needs: NEEDS, timeout: LONG, run: |ctx| command(ctx, $release) },
+            Test { name: concat!("releases/operations_with_", $release), needs: NEEDS, timeout: LONG, run: |ctx| operations(ctx, $release) },
         )*]
     };
 }
@@ -321,6 +322,31 @@ fn command(ctx: &mut Ctx, release: &str) -> Result<()> {
         cluster.ringbeat(&n1, true, line)?;
     }
     cluster.ringbeat(&n1, true, "handover --ms 1000")?;
+    cluster.lab.down()
+}
+
+/// This `ringbeat` works on an earlier daemon and beside one, and the earlier release can read what operations have stored.
+fn operations(ctx: &mut Ctx, release: &str) -> Result<()> {
+    let cluster = OldCluster::start(ctx, release)?;
+    let n1 = cluster.lab.node("n1")?;
+    let (new, old) = (StartOptions::default(), cluster.old());
+    for (names, next) in [(&[][..], &new), (&["n1"], &new), (&["n2", "n3"], &new), (&["n1"], &old)] {
+        ctx.step(&format!("after replacing {names:?}"));
+        quiet();
+        names.iter().try_for_each(|name| cluster.replace(&cluster.lab.node(name)?, next))?;
+        for is_old in [true, false] {
+            let before = cluster.server()?;
+            cluster.ringbeat(&n1, is_old, "resource restart web")?;
+            cluster.settle()?;
+            ensure!(cluster.server()? != before, "the web server has not restarted");
+            if release >= "0.3.0" {
+                let answer: Value =
+                    serde_json::from_str(&cluster.ringbeat(&n1, is_old, "why web -o json")?)?;
+                ensure!(answer["missing"].as_array().is_none_or(Vec::is_empty), "{answer}");
+                cluster.ringbeat(&n1, is_old, "resource reload database")?;
+            }
+        }
+    }
     cluster.lab.down()
 }
 
