@@ -10,6 +10,7 @@ use ringbeat_core::node::admin::{
     RecoveryCause, RefusalReason, Requester, RestartObstacle, WaitReason,
 };
 use ringbeat_core::node::controller::Controller;
+use ringbeat_core::policy::desired::{self, Desired, StoredOperation};
 use ringbeat_core::slots::bits;
 use ringbeat_core::state::{OWN_AUTHOR, Short, Standing};
 
@@ -65,13 +66,24 @@ pub(crate) fn reports(controller: &Controller, id: Option<u64>) -> Vec<Operation
     controller.operations(id).into_iter().map(|it| report(it, |slot| controller.nodes().name(slot))).collect()
 }
 
+/// Changes a configuration as the planner sees it during an operation.
+pub fn overlay(report: &OperationReport, desired: &mut Desired) {
+    if report.holds_resources {
+        let kind = report
+            .resource
+            .clone()
+            .map_or(desired::OperationKind::StopCluster, desired::OperationKind::RestartResource);
+        StoredOperation::new(0, kind).overlay(desired);
+    }
+}
+
 /// A cause, the nodes that it is about, its text, and the next step. In both texts, `@` stands for those nodes.
 struct Wording(Cause, u64, String, &'static str);
 
 /// The released form. `name` gives the name of a slot.
 pub fn report(operation: AdminOperation, name: impl Fn(u8) -> String) -> OperationReport {
     let mut report = OperationReport::default();
-    report.id = operation.id;
+    (report.id, report.holds_resources) = (operation.id, operation.holds);
     report.kind = match operation.name {
         OperationName::StopCluster => OperationKind::StopCluster,
         OperationName::StartCluster => OperationKind::StartCluster,
@@ -252,7 +264,7 @@ fn failure(reason: FailureReason) -> Wording {
         ),
         FailureReason::NotServing => (
             Cause::Quorum,
-            "the absent nodes are declared off, but that is not enough",
+            "any absent nodes are declared off, but that is not enough",
             "see `ringbeat quorum`",
         ),
     };

@@ -104,7 +104,7 @@ impl Reporter<'_> {
 
     /// The whole report. This may cost a plan.
     pub fn report(&self) -> Result<DetailedFailoverReport, ErrorReply> {
-        let FailoverSample { mut report, fencing_error, status, .. } = self.sample();
+        let FailoverSample { mut report, fencing_error, status, operations, .. } = self.sample();
         if report.standing == "working" {
             if status.as_ref().is_some_and(|status| self.is_idle(status)) {
                 "idle".clone_into(&mut report.standing);
@@ -119,6 +119,7 @@ impl Reporter<'_> {
         let successors =
             machine.successors().map(|(name, slot)| (name.to_owned(), self.controller.nodes().name(slot)));
         let mut answer = DetailedFailoverReport::default();
+        answer.operations = operations;
         answer.report = FailoverReport {
             reloadable: machine.member().reloadable(),
             successors: successors.collect(),

@@ -95,6 +95,8 @@ pub struct OperationReport {
     pub cause: Option<OperationCause>,
     /// The nodes that the cause is about.
     pub nodes: Vec<String>,
+    /// It holds its resource stopped, or all if it names none.
+    pub holds_resources: bool,
     /// The cause in words.
     pub text: String,
     /// What an administrator has to do.

@@ -293,6 +293,8 @@ pub enum Mutation {
     OperationOrphaned,
     /// A phase of an operation counts only once it is committed.
     PhaseNeedsCommit,
+    /// Members do not follow a phase that is not committed.
+    PhaseUnshared,
     /// A node uses a new key without waiting for its peers.
     KeyUnawaited,
     /// A reload may queue behind another action.

@@ -44,6 +44,18 @@ impl Cluster<'_> {
         desired::parse_stored(&text)
     }
 
+    /// A configuration as the planner sees it. Warns of the operations that hold resources stopped.
+    pub(crate) fn planned(&self, mut desired: Desired) -> Result<Desired, Failure> {
+        for operation in self.client()?.detailed_failover()?.operations.iter().filter(|it| it.holds_resources)
+        {
+            ringbeat_adapters::operations::overlay(operation, &mut desired);
+            if self.output.is_text() {
+                self.output.warn(&operation.line());
+            }
+        }
+        Ok(desired)
+    }
+
     /// What runs where, as the daemon tells it and as the planner reads it; none while that is not known.
     pub(crate) fn present(&self) -> Result<(FailoverReport, Option<Status>), Failure> {
         let answer = self.client()?.detailed_failover()?;

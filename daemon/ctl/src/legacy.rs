@@ -36,7 +36,7 @@ pub(crate) fn restart(
     change
         .cluster
         .output
-        .warn(&format!("a node runs an older release; if this restart is interrupted, {help}"));
+        .narrate(|_| format!("a node runs an older release; if this restart is interrupted, {help}\n"));
     let stopped = change.commit(|draft, ground| edits::enable(draft, ground, name, false))?;
     let is_stopped = wait(&change.cluster, stopped.version.as_deref(), timeout);
     let unwatched = Manner { wait: None, ..change.manner.clone() };

@@ -70,7 +70,11 @@ impl OperationChannel for Cluster<'_> {
 
     fn send(&mut self, action: &AdminAction) -> Result<Option<OperationReport>, Failure> {
         match Client::connect(self.socket)?.admin(action) {
-            Err(ClientError::Refused(reply)) if reply.code == code::BAD_REQUEST => Ok(None),
+            Err(ClientError::Refused(reply))
+                if reply.code == code::BAD_REQUEST && reply.message.contains("`admin`") =>
+            {
+                Ok(None)
+            }
             report => Ok(Some(report?)),
         }
     }
@@ -91,6 +95,18 @@ pub(crate) fn accepted(report: OperationReport) -> Result<OperationReport, Failu
         what: format!("nothing was changed: {}", report.text),
         help: report.next_step.unwrap_or_default(),
     })
+}
+
+/// Ends a cluster stop, if there is one.
+pub(crate) fn start_cluster(mut cluster: Cluster<'_>, reason: &str) -> Result<(), Failure> {
+    let operations = cluster.client()?.detailed_failover()?.operations;
+    if operations.iter().any(|it| it.holds_resources && it.resource.is_none())
+        && let Some(begun) = cluster.request(&begin(Operation::StartCluster, reason))?
+    {
+        let report = cluster.follow(accepted(begun)?, ANSWER_TIMEOUT, |_| ())?;
+        cluster.output.narrate(|_| report.line() + "\n");
+    }
+    Ok(())
 }
 
 /// Passes an action on for a command on another node.

@@ -1,6 +1,7 @@
 //! `ringbeat property` and `ringbeat resource defaults`: settings for the whole cluster.
 
 use clap::Subcommand;
+use ringbeat_adapters::legacy::STOP_PROPERTY;
 use ringbeat_admin::edits::properties::{self, Section};
 use ringbeat_admin::settings::Attribute;
 use ringbeat_core::policy::desired::Desired;
@@ -11,6 +12,7 @@ use crate::cluster::Cluster;
 use crate::desired::change::{Change, Manner};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::operation;
 use crate::table::Column::Left;
 use crate::table::{Cell, Screen, Table};
 
@@ -62,8 +64,14 @@ pub(crate) fn run(
     };
     let pairs = settings.iter().map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or_default()));
     let words = format!("{} {}", section.command(), pairs.collect::<Vec<_>>().join(" "));
-    Change { cluster, manner, words, about: Vec::new() }
-        .edit(|draft, _| properties::set(draft, section, &settings))
+    let change = Change { cluster, manner, words, about: Vec::new() };
+    let applied = change.commit(|draft, _| properties::set(draft, section, &settings))?;
+    let names_stop = settings.iter().any(|it| it.name.to_lowercase().replace('-', "_") == STOP_PROPERTY);
+    if names_stop && !manner.check && !cluster.desired()?.cluster.stop_all_resources {
+        // Earlier releases stopped the cluster by that property, so scripts end a stop in this way.
+        operation::start_cluster(cluster, &change.reason())?;
+    }
+    change.finish(applied)
 }
 
 fn values(desired: &Desired, section: Section) -> Value {

@@ -46,6 +46,8 @@ impl RecoveryReport {
                 "recovered: the cluster continues on {members}\n\
                  Start {off} only with working heartbeat links to {members}.\n"
             )
+        } else if off.is_empty() {
+            "The cluster is not running resources yet; see `ringbeat status`.\n".to_owned()
         } else {
             format!("declared off: {off}\nThe cluster is not running resources yet; see `ringbeat status`.\n")
         }

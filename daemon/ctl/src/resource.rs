@@ -2,7 +2,7 @@
 //!
 //! Deliberately not here: templates and sets; those are changed in a file.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use ringbeat_admin::draft::Draft;
@@ -241,7 +241,7 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
 
 /// The cluster's resources on one page; whether all run as they should is the exit code.
 fn list(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
-    let desired = cluster.desired()?;
+    let desired = cluster.planned(cluster.desired()?)?;
     let (report, status) = cluster.present()?;
     let overview = Overview::new(&desired, report, status.as_ref(), cluster.stale()?.as_ref());
     cluster.output.value(&overview, render::overview)?;
@@ -263,7 +263,7 @@ struct Shown {
 }
 
 fn show(cluster: &Cluster<'_>, name: &str) -> Result<Exit, Failure> {
-    let (status, desired, stale) = (cluster.seen()?, cluster.desired()?, cluster.stale()?);
+    let (status, desired, stale) = (cluster.seen()?, cluster.planned(cluster.desired()?)?, cluster.stale()?);
     let (text, _) = crate::desired::current(cluster.socket)?;
     let mut draft = Draft::parse(&text).map_err(invalid(STORED))?;
     let list = draft.list_of(name).ok_or_else(|| Failure::no_such_resource(name, &draft.names()))?;
@@ -419,12 +419,13 @@ fn restart(mut cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
     let Some(begun) = begun.filter(|it| it.cause != Some(OperationCause::OlderRelease)) else {
         return legacy::restart(&change, name, before, patience);
     };
+    let since = Instant::now();
     let report = cluster.follow(accepted(begun)?, patience.0, |it| change.cluster.output.progress(it))?;
     cluster.output.progress("");
     preview.version = cluster.client()?.state(None)?.version;
-    let exit = change.finish(preview)?;
-    // The wait for the rest of the cluster may have outlasted a slow restart.
-    let report = cluster.follow(report, Duration::from_millis(1), |_| ())?;
+    preview.operation = Some(report.clone());
+    let rest = Manner { wait: Some(Span(patience.0.saturating_sub(since.elapsed()))), ..manner.clone() };
+    let exit = Change { manner: &rest, ..change }.finish(preview)?;
     if report.state == OperationState::Done {
         return Ok(exit);
     }

@@ -2,7 +2,7 @@
 
 use ringbeat_control::Event;
 use ringbeat_core::policy::desired::{Desired, Notes};
-use ringbeat_core::state::Entry;
+use ringbeat_core::state::{Entry, Place};
 
 use crate::messages::MainMessage;
 use crate::state::version;
@@ -11,11 +11,13 @@ use crate::sys::clock::wall_ns;
 /// The first configuration that a daemon sees counts as a change if it is younger than this, in ms. An older one is only loaded.
 const FRESH_MS: u64 = 2000;
 
-/// The messages for the main loop when `entry` replaces `before`. An entry that changes only the daemons' notes gives none.
+/// The messages for the main loop when `entry` replaces `before`. Notes count only where an operation holds or releases
+/// resources. `shown` is the version under which the history lists the entry.
 pub(super) fn config_events(
     before: Option<&Desired>,
     after: &Desired,
     entry: &Entry,
+    shown: Place,
 ) -> impl Iterator<Item = MainMessage> + use<> {
     let has_other_alerts = before.map_or(&[][..], |before| &before.alerts) != after.alerts;
     let change = &entry.change;
@@ -26,7 +28,7 @@ pub(super) fn config_events(
         }
     };
     let event = || Event::ConfigChanged {
-        version: version(entry.version),
+        version: version(shown),
         author: change.author.clone(),
         reason: change.reason.clone(),
     };

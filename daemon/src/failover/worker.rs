@@ -414,7 +414,8 @@ impl Worker {
         let (before, loaded) = (self.controller.desired().cloned(), self.load(entry, (desired, error)));
         self.feed(ControllerInput::Committed(loaded));
         if let Some(after) = self.controller.desired().filter(|_| self.trouble.is_none()) {
-            config_events(before.as_deref(), after, entry).for_each(|it| self.main.send(it));
+            let shown = text_version(&self.state.now().history, entry.version);
+            config_events(before.as_deref(), after, entry, shown).for_each(|it| self.main.send(it));
             self.runner.share_metadata(&mut self.controller);
         }
         self.update_services();

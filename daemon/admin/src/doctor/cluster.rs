@@ -155,6 +155,7 @@ fn of_problem(snapshot: &ClusterSnapshot, problem: &Problem, ring: &str) -> Opti
         "maintenance_mode" => {
             ("resources", "when the work is done, run `ringbeat property unset maintenance_mode`")
         }
+        "operation_pending" => ("operations", "`ringbeat mon` shows its progress"),
         "resources_stopped" => ("resources", "run `ringbeat property unset stop_all_resources`"),
         "node_standby" => ("nodes", "when the work is done, run `ringbeat node unstandby NODE`"),
         "node_maintenance" => ("nodes", "when the work is done, run `ringbeat node unmaintenance NODE`"),

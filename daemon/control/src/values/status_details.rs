@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::FailoverReport;
+use crate::admin::OperationReport;
 
 /// A report, with the details of the same moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +17,9 @@ pub struct DetailedFailoverReport {
     /// Empty from a daemon before 0.4.0.
     #[serde(default)]
     pub status_details: StatusDetails,
+    /// The operations of the whole cluster that are under way.
+    #[serde(default)]
+    pub operations: Vec<OperationReport>,
 }
 
 /// Additions to the status.

@@ -87,9 +87,9 @@ pub struct RunningState {
     /// A daemon of this boot has had a committed configuration, and none has begun to shut down or fenced itself since.
     #[serde(default)]
     pub is_active: bool,
-    /// Its part in administrative operations.
+    /// Its part in administrative operations; none from a release without them.
     #[serde(default)]
-    pub operations: SavedOperations,
+    pub operations: Option<SavedOperations>,
 }
 
 /// The next daemon needs a moment to find this out again, and its first plan must not depend on that.

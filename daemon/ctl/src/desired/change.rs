@@ -18,6 +18,7 @@ use ringbeat_admin::outlook::{Outlook, removed_running};
 use ringbeat_admin::replacement;
 use ringbeat_admin::span::Span;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
+use ringbeat_control::admin::OperationReport;
 use ringbeat_control::text::printable;
 use ringbeat_control::{
     Client, ClientError, DetailedFailoverReport, FailedAction, FailoverReport, REQUEST_BYTES_MAX, code,
@@ -94,6 +95,9 @@ pub(crate) struct Applied {
     /// With `--wait`.
     #[serde(skip_serializing_if = "Option::is_none")]
     outcome: Option<Outcome>,
+    /// Of a restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) operation: Option<OperationReport>,
 }
 
 /// What the cluster has made of it.
@@ -109,7 +113,14 @@ pub(crate) struct Outcome {
 
 impl Applied {
     fn new(version: Option<String>, (before, after): (&str, &str), then: Option<Outlook>) -> Self {
-        Self { version, changes: differences(before, after), remarks: Vec::new(), then, outcome: None }
+        Self {
+            version,
+            changes: differences(before, after),
+            remarks: Vec::new(),
+            then,
+            outcome: None,
+            operation: None,
+        }
     }
 
     /// The result of an edit that changes nothing.
@@ -239,7 +250,9 @@ impl Change<'_> {
         // What was there may be of another build, or have no form at all.
         let former = toml::from_str(before).unwrap_or_default();
         let status = if before == after { None } else { self.status_after(&former, &desired)? };
-        let outlook = status.as_ref().map(|status| Outlook::new(&desired, status));
+        let planned = || self.cluster.planned(desired.clone());
+        let outlook =
+            status.as_ref().map(|status| planned().map(|it| Outlook::new(&it, status))).transpose()?;
         let mut applied = Applied::new(None, (before, after), outlook);
         applied.remarks = self.inspect(&former, &desired, is_whole)?;
         applied.remarks.extend(shared_outlets(&former, &desired, &self.cluster.nodes()?));
@@ -349,7 +362,8 @@ impl Outcome {
     ) -> Result<Self, Failure> {
         let (idle, answer) = wait(cluster, version, patience)?;
         let (known, _) = current(cluster.socket)?;
-        let desired = parse_stored(&known)?;
+        let mut desired = parse_stored(&known)?;
+        answer.operations.iter().for_each(|it| ringbeat_adapters::operations::overlay(it, &mut desired));
         let (status, report) = (status_of(&answer)?, answer.report);
         let mut resources = status.as_ref().map(|status| rows(&desired, status)).unwrap_or_default();
         let mut failed_actions = status.map(|it| failed_actions::current(&report, &it)).unwrap_or_default();
@@ -389,7 +403,10 @@ pub(crate) fn wait(
             (Some(wanted), Some(there)) => numbers(there) >= numbers(wanted),
             (Some(_), None) => false,
         };
-        let is_idle = is_carried_out && matches!(report.standing.as_str(), "idle" | "empty");
+        // Between the stop and the start of a restart, nothing is planned.
+        let is_restarting = answer.operations.iter().any(|it| it.holds_resources && it.resource.is_some());
+        let is_idle =
+            is_carried_out && !is_restarting && matches!(report.standing.as_str(), "idle" | "empty");
         // The plan follows the last result, so that takes one more round.
         let has_pending_tracks = is_idle && has_pending_tracks(&mut client, &answer)?;
         let is_idle =

@@ -5,7 +5,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringbeat_control::admin::{AdminAction, OperationReport};
+use ringbeat_admin::snapshot::SnapshotDetails;
+use ringbeat_control::admin::{AdminAction, OperationKind, OperationReport};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +103,14 @@ pub(super) fn query<T: DeserializeOwned>(
 /// The answer of a `ringbeat` subcommand, or its error.
 pub(super) fn ask<T: DeserializeOwned>(shell: &mut NodeShell, verb: &str) -> Result<T, SetupError> {
     query(shell, verb)?.map_err(|output| failure(shell, verb, &output))
+}
+
+/// Ends a wait for the store at once if that needs an administrator.
+pub(super) fn check_store(shell: &mut NodeShell) -> Result<(), SetupError> {
+    let details = query::<SnapshotDetails>(shell, "mon -1")?.unwrap_or_default();
+    let mut recoveries = details.operations.into_iter().filter(|it| it.kind == OperationKind::Recover);
+    let error = recoveries.find_map(|it| Some(SetupError::new(ErrorKind::NoQuorum, it.text, &it.next_step?)));
+    error.map_or(Ok(()), Err)
 }
 
 impl OperationChannel for NodeShell {

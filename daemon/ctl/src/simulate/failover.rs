@@ -209,7 +209,7 @@ impl Source {
             let (text, _) = desired::current(cluster.socket)?;
             let desired =
                 desired::parse_edited(&text, &text, "the cluster configuration", &cluster.nodes()?)?;
-            return Ok((desired, cluster.known_present()?.1, false));
+            return Ok((cluster.planned(desired)?, cluster.known_present()?.1, false));
         };
         if let Some(cib) = cib_file(file) {
             return load_cib(cluster.output, &cib);

@@ -3,10 +3,11 @@
 use ringbeat_core::policy::desired::Node;
 
 use crate::splitmix::SplitMix;
-use crate::stack::scenes::{caught, holds};
+use crate::stack::scenes::{FENCED, caught, holds};
 use crate::stack::{Seed, outages};
 use crate::world::administrator::Command;
 use crate::world::plan::{Fault, MS};
+use crate::world::promises::undisturbed::Steady;
 use crate::world::story::Deed;
 
 const HISTORIES: u64 = 1500;
@@ -68,6 +69,22 @@ fn with_maintenance(mut seed: Seed, slot: u8, (at_ns, lasts_ns): (u64, u64)) -> 
     seed
 }
 
+/// No majority can store the end of a restart, and then its coordinator shuts down.
+fn unstored_restart(number: u64) -> Seed {
+    let home = "[[location]]\nname = 'home'\nresource = 'r0'\nnode = 'n2'\nscore = 100\n";
+    let mut seed = Seed::quiet(number, 3, &format!("{FENCED}{home}"))
+        .with([1, 2].map(|slot| (1040, 20_000, Fault::StoreFails(slot))));
+    seed.story.deeds = vec![(1000 * MS, Deed::Command(2, Command::Restart(0))), (7000 * MS, Deed::Leave(0))];
+    (seed.story.steady, seed.story.leaver, seed.plan.trouble_ns) =
+        (Some((6500 * MS, Steady::Resources)), Some(0), 9000 * MS);
+    seed
+}
+
+#[test]
+fn the_next_coordinator_repeats_no_restart() {
+    holds(50, unstored_restart);
+}
+
 #[test]
 fn operations_keep_their_promises() {
     holds(HISTORIES, seed);
@@ -78,6 +95,7 @@ caught! {
     recovery_by_node: refused_unchanged by RecoveryByNode in |number| seed(number + 1240);
     operation_orphaned: operation_ends by OperationOrphaned in seed;
     phase_needs_commit: service by PhaseNeedsCommit in |number| seed(number + 520);
+    phase_unshared: undisturbed by PhaseUnshared in unstored_restart;
     key_unawaited: keys_accepted by KeyUnawaited in seed;
     reload_queued: reload_of_running by ReloadQueued in seed;
 }

@@ -89,7 +89,7 @@ pub(crate) struct Daemon {
     pub(crate) controller: Controller,
     pub(crate) key_change: KeyChange,
     pub(crate) restart: DaemonRestart,
-    /// It has found a cluster stop on its disk, after a boot or a clean shutdown.
+    /// It has found a cluster stop on its disk.
     pub(crate) has_started_into_stop: bool,
     pub(crate) inputs: VecDeque<Input>,
     pub(crate) address_inputs: VecDeque<floating::Input>,
@@ -505,8 +505,7 @@ impl World {
                 ..RestartState::default()
             };
         }
-        self.daemon(slot).has_started_into_stop =
-            !saved.running.is_active && super::promises::operations::has_stop(self, slot);
+        self.daemon(slot).has_started_into_stop = super::promises::operations::has_stop(self, slot);
         let kept = self.finds_left(slot, saved);
         let disk = &self.nodes[usize::from(slot)].disk;
         let (is_next, is_changing) = (disk.is_next, disk.record.outgoing().is_some());

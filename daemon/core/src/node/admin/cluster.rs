@@ -1,6 +1,6 @@
 //! The controller's operations. Any member begins one, and whichever node coordinates continues it.
 //!
-//! A cluster stop is ended by the daemons that start into it, after a boot or a clean shutdown.
+//! A cluster stop is ended by the daemons that start into it.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -12,11 +12,13 @@ use serde::{Deserialize, Serialize};
 use super::journal::OperationJournal;
 use super::phases::{self, TargetResources};
 use super::recovery::{self, RecoveryPlan, RunningRecovery};
+use super::uncommitted;
 use super::{
     AdminOperation, AdminProgress, AdminRequest, OperationName, RefusalReason, Requester, WaitReason,
 };
-use crate::failover::Failover;
+use crate::failover::{Failover, Member};
 use crate::mutation::Mutation;
+use crate::node::restart::RunningState;
 use crate::policy::desired::{
     Desired, NoQuorumPolicy, OperationKind, OperationPhase, Role, StoredOperation, known_operations,
 };
@@ -63,8 +65,6 @@ impl ClusterFacts<'_> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SavedOperations {
-    /// The cluster stop that this node has started into.
-    inherited_stop: Option<u64>,
     /// Phases that are in force here, and that no majority has stored.
     #[serde(deserialize_with = "known_operations")]
     ahead: Vec<StoredOperation>,
@@ -78,10 +78,11 @@ pub struct AdminMachine {
     configured: Option<Arc<Desired>>,
     /// The ids of the operations that the planner's configuration follows.
     overlaid: Vec<u64>,
-    /// A daemon of this boot has had a committed configuration, so any later stop is meant for this one too.
-    was_active: bool,
+    /// This daemon has had a committed configuration, so any later stop is meant for it too.
+    is_configured: bool,
+    /// The cluster stop that it has started into.
     inherited_stop: Option<u64>,
-    /// The stop on this node's disk, if its resources had stopped. Otherwise its command may still be at work.
+    /// After a boot or a clean shutdown: the stop on disk, if its resources had stopped. Otherwise its command may still be at work.
     finished_stop: Option<u64>,
     resume_at_ns: Option<u64>,
     /// By id and phase: when this coordinator first saw it, and when an action last ran.
@@ -98,25 +99,37 @@ impl AdminMachine {
         Self { mutation, ..Self::default() }
     }
 
-    pub(crate) fn restore(&mut self, saved: SavedOperations, was_active: bool, stored: Option<&Desired>) {
-        (self.journal.current, self.inherited_stop, self.was_active) =
-            (saved.ahead, saved.inherited_stop, was_active);
-        let mut stored = stored.iter().flat_map(|it| &it.notes.operations);
-        self.finished_stop =
-            stored.find(|it| it.stops_cluster() && it.phase != OperationPhase::Stopping).map(|it| it.id);
+    /// `has_resources`: the previous daemon has left some, or has handed over.
+    pub(crate) fn restore(&mut self, saved: &RunningState, has_resources: bool, stored: Option<&Desired>) {
+        let stored = || stored.iter().flat_map(|it| &it.notes.operations);
+        self.journal.current = match &saved.operations {
+            Some(saved) => saved.ahead.clone(),
+            // It was of an older release, and has served without regard to them.
+            None => {
+                let ignored = stored().filter(|it| has_resources && !it.is_property && !it.phase.has_ended());
+                ignored.map(|it| StoredOperation { phase: OperationPhase::Cancelled, ..it.clone() }).collect()
+            }
+        };
+        let stop = stored().find(|it| it.stops_cluster() && it.phase != OperationPhase::Stopping);
+        self.finished_stop = stop.filter(|_| !saved.is_active).map(|it| it.id);
+    }
+
+    /// The attributes that this node has to set or remove.
+    pub(crate) fn changed_attributes(&self, member: &Member) -> Vec<(String, Option<String>)> {
+        uncommitted::changed_attributes(&self.journal.ahead(), member)
     }
 
     pub(crate) fn save(&self) -> SavedOperations {
-        SavedOperations { inherited_stop: self.inherited_stop, ahead: self.journal.ahead() }
+        SavedOperations { ahead: self.journal.ahead() }
     }
 
     /// Takes a configuration, and returns the planner's.
     pub(crate) fn configure(&mut self, desired: &Arc<Desired>, is_committed: bool) -> Arc<Desired> {
         self.journal.load(&desired.notes.operations);
-        if !self.was_active {
+        if !self.is_configured {
             self.inherited_stop = self.stop().map(|it| it.id);
         }
-        self.was_active |= is_committed;
+        self.is_configured |= is_committed;
         self.configured = Some(Arc::clone(desired));
         self.overlay(Arc::clone(desired))
     }
@@ -242,6 +255,14 @@ impl AdminMachine {
             // An older coordinator would leave them in the notes, for a later one to carry out.
             self.end_all(|it| !it.is_property, OperationPhase::Cancelled, facts.now_ns);
         }
+        for operation in self
+            .journal
+            .current
+            .iter_mut()
+            .filter(|it| !it.phase.has_ended() && self.mutation != Mutation::PhaseUnshared)
+        {
+            uncommitted::follow(operation, facts.machine.member());
+        }
         self.resume(is_ready, facts);
         self.coordinate(is_ready && facts.machine.member().coordinator() == Some(facts.own), facts);
         if self.mutation != Mutation::PhaseNeedsCommit {
@@ -331,7 +352,7 @@ impl AdminMachine {
         let is_meant = |it: &&StoredOperation| id.map_or(!it.phase.has_ended(), |id| it.id == id);
         let storing = AdminProgress::Waiting(WaitReason::Store);
         for it in self.journal.uncommitted().filter(is_meant) {
-            all.push(AdminOperation { id: Some(it.id), name: name(it), progress: storing.clone() });
+            all.push(AdminOperation::new(Some(it.id), name(it), storing.clone()));
         }
         let status = LazyCell::new(|| facts.machine.status(facts.now_ns).filter(|_| facts.may_act()));
         for asked in self.journal.current.iter().filter(is_meant) {
@@ -351,11 +372,11 @@ impl AdminMachine {
                 }
             };
             let name = if is_resuming { OperationName::StartCluster } else { name(it) };
-            all.push(AdminOperation { id: Some(asked.id), name, progress });
+            all.push(AdminOperation { holds: it.phase.holds(), id: Some(asked.id), name, progress });
         }
         if id.is_some() && id == self.start_id {
             let progress = self.stop().map_or(AdminProgress::Done, |_| storing);
-            all.push(AdminOperation { id, name: OperationName::StartCluster, progress });
+            all.push(AdminOperation::new(id, OperationName::StartCluster, progress));
         }
         let is_waiting = |it: &AdminOperation| matches!(it.progress, AdminProgress::Waiting(_));
         let recovery = self.recovery.as_ref().map(RunningRecovery::report);

@@ -78,7 +78,9 @@ impl OperationJournal {
         if self.next.is_empty() && self.new.is_empty() && self.current == self.stored {
             return None;
         }
-        let latest = self.current.iter().map(|it| self.next.get(&it.id).map_or(it, |(next, _)| next));
+        let latest = self.current.iter().map(|it| {
+            self.next.get(&it.id).filter(|(next, _)| is_ahead(next, it)).map_or(it, |(next, _)| next)
+        });
         let (mut all, active): (Vec<_>, Vec<_>) = latest.cloned().partition(|it| it.phase.has_ended());
         all.drain(..all.len().saturating_sub(ENDED_MAX));
         all.extend(active);

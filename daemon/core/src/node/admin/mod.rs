@@ -21,6 +21,7 @@ mod phases;
 mod progress;
 mod recovery;
 mod resource_reload;
+mod uncommitted;
 
 pub(crate) use self::cluster::ClusterFacts;
 pub use self::cluster::{AdminMachine, SavedOperations};

@@ -68,11 +68,17 @@ pub struct AdminOperation {
     pub name: OperationName,
     /// How far it is.
     pub progress: AdminProgress,
+    /// It holds its resources stopped.
+    pub holds: bool,
 }
 
 impl AdminOperation {
     pub(super) const fn waiting(name: OperationName, reason: WaitReason) -> Self {
-        Self { id: None, name, progress: AdminProgress::Waiting(reason) }
+        Self::new(None, name, AdminProgress::Waiting(reason))
+    }
+
+    pub(crate) const fn new(id: Option<u64>, name: OperationName, progress: AdminProgress) -> Self {
+        Self { id, name, progress, holds: false }
     }
 }
 

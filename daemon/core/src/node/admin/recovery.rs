@@ -111,6 +111,6 @@ impl RunningRecovery {
     }
 
     pub(super) fn report(&self) -> AdminOperation {
-        AdminOperation { id: Some(self.id), name: OperationName::Recover, progress: self.progress.clone() }
+        AdminOperation::new(Some(self.id), OperationName::Recover, self.progress.clone())
     }
 }

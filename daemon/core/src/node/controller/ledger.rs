@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::failover::{Ended, Key, Version};
 use crate::limits::STATE_TEXT_MAX;
 use crate::node::admin::Requester;
-use crate::policy::desired::{Desired, Memory, Notes, StoredOperation};
+use crate::policy::desired::{Desired, Memory, Notes, OperationKind, StoredOperation};
 use crate::policy::status::HardError;
 use crate::state::Standing;
 
@@ -209,8 +209,16 @@ impl Ledger {
             names.push("fail counts and fencing history".to_owned());
         }
         if let Some((operations, _)) = &self.operations {
+            names.extend(operations.iter().filter(|it| !notes.operations.contains(it)).map(
+                |it| match &it.kind {
+                    OperationKind::StopCluster if it.phase.holds() => "the stop of all resources".to_owned(),
+                    OperationKind::StopCluster => "the end of the cluster stop".to_owned(),
+                    OperationKind::RestartResource(name) => {
+                        format!("the next phase of the restart of {name}")
+                    }
+                },
+            ));
             notes.operations.clone_from(operations);
-            names.push("the progress of an operation".to_owned());
         }
         if self.is_empty() {
             return None;

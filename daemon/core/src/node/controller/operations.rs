@@ -16,7 +16,7 @@ impl Controller {
     /// Begins an operation. Without a requester, only checks that it could begin, and then says that it is done.
     pub fn begin_operation(&mut self, request: &AdminRequest, by: Option<Requester>) -> AdminOperation {
         let reason = by.as_ref().map(|it| it.reason.clone()).unwrap_or_default();
-        let answer = |progress: AdminProgress| AdminOperation { id: None, name: request.into(), progress };
+        let answer = |progress: AdminProgress| AdminOperation::new(None, request.into(), progress);
         let (id, plan) = match self.with_admin(|admin, facts| admin.begin(request, by, facts)) {
             Ok(Some(begun)) => begun,
             Ok(None) => return answer(AdminProgress::Done),
@@ -81,6 +81,9 @@ impl Controller {
         }
         let planned = self.with_admin(AdminMachine::tick);
         self.save_operations();
+        for (name, value) in self.admin.changed_attributes(self.machine.member()) {
+            self.publish(&name, value);
+        }
         if let Some(planned) = planned {
             self.apply(self.ledger.version().unwrap_or(Version::UNCONFIRMED), &planned);
         }
@@ -88,7 +91,7 @@ impl Controller {
     }
 
     pub(super) fn save_operations(&mut self) {
-        let operations = self.admin.save();
+        let operations = Some(self.admin.save());
         if operations != self.saved.operations {
             self.saved.operations = operations;
             self.outputs.push_back(Output::Save(self.saved.clone()));

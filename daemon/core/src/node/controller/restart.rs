@@ -19,9 +19,10 @@ impl Controller {
         if self.mutation != Mutation::AbsenceForgotten {
             self.machine.recall_absent(absent);
         }
-        self.saved.operations = saved.running.operations.clone();
         let desired = stored.as_ref().map(|it| &*it.desired);
-        self.admin.restore(saved.running.operations.clone(), saved.running.is_active, desired);
+        let has_resources = saved.failover.is_some() || !resources.is_empty() || !addresses.is_empty();
+        self.admin.restore(&saved.running, has_resources, desired);
+        self.saved.operations = Some(self.admin.save());
         if let Some(failures) = desired.and_then(|it| it.notes.memory.failures.get(&self.nodes.own_name())) {
             self.give(Input::Recalled { failures: failures.clone() });
         }

@@ -139,9 +139,9 @@ mod tests {
     fn the_stored_form_is_read_beside_unknown_operations() {
         let text = "operation = [{ id = 1, kind = 'stop_cluster', phase = 'stopped' }, { id = 2, kind = 'drill' },
                                  { id = 3, kind = { restart_resource = 'db' }, phase = 'starting', running = ['db'] }]";
-        let notes: Notes = toml::from_str(text).unwrap();
+        let notes: Notes = toml::from_str(text).expect("notes");
         let found: Vec<_> = notes.operations.iter().map(|it| (it.id, it.phase)).collect();
         assert_eq!(found, [(1, OperationPhase::Stopped), (3, OperationPhase::Starting)]);
-        assert_eq!(toml::from_str(&toml::to_string(&notes).unwrap()), Ok(notes));
+        assert_eq!(toml::from_str(&toml::to_string(&notes).expect("notes")), Ok(notes));
     }
 }

@@ -16,7 +16,7 @@ use crate::setup::error::{ErrorKind, SetupError};
 use crate::setup::install;
 use crate::setup::plan::NodeAction;
 use crate::setup::shell::{NodeShell, on_all};
-use crate::setup::verify::{ask, query};
+use crate::setup::verify::{ask, check_store, query};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -67,6 +67,7 @@ fn advance(shell: &mut NodeShell, names: &[String]) -> Result<Option<String>, Se
     }
     let store: StateReport = ask(shell, "config history")?;
     if store.standing != "settled" {
+        check_store(shell)?;
         return Ok(Some(format!("the configuration store is {}", store.standing)));
     }
     // A daemon does this at its start, but after an interrupted stop none may have started.

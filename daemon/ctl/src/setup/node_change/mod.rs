@@ -28,7 +28,7 @@ use super::options::SshTarget;
 use super::plan::NodeAction;
 use super::shell::NodeShell;
 use super::survey::{self, ExistingConfig, NodeFacts};
-use super::verify::ask;
+use super::verify::{ask, check_store};
 use super::{confirm, existing, install};
 use crate::arguments::KEY_PATH;
 use crate::exit::Exit;
@@ -328,6 +328,9 @@ impl NodeChange {
         }
         if lines.is_empty() {
             let store = self.members[0].0.unsettled_store()?;
+            if store.is_some() {
+                check_store(&mut self.members[0].0.shell)?;
+            }
             lines.extend(store.map(|standing| format!("the configuration store is {standing}\n")));
         }
         Ok(lines)
