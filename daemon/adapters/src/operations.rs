@@ -257,9 +257,9 @@ fn failure(reason: FailureReason) -> Wording {
             (Cause::NotStarted, "it has not started again", "see `ringbeat resources`")
         }
         FailureReason::Superseded => (Cause::Superseded, "the cluster was started again", ""),
-        FailureReason::OlderRelease => (
-            Cause::OlderRelease,
-            "cancelled, because a node of an older release has joined",
+        FailureReason::Cancelled => (
+            Cause::Cancelled,
+            "cancelled, because it was stored too late or a node of an older release has joined",
             "run the command again",
         ),
         FailureReason::NotServing => (

@@ -194,6 +194,8 @@ pub enum OperationCause {
     Heard,
     /// Another operation has ended it.
     Superseded,
+    /// It was stored too late, or a node of an older release has joined.
+    Cancelled,
     /// Of a later release.
     #[serde(other)]
     Unknown,

@@ -80,6 +80,20 @@ fn unstored_restart(number: u64) -> Seed {
     seed
 }
 
+/// A stop reaches one disk, and the other disks return long after its command has failed.
+fn late_stop(number: u64) -> Seed {
+    let mut seed =
+        Seed::quiet(number, 3, FENCED).with([1, 2].map(|slot| (900, 6000, Fault::StoreFails(slot))));
+    seed.story.deeds = vec![(1000 * MS, Deed::Command((number % 3) as u8, Command::Stop))];
+    (seed.story.steady, seed.plan.trouble_ns) = (Some((800 * MS, Steady::Resources)), 12_000 * MS);
+    seed
+}
+
+#[test]
+fn a_request_that_is_committed_late_stops_nothing() {
+    holds(30, late_stop);
+}
+
 #[test]
 fn the_next_coordinator_repeats_no_restart() {
     holds(50, unstored_restart);

@@ -161,7 +161,7 @@ impl World {
         let value = [&last.change.value[..NUMBER_BYTES], notes.as_bytes()].concat().into();
         let change = Change {
             from: last.version,
-            author: OWN_AUTHOR.to_owned(),
+            author: proposal.author.clone().unwrap_or_else(|| OWN_AUTHOR.to_owned()),
             time_ms,
             reason: proposal.reason.clone(),
             value,

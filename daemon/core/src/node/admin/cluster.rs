@@ -30,6 +30,8 @@ const MS: u64 = 1_000_000;
 const JOIN_WAIT_NS: u64 = 30_000 * MS;
 /// A phase is given up when no action has run for so long.
 const PHASE_TIMEOUT_NS: u64 = 60_000 * MS;
+/// A request is cancelled if its node has not confirmed it by then.
+const REQUEST_TIMEOUT_NS: u64 = 3500 * MS;
 /// The least and the most time between two checks. Each may cost a plan.
 const CHECK_NS: (u64, u64) = (50 * MS, 500 * MS);
 const ACTIVE_MAX: usize = 32;
@@ -241,7 +243,7 @@ impl AdminMachine {
         if unmanaged.is_empty() { Ok(operation) } else { Err(RefusalReason::Unmanaged(unmanaged)) }
     }
 
-    fn end_all(&mut self, is_meant: fn(&StoredOperation) -> bool, phase: OperationPhase, now_ns: u64) {
+    fn end_all(&mut self, is_meant: impl Fn(&StoredOperation) -> bool, phase: OperationPhase, now_ns: u64) {
         for operation in self.journal.active().filter(|it| is_meant(it)).cloned().collect::<Vec<_>>() {
             self.journal.advance(StoredOperation { phase, ..operation }, now_ns);
         }
@@ -263,6 +265,10 @@ impl AdminMachine {
         {
             uncommitted::follow(operation, facts.machine.member());
         }
+        self.journal.confirm(facts.now_ns);
+        // Daemons that are about to end an earlier stop must not end a later one.
+        let last = self.stop().map(|it| it.id);
+        self.end_all(|it| it.stops_cluster() && Some(it.id) != last, OperationPhase::Done, facts.now_ns);
         self.resume(is_ready, facts);
         self.coordinate(is_ready && facts.machine.member().coordinator() == Some(facts.own), facts);
         if self.mutation != Mutation::PhaseNeedsCommit {
@@ -310,7 +316,14 @@ impl AdminMachine {
             (LazyCell::new(|| policy::plan(desired, &status)), due.iter().any(|it| it.phase.holds()));
         for mut operation in due {
             let targets = TargetResources::new(&operation.kind, desired, &status, facts.machine.member());
-            let (_, busy_ns) = self.clocks.entry((operation.id, operation.phase)).or_default();
+            let (since_ns, busy_ns) = self.clocks.entry((operation.id, operation.phase)).or_default();
+            if operation.phase == OperationPhase::Requested {
+                if now_ns >= *since_ns + REQUEST_TIMEOUT_NS {
+                    self.journal
+                        .advance(StoredOperation { phase: OperationPhase::Cancelled, ..operation }, now_ns);
+                }
+                continue;
+            }
             if targets.is_cluster_busy() {
                 *busy_ns = now_ns;
             }
@@ -357,7 +370,8 @@ impl AdminMachine {
         let status = LazyCell::new(|| facts.machine.status(facts.now_ns).filter(|_| facts.may_act()));
         for asked in self.journal.current.iter().filter(is_meant) {
             // A later stop has taken the place of an earlier one.
-            let it = self.stop().filter(|stop| stop.kind == asked.kind).unwrap_or(asked);
+            let it =
+                self.stop().filter(|stop| stop.kind == asked.kind && stop.id > asked.id).unwrap_or(asked);
             let is_resuming =
                 id.is_none() && Some(it.id) == self.inherited_stop && it.phase != OperationPhase::Stopping;
             let progress = match facts.desired.zip(status.as_ref()) {

@@ -1,6 +1,6 @@
 //! The stored operations, and this node's changes to them.
 //!
-//! A new operation counts once it is committed. A later phase counts without a commit if none can be had, because a resource
+//! A new operation counts once this node has seen it committed. A later phase counts without a commit if none can be had, because a resource
 //! must not stay stopped for lack of a disk or a peer.
 
 use std::collections::BTreeMap;
@@ -23,6 +23,8 @@ pub(super) struct OperationJournal {
     /// Next phases by id, each with the end of its wait.
     next: BTreeMap<u64, (StoredOperation, u64)>,
     new: Vec<(StoredOperation, Requester, u64)>,
+    /// Those who have asked for operations that are stored as requested.
+    requesters: BTreeMap<u64, Requester>,
 }
 
 fn is_ahead(own: &StoredOperation, stored: &StoredOperation) -> bool {
@@ -34,7 +36,17 @@ impl OperationJournal {
         let merged = stored.iter().map(|it| self.current.iter().find(|own| is_ahead(own, it)).unwrap_or(it));
         (self.current, self.stored) = (merged.cloned().collect(), stored.to_vec());
         self.next.retain(|_, (own, _)| stored.iter().any(|it| is_ahead(own, it)));
-        self.new.retain(|(own, ..)| stored.iter().all(|it| it.id != own.id));
+        self.requesters
+            .retain(|id, _| stored.iter().any(|it| it.id == *id && it.phase == OperationPhase::Requested));
+    }
+
+    /// Lets the new operations begin whose request is committed.
+    pub(super) fn confirm(&mut self, now_ns: u64) {
+        let committed = self.new.extract_if(.., |(own, ..)| self.stored.iter().any(|it| it.id == own.id));
+        for (operation, by, _) in committed.collect::<Vec<_>>() {
+            self.requesters.insert(operation.id, by);
+            self.advance(operation, now_ns);
+        }
     }
 
     pub(super) fn add(&mut self, operation: StoredOperation, by: Requester, now_ns: u64) {
@@ -73,7 +85,7 @@ impl OperationJournal {
         self.current.iter().filter(|it| !self.stored.contains(it)).cloned().collect()
     }
 
-    /// What is to be stored, if that differs. It has at most one new operation, so that the history names each requester.
+    /// What is to be stored, if that differs.
     pub(super) fn proposal(&self) -> Option<(Vec<StoredOperation>, Option<Requester>)> {
         if self.next.is_empty() && self.new.is_empty() && self.current == self.stored {
             return None;
@@ -84,13 +96,10 @@ impl OperationJournal {
         let (mut all, active): (Vec<_>, Vec<_>) = latest.cloned().partition(|it| it.phase.has_ended());
         all.drain(..all.len().saturating_sub(ENDED_MAX));
         all.extend(active);
-        let new = self.new.first();
-        if new.is_some_and(|(it, ..)| it.stops_cluster()) {
-            // Daemons that are about to end the earlier stop must not end this one.
-            all.iter_mut().filter(|it| it.stops_cluster()).for_each(|it| it.phase = OperationPhase::Done);
-        }
-        all.extend(new.map(|(it, ..)| it.clone()));
-        Some((all, new.map(|(_, by, _)| by.clone())))
+        all.extend(
+            self.uncommitted().map(|it| StoredOperation { phase: OperationPhase::Requested, ..it.clone() }),
+        );
+        Some((all, self.requesters.values().next().cloned()))
     }
 
     pub(super) fn next_timeout(&self) -> Option<u64> {

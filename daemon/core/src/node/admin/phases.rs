@@ -135,6 +135,7 @@ impl<'a> TargetResources<'a> {
     pub(super) fn progress(&self, operation: &StoredOperation, members: u64) -> AdminProgress {
         let unstopped = self.unstopped();
         AdminProgress::Waiting(match operation.phase {
+            OperationPhase::Requested => WaitReason::Store,
             OperationPhase::Starting => {
                 let stopped: Vec<String> = operation.running.difference(&self.running()).cloned().collect();
                 if stopped.is_empty() { WaitReason::Actions } else { WaitReason::Start(stopped) }
@@ -152,7 +153,7 @@ impl<'a> TargetResources<'a> {
 /// The result of an operation that has ended.
 pub(super) fn result(operation: &StoredOperation) -> AdminProgress {
     AdminProgress::Failed(match (&operation.kind, operation.phase) {
-        (_, OperationPhase::Cancelled) => FailureReason::OlderRelease,
+        (_, OperationPhase::Cancelled) => FailureReason::Cancelled,
         (OperationKind::StopCluster, _) => FailureReason::Superseded,
         (OperationKind::RestartResource(name), OperationPhase::NotStopped) => FailureReason::NotStopped(
             operation.unstopped.iter().map(|it| (name.clone(), it.clone())).collect(),

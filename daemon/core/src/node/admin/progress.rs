@@ -202,8 +202,8 @@ pub enum FailureReason {
     NotStarted,
     /// The cluster was started again.
     Superseded,
-    /// A node of an older release has joined.
-    OlderRelease,
+    /// It was committed too late, or a node of an older release has joined.
+    Cancelled,
     /// The absent nodes are declared off, and the members still have no quorum or cannot write.
     NotServing,
 }

@@ -6,13 +6,14 @@ use std::ops::Bound;
 
 use crate::failover::Member;
 use crate::policy::desired::OperationPhase::{
-    self, Blocked, Cancelled, Done, NotStarted, NotStopped, Starting, Stopped,
+    self, Blocked, Cancelled, Done, NotStarted, NotStopped, Starting, Stopped, Stopping,
 };
 use crate::policy::desired::StoredOperation;
 
 const PREFIX: &str = "#operation-";
 /// By their numbers in the name. A new one goes last.
-const PHASES: [OperationPhase; 7] = [Blocked, Stopped, Starting, Done, NotStopped, NotStarted, Cancelled];
+const PHASES: [OperationPhase; 8] =
+    [Stopping, Blocked, Stopped, Starting, Done, NotStopped, NotStarted, Cancelled];
 
 pub(super) fn changed_attributes(
     ahead: &[StoredOperation],

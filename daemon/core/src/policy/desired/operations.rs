@@ -23,6 +23,8 @@ pub enum OperationKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationPhase {
+    /// It has no effect until the node that was asked has seen this commit in time. A change can be committed hours late.
+    Requested,
     /// Its resources are being stopped.
     Stopping,
     /// Of a cluster stop: some resource cannot be stopped.
@@ -37,14 +39,14 @@ pub enum OperationPhase {
     NotStopped,
     /// A resource does not run again.
     NotStarted,
-    /// A node whose release would ignore it has joined.
+    /// It was committed too late, or a node whose release would ignore it has joined.
     Cancelled,
 }
 
 impl OperationPhase {
     /// Whether the resources are held stopped.
     pub fn holds(self) -> bool {
-        self < Self::Starting
+        (Self::Stopping..Self::Starting).contains(&self)
     }
 
     /// Whether no phase follows.
@@ -74,7 +76,7 @@ pub struct StoredOperation {
 }
 
 impl StoredOperation {
-    /// In its first phase.
+    /// In the first phase that has an effect.
     pub fn new(id: u64, kind: OperationKind) -> Self {
         let (running, unstopped) = (BTreeSet::new(), BTreeSet::new());
         Self { id, kind, phase: OperationPhase::Stopping, running, unstopped, is_property: false }

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 use ringbeat_core::failover::{Act, Key};
 use ringbeat_core::keyring::Held;
-use ringbeat_core::node::admin::{AdminOperation, AdminProgress, AdminRequest, WaitReason, change_progress};
+use ringbeat_core::node::admin::{
+    AdminOperation, AdminProgress, AdminRequest, OperationName, WaitReason, change_progress,
+};
 use ringbeat_core::policy::desired::{Resource, StoredOperation};
 use ringbeat_core::policy::plan::Task;
 use ringbeat_core::slots::bits;
@@ -143,6 +145,9 @@ pub(crate) fn stuck(world: &World) -> Option<Broken> {
     let is_healthy =
         world.in_force.is_empty() && world.facts.failures.is_empty() && world.facts.failures.devices == 0;
     if !is_healthy || world.now_ns < world.facts.changed_ns + STEP_NS + world.facts.episode.backoff_ns() {
+        return None;
+    }
+    if pending(world).any(|(_, it)| it.name == OperationName::Recover && it.id.is_none()) {
         return None;
     }
     let (slot, operation) = pending(world).find(|(_, it)| {
