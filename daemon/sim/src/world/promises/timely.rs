@@ -35,25 +35,29 @@ pub(crate) fn pending(world: &World) -> Option<Broken> {
             .or_else(|| unstopped(world, desired, resource))
             .or_else(|| doubled(world, resource))
             .or_else(|| misdirected(world, resource))?;
+        // A blocked double keeps the gate of all services shut, also if one of its two processes has never served.
+        let is_twice = |name: &&String| {
+            let has_it = |slot: u8| world.lone(slot).any(|(key, _)| key.resource == **name);
+            world.facts.episode.doubled.contains(*name) || world.slots(has_it).count_ones() > 1
+        };
+        let doubles = desired.resources.iter().map(|it| &it.name).filter(is_twice).map(String::as_str);
         let is_blocked = world.facts.failures.block(desired, &related(desired, &resource.name))
-            // A blocked double keeps the gate of all services shut.
-            || world.facts.failures.block(desired, &world.facts.episode.doubled.iter().map(String::as_str).collect())
+            || world.facts.failures.block(desired, &doubles.collect())
             || world.upper.story.refusing != 0 && retries_in_place(desired);
         let is_excused = Exemption::FailedResource.excuses(is_blocked)
-            || Exemption::Maintenance.excuses(world.facts.episode.replaced.iter().map(|it| &**it).chain([desired]).any(has_maintenance))
+            || (0..world.plan.nodes).any(|slot| is_maintained(world, slot))
             || Exemption::OldBuild.excuses(world.upper.story.old_builds != 0 && world.calm.is_none());
         (!is_excused).then_some(broken)
     })
 }
 
 pub(crate) fn is_maintained(world: &World, slot: u8) -> bool {
-    let configurations = world.facts.episode.replaced.iter().map(|it| &**it).chain(world.facts.desired());
+    let heads = world.upper.machines.iter().filter_map(|it| it.record.history.head());
+    let stored = heads.filter_map(|it| world.upper.story.value(&it.change.value));
+    let configurations =
+        stored.chain(&world.facts.episode.replaced).map(|it| &**it).chain(world.facts.desired());
     let mut nodes = configurations.flat_map(|it| &it.nodes);
     Exemption::Maintenance.excuses(nodes.any(|it| it.maintenance && it.name == format!("n{slot}")))
-}
-
-fn has_maintenance(desired: &Desired) -> bool {
-    desired.nodes.iter().any(|it| it.maintenance)
 }
 
 /// A start that keeps failing is tried on the same node again and again.
