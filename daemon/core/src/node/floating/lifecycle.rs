@@ -406,9 +406,9 @@ impl Lifecycle {
     fn verified(&mut self, ticket: Ticket, presence: Presence) -> Option<AddressEvent> {
         let now_ns = self.now_ns;
         let record = self.current(ticket).filter(|it| it.phase == Phase::Present)?;
-        let was_unmarked = std::mem::replace(&mut record.is_unmarked, presence == Presence::Unmarked);
-        // The next daemon would take it for the host's own. A kernel that does not take the mark is asked only once.
-        if record.is_unmarked && !was_unmarked {
+        record.unmarked = if presence == Presence::Unmarked { record.unmarked.saturating_add(1) } else { 0 };
+        // The next daemon would take it for the host's own. A kernel that does not take the mark is asked only a few times.
+        if (1..=4).contains(&record.unmarked) {
             let placement =
                 Placement { address: scope::plain_net(record.address), ifindex: record.ifindex, label: None };
             self.outputs.push_back(Output::Command(Command::Mark(placement)));

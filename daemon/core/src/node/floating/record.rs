@@ -70,7 +70,8 @@ pub(super) struct FloatingIp {
     pub(super) failure: Option<(String, u64)>,
     /// Where this daemon has added it.
     pub(super) added: Option<(IpNet, u32)>,
-    pub(super) is_unmarked: bool,
+    /// The checks in a row that have found it without its mark.
+    pub(super) unmarked: u8,
     pub(super) announcements: Option<Schedule>,
     pub(super) claims: Claims,
     pub(super) removals: RemovalCount,
@@ -101,7 +102,7 @@ impl FloatingIp {
             retry_ns: None,
             failure: None,
             added: None,
-            is_unmarked: false,
+            unmarked: 0,
             announcements: None,
             claims: Claims::default(),
             removals: RemovalCount::default(),
