@@ -67,14 +67,14 @@ pub(super) fn find(world: &World) -> Vec<Partition> {
     let (facts, is_two_node) = (&world.facts, world.plan.two_node);
     let is_availability_first = world.pair().is_some()
         && facts.desired().is_some_and(|it| it.cluster.is_availability_first(is_two_node));
-    // A joint quorum knows no survivor.
-    let sole = (world.survivors() | facts.pair.outlived)
-        & world.slots(|slot| world.nodes[usize::from(slot)].disk.record.outgoing().is_none());
+    // A joint quorum knows no survivor, and no `two_node`.
+    let settled = world.slots(|slot| world.nodes[usize::from(slot)].disk.record.outgoing().is_none());
+    let sole = (world.survivors() | facts.pair.outlived) & settled;
     let partition = |members: u64| {
         let is_alone = bits(members).all(|slot| facts.network.heard[usize::from(slot)] == 1 << slot);
         let has_lease =
             world.plan.has_quorum(members) || members & sole != 0 || is_availability_first && is_alone;
-        (has_lease || is_two_node && members & facts.pair.current != 0)
+        (has_lease || is_two_node && members & settled & facts.pair.current != 0)
             .then_some(Partition { members, has_lease })
     };
     facts.network.cliques.iter().copied().filter_map(partition).collect()

@@ -249,10 +249,12 @@ pub(crate) fn left_running(world: &World, slot: u8) -> Option<Broken> {
     let all = || world.upper.story.desired.iter();
     let mut running = world.upper.machines[usize::from(slot)].agents.running.keys().map(|it| &it.resource);
     let name = running.find(|name| {
+        let holders = world
+            .slots(|it| world.upper.machines[usize::from(it)].agents.running.contains_key(&Key::of(name)));
         let is_known = world.upper.machines[usize::from(slot)].starts.contains_key(&Key::of(name))
             || world.nodes[usize::from(slot)].daemon.probed_ns.contains_key(*name);
         all().all(|it| is_managed(it, name))
-            && !is_maintained(world, slot)
+            && !bits(holders).any(|it| is_maintained(world, it))
             && !Exemption::Unprobed.excuses(!is_known)
             && !Exemption::FailedResource
                 .excuses(all().any(|it| world.facts.failures.block(it, &related(it, name))))
