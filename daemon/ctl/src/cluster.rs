@@ -44,21 +44,30 @@ impl Cluster<'_> {
         desired::parse_stored(&text)
     }
 
-    /// A configuration as the planner sees it. Warns of the operations that hold resources stopped.
-    pub(crate) fn planned(&self, mut desired: Desired) -> Result<Desired, Failure> {
-        for operation in self.client()?.detailed_failover()?.operations.iter().filter(|it| it.holds_resources)
-        {
-            ringbeat_adapters::operations::overlay(operation, &mut desired);
+    /// Like [`Self::present`]. Also changes a configuration as the planner sees it during operations, and warns of those.
+    pub(crate) fn present_for(
+        &self,
+        desired: &mut Desired,
+    ) -> Result<(FailoverReport, Option<Status>), Failure> {
+        let answer = self.client()?.detailed_failover()?;
+        for operation in answer.operations.iter().filter(|it| it.holds_resources) {
+            ringbeat_adapters::operations::overlay(operation, desired);
             if self.output.is_text() {
                 self.output.warn(&operation.line());
             }
         }
-        Ok(desired)
+        self.present_in(answer)
     }
 
     /// What runs where, as the daemon tells it and as the planner reads it; none while that is not known.
     pub(crate) fn present(&self) -> Result<(FailoverReport, Option<Status>), Failure> {
-        let answer = self.client()?.detailed_failover()?;
+        self.present_in(self.client()?.detailed_failover()?)
+    }
+
+    fn present_in(
+        &self,
+        answer: DetailedFailoverReport,
+    ) -> Result<(FailoverReport, Option<Status>), Failure> {
         let (mut status, report) = (status_of(&answer)?, answer.report);
         // Without a committed configuration the daemon's status is blank, and says nothing of absent nodes.
         if let Some(status) = status.as_mut().filter(|_| report.version.is_none())

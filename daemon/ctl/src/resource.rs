@@ -241,8 +241,8 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
 
 /// The cluster's resources on one page; whether all run as they should is the exit code.
 fn list(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
-    let desired = cluster.planned(cluster.desired()?)?;
-    let (report, status) = cluster.present()?;
+    let mut desired = cluster.desired()?;
+    let (report, status) = cluster.present_for(&mut desired)?;
     let overview = Overview::new(&desired, report, status.as_ref(), cluster.stale()?.as_ref());
     cluster.output.value(&overview, render::overview)?;
     Ok(if overview.is_well() { Exit::Fine } else { Exit::NotAsWanted })
@@ -263,11 +263,12 @@ struct Shown {
 }
 
 fn show(cluster: &Cluster<'_>, name: &str) -> Result<Exit, Failure> {
-    let (status, desired, stale) = (cluster.seen()?, cluster.planned(cluster.desired()?)?, cluster.stale()?);
+    let (status, mut desired, stale) = (cluster.seen()?, cluster.desired()?, cluster.stale()?);
     let (text, _) = crate::desired::current(cluster.socket)?;
     let mut draft = Draft::parse(&text).map_err(invalid(STORED))?;
     let list = draft.list_of(name).ok_or_else(|| Failure::no_such_resource(name, &draft.names()))?;
-    let overview = Overview::new(&desired, cluster.client()?.failover()?, status.as_ref(), stale.as_ref());
+    let (report, _) = cluster.present_for(&mut desired)?;
+    let overview = Overview::new(&desired, report, status.as_ref(), stale.as_ref());
     let Overview { resources: mut places, mut failed_actions, .. } = overview;
     places.retain(|row| row.is_of(name));
     failed_actions.retain(|failure| places.iter().any(|row| row.has_failed_by(failure)));

@@ -249,10 +249,9 @@ impl Change<'_> {
         }
         // What was there may be of another build, or have no form at all.
         let former = toml::from_str(before).unwrap_or_default();
-        let status = if before == after { None } else { self.status_after(&former, &desired)? };
-        let planned = || self.cluster.planned(desired.clone());
-        let outlook =
-            status.as_ref().map(|status| planned().map(|it| Outlook::new(&it, status))).transpose()?;
+        let mut planned = desired.clone();
+        let status = if before == after { None } else { self.status_after(&former, &mut planned)? };
+        let outlook = status.as_ref().map(|status| Outlook::new(&planned, status));
         let mut applied = Applied::new(None, (before, after), outlook);
         applied.remarks = self.inspect(&former, &desired, is_whole)?;
         applied.remarks.extend(shared_outlets(&former, &desired, &self.cluster.nodes()?));
@@ -305,8 +304,8 @@ impl Change<'_> {
 
     /// The status that the coordinator will plan for once the change is made. A daemon that cannot say what runs is no reason to change
     /// nothing.
-    fn status_after(&self, before: &Desired, after: &Desired) -> Result<Option<Status>, Failure> {
-        match self.cluster.present() {
+    fn status_after(&self, before: &Desired, after: &mut Desired) -> Result<Option<Status>, Failure> {
+        match self.cluster.present_for(after) {
             Ok((report, mut status)) => {
                 status.iter_mut().for_each(|status| status.mark_changed((before, after), &report.reloadable));
                 Ok(status)

@@ -207,9 +207,10 @@ impl Source {
     fn load(&self, cluster: &Cluster<'_>) -> Result<(Desired, Status, bool), Failure> {
         let Some(file) = &self.file else {
             let (text, _) = desired::current(cluster.socket)?;
-            let desired =
+            let mut desired =
                 desired::parse_edited(&text, &text, "the cluster configuration", &cluster.nodes()?)?;
-            return Ok((cluster.planned(desired)?, cluster.known_present()?.1, false));
+            let (report, status) = cluster.present_for(&mut desired)?;
+            return Ok((desired, status.ok_or(Failure::NotKnownYet { standing: report.standing })?, false));
         };
         if let Some(cib) = cib_file(file) {
             return load_cib(cluster.output, &cib);
