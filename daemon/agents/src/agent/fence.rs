@@ -29,7 +29,14 @@ pub(crate) fn call(order: &Order, agent: &str) -> Result<Call, Refusal> {
         }
     }
     let arguments = vec![path_in("/usr/sbin", agent)?];
-    let environment = vec![("PATH".to_owned(), PATH.to_owned()), ("LC_ALL".to_owned(), "C".to_owned())];
+    let mut environment = vec![("PATH".to_owned(), PATH.to_owned()), ("LC_ALL".to_owned(), "C".to_owned())];
+    // With this the agents' library drops its own short timeouts, and would drop those that the user has set too.
+    if !["login_timeout", "shell_timeout", "power_timeout"]
+        .iter()
+        .any(|it| order.parameters.contains_key(*it))
+    {
+        environment.push(("PCMK_service".to_owned(), "pacemaker-fenced".to_owned()));
+    }
     Ok(Call {
         command: Command { arguments, environment, input, ..Command::default() },
         code,
