@@ -1,5 +1,6 @@
 //! Administrative operations on the control socket: their requests, and their progress in released types and in words.
 
+use ringbeat_admin::validate;
 use ringbeat_control::admin::{
     AdminAction, Operation, OperationCause as Cause, OperationKind, OperationReport, OperationState,
 };
@@ -9,7 +10,7 @@ use ringbeat_core::node::admin::{
     AdminOperation, AdminProgress, AdminRequest, FailureReason, HostAction, HostStep, OperationName,
     RecoveryCause, RefusalReason, Requester, RestartObstacle, WaitReason,
 };
-use ringbeat_core::node::controller::Controller;
+use ringbeat_core::node::controller::{Controller, NodeRequest};
 use ringbeat_core::policy::desired::{self, Desired, StoredOperation};
 use ringbeat_core::slots::bits;
 use ringbeat_core::state::{OWN_AUTHOR, Short, Standing};
@@ -41,12 +42,21 @@ pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<Opera
                 .pop()
                 .ok_or_else(|| ErrorReply::new(code::OUT_OF_RANGE, text));
         }
+        AdminAction::TryFenceDevices { configuration } => {
+            return try_devices(configuration.as_deref(), controller);
+        }
         _ => return Err(unknown()),
     };
     let request = match operation {
         Operation::StopCluster => AdminRequest::StopCluster,
         Operation::StartCluster => AdminRequest::StartCluster,
         Operation::RestartResource { name } => AdminRequest::RestartResource(name),
+        Operation::RestartInstance { name, node } => {
+            AdminRequest::RestartInstance(name, controller.nodes().name(slot_of(&node, controller)?))
+        }
+        Operation::Refresh { name, node } => {
+            AdminRequest::Refresh(name, node.map(|it| slot_of(&it, controller)).transpose()?)
+        }
         Operation::Recover { off } => {
             let off =
                 off.iter().try_fold(0, |set, name| slot_of(name, controller).map(|slot| set | 1 << slot))?;
@@ -55,6 +65,22 @@ pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<Opera
         _ => return Err(unknown()),
     };
     Ok(begin(&request, by, controller))
+}
+
+fn try_devices(text: Option<&str>, controller: &mut Controller) -> Result<OperationReport, ErrorReply> {
+    let nodes: Vec<String> = controller.nodes().names.values().cloned().collect();
+    let parse = |text: &str| {
+        validate::parse(text).and_then(|it| validate::check_plannable(&it, &nodes).map(|()| it.into()))
+    };
+    let desired = text.map(parse).transpose().map_err(|_| {
+        ErrorReply::new(code::BAD_REQUEST, "the configuration is not valid; see `ringbeat config check`")
+    })?;
+    controller
+        .request(NodeRequest::TryDevices(desired))
+        .map_err(|error| ErrorReply::new(code::WRONG_STATE, error.to_string()))?;
+    let mut report = OperationReport::default();
+    report.state = OperationState::Done;
+    Ok(report)
 }
 
 /// See [`Controller::begin_operation`].
@@ -73,7 +99,11 @@ pub fn overlay(report: &OperationReport, desired: &mut Desired) {
             .resource
             .clone()
             .map_or(desired::OperationKind::StopCluster, desired::OperationKind::RestartResource);
-        StoredOperation::new(0, kind).overlay(desired);
+        StoredOperation {
+            node: report.instance_node.clone(),
+            ..StoredOperation::new(report.id.unwrap_or(0), kind)
+        }
+        .overlay(desired);
     }
 }
 
@@ -91,8 +121,9 @@ pub fn report(operation: AdminOperation, name: impl Fn(u8) -> String) -> Operati
         OperationName::RotateKey => OperationKind::RotateKey,
         OperationName::RestartDaemon => OperationKind::RestartDaemon,
         OperationName::ChangeNodes => OperationKind::ChangeNodes,
-        OperationName::RestartResource(resource) => {
-            report.resource = Some(resource);
+        OperationName::Refresh => OperationKind::Refresh,
+        OperationName::RestartResource(resource, node) => {
+            (report.resource, report.instance_node) = (Some(resource), node);
             OperationKind::RestartResource
         }
     };
@@ -132,6 +163,7 @@ fn wait(reason: WaitReason) -> Wording {
         WaitReason::Join(nodes) => (Cause::AbsentNodes, nodes, "@, 30 s at most".to_owned()),
         WaitReason::Stop(active) => (Cause::NotStopped, 0, format!("the stop of {}", places(&active))),
         WaitReason::Start(names) => (Cause::NotStarted, 0, format!("the start of {}", list(names))),
+        WaitReason::Probe(open) => (Cause::Actions, 0, format!("the probe of {}", places(&open))),
         WaitReason::Actions => (Cause::Actions, 0, "pending actions".to_owned()),
         WaitReason::Host(step) => return host_step(step),
     };
@@ -193,6 +225,24 @@ fn refusal(reason: RefusalReason) -> Wording {
         RefusalReason::NoSuchResource => {
             (Cause::Configuration, 0, "no resource, group or clone has that name", "see `ringbeat resources`")
         }
+        RefusalReason::NoInstance => (
+            Cause::Configuration,
+            0,
+            "it is not a clone, or has no running instance on that node",
+            "see `ringbeat resources`, or leave out the node",
+        ),
+        RefusalReason::NoProbes => (
+            Cause::Configuration,
+            0,
+            "probes are turned off",
+            "run `ringbeat property unset enable_startup_probes`",
+        ),
+        RefusalReason::Absent(nodes) => (
+            Cause::AbsentNodes,
+            nodes,
+            "@ is not a cluster member",
+            "start it; a daemon probes all resources when it starts",
+        ),
         RefusalReason::Disabled => (
             Cause::Configuration,
             0,
@@ -225,7 +275,8 @@ fn refusal(reason: RefusalReason) -> Wording {
         ),
         RefusalReason::Heard(nodes) => (
             Cause::Heard,
-            nodes,
+            // One is enough to refuse.
+            nodes & nodes.wrapping_neg(),
             "@ is not off: its heartbeats are received",
             "power it off, or find out why it does not join: `ringbeat doctor`",
         ),

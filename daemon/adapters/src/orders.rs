@@ -91,7 +91,7 @@ pub fn device_order(order: DeviceOrder) -> Order {
         DeviceAction::OnAgain => Action::OnAgain,
     };
     let (parameters, timeout) = (order.parameters, Duration::from_millis(order.timeout_ms));
-    Order { parameters, timeout, ..Order::new(order.id, &order.device, action, Agent::Fence(order.agent)) }
+    Order { parameters, timeout, ..Order::new(order.id, &order.queue, action, Agent::Fence(order.agent)) }
 }
 
 /// The order for a ping check.

@@ -33,6 +33,9 @@ pub enum AdminAction {
     },
     /// Running resources read their own files again, on one node or all. Services get `signal`.
     ReloadResources { resources: Vec<String>, node: Option<String>, signal: Option<String> },
+    /// The survivor of a pair fences its peer with the devices of a cluster configuration that it cannot store before that. Without one,
+    /// it uses the stored devices again. Answered by a report that says `done`, or by `wrong_state`.
+    TryFenceDevices { configuration: Option<String> },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -71,6 +74,20 @@ pub enum Operation {
         /// Its name.
         name: String,
     },
+    /// Restarts one instance of a clone.
+    RestartInstance {
+        /// The clone.
+        name: String,
+        /// The instance's node.
+        node: String,
+    },
+    /// Probes resources again, and clears their failures.
+    Refresh {
+        /// A resource, group or clone; none for all.
+        name: Option<String>,
+        /// None for all members.
+        node: Option<String>,
+    },
     /// Lets the members go on without a majority of nodes or stores.
     Recover {
         /// The nodes that are known to be off. No other node may be absent.
@@ -89,6 +106,8 @@ pub struct OperationReport {
     pub kind: OperationKind,
     /// The resource of a restart.
     pub resource: Option<String>,
+    /// The node, if only one instance is restarted.
+    pub instance_node: Option<String>,
     /// How far it is.
     pub state: OperationState,
     /// What it waits for, or why it was refused or has failed.
@@ -110,6 +129,7 @@ impl OperationReport {
             OperationKind::StopCluster => "cluster stop",
             OperationKind::StartCluster => "cluster start",
             OperationKind::RestartResource => "restart of ",
+            OperationKind::Refresh => "refresh",
             OperationKind::Recover => "recovery",
             OperationKind::RotateKey => "key rotation",
             OperationKind::RestartDaemon => "graceful restart",
@@ -130,6 +150,7 @@ pub enum OperationKind {
     StopCluster,
     StartCluster,
     RestartResource,
+    Refresh,
     Recover,
     RotateKey,
     RestartDaemon,

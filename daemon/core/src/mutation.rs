@@ -301,4 +301,6 @@ pub enum Mutation {
     ReloadQueued,
     /// A frame that proves a pause of this machine does not end its lease.
     PauseUnnoticed,
+    /// Nothing is probed again after a maintenance or a refresh.
+    StaleTrusted,
 }

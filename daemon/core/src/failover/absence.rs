@@ -13,9 +13,9 @@ use super::catalogue::Catalogue;
 use super::member::Member;
 use super::wire::{Fact, GRACE};
 use crate::mutation::Mutation;
-use crate::policy::REJOIN_MS;
 use crate::policy::desired::NoQuorumPolicy;
 use crate::policy::status::{NodeState, Status};
+use crate::policy::{BOOT_WAIT_MS, REJOIN_MS};
 
 const MS: u64 = 1_000_000;
 /// A node that is lost again within this time of its return is flapping, and its absences add up. In ns.
@@ -252,7 +252,13 @@ impl Absences {
             let flapping_ns = reading.total_ns.saturating_sub(spare_ns);
             let flapping_ns = if member.mutation == Mutation::FlappingForgiven { 0 } else { flapping_ns };
             let elapsed_ms = reading.current_ns.max(flapping_ns) / MS;
-            if elapsed_ms < catalogue.desired.longest_delay_ms() {
+            if elapsed_ms < BOOT_WAIT_MS
+                && node.state == NodeState::Unseen
+                && may_be_booting(member, *slot, catalogue)
+            {
+                (node.unreachable_ms, node.may_rejoin, node.rejoin_ms) =
+                    (Some(elapsed_ms), true, Some(BOOT_WAIT_MS));
+            } else if elapsed_ms < catalogue.desired.longest_delay_ms() {
                 node.unreachable_ms = Some(elapsed_ms);
                 node.may_rejoin = lost.is_some_and(|clock| clock.may_rejoin);
                 let rejoin_ms = REJOIN_LEASES * u64::from(member.view.lease_us()) / 1000
@@ -261,4 +267,11 @@ impl Absences {
             }
         }
     }
+}
+
+/// The cluster has just started, and no member has seen this node since.
+fn may_be_booting(member: &Member, slot: u8, catalogue: &Catalogue) -> bool {
+    catalogue.desired.cluster.grace_period_ms != 0
+        && !member.authority.was_active
+        && member.book.nodes.get(&slot).is_some_and(|it| !it.standing.seen.is_some())
 }

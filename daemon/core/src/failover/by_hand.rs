@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::member::Member;
 use super::wire::{Message, Order};
-use super::{CLEANUPS_MAX, short};
+use super::{CLEANUPS_MAX, Refresh, short};
 use crate::policy::plan::Task;
 
 /// Whoever fences a node expects it to begin within so long, in ns: later it would come as a surprise.
@@ -21,6 +21,8 @@ pub(super) struct Wishes {
     cleanups: Vec<Cleanup>,
     /// Those that were sent.
     sent: Vec<Cleanup>,
+    /// Each with whether it was sent in this view.
+    refreshes: Vec<(Refresh, bool)>,
     /// Whose fencing was ordered.
     fencing: BTreeMap<u8, Request>,
 }
@@ -40,6 +42,19 @@ impl Wishes {
         }
     }
 
+    pub(super) fn wish_refresh(&mut self, refresh: Refresh) {
+        self.refreshed(&refresh);
+        self.refreshes.push((refresh, false));
+    }
+
+    pub(super) fn refreshed(&mut self, refresh: &Refresh) {
+        self.refreshes.retain(|(it, _)| it != refresh);
+    }
+
+    pub(super) const fn has_refresh(&self) -> bool {
+        !self.refreshes.is_empty()
+    }
+
     pub(super) fn wish_fencing(&mut self, member: &mut Member, slot: u8, reason: String, now_ns: u64) {
         let reason = short(reason);
         let request =
@@ -52,6 +67,7 @@ impl Wishes {
     pub(super) fn wish_again(&mut self, member: &mut Member, now_ns: u64) {
         let sent = std::mem::take(&mut self.sent);
         self.cleanups.extend(sent);
+        self.refreshes.iter_mut().for_each(|(_, is_sent)| *is_sent = false);
         let view = member.view;
         self.fencing
             .retain(|slot, it| now_ns < it.since_ns + FENCE_NS && !(it.was_absent && view.has(*slot)));
@@ -62,6 +78,11 @@ impl Wishes {
 
     /// All members have reported.
     pub(super) fn send_cleanups(&mut self, member: &mut Member) {
+        for (refresh, is_sent) in &mut self.refreshes {
+            if member.protocol >= crate::protocol::OPERATIONS && !std::mem::replace(is_sent, true) {
+                member.submit(&Message::Refresh(refresh.clone()));
+            }
+        }
         for (resource, slot) in std::mem::take(&mut self.cleanups) {
             self.sent.push((resource.clone(), slot));
             member.submit(&Message::Cleanup { resource, slot });

@@ -46,6 +46,8 @@ pub(super) struct Catalogue {
     pub(super) is_pair: bool,
     /// Some resource needs fencing.
     pub(super) has_fenced: bool,
+    /// All members forget the failures of a resource whose definition has changed.
+    pub(super) clears_corrected: bool,
 }
 
 /// What a node carries orders out by.
@@ -143,7 +145,8 @@ impl Catalogue {
             resources.insert(found.name.clone(), entry);
         }
         let has_fenced = resources.values().any(|entry| entry.fence == Fence::Required);
-        Self { version, resources, has_fenced, foreign: foreign.0, is_pair, desired }
+        let clears_corrected = protocol >= crate::protocol::OPERATIONS;
+        Self { version, resources, has_fenced, clears_corrected, foreign: foreign.0, is_pair, desired }
     }
 
     /// What it means that this is the state from now on.
@@ -206,6 +209,24 @@ impl Catalogue {
     pub(super) fn is_foreign(&self, name: &str) -> bool {
         let kind = self.resource(name).and_then(|resource| resource.kind);
         !matches!(kind, Some(Kind::Address | Kind::Service))
+    }
+
+    /// Whether it is configured, and the cluster starts and stops it on this node.
+    pub(super) fn is_managed_on(&self, name: &str, node: &str) -> bool {
+        self.resource(name)
+            .is_some_and(|it| it.meta.is_managed != Some(false) && it.meta.maintenance != Some(true))
+            && !self.desired.nodes.iter().any(|it| it.maintenance && it.name == node)
+    }
+
+    /// A probe without a timeout of its own gets at least that of the most frequent monitor, as in Pacemaker.
+    pub(super) fn timeout_ms(&self, resource: &Resource, action: Action, interval_ms: u64) -> u64 {
+        let monitors = resource
+            .operations
+            .iter()
+            .filter(|it| interval_ms == 0 && it.action == action && it.interval_ms != 0);
+        let least_ms = monitors.min_by_key(|it| it.interval_ms).and_then(|it| it.timeout_ms).unwrap_or(0);
+        let own_ms = operation(resource, action, interval_ms).and_then(|it| it.timeout_ms);
+        own_ms.unwrap_or(self.desired.cluster.operation_timeout_ms.max(least_ms))
     }
 
     /// A node that has run it is asked for it when its daemon is new.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ringbeat_common::view::View;
 
+use super::stale::Staleness;
 use crate::policy::desired::{Action, Moment, Role};
 use crate::policy::plan::Task;
 use crate::policy::score::Score;
@@ -67,6 +68,7 @@ macro_rules! wire_choice {
 wire_choice!(bool: false, true);
 wire_choice!(Migration: Migration::Ordered, Migration::Sent, Migration::Awaited, Migration::Arrived);
 wire_choice!(HardError: HardError::Node, HardError::Cluster);
+wire_choice!(Staleness: Staleness::PeerMaintenance, Staleness::Unmanaged, Staleness::Leaving, Staleness::Refresh);
 wire_choice!(Role: Role::Stopped, Role::Started, Role::Unpromoted, Role::Promoted);
 wire_choice!(
     Action: Action::Start, Action::Stop, Action::Monitor, Action::Promote, Action::Demote, Action::Notify,

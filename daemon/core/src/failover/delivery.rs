@@ -3,8 +3,9 @@
 use bytes::Bytes;
 
 use super::book::News;
+use super::stale::{self, RoutineUpdate};
 use super::transition::Desk;
-use super::wire::{self, Fact, Message, Order};
+use super::wire::{self, Fact, Message, Order, Update};
 use super::{Failover, Output, Told};
 use crate::mutation::Mutation;
 use crate::policy::desired::Role;
@@ -60,9 +61,13 @@ impl Failover {
             Message::Update(heard, update) => {
                 let lone = self.member.catalogue.as_ref().map(|known| known.lone(&update.key.resource));
                 let is_clone = lone.is_some_and(|lone| lone != Some(Role::Started));
+                let routine = self.routine(from, &update);
                 let told = self.journal.update(from, &update, is_clone && update.key.copy.is_none());
-                self.member.outputs.extend(told.map(Output::Told));
-                if self.member.book.is_score(from, &update) {
+                self.member.outputs.extend(told.filter(|_| routine.is_none()).map(Output::Told));
+                if let Some(routine) = routine {
+                    self.desk.is_stale |= routine == RoutineUpdate::Confirmed
+                        && !self.desk.finish(from, Some(&update.key), Task::Probe);
+                } else if self.member.book.is_score(from, &update) {
                     self.desk.hear(News::Preference);
                 } else if self.member.mutation != Mutation::SurprisesIgnored
                     || update.ended.is_some_and(|(_, is_well)| is_well)
@@ -110,6 +115,7 @@ impl Failover {
                     self.faults.remove(&slot);
                 } else {
                     self.faults.insert(slot, reason.clone());
+                    super::executor::schedule_retry(&mut self.member, slot, now_ns);
                 }
                 self.member.outputs.push_back(Output::Told(Told::Fenced { slot, is_dead, reason }));
                 // Storage fencing leaves this node running, while the others take over all that it holds.
@@ -148,26 +154,21 @@ impl Failover {
                 if from == self.member.config.own && !self.member.is_over {
                     self.by_hand.cleaned(&(resource.clone(), slot));
                 }
-                self.past.note_cleanup(&self.member, resource.as_deref(), slot);
-                self.member.book.clean(resource.as_deref(), slot);
-                if let Some(peer) =
-                    slot.and_then(|slot| self.member.config.peers.get(&slot)).filter(|_| self.member.quorate)
-                {
-                    self.member.book.unlock(resource.as_deref(), &peer.name);
+                self.clean(resource.as_deref(), slot);
+            }
+            Message::Refresh(refresh) => {
+                if from == self.member.config.own && !self.member.is_over {
+                    self.by_hand.refreshed(&refresh);
                 }
-                self.faults.clear();
-                if slot.is_none_or(|slot| slot == self.member.config.own) {
-                    // News from before, on their way, would bring them back.
-                    for update in self.member.own.clean(
-                        resource.as_deref(),
-                        view,
-                        self.member.catalogue.as_deref(),
-                        &mut self.member.outputs,
-                    ) {
-                        self.member.tell_news(Some(update));
-                    }
+                stale::mark_refreshed(&mut self.member.book, view.members, &refresh);
+                let all = refresh.resources.is_empty().then_some(None);
+                for update in self.member.own.mark_refreshed(&refresh) {
+                    // The cleanup reports the others.
+                    self.member.tell_news(Some(update).filter(|it| it.record.failures().is_none()));
                 }
-                self.desk.is_stale = true;
+                for resource in refresh.resources.iter().map(|it| Some(it.as_str())).chain(all) {
+                    self.clean(resource, refresh.slot);
+                }
             }
             // With an older build among the members no plan could go on with a migration.
             Message::Renew
@@ -186,6 +187,38 @@ impl Failover {
                 self.desk.heard(&resource, action);
             }
         }
+    }
+
+    fn routine(&self, from: u8, update: &Update) -> Option<RoutineUpdate> {
+        let node = self.member.book.nodes.get(&from).filter(|_| self.member.book.is_whole())?;
+        RoutineUpdate::of(
+            update,
+            (&self.member.config.peers.get(&from)?.name, node),
+            self.member.catalogue.as_ref()?,
+        )
+    }
+
+    fn clean(&mut self, resource: Option<&str>, slot: Option<u8>) {
+        self.past.note_cleanup(&self.member, resource, slot);
+        self.member.book.clean(resource, slot);
+        if let Some(peer) =
+            slot.and_then(|slot| self.member.config.peers.get(&slot)).filter(|_| self.member.quorate)
+        {
+            self.member.book.unlock(resource, &peer.name);
+        }
+        self.faults.clear();
+        if slot.is_none_or(|slot| slot == self.member.config.own) {
+            // News from before, on their way, would bring them back.
+            for update in self.member.own.clean(
+                resource,
+                self.member.view,
+                self.member.catalogue.as_deref(),
+                &mut self.member.outputs,
+            ) {
+                self.member.tell_news(Some(update));
+            }
+        }
+        self.desk.is_stale = true;
     }
 
     /// An order of the coordinator, to whomever.

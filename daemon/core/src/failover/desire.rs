@@ -30,7 +30,10 @@ impl Failover {
             .into_iter()
             .for_each(|cleanup| self.by_hand.wish_cleanup(cleanup));
         self.member.catalogue.iter().for_each(|before| self.member.protection.note(before, &catalogue));
-        let catalogue = Arc::new(catalogue);
+        let (before, catalogue) = (self.member.catalogue.clone(), Arc::new(catalogue));
+        if before.as_ref().is_some_and(|it| !it.desired.fences_alike(&catalogue.desired)) {
+            self.retry_fencing();
+        }
         (self.member.catalogue, self.member.partial) = (Some(Arc::clone(&catalogue)), None);
         self.member.own.traits.instead = Version::default();
         if !self.member.is_new_witness()
@@ -41,7 +44,15 @@ impl Failover {
         self.past.note_written(&mut self.member);
         let written = self.member.written_on(self.member.config.own).cloned().unwrap_or_default();
         let mut updates = self.member.own.recall(&written, version != Version::UNCONFIRMED);
-        updates.extend(self.member.own.forget_removed(&catalogue));
+        updates.extend(self.member.own.forget_outdated(before.as_deref(), &catalogue));
+        self.member.own.name = self
+            .member
+            .config
+            .peers
+            .get(&self.member.config.own)
+            .map(|it| it.name.clone())
+            .unwrap_or_default();
+        updates.extend(self.member.own.mark_unmanaged(&catalogue));
         for update in updates {
             self.member.tell_news(Some(update));
         }

@@ -1,8 +1,23 @@
-//! Which member carries out a fencing.
+//! Which member carries out a fencing, and when a failed one is tried again.
 
+use super::Timer;
 use super::catalogue::Version;
 use super::member::Member;
 use crate::policy::plan::{Plan, Task};
+
+/// The first and the longest pause after `stonith_max_attempts` failures, in s.
+const RETRY_S: (u64, u64) = (5, 60);
+
+/// A fencing has failed.
+pub(super) fn schedule_retry(member: &mut Member, slot: u8, now_ns: u64) {
+    let attempts = member.catalogue.as_ref().map_or(1, |it| it.desired.cluster.stonith_max_attempts.max(1));
+    if let Some(retries) = fence_failures(member, slot).checked_sub(attempts)
+        && !member.timers.is_set(Timer::FenceRetry)
+    {
+        let pause_s = (RETRY_S.0 << retries.min(4)).min(RETRY_S.1);
+        member.timers.set(Timer::FenceRetry, now_ns + pause_s * 1_000_000_000);
+    }
+}
 
 pub(super) fn fence_failures(member: &Member, slot: u8) -> u32 {
     member.book.fence_failures.get(&slot).copied().unwrap_or(0)

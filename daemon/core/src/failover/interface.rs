@@ -106,6 +106,8 @@ pub enum Input {
         /// For a life that has heard of no other: the last one before it that can be read.
         last: Option<(Version, Arc<Desired>)>,
     },
+    /// This is the first daemon since the machine booted, so failed starts are tried again. To be told before [`Self::Recalled`].
+    Booted,
     /// What this node's disk says of [failures](Memory::failures) here, whether that is committed or not. To be told before the
     /// first view: this life begins with them.
     Recalled {
@@ -206,6 +208,10 @@ pub enum Input {
         /// Why, for people.
         reason: String,
     },
+    /// Somebody wants resources to be probed again.
+    Refresh(super::Refresh),
+    /// Fence devices have changed, so failed fencings are tried again at once.
+    RetryFencing,
     /// Somebody wants failures to be forgotten.
     Cleanup {
         /// Of one resource; none: of all.

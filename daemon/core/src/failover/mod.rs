@@ -40,6 +40,7 @@
 //! | `own`, `record` | what does this node do and run? |
 //! | `book` | what do all members know, and how much of it does a witness keep? |
 //! | `delivery` | what follows from each message? |
+//! | `stale` | which records are probed again? |
 //! | `calls` | which orders had a node not heard of when it spoke? |
 //! | `transition` | what is next? |
 //! | `load` | how much may be under way at once? |
@@ -89,6 +90,7 @@ mod queries;
 mod record;
 mod restart;
 mod scores;
+mod stale;
 mod start_note;
 mod takeover;
 #[cfg(test)]
@@ -115,6 +117,7 @@ use self::memory::StatusSource;
 pub(crate) use self::own::ATTRIBUTE_BYTES_MAX;
 pub use self::record::{Ended, Key};
 pub use self::restart::{SavedState, StoredAbsence, StoredReport};
+pub use self::stale::Refresh;
 pub use self::start_note::StartNote;
 pub use self::takeover::PreparedStart;
 pub use self::told::Told;
@@ -136,6 +139,8 @@ enum Timer {
     Again,
     /// Something depends on the time: a ban ends, a failure is forgotten.
     Recheck,
+    /// Fencings that were given up are tried once more.
+    FenceRetry,
     /// A lost node has been ended by its watchdog.
     Watchdog,
     /// A grace period, a takeover delay or a failback delay is over.
@@ -228,6 +233,7 @@ impl Failover {
             Input::Deliver { from, bytes } => self.deliver(from, bytes, now_ns),
             Input::Desired { version, value } => self.desire(version, value),
             Input::Unread { version, value, last } => self.misread((version, value), last),
+            Input::Booted => self.member.own.has_booted = true,
             Input::Recalled { failures } => drop(self.member.own.recall(&failures, false)),
             Input::Outcome { id, ended, reason } => {
                 let is_mistaken =
@@ -242,13 +248,25 @@ impl Failover {
                     now,
                     &mut self.member.outputs,
                 );
-                let news =
-                    looked.or_else(|| self.member.own.outcome(id, ended, reason, known.as_deref(), now));
+                let news = looked.or_else(|| {
+                    self.member.own.outcome(
+                        id,
+                        (ended, reason),
+                        known.as_deref(),
+                        now,
+                        &mut self.member.outputs,
+                    )
+                });
                 self.member.go_on(news);
             }
             Input::HardFailure { id, ended, reason, error } => {
-                let mut news =
-                    self.member.own.outcome(id, ended, short(reason), self.member.known().as_deref(), now);
+                let mut news = self.member.own.outcome(
+                    id,
+                    (ended, short(reason)),
+                    self.member.known().as_deref(),
+                    now,
+                    &mut self.member.outputs,
+                );
                 news.iter_mut().for_each(|update| self.member.own.add_hard_error(update, error, now));
                 self.member.go_on(news);
             }
@@ -293,6 +311,8 @@ impl Failover {
                 self.by_hand.wish_fencing(&mut self.member, slot, reason, now_ns)
             }
             Input::Cleanup { resource, slot } => self.by_hand.wish_cleanup((resource, slot)),
+            Input::Refresh(refresh) => self.by_hand.wish_refresh(refresh),
+            Input::RetryFencing => self.retry_fencing(),
             Input::Renew => self.member.submit(&Message::Renew),
             Input::Silent { is_silent } => {
                 if std::mem::replace(&mut self.member.own.traits.is_silent, is_silent) != is_silent {
@@ -315,6 +335,7 @@ impl Failover {
                 }
             }
             Input::Leaving => {
+                self.member.own.mark_leaving().into_iter().for_each(|it| self.member.tell_news(Some(it)));
                 self.member.own.traits.is_leaving = true;
                 self.member.submit(&Message::Traits(self.member.own.traits.clone()));
                 let is_witness =
@@ -339,7 +360,7 @@ impl Failover {
                     if timer == Timer::Grace {
                         self.desk.end_wait(&mut self.member);
                     }
-                    if timer == Timer::Recheck {
+                    if matches!(timer, Timer::Recheck | Timer::FenceRetry) {
                         self.desk.is_stale = true;
                         self.desk.once_more = self.member.book.fence_failures.clone();
                     }
@@ -401,6 +422,20 @@ impl Failover {
     /// The plan that is carried out, at the coordinator.
     pub fn plan(&self) -> Option<&Plan> {
         self.desk.plan()
+    }
+
+    /// Whether a refresh that was asked for here has yet to reach the members.
+    pub(crate) fn is_sending_refresh(&self) -> bool {
+        self.by_hand.has_refresh()
+    }
+
+    fn retry_fencing(&mut self) {
+        self.member.book.fence_failures.clear();
+        self.member.timers.cancel(Timer::FenceRetry);
+        self.desk.once_more.clear();
+        self.desk.progress();
+        self.member.timers.cancel(Timer::Again);
+        self.desk.is_stale = true;
     }
 
     /// Whether a shutdown has to wait for a plan. A daemon without a committed configuration has only what it has found running.

@@ -26,6 +26,7 @@ mod hard_error;
 mod left;
 mod prepared;
 mod reload;
+mod reprobe;
 
 /// Attributes of a node that agents may set, and the bytes of one with its name.
 const ATTRIBUTES_MAX: usize = 1024;
@@ -44,6 +45,7 @@ const UNKNOWN: u64 = 1;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Own {
     pub(super) slot: u8,
+    pub(super) name: String,
     pub(super) traits: Traits,
     pub(super) records: BTreeMap<Key, Record>,
     /// What each was started with: a stop needs it when it is not configured any more.
@@ -54,6 +56,7 @@ pub(super) struct Own {
     acts: BTreeMap<u64, (Key, Task)>,
     /// Looks that a clean-up has asked for, by the numbers of their actions.
     looks: BTreeMap<u64, Key>,
+    reprobes: BTreeMap<Key, reprobe::Reprobe>,
     /// What the agent of each was last told beside its parameters, without news of other copies: such a look says the same.
     metas: BTreeMap<Key, BTreeMap<String, String>>,
     /// The ring speaks a version of messages without [`Migration`]: what has left is known to be gone by its monitor alone.
@@ -81,6 +84,8 @@ pub(super) struct Own {
     reloadable: BTreeMap<String, Vec<String>>,
     /// Failures that this life began with, by what the disk says; none: what is committed has been held against it.
     recalled: Option<ByResource>,
+    /// See [`Input::Booted`](super::Input::Booted).
+    pub(super) has_booted: bool,
     pub(super) crash_loops: crash_loop::CrashLoops,
 }
 
@@ -88,23 +93,6 @@ impl Own {
     pub(super) fn new(slot: u8, actions_max: u32) -> Self {
         let traits = Traits { actions_max, ..Traits::default() };
         Self { slot, traits, recalled: Some(ByResource::new()), ..Self::default() }
-    }
-
-    /// Failures in lives before this one: by this node's disk, and then, once, by the first state that is committed, for the disk may
-    /// have missed something. The news.
-    pub(super) fn recall(&mut self, written: &ByResource, is_committed: bool) -> Vec<Update> {
-        let Some(said) = self.recalled.take() else { return Vec::new() };
-        let names = said.keys().chain(written.keys().filter(|name| !said.contains_key(*name)));
-        let differ = names.filter(|name| said.get(*name) != written.get(*name));
-        let mut news = Vec::new();
-        for name in differ {
-            let key = Key::of(name);
-            let record = self.records.entry(key.clone()).or_default();
-            record.recount(said.get(name).copied(), written.get(name).copied());
-            news.push(Update { key, record: record.clone(), ended: None, reason: String::new() });
-        }
-        self.recalled = (!is_committed).then(|| written.clone());
-        news
     }
 
     /// The view has quorum, or has none.
@@ -280,7 +268,7 @@ impl Own {
         if !is_whole && task == Task::Probe && !is_known {
             // As with an agent that is not installed: what nobody here can run does not run.
             let record = self.records.entry(key.clone()).or_default();
-            record.definition = UNKNOWN;
+            (record.definition, record.stale) = (UNKNOWN, None);
             self.ended.insert((key.clone(), task), true);
             let reason = "this node's build does not know it".to_string();
             return Some(Update { key, record: record.clone(), ended: Some((task, true)), reason });
@@ -297,8 +285,9 @@ impl Own {
         // Where it does not run, a monitor looks for what would be started now.
         let is_lookout =
             matches!(task, Task::Monitor(_)) && !self.records.get(&key).is_some_and(Record::is_active);
-        let brings =
-            matches!(task, Task::Start | Task::MigrateFrom | Task::Probe | Task::Reload) || is_lookout;
+        let brings = matches!(task, Task::Start | Task::MigrateFrom | Task::Reload)
+            || task == Task::Probe && !self.probes_as_started(&key)
+            || is_lookout;
         let known = self.definitions.get(&key).filter(|_| !brings).or(configured).cloned();
         let record = self.records.entry(key.clone()).or_default();
         let is_busy = record.in_flight.is_some() && action_of(task).is_some();
@@ -336,6 +325,10 @@ impl Own {
             };
             return Some(self.refuse(&key, task, reason));
         };
+        if task == Task::Probe {
+            self.begin_reprobe(&key, catalogue);
+        }
+        let record = self.records.entry(key.clone()).or_default();
         if brings {
             self.definitions.insert(key.clone(), resource.clone());
             // What has to start anew has to, whatever a probe finds; and what was left is unverified until that has ended.
@@ -343,6 +336,9 @@ impl Own {
             let is_kept = task == Task::Probe && record.is_active() && is_left;
             if !is_lookout && !is_kept {
                 let digest = catalogue.digest(&key.resource);
+                if record.is_corrected(digest) {
+                    record.clean();
+                }
                 record.hard_error = record.hard_error.filter(|_| [0, digest].contains(&record.definition));
                 record.definition = digest;
             }
@@ -366,7 +362,6 @@ impl Own {
         let interval_ms = if let Task::Monitor(interval) = task { interval } else { 0 };
         let action = action_of(task).unwrap_or(Action::Monitor);
         let described = operation(&resource, action, interval_ms);
-        let timeout_ms = described.and_then(|found| found.timeout_ms);
         let mut meta = order.meta.clone();
         if catalogue.is_stray(&key) {
             // Its agent knows it by what it was told at its start.
@@ -381,7 +376,7 @@ impl Own {
             task,
             role: record.role,
             depth: described.map_or(0, |found| found.depth),
-            timeout_ms: timeout_ms.unwrap_or(catalogue.desired.cluster.operation_timeout_ms),
+            timeout_ms: catalogue.timeout_ms(&resource, action, interval_ms),
             meta,
             fence,
             target: (task == Task::MigrateTo).then_some(order.target),
@@ -425,10 +420,10 @@ impl Own {
     pub(super) fn outcome(
         &mut self,
         id: u64,
-        ended: Ended,
-        reason: String,
+        (ended, reason): (Ended, String),
         catalogue: Option<&Catalogue>,
         now: Moment,
+        outputs: &mut impl Extend<Output>,
     ) -> Option<Update> {
         let (key, task) = self.acts.get(&id)?.clone();
         if let Task::Monitor(interval_ms) = task {
@@ -456,7 +451,7 @@ impl Own {
         let is_pretended = is_ignored && task == Task::Start && ended != Ended::Failed;
         let ended = if is_ignored { Ended::Well } else { ended };
         let plain = plain(catalogue, &key);
-        let ended = self.verify(&key, task, ended, plain);
+        let ended = self.verify(&key, task, self.reprobe_result(&key, ended), plain);
         let failed = self.records.get(&key).and_then(Record::failure);
         let outlasts = |failed| match task {
             // It stays down, or its node in standby, until that is forgotten: the policy sees it by that.
@@ -489,7 +484,8 @@ impl Own {
         }
         record.hold(self.quorate && !self.is_frozen);
         self.ended.insert((key.clone(), task), is_well);
-        Some(Update { key, record: record.clone(), ended: Some((task, is_well)), reason })
+        self.update_mark(&key, (task, ended), catalogue, outputs);
+        Some(Update { record: self.records.get(&key)?.clone(), key, ended: Some((task, is_well)), reason })
     }
 
     /// What was seen of a resource, by a monitor or without having been asked.

@@ -6,6 +6,7 @@
 use core::net::IpAddr;
 
 use super::codec::wire_struct;
+use super::stale::Staleness;
 use super::wire::Order;
 use crate::policy::desired::{Action, Failures, Moment, Role};
 use crate::policy::plan::Task;
@@ -72,6 +73,8 @@ pub(super) struct Record {
     pub(super) target: u8,
     /// Follows the migration in messages, from version 5 on.
     pub(super) hard_error: Option<HardError>,
+    /// Follows that, from version 8 on.
+    pub(super) stale: Option<Staleness>,
 }
 wire_struct!(Record {
     role,
@@ -88,7 +91,7 @@ wire_struct!(Record {
     is_refused,
     is_unleased,
     untold,
-} without { migration, target, hard_error });
+} without { migration, target, hard_error, stale });
 
 /// What others of a clone hear of.
 pub(super) fn is_told(task: Task) -> bool {
@@ -136,6 +139,11 @@ impl Record {
             && self.definition == 0
             && matches!(self.in_flight, None | Some(Action::Monitor))
             && self.failed.is_none()
+    }
+
+    /// It has failed with another definition than this, and has stopped since.
+    pub(super) fn is_corrected(&self, digest: u64) -> bool {
+        self.last_failure.is_some() && !self.role.is_active() && ![0, 1, digest].contains(&self.definition)
     }
 
     /// It may be in this role there, or in a higher one.

@@ -12,6 +12,7 @@ mod notices;
 mod operations;
 mod pair;
 mod recovery;
+mod repairs;
 mod requests;
 mod restarts;
 mod single;

@@ -163,7 +163,7 @@ impl Desk {
     }
 
     /// Marks a step as done; false: there is none such under way.
-    fn finish(&mut self, slot: u8, key: Option<&Key>, task: Task) -> bool {
+    pub(super) fn finish(&mut self, slot: u8, key: Option<&Key>, task: Task) -> bool {
         let Some(transition) = &mut self.transition else { return false };
         let mut steps = transition.items.iter_mut().zip(&transition.plan.steps);
         let found = steps.find(|(item, step)| {

@@ -3,7 +3,8 @@
 //! ```text
 //! byte 0   32        byte 1   the version that the ring speaks        bytes 2..26   the view that it is meant for
 //! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come, and where to;
-//!          from version 5 on also its hard error; from version 7 on, for each node in it, when it may have rejoined
+//!          from version 5 on also its hard error; from version 7 on, for each node in it, when it may have rejoined;
+//!          from version 8 on, after each hard error, whether the record is stale
 //! ```
 //! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](crate::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
@@ -19,10 +20,12 @@ use super::book::Traits;
 use super::catalogue::Version;
 use super::codec::{Wire, wire_struct};
 use super::record::{Key, Record};
+use super::stale::Refresh;
 use super::takeover::StandbyPlan;
 use crate::policy::desired::{Action, Losses};
 use crate::policy::plan::Task;
 use crate::policy::status::Lock;
+use crate::protocol::OPERATIONS;
 
 const MARK: u8 = 32;
 /// The first version in which records say how far a migration has come.
@@ -183,6 +186,8 @@ pub(super) enum Message {
     Withdrawn,
     /// The sender has begun the prepared starts of these resources, whose holders had these slots.
     TakenOver(Vec<(String, u8)>),
+    /// Resources are probed again, and their failures forgotten.
+    Refresh(Refresh),
 }
 
 impl Wire for Fact {
@@ -240,6 +245,9 @@ fn put_additions(record: &Record, protocol: u8, bytes: &mut BytesMut) {
     if protocol >= HARD_ERRORS {
         record.hard_error.put(bytes);
     }
+    if protocol >= OPERATIONS {
+        record.stale.put(bytes);
+    }
 }
 
 fn take_additions(record: &mut Record, protocol: u8, bytes: &mut Bytes) -> Option<()> {
@@ -248,6 +256,9 @@ fn take_additions(record: &mut Record, protocol: u8, bytes: &mut Bytes) -> Optio
     }
     if protocol >= HARD_ERRORS {
         record.hard_error = Wire::take(bytes)?;
+    }
+    if protocol >= OPERATIONS {
+        record.stale = Wire::take(bytes)?;
     }
     Some(())
 }
@@ -324,6 +335,10 @@ impl Message {
                 bytes.put_u8(12);
                 plan.put(&mut bytes);
             }
+            Self::Refresh(refresh) => {
+                bytes.put_u8(16);
+                refresh.put(&mut bytes);
+            }
             Self::Withdraw => bytes.put_u8(13),
             Self::Withdrawn => bytes.put_u8(14),
             Self::TakenOver(starts) => {
@@ -383,6 +398,7 @@ impl Message {
             13 => Self::Withdraw,
             14 => Self::Withdrawn,
             15 => Self::TakenOver(Vec::take(bytes)?),
+            16 => Self::Refresh(Refresh::take(bytes)?),
             _ => return None,
         };
         bytes.is_empty().then_some((view, message))
@@ -420,6 +436,7 @@ mod tests {
             migration,
             target: migration.map_or(0, |_| 3),
             hard_error: (migration == Some(Migration::Arrived)).then_some(HardError::Cluster),
+            stale: None,
         };
         let traits = Traits {
             is_leaving: true,

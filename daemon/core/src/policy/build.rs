@@ -312,7 +312,7 @@ impl<'a> Board<'a> {
                         }
                         _ => {}
                     },
-                    NodeState::Unclean if self.hosts[host].excused && !is_orphan => {}
+                    NodeState::Unclean if self.hosts[host].excused => {}
                     NodeState::Unclean
                         if can_fence && instance.role.is_active() && self.outlives_loss(unit, instance) =>
                     {
@@ -327,13 +327,12 @@ impl<'a> Board<'a> {
             unit.resource.is_some() && unit.fence == Fence::Required && unit.managed && !unit.orphan
         });
         let Some(required) = required.map(|unit| unit.name.clone()).filter(|_| can_fence) else { return };
-        for host in &mut self.hosts {
+        for host in self.hosts.iter_mut().filter(|host| !host.excused) {
             let lost = host.state == NodeState::Unclean;
-            // Also one that is excused: what nobody has looked for may run there under its former name.
             if lost && !host.probed || host.state == NodeState::Unseen && cluster.startup_fencing {
                 let reason = format!("it is not known whether it runs {required}");
                 host.fence.get_or_insert(reason);
-            } else if lost && !self.status.majority && !host.excused {
+            } else if lost && !self.status.majority {
                 let reason = format!("it is lost, and may also be quorate and start {required}");
                 host.fence.get_or_insert(reason);
             }

@@ -53,6 +53,9 @@ impl Board<'_> {
                  over after fencing"
             }
             Reason::NoLease => "it needs a lease, which needs a majority of the votes; fencing is disabled",
+            Reason::OutOfReach if self.hosts.iter().any(|it| it.excused) => {
+                "it may still run, perhaps under a former name, on an absent node; a node in maintenance is not fenced"
+            }
             Reason::OutOfReach => "it may still run on a lost node that cannot be fenced",
             Reason::Unprobed => "it may run on a node that has not reported its resources yet",
             Reason::Orphan if found.copy.is_some() => "no more clone instances are needed",

@@ -16,6 +16,9 @@ use super::status::{Instance, NodeState};
 /// After an outage of the whole network, nodes rejoin one by one. The first majority waits at most this long for the rest, in ms.
 pub(crate) const REJOIN_MS: u64 = 500;
 
+/// A cluster that starts waits this long before it fences a node that it has not seen, in ms. It is Pacemaker's `dc-deadtime`.
+pub const BOOT_WAIT_MS: u64 = 20_000;
+
 /// A resource, by its index in [`Board::resources`], on a host.
 type Placed = (usize, HostId);
 
@@ -173,13 +176,14 @@ impl Board<'_> {
     fn fence_delay(&self, host: HostId, delays: &BTreeMap<usize, u64>) -> u64 {
         let (found, grace_ms) = (&self.hosts[host], self.desired.cluster.grace_period_ms);
         let is_unknown = found.state == NodeState::Unseen || !found.probed || !self.status.majority;
+        let boot_ms = if found.rejoin_ms > REJOIN_MS { found.rejoin_ms } else { 0 };
         let fenced = self.active_on(host).filter(|(single, _, it)| self.outlives_loss(*single, it));
         let own = fenced.map(|(_, resource, instance)| match self.on_fail(resource, instance) {
             // The node was to be fenced before it was lost.
             Some(OnFail::Fence) => 0,
             _ => delays.get(&resource).copied().unwrap_or(grace_ms),
         });
-        own.chain(is_unknown.then_some(grace_ms)).min().unwrap_or(grace_ms)
+        own.chain(is_unknown.then_some(grace_ms.max(boot_ms))).min().unwrap_or(grace_ms)
     }
 
     /// The same for a member that has no quorum. A node that is shutting down does not wait.

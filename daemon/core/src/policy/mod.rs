@@ -60,6 +60,7 @@ use board::{Board, Shape};
 use course::Course;
 use desired::Desired;
 pub(crate) use explain::is_wish;
+pub use grace::BOOT_WAIT_MS;
 pub(crate) use grace::REJOIN_MS;
 pub use plan::{Failback, Placement, Plan, Step, Task};
 pub use score::Score;

@@ -11,7 +11,7 @@ use super::bond::Bond;
 use super::desired::{Discovery, Fence, MultipleActive, NoQuorumPolicy, PlacementStrategy, Role};
 use super::merge::{Direction, ScoreMerge};
 use super::score::Score;
-use super::status::NodeState;
+use super::status::{Instance, NodeState};
 
 /// Placements that may wait for one another on the stack.
 const DEPTH_MAX: u32 = 64;
@@ -285,12 +285,25 @@ impl Board<'_> {
     pub(super) fn may_run_on_blocked(&self, unit: UnitId) -> bool {
         let is_unknown = |host: HostId| {
             let is_sought = self.units[unit].discovery[host] != Discovery::Never;
-            self.hosts[host].left_blocked
+            (self.hosts[host].left_blocked || self.may_be_renamed(unit, host))
                 && !self.hosts[host].probed
                 && is_sought
                 && self.is_out_of_reach(host)
         };
         self.units[unit].fence == Fence::Required && (0..self.hosts.len()).any(is_unknown)
+    }
+
+    /// It is new to a node that has left in maintenance, and may be what runs there under a name that was removed or changed.
+    fn may_be_renamed(&self, unit: UnitId, host: HostId) -> bool {
+        let is_former = |it: &Instance| {
+            it.node == self.hosts[host].name
+                && it.role.is_active()
+                && (it.changed.is_some()
+                    || self.desired.resources.iter().all(|known| known.name != it.resource))
+        };
+        self.hosts[host].excused
+            && self.record(unit, host).is_none()
+            && self.status.instances.iter().any(is_former)
     }
 
     /// It was lost and may run things, and cannot be fenced.

@@ -98,7 +98,7 @@ pub struct NodeStatus {
     /// It went missing while no view had quorum, so it may be about to rejoin.
     #[serde(default, skip_serializing_if = "is_false")]
     pub may_rejoin: bool,
-    /// How long that may take, in ms, if it is less than usual.
+    /// How long that may take, in ms, if it is not the usual time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin_ms: Option<u64>,
     /// Whatever is not in [`Status::instances`] is known not to run there. False: it has to be looked for.
@@ -224,7 +224,7 @@ pub struct Instance {
     /// Only its failures are known, from before the node started anew: whether it runs there has still to be looked for.
     #[serde(default, skip_serializing_if = "is_false")]
     pub unsought: bool,
-    /// A daemon before the present one has left it so. It is probed, and nothing is done to it or built on it until then.
+    /// An earlier daemon has left it so, or the record may be stale. It is probed, and nothing is done to it or built on it until then.
     #[serde(default, skip_serializing_if = "is_false")]
     pub unverified: bool,
 }

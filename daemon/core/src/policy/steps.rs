@@ -137,7 +137,10 @@ impl<'b, 'a> Drawing<'b, 'a> {
         if !board.desired.cluster.enable_startup_probes {
             return;
         }
-        let asked = |host: &Host<'_>| host.state == NodeState::Online && !host.probed && host.fence.is_none();
+        let has_unverified = board.status.instances.iter().any(|it| it.unverified);
+        let asked = |host: &Host<'_>| {
+            host.state == NodeState::Online && (!host.probed || has_unverified) && host.fence.is_none()
+        };
         let hosts: Vec<HostId> = (0..board.hosts.len()).filter(|host| asked(&board.hosts[*host])).collect();
         let mut seen = BTreeSet::new();
         for unit in 0..board.units.len() {
@@ -154,14 +157,16 @@ impl<'b, 'a> Drawing<'b, 'a> {
             let is_sure =
                 |instance: &Instance| !instance.unsought && (!has_roles || instance.role != Role::Started);
             for host in &hosts {
-                let known = board.record(unit, *host).is_some_and(is_sure);
+                let known = board.hosts[*host].probed || board.record(unit, *host).is_some_and(is_sure);
                 let top = &board.units[board.outermost(unit)];
                 let searched = match found.discovery[*host].max(top.discovery[*host]) {
                     Discovery::Always => !found.exclusive && !top.exclusive,
                     Discovery::Never => false,
                     Discovery::Exclusive => true,
                 };
-                let is_it = |it: &Instance| it.unverified && (copy.is_none() || it.copy == copy);
+                let is_it = |it: &Instance| {
+                    it.unverified && (searched || it.role.is_active()) && (copy.is_none() || it.copy == copy)
+                };
                 let is_unverified =
                     board.records[resource].iter().any(|it| it.host == *host && is_it(it.instance));
                 if !known && searched || is_unverified {
@@ -341,7 +346,8 @@ impl<'b, 'a> Drawing<'b, 'a> {
         for host in 0..board.hosts.len() {
             let lost = matches!(board.hosts[host].state, NodeState::Unclean | NodeState::Unseen);
             let unknown = board.hosts[host].state == NodeState::Unseen || !board.hosts[host].probed;
-            let may_run = unknown && board.record(unit, host).is_none_or(|instance| instance.unsought);
+            let may_run = unknown && board.record(unit, host).is_none_or(|instance| instance.unsought)
+                || board.record(unit, host).is_some_and(|it| it.unverified && !it.role.is_active());
             let may_start = !board.status.majority && !is_there;
             if let (true, Some(fence)) = (may_run || lost && may_start, self.fences[host]) {
                 self.graph.firm(fence, step);
@@ -484,7 +490,11 @@ impl<'b, 'a> Drawing<'b, 'a> {
         }
         for bond in &self.board.bonds {
             for leader in self.board.singles(bond.leader) {
-                followers[leader].extend(self.board.singles(bond.follower));
+                for follower in self.board.singles(bond.follower) {
+                    followers[leader].push(follower);
+                    // A follower's stickiness draws its leader to where it is believed to run.
+                    followers[follower].push(leader);
+                }
             }
         }
         for (first, unit) in self.board.units.iter().enumerate() {

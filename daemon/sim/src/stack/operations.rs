@@ -58,7 +58,28 @@ fn seed(number: u64) -> Seed {
             ));
         }
     }
+    for command in [Command::Refresh, Command::RestartInstance] {
+        let at_ns = (times[dice.index(times.len())] + dice.within(0, 900 * MS) - 600 * MS).max(2000 * MS);
+        let deed = Deed::Command(dice.index(nodes.into()) as u8, command);
+        seed.story.deeds.extend(dice.permille(300).then_some((at_ns, deed)));
+    }
     seed
+}
+
+/// A service is moved by hand during a maintenance, and any node may crash around the end of that.
+fn moved_by_hand(number: u64) -> Seed {
+    let mut seed = Seed::quiet(number, 3, FENCED)
+        .edit(1, |it| it.cluster.maintenance_mode = true)
+        .edit(2, |it| it.cluster.maintenance_mode = false);
+    seed.story.deeds =
+        vec![(1000 * MS, Deed::Apply(1)), (1500 * MS, Deed::MoveByHand(0, 2)), (2000 * MS, Deed::Apply(0))];
+    let (at_ms, slot) = (seed.dice.within(1900, 2150), seed.dice.index(3) as u8);
+    seed.with([(at_ms, 700, Fault::Crash(slot))])
+}
+
+#[test]
+fn what_was_moved_by_hand_never_runs_twice() {
+    holds(100, moved_by_hand);
 }
 
 fn with_maintenance(mut seed: Seed, slot: u8, (at_ns, lasts_ns): (u64, u64)) -> Seed {
@@ -110,6 +131,7 @@ caught! {
     operation_orphaned: operation_ends by OperationOrphaned in seed;
     phase_needs_commit: service by PhaseNeedsCommit in |number| seed(number + 520);
     phase_unshared: undisturbed by PhaseUnshared in unstored_restart;
+    stale_trusted: single_active by StaleTrusted in moved_by_hand;
     key_unawaited: keys_accepted by KeyUnawaited in seed;
     reload_queued: reload_of_running by ReloadQueued in seed;
 }

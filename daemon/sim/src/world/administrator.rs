@@ -21,6 +21,9 @@ use super::{Event, Phase, World};
 pub(crate) enum Command {
     /// Of the resource, group or clone with this number.
     Restart(u8),
+    /// Of the first clone's instance on the node itself.
+    RestartInstance,
+    Refresh,
     /// Of all resources.
     Reload,
     Stop,
@@ -71,6 +74,11 @@ impl World {
                 let names: Vec<&String> = resources.iter().chain(outer).collect();
                 AdminRequest::RestartResource(names[usize::from(which) % names.len()].clone())
             }
+            Command::RestartInstance => {
+                let Some(clone) = desired.clones.first() else { return };
+                AdminRequest::RestartInstance(clone.name.clone(), format!("n{slot}"))
+            }
+            Command::Refresh => AdminRequest::Refresh(None, None),
             Command::Stop => AdminRequest::StopCluster,
             Command::Start => AdminRequest::StartCluster,
             Command::Recover => {

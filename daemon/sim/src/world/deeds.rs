@@ -43,6 +43,7 @@ impl World {
             Deed::Apply(_)
             | Deed::Cleanup
             | Deed::Die(..)
+            | Deed::MoveByHand(..)
             | Deed::Tamper(..)
             | Deed::Unplug(..)
             | Deed::Recreate(_) => self.is_stormy(),
@@ -85,6 +86,12 @@ impl World {
                     machine.end(&key);
                     self.note_failure(slot, Some(&key.resource), Action::Monitor);
                     self.count_doubles();
+                }
+            }
+            Deed::MoveByHand(from, to) => {
+                for (key, process) in self.upper.machines[usize::from(from)].agents.running.clone() {
+                    self.upper.machines[usize::from(from)].end(&key);
+                    self.upper.machines[usize::from(to)].agents.running.insert(key, process);
                 }
             }
             Deed::Tamper(slot, which) => {

@@ -37,6 +37,8 @@ pub(crate) enum Deed {
     Fence(u8, u8),
     /// A process ends.
     Die(u8, u8),
+    /// An administrator moves all processes of the first node to the second.
+    MoveByHand(u8, u8),
     /// A node is told to stop: what runs there goes elsewhere first.
     Leave(u8),
     /// A machine crashes, and has lost the cluster's state when it boots.
@@ -65,7 +67,7 @@ impl Deed {
             Self::Apply(_) => 0,
             Self::Cleanup => 1,
             Self::Fence(..) => 2,
-            Self::Die(..) => 3,
+            Self::Die(..) | Self::MoveByHand(..) => 3,
             Self::Leave(_) => 4,
             Self::Lose(_) => 5,
             Self::Vouch(..) | Self::Recover(_) => 6,

@@ -7,6 +7,7 @@ use crate::failover::Peer;
 use crate::failover::catalogue::{Catalogue, Version, is_past};
 use crate::failover::memory::remembered;
 use crate::failover::record::{Key, Record};
+use crate::failover::stale::{is_missed, needs_probe};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Fence, Health, Moment, Role, Value};
 use crate::policy::status::{Changed, Instance, NodeState, NodeStatus, Status};
@@ -45,6 +46,12 @@ impl Book {
                     && is_other
                     && catalogue.resource(&key.resource).is_some()
             };
+            let is_stale = |key: &Key, it: &Record| {
+                needs_probe((&peer.name, node), key, it, catalogue) && self.mutation != Mutation::StaleTrusted
+            };
+            let is_unknown = |key: &Key, it: &Record| {
+                is_open(key, it) || state == NodeState::Unclean && !it.is_active() && is_stale(key, it)
+            };
             let is_searched = traits.searched == catalogue.foreign && !node.is_doubtful();
             let unleased = catalogue.desired.notes.memory.unleased.get(&peer.name);
             let is_lost = matches!(state, NodeState::Unseen | NodeState::Unclean);
@@ -72,7 +79,7 @@ impl Book {
                 unreachable_ms: None,
                 may_rejoin: false,
                 rejoin_ms: None,
-                probed: is_searched && !node.records.iter().any(|(key, record)| is_open(key, record)),
+                probed: is_searched && !node.records.iter().any(|(key, record)| is_unknown(key, record)),
                 silent: traits.is_silent && state == NodeState::Online,
                 notes: catalogue.desired.notes.nodes.get(&peer.name).map(values).unwrap_or_default(),
                 attributes: values(&traits.attributes),
@@ -90,8 +97,10 @@ impl Book {
                 status.instances.push(instance(catalogue, &peer.name, key, &record));
             }
             if !matches!(state, NodeState::Offline | NodeState::Unseen) {
-                let is_unverified =
-                    |key: &Key, it: &Record| !is_searched && it.is_unverified() && catalogue.is_probed(key);
+                let is_unverified = |key: &Key, it: &Record| {
+                    !is_searched && it.is_unverified() && catalogue.is_probed(key)
+                        || is_stale(key, it) && (it.is_active() || !node.is_doubtful())
+                };
                 // What is just being looked for is not known, nor what this life has only heard of from those before it.
                 let is_sought = |key: &Key, it: &Record| {
                     let is_new = it.definition == 0 && !is_searched && catalogue.is_foreign(&key.resource);
@@ -106,7 +115,7 @@ impl Book {
                     .filter_map(|(key, record)| Some(remembered(&peer.name, key, record.failures()?)));
                 status.instances.extend(failed);
                 let known = shown.iter().copied().filter(|(key, it)| !is_sought(key, it));
-                let known = known.filter(|(key, record)| !is_open(key, record));
+                let known = known.filter(|(key, record)| !is_unknown(key, record));
                 // Nor is what somebody may have forgotten to have started.
                 let known = known.filter(|(_, it)| it.is_active() || !node.is_doubtful());
                 let known = known.filter(|(key, _)| !written.contains(key));
@@ -114,6 +123,7 @@ impl Book {
                     let mut instance = instance(catalogue, &peer.name, key, record);
                     if is_unverified(key, record) {
                         (instance.unverified, instance.in_flight) = (true, None);
+                        instance.failed.take_if(|_| is_missed(record));
                     }
                     if instance.changed.is_some() && self.is_reloadable(*slot, key, record, catalogue) {
                         instance.changed = Some(Changed::Reload);
@@ -188,6 +198,13 @@ fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> In
     let digest = catalogue.digest(&key.resource);
     let changed =
         record.role.is_active() && record.definition != 0 && digest != 0 && record.definition != digest;
+    // Its node is about to say so too. Until all have, the first one would get the resource.
+    let corrected = (catalogue.clears_corrected && record.is_corrected(digest)).then(|| {
+        let mut record = record.clone();
+        record.clean();
+        record
+    });
+    let record = corrected.as_ref().unwrap_or(record);
     Instance {
         resource: key.resource.clone(),
         node: node.to_string(),

@@ -7,26 +7,67 @@
 use ringbeat_common::view::View;
 
 use super::{Own, end_monitors, plain};
-use crate::failover::catalogue::{Catalogue, operation};
+use crate::failover::catalogue::Catalogue;
+use crate::failover::memory::ByResource;
 use crate::failover::record::{Ended, Key, Record};
 use crate::failover::wire::Update;
 use crate::failover::{Act, Output};
-use crate::policy::desired::{Action, Moment};
+use crate::policy::desired::{Action, Failures, Moment};
 use crate::policy::plan::Task;
 
-/// Whether a resource with failures is no longer configured and has stopped here. A failed stop still counts as active, so it is
-/// not forgotten.
+/// Whether a resource with failures has stopped here, and is no longer configured as it was then. A failed stop still counts as active, so
+/// it is not forgotten.
 pub(super) fn is_gone(key: &Key, record: &Record, catalogue: &Catalogue) -> bool {
     record.failures().is_some()
         && !record.is_active()
         && record.in_flight.is_none()
-        && catalogue.resource(&key.resource).is_none()
+        && (catalogue.resource(&key.resource).is_none()
+            || record.is_corrected(catalogue.digest(&key.resource)))
+}
+
+/// The machine may have been repaired. What `on_fail` or an agent's ban, which has no time, has decided needs a cleanup.
+const fn ends_with_boot(failures: &Failures) -> bool {
+    (failures.start_failed || failures.hard_error.is_some())
+        && failures.lasting.is_none()
+        && failures.last.is_some()
 }
 
 impl Own {
-    /// Forgets the failures of removed resources, so that a new resource of the same name does not inherit them.
-    pub(in crate::failover) fn forget_removed(&mut self, catalogue: &Catalogue) -> Vec<Update> {
-        let gone = self.records.iter_mut().filter(|(key, record)| is_gone(key, record, catalogue));
+    /// Failures in lives before this one: by this node's disk, and then, once, by the first state that is committed, for the disk may
+    /// have missed something. The news.
+    pub(in crate::failover) fn recall(&mut self, written: &ByResource, is_committed: bool) -> Vec<Update> {
+        let Some(said) = self.recalled.take() else { return Vec::new() };
+        let mut written = written.clone();
+        written.retain(|_, it| !self.has_booted || !ends_with_boot(it));
+        let names = said.keys().chain(written.keys().filter(|name| !said.contains_key(*name)));
+        let differ = names.filter(|name| said.get(*name) != written.get(*name));
+        let mut news = Vec::new();
+        for name in differ {
+            let key = Key::of(name);
+            let record = self.records.entry(key.clone()).or_default();
+            record.recount(said.get(name).copied(), written.get(name).copied());
+            news.push(Update { key, record: record.clone(), ended: None, reason: String::new() });
+        }
+        self.recalled = (!is_committed).then_some(written);
+        news
+    }
+
+    /// Forgets the failures of removed and changed resources.
+    pub(in crate::failover) fn forget_outdated(
+        &mut self,
+        before: Option<&Catalogue>,
+        catalogue: &Catalogue,
+    ) -> Vec<Update> {
+        // A failure from an earlier daemon has no digest.
+        let is_changed = |key: &Key, record: &Record| {
+            record.last_failure.is_some()
+                && !record.is_active()
+                && before.is_some_and(|it| it.digest(&key.resource) != catalogue.digest(&key.resource))
+        };
+        let gone = self
+            .records
+            .iter_mut()
+            .filter(|(key, record)| is_gone(key, record, catalogue) || is_changed(key, record));
         gone.map(|(key, record)| {
             record.clean();
             Update { key: key.clone(), record: record.clone(), ended: None, reason: String::new() }
@@ -67,14 +108,13 @@ impl Own {
     fn look(&self, key: &Key, view: View, catalogue: &Catalogue) -> Option<Act> {
         let record = self.records.get(key).filter(|it| it.is_broken())?;
         let resource = self.definitions.get(key)?.clone();
-        let timeout_ms = operation(&resource, Action::Monitor, 0).and_then(|found| found.timeout_ms);
         Some(Act {
             id: self.last + 1,
             view,
             task: Task::Probe,
             role: record.role,
             depth: 0,
-            timeout_ms: timeout_ms.unwrap_or(catalogue.desired.cluster.operation_timeout_ms),
+            timeout_ms: catalogue.timeout_ms(&resource, Action::Monitor, 0),
             meta: self.metas.get(key).cloned().unwrap_or_default(),
             fence: catalogue.fence(&key.resource)?,
             target: None,

@@ -10,9 +10,10 @@ use super::{Own, UNKNOWN};
 use crate::failover::Member;
 use crate::failover::catalogue::{Catalogue, Version, digest_of};
 use crate::failover::record::Key;
+use crate::failover::stale::Staleness;
 use crate::failover::wire::{Message, Terms};
 use crate::policy::desired::{Desired, Fence, Kind};
-use crate::policy::status::{Changed, Status};
+use crate::policy::status::{Changed, Instance, NodeState, Status};
 use crate::protocol::Versions;
 
 /// Parameters of a service that say how it is checked and stopped. Its process does not depend on them.
@@ -66,6 +67,21 @@ impl Status {
         let [before, after] = [before, after].map(|desired| {
             Catalogue::new(Version::default(), Arc::new(desired.clone()), self.pair, Versions::OWN.newest)
         });
+        // A lost node cannot be probed for what is new or managed again, and may be fenced for that.
+        for node in self.nodes.iter_mut().filter(|it| it.state == NodeState::Unclean) {
+            let is_resumed = |name: &str| {
+                after.is_probed(&after.key(name, Some(0)))
+                    && Staleness::of(name, &node.name, &after) < Staleness::of(name, &node.name, &before)
+            };
+            node.probed &=
+                before.foreign == after.foreign && !after.fences().any(|(name, _)| is_resumed(name));
+        }
+        let is_corrected = |it: &Instance| {
+            it.last_failure.is_some()
+                && !it.role.is_active()
+                && before.digest(&it.resource) != after.digest(&it.resource)
+        };
+        self.instances.retain(|it| !is_corrected(it));
         for instance in self.instances.iter_mut().filter(|instance| instance.role.is_active()) {
             let name = &instance.resource;
             if before.resource(name).is_none() || after.resource(name).is_none() {

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use super::journal::OperationJournal;
 use super::phases::{self, TargetResources};
 use super::recovery::{self, RecoveryPlan, RunningRecovery};
-use super::uncommitted;
 use super::{
     AdminOperation, AdminProgress, AdminRequest, OperationName, RefusalReason, Requester, WaitReason,
 };
-use crate::failover::{Failover, Member};
+use super::{refresh, uncommitted};
+use crate::failover::{Failover, Member, Refresh};
 use crate::mutation::Mutation;
 use crate::node::restart::RunningState;
 use crate::policy::desired::{
@@ -63,6 +63,13 @@ impl ClusterFacts<'_> {
     }
 }
 
+/// What the controller has to do when an operation begins.
+pub(crate) enum FirstStep {
+    Nothing,
+    Recover(RecoveryPlan),
+    Refresh(Refresh),
+}
+
 /// What the next daemon of this boot has to know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -91,6 +98,7 @@ pub struct AdminMachine {
     clocks: BTreeMap<(u64, OperationPhase), (u64, u64)>,
     check_at_ns: Option<u64>,
     start_id: Option<u64>,
+    refresh_id: Option<u64>,
     recovery: Option<RunningRecovery>,
     last_ms: u64,
     mutation: Mutation,
@@ -159,22 +167,22 @@ impl AdminMachine {
         self.last_ms * NODES_MAX as u64 + u64::from(facts.own)
     }
 
-    /// Begins an operation, or without a requester only checks that it could. The controller carries the plan out.
+    /// Begins an operation, or without a requester only checks that it could.
     pub(crate) fn begin(
         &mut self,
         request: &AdminRequest,
         by: Option<Requester>,
         facts: &ClusterFacts<'_>,
-    ) -> Result<Option<(u64, RecoveryPlan)>, RefusalReason> {
+    ) -> Result<Option<(u64, FirstStep)>, RefusalReason> {
         let id = self.next_id(facts);
-        let kind = match request {
+        let (kind, node) = match request {
             AdminRequest::Recover(cause) => {
                 let plan = recovery::plan(*cause, facts)?;
                 return Ok(by.map(|_| {
                     // A repeated request joins the first one.
                     let id = self.recovery.as_ref().map_or(id, |it| it.id);
                     self.recovery = Some(RunningRecovery::new(id, *cause, facts));
-                    (id, plan)
+                    (id, FirstStep::Recover(plan))
                 }));
             }
             AdminRequest::StopCluster | AdminRequest::StartCluster
@@ -189,16 +197,23 @@ impl AdminMachine {
             AdminRequest::StartCluster => {
                 return Ok(by.map(|_| {
                     self.end_all(StoredOperation::stops_cluster, OperationPhase::Done, facts.now_ns);
-                    (*self.start_id.get_or_insert(id), RecoveryPlan::Nothing)
+                    (*self.start_id.get_or_insert(id), FirstStep::Nothing)
                 }));
             }
-            AdminRequest::StopCluster => OperationKind::StopCluster,
-            AdminRequest::RestartResource(name) => OperationKind::RestartResource(name.clone()),
+            AdminRequest::Refresh(name, slot) => {
+                let refresh = refresh::checked(name.as_deref(), *slot, facts)?;
+                return Ok(by.map(|_| (*self.refresh_id.get_or_insert(id), FirstStep::Refresh(refresh))));
+            }
+            AdminRequest::StopCluster => (OperationKind::StopCluster, None),
+            AdminRequest::RestartResource(name) => (OperationKind::RestartResource(name.clone()), None),
+            AdminRequest::RestartInstance(name, node) => {
+                (OperationKind::RestartResource(name.clone()), Some(node.clone()))
+            }
         };
-        let operation = self.checked(StoredOperation::new(id, kind), facts)?;
+        let operation = self.checked(StoredOperation { node, ..StoredOperation::new(id, kind) }, facts)?;
         Ok(by.map(|by| {
             self.journal.add(operation, by, facts.now_ns);
-            (id, RecoveryPlan::Nothing)
+            (id, FirstStep::Nothing)
         }))
     }
 
@@ -221,7 +236,7 @@ impl AdminMachine {
         if self.journal.active().chain(self.journal.uncommitted()).count() >= ACTIVE_MAX {
             return Err(RefusalReason::TooMany);
         }
-        let targets = TargetResources::new(&operation.kind, desired, &status, member);
+        let targets = TargetResources::new(&operation, desired, &status, member);
         match &operation.kind {
             OperationKind::StopCluster if desired.cluster.no_quorum_policy == NoQuorumPolicy::Suicide => {
                 return Err(RefusalReason::SelfFencing);
@@ -237,6 +252,11 @@ impl AdminMachine {
                     return Err(RefusalReason::Disabled);
                 }
                 operation.running = targets.running();
+                if operation.node.is_some()
+                    && (operation.running.is_empty() || desired.clone_around(name).is_none())
+                {
+                    return Err(RefusalReason::NoInstance);
+                }
             }
         }
         let unmanaged = targets.unmanaged();
@@ -315,7 +335,7 @@ impl AdminMachine {
         let (plan, is_held) =
             (LazyCell::new(|| policy::plan(desired, &status)), due.iter().any(|it| it.phase.holds()));
         for mut operation in due {
-            let targets = TargetResources::new(&operation.kind, desired, &status, facts.machine.member());
+            let targets = TargetResources::new(&operation, desired, &status, facts.machine.member());
             let (since_ns, busy_ns) = self.clocks.entry((operation.id, operation.phase)).or_default();
             if operation.phase == OperationPhase::Requested {
                 if now_ns >= *since_ns + REQUEST_TIMEOUT_NS {
@@ -360,7 +380,9 @@ impl AdminMachine {
         let mut all = Vec::new();
         let name = |it: &StoredOperation| match &it.kind {
             OperationKind::StopCluster => OperationName::StopCluster,
-            OperationKind::RestartResource(name) => OperationName::RestartResource(name.clone()),
+            OperationKind::RestartResource(name) => {
+                OperationName::RestartResource(name.clone(), it.node.clone())
+            }
         };
         let is_meant = |it: &&StoredOperation| id.map_or(!it.phase.has_ended(), |id| it.id == id);
         let storing = AdminProgress::Waiting(WaitReason::Store);
@@ -380,10 +402,8 @@ impl AdminMachine {
                 Some(_) if is_resuming => {
                     AdminProgress::Waiting(WaitReason::Join(facts.nodes & !facts.members))
                 }
-                Some((desired, status)) => {
-                    TargetResources::new(&it.kind, desired, status, facts.machine.member())
-                        .progress(it, facts.members)
-                }
+                Some((desired, status)) => TargetResources::new(it, desired, status, facts.machine.member())
+                    .progress(it, facts.members),
             };
             let name = if is_resuming { OperationName::StartCluster } else { name(it) };
             all.push(AdminOperation { holds: it.phase.holds(), id: Some(asked.id), name, progress });
@@ -391,6 +411,9 @@ impl AdminMachine {
         if id.is_some() && id == self.start_id {
             let progress = self.stop().map_or(AdminProgress::Done, |_| storing);
             all.push(AdminOperation::new(id, OperationName::StartCluster, progress));
+        }
+        if id.is_some() && id == self.refresh_id {
+            all.push(AdminOperation::new(id, OperationName::Refresh, refresh::progress(facts)));
         }
         let is_waiting = |it: &AdminOperation| matches!(it.progress, AdminProgress::Waiting(_));
         let recovery = self.recovery.as_ref().map(RunningRecovery::report);

@@ -4,6 +4,7 @@
 //! |---|---|---|---|
 //! | `cluster` | stop and start of the cluster, restart of a resource | the configuration's notes | the controller |
 //! | `recovery` | recovery | the store | the controller |
+//! | `refresh` | new probes of resources | the members' records | the controller |
 //! | `resource_reload` | reload of a resource | none | the controller |
 //! | `keys` | key rotation | the key files | the main loop |
 //! | `daemon_restart` | graceful restart | none | the main loop |
@@ -20,11 +21,12 @@ mod node_change;
 mod phases;
 mod progress;
 mod recovery;
+mod refresh;
 mod resource_reload;
 mod uncommitted;
 
-pub(crate) use self::cluster::ClusterFacts;
 pub use self::cluster::{AdminMachine, SavedOperations};
+pub(crate) use self::cluster::{ClusterFacts, FirstStep};
 pub use self::daemon_restart::{DaemonRestart, RestartConditions, RestartObstacle, RestartStep};
 pub use self::identity::IdentityChange;
 pub use self::keys::KeyChange;

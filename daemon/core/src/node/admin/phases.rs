@@ -12,6 +12,8 @@ use crate::policy::status::{Instance, NodeState, Status};
 pub(super) struct TargetResources<'a> {
     /// None: all, also those that are no longer configured.
     names: Option<BTreeSet<String>>,
+    /// None: on all nodes.
+    node: Option<String>,
     desired: &'a Desired,
     status: &'a Status,
     member: &'a Member,
@@ -23,16 +25,16 @@ fn places<'a>(instances: impl Iterator<Item = &'a Instance>) -> Vec<(String, Str
 
 impl<'a> TargetResources<'a> {
     pub(super) fn new(
-        kind: &OperationKind,
+        operation: &StoredOperation,
         desired: &'a Desired,
         status: &'a Status,
         member: &'a Member,
     ) -> Self {
-        let names = match kind {
+        let names = match &operation.kind {
             OperationKind::StopCluster => None,
             OperationKind::RestartResource(name) => Some(desired.primitives_of(name)),
         };
-        Self { names, desired, status, member }
+        Self { names, node: operation.node.clone(), desired, status, member }
     }
 
     fn has(&self, resource: &str) -> bool {
@@ -45,7 +47,9 @@ impl<'a> TargetResources<'a> {
 
     fn active(&self) -> impl Iterator<Item = &'a Instance> {
         let may_run = |it: &Instance| it.role.is_active() || it.in_flight.is_some() && self.is_online(it);
-        self.status.instances.iter().filter(move |it| self.has(&it.resource) && may_run(it))
+        self.status.instances.iter().filter(move |it| {
+            self.has(&it.resource) && self.node.as_ref().is_none_or(|node| *node == it.node) && may_run(it)
+        })
     }
 
     /// Without those on lost nodes that their gate has silenced.

@@ -11,6 +11,10 @@ pub enum AdminRequest {
     StartCluster,
     /// Restarts a resource, group or clone.
     RestartResource(String),
+    /// Restarts the instance of a clone on the node with this name.
+    RestartInstance(String, String),
+    /// Probes a resource, group or clone again, or all, in one slot or all.
+    Refresh(Option<String>, Option<u8>),
     /// Declares all absent nodes off, or goes on from the newest store that is left.
     Recover(RecoveryCause),
 }
@@ -41,7 +45,8 @@ pub struct Requester {
 pub enum OperationName {
     StopCluster,
     StartCluster,
-    RestartResource(String),
+    RestartResource(String, Option<String>),
+    Refresh,
     Recover,
     RotateKey,
     RestartDaemon,
@@ -53,7 +58,11 @@ impl From<&AdminRequest> for OperationName {
         match request {
             AdminRequest::StopCluster => Self::StopCluster,
             AdminRequest::StartCluster => Self::StartCluster,
-            AdminRequest::RestartResource(name) => Self::RestartResource(name.clone()),
+            AdminRequest::RestartResource(name) => Self::RestartResource(name.clone(), None),
+            AdminRequest::RestartInstance(name, node) => {
+                Self::RestartResource(name.clone(), Some(node.clone()))
+            }
+            AdminRequest::Refresh(..) => Self::Refresh,
             AdminRequest::Recover(_) => Self::Recover,
         }
     }
@@ -98,6 +107,8 @@ pub enum AdminProgress {
 /// What an operation waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
+    /// The probes of these resources, each on a node.
+    Probe(Vec<(String, String)>),
     /// A majority has to store it.
     Store,
     /// The members have no quorum, or are still reporting.
@@ -173,6 +184,12 @@ pub enum RefusalReason {
     TooMany,
     /// No resource, group or clone has the name.
     NoSuchResource,
+    /// It is no clone, or has no instance on the node.
+    NoInstance,
+    /// `enable_startup_probes` is off.
+    NoProbes,
+    /// This node is no member.
+    Absent(u64),
     /// The configuration or a cluster stop keeps the resource stopped.
     Disabled,
     /// These resources would keep running, each on a node.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ringbeat_common::view::View;
 
 use super::power_off::PowerOffCheck;
+use super::power_on::PowerOnRetries;
 use crate::fencing::{Act, Answer, Fate, Fencer, Step};
 use crate::policy::desired::{Desired, FenceDevice};
 
@@ -52,6 +53,8 @@ pub struct DeviceOrder {
     pub id: u64,
     /// The device's name.
     pub device: String,
+    /// The first device that is the same switch. Their agents run one at a time, because many switches allow one session.
+    pub queue: String,
     /// Its agent.
     pub agent: String,
     /// What it is to do.
@@ -77,6 +80,13 @@ impl DeviceOrder {
         Some(Self {
             id,
             device: device.name.clone(),
+            queue: desired
+                .fence_devices
+                .iter()
+                .find(|it| is_same_switch(it, device))
+                .unwrap_or(device)
+                .name
+                .clone(),
             agent: device.agent.clone(),
             action,
             target: target.0,
@@ -84,6 +94,19 @@ impl DeviceOrder {
             timeout_ms,
         })
     }
+}
+
+/// They have parameters, and differ only in their outlets.
+fn is_same_switch(one: &FenceDevice, other: &FenceDevice) -> bool {
+    let [own, others] = [one, other].map(|it| {
+        it.parameters
+            .iter()
+            .filter(|(name, _)| !["plug", "port", "nodename", "delay"].contains(&name.as_str()))
+    });
+    one.agent == other.agent
+        && !one.parameters.contains_key("port_as_ip")
+        && own.clone().next().is_some()
+        && own.eq(others)
 }
 
 /// The options of a device's agent for an action on a node.
@@ -146,6 +169,9 @@ pub struct FenceDevices {
     /// By agent.
     pub(super) methods: BTreeMap<String, FenceMethod>,
     pub(super) power_off: PowerOffCheck,
+    pub(super) retries: PowerOnRetries,
+    /// See [`NodeRequest::TryDevices`](super::NodeRequest::TryDevices).
+    pub(super) is_provisional: bool,
     /// Devices, with their targets, that were last asked for `reboot` in place of `off`.
     rebooted: BTreeSet<(String, u8)>,
 }
@@ -161,6 +187,8 @@ impl FenceDevices {
             faults: BTreeMap::new(),
             methods: BTreeMap::new(),
             power_off: PowerOffCheck::default(),
+            retries: PowerOnRetries::default(),
+            is_provisional: false,
             rebooted: BTreeSet::new(),
         }
     }
@@ -172,6 +200,7 @@ impl FenceDevices {
 
     /// See [`Fencer::enter`].
     pub(super) fn enter(&mut self, view: View, now_ns: u64) -> Vec<(u8, Option<View>)> {
+        self.retries.cancel(|slot| view.has(slot));
         let delayed = self.fencer.enter(view, now_ns);
         let spared = delayed.iter().filter(|(_, begins)| begins.is_none());
         for report in spared.filter_map(|(slot, _)| self.pending.remove(slot)) {
@@ -198,6 +227,7 @@ impl FenceDevices {
         now_ns: u64,
     ) {
         self.faults.remove(&slot);
+        self.retries.cancel(|it| it == slot);
         let report = self.pending.entry(slot).or_insert(report);
         if !self.fencer.fence(slot, view, is_preferred, now_ns) {
             CONFIRMED.clone_into(&mut report.text);
@@ -231,6 +261,9 @@ impl FenceDevices {
         let error = matches!(answer, Answer::Failed | Answer::IsOn).then(|| format!("{device}: {why}"));
         if action == DeviceAction::On {
             return self.powered(target, error);
+        }
+        if self.retries.end(id, error.is_some(), now_ns) {
+            self.powered_on.remove(&target);
         }
         if let Some(text) = error {
             tracing::warn!(device, why, "a fence device has failed");
@@ -274,6 +307,10 @@ impl FenceDevices {
     }
 
     pub(super) fn poll(&mut self, now_ns: u64) -> Option<DeviceStep> {
+        if let Some(order) = self.retries.poll(now_ns) {
+            self.orders.insert(order.id, order.clone());
+            return Some(DeviceStep::Run(order));
+        }
         loop {
             while let Some((id, held)) = self.power_off.release(now_ns) {
                 if held.answer == Answer::IsOn {
@@ -302,6 +339,11 @@ impl FenceDevices {
             });
             match order {
                 Ok(order) => {
+                    if order.action == DeviceAction::OnAgain
+                        && self.methods.get(&order.agent) != Some(&FenceMethod::Fabric)
+                    {
+                        self.retries.begin(&order);
+                    }
                     self.orders.insert(id, order.clone());
                     return Some(DeviceStep::Run(order));
                 }
@@ -494,6 +536,39 @@ mod tests {
         ] {
             let parameters = first_order(&mut devices(&format!("{IPMI}\n{more}"))).parameters;
             assert_eq!([&parameters["plug"], &parameters["port"]], [plug; 2]);
+        }
+    }
+
+    #[test]
+    fn a_failed_power_on_is_repeated_until_the_node_is_fenced_again() {
+        let mut devices = devices(&format!("{IPMI}\nis_blind = true"));
+        fence(&mut devices, 3);
+        let mut attempts = Vec::new();
+        for second in 0..100 {
+            if second == 10 {
+                devices.fencer.wish(1, view(3), Some(Fate::Off));
+                fence(&mut devices, 3);
+            }
+            while let Some(step) = devices.poll(second * 1_000_000_000) {
+                let DeviceStep::Run(order) = step else { continue };
+                attempts.extend((order.action == OnAgain).then_some(second));
+                let answer = if order.action == Off { Answer::Done } else { Answer::Failed };
+                devices.answered(order.id, answer, "busy", second * 1_000_000_000, 0);
+            }
+        }
+        assert_eq!(attempts, [0, 1, 3, 7]);
+    }
+
+    #[test]
+    fn entries_for_one_switch_share_a_queue() {
+        for (first, second, queue) in
+            [("ip = 'x', plug = 1", "ip = 'x', plug = 2", "a"), ("ip = 'x'", "ip = 'y'", "b"), ("", "", "b")]
+        {
+            let text = format!(
+                "fence_device = [{{ name = 'a', agent = 'pdu', nodes = ['n1'], parameters = {{ {first} }} }},
+                                 {{ name = 'b', agent = 'pdu', nodes = ['n2'], parameters = {{ {second} }} }}]"
+            );
+            assert_eq!(first_order(&mut devices(&text)).queue, queue);
         }
     }
 

@@ -17,6 +17,7 @@ mod notifications;
 mod operations;
 mod outages;
 mod power_off;
+mod power_on;
 mod presumption;
 mod queries;
 mod requests;
@@ -295,6 +296,7 @@ impl Controller {
     fn enter(&mut self, view: View, status: ViewStatus, protocol: u8) {
         (self.view, self.is_apart) = (view, false);
         self.switch_roster(view);
+        self.restore_devices();
         self.survival.enter(view, protocol);
         self.notifications.enter(status);
         self.devices.power_off.timeout_ns = status.timeout_ns;
@@ -475,6 +477,7 @@ impl Controller {
     }
 
     fn run_devices(&mut self) {
+        self.devices.retries.cancel(|slot| self.machine.others_fencings().any(|it| it.0 == slot));
         while !self.unfencing.delays_fencing()
             && let Some(step) = self.devices.poll(self.now_ns)
         {

@@ -2,11 +2,11 @@
 
 use super::{Controller, Output};
 use crate::failover::inspection::{Question, ResourceReload};
-use crate::failover::{Key, Version};
+use crate::failover::{Input, Key, Version};
 use crate::mutation::Mutation;
 use crate::node::admin::{
-    AdminMachine, AdminOperation, AdminProgress, AdminRequest, ClusterFacts, RecoveryPlan, RefusalReason,
-    Requester,
+    AdminMachine, AdminOperation, AdminProgress, AdminRequest, ClusterFacts, FirstStep, RecoveryPlan,
+    RefusalReason, Requester,
 };
 use crate::node::messages::ToReplication;
 use crate::policy::status::Instance;
@@ -29,10 +29,11 @@ impl Controller {
         };
         tracing::info!(id, ?request, "an administrative operation has begun");
         match plan {
-            RecoveryPlan::Nothing => {}
+            FirstStep::Nothing | FirstStep::Recover(RecoveryPlan::Nothing) => {}
+            FirstStep::Refresh(refresh) => self.give(Input::Refresh(refresh)),
             // The plan has made the same checks.
-            RecoveryPlan::DeclareOff(absent) => drop(self.declare_off(absent, &reason)),
-            RecoveryPlan::AdoptStore => {
+            FirstStep::Recover(RecoveryPlan::DeclareOff(absent)) => drop(self.declare_off(absent, &reason)),
+            FirstStep::Recover(RecoveryPlan::AdoptStore) => {
                 self.outputs.push_back(Output::Replication(ToReplication::Recover(self.view)))
             }
         }

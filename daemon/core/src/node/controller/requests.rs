@@ -1,12 +1,17 @@
 //! What an administrator asks for: a cleanup, to fence a node, to take it for off, or to power it on.
 
+use std::sync::Arc;
+
 use super::ledger::PendingCleanup;
 use super::survival::RecoveryError;
 use super::{Controller, Output};
 use crate::failover::Input;
 use crate::fencing::Fate;
 use crate::mutation::Mutation;
+use crate::policy::desired::Desired;
+use crate::policy::plan::Task;
 use crate::slots::bits;
+use crate::state::Standing;
 
 /// Why a request is refused. The strings are the names of nodes.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +31,8 @@ pub enum RequestError {
     AlreadyOn(String),
     #[error("cannot power on {0}: it is being fenced")]
     BeingFenced(String),
+    #[error("no fencing keeps this node from storing a change")]
+    NotBlocked,
 }
 
 /// A request that takes effect at once.
@@ -38,6 +45,9 @@ pub enum NodeRequest {
     Fence { slot: u8, reason: String, is_confirmed: bool, stays_off: Option<bool> },
     /// Powers a node on.
     PowerOn { slot: u8, reason: String },
+    /// The survivor of a pair can store nothing until it has fenced its peer. It uses the fence devices of this configuration for that,
+    /// until the next view or commit. None ends that.
+    TryDevices(Option<Arc<Desired>>),
 }
 
 impl Controller {
@@ -59,8 +69,33 @@ impl Controller {
                 self.fence(slot, reason, stays_off);
             }
             NodeRequest::PowerOn { slot, reason } => self.power_on(slot, &reason)?,
+            NodeRequest::TryDevices(Some(desired)) => self.try_devices(desired)?,
+            NodeRequest::TryDevices(None) => self.restore_devices(),
         }
         Ok(None)
+    }
+
+    fn try_devices(&mut self, desired: Arc<Desired>) -> Result<(), RequestError> {
+        let is_alone =
+            !self.is_apart && self.view.members == 1 << self.config.own && self.machine.member().is_quorate();
+        let wants_fencing =
+            self.machine.plan().is_some_and(|plan| plan.steps.iter().any(|it| it.task == Task::Fence));
+        if !is_alone || !wants_fencing || !matches!(self.store.standing, Standing::Short(_)) {
+            return Err(RequestError::NotBlocked);
+        }
+        tracing::warn!("fencing with changed devices, which are stored once the peer is fenced");
+        self.devices.fencer.configure(desired);
+        self.devices.is_provisional = true;
+        self.give(Input::RetryFencing);
+        Ok(())
+    }
+
+    pub(super) fn restore_devices(&mut self) {
+        if std::mem::take(&mut self.devices.is_provisional)
+            && let Some(desired) = &self.desired
+        {
+            self.devices.fencer.configure(Arc::clone(desired));
+        }
     }
 
     pub(super) fn fence(&mut self, slot: u8, reason: String, stays_off: Option<bool>) {

@@ -23,6 +23,9 @@ impl Controller {
         let has_resources = saved.failover.is_some() || !resources.is_empty() || !addresses.is_empty();
         self.admin.restore(&saved.running, has_resources, desired);
         self.saved.operations = Some(self.admin.save());
+        if !has_resources && saved.running == RunningState::default() {
+            self.give(Input::Booted);
+        }
         if let Some(failures) = desired.and_then(|it| it.notes.memory.failures.get(&self.nodes.own_name())) {
             self.give(Input::Recalled { failures: failures.clone() });
         }

@@ -96,6 +96,13 @@ pub struct Device {
 pub type Level = Vec<Device>;
 
 impl Desired {
+    /// Whether both would fence a node with the same devices and the same timeout.
+    pub fn fences_alike(&self, other: &Self) -> bool {
+        self.fence_devices == other.fence_devices
+            && self.fence_levels == other.fence_levels
+            && self.cluster.stonith_timeout_ms == other.cluster.stonith_timeout_ms
+    }
+
     /// The levels by which a node is fenced; none: it cannot be.
     pub fn fence_levels(&self, node: &str) -> Vec<Level> {
         let named = |name: &String| self.fence_devices.iter().find(|device| device.name == *name);

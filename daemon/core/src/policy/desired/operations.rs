@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Desired, Role};
+use super::{Desired, Location, Role};
+use crate::policy::score::Score;
 
 /// What an operation does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +65,9 @@ pub struct StoredOperation {
     pub kind: OperationKind,
     /// How far it is.
     pub phase: OperationPhase,
+    /// Of a restart: only the clone's instance on this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// Of a restart: the resources that ran when it began.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub running: BTreeSet<String>,
@@ -79,7 +83,7 @@ impl StoredOperation {
     /// In the first phase that has an effect.
     pub fn new(id: u64, kind: OperationKind) -> Self {
         let (running, unstopped) = (BTreeSet::new(), BTreeSet::new());
-        Self { id, kind, phase: OperationPhase::Stopping, running, unstopped, is_property: false }
+        Self { id, kind, phase: OperationPhase::Stopping, node: None, running, unstopped, is_property: false }
     }
 
     /// Whether it holds the whole cluster stopped.
@@ -97,6 +101,16 @@ impl StoredOperation {
         match &self.kind {
             _ if !self.has_overlay() => {}
             OperationKind::StopCluster => desired.cluster.stop_all_resources = self.phase.holds(),
+            OperationKind::RestartResource(name) if self.node.is_some() => {
+                let ban = desired.clone_around(name).map(|clone| Location {
+                    name: format!("restart-{}", self.id),
+                    resource: clone.to_owned(),
+                    node: self.node.clone(),
+                    score: Some(Score::MINUS_INFINITY),
+                    ..Location::default()
+                });
+                desired.locations.extend(ban);
+            }
             OperationKind::RestartResource(name) => {
                 let names = desired.primitives_of(name);
                 for resource in desired.resources.iter_mut().filter(|it| names.contains(&it.name)) {
@@ -108,6 +122,11 @@ impl StoredOperation {
 }
 
 impl Desired {
+    /// The clone with this name, or of the resource or group with this name.
+    pub fn clone_around(&self, name: &str) -> Option<&str> {
+        self.clones.iter().find(|it| it.name == name || it.of == name).map(|it| it.name.as_str())
+    }
+
     /// The resource with this name, or those in the group or clone.
     pub fn primitives_of(&self, name: &str) -> BTreeSet<String> {
         let name = self.clones.iter().find(|it| it.name == name).map_or(name, |it| &it.of);

@@ -44,11 +44,13 @@ fn running(world: &World, nodes: u64) -> impl Iterator<Item = (u8, String)> {
 
 /// The instances that a request has to replace.
 pub(crate) fn instances(world: &World, request: &AdminRequest) -> BTreeSet<(u8, String)> {
-    let (AdminRequest::RestartResource(name), Some(desired)) = (request, world.facts.desired()) else {
-        return BTreeSet::new();
+    let (name, nodes) = match request {
+        AdminRequest::RestartResource(name) => (name, u64::MAX),
+        AdminRequest::RestartInstance(name, node) => (name, world.slots(|slot| *node == format!("n{slot}"))),
+        _ => return BTreeSet::new(),
     };
-    let names = desired.primitives_of(name);
-    running(world, u64::MAX).filter(|(_, name)| names.contains(name)).collect()
+    let names = world.facts.desired().map(|it| it.primitives_of(name)).unwrap_or_default();
+    running(world, nodes).filter(|(_, name)| names.contains(name)).collect()
 }
 
 pub(crate) fn note_action(world: &mut World, slot: u8, act: &Act) {
