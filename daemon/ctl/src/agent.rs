@@ -121,6 +121,14 @@ fn find(name: &str) -> Result<Agent, Failure> {
     Err(Failure::Wish { what, help })
 }
 
+/// The metadata of the OCF agent `PROVIDER:NAME` on this machine.
+pub(crate) fn ocf_metadata(agent: &str) -> Option<Metadata> {
+    let (provider, name) = agent.split_once(':').unwrap_or(("heartbeat", agent));
+    let path = Path::new(OCF_ROOT).join("resource.d").join(provider).join(name);
+    let is_installed = !agent.contains('/') && !provider.starts_with('.') && path.is_file();
+    is_installed.then(|| describe_ocf_agent(Path::new(OCF_ROOT), &path, "NAME"))?
+}
+
 fn describe(agent: &Agent) -> Result<Description, Failure> {
     let is_ocf = agent.name.starts_with("ocf:");
     let (metadata, action) = if is_ocf {

@@ -35,6 +35,8 @@ pub(crate) fn examine(config: &Path, socket: &Path) -> Vec<Finding> {
     };
     findings.extend(config.iter().flat_map(|config| doctor::safety_findings(config, desired.as_ref())));
     findings.extend(desired.iter().flat_map(doctor::placement_findings));
+    let shortfalls = desired.iter().flat_map(|it| crate::advice::warnings(&Desired::default(), it));
+    findings.extend(shortfalls.map(|it| Finding::new("operations", Health::Warning, it.what, it.hint)));
     match ask_cluster(socket, config.as_ref(), desired.as_ref()) {
         Ok(found) => findings.extend(found),
         Err(error) => {

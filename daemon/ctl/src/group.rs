@@ -13,7 +13,16 @@ pub(crate) enum GroupVerb {
     /// Append resources to a group, which is created if necessary.
     ///
     /// Members run on one node and start in this order.
-    Add(Members),
+    Add {
+        #[command(flatten)]
+        members: Members,
+        /// Put them before this member instead.
+        #[arg(long, value_name = "MEMBER", conflicts_with = "after")]
+        before: Option<String>,
+        /// Put them after this member instead.
+        #[arg(long, value_name = "MEMBER")]
+        after: Option<String>,
+    },
     /// Take resources out of a group; they stay configured.
     ///
     /// An empty group is removed with its constraints.
@@ -34,12 +43,18 @@ pub(crate) struct Members {
 
 pub(crate) fn run(cluster: Cluster<'_>, verb: &GroupVerb) -> Result<Exit, Failure> {
     let (word, Members { group, names, manner }) = match verb {
-        GroupVerb::Add(members) => ("add", members),
+        GroupVerb::Add { members, .. } => ("add", members),
         GroupVerb::Remove(members) => ("remove", members),
     };
     let words = format!("resource group {word} {group} {}", names.join(" "));
     Change { cluster, manner, words, about: names.clone() }.edit(|draft, ground| match verb {
-        GroupVerb::Add(_) => groups::add(draft, &ground.desired, group, names),
+        GroupVerb::Add { before, after, .. } => {
+            groups::add(draft, &ground.desired, group, names)?;
+            before
+                .iter()
+                .chain(after)
+                .try_for_each(|anchor| groups::reorder(draft, group, names, anchor, after.is_some()))
+        }
         GroupVerb::Remove(_) => groups::remove(draft, group, names),
     })
 }

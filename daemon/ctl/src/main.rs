@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod advice;
 mod agent;
 mod arguments;
 mod attribute;
@@ -47,6 +48,7 @@ mod reference;
 mod reload;
 mod render;
 mod resource;
+mod resource_operations;
 mod resource_reload;
 mod setup;
 mod simulate;

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::attribute;
 use crate::cluster::Cluster;
+use crate::desired::aim::Aim;
 use crate::desired::change::{Change, Manner};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -85,10 +86,15 @@ struct NodeRow {
 pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&NodeVerb>) -> Result<Exit, Failure> {
     let flag = |word: &str, case: &NodeCase, flag: &str, is_set: bool| {
         let (node, words) = (known(&cluster, &case.node)?, format!("node {word} {}", case.node));
-        Change { cluster, manner: &case.manner, words, about: Vec::new() }.edit(|draft, _| {
+        let change = Change { cluster, manner: &case.manner, words, about: Vec::new() };
+        let applied = change.commit(|draft, _| {
             edits::flag_node(draft, &node, flag, is_set);
             Ok(())
-        })
+        })?;
+        change.finish_for(
+            applied,
+            if is_set { Aim::Off { node: &node, promoted: false } } else { Aim::Configured },
+        )
     };
     match verb {
         None | Some(NodeVerb::List) => list(&cluster),

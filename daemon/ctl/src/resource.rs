@@ -2,9 +2,8 @@
 //!
 //! Deliberately not here: templates and sets; those are changed in a file.
 
-use std::time::{Duration, Instant};
-
 use clap::{Args, Subcommand};
+use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::draft::Draft;
 use ringbeat_admin::edits::properties::Section;
 use ringbeat_admin::edits::{self, Fresh, Ground};
@@ -12,28 +11,25 @@ use ringbeat_admin::error::EditError;
 use ringbeat_admin::marks::{self, Wish};
 use ringbeat_admin::settings::{Operation, Setting};
 use ringbeat_admin::span::Span;
+use ringbeat_admin::validate;
 use ringbeat_control::FailedAction;
-use ringbeat_control::admin::{self, AdminAction, OperationCause, OperationState};
-use ringbeat_core::policy::desired::Role;
 use serde::Serialize;
 
+use crate::advice;
 use crate::cluster::Cluster;
+use crate::desired::aim::Aim;
 use crate::desired::change::{Change, Manner, Outcome, outcome_text};
 use crate::desired::{STORED, invalid};
 use crate::exit::Exit;
 use crate::failed_actions;
 use crate::failure::Failure;
 use crate::group::{self, GroupVerb};
-use crate::legacy;
-use crate::operation::{self, OperationChannel, accepted};
 use crate::overview::{Overview, Row, rows};
 use crate::property::{self, PropertyVerb};
 use crate::render;
+use crate::resource_operations::{self, RefreshOptions, RestartOptions};
 use crate::resource_reload::{self, ReloadOptions};
 use crate::table::Screen;
-
-/// How long a restart waits for the stop, and then for the start, unless told otherwise.
-const RESTART_PATIENCE: Span = Span(Duration::from_secs(300));
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ResourceVerb {
@@ -100,11 +96,15 @@ pub(crate) enum ResourceVerb {
         #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
         wait: Option<Span>,
     },
+    /// Probe a resource again on all nodes, and clear its failures.
+    ///
+    /// Use it after starting or stopping a service by hand. What is found running counts as started with its present
+    /// parameters.
+    Refresh(RefreshOptions),
     /// Restart a resource and the resources that depend on it.
     ///
-    /// The resource is disabled during the restart. If the command is interrupted, start it with `ringbeat resource
-    /// enable`.
-    Restart(NameCase),
+    /// The cluster completes the restart if the command is interrupted.
+    Restart(RestartOptions),
     /// Have a running resource read its own configuration files again.
     ///
     /// A service gets SIGHUP. A systemd unit, OCF agent or LSB script runs its reload action.
@@ -150,6 +150,9 @@ pub(crate) struct AddCase {
     /// Add an operation, as in monitor:interval=10s,timeout=20s.
     #[arg(long = "op", value_name = "ACTION:…")]
     operations: Vec<Operation>,
+    /// Do not add the operations and timeouts that the agent advises.
+    #[arg(long)]
+    no_default_ops: bool,
     /// Append it to this group, which is created if necessary.
     #[arg(long)]
     group: Option<String>,
@@ -196,16 +199,14 @@ pub(crate) struct SetCase {
 
 /// Does what is asked for.
 pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<Exit, Failure> {
-    let change = |word: &str, case: &NameCase| {
-        let words = format!("resource {word} {}", case.name);
-        (words, vec![case.name.clone()])
+    let simple = |word: &str,
+                  aim: Aim<'_>,
+                  case: &NameCase,
+                  edit: &dyn Fn(&mut Draft, &Ground, &str) -> Result<(), EditError>| {
+        let (words, about) = (format!("resource {word} {}", case.name), vec![case.name.clone()]);
+        let change = Change { cluster, manner: &case.manner, words, about };
+        change.finish_for(change.commit(|draft, ground| edit(draft, ground, &case.name))?, aim)
     };
-    let simple =
-        |word: &str, case: &NameCase, edit: &dyn Fn(&mut Draft, &Ground, &str) -> Result<(), EditError>| {
-            let (words, about) = change(word, case);
-            Change { cluster, manner: &case.manner, words, about }
-                .edit(|draft, ground| edit(draft, ground, &case.name))
-        };
     match verb {
         None | Some(ResourceVerb::List) => list(&cluster),
         Some(ResourceVerb::Show { name }) => show(&cluster, name),
@@ -213,28 +214,41 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
         Some(ResourceVerb::Set(case)) => set(cluster, case),
         Some(ResourceVerb::Group(verb)) => group::run(cluster, verb),
         Some(ResourceVerb::Defaults { verb }) => property::run(cluster, Section::Defaults, verb.as_ref()),
-        Some(ResourceVerb::Move(case)) => place(cluster, "move", case, marks::move_to),
-        Some(ResourceVerb::Ban(case)) => place(cluster, "ban", case, marks::ban),
+        Some(ResourceVerb::Move(case)) => place(
+            cluster,
+            "move",
+            Aim::On { node: &case.node, promoted: case.promoted },
+            case,
+            marks::move_to,
+        ),
+        Some(ResourceVerb::Ban(case)) => {
+            place(cluster, "ban", Aim::Off { node: &case.node, promoted: case.promoted }, case, marks::ban)
+        }
         Some(ResourceVerb::Remove(case)) => {
-            simple("remove", case, &|draft, _, name| edits::remove(draft, name))
+            simple("remove", Aim::Stopped, case, &|draft, _, name| edits::remove(draft, name))
         }
-        Some(ResourceVerb::Clear(case)) => simple("clear", case, &marks::clear),
-        Some(ResourceVerb::Enable(case)) => {
-            simple("enable", case, &|draft, ground, name| edits::enable(draft, ground, name, true))
-        }
-        Some(ResourceVerb::Disable(case)) => {
-            simple("disable", case, &|draft, ground, name| edits::enable(draft, ground, name, false))
-        }
+        Some(ResourceVerb::Clear(case)) => simple("clear", Aim::Configured, case, &marks::clear),
+        Some(ResourceVerb::Enable(case)) => simple("enable", Aim::Running, case, &|draft, ground, name| {
+            edits::enable(draft, ground, name, true)
+        }),
+        Some(ResourceVerb::Disable(case)) => simple("disable", Aim::Stopped, case, &|draft, ground, name| {
+            edits::enable(draft, ground, name, false)
+        }),
         Some(ResourceVerb::Manage(case)) => {
-            simple("manage", case, &|draft, ground, name| edits::manage(draft, ground, name, true))
+            simple("manage", Aim::Configured, case, &|draft, ground, name| {
+                edits::manage(draft, ground, name, true)
+            })
         }
         Some(ResourceVerb::Unmanage(case)) => {
-            simple("unmanage", case, &|draft, ground, name| edits::manage(draft, ground, name, false))
+            simple("unmanage", Aim::Configured, case, &|draft, ground, name| {
+                edits::manage(draft, ground, name, false)
+            })
         }
         Some(ResourceVerb::Cleanup { name, node, wait }) => {
             cleanup(&cluster, name.as_deref(), node.as_deref(), *wait)
         }
-        Some(ResourceVerb::Restart(case)) => restart(cluster, case),
+        Some(ResourceVerb::Restart(case)) => resource_operations::restart(cluster, case),
+        Some(ResourceVerb::Refresh(options)) => resource_operations::refresh(cluster, options),
         Some(ResourceVerb::Reload(options)) => resource_reload::run(&cluster, options),
     }
 }
@@ -298,8 +312,16 @@ fn add(cluster: Cluster<'_>, case: &AddCase) -> Result<Exit, Failure> {
         is_disabled: case.is_disabled,
     };
     let words = format!("resource add {} {}", case.name, case.agent);
-    Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }
-        .edit(|draft, _| edits::add(draft, fresh))
+    Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }.edit(|draft, _| {
+        edits::add(draft, fresh)?;
+        // An invalid text is refused later, with its place.
+        let desired = canonicalize(&draft.text())
+            .ok()
+            .and_then(|it| validate::parse(&it.text).ok())
+            .filter(|_| !case.no_default_ops);
+        let mut defaults = desired.iter().flat_map(|it| advice::default_operations(it, &case.name));
+        defaults.try_for_each(|operation| edits::set_operation(draft, &case.name, &operation))
+    })
 }
 
 fn set(cluster: Cluster<'_>, case: &SetCase) -> Result<Exit, Failure> {
@@ -329,14 +351,15 @@ fn with_promotable(settings: &[Setting], promotable: bool) -> Vec<Setting> {
 fn place(
     cluster: Cluster<'_>,
     word: &str,
+    aim: Aim<'_>,
     case: &PlaceCase,
     edit: fn(&mut Draft, &Ground, Wish<'_>) -> Result<(), EditError>,
 ) -> Result<Exit, Failure> {
     let wish =
         Wish { resource: &case.name, node: &case.node, lasting: case.lasting, promoted: case.promoted };
     let words = format!("resource {word} {} {}", case.name, case.node);
-    let exit = Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] }
-        .edit(|draft, ground| edit(draft, ground, wish))?;
+    let change = Change { cluster, manner: &case.manner, words, about: vec![case.name.clone()] };
+    let exit = change.finish_for(change.commit(|draft, ground| edit(draft, ground, wish))?, aim)?;
     if case.lasting.is_none() && !case.manner.check && cluster.output.is_text() {
         cluster
             .output
@@ -379,7 +402,8 @@ fn cleanup(
         }
     }
     let about: Vec<String> = name.into_iter().map(str::to_owned).collect();
-    let outcome = patience.map(|patience| Outcome::of(cluster, None, patience, &about)).transpose()?;
+    let outcome =
+        patience.map(|patience| Outcome::of(cluster, None, patience, &about, Aim::Configured)).transpose()?;
     let exit = outcome.as_ref().map_or(Exit::Fine, Outcome::exit);
     let cleaned = Cleaned { resource: name.map(str::to_owned), node: node.map(str::to_owned), outcome };
     cluster.output.value(&cleaned, cleaned_text)?;
@@ -391,45 +415,4 @@ fn cleaned_text(cleaned: &Cleaned, screen: Screen) -> String {
     let node = cleaned.node.as_deref().unwrap_or("all nodes");
     let outcome = cleaned.outcome.as_ref().map(|outcome| outcome_text(outcome, screen)).unwrap_or_default();
     format!("cleared the failures of {resource} on {node}\n{outcome}")
-}
-
-fn restart(mut cluster: Cluster<'_>, case: &NameCase) -> Result<Exit, Failure> {
-    let (name, desired) = (case.name.as_str(), cluster.desired()?);
-    let before = edits::own_meta(&desired, name).target_role;
-    if before.or(edits::inherited(&desired, name).target_role) == Some(Role::Stopped) {
-        return Err(Failure::Wish {
-            what: format!("{name} is disabled"),
-            help: format!("start it with `ringbeat resource enable {name}`"),
-        });
-    }
-    let words = format!("resource restart {name}");
-    let patience = case.manner.wait.unwrap_or(RESTART_PATIENCE);
-    let manner = Manner { wait: Some(patience), ..case.manner.clone() };
-    let change = Change { cluster, manner: &manner, words, about: vec![name.to_owned()] };
-    let dry_run = Manner { check: true, ..manner.clone() };
-    let mut preview = Change { manner: &dry_run, ..change.clone() }
-        .commit(|draft, ground| edits::enable(draft, ground, name, false))?;
-    preview.start_again();
-    let operation = admin::Operation::RestartResource { name: name.to_owned() };
-    if manner.check {
-        let checked = cluster.send(&AdminAction::Check { operation })?;
-        checked.filter(|it| it.cause == Some(OperationCause::Configuration)).map(accepted).transpose()?;
-        return change.finish(preview);
-    }
-    let begun = cluster.request(&operation::begin(operation, &change.reason()))?;
-    let Some(begun) = begun.filter(|it| it.cause != Some(OperationCause::OlderRelease)) else {
-        return legacy::restart(&change, name, before, patience);
-    };
-    let since = Instant::now();
-    let report = cluster.follow(accepted(begun)?, patience.0, |it| change.cluster.output.progress(it))?;
-    cluster.output.progress("");
-    preview.version = cluster.client()?.state(None)?.version;
-    preview.operation = Some(report.clone());
-    let rest = Manner { wait: Some(Span(patience.0.saturating_sub(since.elapsed()))), ..manner.clone() };
-    let exit = Change { manner: &rest, ..change }.finish(preview)?;
-    if report.state == OperationState::Done {
-        return Ok(exit);
-    }
-    cluster.output.warn(&report.line());
-    Ok(Exit::NotAsWanted)
 }

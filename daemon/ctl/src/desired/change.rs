@@ -28,7 +28,9 @@ use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, Moment};
 use serde::Serialize;
 
-use super::{STORED, current, invalid, parse_edited, parse_stored, removal};
+use super::aim::{Aim, Obstacle};
+use super::{STORED, current, invalid, parse_edited, parse_stored, removal, survivor};
+use crate::advice;
 use crate::cluster::{Cluster, status_of};
 use crate::exit::Exit;
 use crate::failed_actions;
@@ -109,6 +111,9 @@ pub(crate) struct Outcome {
     resources: Vec<Row>,
     /// Their failures that still count.
     failed_actions: Vec<FailedAction>,
+    /// What keeps the command from its aim.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    obstacles: Vec<Obstacle>,
 }
 
 impl Applied {
@@ -132,6 +137,12 @@ impl Applied {
     pub(crate) fn start_again(&mut self) {
         self.changes.clear();
         self.then.iter_mut().for_each(Outlook::start_again);
+    }
+
+    /// The resources that the change acts on.
+    pub(crate) fn affected(&self) -> impl Iterator<Item = String> {
+        let steps = self.then.iter().flat_map(|it| &it.steps);
+        steps.filter_map(|it| Some(it.resource.as_ref()?.split(':').next()?.to_owned()))
     }
 
     fn has_errors(&self) -> bool {
@@ -261,6 +272,9 @@ impl Change<'_> {
         // An edit is not warned of what it leaves as it was.
         let old = if is_whole { Vec::new() } else { warnings(&former) };
         applied.remarks.extend(warnings(&desired).into_iter().filter(|warning| !old.contains(warning)));
+        applied
+            .remarks
+            .extend(advice::warnings(&if is_whole { Desired::default() } else { former.clone() }, &desired));
         if applied.has_errors() && !check && !force {
             let errors = applied.remarks.iter().filter(|remark| remark.is_error);
             return Err(Failure::Unfit {
@@ -270,6 +284,11 @@ impl Change<'_> {
         if !check {
             if !self.manner.yes {
                 removal::confirm(self.cluster.output, &removed_running(&former, &desired, status.as_ref()))?;
+            }
+            if !desired.fences_alike(&former)
+                && let Some(peer) = self.missing_half()
+            {
+                survivor::fence_with(&self.cluster, &peer, after)?;
             }
             let (mut client, author, reason) = (self.cluster.client()?, super::author(), self.reason());
             let committed = if is_whole {
@@ -325,7 +344,12 @@ impl Change<'_> {
     }
 
     /// Tells what was committed, and waits for it where that is wanted.
-    pub(crate) fn finish(&self, mut applied: Applied) -> Result<Exit, Failure> {
+    pub(crate) fn finish(&self, applied: Applied) -> Result<Exit, Failure> {
+        self.finish_for(applied, Aim::Configured)
+    }
+
+    /// The same, where the wait succeeds only if the aim is reached.
+    pub(crate) fn finish_for(&self, mut applied: Applied, aim: Aim<'_>) -> Result<Exit, Failure> {
         let output = self.cluster.output;
         let Some(patience) = self.manner.wait.filter(|_| !self.manner.check) else {
             output.value(&applied, text)?;
@@ -339,7 +363,7 @@ impl Change<'_> {
         if output.is_text() {
             output.value(&applied, text)?;
         }
-        let outcome = Outcome::of(&self.cluster, applied.version.as_deref(), patience, &self.about)?;
+        let outcome = Outcome::of(&self.cluster, applied.version.as_deref(), patience, &self.about, aim)?;
         let exit = outcome.exit();
         let outcome = applied.outcome.insert(outcome);
         if output.is_text() {
@@ -358,6 +382,7 @@ impl Outcome {
         version: Option<&str>,
         patience: Span,
         about: &[String],
+        aim: Aim<'_>,
     ) -> Result<Self, Failure> {
         let (idle, answer) = wait(cluster, version, patience)?;
         let (known, _) = current(cluster.socket)?;
@@ -367,16 +392,19 @@ impl Outcome {
         let mut resources = status.as_ref().map(|status| rows(&desired, status)).unwrap_or_default();
         let mut failed_actions = status.map(|it| failed_actions::current(&report, &it)).unwrap_or_default();
         mark_failing(&mut resources, &failed_actions);
-        resources.retain(|row| match about {
-            [] => !row.is_well,
-            names => names.iter().any(|name| row.is_of(name)),
-        });
+        resources.retain(|row| about.is_empty() || about.iter().any(|name| row.is_of(name)));
+        let obstacles = aim.obstacles(&resources);
+        resources.retain(|row| !about.is_empty() || !row.is_well);
         failed_actions.retain(|failure| resources.iter().any(|row| row.has_failed_by(failure)));
-        Ok(Self { idle, resources, failed_actions })
+        Ok(Self { idle, resources, failed_actions, obstacles })
     }
 
     pub(crate) fn exit(&self) -> Exit {
-        if self.idle && self.resources.iter().all(|row| row.is_well) { Exit::Fine } else { Exit::NotAsWanted }
+        if self.idle && self.obstacles.is_empty() && self.resources.iter().all(|row| row.is_well) {
+            Exit::Fine
+        } else {
+            Exit::NotAsWanted
+        }
     }
 }
 
@@ -505,7 +533,9 @@ pub(crate) fn outcome_text(outcome: &Outcome, screen: Screen) -> String {
     } else {
         "the cluster still has pending actions; see `ringbeat resources`\n".to_owned()
     };
-    table + &failed_actions::section(&outcome.failed_actions) + &end
+    let obstacles: String =
+        outcome.obstacles.iter().map(|it| format!("not as requested: {}\n", printable(&it.text))).collect();
+    table + &failed_actions::section(&outcome.failed_actions) + &end + &obstacles
 }
 
 #[cfg(test)]

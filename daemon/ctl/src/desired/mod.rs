@@ -3,12 +3,14 @@
 //! It is one text that all nodes have. A change names the version that it was made from, so of two people who change it at once
 //! one is told to look again.
 
+pub(crate) mod aim;
 mod archive;
 pub(crate) mod backup;
 pub(crate) mod change;
 pub(crate) mod check;
 pub(crate) mod editor;
 mod removal;
+mod survivor;
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -31,6 +31,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "two_nodes/crashed", needs: ALL, timeout: LONG, run: crashed },
     Test { name: "two_nodes/built_by_commands", needs: PACKAGES, timeout: LONG, run: commands::fenced_pair },
     Test { name: "two_nodes/edited_by_commands", needs: ALL, timeout: LONG, run: commands::edits },
+    Test { name: "two_nodes/repaired_by_commands", needs: PACKAGES, timeout: LONG, run: commands::repairs },
     Test { name: "two_nodes/parted", needs: ALL, timeout: LONG, run: parted },
     Test { name: "two_nodes/left_in_order", needs: ALL, timeout: LONG, run: left_in_order },
     Test { name: "two_nodes/changed_alone", needs: ALL, timeout: LONG, run: changed_alone },

@@ -101,3 +101,42 @@ pub(super) fn edits(ctx: &mut Ctx) -> Result<()> {
     ensure!(!history.contains("hunter2"), "the history has a parameter's value:\n{history}");
     lab.down()
 }
+
+pub(super) fn repairs(ctx: &mut Ctx) -> Result<()> {
+    let lab = pair(ctx)?;
+    let (n1, n2, fence) = (lab.node("n1")?, lab.node("n2")?, Fence::new(&lab)?);
+    for (line, code, part) in [
+        ("stonith add pdu AGENT --node n1 --node n2 does=fail", 0, "is stored"),
+        ("property set grace-period=1s stonith-action=off", 0, "is stored"),
+        ("resource defaults set resource-stickiness=100", 0, "is stored"),
+        ("resource add db ocf:heartbeat:Dummy state=/run/db --wait", 0, "db n1 started"),
+        ("resource show db", 0, "interval_ms = 10000, timeout_ms = 20000"),
+        ("resource set db --op stop:timeout=1s --check", 0, "stop 1s (advised: 20s)"),
+        ("resource add web ocf:heartbeat:Dummy --clone --no-default-ops --wait", 0, "no recurring monitor"),
+        ("resource restart web-clone n2", 0, "then start web"),
+        ("resource restart db n1", 1, "not a clone"),
+        ("node maintenance --all --wait", 0, "is stored"),
+        ("resource disable db --wait", 5, "not as requested: db is started on n1"),
+        ("resource enable db --wait", 0, "is stored"),
+        ("resource move db n2 --wait", 5, "not as requested: db is started on n1"),
+        ("resource clear db", 0, "is stored"),
+    ] {
+        expect(&lab, &line.replace("AGENT", &fence.agent().to_string_lossy()), code, part)?;
+    }
+
+    ctx.step("the service is moved by hand");
+    std::fs::remove_file(n1.root()?.join("run/db"))?;
+    expect(&lab, "resource refresh db", 0, "refresh: done")?;
+    ensure!(runs_on(&n1, "db")?.is_empty(), "the refresh has not found it stopped");
+    std::fs::write(n2.root()?.join("run/db"), "")?;
+    expect(&lab, "node unmaintenance --all --wait", 0, "is stored")?;
+    ensure!(runs_on(&n1, "db")? == ["n2"] && !n1.root()?.join("run/db").exists(), "it was not found on n2");
+
+    ctx.step("the survivor corrects its fence device");
+    lab.crash("n2")?;
+    wait("fencing is tried", || Ok(fence.wants("n2")))?;
+    expect(&lab, "stonith set pdu does=lie", 1, "nothing was changed")?;
+    expect(&lab, "stonith set pdu does=work --wait", 0, "is stored")?;
+    ensure!(runs_on(&n1, "db")? == ["n1"], "no takeover");
+    lab.down()
+}

@@ -1,0 +1,96 @@
+//! What a command is meant to bring about. A cluster can be healthy and idle without that.
+
+use serde::Serialize;
+
+use crate::overview::Row;
+
+/// The aim for the resources that a command names, or for all if it names none.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Aim<'a> {
+    /// They run as the configuration says.
+    Configured,
+    Running,
+    Stopped,
+    On {
+        node: &'a str,
+        promoted: bool,
+    },
+    Off {
+        node: &'a str,
+        promoted: bool,
+    },
+}
+
+/// A resource that misses the aim.
+#[derive(Debug, Serialize)]
+pub(crate) struct Obstacle {
+    resource: String,
+    node: Option<String>,
+    pub(crate) text: String,
+}
+
+fn may_run(row: &Row) -> bool {
+    row.node.is_some() && row.state != "stopped"
+}
+
+impl Aim<'_> {
+    pub(crate) fn obstacles(self, rows: &[Row]) -> Vec<Obstacle> {
+        let is_on = |row: &Row, node: &str, promoted: bool| {
+            may_run(row)
+                && row.node.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(node))
+                && (!promoted || row.state == "promoted")
+        };
+        let is_reached = match self {
+            Self::Configured => true,
+            Self::Running => rows.iter().any(may_run),
+            Self::On { node, promoted } => rows.iter().any(|it| is_on(it, node, promoted)),
+            Self::Stopped | Self::Off { .. } => false,
+        };
+        let missed = rows.iter().filter(|row| match self {
+            Self::Stopped => may_run(row),
+            Self::Off { node, promoted } => is_on(row, node, promoted),
+            _ => !is_reached,
+        });
+        let obstacles = missed.map(|row| {
+            let place = row.node.as_ref().map(|it| format!(" on {it}")).unwrap_or_default();
+            let why = if row.why.is_empty() {
+                format!("; see `ringbeat why {}`", row.own())
+            } else {
+                format!(": {}", row.why)
+            };
+            Obstacle {
+                resource: row.resource.clone(),
+                node: row.node.clone(),
+                text: format!("{} is {}{place}{why}", row.resource, row.state),
+            }
+        });
+        obstacles.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn healthy_resources_can_miss_the_aim() {
+        let rows = [("n1", "promoted"), ("n2", "unpromoted"), ("n3", "stopped")].map(|(node, state)| Row {
+            resource: "db".into(),
+            within: Vec::new(),
+            node: Some(node.into()),
+            state,
+            failures: 0,
+            next: None,
+            why: String::new(),
+            is_well: true,
+        });
+        for (node, promoted, is_there) in
+            [("n1", true, true), ("n2", true, false), ("N2", false, true), ("n3", false, false)]
+        {
+            assert_eq!(Aim::On { node, promoted }.obstacles(&rows).is_empty(), is_there);
+            assert_eq!(Aim::Off { node, promoted }.obstacles(&rows).is_empty(), !is_there);
+        }
+        assert_eq!([Aim::Running, Aim::Stopped].map(|it| it.obstacles(&rows).len()), [0, 2]);
+        assert_eq!([Aim::Running, Aim::Stopped].map(|it| it.obstacles(&rows[2..]).len()), [1, 0]);
+    }
+}

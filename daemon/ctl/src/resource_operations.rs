@@ -1,0 +1,146 @@
+//! `ringbeat resource restart` and `refresh`: operations of the daemon that change no configuration.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ringbeat_admin::edits;
+use ringbeat_admin::marks::{self, Wish};
+use ringbeat_admin::span::Span;
+use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationReport, OperationState};
+use ringbeat_core::policy::desired::Role;
+use serde::Serialize;
+
+use crate::cluster::Cluster;
+use crate::desired::aim::Aim;
+use crate::desired::change::{Change, Manner, Outcome, outcome_text};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::operation::{self, OperationChannel, accepted};
+use crate::{legacy, node};
+
+/// How long the commands wait unless told otherwise.
+const TIMEOUT: Span = Span(Duration::from_secs(300));
+
+#[derive(Debug, Args)]
+pub(crate) struct RestartOptions {
+    /// The resource, group or clone.
+    name: String,
+    /// For a clone: restart only the instance on this node.
+    node: Option<String>,
+    #[command(flatten)]
+    manner: Manner,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RefreshOptions {
+    /// The resource, group or clone [default: all].
+    name: Option<String>,
+    /// Only on this node.
+    #[arg(long)]
+    node: Option<String>,
+    /// Also wait for the actions that follow, at most TIME (default 5m).
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
+    wait: Option<Span>,
+}
+
+#[derive(Debug, Serialize)]
+struct Refreshed {
+    operation: OperationReport,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outcome: Option<Outcome>,
+}
+
+fn older_release() -> Failure {
+    Failure::Wish {
+        what: "nothing was changed: a daemon runs a release without this operation".to_owned(),
+        help: "upgrade all nodes first".to_owned(),
+    }
+}
+
+pub(crate) fn refresh(
+    mut cluster: Cluster<'_>,
+    RefreshOptions { name, node, wait }: &RefreshOptions,
+) -> Result<Exit, Failure> {
+    let (since, output) = (Instant::now(), cluster.output);
+    let request = operation::begin(Operation::Refresh { name: name.clone(), node: node.clone() }, "");
+    let begun = accepted(cluster.request(&request)?.ok_or_else(older_release)?)?;
+    let operation = cluster.follow(begun, wait.unwrap_or(TIMEOUT).0, |it| output.progress(it))?;
+    output.progress("");
+    let rest = wait.map(|it| Span(it.0.saturating_sub(since.elapsed())));
+    let outcome =
+        rest.map(|it| Outcome::of(&cluster, None, it, name.as_slice(), Aim::Configured)).transpose()?;
+    let exit = match operation.state {
+        OperationState::Done => outcome.as_ref().map_or(Exit::Fine, Outcome::exit),
+        _ => Exit::NotAsWanted,
+    };
+    output.value(&Refreshed { operation, outcome }, |it, screen| {
+        format!(
+            "{}\n{}",
+            it.operation.line(),
+            it.outcome.as_ref().map(|it| outcome_text(it, screen)).unwrap_or_default()
+        )
+    })?;
+    Ok(exit)
+}
+
+pub(crate) fn restart(mut cluster: Cluster<'_>, case: &RestartOptions) -> Result<Exit, Failure> {
+    let (name, desired) = (case.name.as_str(), cluster.desired()?);
+    let before = edits::own_meta(&desired, name).target_role;
+    if before.or(edits::inherited(&desired, name).target_role) == Some(Role::Stopped) {
+        return Err(Failure::Wish {
+            what: format!("{name} is disabled"),
+            help: format!("start it with `ringbeat resource enable {name}`"),
+        });
+    }
+    let node = case.node.as_deref().map(|it| node::known(&cluster, it)).transpose()?;
+    let words =
+        format!("resource restart {name} {}", node.as_deref().unwrap_or_default()).trim_end().to_owned();
+    let patience = case.manner.wait.unwrap_or(TIMEOUT);
+    let manner = Manner { wait: Some(patience), ..case.manner.clone() };
+    let mut change = Change { cluster, manner: &manner, words, about: vec![name.to_owned()] };
+    let dry_run = Manner { check: true, ..manner.clone() };
+    let mut preview = Change { manner: &dry_run, ..change.clone() }.commit(|draft, ground| match &node {
+        Some(node) => marks::ban(
+            draft,
+            ground,
+            Wish {
+                resource: desired.clone_around(name).unwrap_or(name),
+                node,
+                lasting: None,
+                promoted: false,
+            },
+        ),
+        None => edits::enable(draft, ground, name, false),
+    })?;
+    change.about.extend(preview.affected());
+    preview.start_again();
+    let operation = match node.clone() {
+        Some(node) => Operation::RestartInstance { name: name.to_owned(), node },
+        None => Operation::RestartResource { name: name.to_owned() },
+    };
+    if manner.check {
+        let checked = cluster.send(&AdminAction::Check { operation })?;
+        checked.filter(|it| it.cause == Some(OperationCause::Configuration)).map(accepted).transpose()?;
+        return change.finish(preview);
+    }
+    let begun = cluster.request(&operation::begin(operation, &change.reason()))?;
+    let Some(begun) = begun.filter(|it| it.cause != Some(OperationCause::OlderRelease)) else {
+        return if node.is_some() {
+            Err(older_release())
+        } else {
+            legacy::restart(&change, name, before, patience)
+        };
+    };
+    let since = Instant::now();
+    let report = cluster.follow(accepted(begun)?, patience.0, |it| change.cluster.output.progress(it))?;
+    cluster.output.progress("");
+    preview.version = cluster.client()?.state(None)?.version;
+    preview.operation = Some(report.clone());
+    let rest = Manner { wait: Some(Span(patience.0.saturating_sub(since.elapsed()))), ..manner.clone() };
+    let exit = Change { manner: &rest, ..change }.finish(preview)?;
+    if report.state == OperationState::Done {
+        return Ok(exit);
+    }
+    cluster.output.warn(&report.line());
+    Ok(Exit::NotAsWanted)
+}
