@@ -3,6 +3,7 @@
 
 use ringbeat_core::failover::{Key, watchdog_wait_ms};
 use ringbeat_core::membership::choice::bits;
+use ringbeat_core::policy::BOOT_WAIT_MS;
 use ringbeat_core::policy::desired::{Desired, Fence, NoQuorumPolicy, Resource, Role};
 
 use super::single_active::{is_availability_first, keeps_resources};
@@ -24,7 +25,24 @@ pub(crate) fn overdue(world: &World) -> Option<Broken> {
     });
     let due_ns = world.facts.changed_ns + STEP_NS + delays.max()? * MS;
     let late_ns = world.now_ns.checked_sub(due_ns)?;
-    pending(world).filter(|_| !Exemption::Backoff.excuses(late_ns < world.facts.episode.backoff_ns()))
+    pending(world).filter(|_| !Exemption::Backoff.excuses(late_ns < world.facts.episode.backoff_ns())).filter(
+        |it| {
+            !Exemption::LateNode
+                .excuses(it.0 == "service" && late_ns < BOOT_WAIT_MS * MS && has_late_node(world))
+        },
+    )
+}
+
+fn has_late_node(world: &World) -> bool {
+    let restarted = world.slots(|slot| world.facts.started_ns[usize::from(slot)] != BEGIN_NS);
+    let waits =
+        world.facts.desired().is_some_and(|it| it.cluster.stonith_enabled && it.cluster.grace_period_ms != 0);
+    waits
+        && world
+            .facts
+            .partitions
+            .iter()
+            .any(|it| it.members & !restarted == 0 && it.members != world.slots(|_| true))
 }
 
 /// What the cluster has yet to do.
