@@ -46,8 +46,8 @@ exemptions! {
     EitherEnd: "Either end of a broken link",
     /// A daemon is stalled or restarting, and its kernel answers for it, so no view can change.
     StalledDaemon: "Stalled or restarting daemon",
-    /// The predecessor of a group's member became unmanaged while it was starting.
-    UnmanagedMember: "Unmanaged group member",
+    /// The predecessor of a group's member became unmanaged while it was starting, or an unmanaged resource holds another's address.
+    UnmanagedMember: "Unmanaged resources",
     /// Members differ in what is no message: quorum, the survivor's role and what their clocks decide. A new daemon
     /// differs in more until its configuration is confirmed.
     LocalStatus: "Status of each node",

@@ -158,6 +158,7 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
     let banned = world.slots(|slot| facts.failures.ban(desired, &names, slot));
     let is_excused = |members: u64| {
         operations::is_stop_wanted(world, members)
+            || Exemption::UnmanagedMember.excuses(has_unmanaged_rival(world, desired, resource))
             || Exemption::FailedResource.excuses(members & eligible & !banned == 0)
             || lacks_state(world, members, eligible & !banned)
             || Exemption::NoFencing.excuses(awaits_fencing(
@@ -169,6 +170,13 @@ fn unserved(world: &World, desired: &Desired, resource: &Resource) -> Option<Bro
     };
     (!sets().any(is_excused))
         .then(|| ("service", format!("nodes {members:b} may run {}, and do not", resource.name)))
+}
+
+/// Its address was that of a resource which the cluster must not stop now.
+fn has_unmanaged_rival(world: &World, desired: &Desired, resource: &Resource) -> bool {
+    let mut all = world.upper.story.desired.iter().flat_map(|it| &it.resources);
+    resource.address().is_some()
+        && all.any(|it| it.address() == resource.address() && !is_managed(desired, &it.name))
 }
 
 /// Whether the members' disks keep them from running something on one of the `eligible` nodes.
