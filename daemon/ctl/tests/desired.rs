@@ -33,7 +33,7 @@ name = "n3"
 [[resource]]
 name = "db"
 kind = "ocf"
-agent = "heartbeat:pgsql"
+agent = "site:pgsql"
 meta = { fence = "required" }
 
 [[resource]]

@@ -120,7 +120,7 @@ fn check_takes_either_kind_of_file() {
 #[test]
 fn a_promotable_database_needs_no_file() {
     let node = Node::configured();
-    node.ok("resource create pg ocf:heartbeat:pgsql --promotable clone.notify=yes --op monitor:interval=10s");
+    node.ok("resource create pg ocf:site:pgsql --promotable clone.notify=yes --op monitor:interval=10s");
     node.ok("resource set pg --op monitor:interval=3s,role=Promoted --op stop:timeout=2min meta.Target-Role=Started");
     node.ok("resource set db --promotable clone.promoted-max=2");
     node.ok("constraint colocation web pg-clone --with-role Master --score inf");
