@@ -109,7 +109,7 @@ pub(super) fn repairs(ctx: &mut Ctx) -> Result<()> {
         ("stonith add pdu AGENT --node n1 --node n2 does=fail", 0, "is stored"),
         ("property set grace-period=1s stonith-action=off", 0, "is stored"),
         ("resource defaults set resource-stickiness=100", 0, "is stored"),
-        ("resource add db ocf:heartbeat:Dummy state=/run/db --wait", 0, "db n1 started"),
+        ("resource add db ocf:heartbeat:Dummy state=/run/db --wait", 0, "db - n1 started"),
         ("resource show db", 0, "interval_ms = 10000, timeout_ms = 20000"),
         ("resource set db --op stop:timeout=1s --check", 0, "stop 1s (advised: 20s)"),
         ("resource add web ocf:heartbeat:Dummy --clone --no-default-ops --wait", 0, "no recurring monitor"),
