@@ -97,9 +97,14 @@ impl Book {
                 status.instances.push(instance(catalogue, &peer.name, key, &record));
             }
             if !matches!(state, NodeState::Offline | NodeState::Unseen) {
+                // Its probe need not be due any more, as when a new maintenance has begun. It must not vanish from the status.
+                let is_reprobed = |it: &Record| {
+                    it.in_flight == Some(Action::Monitor)
+                        && (it.stale.is_some() || is_searched && it.role.is_active())
+                };
                 let is_unverified = |key: &Key, it: &Record| {
                     !is_searched && it.is_unverified() && catalogue.is_probed(key)
-                        || is_stale(key, it) && (it.is_active() || !node.is_doubtful())
+                        || (is_stale(key, it) || is_reprobed(it)) && (it.is_active() || !node.is_doubtful())
                 };
                 // What is just being looked for is not known, nor what this life has only heard of from those before it.
                 let is_sought = |key: &Key, it: &Record| {

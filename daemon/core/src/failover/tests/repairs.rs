@@ -74,6 +74,16 @@ fn a_node_is_probed_before_it_leaves_during_a_maintenance() {
 }
 
 #[test]
+fn a_new_maintenance_during_a_probe_starts_nothing() {
+    let mut cluster = running();
+    apply(&mut cluster, &[DUMMY, MAINTENANCE]);
+    apply(&mut cluster, &[DUMMY]);
+    cluster.acts.sort_by_key(|it| it.0 == 0);
+    apply(&mut cluster, &[DUMMY, "[[node]]\nname = 'n0'\nmaintenance = true\n"]);
+    assert_eq!(found_on(&mut cluster, 0), []);
+}
+
+#[test]
 fn only_a_refresh_spares_a_changed_resource_its_restart() {
     for (is_refreshed, tasks) in [(true, &[][..]), (false, &[(0, Stop), (0, Start)])] {
         let mut cluster = running();
