@@ -55,3 +55,20 @@ const fn of_status(status: i32) -> Code {
         _ => Code::Generic,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::order::Agent;
+
+    /// The name and the value are those that `fencing.py` of fence-agents looks for.
+    #[test]
+    fn agents_drop_their_own_timeouts_unless_the_user_has_set_one() {
+        for (parameter, drops) in [("ip", true), ("login_timeout", false), ("power_timeout", false)] {
+            let mut order = Order::new(1, "pdu", Action::Off, Agent::Fence("/bin/true".into()));
+            order.parameters.insert(parameter.into(), "9".into());
+            let environment = call(&order, "/bin/true").expect("a call").command.environment;
+            assert_eq!(environment.contains(&("PCMK_service".into(), "pacemaker-fenced".into())), drops);
+        }
+    }
+}
