@@ -151,6 +151,9 @@ fn start_daemon(
     }
     source::publish(path, &config, &text)?;
     let others = others(&config, &plane, pins.as_ref(), &wake, &mut support);
+    if others.is_some() {
+        attach_address_gates(&config, &mut plane, &network.interfaces);
+    }
     let homes = homes(&config, &mut plane, &mut support);
     let cgroups = homes.cgroups.clone();
     let inherited = match &plane {
@@ -353,6 +356,18 @@ fn others(
     let started = started.map_err(|error| format!("cannot start the gate thread: {error}"));
     support.note(Feature::AddressGate, started.as_ref().map_err(String::clone));
     started.ok()
+}
+
+/// Attaching waits for the RTNL lock. Once the plane is open, peers would report that wait as a stall.
+fn attach_address_gates(config: &Config, plane: &mut Plane, interfaces: &InterfaceTable) {
+    for service in config.services() {
+        if let Ok(interface) = interfaces.choose(service.interface(), service.address())
+            && interface_index(&interface).is_ok_and(|it| crate::carrier::unsuited(it).is_none())
+        {
+            // The main loop tries again, and reports the error.
+            let _ = plane.gate(&interface);
+        }
+    }
 }
 
 /// The cgroups of resources, and whether the gate stands on those of leased services.

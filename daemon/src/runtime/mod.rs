@@ -181,6 +181,7 @@ impl Runtime {
         journal: Journal,
     ) -> Result<Self, Refusal> {
         let (config, incarnation, adopted) = (&info.config, info.incarnation, info.adopted);
+        let recovery = recovery::read(config.cluster().state());
         kernel.plane.open(incarnation).map_err(|error| Refusal::new(Exit::Failed, &error))?;
         let (own, now_ns) = (config.own().slot(), boot_ns());
         kernel.plane.beat(now_ns);
@@ -199,7 +200,6 @@ impl Runtime {
         });
         let watchdog = WatchdogDevice::new(config);
         let store = threads.ring.state().condition().role;
-        let recovery = recovery::read(config.cluster().state());
         let startup = Startup {
             keys: keys.held(),
             store,
