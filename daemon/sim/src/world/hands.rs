@@ -151,9 +151,11 @@ impl World {
     pub(crate) fn agent_ends(&mut self, event: Happening) {
         match event {
             Happening::Acted { slot, session, number, act, fate, .. } => {
+                // The probe of a cleanup is not ended by a later action, which waits for it.
+                let is_awaited = act.task == Task::Probe && self.is_present(slot, session);
                 let machine = &mut self.upper.machines[usize::from(slot)];
                 // Whatever a daemon before this one has left in the middle is ended first.
-                if !machine.is_last(&act.key, number) {
+                if !is_awaited && !machine.is_last(&act.key, number) {
                     return;
                 }
                 let mut is_well = fate == Fate::Well;
