@@ -391,7 +391,11 @@ impl Handshake {
                 if self.mutation == Mutation::HelloBelieved {
                     self.accept(frame, now_ns);
                 }
-                self.welcome(frame, now_ns);
+                let is_answered = self.welcome(frame, now_ns);
+                // After a stall, outdated Hellos can use up the bound. An own Hello does not wait for the next window.
+                if is_answered && self.peer(frame.sender()).is_some_and(|it| it.welcomes.is_used_up()) {
+                    self.hellos(frame.sender(), now_ns);
+                }
             }
             Kind::Welcome => {
                 if self.proves(frame, now_ns) && self.accept(frame, now_ns) {

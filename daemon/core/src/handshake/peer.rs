@@ -78,6 +78,10 @@ pub(super) struct Bound {
 }
 
 impl Bound {
+    pub(super) const fn is_used_up(&self) -> bool {
+        self.taken == WELCOMES_MAX
+    }
+
     /// Takes one if there is one left.
     pub(super) fn take(&mut self, now_ns: u64) -> bool {
         if now_ns.saturating_sub(self.since_ns) >= WELCOME_WINDOW_NS {

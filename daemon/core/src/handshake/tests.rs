@@ -223,6 +223,18 @@ fn a_flood_of_hellos_gets_so_many_welcomes_and_no_more() {
 }
 
 #[test]
+fn outdated_hellos_do_not_delay_the_handshake() {
+    let outdated = frames(&timeout(&mut machine(1, 3 << 32), 20 * MS), Kind::Hello, 0)[0];
+    let (mut woken, mut peer) = (machine(0, 9 << 32), machine(1, 4 << 32));
+    let sent: Vec<Output> = (0..1000).flat_map(|_| give(&mut woken, outdated, 30 * MS)).collect();
+    let hellos = frames(&sent, Kind::Hello, 1);
+    assert_eq!(hellos.len(), 2, "one on each link");
+    let welcome = frames(&give(&mut peer, hellos[0], 30 * MS), Kind::Welcome, 0)[0];
+    give(&mut woken, welcome, 31 * MS);
+    assert_eq!(woken.peer_view(1).incarnation, Some(4 << 32));
+}
+
+#[test]
 fn two_machines_with_one_slot_both_learn_of_it() {
     let (mut one, mut other) = (machine(1, 3 << 32), machine(1, 4 << 32));
     let announced = frames(&timeout(&mut one, 50 * MS), Kind::Hello, 1);
