@@ -11,7 +11,7 @@ use ringbeat_core::node::floating::{self, inherited};
 use ringbeat_core::node::messages::AddressOrder;
 use ringbeat_core::node::restart::{Inheritance, LeftResource, LoadedConfiguration, RestartState};
 use ringbeat_core::node::supervisor::{self, WatchdogAction};
-use ringbeat_core::policy::desired::{Action, Desired, NotifyState};
+use ringbeat_core::policy::desired::{Action, Desired, Fence, NotifyState};
 use ringbeat_core::policy::plan::Task;
 
 use crate::world::controller::{Job, version_of};
@@ -172,6 +172,9 @@ impl World {
                 if ended == Ended::Failed {
                     let action = if act.task == Task::Stop { Action::Stop } else { Action::Start };
                     self.note_failure(slot, Some(&act.key.resource), action);
+                    // The node cannot rule out that the resource runs.
+                    let is_unknown = act.task == Task::Probe && act.fence == Fence::Required;
+                    self.facts.episode.ungated |= u64::from(is_unknown) << slot;
                 }
                 self.busy_for(0);
                 self.count_doubles();
