@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::checks::Check;
 use super::claims::{ClaimEvent, ClaimRun};
-use super::devices::DeviceOrder;
+use super::device_order::DeviceOrder;
 use super::ledger::Proposal;
 use crate::failover::inspection::Question;
 use crate::failover::{Act, Ended, Key, Peer, StoredReport, Told};

@@ -8,6 +8,7 @@ mod addresses;
 mod attributes;
 mod checks;
 mod claims;
+mod device_order;
 mod devices;
 mod drain;
 mod inputs;
@@ -46,10 +47,9 @@ use self::checks::Checks;
 pub use self::checks::{Check, CheckResult};
 use self::claims::ProviderClaims;
 pub use self::claims::{ClaimEvent, ClaimResult, ClaimRun};
+pub use self::device_order::{DeviceAction, DeviceOrder, parameters_for};
 use self::devices::DeviceStep;
-pub use self::devices::{
-    DeviceAction, DeviceOrder, DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, FenceMethod, parameters_for,
-};
+pub use self::devices::{DeviceReport, FIRST_DEVICE_ORDER, FenceDevices, FenceMethod};
 use self::drain::Drain;
 pub use self::inputs::ControllerInput;
 pub use self::interface::{Config, Output, Roster};

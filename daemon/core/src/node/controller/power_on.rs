@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::devices::DeviceOrder;
+use super::device_order::DeviceOrder;
 
 /// The pause before each further attempt, in s.
 const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use ringbeat_common::view::View;
 
 use super::actions::Actions;
-use super::devices::{DeviceAction, DeviceOrder, FIRST_DEVICE_ORDER};
+use super::device_order::{DeviceAction, DeviceOrder};
+use super::devices::FIRST_DEVICE_ORDER;
 use crate::failover::{Failover, Key};
 use crate::fencing::{Access, Act, Answer, NodeCondition, Unfencer};
 use crate::policy::desired::{Desired, Fence, FenceDevice};

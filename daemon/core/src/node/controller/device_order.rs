@@ -1,0 +1,100 @@
+//! One run of a fence agent: its action, options and queue.
+
+use std::collections::BTreeMap;
+
+use crate::policy::desired::{Desired, FenceDevice};
+
+/// What a fence agent is asked to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeviceAction {
+    /// `off`.
+    Off,
+    /// `reboot`, for an agent that cannot power off.
+    Reboot,
+    /// `status`.
+    Status,
+    /// `on`.
+    On,
+    /// `on` after a fencing.
+    OnAgain,
+}
+
+/// One run of a fence agent.
+#[derive(Clone, Debug)]
+pub struct DeviceOrder {
+    /// The answer carries it.
+    pub id: u64,
+    /// The device's name.
+    pub device: String,
+    /// The first device that is the same switch. Their agents run one at a time, because many switches allow one session.
+    pub queue: String,
+    /// Its agent.
+    pub agent: String,
+    /// What it is to do.
+    pub action: DeviceAction,
+    /// The target's slot.
+    pub target: u8,
+    /// The agent's options.
+    pub parameters: BTreeMap<String, String>,
+    /// Its timeout.
+    pub timeout_ms: u64,
+}
+
+impl DeviceOrder {
+    pub(super) fn new(
+        id: u64,
+        action: DeviceAction,
+        desired: &Desired,
+        device: &str,
+        target: (u8, &str),
+    ) -> Option<Self> {
+        let device = desired.fence_devices.iter().find(|found| found.name == device)?;
+        let (parameters, timeout_ms) = (parameters_for(device, target.1), desired.cluster.stonith_timeout_ms);
+        Some(Self {
+            id,
+            device: device.name.clone(),
+            queue: desired
+                .fence_devices
+                .iter()
+                .find(|it| is_same_switch(it, device))
+                .unwrap_or(device)
+                .name
+                .clone(),
+            agent: device.agent.clone(),
+            action,
+            target: target.0,
+            parameters,
+            timeout_ms,
+        })
+    }
+}
+
+/// They have parameters, and differ only in their outlets.
+fn is_same_switch(one: &FenceDevice, other: &FenceDevice) -> bool {
+    let [own, others] = [one, other].map(|it| {
+        it.parameters
+            .iter()
+            .filter(|(name, _)| !["plug", "port", "nodename", "delay"].contains(&name.as_str()))
+    });
+    one.agent == other.agent
+        && !one.parameters.contains_key("port_as_ip")
+        && own.clone().next().is_some()
+        && own.eq(others)
+}
+
+/// The options of a device's agent for an action on a node.
+pub fn parameters_for(device: &FenceDevice, node: &str) -> BTreeMap<String, String> {
+    let mut parameters: BTreeMap<String, String> =
+        device.parameters.iter().map(|(name, value)| (name.clone(), value.to_string())).collect();
+    // Older agents read `port`. To Debian's they are one option, and the last one wins.
+    let names = ["plug", "port"];
+    let given = names.iter().find_map(|name| parameters.get(*name)).cloned();
+    // The node's own plug takes precedence. Otherwise the wrong outlet would be off, and confirm that.
+    let plug =
+        given.filter(|_| !device.plugs.contains_key(node)).unwrap_or_else(|| device.plug(node).to_owned());
+    for name in names {
+        parameters.insert(name.to_owned(), plug.clone());
+    }
+    parameters.entry("nodename".to_owned()).or_insert_with(|| node.to_owned());
+    parameters
+}
