@@ -432,7 +432,9 @@ impl Own {
                 self.acts.remove(&id);
                 let record = self.records.get_mut(&key)?;
                 record.begin(Task::EndMonitor(interval_ms));
-                return Some(Update { key, record: record.clone(), ended: None, reason });
+                // A stop ends its monitors as planned. News would discard the plan, and stopped resources have no stickiness in the next.
+                let is_planned = record.in_flight == Some(Action::Stop);
+                return (!is_planned).then(|| Update { key, record: record.clone(), ended: None, reason });
             }
             return self.seen(&key, interval_ms, ended, reason, catalogue, now);
         }
