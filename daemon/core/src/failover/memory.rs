@@ -138,7 +138,7 @@ impl Past {
         (self.is_new, self.is_urgent) = (true, true);
     }
 
-    /// An absent node cannot forget the failures of a resource that `next` removes, so the coordinator cleans them up.
+    /// An absent node cannot forget the failures of a resource that `next` removes or changes, so the coordinator cleans them up.
     pub(super) fn removed_on_absent(&self, member: &Member, next: &Catalogue) -> BTreeSet<Cleanup> {
         let Some(last) =
             member.catalogue.as_ref().filter(|_| member.coordinator() == Some(member.config.own))
@@ -149,7 +149,7 @@ impl Past {
         for slot in member.config.peers.keys().filter(|slot| !member.view.has(**slot)) {
             let failed = self.failures_on(member, *slot).into_keys().map(|name| Key::of(&name).resource);
             let removed =
-                failed.filter(|name| last.resource(name).is_some() && next.resource(name).is_none());
+                failed.filter(|name| last.resource(name).is_some() && last.digest(name) != next.digest(name));
             cleanups.extend(removed.map(|name| (Some(name), Some(*slot))));
         }
         cleanups

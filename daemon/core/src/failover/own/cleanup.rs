@@ -27,9 +27,7 @@ pub(super) fn is_gone(key: &Key, record: &Record, catalogue: &Catalogue) -> bool
 
 /// The machine may have been repaired. What `on_fail` or an agent's ban, which has no time, has decided needs a cleanup.
 const fn ends_with_boot(failures: &Failures) -> bool {
-    (failures.start_failed || failures.hard_error.is_some())
-        && failures.lasting.is_none()
-        && failures.last.is_some()
+    failures.lasting.is_none() && failures.last.is_some()
 }
 
 impl Own {
