@@ -154,15 +154,16 @@ impl Board<'_> {
     }
 
     /// What the follower wants counts when the leader is placed. Of a bond without influence it counts only as long as
-    /// the leader does not run: then nothing has to move for it. What is to be stopped has no say.
+    /// the leader does not run: then nothing has to move for it.
     pub(super) fn has_influence(&self, bond: &Bond, leader: UnitId) -> bool {
         self.has_say(bond) && (bond.influence || self.units[leader].active.is_empty())
     }
 
-    /// The follower may run, and so wants to be somewhere, and nothing stronger keeps it from there.
+    /// The follower may run, and so wants to be somewhere, and nothing stronger keeps it from there. A disabled one counts too,
+    /// or its stop and its start would each move a healthy primary.
     pub(super) fn has_say(&self, bond: &Bond) -> bool {
         let follower = &self.units[bond.follower];
-        follower.next != Some(Role::Stopped) && !follower.given_up && !bond.outweighed
+        (follower.open || follower.next != Some(Role::Stopped)) && !follower.given_up && !bond.outweighed
     }
 
     /// Changes the follower's scores, or its rank for promotion, by where the leader was placed.

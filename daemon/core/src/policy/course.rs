@@ -82,6 +82,7 @@ impl Board<'_> {
             // Who has an address is asked once the others have been: they may have to let go of it.
             if !self.apply_bonds(&mut courses)
                 && !waited
+                && !self.follow_held(&mut courses)
                 && !self.apply_addresses(&mut courses)
                 && !self.apply_limits(&mut courses)
             {
@@ -228,7 +229,10 @@ impl Board<'_> {
             let host = courses[*then].host;
             let near_falls = turn.firsts.iter().flatten().any(|first| {
                 let here = host.is_some_and(|host| self.units[*first].active.contains(&host));
-                here && self.units[*first].role >= role && !self.stays(*first, &courses[*first], role)
+                let returns = courses[*first].host == host && courses[*first].role >= role;
+                here && returns
+                    && self.units[*first].role >= role
+                    && !self.stays(*first, &courses[*first], role)
             });
             if (!steady || near_falls && turn.firsts.len() > 1) && turn.symmetrical {
                 let name = first.map_or("", |first| self.units[first].name.as_str());
@@ -273,6 +277,30 @@ impl Board<'_> {
                 let free = self.units[single].managed && courses[single].held.is_none();
                 if free && courses[single].host.is_some() {
                     changed |= bar(&mut courses[single], leaders.first().copied(), promotes);
+                }
+            }
+        }
+        changed
+    }
+
+    /// A dependent was placed by its primary's new node. If the primary is held on its old one, the dependent must not go there.
+    fn follow_held(&self, courses: &mut [Course]) -> bool {
+        let mut changed = false;
+        let constraints = self.bonds.iter().filter(|it| it.constraint.is_some() && it.role.is_none());
+        for bond in constraints.filter(|it| it.score.is_always() || it.score.is_never()) {
+            let is_held = |it: &UnitId| {
+                courses[*it].held.is_some()
+                    && self.units[*it].copy.is_none()
+                    && courses[*it].host != self.units[*it].host
+            };
+            let primary = self.singles(bond.leader).into_iter().find(is_held);
+            let Some(host) = primary.and_then(|it| courses[it].host) else { continue };
+            let near = self.alike(host, bond.attribute.as_deref());
+            for single in self.singles(bond.follower) {
+                let is_wrong =
+                    courses[single].host.is_some_and(|it| near.contains(&it) != bond.score.is_always());
+                if is_wrong && self.units[single].managed && courses[single].held.is_none() {
+                    changed |= bar(&mut courses[single], primary, false);
                 }
             }
         }

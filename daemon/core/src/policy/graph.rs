@@ -57,6 +57,17 @@ impl Graph {
         }
     }
 
+    /// A wish that gives way to all edges so far.
+    pub(super) fn wish_unless_reversed(&mut self, first: StepId, then: StepId) {
+        let (mut open, mut earlier) = (vec![first], BTreeSet::new());
+        while let Some(step) = open.pop() {
+            open.extend(self.edges[step].keys().filter(|it| earlier.insert(**it)));
+        }
+        if !earlier.contains(&then) {
+            self.wish(first, then, usize::MAX);
+        }
+    }
+
     /// The steps in an order in which they can be done, and the constraints that had to give way.
     ///
     /// `apart` are pairs of steps that must not run at once, whichever goes first.

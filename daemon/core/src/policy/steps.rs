@@ -91,6 +91,7 @@ impl<'b, 'a> Drawing<'b, 'a> {
         self.add_heirs();
         let apart = self.add_turns(turns);
         self.add_places();
+        self.add_candidate_starts();
         self.add_checks(turns);
         self.add_notices();
         self.add_releases();
@@ -262,8 +263,10 @@ impl<'b, 'a> Drawing<'b, 'a> {
         // What could not be demoted is stopped as it is, and if that fails too the node is fenced.
         let resists =
             |instance: &Instance| instance.failed.is_some_and(|failed| failed.action == Action::Demote);
+        // A former clone has several instances, of which only some are promoted.
+        let is_unpromoted = |it: &Instance| it.role == Role::Unpromoted;
         if self.board.units[unit].role == Role::Promoted
-            && !self.board.record(unit, host).is_some_and(resists)
+            && !self.board.record(unit, host).is_some_and(|it| resists(it) || is_unpromoted(it))
         {
             let demote = self.act(unit, host, Task::Demote, reason.clone());
             deeds.demotes.push(demote);
@@ -420,6 +423,34 @@ impl<'b, 'a> Drawing<'b, 'a> {
                 singles.iter().flat_map(|single| self.deeds[*single].promotes.clone()).collect();
             for (fall, rise) in pairs(&falls, rises.iter()) {
                 self.graph.firm(fall, rise);
+            }
+        }
+    }
+
+    /// An instance that is still starting may turn out to have the newest data. So a promotion waits for it, and so do the resources
+    /// that are placed by the promoted role.
+    fn add_candidate_starts(&mut self) {
+        let board = self.board;
+        for clone in board.top.iter().filter(|it| matches!(board.units[**it].shape, Shape::Clone(_))) {
+            let singles = board.singles(*clone);
+            let mut waiting: Vec<StepId> =
+                singles.iter().flat_map(|it| self.deeds[*it].promotes.clone()).collect();
+            if waiting.is_empty() {
+                continue;
+            }
+            let bonds =
+                board.bonds.iter().filter(|it| it.leader == *clone && it.leader_role == Some(Role::Promoted));
+            let followers = bonds.filter(|it| it.role.is_none()).flat_map(|it| board.singles(it.follower));
+            waiting.extend(followers.flat_map(|it| self.deeds[it].starts.clone()));
+            // With `start_failure_is_fatal = false`, a failing start is repeated without end.
+            let is_candidate = |single: &&UnitId| {
+                let record = self.courses[**single].host.and_then(|host| board.record(**single, host));
+                record.is_none_or(|it| !it.start_failed)
+            };
+            let starts: Vec<StepId> =
+                singles.iter().filter(is_candidate).flat_map(|it| self.deeds[*it].starts.clone()).collect();
+            for (start, then) in pairs(&starts, waiting.iter()) {
+                self.graph.wish_unless_reversed(start, then);
             }
         }
     }

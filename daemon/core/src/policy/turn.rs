@@ -2,7 +2,7 @@
 //!
 //! A turn is about things that are placed already: of two clones that interleave there is one turn for each pair of
 //! copies. Where something waits for a clone, one copy is enough, and more copies that come or go change nothing:
-//! DEVIATION from Pacemaker, which restarts whatever waits for a clone when a copy of it starts or stops anywhere.
+//! DEVIATION from Pacemaker, which restarts whatever waits for a clone exactly when a copy of it starts on the same node.
 
 use std::borrow::Cow;
 
