@@ -11,24 +11,26 @@ use crate::settings::Operation;
 /// Updates the matching operation, or adds one if none matches. Keys that `operation` does not name keep their values.
 pub fn set_operation(draft: &mut Draft, name: &str, operation: &Operation) -> Result<(), EditError> {
     let list = operations_of(draft, name)?;
-    let Some(index) = find(list, name, operation)? else {
+    let found = find(list, name, operation)?;
+    if found.is_empty() {
         match list {
             Item::ArrayOfTables(list) => list.push(operation.without_removals().into_table()),
             Item::Value(Value::Array(list)) => push_aligned(list, operation.without_removals().into()),
             _ => {}
         }
-        return Ok(());
-    };
-    let mut entries = tables(list);
-    for (key, value) in &operation.0 {
-        if value.as_str() == Some("") {
-            entries[index].remove(key);
-        } else {
-            set(entries[index], &[key], value.clone());
-        }
     }
-    if let Some(entry) = list.get_mut(index).and_then(Item::as_inline_table_mut) {
-        entry.fmt();
+    for index in found {
+        let mut entries = tables(list);
+        for (key, value) in &operation.0 {
+            if value.as_str() == Some("") {
+                entries[index].remove(key);
+            } else {
+                set(entries[index], &[key], value.clone());
+            }
+        }
+        if let Some(entry) = list.get_mut(index).and_then(Item::as_inline_table_mut) {
+            entry.fmt();
+        }
     }
     Ok(())
 }
@@ -42,10 +44,11 @@ pub fn remove_operation(
 ) -> Result<(), EditError> {
     let list = operations_of(draft, name)?;
     // An interval that no operation has must not select another one, as it does for an update.
-    let found = find(list, name, operation)?.filter(|index| {
+    let mut found = find(list, name, operation)?;
+    found.retain(|index| {
         !operation.0.contains_key("interval_ms") || interval(tables(list)[*index]) == interval(&operation.0)
     });
-    let Some(index) = found else {
+    if found.is_empty() {
         let template = before.resources.iter().find(|it| it.name == name).and_then(|it| it.template.as_ref());
         return Err(EditError::Refused {
             what: format!("{name} has no such {} operation", text(&operation.0, "action")),
@@ -56,8 +59,10 @@ pub fn remove_operation(
                 None => format!("`ringbeat resource show {name}` lists its operations"),
             },
         });
-    };
-    remove_table(list, index);
+    }
+    for index in found.into_iter().rev() {
+        remove_table(list, index);
+    }
     if tables(list).is_empty() {
         owner(draft, name)?.remove("operations");
     }
@@ -75,8 +80,8 @@ fn operations_of<'d>(draft: &'d mut Draft, name: &str) -> Result<&'d mut Item, E
 }
 
 /// The operation of the same action and interval; else that of the same action, role and depth; else, if only the action is
-/// given, any operation of that action.
-fn find(list: &mut Item, name: &str, operation: &Operation) -> Result<Option<usize>, EditError> {
+/// given, any operation of that action. The two monitors that `resource add` writes for the two roles count as one.
+fn find(list: &mut Item, name: &str, operation: &Operation) -> Result<Vec<usize>, EditError> {
     let (entries, wanted) = (tables(list), &operation.0);
     let (action, has_interval) = (text(wanted, "action"), wanted.contains_key("interval_ms"));
     let matching = |is_it: &dyn Fn(&dyn TableLike) -> bool| -> Vec<usize> {
@@ -95,7 +100,8 @@ fn find(list: &mut Item, name: &str, operation: &Operation) -> Result<Option<usi
     } else if found.is_empty() {
         found = matching(&|_| true);
     }
-    if found.len() > 1 {
+    let has_role = |role: &&str| found.iter().any(|index| text(entries[*index], "role") == *role);
+    if found.len() > 1 + usize::from(["promoted", "unpromoted"].iter().all(has_role)) {
         let choices: Vec<String> =
             found.iter().map(|index| format!("interval={}ms", interval(entries[*index]))).collect();
         return Err(EditError::Refused {
@@ -103,7 +109,7 @@ fn find(list: &mut Item, name: &str, operation: &Operation) -> Result<Option<usi
             help: format!("select one with {}, or use `ringbeat config edit`", choices.join(" or ")),
         });
     }
-    Ok(found.pop())
+    Ok(found)
 }
 
 /// Appends on a line of its own if the list has one element per line.
@@ -189,6 +195,19 @@ name = "other"
                 assert_eq!(edited(text, argument).as_deref(), Ok(wanted), "{argument}");
             }
         }
+    }
+
+    #[test]
+    fn the_monitors_of_both_roles_are_changed_together() {
+        let text = INLINE.replace("timeout_ms = 5000", "role = \"unpromoted\"");
+        assert_eq!(
+            edited(&text, "monitor:timeout=1s").as_deref(),
+            Ok("monitor 10000 1000, monitor 3000 1000")
+        );
+        let mut draft = Draft::parse(&text).expect("valid");
+        remove_operation(&mut draft, &Desired::default(), "db", &"monitor".parse().expect("valid"))
+            .expect("removed");
+        assert!(!draft.text().contains("monitor"));
     }
 
     #[test]
