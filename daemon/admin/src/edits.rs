@@ -174,7 +174,7 @@ fn write_meta(entry: &mut dyn TableLike, key: &str, value: Option<Value>) {
     }
 }
 
-/// Adds a constraint; with no name it is made of what it is about.
+/// Adds a constraint; with no name it is made of what it is about. A location that exists gets the new score.
 pub fn constrain(
     draft: &mut Draft,
     list: &str,
@@ -182,6 +182,16 @@ pub fn constrain(
     values: impl IntoIterator<Item = (&'static str, Value)>,
 ) {
     let name = name.0.map_or(name.1, str::to_owned);
+    let values: Vec<(&str, Value)> = values.into_iter().collect();
+    let given = |key: &str| values.iter().find(|it| it.0 == key).map(|it| &it.1);
+    if let Some((entry, score)) = draft.entry(list, &name).filter(|_| list == "location").zip(given("score"))
+    {
+        let is_same =
+            |key: &&str| entry.get(key).and_then(|it| it.as_str()) == given(key).and_then(Value::as_str);
+        if ["resource", "node", "role", "expires"].iter().all(is_same) {
+            return set(entry, &["score"], score.clone());
+        }
+    }
     draft.add(list, std::iter::once(("name", Value::from(name))).chain(values));
 }
 

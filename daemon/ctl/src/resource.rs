@@ -19,6 +19,7 @@ use crate::advice;
 use crate::cluster::Cluster;
 use crate::desired::aim::Aim;
 use crate::desired::change::{Change, Manner, Outcome, outcome_text};
+use crate::desired::removal::{self, RemoveOptions};
 use crate::desired::{STORED, invalid};
 use crate::exit::Exit;
 use crate::failed_actions;
@@ -51,9 +52,9 @@ pub(crate) enum ResourceVerb {
     Add(AddCase),
     /// Stop a resource and remove it with its constraints.
     ///
-    /// Removing a group or clone keeps the resources in it.
+    /// Removing a group or clone keeps the resources in it, unless you give --recursive.
     #[command(visible_alias = "delete")]
-    Remove(NameCase),
+    Remove(RemoveOptions),
     /// Change a resource's settings; KEY= removes one.
     ///
     /// Example: ringbeat resource set web port=81 meta.priority=5
@@ -224,9 +225,7 @@ pub(crate) fn run(cluster: Cluster<'_>, verb: Option<&ResourceVerb>) -> Result<E
         Some(ResourceVerb::Ban(case)) => {
             place(cluster, "ban", Aim::Off { node: &case.node, promoted: case.promoted }, case, marks::ban)
         }
-        Some(ResourceVerb::Remove(case)) => {
-            simple("remove", Aim::Stopped, case, &|draft, _, name| edits::remove(draft, name))
-        }
+        Some(ResourceVerb::Remove(options)) => removal::run(cluster, options),
         Some(ResourceVerb::Clear(case)) => simple("clear", Aim::Configured, case, &marks::clear),
         Some(ResourceVerb::Enable(case)) => simple("enable", Aim::Running, case, &|draft, ground, name| {
             edits::enable(draft, ground, name, true)

@@ -399,8 +399,12 @@ impl Outcome {
         Ok(Self { idle, resources, failed_actions, obstacles })
     }
 
+    pub(crate) const fn has_reached_aim(&self) -> bool {
+        self.idle && self.obstacles.is_empty()
+    }
+
     pub(crate) fn exit(&self) -> Exit {
-        if self.idle && self.obstacles.is_empty() && self.resources.iter().all(|row| row.is_well) {
+        if self.has_reached_aim() && self.resources.iter().all(|row| row.is_well) {
             Exit::Fine
         } else {
             Exit::NotAsWanted

@@ -9,7 +9,7 @@ pub(crate) mod backup;
 pub(crate) mod change;
 pub(crate) mod check;
 pub(crate) mod editor;
-mod removal;
+pub(crate) mod removal;
 mod survivor;
 
 use std::fs::File;

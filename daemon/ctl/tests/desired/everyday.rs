@@ -126,6 +126,8 @@ fn a_promotable_database_needs_no_file() {
     node.ok("constraint colocation web pg-clone --with-role Master --score inf");
     node.ok("constraint order pg-clone web --first-action promote");
     node.ok("constraint location pg-clone n2 --role promoted --score 50");
+    node.expect(0, "ringbeat constraint location pg-clone n2 --role promoted --score 60", "(was 50)");
+    node.expect(0, "ringbeat resource remove pg-clone --recursive --check", "- resource.pg");
     let stored = node.stored();
     let clones: Vec<_> =
         stored.clones.iter().map(|it| (&*it.of, it.promotable, it.notify, it.promoted_max)).collect();
