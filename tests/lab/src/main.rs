@@ -26,6 +26,8 @@ enum Command {
     Bench(ringbeat_lab::bench::BenchArgs),
     /// Run the end-to-end tests
     E2e(ringbeat_lab::e2e::E2eArgs),
+    /// Compare resource management with Pacemaker's
+    Twin(ringbeat_lab::e2e::TwinArgs),
     /// Runs a command so that it leaves nothing on this machine
     #[command(hide = true)]
     Sandbox(sandbox::SandboxArgs),
@@ -91,7 +93,7 @@ fn run() -> Result<ExitCode> {
         Command::Lab(args) if args.boots_nodes() => true,
         Command::Demo(args) => args.keep,
         Command::E2e(args) => args.keep,
-        Command::Bench(_) => false,
+        Command::Bench(_) | Command::Twin(_) => false,
         _ => return dispatch(command),
     };
     let work = || dispatch(command);
@@ -106,6 +108,7 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Demo(args) => ringbeat_lab::demo::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Bench(args) => ringbeat_lab::bench::run(&args).map(|()| ExitCode::SUCCESS),
         Command::E2e(args) => ringbeat_lab::e2e::run(&args),
+        Command::Twin(args) => ringbeat_lab::e2e::run_twin(args).map(|()| ExitCode::SUCCESS),
         Command::NodeInit { name, home } => ringbeat_lab::init_main(&name, &home).map(|()| ExitCode::FAILURE),
         Command::KeepAwake => ringbeat_lab::bench::keep_awake().map(|()| ExitCode::SUCCESS),
         Command::Insist { lab, address, tapes } => {

@@ -130,7 +130,7 @@ esac
         self.marks.has(node, "wanted")
     }
 
-    fn has_power(&self, node: &str) -> bool {
+    pub(super) fn has_power(&self, node: &str) -> bool {
         !self.marks.has(node, "off") || self.marks.has(node, "on")
     }
 

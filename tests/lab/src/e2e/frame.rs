@@ -209,11 +209,11 @@ pub fn run(args: &E2eArgs) -> Result<ExitCode> {
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn in_parallel<T: Send>(
+pub(super) fn in_parallel<T: Send, R: Send>(
     jobs: usize,
     all: Vec<T>,
-    run: impl Fn(T) -> Result<TestRun> + Sync,
-) -> Result<Vec<TestRun>> {
+    run: impl Fn(T) -> Result<R> + Sync,
+) -> Result<Vec<R>> {
     let queue = Mutex::new(all.into_iter());
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
     thread::scope(|scope| {

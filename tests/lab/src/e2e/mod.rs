@@ -79,6 +79,7 @@ mod takeover;
 mod timing;
 mod transitions;
 mod truth;
+mod twin;
 mod twins;
 mod two_nodes;
 mod unfencing;
@@ -96,6 +97,7 @@ use anyhow::Result;
 
 pub use execution::run_one;
 pub use frame::{E2eArgs, run};
+pub use twin::{TwinArgs, run_twin};
 
 use crate::{Lab, LabSpec, violation::Broken};
 
@@ -252,6 +254,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         outages::TESTS,
         ungated::TESTS,
         new_daemon::TESTS,
+        twin::TESTS,
         twins::TESTS,
         codes::TESTS,
         locks::TESTS,
