@@ -4,7 +4,7 @@
 //! something that will not run, or together with it, does not run either, and what waits for something that restarts
 //! restarts with it. That is repeated until nothing changes.
 
-use super::board::{Board, HostId, Reason, Shape, UnitId};
+use super::board::{Board, Cause, HostId, Reason, Shape, UnitId};
 use super::desired::{Action, Fence, MultipleActive, OrderKind, Role};
 use super::status::Changed;
 use super::turn::Turn;
@@ -72,8 +72,10 @@ impl Board<'_> {
     }
 
     fn settled(&self, turns: &[Turn], held: &[Option<Held>]) -> Vec<Course> {
-        let start =
-            |unit: UnitId| held[unit].map_or_else(|| self.course(unit), |held| self.held_course(unit, held));
+        let start = |unit: UnitId| {
+            held[unit]
+                .map_or_else(|| self.course(unit, self.units[unit].host), |held| self.held_course(unit, held))
+        };
         let mut courses: Vec<Course> = (0..self.units.len()).map(start).collect();
         // Each round takes something away or adds a restart, so there is an end; the bound is for the reader.
         for _ in 0..=4 * self.units.len() {
@@ -105,9 +107,9 @@ impl Board<'_> {
         }
     }
 
-    fn course(&self, unit: UnitId) -> Course {
+    fn course(&self, unit: UnitId, host: Option<HostId>) -> Course {
         let found = &self.units[unit];
-        let Some(host) = found.host.filter(|_| found.shape == Shape::Single) else {
+        let Some(host) = host.filter(|_| found.shape == Shape::Single) else {
             return Course::default();
         };
         let promotable = self.copies(unit).is_some_and(|(_, copies)| copies.promotable);
@@ -283,28 +285,49 @@ impl Board<'_> {
         changed
     }
 
-    /// A dependent was placed by its primary's new node. If the primary is held on its old one, the dependent must not go there.
+    /// A dependent was placed by its primary's new node. If the primary is held on its old one, the dependent stays too, or stops.
     fn follow_held(&self, courses: &mut [Course]) -> bool {
+        let is_displaced = |unit: UnitId, course: &Course| {
+            course.host.is_some() && course.host != self.units[unit].host && self.units[unit].copy.is_none()
+        };
+        if !courses.iter().enumerate().any(|(unit, course)| is_displaced(unit, course)) {
+            return false;
+        }
         let mut changed = false;
         let constraints = self.bonds.iter().filter(|it| it.constraint.is_some() && it.role.is_none());
         for bond in constraints.filter(|it| it.score.is_always() || it.score.is_never()) {
-            let is_held = |it: &UnitId| {
-                courses[*it].held.is_some()
-                    && self.units[*it].copy.is_none()
-                    && courses[*it].host != self.units[*it].host
-            };
-            let primary = self.singles(bond.leader).into_iter().find(is_held);
+            let primary = self.singles(bond.leader).into_iter().find(|it| is_displaced(*it, &courses[*it]));
             let Some(host) = primary.and_then(|it| courses[it].host) else { continue };
             let near = self.alike(host, bond.attribute.as_deref());
+            let fits = |host: &HostId| near.contains(host) == bond.score.is_always();
+            let present = self.tenable_host(bond.follower).filter(fits);
             for single in self.singles(bond.follower) {
-                let is_wrong =
-                    courses[single].host.is_some_and(|it| near.contains(&it) != bond.score.is_always());
-                if is_wrong && self.units[single].managed && courses[single].held.is_none() {
-                    changed |= bar(&mut courses[single], primary, false);
+                let course = &mut courses[single];
+                if course.host.is_some_and(|it| !fits(&it))
+                    && self.units[single].managed
+                    && course.held.is_none()
+                {
+                    *course = Course {
+                        waits: primary.filter(|_| present.is_none()),
+                        ..self.course(single, present)
+                    };
+                    changed = true;
                 }
             }
         }
         changed
+    }
+
+    /// The node of a resource or group, if only one colocation constraint keeps it from staying there.
+    fn tenable_host(&self, unit: UnitId) -> Option<HostId> {
+        let [host] = self.units[unit].active[..] else { return None };
+        let entries = self.singles(unit).into_iter().flat_map(|it| &self.units[it].ledger);
+        let bans = entries.filter(|it| it.score.is_never() && it.host.is_none_or(|it| it == host));
+        let is_inner =
+            |cause: Cause| matches!(cause, Cause::Follows(it) if self.bonds[it].constraint.is_none());
+        let is_whole = self.units[unit].parent.is_none() && self.copies(unit).is_none();
+        (is_whole && self.available(host) && bans.filter(|it| !is_inner(it.cause)).count() <= 1)
+            .then_some(host)
     }
 
     /// Copies were counted as wholes, and members that nobody may touch stay as they are all the same. So each resource of a clone is
