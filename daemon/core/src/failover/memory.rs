@@ -147,9 +147,13 @@ impl Past {
         };
         let mut cleanups = BTreeSet::new();
         for slot in member.config.peers.keys().filter(|slot| !member.view.has(**slot)) {
-            let failed = self.failures_on(member, *slot).into_keys().map(|name| Key::of(&name).resource);
-            let removed =
-                failed.filter(|name| last.resource(name).is_some() && last.digest(name) != next.digest(name));
+            let removed = self.failures_on(member, *slot).into_iter().filter_map(|(name, failures)| {
+                let name = Key::of(&name).resource;
+                // An agent's ban has no time, and outlasts new parameters.
+                let is_changed = failures.last.is_some() && last.digest(&name) != next.digest(&name);
+                (last.resource(&name).is_some() && (is_changed || next.resource(&name).is_none()))
+                    .then_some(name)
+            });
             cleanups.extend(removed.map(|name| (Some(name), Some(*slot))));
         }
         cleanups
