@@ -400,11 +400,12 @@ impl Outcome {
     }
 
     pub(crate) const fn has_reached_aim(&self) -> bool {
-        self.idle && self.obstacles.is_empty()
+        // There are no rows while the status is unknown.
+        (self.idle || !self.resources.is_empty()) && self.obstacles.is_empty()
     }
 
     pub(crate) fn exit(&self) -> Exit {
-        if self.has_reached_aim() && self.resources.iter().all(|row| row.is_well) {
+        if self.idle && self.has_reached_aim() && self.resources.iter().all(|row| row.is_well) {
             Exit::Fine
         } else {
             Exit::NotAsWanted

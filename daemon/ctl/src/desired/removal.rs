@@ -24,7 +24,7 @@ const NAMED_MAX: usize = 10;
 pub(crate) struct RemoveOptions {
     /// The resource, group or clone.
     name: String,
-    /// Stop it in order, wait for that, and also remove the resources in it.
+    /// First disable it and wait, which also stops its dependents; then remove the resources in it too.
     #[arg(long)]
     recursive: bool,
     #[command(flatten)]
@@ -63,9 +63,10 @@ fn stop(change: &Change<'_>, name: &str) -> Result<Option<Exit>, Failure> {
     if !change.manner.yes {
         confirm(cluster.output, &running)?;
     }
-    let applied = change
-        .commit(|draft, _| names.iter().try_for_each(|it| edits::set_role(draft, it, Some(Role::Stopped))))?;
     let timeout = change.manner.wait.unwrap_or(STOP_TIMEOUT);
+    let waiting = Manner { wait: Some(timeout), ..change.manner.clone() };
+    let applied = Change { manner: &waiting, ..change.clone() }
+        .commit(|draft, _| names.iter().try_for_each(|it| edits::set_role(draft, it, Some(Role::Stopped))))?;
     if Outcome::of(cluster, applied.version.as_deref(), timeout, &change.about, Aim::Stopped)?
         .has_reached_aim()
     {
