@@ -31,6 +31,12 @@ fn all_die(lab: &Lab) -> Result<()> {
     all_up(lab)
 }
 
+fn restart_all_daemons(lab: &Lab) -> Result<()> {
+    lab.nodes().try_for_each(|node| node.stop(LONG).map(drop))?;
+    lab.start_all()?;
+    all_up(lab)
+}
+
 /// Something is on the disks of a majority that stands beside the text, and is later than this.
 fn written(node: &Node<'_>, since: Option<&String>) -> Result<Option<String>> {
     let state = client(node)?.state(None)?;
@@ -62,7 +68,7 @@ fn failures(ctx: &mut Ctx) -> Result<()> {
     wait("that is written down", || Ok(written(&n1, None)?.is_some()))?;
     std::fs::remove_file(&dies)?;
 
-    all_die(&lab)?;
+    restart_all_daemons(&lab)?;
     wait("it runs again", || Ok(runs_on(&n1, "web")?.len() == 1))?;
     wait("nothing is left to do", || Ok(report(&n1)?.0.standing == "idle"))?;
     ensure!(is_elsewhere()?, "its failure on n2 is forgotten");
@@ -78,9 +84,16 @@ fn failures(ctx: &mut Ctx) -> Result<()> {
     let cleaned = n1.output("ringbeat", &["resource", "cleanup", "web"])?;
     ensure!(cleaned.status.success(), "{cleaned:?}");
     wait("it comes back", || Ok(runs_on(&n1, "web")? == ["n2"]))?;
-    all_die(&lab)?;
+    restart_all_daemons(&lab)?;
     wait("it runs again where it likes to", || Ok(runs_on(&n1, "web")? == ["n2"]))?;
     ensure!(counts(&n1)?.is_empty(), "what was forgotten came back: {:?}", counts(&n1)?);
+
+    let before = client(&n1)?.state(None)?.written;
+    std::fs::write(&dies, "")?;
+    wait("it has left again", is_elsewhere)?;
+    wait("the new failure is stored", || Ok(written(&n1, before.as_ref())?.is_some()))?;
+    all_die(&lab)?;
+    wait("a reboot has cleared it", || Ok(runs_on(&n1, "web")? == ["n2"]))?;
     lab.down()
 }
 
