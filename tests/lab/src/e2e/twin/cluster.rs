@@ -82,7 +82,7 @@ impl Cluster {
         let (before, offset) = (self.observe()?, fs::read(self.log_path())?.len());
         let is_done = self.act(&words(action))?;
         self.settle()?;
-        let mut after = Outcome { failed: !is_done, ..self.observe()? };
+        let mut after = Outcome { failed: !is_done, is_down: self.online().is_empty(), ..self.observe()? };
         after.fenced.retain(|node| !before.fenced.contains(node));
         self.read_actions(&fs::read_to_string(self.log_path())?[offset..], &before, &mut after);
         Ok(after)

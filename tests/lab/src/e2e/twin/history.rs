@@ -72,10 +72,38 @@ impl<'a> History<'a> {
         self.dependencies(resource).into_iter().any(is_cloned)
     }
 
-    /// The resource and node of each fault so far.
+    /// The resource and node of each fault that no cleanup has followed. A lasting one can strike again.
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let faults = self.lines.iter().filter(|it| matches!(it[0], "break" | "by-hand"));
-        faults.map(|it| (it[2], it[1]))
+        let faults = self.lines.iter().enumerate().filter(|(index, line)| {
+            matches!(line[0], "break" | "by-hand")
+                && (line.contains(&"always") || !self.is_cleaned(line[2], *index))
+        });
+        faults.map(|(_, line)| (line[2], line[1]))
+    }
+
+    fn is_cleaned(&self, resource: &str, since: usize) -> bool {
+        let mut cleanups = self.lines[since..self.lines.len() - 1]
+            .iter()
+            .filter(|it| matches!(it[0], "cleanup" | "refresh"));
+        cleanups.any(|it| it.get(1).is_none_or(|name| self.members(name).contains(resource)))
+    }
+
+    /// A resource and all that groups and constraints tie to it.
+    pub(super) fn related(&self, resource: &'a str) -> BTreeSet<&'a str> {
+        let mut found = BTreeSet::from([resource]);
+        for line in self.lines.iter().cycle().take(self.lines.len().pow(2)) {
+            let tied = match line[..] {
+                ["group", name, ..] => self.members(name),
+                ["colocation", _, one, _, other, _] | ["order", _, _, one, other, _] => {
+                    &self.members(one) | &self.members(other)
+                }
+                _ => continue,
+            };
+            if !tied.is_disjoint(&found) {
+                found.extend(tied);
+            }
+        }
+        found
     }
 
     /// The nodes that are online after the present action, unless it gets one fenced.

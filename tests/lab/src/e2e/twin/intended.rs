@@ -24,17 +24,13 @@ pub(super) enum Intended {
 
 /// The intended differences that account for all in which two outcomes differ; none if something is left.
 pub(super) fn explain(history: &History<'_>, theirs: &Outcome, ours: &Outcome) -> Option<BTreeSet<Intended>> {
-    if ours.fenced.is_empty() && theirs.fenced.len() == 1 && history.online() == theirs.fenced {
-        return Some([Intended::LastNode].into());
+    if !ours.doubled.is_subset(&theirs.doubled) {
+        return None;
     }
-    // Pacemaker has skipped the restart, and with it a stop that fails.
-    if let ["set", "db", _] = history.action[..]
-        && theirs.fenced.is_empty()
-        && ours.fenced.iter().any(|node| history.has(&["break", node, "db", "stop"]))
-    {
-        return Some([Intended::ChangedParameters].into());
+    if ours.fenced != theirs.fenced {
+        return fencing(history, theirs, ours).map(|it| [it].into());
     }
-    if !ours.doubled.is_subset(&theirs.doubled) || ours.fenced != theirs.fenced {
+    if ours.is_down && !theirs.is_down {
         return None;
     }
     if let ["restart", name, ..] = history.action[..]
@@ -87,52 +83,80 @@ pub(super) fn idle_node<'a>(
     theirs.fenced.iter().find(|it| !ours.fenced.contains(*it) && history.was_lost_idle(it))
 }
 
-fn placement(history: &History<'_>, theirs: &Outcome, ours: &Outcome) -> Option<Intended> {
-    if let ["set", name, _] = history.action[..]
-        && is_cloned(name)
-        && instances(&ours.running, name).any(|it| !theirs.running.contains(it))
-        && (history.faults().any(|it| it.0 == name) || history.action[2] == "config=good")
-    {
-        return Some(Intended::ChangedParameters);
+fn fencing(history: &History<'_>, theirs: &Outcome, ours: &Outcome) -> Option<Intended> {
+    if ours.fenced.is_empty() && ours.is_down && history.online() == theirs.fenced {
+        return Some(Intended::LastNode);
     }
+    // Pacemaker has skipped the restart, and with it a stop that fails.
+    let is_skipped = matches!(history.action[..], ["set", "db", value] if value.starts_with("config"))
+        && theirs.fenced.is_empty()
+        && ours.fenced.iter().all(|node| history.has(&["break", node, "db", "stop"]));
+    is_skipped.then_some(Intended::ChangedParameters)
+}
+
+fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) -> Option<Intended> {
     let differing: BTreeSet<&str> = (ours.running.symmetric_difference(&theirs.running))
         .chain(ours.promoted.symmetric_difference(&theirs.promoted))
         .map(|it| parts(it).0)
         .collect();
-    let is_unmanaged = |name: &&str| history.is_between(&["unmanage", name], &["manage", name]);
-    let mut needed =
-        history.members("web").into_iter().filter(is_unmanaged).flat_map(|it| history.dependencies(it));
-    let is_holding = history.faults().any(|it| history.members("web").contains(it.0))
-        && history.members("web").iter().any(is_unmanaged)
-        && ours.running.is_superset(&theirs.running);
-    if is_holding
-        || needed.any(|it| differing.contains(it) || instances(&ours.restarted, it).next().is_some())
+    let explains = |name: &'a str| differing.is_subset(&history.related(name));
+    let faults: Vec<(&str, &str)> = history.faults().filter(|it| explains(it.0)).collect();
+    let has_on_fail = |name: &str, value: &str| history.has(&["resource", name, value]);
+    let is_gone = |node: &str| {
+        theirs.fenced.contains(node)
+            || matches!(history.action[..], ["stop" | "shutdown" | "start" | "confirm", it] if it == node)
+    };
+    if let ["set", name, value] = history.action[..]
+        && is_cloned(name)
+        && explains(name)
+        && instances(&ours.running, name).any(|it| !theirs.running.contains(it))
+        && (faults.iter().any(|it| it.0 == name) || value == "config=good")
     {
-        return Some(Intended::UnmanagedMember);
+        return Some(Intended::ChangedParameters);
     }
-    if let ["stop" | "shutdown", node] = history.action[..]
-        && differing.iter().any(|it| history.has(&["break", node, it, "start", "always", "6"]))
+    if !history.has_quorum()
+        && ours.running.iter().map(|it| parts(it)).all(|it| history.is_unmanaged(it.0, it.1))
+    {
+        return Some(Intended::QuorumLoss);
+    }
+    let is_unmanaged =
+        |name: &&'a str| history.is_between(&["unmanage", name], &["manage", name]) && explains(name);
+    if let Some(member) = history.members("web").into_iter().find(is_unmanaged) {
+        let has_changed =
+            |it: &&str| differing.contains(it) || instances(&ours.restarted, it).next().is_some();
+        if ours.running.is_superset(&theirs.running) || history.dependencies(member).iter().any(has_changed) {
+            return Some(Intended::UnmanagedMember);
+        }
+    }
+    if faults
+        .iter()
+        .any(|(name, node)| is_gone(node) && history.has(&["break", node, name, "start", "always", "6"]))
     {
         return Some(Intended::AbsentFailure);
     }
-    if !history.has_quorum() && ours.running.is_empty() {
-        return Some(Intended::QuorumLoss);
-    }
-    if differing.iter().any(|it| history.has_changed_unmanaged(it)) {
+    if faults.iter().any(|it| history.has_changed_unmanaged(it.0)) {
         return Some(Intended::ProbeAfterMaintenance);
     }
-    let is_kept = |(name, node): (&str, &str)| {
-        let has_left = theirs.fenced.contains(node) || matches!(history.action[..], [_, it] if it == node);
-        has_left && ["stop", "standby"].iter().any(|it| history.has(&["resource", name, it]))
-    };
-    let has_kept_score = ours.promoted == history.before.promoted
+    let has_kept_score = explains("db")
+        && ours.promoted == history.before.promoted
         && ours.promoted.difference(&theirs.promoted).any(|it| history.has(&["stop", parts(it).1]))
         && matches!(history.action[0], "property" | "manage" | "unmaintenance");
-    if has_kept_score || history.faults().any(is_kept) {
+    if has_kept_score
+        || faults.iter().any(|(name, node)| is_gone(node) && has_on_fail(name, "stop"))
+        || history.faults().any(|(name, node)| is_gone(node) && has_on_fail(name, "standby"))
+    {
         return Some(Intended::KeptState);
     }
-    let is_undisturbed = ours.restarted.is_empty() && ours.running.is_subset(&history.before.running);
-    if is_undisturbed && history.faults().any(|(name, _)| history.has(&["resource", name, "block"])) {
+    // Ringbeat has started nothing, and has stopped nothing that Pacemaker has left running.
+    let undisturbed = &(&history.before.running & &theirs.running) - &theirs.restarted;
+    let is_passive = differing
+        .iter()
+        .flat_map(|it| instances(&ours.running, it))
+        .all(|it| history.before.running.contains(it));
+    if is_passive
+        && undisturbed.is_subset(&ours.running)
+        && faults.iter().any(|it| has_on_fail(it.0, "block"))
+    {
         return Some(Intended::BlockedResource);
     }
     // The same resources run, and each one that differs was interrupted in both clusters.

@@ -30,6 +30,9 @@ pub(super) struct Outcome {
     /// The command did not succeed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) failed: bool,
+    /// No daemon runs any more.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_down: bool,
     pub(super) running: BTreeSet<String>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) promoted: BTreeSet<String>,
