@@ -33,10 +33,14 @@ const MIRRORED: &str = "UpToDate/UpToDate";
 const PEER_FENCED: i32 = 4;
 
 fn start(node: &Node<'_>, arguments: &str, disks: &str) -> Result<Child> {
-    let peer = if node.name() == "n1" { "n2" } else { "n1" };
+    // n1 has the variables of DRBD 8.4, and n2 those of DRBD 9.
+    let hosts = match node.name() {
+        "n1" => vec![("DRBD_PEERS", "n2")],
+        _ => vec![("DRBD_MY_NODE_ID", "1"), ("DRBD_NODE_ID_0", "n1"), ("DRBD_NODE_ID_1", "n2")],
+    };
     let mut command = node.command("sh")?;
     command.args(["-c", r#"PATH=/run:$PATH exec "$0" $1"#, HANDLER, arguments]).stdin(Stdio::null());
-    node.spawn(command.envs([("DRBD_RESOURCE", "r0"), ("DRBD_PEERS", peer), ("DISKS", disks)]))
+    node.spawn(command.envs(hosts).envs([("DRBD_RESOURCE", "r0"), ("DISKS", disks)]))
 }
 
 fn log(node: &Node<'_>) -> Result<String> {
