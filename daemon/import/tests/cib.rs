@@ -357,7 +357,7 @@ fn settings_that_are_unsafe_without_pacemaker_are_left_to_fill_in() {
     let by_node = r##"<instance_attributes><rule id="x"><expression attribute="#uname" operation="eq" value="n1"/></rule>
                       <nvpair name="device" value="/dev/sdb"/></instance_attributes>"##;
     for (configuration, open) in [
-        (format!("<resources>{}</resources>", device("disk", "fence_sbd", "")), 1),
+        (format!("<resources>{}</resources>", device("disk", "fence_sbd", "")), 2),
         (property("stonith-watchdog-timeout", "-1"), 1),
         (property("stonith-watchdog-timeout", "10s"), 1),
         (property("stonith-watchdog-timeout", "0"), 0),

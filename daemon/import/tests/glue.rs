@@ -267,7 +267,12 @@ fn sbd_takes_its_disks_from_its_settings_by_default() {
         ("", "SBD_DEVICE=\"$DISK\"\n", None),
         ("sbd_device=/dev/own", "SBD_DEVICE=/dev/a\n", Some("/dev/own")),
     ] {
-        let cib = from_cib("external/sbd", parameters, Some(settings));
-        assert_eq!(cib.desired.fence_devices[0].parameters.get("devices").and_then(|it| it.text()), disks);
+        for (agent, key) in [("external/sbd", "sbd_device"), ("fence_sbd", "devices")] {
+            let cib = from_cib(agent, &parameters.replace("sbd_device", key), Some(settings));
+            assert_eq!(
+                cib.desired.fence_devices[0].parameters.get("devices").and_then(|it| it.text()),
+                disks
+            );
+        }
     }
 }

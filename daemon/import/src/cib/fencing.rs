@@ -59,6 +59,13 @@ impl<'a> Converter<'a> {
         let mut for_agent =
             converted.map_or_else(|| self.parameters(primitive, is_for_agent), |it| it.parameters);
         if agent == glue::SBD_AGENT {
+            // Newer agents fall back to SBD_DEVICE, which Pacemaker's unit gives them.
+            if plugin.is_none()
+                && for_agent.get("devices").is_none_or(|it| it.text() == Some(""))
+                && let Some(sbd) = GluePlugin::named("external/sbd")
+            {
+                for_agent.extend(self.convert_plugin(*element, sbd, &BTreeMap::new()).parameters);
+            }
             glue::extend_sbd_timeout(&mut for_agent, self.desired.cluster.stonith_timeout_ms);
             self.leave_open(*element, "sbd stops together with Corosync".to_owned(), glue::SBD_HELP);
         }
