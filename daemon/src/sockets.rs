@@ -103,7 +103,6 @@ impl LinkSockets {
             socket.set_nonblocking(true)?;
             socket.bind_device_by_index_v4(std::num::NonZero::new(ifindex))?;
             socket.set_recv_buffer_size(RECEIVE_BYTES)?;
-            let _ = socket.set_priority(PRIORITY);
             if bound.is_ipv4() {
                 let _ = socket.set_tos_v4(TOS);
                 socket.set_broadcast(true)?;
@@ -113,6 +112,8 @@ impl LinkSockets {
                 socket.set_multicast_if_v6(ifindex)?;
                 socket.set_multicast_loop_v6(false)?;
             }
+            // Last, because IP_TOS resets the priority.
+            let _ = socket.set_priority(PRIORITY);
             Ok(socket)
         };
         let bind = |bound: SocketAddr, shares: bool| -> Result<Socket, SocketError> {
