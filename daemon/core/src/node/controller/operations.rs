@@ -107,7 +107,7 @@ impl Controller {
         let is_busy = |key: &Key, it: &Instance| {
             let has_action = self.actions.running.values().any(|it| it.act.key == *key && !it.is_monitor());
             let is_changing = it.changed.is_some() || it.in_flight.is_some() || it.migration.is_some();
-            (has_action || is_changing) && self.mutation != Mutation::ReloadQueued
+            (has_action || is_changing || it.unverified) && self.mutation != Mutation::ReloadQueued
                 || self.drain.is_holding(self.now_ns)
         };
         let known = (&mut self.machine, self.desired.as_deref());
