@@ -139,10 +139,12 @@ impl Applied {
         self.then.iter_mut().for_each(Outlook::start_again);
     }
 
-    /// The resources that the change acts on.
+    /// The resources that the change stops or demotes.
     pub(crate) fn affected(&self) -> impl Iterator<Item = String> {
         let steps = self.then.iter().flat_map(|it| &it.steps);
-        steps.filter_map(|it| Some(it.resource.as_ref()?.split(':').next()?.to_owned()))
+        steps
+            .filter(|it| ["stop", "demote"].contains(&it.task.as_str()))
+            .filter_map(|it| Some(it.resource.as_ref()?.split(':').next()?.to_owned()))
     }
 
     fn has_errors(&self) -> bool {
