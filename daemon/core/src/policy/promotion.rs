@@ -99,7 +99,16 @@ impl Board<'_> {
     fn may_promote(&self, copy: UnitId) -> bool {
         let frozen = !self.has_quorum() && self.desired.cluster.no_quorum_policy == NoQuorumPolicy::Freeze;
         let is_unsure = self.singles(copy).iter().any(|single| self.may_run_on_blocked(*single));
-        !frozen && !is_unsure || self.role_of(copy) == Role::Promoted
+        !frozen && !is_unsure && !self.has_unknown_role(self.outermost(copy))
+            || self.role_of(copy) == Role::Promoted
+    }
+
+    /// An instance runs on a node that was lost before its new daemon had probed the role, and that is not fenced.
+    fn has_unknown_role(&self, clone: UnitId) -> bool {
+        self.singles(clone).into_iter().any(|single| {
+            let mut lost = self.units[single].active.iter().filter(|host| self.is_out_of_reach(**host));
+            lost.any(|host| self.record(single, *host).is_some_and(|it| it.role == Role::Started))
+        })
     }
 
     /// It has lost its place, and stays promoted on a node whose daemon has ended.
