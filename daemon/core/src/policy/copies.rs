@@ -134,7 +134,19 @@ impl Board<'_> {
         let wish = host.map_or(Score::ZERO, |host| self.wish_for(clone, host));
         let many = found.active.len().max(1);
         let failed = host.is_some() && self.has_failed(copy);
-        (many, disliked, Reverse(found.priority), host.is_none(), unable, failed, Reverse(wish), found.copy)
+        // Where instances are too many, those on the best nodes stay.
+        let has_surplus = self.copies(clone).is_some_and(|(_, it)| self.units[clone].members.len() > it.most);
+        let score = host.filter(|_| has_surplus).and_then(|host| self.units[clone].scores[host]);
+        (
+            many,
+            disliked,
+            Reverse(found.priority),
+            host.is_none(),
+            unable,
+            failed,
+            Reverse((wish, score)),
+            found.copy,
+        )
     }
 
     /// What units bound to a clone think of one host.
