@@ -184,7 +184,7 @@ fn lacks_state(world: &World, members: u64, eligible: u64) -> bool {
     let (starved, survivors) = (world.starved() & members, world.survivors());
     let voting = members & world.slots(|slot| world.upper.machines[usize::from(slot)].record.has_vote);
     let is_enough = |set: u64| world.plan.has_quorum(set) && set & eligible != 0;
-    let kept = members & !world.slots(|slot| world.logs.iter().any(|it| it.slot == slot && it.was_wiped));
+    let kept = members & world.slots(|slot| world.upper.machines[usize::from(slot)].disk == 0);
     let cannot_recover = kept != members && kept != 0 && bits(kept).all(|slot| world.has_failed_disk(slot));
     Exemption::FailedDisk.excuses(starved != 0 && !is_enough(voting & !starved) || cannot_recover)
         || Exemption::LostStore
