@@ -103,6 +103,8 @@ impl World {
     pub(crate) fn starved(&self) -> u64 {
         let started_ns = self.facts.started_ns.iter().copied().max().unwrap_or_default();
         let needed_ns = started_ns.max(self.facts.network.met_ns) + partitions::SETTLED_NS;
+        // A graceful restart can delay the view with a new daemon, and so its writes.
+        let needed_ns = if self.facts.episode.interrupted == 0 { needed_ns } else { u64::MAX };
         self.slots(|slot| self.has_failed_disk(slot) && self.facts.written_ns[usize::from(slot)] < needed_ns)
     }
 }
