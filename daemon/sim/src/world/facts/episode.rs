@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringbeat_core::policy::desired::{Desired, NoQuorumPolicy};
 
+use crate::exemptions::Exemption;
 use crate::world::World;
 use crate::world::plan::MS;
 
@@ -59,7 +60,10 @@ impl World {
         let armed = self.slots(|slot| self.upper.machines[usize::from(slot)].watchdog.is_some());
         let leaving = self.slots(|slot| self.nodes[usize::from(slot)].daemon.is_leaving);
         // A node that shuts down may take the quorum along at any moment.
-        let has_quorum = leaving == 0 || self.pair().is_some() || self.plan.has_quorum(common & !leaving);
+        let awaits_recovery = self.upper.machines.iter().any(|it| it.disk > 0 && !it.record.has_vote);
+        let has_quorum = leaving == 0
+            || self.pair().is_some() && !Exemption::LostStore.excuses(awaits_recovery)
+            || self.plan.has_quorum(common & !leaving);
         let ignores_quorum =
             self.facts.desired().is_some_and(|it| it.cluster.no_quorum_policy == NoQuorumPolicy::Ignore);
         let network = &self.facts.network;
