@@ -130,7 +130,8 @@ impl Generator {
                 layout.constraints.remove(rng.choice(0..layout.constraints.len())?)
             )),
             9..12 if !unit.takes_scores() => return None,
-            9 => {
+            // pcs would replace the constraint of a move or ban too.
+            9 if !self.undo.contains(&vec![format!("clear {outer}")]) => {
                 let (finite, line) = (score(rng), format!("location {outer}-{node} {outer} {node}"));
                 until(
                     format!("{line} {}", pick(rng, &[&finite, "123456", "-INFINITY"])),

@@ -68,6 +68,21 @@ impl<'a> History<'a> {
         found
     }
 
+    /// Whether a resource is ordered after a promotion, directly or not.
+    pub(super) fn needs_promoted(&self, resource: &str) -> bool {
+        let chain = self.dependencies(resource);
+        let is_in_chain = |name: &&str| *name == resource || chain.contains(name);
+        self.lines.iter().any(|it| matches!(it[..], ["order", _, "promote", _, then, "Mandatory"] if self.members(then).iter().any(is_in_chain)))
+    }
+
+    /// Whether one of two nodes was lost, and is neither fenced nor back.
+    pub(super) fn has_unfenced_peer(&self) -> bool {
+        let is_settled =
+            |it: &&Step| !it.outcome.fenced.is_empty() || matches!(words(&it.action)[0], "start" | "confirm");
+        let mut since = self.earlier.iter().rev().take_while(|it| !is_settled(it));
+        self.story.nodes == 2 && since.any(|it| it.action.starts_with("crash"))
+    }
+
     pub(super) fn follows_clone(&self, resource: &str) -> bool {
         self.dependencies(resource).into_iter().any(is_cloned)
     }

@@ -16,6 +16,7 @@ pub(super) enum Intended {
     AbsentFailure,
     UnmanagedMember,
     LastNode,
+    UnfencedPeer,
     BlockedResource,
     QuorumLoss,
     ProbeAfterMaintenance,
@@ -27,6 +28,11 @@ pub(super) fn explain(history: &History<'_>, theirs: &Outcome, ours: &Outcome) -
     if !ours.doubled.is_subset(&theirs.doubled) {
         return None;
     }
+    let is_unchanged = ours.restarted.is_empty() && ours.running == history.before.running;
+    let is_repair = matches!(history.action[0], "device" | "fence" | "confirm");
+    if ours.failed && is_unchanged && !is_repair && history.has_unfenced_peer() {
+        return Some([Intended::UnfencedPeer].into());
+    }
     if ours.fenced != theirs.fenced {
         return fencing(history, theirs, ours).map(|it| [it].into());
     }
@@ -34,7 +40,8 @@ pub(super) fn explain(history: &History<'_>, theirs: &Outcome, ours: &Outcome) -
         return None;
     }
     if let ["restart", name, ..] = history.action[..]
-        && (ours.failed, ours.restarted.is_empty(), &ours.running) == (true, true, &history.before.running)
+        && ours.failed
+        && is_unchanged
         && ours
             .running
             .iter()
@@ -54,6 +61,13 @@ pub(super) fn explain(history: &History<'_>, theirs: &Outcome, ours: &Outcome) -
     let added = added.map(|it| match history.action[..] {
         ["set", name, value] if name == parts(it).0 && value.starts_with("config") => {
             Some(Intended::ChangedParameters)
+        }
+        _ if history.members("web").iter().any(|member| {
+            history.is_between(&["unmanage", member], &["manage", member])
+                && history.dependencies(member).contains(parts(it).0)
+        }) =>
+        {
+            Some(Intended::UnmanagedMember)
         }
         _ if history.follows_promoted(parts(it).0) && is_interrupted(history, ours, "db") => {
             Some(Intended::NewPlan)
@@ -114,6 +128,31 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
     {
         return Some(Intended::ChangedParameters);
     }
+    // Pacemaker has skipped a restart whose start fails.
+    if matches!(history.action[..], ["set", "db", value] if value.starts_with("config=bad"))
+        && explains("db")
+        && instances(&ours.running, "db").next().is_none()
+    {
+        return Some(Intended::ChangedParameters);
+    }
+    // Pacemaker forgets the cleaned resource for a moment, and moves healthy ones.
+    if matches!(history.action[0], "cleanup" | "refresh")
+        && ours.has_same_state(&Outcome { fenced: BTreeSet::new(), ..history.before.clone() })
+        && ours.running.len() == theirs.running.len()
+        && faults.iter().all(|it| !differing.contains(it.0))
+    {
+        return Some(Intended::NeedlessRestart);
+    }
+    // Pacemaker applies the `on_fail` of one instance to whichever has its number next.
+    if ours.running.is_superset(&theirs.running)
+        && faults.iter().any(|it| is_cloned(it.0) && has_on_fail(it.0, "stop"))
+    {
+        return Some(Intended::NeedlessRestart);
+    }
+    let lacks_primary = |name: &&str| ours.promoted.is_empty() && history.needs_promoted(name);
+    if ours.running.is_subset(&theirs.running) && differing.iter().all(lacks_primary) {
+        return Some(Intended::OrderAfterClone);
+    }
     if !history.has_quorum()
         && ours.running.iter().map(|it| parts(it)).all(|it| history.is_unmanaged(it.0, it.1))
     {
@@ -124,7 +163,11 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
     if let Some(member) = history.members("web").into_iter().find(is_unmanaged) {
         let has_changed =
             |it: &&str| differing.contains(it) || instances(&ours.restarted, it).next().is_some();
-        if ours.running.is_superset(&theirs.running) || history.dependencies(member).iter().any(has_changed) {
+        let is_beneath = differing.iter().all(|it| instances(&history.before.running, it).next().is_none());
+        if is_beneath
+            || ours.running.is_superset(&theirs.running)
+            || history.dependencies(member).iter().any(has_changed)
+        {
             return Some(Intended::UnmanagedMember);
         }
     }
@@ -168,8 +211,13 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
     };
     let has_new_scores = instances(&history.before.running, "db")
         .any(|it| !ours.running.contains(it) || ours.restarted.contains(it));
-    let has_new_view = matches!(history.action[0], "stop" | "shutdown");
-    ((has_new_scores || has_new_view) && differing.iter().all(is_placed_anew)).then_some(Intended::NewPlan)
+    let has_new_view = matches!(history.action[0], "start" | "stop" | "shutdown");
+    let is_first_promotion = history.before.promoted.is_empty()
+        && !ours.promoted.is_empty()
+        && explains("db")
+        && differing.iter().any(|it| history.follows_promoted(it));
+    ((is_first_promotion || has_new_scores || has_new_view) && differing.iter().all(is_placed_anew))
+        .then_some(Intended::NewPlan)
 }
 
 fn instances<'a>(all: &'a BTreeSet<String>, resource: &'a str) -> impl Iterator<Item = &'a String> {
@@ -219,7 +267,7 @@ fn is_needless(history: &History<'_>, ours: &Outcome, instance: &str) -> bool {
     };
     let is_reload = matches!(history.action[..], ["set", _, value] if value.starts_with("tuning"));
     let is_required =
-        is_asked || history.dependencies(resource).iter().any(|it| is_interrupted(history, ours, it));
+        is_asked || history.dependencies(resource).iter().any(|it| was_missing(history, ours, it, resource));
     !is_required
         && (is_cloned(resource)
             || history.follows_clone(resource)
@@ -228,7 +276,16 @@ fn is_needless(history: &History<'_>, ours: &Outcome, instance: &str) -> bool {
 }
 
 fn has_lost_clone(history: &History<'_>, ours: &Outcome, resource: &str) -> bool {
-    history.dependencies(resource).iter().any(|it| is_cloned(it) && is_interrupted(history, ours, it))
+    history.dependencies(resource).iter().any(|it| is_cloned(it) && was_missing(history, ours, it, resource))
+}
+
+/// No instance of `needed` has stayed in the role that `dependent` is ordered after.
+fn was_missing(history: &History<'_>, after: &Outcome, needed: &str, dependent: &str) -> bool {
+    if history.needs_promoted(dependent) {
+        return is_interrupted(history, after, needed);
+    }
+    instances(&history.before.running, needed)
+        .all(|it| !after.running.contains(it) || after.restarted.contains(it))
 }
 
 /// No instance of a resource has kept its highest role throughout the step.

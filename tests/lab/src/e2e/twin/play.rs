@@ -81,7 +81,8 @@ pub(super) fn replay(lab: &str, story: &Story) -> Result<Comparison> {
                 },
                 Err(error) => result.differences.push((index, format!("{error:#}"))),
             }
-            if !ours.is_ok_and(|it| it.has_same_state(&step.outcome)) {
+            let is_refused = result.intended.contains(&Intended::UnfencedPeer);
+            if is_refused || !ours.is_ok_and(|it| it.has_same_state(&step.outcome)) {
                 break;
             }
         }
