@@ -135,7 +135,11 @@ impl Membership {
     fn awaits_slower_peer(&self, now_ns: u64) -> bool {
         let (view, heard) = (self.installed.view, self.own_row().heard);
         let is_slower = |row: &Row| {
-            row.installed == view && row.hears(self.config.own) && row.heard & view.members & !heard != 0
+            // A daemon may exit for its restart before it has reported the view that it installed last.
+            let is_unreported = row.installed < view && self.slow_peers(now_ns) >> row.slot & 1 == 1;
+            (row.installed == view || is_unreported)
+                && row.hears(self.config.own)
+                && row.heard & view.members & !heard != 0
         };
         let is_early = now_ns < self.choice_since_ns + self.ring_check.blip_timeout_ns / 4;
         let awaited = if is_early {
