@@ -332,8 +332,10 @@ impl AdminMachine {
             pauses.min().map(|pause_ns| (now_ns + pause_ns).min(self.check_at_ns.unwrap_or(u64::MAX)));
         let status = (is_time && !due.is_empty()).then(|| facts.machine.status(now_ns)).flatten();
         let Some((desired, status)) = facts.desired.zip(status) else { return };
-        let (plan, is_held) =
-            (LazyCell::new(|| policy::plan(desired, &status)), due.iter().any(|it| it.phase.holds()));
+        let (plan, is_held) = (
+            LazyCell::new(|| policy::plan(desired, &status)),
+            due.iter().any(|it| it.phase.holds() && !it.stops_cluster()),
+        );
         for mut operation in due {
             let targets = TargetResources::new(&operation, desired, &status, facts.machine.member());
             let (since_ns, busy_ns) = self.clocks.entry((operation.id, operation.phase)).or_default();

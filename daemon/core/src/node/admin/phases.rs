@@ -83,7 +83,7 @@ impl<'a> TargetResources<'a> {
         self.status.instances.iter().any(|it| it.in_flight.is_some() && self.is_online(it))
     }
 
-    /// The operation in its next phase, if that has come. `is_held`: some operation holds resources stopped.
+    /// The operation in its next phase, if that has come. `is_held`: some restart holds resources stopped.
     pub(super) fn advance<'p>(
         &self,
         operation: &StoredOperation,
