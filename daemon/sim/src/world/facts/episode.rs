@@ -86,7 +86,8 @@ impl World {
         let is_restarting =
             self.facts.operations.iter().any(|it| !it.phase.has_ended() && !it.stops_cluster());
         let (facts, is_healthy) = (&mut self.facts, common == all && starved == 0 && self.upper.wishes == 0);
-        if is_healthy && !is_restarting && self.now_ns > facts.changed_ns + rest_ns {
+        if is_healthy && !is_restarting && !self.upper.is_doubled && self.now_ns > facts.changed_ns + rest_ns
+        {
             (facts.episode, facts.watched) = (Episode::default(), armed);
         }
         facts.watched &= !(common & facts.episode.dead | leaving);
