@@ -37,12 +37,12 @@ fn has_late_node(world: &World) -> bool {
     let restarted = world.slots(|slot| world.facts.started_ns[usize::from(slot)] != BEGIN_NS);
     let waits =
         world.facts.desired().is_some_and(|it| it.cluster.stonith_enabled && it.cluster.grace_period_ms != 0);
+    let is_unseen = |slot: u8| world.logs.iter().all(|it| it.slot != slot || it.installed.is_empty());
     waits
-        && world
-            .facts
-            .partitions
-            .iter()
-            .any(|it| it.members & !restarted == 0 && it.members != world.slots(|_| true))
+        && world.facts.partitions.iter().any(|it| {
+            (it.members & !restarted == 0 || world.slots(is_unseen) != 0)
+                && it.members != world.slots(|_| true)
+        })
 }
 
 /// What the cluster has yet to do.
