@@ -10,7 +10,7 @@ use std::{fs, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use super::manager::Manager;
+use super::daemons::Manager;
 use super::story::{Outcome, Story, is_cloned, parts, words};
 use super::{cib, commands};
 use crate::e2e::fencing::Fence;

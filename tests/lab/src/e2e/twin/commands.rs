@@ -1,6 +1,6 @@
 //! The administrator's commands, as pcs and ringbeat spell them.
 
-use super::manager::Manager;
+use super::daemons::Manager;
 
 const SAME: &str = "";
 

@@ -90,7 +90,7 @@ impl Layout {
             let (id, role) =
                 (format!("{then}-with-{first}"), if is_promoted { "Promoted" } else { "Started" });
             // A group starts before any promotion, and its stickiness then depends on how many members were quick enough.
-            let may_repel = !units[index].is_clone() && !(is_promoted && then == "web");
+            let may_repel = !(units[index].is_clone() || is_promoted && then == "web");
             let sign = if rng.u8(..4) == 0 && may_repel { "-" } else { "" };
             // Pacemaker applies a finite aversion to a clone instance by instance, so their numbers would decide.
             let is_tie = sign == "-" && first.ends_with("-clone") && !is_promoted;

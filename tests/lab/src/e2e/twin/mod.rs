@@ -5,11 +5,11 @@
 mod cib;
 mod cluster;
 mod commands;
+mod daemons;
 mod generator;
 mod history;
 mod intended;
 mod layout;
-mod manager;
 mod play;
 mod story;
 
@@ -26,7 +26,7 @@ use super::{Ctx, Skip, Test};
 
 /// Stories that run at once. They mostly wait.
 const JOBS: u8 = 12;
-const FIRST_SEED: u64 = 3000;
+const FIRST_SEED: u64 = 5000;
 const NEW_STORIES: u64 = 24;
 
 /// The replay needs no Pacemaker. It is in the tier of the packages because of its time.

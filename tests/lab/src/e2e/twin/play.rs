@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, Result};
 
 use super::cluster::Cluster;
+use super::daemons::Manager;
 use super::generator::Generator;
 use super::history::History;
 use super::intended::{self, Intended};
-use super::manager::Manager;
 use super::story::{Outcome, Step, Story, words};
 
 /// The story of a seed. It ends before a step that Pacemaker does not finish.
