@@ -67,6 +67,11 @@ pub(super) fn is_done(lab: &Lab, names: &[&str], votes: u32) -> Result<()> {
             let members = said.view.map(|view| view.members).unwrap_or_default();
             Ok(said.quorate && said.change.is_none() && said.expected_votes == votes && members == names)
         })?;
+        // The file follows later, and the caller may kill the daemon next.
+        let file = lab.node(name)?.var().join("electorate");
+        wait(&format!("{name} has stored its voters as confirmed"), || {
+            Ok(fs::read_to_string(&file)?.lines().any(|line| line.starts_with("confirmed ")))
+        })?;
     }
     Ok(())
 }
