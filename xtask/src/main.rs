@@ -74,6 +74,9 @@ enum Verb {
     /// Run, list or repeat end-to-end tests (arguments go to the lab)
     #[command(disable_help_flag = true)]
     E2e(Passed),
+    /// Compare resource management with Pacemaker's (arguments go to the lab)
+    #[command(disable_help_flag = true)]
+    Twin(Passed),
     /// Simulate clusters and rings, a history for each seed, until one goes wrong
     Sim(sim::SimArgs),
     /// Look for inputs that make a way in panic or hang, until the time is over
@@ -98,9 +101,11 @@ impl Verb {
     fn disturbs_a_cluster(&self) -> bool {
         match self {
             Self::Setup { .. } | Self::Test(_) => true,
-            Self::Demo(passed) | Self::Bench(passed) | Self::E2e(passed) | Self::Vm(passed) => {
-                !passed.has_any(&["-h", "--help", "--list"])
-            }
+            Self::Demo(passed)
+            | Self::Bench(passed)
+            | Self::E2e(passed)
+            | Self::Twin(passed)
+            | Self::Vm(passed) => !passed.has_any(&["-h", "--help", "--list"]),
             Self::Lab(passed) => passed.has_any(&["up"]),
             _ => false,
         }
@@ -175,6 +180,7 @@ fn run(verb: Verb) -> Result<bool> {
         }
         Verb::Bench(passed) => lab(&workspace, "bench", &passed.args),
         Verb::E2e(passed) => lab(&workspace, "e2e", &passed.args),
+        Verb::Twin(passed) => lab(&workspace, "twin", &passed.args),
         Verb::Test(args) => suite::run(&workspace, &args),
         Verb::TestWorker(args) => suite::worker::run(&workspace, &args),
         Verb::Sim(args) => sim::run(&workspace, &args),
@@ -213,7 +219,7 @@ fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
         |arg: &OsString| needs_others.iter().any(|word| arg == word) || verb == "bench" && arg == "peers";
     if verb == "e2e" {
         setup::ensure_test_tools(workspace)?;
-    } else if args.iter().take_while(|arg| *arg != "--").any(is_other) {
+    } else if verb == "twin" || args.iter().take_while(|arg| *arg != "--").any(is_other) {
         real_cluster::refuse()?;
         setup::ensure_testing(workspace)?;
     }

@@ -324,7 +324,7 @@ fn way(line: &str) -> Result<Way> {
     match words.as_slice() {
         ["ringbeat" | "ringbeatd", _, ..] => own(&words).map(Way::Run),
         ["target/release/ringbeat-lab", rest @ ..] => own(rest).map(Way::Parse),
-        ["cargo", "xtask", "lab" | "demo" | "bench" | "e2e", ..] => own(&words[2..]).map(Way::Parse),
+        ["cargo", "xtask", "lab" | "demo" | "bench" | "e2e" | "twin", ..] => own(&words[2..]).map(Way::Parse),
         ["cargo", "xtask", ..] => Ok(Way::Xtask),
         _ if is_left() => Ok(Way::Left),
         _ => bail!("no test runs `{line}`, and it is not among those that are left"),
