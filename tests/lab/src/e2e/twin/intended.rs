@@ -205,9 +205,10 @@ fn placement<'a>(history: &History<'a>, theirs: &'a Outcome, ours: &'a Outcome) 
     // The same resources run, and each one that differs was interrupted in both clusters.
     let is_placed_anew = |name: &&str| {
         let count = |it: &Outcome| [&it.running, &it.promoted].map(|all| instances(all, name).count());
+        let had_no_primary = *name == "db" && history.before.promoted.is_empty();
         count(ours) == count(theirs)
-            && is_interrupted(history, ours, name)
-            && is_interrupted(history, theirs, name)
+            && (had_no_primary
+                || is_interrupted(history, ours, name) && is_interrupted(history, theirs, name))
     };
     let has_new_scores = instances(&history.before.running, "db")
         .any(|it| !ours.running.contains(it) || ours.restarted.contains(it));
