@@ -181,14 +181,19 @@ pub fn constrain(
     name: (Option<&str>, String),
     values: impl IntoIterator<Item = (&'static str, Value)>,
 ) {
-    let name = name.0.map_or(name.1, str::to_owned);
+    let (is_named, name) = (name.0.is_some(), name.0.map_or(name.1, str::to_owned));
     let values: Vec<(&str, Value)> = values.into_iter().collect();
     let given = |key: &str| values.iter().find(|it| it.0 == key).map(|it| &it.1);
     if let Some((entry, score)) = draft.entry(list, &name).filter(|_| list == "location").zip(given("score"))
     {
         let is_same =
             |key: &&str| entry.get(key).and_then(|it| it.as_str()) == given(key).and_then(Value::as_str);
-        if ["resource", "node", "role", "expires"].iter().all(is_same) {
+        // Scripts use a named constraint as a lock, so the same one is refused a second time.
+        let is_repeated = is_named
+            && entry
+                .get("score")
+                .is_some_and(|it| (it.as_integer(), it.as_str()) == (score.as_integer(), score.as_str()));
+        if !is_repeated && ["resource", "node", "role", "expires"].iter().all(is_same) {
             return set(entry, &["score"], score.clone());
         }
     }

@@ -127,6 +127,9 @@ fn a_promotable_database_needs_no_file() {
     node.ok("constraint order pg-clone web --first-action promote");
     node.ok("constraint location pg-clone n2 --role promoted --score 50");
     node.expect(0, "ringbeat constraint location pg-clone n2 --role promoted --score 60", "(was 50)");
+    for code in [0, 4] {
+        node.expect(code, "ringbeat constraint location db-clone n3 --score=-INFINITY --name lock", "lock");
+    }
     node.expect(0, "ringbeat resource remove pg-clone --recursive --check", "- resource.pg");
     let stored = node.stored();
     let clones: Vec<_> =
