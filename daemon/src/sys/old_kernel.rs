@@ -1,5 +1,7 @@
 //! Differences of older kernels that cannot be probed without side effects.
 
+mod btf;
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Whether the running kernel is older than this major and minor version.
@@ -23,6 +25,7 @@ pub(crate) fn allow_bpf_memory() {
 pub(crate) fn check_socket_matching() -> Result<(), String> {
     if is_before([5, 15])
         && has_network_hierarchy(&std::fs::read_to_string("/proc/cgroups").unwrap_or_default())
+        && !has_socket_matching_fix()
     {
         return Err(
             "net_cls or net_prio of cgroup v1 is mounted, which can disable the gate before Linux 5.15; \
@@ -31,6 +34,13 @@ pub(crate) fn check_socket_matching() -> Result<(), String> {
         );
     }
     Ok(())
+}
+
+/// Detects a backport of Linux commit 8520e224f547, which moved a socket's cgroup out of a union with the v1 data.
+/// A kernel without readable BTF counts as unfixed.
+fn has_socket_matching_fix() -> bool {
+    let types = std::fs::read("/sys/kernel/btf/vmlinux").unwrap_or_default();
+    btf::first_member(&types, "sock_cgroup_data") == Some("cgroup")
 }
 
 fn has_network_hierarchy(controllers: &str) -> bool {
