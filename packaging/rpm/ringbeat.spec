@@ -20,6 +20,7 @@ Requires: (procps-ng or procps)
 Requires: findutils, sed
 Requires(post): /usr/sbin/groupadd, grep, systemd
 Requires(preun): coreutils, systemd
+OrderWithRequires: policycoreutils, selinux-policy-targeted
 Suggests: resource-agents
 
 %description
@@ -40,6 +41,12 @@ grep -qs '^ringbeat:' /etc/group || groupadd --system ringbeat ||
 # The tarball leaves a file here, and `sed -i` replaces the link by one.
 [ /etc/default/ringbeat -ef /etc/sysconfig/ringbeat ] ||
     echo "ringbeat: /etc/sysconfig/ringbeat has no effect, because /etc/default/ringbeat is not a link to it" >&2
+# The labels must be in place before the restart below.
+if selinuxenabled 2>/dev/null && command -v semodule >/dev/null; then
+    semodule -X 200 -i /usr/share/ringbeat/ringbeat.cil &&
+        restorecon -Ri /usr/bin/ringbeatd /var/lib/ringbeat /run/ringbeat ||
+        echo "ringbeat: cannot set the SELinux labels; see /usr/share/doc/ringbeat/docs/install.md" >&2
+fi
 # START keeps an unconfigured node from starting. A preset would leave the unit disabled, and a node that was
 # configured by hand would not return after a reboot.
 [ "$1" -gt 1 ] || systemctl --quiet --no-reload enable ringbeatd.service
@@ -100,7 +107,12 @@ for config in /etc/ringbeat/*.toml; do
 done
 
 %postun
-[ "$1" != 0 ] || [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
+[ "$1" = 0 ] || exit 0
+# This also removes the module if SELinux has been disabled since the installation.
+if semodule -l 2>/dev/null | grep -qx ringbeat; then
+    semodule -X 200 -r ringbeat && restorecon -Ri /var/lib/ringbeat /run/ringbeat || true
+fi
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || true
 
 %files
 %defattr(-,root,root,-)

@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::files::output;
+use super::files::{copy, output};
 use super::stage::{self, StagedTree, VERSION};
 use crate::process::{Profile, Workspace};
 
 pub(super) fn make(workspace: &Workspace, staged: &StagedTree, dist: &Path) -> Result<PathBuf> {
     let tree = staged.copy_for("rpm")?;
     stage::copy_licences(workspace, &tree.join("usr/share/licenses/ringbeat"))?;
+    let policy_module = workspace.root().join("packaging/rpm/ringbeat.cil");
+    copy(&policy_module, &tree.join("usr/share/ringbeat/ringbeat.cil"), 0o644)?;
     // The unit, the daemon and `cluster setup` of any release find the file through the link.
     fs::create_dir(tree.join("etc/sysconfig"))?;
     fs::rename(tree.join("etc/default/ringbeat"), tree.join("etc/sysconfig/ringbeat"))?;
