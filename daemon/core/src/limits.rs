@@ -16,6 +16,10 @@ pub const REJOIN_DAMPING_MAX_NS: u64 = 400_000_000;
 /// With availability first, a node that was cut off listens for so long before it presumes its peer down, in ns. That covers one
 /// repeated ARP request and [`REJOIN_DAMPING_MAX_NS`].
 pub const LISTEN_NS: u64 = 2_000_000_000;
+/// A new daemon listens for so long, in ns.
+pub const PEER_WAIT_NS: u64 = 3_000_000_000;
+/// Before that, it waits at most so long for a usable link, in ns.
+pub const FIRST_LINK_WAIT_NS: u64 = 20_000_000_000;
 /// A flap doubles the damping for this long, in ns.
 pub const FLAP_MEMORY_NS: u64 = 60_000_000_000;
 /// Flaps remembered for each edge: enough to double the shortest damping to the longest.

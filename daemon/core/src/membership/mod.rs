@@ -140,7 +140,9 @@ pub enum Input {
     AvailabilityFirst(bool),
     /// Whether this node runs a resource that runs on only one node.
     Holder(bool),
-    /// A link, an interface or a check of this node has recovered.
+    /// Whether a link of this node that has changed is up, and whether all are down.
+    OwnLink(bool, bool),
+    /// An interface or a check of this node has recovered.
     Listen,
     /// An administrator has confirmed that all other nodes are off.
     Recover {
@@ -501,9 +503,11 @@ impl Membership {
             Input::Stored(role, recovery, may_presume) => {
                 (self.survivor.store, self.recovery) = (role, recovery);
                 self.survivor.is_availability_first = may_presume;
+                self.survivor.link_wait_end_ns = may_presume.then_some(0);
             }
             Input::AvailabilityFirst(is_on) => self.survivor.is_availability_first = is_on,
             Input::Holder(is_holder) => self.survivor.is_idle = !is_holder,
+            Input::OwnLink(is_up, is_deaf) => self.link_changed(is_up, is_deaf, now_ns),
             Input::Listen => self.listen(now_ns),
             Input::Recover { members } => self.recover(members),
             Input::CancelWait { members } => self.quorum.confirm_absent(members),
@@ -547,7 +551,7 @@ impl Membership {
             self.settle_ns(),
             self.yield_ns(),
             self.again_ns(),
-            self.survivor.listen_until_ns,
+            self.presume_from_ns(),
         ];
         let times = times.into_iter().chain(self.lost.again_ns()).chain(self.quorum.next_timeout());
         let times = times.chain(self.ring_check.next_timeout());

@@ -18,7 +18,7 @@ use ringbeat_common::view::View;
 use super::choice::bits;
 use super::electorate::Electorate;
 use super::{Membership, Output, Row};
-use crate::limits::LISTEN_NS;
+use crate::limits::{FIRST_LINK_WAIT_NS, LISTEN_NS, PEER_WAIT_NS};
 use crate::mutation::Mutation;
 
 /// A recovery skips this many epochs, so that its views and versions are later than any that the absent nodes know.
@@ -50,6 +50,10 @@ pub(super) struct Survivor {
     pub(super) is_idle: bool,
     /// It presumes nothing before this time, because it has only just become able to hear.
     pub(super) listen_until_ns: u64,
+    /// A new daemon waits for a usable link until then; 0 once it has met its peer or has presumed.
+    pub(super) link_wait_end_ns: Option<u64>,
+    /// None of its links is usable.
+    is_deaf: bool,
     /// The nodes outside the view whose first heartbeat is awaited, and until when.
     restarted: (u64, u64),
     /// The other node's incarnation whose gates are closed for good.
@@ -140,6 +144,25 @@ impl Membership {
         self.survivor.listen_until_ns = now_ns + LISTEN_NS + self.config.interval_ns;
     }
 
+    /// A link has gone up or down. A new daemon's wait for its peer counts from the first usable link, because attaching XDP resets
+    /// many NICs. That is bounded, because a direct cable stays dead while the peer is off.
+    pub(super) fn link_changed(&mut self, is_up: bool, is_deaf: bool, now_ns: u64) {
+        if is_up {
+            self.listen(now_ns);
+        }
+        let survivor = &mut self.survivor;
+        let end_ns = *survivor.link_wait_end_ns.get_or_insert(now_ns + FIRST_LINK_WAIT_NS);
+        if std::mem::replace(&mut survivor.is_deaf, is_deaf) && !is_deaf && now_ns < end_ns {
+            survivor.listen_until_ns = now_ns + PEER_WAIT_NS;
+        }
+    }
+
+    /// The earliest time at which this node presumes its peer down.
+    pub(super) fn presume_from_ns(&self) -> u64 {
+        let waits = self.survivor.is_deaf && self.mutation != Mutation::PresumedAtOnce;
+        self.survivor.listen_until_ns.max(self.survivor.link_wait_end_ns.filter(|_| waits).unwrap_or(0))
+    }
+
     /// A peer that was heard has proved a new incarnation. The gap until its first heartbeat is no silence.
     pub(super) fn await_incarnation(&mut self, slot: u8, now_ns: u64) {
         let was_heard = self.lives[usize::from(slot)] != 0 && self.hears >> slot & 1 == 1;
@@ -169,8 +192,11 @@ impl Membership {
             recovery_epoch.is_some() || (store.is_sole || has_outlived) && self.store_votes_here();
         // The latest recovery ranks highest, and a presumption lowest.
         let rank = if is_proven { 1 + store.recovered_s / RANK_SECONDS } else { 0 };
-        let may_presume = is_availability_first && now_ns >= self.survivor.listen_until_ns;
+        let may_presume = is_availability_first && now_ns >= self.presume_from_ns();
         let has_presumed = may_presume && !is_proven && partner.is_some_and(presumes);
+        if may_presume {
+            self.survivor.link_wait_end_ns = Some(0);
+        }
         let known = self.survivor.known_recoveries.unwrap_or(self.own_row().floor / RECOVERY_EPOCHS);
         self.survivor.known_recoveries = is_proven.then_some(known);
         let stays = !self.is_outranked(rank) && !self.was_removed();
@@ -255,6 +281,7 @@ impl Membership {
             let life = self.announced_lives[usize::from(slot)];
             self.survivor.ended = self.survivor.ended.filter(|ended| *ended == life);
             (self.survivor.has_presumed, self.survivor.listen_until_ns) = (false, 0);
+            self.survivor.link_wait_end_ns = Some(0);
         }
     }
 

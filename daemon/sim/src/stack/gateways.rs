@@ -60,6 +60,18 @@ fn slow_port(number: u64) -> Seed {
     )
 }
 
+/// The backup boots, and its NIC has no carrier for four seconds.
+fn late_carrier(number: u64) -> Seed {
+    let (mut seed, master, backup) = pair(number);
+    seed.story.has_one_cable = true;
+    seed.story.deeds.push((1400 * MS, Deed::Unplug(backup, 4300)));
+    expect(
+        seed.with([(1500, 200, Fault::Crash(backup)), (1400, 6400, Fault::Parted(1))]),
+        master,
+        (2000..7900).step_by(50),
+    )
+}
+
 /// The backup stops, and misses a change. The master crashes, and the backup boots alone and restarts gracefully.
 fn lone_boot(number: u64) -> Seed {
     let (mut seed, master, backup) = pair(number);
@@ -122,7 +134,7 @@ fn claimed_back(number: u64) -> Seed {
 
 #[test]
 fn a_node_that_was_deaf_listens_first() {
-    [replugged, replugged_alone, slow_port].into_iter().for_each(|seed| holds(12, seed));
+    [replugged, replugged_alone, slow_port, late_carrier].into_iter().for_each(|seed| holds(12, seed));
 }
 
 #[test]
@@ -149,6 +161,7 @@ fn the_provider_follows_the_holder() {
 caught! {
     replugged_presumes: expected_holder by PresumedAtOnce in replugged;
     booted_presumes: expected_holder by PresumedAtOnce in slow_port;
+    deaf_presumes: expected_holder by PresumedAtOnce in late_carrier;
     lone_boot_waits: expected_holder by LoneBootWaits in lone_boot;
     claimed_without_lease: holder_claims by ClaimedWithoutLease in claimed;
     claim_unchecked: claimed by ClaimUnchecked in claimed;

@@ -410,6 +410,8 @@ impl World {
         self.sessions += 1;
         self.logs.push(Log::new(slot, self.sessions));
         self.group_logs.push(GroupLog::new(slot));
+        let is_unplugged =
+            self.upper.story.has_one_cable && self.upper.machines[usize::from(slot)].host.outages > 0;
         let daemon = Daemon {
             supervisor: Supervisor::new(config, startup, &mut kernel, self.mutation, now_ns),
             replication,
@@ -417,7 +419,10 @@ impl World {
             key_change: KeyChange::default(),
             restart: DaemonRestart::default(),
             has_started_into_stop: false,
-            inputs: VecDeque::new(),
+            inputs: is_unplugged
+                .then_some(ringbeat_core::node::supervisor::Input::OwnLink { link: 0, up: false })
+                .into_iter()
+                .collect(),
             floating: FloatingIps::new(is_witness, self.mutation),
             address_inputs: VecDeque::new(),
             commands: VecDeque::new(),

@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use crate::failover::Version;
+use crate::limits::PEER_WAIT_NS;
 use crate::policy::desired::Desired;
 
 /// A new daemon waits so long for a committed configuration, in ns. Healthy nodes need some milliseconds.
 const COMMIT_WAIT_NS: u64 = 1_000_000_000;
-/// With availability first, it listens so long for its peer, in ns.
-const PEER_WAIT_NS: u64 = 3_000_000_000;
 
 /// The waits of a daemon until its first committed configuration.
 #[derive(Debug, Default)]

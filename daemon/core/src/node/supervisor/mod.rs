@@ -189,9 +189,7 @@ impl Supervisor {
             Input::Kernel(event) => self.detector.handle(detector::Input::Cell(event), now_ns),
             Input::OwnLink { link, up } => {
                 self.detector.handle(detector::Input::OwnLink { link, up, stamp_ns: now_ns }, now_ns);
-                if up {
-                    self.update_views(membership::Input::Listen, kernel, now_ns);
-                }
+                self.update_views(membership::Input::OwnLink(up, self.detector.is_alone()), kernel, now_ns);
             }
             Input::Handshake { link, frame } => {
                 self.handshake.handle(handshake::Input::Frame { link, frame }, now_ns)
