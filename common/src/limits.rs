@@ -3,6 +3,8 @@
 //! A bound that two parts share and that changes must change in one place; tables in the kernel are sized by these
 //! at compile time, so a larger value needs a new [`ABI`](crate::maps::ABI).
 
+/// The priority of heartbeats and ring frames in an interface's queue: TC_PRIO_INTERACTIVE.
+pub const QUEUE_PRIORITY: u32 = 6;
 /// Configured node slots; the hearing sets are 64-bit words.
 pub const NODES_MAX: usize = 64;
 /// Heartbeat networks of one cluster.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ringbeat_admin::snapshot::NodeSample;
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{
-    DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, LinkReport, PeerReport,
+    DetailedLinkReport, DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, PeerReport,
     QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status,
     TestReport, code, encode,
 };
@@ -49,7 +49,7 @@ pub enum Reply {
     /// To `status`.
     Status(Box<Status>),
     /// To `link`.
-    Links(Vec<LinkReport>),
+    Links(Vec<DetailedLinkReport>),
     /// To `peers`.
     Peers(Vec<PeerReport>),
     /// To `stats`.

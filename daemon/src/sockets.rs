@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use ringbeat_common::limits::NODES_MAX;
+use ringbeat_common::limits::{NODES_MAX, QUEUE_PRIORITY};
 use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use thiserror::Error;
@@ -46,8 +46,6 @@ impl LinkPath {
 
 /// Bytes that a socket keeps for a loop that is late.
 const RECEIVE_BYTES: usize = 1 << 20;
-/// SO_PRIORITY of frames: above bulk traffic where the queue looks at it.
-const PRIORITY: u32 = 6;
 /// Class selector 6, network control (RFC 4594).
 const TOS: u32 = 0xc0;
 
@@ -104,16 +102,13 @@ impl LinkSockets {
             socket.bind_device_by_index_v4(std::num::NonZero::new(ifindex))?;
             socket.set_recv_buffer_size(RECEIVE_BYTES)?;
             if bound.is_ipv4() {
-                let _ = socket.set_tos_v4(TOS);
                 socket.set_broadcast(true)?;
             } else {
                 socket.set_only_v6(true)?;
-                let _ = socket.set_tclass_v6(TOS);
                 socket.set_multicast_if_v6(ifindex)?;
                 socket.set_multicast_loop_v6(false)?;
             }
-            // Last, because IP_TOS resets the priority.
-            let _ = socket.set_priority(PRIORITY);
+            prioritize(&socket, bound.ip());
             Ok(socket)
         };
         let bind = |bound: SocketAddr, shares: bool| -> Result<Socket, SocketError> {
@@ -130,9 +125,6 @@ impl LinkSockets {
             ))?;
             Ok(socket)
         };
-        if own.is_ipv4() && ifindex != 0 {
-            accept_own_address(interface);
-        }
         // The first shares with nobody: a daemon of another cluster would take frames away from this one, and drop them.
         let everyone = match before {
             Some(it) if (it.ifindex, it.port, it.broadcast.is_ipv4()) == (ifindex, port, own.is_ipv4()) => {
@@ -154,6 +146,8 @@ impl LinkSockets {
             broadcast: scoped(broadcast(network), port, ifindex),
         };
         without_checksum(&sockets.own, own).map_err(fail("cannot disable UDP checksums", ""))?;
+        // Lets it send while the address is briefly gone. After binding, which has to fail without the address.
+        let _ = sockets.own.set_ip_transparent_v4(true);
         Ok(sockets)
     }
 
@@ -220,13 +214,11 @@ impl LinkSockets {
     }
 }
 
-/// A machine that was cloned has our address, too, and the kernel drops what seems to come from ourselves before any
-/// socket hears it. On a heartbeat link that is just what must be heard: the handshake tells the two apart.
-fn accept_own_address(interface: &str) {
-    let path = format!("/proc/sys/net/ipv4/conf/{interface}/accept_local");
-    if let Err(error) = std::fs::write(&path, "1") {
-        tracing::warn!(%path, %error, "cannot set accept_local; a second machine with this node's id and address would not be detected");
-    }
+/// Puts a socket's packets before ordinary traffic, in this host's queues and in switches.
+pub(crate) fn prioritize(socket: &Socket, own: IpAddr) {
+    let _ = if own.is_ipv4() { socket.set_tos_v4(TOS) } else { socket.set_tclass_v6(TOS) };
+    // Last, because IP_TOS resets the priority.
+    let _ = socket.set_priority(QUEUE_PRIORITY);
 }
 
 /// IPv4 frames go without: the tag covers more, and the kernel program rewrites the payload after the checksum's time.

@@ -10,7 +10,7 @@ use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind, VERSION, flags};
 use ringbeat_common::limits::CREDIT_MAX_NS;
 use ringbeat_common::watch::state;
 use ringbeatd::plane::load::chain;
-use ringbeatd::plane::{FrameKeys, Identity, KernelPlane, PlaneLink};
+use ringbeatd::plane::{FrameKeys, Identity, KernelPlane, PlaneLink, Tried};
 use ringbeatd::sys::clock::boot_ns;
 
 const KEY: [u64; 2] = [0x1122, 0x3344];
@@ -60,6 +60,7 @@ fn probe(sequence: u64) -> Frame {
 
 #[derive(Clone, Copy)]
 struct Wrap {
+    /// A tag with only a priority.
     vlan: bool,
     ipv6: bool,
 }
@@ -70,7 +71,7 @@ const PLAIN: Wrap = Wrap { vlan: false, ipv6: false };
 fn packet(frame: &Frame, wrap: Wrap) -> Vec<u8> {
     let mut bytes = vec![2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2];
     if wrap.vlan {
-        bytes.extend([0x81, 0x00, 0x00, 0x07]);
+        bytes.extend([0x81, 0x00, 0xc0, 0x00]);
     }
     let udp = (8 + FRAME_BYTES) as u16;
     if wrap.ipv6 {
@@ -115,8 +116,47 @@ fn frame_of(bytes: &[u8]) -> Frame {
     Frame::from_bytes(&bytes[bytes.len() - FRAME_BYTES..]).expect("a frame at the end")
 }
 
-#[test]
-fn a_probe_is_answered_in_place() {
+type Hook = fn(&mut KernelPlane, &[u8]) -> Tried;
+
+pub(crate) fn at_xdp(plane: &mut KernelPlane, packet: &[u8]) -> Tried {
+    plane.try_out(packet, 1).expect("run")
+}
+
+/// With the verdicts of XDP.
+pub(crate) fn at_tc(plane: &mut KernelPlane, packet: &[u8]) -> Tried {
+    // A test run refuses a packet without a whole IP header.
+    let mut padded = packet.to_vec();
+    padded.resize(packet.len().max(54), 0);
+    let mut tried = plane.try_classifier("heartbeat_tc", &padded, 1).expect("run");
+    tried.after.truncate(packet.len());
+    let verdict = [(2, DROP), (7, TX), (u32::MAX, PASS)].into_iter().find(|it| it.0 == tried.verdict);
+    Tried { verdict: verdict.expect("a known verdict").1, ..tried }
+}
+
+macro_rules! on_both_hooks {
+    ($($name:ident),*) => {$(
+        mod $name {
+            #[test]
+            fn xdp() {
+                super::$name(super::at_xdp);
+            }
+
+            #[test]
+            fn tc() {
+                super::$name(super::at_tc);
+            }
+        }
+    )*};
+}
+
+on_both_hooks!(
+    a_probe_is_answered_in_place,
+    bad_frames_are_dropped_and_counted_by_reason,
+    everything_else_passes_untouched,
+    gone_stays_gone_and_is_told
+);
+
+fn a_probe_is_answered_in_place(run: Hook) {
     let Some((_one, mut plane)) = plane() else { return };
     plane.say(0b11, flags::HANDOVER);
     plane.hand_over(boot_ns() + 60_000_000_000);
@@ -125,7 +165,7 @@ fn a_probe_is_answered_in_place() {
         let wrap = Wrap { vlan, ipv6 };
         let asked = probe(sequence);
         let before = packet(&asked, wrap);
-        let tried = plane.try_out(&before, 1).expect("run");
+        let tried = run(&mut plane, &before);
         assert_eq!(tried.verdict, TX, "vlan {vlan} ipv6 {ipv6}");
         let answer = frame_of(&tried.after);
         assert_eq!(answer.kind(), Kind::Answer as u8);
@@ -153,10 +193,9 @@ fn a_probe_is_answered_in_place() {
     assert_eq!(plane.next_event(), None, "once");
 }
 
-#[test]
-fn bad_frames_are_dropped_and_counted_by_reason() {
+fn bad_frames_are_dropped_and_counted_by_reason(run: Hook) {
     let Some((_one, mut plane)) = plane() else { return };
-    assert_eq!(plane.try_out(&packet(&probe(10), PLAIN), 1).expect("run").verdict, TX);
+    assert_eq!(run(&mut plane, &packet(&probe(10), PLAIN)).verdict, TX);
     let slot = plane.slot(0, 1);
     let mut bad = |change: &dyn Fn(&mut Frame), reason: Drop| {
         let mut frame = probe(11);
@@ -165,7 +204,7 @@ fn bad_frames_are_dropped_and_counted_by_reason() {
             frame.seal(KEY);
         }
         let before = plane.drops(0)[reason as usize];
-        let tried = plane.try_out(&packet(&frame, PLAIN), 1).expect("run");
+        let tried = run(&mut plane, &packet(&frame, PLAIN));
         assert_eq!(tried.verdict, DROP, "{}", reason.name());
         assert_eq!(plane.drops(0)[reason as usize], before + 1, "{}", reason.name());
         assert_eq!(plane.slot(0, 1), slot, "{}: the cell is as it was", reason.name());
@@ -185,7 +224,7 @@ fn bad_frames_are_dropped_and_counted_by_reason() {
     bad(&|f| f.set_sequence(10), Drop::Replayed);
     bad(&|f| f.set_returned(boot_ns() + 1_000_000_000), Drop::FutureStamp);
     plane.close();
-    let tried = plane.try_out(&packet(&probe(12), PLAIN), 1).expect("run");
+    let tried = run(&mut plane, &packet(&probe(12), PLAIN));
     assert_eq!((tried.verdict, plane.drops(0)[Drop::Closed as usize]), (DROP, 1));
 }
 
@@ -221,7 +260,8 @@ fn odd(wrap: Wrap) -> Vec<(&'static str, Vec<u8>)> {
     for length in (14..whole.len()).step_by(7) {
         odd.push(("truncated", whole[..length].to_vec()));
     }
-    let tag: &[u8] = &[0x81, 0, 0, 1];
+    odd.push(("of a VLAN", [&whole[..12], &[0x81, 0, 0, 7], &whole[ip - 2..]].concat()));
+    let tag: &[u8] = &[0x81, 0, 0, 0];
     let tags = if wrap.vlan { tag.to_vec() } else { [tag, tag].concat() };
     odd.push(("two VLAN tags", [&whole[..12], &tags, &whole[12..]].concat()));
     for (name, of) in
@@ -236,13 +276,12 @@ fn odd(wrap: Wrap) -> Vec<(&'static str, Vec<u8>)> {
     odd
 }
 
-#[test]
-fn everything_else_passes_untouched() {
+fn everything_else_passes_untouched(run: Hook) {
     let Some((_one, mut plane)) = plane() else { return };
     let wraps = [(false, false), (true, false), (false, true), (true, true)];
     for (vlan, ipv6) in wraps {
         for (name, bytes) in odd(Wrap { vlan, ipv6 }) {
-            let tried = plane.try_out(&bytes, 1).expect("run");
+            let tried = run(&mut plane, &bytes);
             assert_eq!((tried.verdict, &tried.after), (PASS, &bytes), "{name}, vlan {vlan} ipv6 {ipv6}");
         }
     }
@@ -251,18 +290,17 @@ fn everything_else_passes_untouched() {
     for (sequence, (vlan, ipv6)) in (1..).zip(wraps) {
         // A longer Ethernet frame than the IP packet in it is padding, and padding is fine.
         let padded = [packet(&probe(sequence), Wrap { vlan, ipv6 }).as_slice(), &[0; 8]].concat();
-        assert_eq!(plane.try_out(&padded, 1).expect("run").verdict, TX, "vlan {vlan} ipv6 {ipv6}");
+        assert_eq!(run(&mut plane, &padded).verdict, TX, "vlan {vlan} ipv6 {ipv6}");
     }
 }
 
-#[test]
-fn gone_stays_gone_and_is_told() {
+fn gone_stays_gone_and_is_told(run: Hook) {
     let Some((_one, mut plane)) = plane() else { return };
     let mut frame = probe(1);
     frame.set_flags(flags::GONE);
     frame.seal(KEY);
-    plane.try_out(&packet(&frame, PLAIN), 1).expect("run");
-    plane.try_out(&packet(&probe(2), PLAIN), 1).expect("run");
+    run(&mut plane, &packet(&frame, PLAIN));
+    run(&mut plane, &packet(&probe(2), PLAIN));
     let told = plane.next_event().expect("told");
     assert_eq!(told.to & state::GONE, state::GONE);
     assert_eq!(plane.state(0, 1) & state::GONE, state::GONE);

@@ -302,12 +302,10 @@ fn two_clusters_share_an_interface() {
     };
     let of_first = start(&first);
     let of_second = start(&second);
-    let mode =
-        |daemon: &Daemon| daemon.client().expect("it answers").link().expect("a link")[0].mode.to_string();
-    assert_ne!(mode(&of_first[1]), "socket");
-    assert_eq!(mode(&of_second[1]), "socket");
-    let status = of_second[1].until("its status", |_| true);
-    assert_contains(&status.warnings, "another XDP program is already attached");
+    for daemon in [&of_first[1], &of_second[1]] {
+        let link = daemon.client().expect("it answers").detailed_links().expect("a link").remove(0);
+        assert_ne!(link.hook().name(), "socket", "{}", link.choice());
+    }
     // Whatever two daemons could take from one another is refused to the second.
     for (name, ports, hosts, code, why) in [
         ("other", [5405, 5621], [1, 2], Exit::Interface, "needs its own port"),

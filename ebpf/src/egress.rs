@@ -5,37 +5,30 @@
 
 use core::ptr::{addr_of, addr_of_mut};
 
-use aya_ebpf::helpers::generated::{
-    bpf_l4_csum_replace, bpf_skb_load_bytes, bpf_skb_store_bytes, bpf_spin_lock, bpf_spin_unlock,
-};
+use aya_ebpf::helpers::generated::{bpf_spin_lock, bpf_spin_unlock};
 use aya_ebpf::programs::TcContext;
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::Drop;
-use ringbeat_common::frame::{FRAME_BYTES, FRAME_WORDS, Frame, Kind};
+use ringbeat_common::frame::{FRAME_WORDS, Frame, Kind};
 use ringbeat_common::lease::{self, Whole};
 use ringbeat_common::limits::cell;
 
-use crate::heartbeat::sum;
-use crate::packet::locate;
+use crate::heartbeat::{SOURCE, address, sum};
+use crate::ingress::Ingress;
 use crate::{Outcome, atomic, clock, maps};
 
 /// Completes a probe; everything else passes untouched.
 #[inline(always)]
 pub(crate) fn send(ctx: &TcContext) -> Outcome {
-    let Some(place) = locate(ctx.data(), ctx.data_end()) else { return Outcome::Pass };
+    let Some(place) = ctx.locate() else { return Outcome::Pass };
     let Some(link) = maps::LINKS.get(u32::from(place.link)) else { return Outcome::Pass };
-    // SAFETY: the kernel keeps the context for the program's run.
-    let ifindex = unsafe { (*ctx.skb.skb).ifindex };
-    if (link.ifindex != ifindex && ifindex != maps::LOOPBACK) || link.port != u32::from(place.port) {
+    let is_own = ctx.ifindex() == maps::LOOPBACK
+        || ctx.ifindex() == link.interface() && address(ctx, place, SOURCE).is_some_and(maps::is_own_address);
+    if !is_own || link.port != u32::from(place.port) {
         return Outcome::Pass;
     }
     let mut frame = Frame([0; FRAME_WORDS]);
-    let offset = (place.udp + 8) as u32;
-    let size = FRAME_BYTES as u32;
-    // SAFETY: the helper fills exactly the frame.
-    if unsafe { bpf_skb_load_bytes(ctx.skb.skb.cast(), offset, addr_of_mut!(frame).cast(), size) } != 0
-        || frame.kind() != Kind::Probe as u8
-    {
+    if ctx.load_frame(place.udp + 8, &mut frame).is_none() || frame.kind() != Kind::Probe as u8 {
         return Outcome::Pass;
     }
     let on_link = u32::from(place.link);
@@ -43,16 +36,11 @@ pub(crate) fn send(ctx: &TcContext) -> Outcome {
     if complete(&mut frame).is_none() {
         return Outcome::Dropped(Drop::Closed, on_link);
     }
-    // SAFETY: the helpers read exactly the frame.
-    let stored = unsafe {
-        if place.ipv6 {
-            let difference = u64::from(!before) + u64::from(sum(&mut frame));
-            let difference = (difference & 0xffff_ffff) + (difference >> 32);
-            bpf_l4_csum_replace(ctx.skb.skb, (place.udp + 6) as u32, 0, difference, 0);
-        }
-        bpf_skb_store_bytes(ctx.skb.skb, offset, addr_of_mut!(frame).cast(), size, 0)
-    };
-    if stored != 0 { Outcome::Dropped(Drop::Malformed, on_link) } else { Outcome::Pass }
+    if place.ipv6 {
+        ctx.update_checksum(place.udp + 6, before, sum(&mut frame));
+    }
+    ctx.store_frame(place.udp + 8, &mut frame)
+        .map_or(Outcome::Dropped(Drop::Malformed, on_link), |()| Outcome::Pass)
 }
 
 /// Makes the probe what it is as it leaves, and raises its cell's count; none while the plane is closed, or to a peer without an accepted

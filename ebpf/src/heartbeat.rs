@@ -1,4 +1,4 @@
-//! XDP, the receiving end of a link: filter, authenticate, take in, answer.
+//! XDP or tc ingress, the receiving end of a link: filter, authenticate, take in, answer.
 //!
 //! Cheap checks come first; no map but the drop counters changes before the tag has been checked.
 
@@ -14,23 +14,29 @@ use ringbeat_common::frame::{FRAME_BYTES, FRAME_WORDS, Frame, Kind, VERSION};
 use ringbeat_common::histogram::{self, BUCKETS, Histogram};
 use ringbeat_common::lease::{self, Counted, Serving, Whole};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
-use ringbeat_common::maps::{Link, Node};
+use ringbeat_common::maps::{AddressKey, Link, Node, ipv4_key};
 use ringbeat_common::slot::{Local, Snapshot};
 use ringbeat_common::test_session;
 use ringbeat_common::watch::{after_proof, state};
 
-use crate::ingress::{Ingress, at};
+use crate::ingress::Ingress;
 use crate::packet::Place;
 use crate::test_session::TestMap;
 use crate::{Outcome, atomic, clock, maps};
 
-const ETHERNET_ADDRESS: usize = 6;
+/// Offsets in the IPv4 and the IPv6 header.
+pub(crate) const SOURCE: [usize; 2] = [12, 8];
+const DESTINATION: [usize; 2] = [16, 24];
 
 /// Takes a packet from the wire.
 #[inline(always)]
 pub(crate) fn receive(ctx: &impl Ingress) -> Outcome {
     let Some(place) = ctx.locate() else { return Outcome::Pass };
-    let (Some(node), ifindex) = (maps::node(), ctx.ifindex()) else { return Outcome::Pass };
+    let ifindex = ctx.ifindex();
+    if ifindex != maps::LOOPBACK && !address(ctx, place, DESTINATION).is_some_and(maps::is_own_address) {
+        return Outcome::Pass;
+    }
+    let Some(node) = maps::node() else { return Outcome::Pass };
     let link = match link_of(place, ifindex) {
         Ok(Some(link)) => link,
         Ok(None) => return Outcome::Pass,
@@ -60,13 +66,19 @@ pub(crate) fn receive(ctx: &impl Ingress) -> Outcome {
     }
 }
 
+/// An IP address of the packet. The frames of containers and guests pass this interface too.
+#[inline(always)]
+pub(crate) fn address(ctx: &impl Ingress, place: Place, offsets: [usize; 2]) -> Option<AddressKey> {
+    if place.ipv6 { ctx.read(place.ip + offsets[1]) } else { ctx.read(place.ip + offsets[0]).map(ipv4_key) }
+}
+
 /// The link that the frame names, if it arrived there; none if the packet is not on a port of ours; the link that it
 /// did arrive on if that is another one.
 #[inline(always)]
 fn link_of(place: Place, ifindex: u32) -> Result<Option<Link>, u32> {
     if let Some(link) = maps::LINKS.get(u32::from(place.link))
         && link.port == u32::from(place.port)
-        && (link.ifindex == ifindex || ifindex == maps::LOOPBACK || link.ifindex == upper(ifindex))
+        && (link.interface() == ifindex || ifindex == maps::LOOPBACK || link.interface() == upper(ifindex))
     {
         return Ok(Some(*link));
     }
@@ -74,7 +86,7 @@ fn link_of(place: Place, ifindex: u32) -> Result<Option<Link>, u32> {
     let mut at = 0;
     while at < LINKS_MAX as u32 {
         if let Some(link) = maps::LINKS.get(at)
-            && (link.ifindex == ifindex || ifindex == maps::LOOPBACK)
+            && (link.interface() == ifindex || ifindex == maps::LOOPBACK)
             && link.port == u32::from(place.port)
         {
             return Err(at);
@@ -329,46 +341,23 @@ pub(crate) fn sum(frame: &mut Frame) -> u32 {
 /// the difference of the two frames' sums over IPv6, where it must be there.
 #[inline(always)]
 fn turn_round(ctx: &impl Ingress, place: Place, before: u32, after: u32) -> Option<()> {
-    swap::<ETHERNET_ADDRESS>(ctx, 0, ETHERNET_ADDRESS)?;
+    swap::<[u16; 3]>(ctx, 0)?;
     if place.ipv6 {
-        swap::<16>(ctx, place.ip + 8, place.ip + 24)?;
+        swap::<[u64; 2]>(ctx, place.ip + 8)?;
     } else {
-        swap::<4>(ctx, place.ip + 12, place.ip + 16)?;
+        swap::<u32>(ctx, place.ip + 12)?;
     }
-    swap::<2>(ctx, place.udp, place.udp + 2)?;
-    let checksum = at::<u16>(ctx, place.udp + 6)?;
-    // SAFETY: inside the packet.
-    unsafe {
-        if !place.ipv6 {
-            checksum.write_unaligned(0);
-            return Some(());
-        }
-        let old = u64::from(!checksum.read_unaligned());
-        checksum.write_unaligned(folded(old + u64::from(!before) + u64::from(after)));
+    swap::<u16>(ctx, place.udp)?;
+    if place.ipv6 {
+        ctx.update_checksum(place.udp + 6, before, after)
+    } else {
+        ctx.write(place.udp + 6, 0u16)
     }
-    Some(())
 }
 
-/// A sum as a checksum of 16 bits; 0 stands for "none" in UDP, so its other form is sent.
+/// Swaps the source field at `offset` and the destination field beside it.
 #[inline(always)]
-fn folded(sum: u64) -> u16 {
-    let sum = (sum & 0xffff) + ((sum >> 16) & 0xffff) + ((sum >> 32) & 0xffff);
-    let sum = (sum & 0xffff) + (sum >> 16);
-    let sum = (sum & 0xffff) + (sum >> 16);
-    let checksum = !(sum as u16);
-    if checksum == 0 { 0xffff } else { checksum }
-}
-
-/// Swaps two fields of the packet.
-#[inline(always)]
-fn swap<const N: usize>(ctx: &impl Ingress, a: usize, b: usize) -> Option<()> {
-    let a = at::<[u8; N]>(ctx, a)?;
-    let b = at::<[u8; N]>(ctx, b)?;
-    // SAFETY: both inside the packet.
-    unsafe {
-        let old = a.read_unaligned();
-        a.write_unaligned(b.read_unaligned());
-        b.write_unaligned(old);
-    }
-    Some(())
+fn swap<T: Copy>(ctx: &impl Ingress, offset: usize) -> Option<()> {
+    let [one, other] = ctx.read::<[T; 2]>(offset)?;
+    ctx.write(offset, [other, one])
 }

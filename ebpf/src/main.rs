@@ -1,6 +1,6 @@
 //! Ringbeat's kernel programs, and the only place that turns an outcome into a verdict.
 //!
-//! `heartbeat` (XDP) and `egress` (tcx) are the two ends of a link; `arm` starts the timer of `expiry`; `register` and
+//! `heartbeat` (XDP) or `heartbeat_tc`, and `egress`, are the two ends of a link; `arm` starts the timer of `expiry`; `register` and
 //! the two obituaries hold the latch; the gates stand on service interfaces and cgroups. The rules themselves are in `ringbeat-common`, shared with user space.
 //! Deliberately not there: membership. The kernel says "seen", "late", "gone"; it decides nothing.
 #![no_std]
@@ -24,9 +24,11 @@ mod test_session;
 mod virtual_mac;
 
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action};
+use aya_ebpf::helpers::generated::bpf_redirect;
 use aya_ebpf::macros::{cgroup_skb, classifier, raw_tracepoint, xdp};
 use aya_ebpf::programs::{RawTracePointContext, SkBuffContext, TcContext, XdpContext};
 use ringbeat_common::drops::Drop;
+use ringbeat_common::limits::QUEUE_PRIORITY;
 
 /// Passes a packet on to the next tcx program or tc filter, or to the wire.
 const TCX_NEXT: i32 = -1;
@@ -48,19 +50,7 @@ pub enum Outcome {
 #[cfg_attr(feature = "no-frags", xdp)]
 #[cfg_attr(not(feature = "no-frags"), xdp(frags))]
 pub(crate) fn heartbeat(ctx: XdpContext) -> u32 {
-    xdp_verdict(heartbeat::receive(&ctx))
-}
-
-/// The same for frames from a socket, because a test run of an XDP program is slow before Linux 5.16. Never attached.
-#[cfg(feature = "no-frags")]
-#[classifier]
-pub(crate) fn relay(ctx: TcContext) -> i32 {
-    xdp_verdict(heartbeat::receive(&ctx)).cast_signed()
-}
-
-#[inline(always)]
-fn xdp_verdict(outcome: Outcome) -> u32 {
-    match outcome {
+    match heartbeat::receive(&ctx) {
         Outcome::Pass => xdp_action::XDP_PASS,
         Outcome::Answered => xdp_action::XDP_TX,
         Outcome::Taken => xdp_action::XDP_DROP,
@@ -71,12 +61,23 @@ fn xdp_verdict(outcome: Outcome) -> u32 {
     }
 }
 
-/// Takes the place of `heartbeat` while no daemon runs: many drivers reset the NIC when XDP is attached or detached.
+/// The same at tc ingress, for a NIC with other traffic. The daemon also runs it over frames from a socket.
 #[cfg(not(feature = "no-atomics"))]
-#[cfg_attr(feature = "no-frags", xdp)]
-#[cfg_attr(not(feature = "no-frags"), xdp(frags))]
-pub(crate) fn idle(_ctx: XdpContext) -> u32 {
-    xdp_action::XDP_PASS
+#[classifier]
+pub(crate) fn heartbeat_tc(ctx: TcContext) -> i32 {
+    match heartbeat::receive(&ctx) {
+        Outcome::Pass => TCX_NEXT,
+        // SAFETY: the kernel keeps the context for the program's run.
+        Outcome::Answered => unsafe {
+            (*ctx.skb.skb).priority = QUEUE_PRIORITY;
+            bpf_redirect((*ctx.skb.skb).ifindex, 0) as i32
+        },
+        Outcome::Taken => TC_ACT_SHOT,
+        Outcome::Dropped(reason, link) => {
+            maps::count_drop(link, reason);
+            TC_ACT_SHOT
+        }
+    }
 }
 
 /// The sending end of a link: completes probes.

@@ -37,6 +37,9 @@ pub(crate) static LATCH: Array<Latch, 1, MAPPED> = Array::new();
 /// The links. Written by the daemon.
 #[btf_map]
 pub(crate) static LINKS: Array<Link, LINKS_MAX, MAPPED> = Array::new();
+/// This node's address on each link. Written by the daemon.
+#[btf_map]
+static OWN_ADDRESSES: Array<AddressKey, LINKS_MAX> = Array::new();
 /// For each bond member, the interface of its link: native XDP runs on the member. Written by the daemon.
 #[btf_map]
 pub(crate) static LOWER: HashMap<u32, u32, LOWER_MAX> = HashMap::new();
@@ -99,6 +102,14 @@ pub(crate) fn watch(index: usize) -> Option<*mut Watch> {
     // The compiler would drop a mask that it knows to be idle, and verifiers before Linux 6.10 need it.
     // SAFETY: a valid map value; the mask keeps the index inside its array.
     unsafe { Some(cells.add(core::ptr::read_volatile(&raw const index) & (SLOTS_MAX - 1))) }
+}
+
+/// Whether a link of this node has the address.
+#[inline(always)]
+pub(crate) fn is_own_address(address: AddressKey) -> bool {
+    let [a, b, c, d] = address;
+    let is_same = |own: &AddressKey| (own[0] ^ a) | (own[1] ^ b) | (own[2] ^ c) | (own[3] ^ d) == 0;
+    (0..LINKS_MAX as u32).any(|link| OWN_ADDRESSES.get(link).is_some_and(is_same))
 }
 
 /// Counts a dropped frame.

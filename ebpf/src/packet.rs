@@ -10,7 +10,9 @@ const ETHERTYPE_VLAN: u16 = 0x8100;
 const ETHERTYPE_QINQ: u16 = 0x88a8;
 const PROTOCOL_UDP: u8 = 17;
 const UDP_BYTES: usize = 8;
-pub(crate) const ETHERNET_BYTES: usize = 14;
+const ETHERNET_BYTES: usize = 14;
+/// These bits of a tag are 0 if it only carries a priority.
+pub(crate) const VLAN_ID: u16 = 0x0fff;
 const VLAN_BYTES: usize = 4;
 const IPV4_BYTES: usize = 20;
 const IPV6_BYTES: usize = 40;
@@ -55,17 +57,20 @@ pub(crate) fn locate(data: usize, end: usize) -> Option<Place> {
     match ethertype {
         ETHERTYPE_IPV4 => ipv4(data, end, ETHERNET_BYTES),
         ETHERTYPE_IPV6 => ipv6(data, end, ETHERNET_BYTES),
-        ETHERTYPE_VLAN | ETHERTYPE_QINQ => match be16(data, end, ETHERNET_BYTES + 2)? {
-            ETHERTYPE_IPV4 => ipv4(data, end, ETHERNET_BYTES + VLAN_BYTES),
-            ETHERTYPE_IPV6 => ipv6(data, end, ETHERNET_BYTES + VLAN_BYTES),
-            _ => None,
-        },
+        // A link on a VLAN sees its frames without their tag.
+        ETHERTYPE_VLAN | ETHERTYPE_QINQ if be16(data, end, ETHERNET_BYTES)? & VLAN_ID == 0 => {
+            match be16(data, end, ETHERNET_BYTES + 2)? {
+                ETHERTYPE_IPV4 => ipv4(data, end, ETHERNET_BYTES + VLAN_BYTES),
+                ETHERTYPE_IPV6 => ipv6(data, end, ETHERNET_BYTES + VLAN_BYTES),
+                _ => None,
+            }
+        }
         _ => None,
     }
 }
 
 #[inline(always)]
-pub(crate) fn ipv4(data: usize, end: usize, ip: usize) -> Option<Place> {
+fn ipv4(data: usize, end: usize, ip: usize) -> Option<Place> {
     // One check for all that is read below.
     if data + ip + IPV4_BYTES + UDP_BYTES + FRAME_BYTES > end {
         return None;

@@ -66,20 +66,22 @@ impl Serialize for Profile {
 /// How heartbeats get to and from the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Datapath {
-    /// The best that this machine has: native, else generic, else socket.
+    /// XDP on a dedicated NIC and tc on a shared one, else what works.
     #[default]
     Auto,
     /// XDP in the driver, or not at all.
     Native,
     /// XDP in the kernel's stack, or not at all.
     Generic,
+    /// tc ingress, or not at all.
+    Tc,
     /// Plain UDP sockets.
     Socket,
 }
 
 impl Datapath {
     /// All datapaths, as the file may name them.
-    pub const ALL: [Self; 4] = [Self::Auto, Self::Native, Self::Generic, Self::Socket];
+    pub const ALL: [Self; 5] = [Self::Auto, Self::Native, Self::Generic, Self::Tc, Self::Socket];
 
     /// The word in the file.
     pub const fn name(self) -> &'static str {
@@ -87,6 +89,7 @@ impl Datapath {
             Self::Auto => "auto",
             Self::Native => "native",
             Self::Generic => "generic",
+            Self::Tc => "tc",
             Self::Socket => "socket",
         }
     }

@@ -53,6 +53,11 @@ impl Client {
         self.ask(Request::Link)
     }
 
+    /// The links, with their datapaths.
+    pub fn detailed_links(&mut self) -> Result<Vec<crate::DetailedLinkReport>, ClientError> {
+        self.ask(Request::Link)
+    }
+
     /// The nodes.
     pub fn peers(&mut self) -> Result<Vec<PeerReport>, ClientError> {
         self.ask(Request::Peers)

@@ -86,8 +86,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
 
 /// The daemon on one page; whether the cluster is quorate is the exit code.
 fn status(arguments: &Arguments, output: Output) -> Result<Exit, Failure> {
-    let status = connect(arguments)?.status()?;
-    output.value(&status, render::status)?;
+    let mut client = connect(arguments)?;
+    let (status, links) = (client.status()?, client.detailed_links().unwrap_or_default());
+    output.value(&status, |status, screen| render::status(status, &links, screen))?;
     Ok(if status.quorate { Exit::Fine } else { Exit::NotQuorate })
 }
 
@@ -179,7 +180,7 @@ pub(crate) fn hostname() -> Option<String> {
 }
 
 fn links(arguments: &Arguments, output: Output, id: Option<u8>) -> Result<(), Failure> {
-    let mut links = connect(arguments)?.link()?;
+    let mut links = connect(arguments)?.detailed_links()?;
     if let Some(id) = id {
         let known = links.iter().map(|link| link.id).collect::<Vec<_>>();
         links.retain(|link| link.id == id);

@@ -236,6 +236,24 @@ fn a_timeout_sets_the_heartbeat_the_stall_limit_and_the_token() {
 }
 
 #[test]
+fn the_timeout_covers_a_bond_below_the_only_link() {
+    let devices = r#"[
+        {"ifname": "eth0", "linkinfo": {"info_kind": "bridge"}},
+        {"ifname": "bond0.7", "link": "bond0", "master": "eth0", "linkinfo": {"info_kind": "vlan"}},
+        {"ifname": "bond0", "linkinfo": {"info_kind": "bond", "info_data": {"mode": "active-backup", "miimon": 100, "downdelay": 200}}}]"#;
+    for (more, timeout_ms, note) in [
+        (" --link eth0", 600, "covers that"),
+        (" --link eth0 --profile lan", 20, "pulled cable"),
+        ("", 20, ""),
+    ] {
+        let nodes = TestNodes::new();
+        nodes.write("n2", "links.json", devices);
+        assert_has(&nodes.setup(&format!("{ALL}{more}"), 0), &[note]);
+        assert_eq!(parsed(&nodes).links()[0].deadline_ns(), timeout_ms * 1_000_000, "{more}");
+    }
+}
+
+#[test]
 fn bad_arguments_reach_no_node() {
     let nodes = TestNodes::new();
     for node in

@@ -87,7 +87,7 @@ impl AddressThread {
 
     /// Starts the thread for `reset_connections`, which inherits the caller's scheduling. `cpg_socket` is this daemon's.
     pub fn start_resets(&self, cpg_socket: PathBuf) -> io::Result<()> {
-        self.jobs.send(Job::ReportTo(ResetHandle::start(cpg_socket)?));
+        self.jobs.send(Job::ReportTo(ResetHandle::start(cpg_socket, self.interfaces.clone())?));
         Ok(())
     }
 

@@ -15,6 +15,7 @@ use ringbeat_core::policy::desired::{Route, RouteKind};
 
 use super::rules::RuleList;
 use crate::netlink::{Netlink, NetlinkError};
+use crate::network::InterfaceTable;
 use crate::sys::socket::interface_index;
 
 /// `ip route` shows it as `proto 114`. Addresses are marked with the same number.
@@ -23,12 +24,16 @@ pub(super) const PROTOCOL: u8 = 0x72;
 const LIST_AGE: Duration = Duration::from_secs(5);
 
 /// Adds and deletes routes.
-#[derive(Default)]
 pub(super) struct RouteWriter {
+    interfaces: InterfaceTable,
     listed: Option<(Instant, Vec<RouteMessage>)>,
 }
 
 impl RouteWriter {
+    pub(super) const fn new(interfaces: InterfaceTable) -> Self {
+        Self { interfaces, listed: None }
+    }
+
     /// Adds the missing entries of an address, in their order. Returns the first failure.
     pub(super) fn add(
         &mut self,
@@ -37,7 +42,7 @@ impl RouteWriter {
     ) -> Option<String> {
         let (mut failure, mut rules) = (None, RuleList::default());
         for (entry, text) in entries {
-            match change(entry, true, &mut rules, netlink) {
+            match change(entry, true, &mut rules, &self.interfaces, netlink) {
                 Ok(is_new) => drop(self.listed.take_if(|_| is_new)),
                 Err(error) => drop(failure.get_or_insert_with(|| format!("cannot add {text}: {error}"))),
             }
@@ -64,7 +69,7 @@ impl RouteWriter {
     /// Returns whether the entry is gone.
     pub(super) fn delete(&mut self, entry: &RoutingEntry, netlink: &mut Netlink) -> bool {
         self.listed = None;
-        change(entry, false, &mut RuleList::default(), netlink)
+        change(entry, false, &mut RuleList::default(), &self.interfaces, netlink)
             .inspect_err(|error| tracing::warn!(?entry, error, "cannot delete a route"))
             .is_ok()
     }
@@ -86,6 +91,7 @@ fn change(
     entry: &RoutingEntry,
     is_added: bool,
     rules: &mut RuleList,
+    interfaces: &InterfaceTable,
     netlink: &mut Netlink,
 ) -> Result<bool, String> {
     use RouteNetlinkMessage::{DelNeighbour, DelRoute, NewNeighbour, NewRoute};
@@ -100,6 +106,21 @@ fn change(
         // Routes disappear with their interface.
         Err(_) => return Ok(false),
     };
+    // A bridge ignores the unicast filter that a VLAN passes down, and would flood the frames to all its ports.
+    if let RoutingEntry::Mac(_, mac) = entry
+        && let Some((bridge, vlan)) = ifindex.and_then(|it| interfaces.snapshot().bridge_below(it))
+    {
+        let mut message = mac_message(*mac, Some(bridge));
+        message.attributes.extend(vlan.map(NeighbourAttribute::Vlan));
+        let (request, flags) = if is_added {
+            (NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE)
+        } else {
+            (DelNeighbour(message), 0)
+        };
+        if let Err(error) = netlink.exchange(request, NLM_F_ACK | flags, |_| Ok(())) {
+            tracing::debug!(bridge, %error, "cannot change the bridge's entry for a virtual MAC address");
+        }
+    }
     let (request, flags, done_already) = match (entry, is_added) {
         // A bridge has learned the address from the previous holder.
         (RoutingEntry::Mac(_, mac), true) => {

@@ -56,7 +56,7 @@ impl<'a> Worker<'a> {
         let mut worker = Self {
             netlink: Netlink::open()?,
             lines: Lines::default(),
-            routes: RouteWriter::default(),
+            routes: RouteWriter::new(interfaces.clone()),
             resets: ResetHandle::default(),
             interfaces,
             reporter,

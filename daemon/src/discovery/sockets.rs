@@ -59,6 +59,7 @@ impl RingSocket {
             socket.set_only_v6(true)?;
             socket.set_multicast_hops_v6(ring.ttl.into())?;
         }
+        crate::sockets::prioritize(&socket, any);
         socket.bind(&bound.into())?;
         match ring.mcastaddr {
             Some(IpAddr::V4(group)) => {

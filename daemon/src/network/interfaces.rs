@@ -6,40 +6,17 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use netlink_packet_core::{NLM_F_DUMP, NlasIterator};
+use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::LinkMessage;
+use ringbeat_control::BondReport;
 use ringbeat_core::node::floating::scope;
 
+use super::interface::{Interface, parse};
 use crate::netlink::{Found, Netlink, NetlinkError};
 
-/// The netlink header and `struct ifinfomsg`, and where that has the type and the index.
-const HEADER_BYTES: usize = 16 + 16;
-const TYPE_AT: usize = 18;
-const INDEX_AT: usize = 20;
 /// Attempts to list the interfaces; a change during one spoils it.
 const READ_TRIES: usize = 20;
-/// Attributes of linux/if_link.h.
-const IFLA_ADDRESS: u16 = 1;
-const IFLA_IFNAME: u16 = 3;
-const IFLA_MTU: u16 = 4;
-const IFLA_MASTER: u16 = 10;
-const IFLA_LINKINFO: u16 = 18;
-const IFLA_INFO_KIND: u16 = 1;
-
-/// One interface.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Interface {
-    pub(super) ifindex: u32,
-    pub(super) name: String,
-    pub(super) mtu: u32,
-    pub(super) mac: Option<[u8; 6]>,
-    /// The bond or bridge that it is a member of.
-    pub(super) master: Option<u32>,
-    pub(super) is_ethernet: bool,
-    /// A loopback or dummy interface: it holds addresses, and no packet leaves by it.
-    pub(super) is_local: bool,
-}
 
 /// All interfaces and addresses at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,6 +54,30 @@ impl Interfaces {
         self.all.iter().find(|interface| interface.ifindex == ifindex)
     }
 
+    /// The bond that an interface is, or runs over as a VLAN or a bridge does.
+    pub(super) fn bond_below(&self, ifindex: u32) -> Option<&BondReport> {
+        let interface = self.by_index(ifindex)?;
+        let ports = self.all.iter().filter(|it| it.master == Some(ifindex)).map(|it| it.ifindex);
+        interface
+            .bond
+            .as_ref()
+            .or_else(|| interface.parent.into_iter().chain(ports).find_map(|it| self.bond_below(it)))
+    }
+
+    /// The VRF that an interface is in.
+    pub fn vrf_of(&self, ifindex: u32) -> Option<u32> {
+        self.by_index(ifindex)?
+            .master
+            .filter(|master| self.by_index(*master).is_some_and(|it| it.kind == "vrf"))
+    }
+
+    /// For a VLAN on a bridge: the bridge, and the VLAN's id if the bridge filters by it.
+    pub fn bridge_below(&self, ifindex: u32) -> Option<(u32, Option<u16>)> {
+        let vlan = self.by_index(ifindex)?;
+        let bridge = self.by_index(vlan.parent?).filter(|it| it.kind == "bridge")?;
+        Some((bridge.ifindex, Some(vlan.vlan_id?).filter(|_| bridge.filters_vlans)))
+    }
+
     /// The interfaces that have this address, each with the address's network there.
     pub(super) fn holders(&self, address: IpAddr) -> impl Iterator<Item = (&Interface, IpNet)> {
         // All of 127.0.0.0/8 is local.
@@ -109,34 +110,6 @@ impl Interfaces {
         best.map(|(_, interface)| interface.name.as_str())
             .ok_or_else(|| format!("no interface is in the network of {address}"))
     }
-}
-
-/// Reads the few attributes that matter by hand: a full parse fails on attributes that a newer kernel has changed.
-fn parse(message: &[u8]) -> Option<Interface> {
-    let number = |bytes: &[u8]| bytes.first_chunk().copied().map(u32::from_ne_bytes);
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned();
-    let kind = u16::from_ne_bytes(*message.get(TYPE_AT..)?.first_chunk()?);
-    let mut interface = Interface {
-        ifindex: number(message.get(INDEX_AT..)?)?,
-        is_ethernet: kind == libc::ARPHRD_ETHER,
-        is_local: kind == libc::ARPHRD_LOOPBACK,
-        ..Interface::default()
-    };
-    for attribute in NlasIterator::new(message.get(HEADER_BYTES..)?).map_while(Result::ok) {
-        match attribute.kind() {
-            IFLA_IFNAME => interface.name = text(attribute.value()),
-            IFLA_ADDRESS => interface.mac = attribute.value().try_into().ok(),
-            IFLA_MTU => interface.mtu = number(attribute.value())?,
-            IFLA_MASTER => interface.master = number(attribute.value()),
-            IFLA_LINKINFO => {
-                let mut nested = NlasIterator::new(attribute.value()).map_while(Result::ok);
-                interface.is_local |=
-                    nested.any(|it| it.kind() == IFLA_INFO_KIND && text(it.value()) == "dummy");
-            }
-            _ => {}
-        }
-    }
-    Some(interface)
 }
 
 /// The interface that a link notification is about, and the bond or bridge that it is a member of.

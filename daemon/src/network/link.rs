@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Instant;
 
 use ipnet::IpNet;
 use ringbeat_config::{Config, Link, NodeAddress};
 
-use super::interfaces::{Interface, Interfaces};
+use super::interface::Interface;
+use super::interfaces::Interfaces;
 use super::mesh::{self, PeerPorts};
 use super::resolver::{HostAnswers, is_local};
-use super::{BoundInterface, LinkBinding, LinkPath};
+use super::temporary_routes::AddressRoutes;
+use super::{AcceptLocal, BoundInterface, LinkBinding, LinkPath, RECONFIGURE_GRACE};
 use crate::sockets::{LinkSockets, SocketError};
 use crate::sys::socket::interface_index;
 
@@ -27,6 +30,11 @@ pub(super) struct LinkSetup {
     sockets: Option<(SocketSettings, Arc<LinkSockets>)>,
     /// Each slot's last address. It stands in for a host name from a reload until the first lookup succeeds.
     last: BTreeMap<u8, IpAddr>,
+    /// Since when no interface has the address of its sockets.
+    missing_since: Option<Instant>,
+    /// The routes of the own address where it was last seen, and when it last went from there.
+    routes: Option<(AddressRoutes, Option<Instant>)>,
+    accept_local: AcceptLocal,
 }
 
 /// The own address and port, the configured network, and the interface if the sockets are bound to one.
@@ -44,6 +52,9 @@ impl LinkSetup {
             ports: PeerPorts::default(),
             sockets: None,
             last: BTreeMap::new(),
+            missing_since: None,
+            routes: None,
+            accept_local: AcceptLocal::of(config),
         }
     }
 
@@ -51,7 +62,7 @@ impl LinkSetup {
     pub(super) fn reconfigure(&mut self, config: &Config, index: usize) {
         let before = std::mem::replace(self, Self::new(config, index));
         (self.ifindex, self.sockets, self.last) = (before.ifindex, before.sockets, before.last);
-        self.ports = before.ports;
+        (self.ports, self.missing_since, self.routes) = (before.ports, before.missing_since, before.routes);
         self.last.retain(|slot, _| config.nodes().iter().any(|node| node.slot() == *slot));
     }
 
@@ -70,6 +81,7 @@ impl LinkSetup {
     ) -> (LinkBinding, Option<SocketError>) {
         let mut unresolved = Vec::new();
         let own = self.address_of(self.own_slot, &self.own.clone(), answers, &mut unresolved);
+        let kept = self.kept_interface(interfaces, own.as_ref().ok());
         let mut peers = Vec::new();
         if let Ok(own) = own {
             for (slot, address) in self.peers.clone() {
@@ -78,10 +90,12 @@ impl LinkSetup {
                     Err(why) => unresolved.push(why),
                 }
             }
-            let candidates = self.candidates(interfaces, own, taken);
-            self.ports.update(&candidates, || mesh::routed_by(own, peers.iter().map(|(_, peer)| *peer)));
+            if kept.is_none() {
+                let candidates = self.candidates(interfaces, own, taken);
+                self.ports.update(&candidates, || mesh::routed_by(own, peers.iter().map(|(_, peer)| *peer)));
+            }
         }
-        let interface = self.locate(interfaces, own.as_ref().ok().copied(), taken);
+        let interface = kept.map_or_else(|| self.locate(interfaces, own.as_ref().ok().copied(), taken), Ok);
         self.ifindex = interface.as_ref().ok().map(|interface| interface.ifindex);
         let names = self.ifindexes().iter().filter_map(|it| Some(interfaces.by_index(*it)?.name.as_str()));
         let name = names.collect::<Vec<_>>().join(",");
@@ -109,15 +123,23 @@ impl LinkSetup {
             own,
             peers,
         };
+        self.follow_routes(interfaces, own, interface.ifindex);
         let mut lasting = None;
         match interfaces.holders(own).next() {
+            None if kept.is_some() && self.sockets.is_some() => {}
             // Sockets that are bound to it work again when it is back.
             None => binding.fault = Some(format!("no interface has the address {own}")),
             Some((_, network)) if self.sockets.is_none() => {
                 let network = self.link.network().unwrap_or(network);
                 let own = SocketAddr::new(own, self.link.port());
                 match LinkSockets::open(&path, network, own, before.as_ref().map(|(_, sockets)| &**sockets)) {
-                    Ok(sockets) => self.sockets = Some((settings, Arc::new(sockets))),
+                    Ok(sockets) => {
+                        bound_to
+                            .into_iter()
+                            .filter(|_| own.is_ipv4())
+                            .for_each(|it| self.accept_local.enable(it));
+                        self.sockets = Some((settings, Arc::new(sockets)));
+                    }
                     Err(error) => {
                         binding.fault = Some(error.to_string());
                         lasting = Some(error).filter(|error| !error.is_of_network());
@@ -131,6 +153,36 @@ impl LinkSetup {
             (binding.path, binding.sockets) = (Some(path), Some(Arc::clone(sockets)));
         }
         (binding, lasting)
+    }
+
+    /// They stay when the address is back, because IPv6 checks it for duplicates first.
+    pub(super) fn temporary_routes(&self) -> Option<AddressRoutes> {
+        let (routes, gone_at) = self.routes?;
+        (gone_at?.elapsed() < RECONFIGURE_GRACE).then_some(routes)
+    }
+
+    fn follow_routes(&mut self, interfaces: &Interfaces, own: IpAddr, ifindex: u32) {
+        let vrf_table = interfaces.vrf_of(ifindex).and_then(|vrf| interfaces.by_index(vrf)?.vrf_table);
+        let found = interfaces.holders(own).find(|(it, _)| it.ifindex == ifindex);
+        match (found.map(|(_, address)| AddressRoutes { address, ifindex, vrf_table }), &mut self.routes) {
+            (None, Some((_, gone_at))) => *gone_at = self.missing_since,
+            (Some(found), Some((known, _))) if found == *known => {}
+            // A daemon that crashed may have left them.
+            (found, _) => self.routes = found.inspect(AddressRoutes::delete).map(|it| (it, None)),
+        }
+    }
+
+    /// The link's interface, while its address is only briefly gone.
+    fn kept_interface<'a>(
+        &mut self,
+        interfaces: &'a Interfaces,
+        own: Option<&IpAddr>,
+    ) -> Option<&'a Interface> {
+        let bound = self.sockets.as_ref().map(|((address, ..), _)| address.ip()).filter(|it| Some(it) == own);
+        let is_missing = bound.is_some_and(|own| interfaces.holders(own).next().is_none());
+        self.missing_since = is_missing.then(|| self.missing_since.unwrap_or_else(Instant::now));
+        self.missing_since.filter(|since| since.elapsed() < RECONFIGURE_GRACE)?;
+        interfaces.by_index(self.ifindex?)
     }
 
     /// The interfaces among which the routes to the peers choose: those with the own address, unless one is configured.

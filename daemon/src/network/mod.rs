@@ -4,14 +4,21 @@
 //! A thread with normal scheduling does that, because it waits for the kernel's RTNL lock and for drivers. It publishes a
 //! [`LinkBinding`] for each link, which the real-time threads read without a lock.
 
+mod accept_local;
 mod datapath;
+mod driver;
+mod hooks;
+mod interface;
 mod interfaces;
 mod link;
 mod mesh;
 pub mod neighbours;
+mod port;
 mod reload_check;
 mod resolver;
 pub mod selfcheck;
+mod sharing;
+mod temporary_routes;
 mod watcher;
 
 use std::sync::Arc;
@@ -20,15 +27,20 @@ use std::sync::atomic::Ordering;
 use ringbeat_config::Config;
 use ringbeat_mailbox::{Sender, Wake};
 
+pub use self::accept_local::AcceptLocal;
 pub(crate) use self::interfaces::changed_interfaces;
 pub use self::interfaces::{InterfaceTable, Interfaces};
 pub use self::reload_check::check_reload;
 use self::selfcheck::Symptom;
+pub use self::temporary_routes::delete_temporary_routes;
 pub use self::watcher::NetworkWatcher;
 use crate::plane::PlaneLink;
 pub use crate::plane::link::{DatapathState, LinkBinding, SharedLink};
 use crate::plane::link_set::LinkSet;
 pub use crate::sockets::{BoundInterface, LinkPath};
+
+/// For so long, only the heartbeats judge a link whose address or routes are gone. Restarting the network removes them briefly.
+pub const RECONFIGURE_GRACE: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// The main loop's end of the network thread.
 pub struct Network {
@@ -69,6 +81,14 @@ impl Network {
     pub fn report(&self, index: usize, symptom: Symptom) {
         self.links[index].symptoms[symptom as usize].store(true, Ordering::Release);
         self.nudge.signal();
+    }
+
+    /// The links and interfaces that keep their XDP stub after a clean shutdown.
+    pub fn parked_ports(&self) -> Vec<(u8, u32)> {
+        self.links
+            .iter()
+            .flat_map(|link| link.binding().datapath.parked.clone().into_iter().map(|it| (link.id, it)))
+            .collect()
     }
 
     /// The links that can be used.

@@ -8,7 +8,7 @@ use ringbeat_config::{Config, Datapath};
 use ringbeat_mailbox::{LOSSLESS, Mailbox, Sender, Wake, mailbox};
 use rustix::event::{PollFd, PollFlags, poll};
 
-use super::datapath::LinkDatapath;
+use super::datapath::{KernelPrograms, LinkDatapath, LinkSite};
 use super::interfaces::{InterfaceTable, Interfaces};
 use super::link::LinkSetup;
 use super::resolver::HostResolver;
@@ -17,8 +17,6 @@ use crate::exit::{Exit, Refusal};
 use crate::netlink::GROUPS_ADDRESS;
 use crate::netlink::{GROUP_LINK, GROUP_TC, Subscription};
 use crate::plane::link_set::LinkSet;
-use crate::plane::link_table::LinkTable;
-use crate::plane::relay::FrameRelay;
 use crate::plane::{KernelPlane, Mode};
 use crate::sockets::SocketError;
 use crate::sys::clock::timespec;
@@ -42,9 +40,8 @@ pub struct NetworkWatcher {
     reloads: (Sender<NetworkReload>, Mailbox<NetworkReload>),
     interfaces: InterfaceTable,
     resolver: HostResolver,
-    kernel: Option<(Arc<FrameRelay>, Arc<LinkTable>)>,
-    /// The datapath that the configuration asks for.
-    wanted: Datapath,
+    kernel: Option<KernelPrograms>,
+    config: Arc<Config>,
     /// Why there is no kernel plane.
     socket_reason: Option<String>,
     notes: Option<Subscription>,
@@ -72,7 +69,7 @@ impl NetworkWatcher {
             links: shared.iter().enumerate().map(watched).collect(),
             set: Arc::new(LinkSet::new(shared, config.nodes().len() - 1)),
             reloads: mailbox(LOSSLESS, Some(&nudge)),
-            wanted: Datapath::Auto,
+            config: Arc::new(config.clone()),
             interfaces,
             resolver: HostResolver::open(config),
             kernel: None,
@@ -100,11 +97,12 @@ impl NetworkWatcher {
     /// # Errors
     /// The configuration forces a mode that one of them cannot have.
     pub fn use_kernel(&mut self, plane: &KernelPlane, wanted: Datapath) -> Result<(), String> {
+        let (relay, table) = (Arc::clone(plane.relay()), Arc::clone(plane.link_table()));
+        let kernel =
+            self.kernel.insert(KernelPrograms { relay, table, wanted, was_running: plane.was_running() });
         for link in &mut self.links {
-            link.datapath = Some(LinkDatapath::new(link.shared.id, wanted, Arc::clone(plane.relay())));
+            link.datapath = Some(LinkDatapath::new(link.shared.id, kernel.clone(), &self.config));
         }
-        self.wanted = wanted;
-        self.kernel = Some((Arc::clone(plane.relay()), Arc::clone(plane.link_table())));
         self.update();
         self.links.iter().filter(|_| wanted != Datapath::Auto).try_for_each(|link| {
             let binding = link.shared.binding();
@@ -161,6 +159,7 @@ impl NetworkWatcher {
     /// Releases the links that are gone, and gives the others their new settings for the next update.
     fn reconfigure(&mut self, NetworkReload { config, links }: NetworkReload) {
         self.resolver.set_names(&config);
+        self.config = Arc::clone(&config);
         let mut before = std::mem::take(&mut self.links);
         for (index, shared) in links.into_iter().enumerate() {
             let link = if let Some(at) = before.iter().position(|link| link.shared.id == shared.id) {
@@ -173,19 +172,15 @@ impl NetworkWatcher {
                 link
             } else {
                 let datapath =
-                    |(relay, _): &(_, _)| LinkDatapath::new(shared.id, self.wanted, Arc::clone(relay));
-                let datapath = self.kernel.as_ref().map(datapath);
+                    self.kernel.clone().map(|kernel| LinkDatapath::new(shared.id, kernel, &config));
                 WatchedLink { datapath, ..WatchedLink::new(&config, index, shared) }
             };
             self.links.push(link);
         }
-        for mut link in before {
+        for link in before {
             // A test session may still hold the link, and must not keep its sockets open.
             link.publish(LinkBinding::default());
-            if let (Some(datapath), Some((_, table))) = (&mut link.datapath, &self.kernel) {
-                table.set_interface(link.shared.id, 0);
-                datapath.update(&[], None);
-            }
+            link.datapath.into_iter().for_each(LinkDatapath::close);
         }
     }
 
@@ -193,6 +188,9 @@ impl NetworkWatcher {
     fn update(&mut self) -> Option<SocketError> {
         let (interfaces, answers) = (self.interfaces.0.load_full(), self.resolver.answers().clone());
         let (mut lasting, mut lower) = (None, Vec::new());
+        let services = self.config.services().iter();
+        let floating: Vec<String> =
+            services.filter_map(|it| self.interfaces.choose(it.interface(), it.address()).ok()).collect();
         for index in 0..self.links.len() {
             let others = self.links.iter().enumerate().filter(|(other, _)| *other != index);
             let taken: Vec<(u32, u8)> = others
@@ -202,12 +200,13 @@ impl NetworkWatcher {
             let (mut binding, error) = link.setup.update(&interfaces, &answers, &taken);
             lasting = lasting.or(error);
             binding.datapath = DatapathState::socket(self.socket_reason.clone());
-            if let (Some(datapath), Some((_, table))) = (&mut link.datapath, &self.kernel) {
+            if let Some(datapath) = &mut link.datapath {
                 let ports: Vec<_> =
                     link.setup.ifindexes().iter().filter_map(|it| interfaces.by_index(*it)).collect();
                 let ifindex = ports.first().map_or(0, |interface| interface.ifindex);
-                table.set_interface(link.shared.id, ifindex);
-                binding.datapath = datapath.update(&ports, super::take_symptom(&link.shared));
+                let own = binding.path.as_ref().map(|path| path.own);
+                let site = LinkSite { interfaces: &interfaces, ports: &ports, own, floating: &floating };
+                binding.datapath = datapath.update(&site, super::take_symptom(&link.shared));
                 // To the XDP program, the further ports of a mesh are members of the first.
                 let members = interfaces
                     .all
@@ -216,18 +215,23 @@ impl NetworkWatcher {
                 lower
                     .extend(members.chain(ports.into_iter().skip(1)).map(|member| (member.ifindex, ifindex)));
             }
+            binding.datapath.bond =
+                binding.interface.as_ref().and_then(|it| interfaces.bond_below(it.ifindex)).cloned();
             if link.publish(binding) {
                 self.wake.signal();
             }
         }
-        if let Some(Err(error)) = self.kernel.as_ref().map(|(_, table)| table.set_lower(&lower)) {
+        if let Some(Err(error)) = self.kernel.as_ref().map(|it| it.table.set_lower(&lower)) {
             tracing::debug!(%error, "cannot register the bond members or mesh ports; the link will fall back to another datapath");
         }
+        super::temporary_routes::set(
+            self.links.iter().filter_map(|link| link.setup.temporary_routes()).collect(),
+        );
         lasting
     }
 
     fn tell_relay(&self) {
-        if let Some((relay, _)) = &self.kernel
+        if let Some(KernelPrograms { relay, .. }) = &self.kernel
             && let Err(error) = relay.follow(&self.set, &self.wake, self.realtime)
         {
             tracing::debug!(%error, "cannot start the relay thread; the main loop reads the links without XDP");

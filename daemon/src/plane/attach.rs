@@ -46,6 +46,11 @@ impl InterfaceProgram {
         self.fd.as_fd()
     }
 
+    /// Where its attachments are pinned.
+    pub const fn pins(&self) -> Option<&Pins> {
+        self.pins.as_ref()
+    }
+
     /// Whether it is attached as a classic tc filter, which others can delete.
     pub const fn needs_filters(&self) -> bool {
         self.needs_filters
@@ -92,7 +97,7 @@ impl InterfaceProgram {
     /// Attaches it by whatever this kernel has, and leaves no pin. For a network namespace that is thrown away.
     pub(super) fn try_on(&self, ifindex: u32, hook: Hook) -> Result<(), String> {
         if self.needs_filters {
-            return TcFilter { ifindex, hook, handle: 1 }.ensure(self.fd(), self.id, self.name);
+            return TcFilter { ifindex, hook, handle: 1 }.ensure(self.fd(), self.id, self.name, || {});
         }
         bpf::attach(self.fd(), ifindex, hook).map(drop).map_err(|error| error.to_string())
     }
@@ -132,7 +137,9 @@ impl InterfaceProgram {
         {
             return Err(error);
         }
-        filter.ensure(self.fd(), self.id, self.name).map_err(io::Error::other)?;
+        filter
+            .ensure(self.fd(), self.id, self.name, || pins.note_qdisc(ifindex))
+            .map_err(io::Error::other)?;
         if !path.is_symlink() {
             // A tcx link of an earlier daemon.
             fs::remove_file(&path)?;

@@ -6,7 +6,7 @@ use std::fmt;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::str::FromStr;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_ECHO, NLM_F_EXCL, NLM_F_REPLACE};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_ECHO, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::tc::{TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
 
@@ -15,7 +15,7 @@ use crate::sys::bpf::Hook;
 
 /// The first priority: a filter in front could pass a packet by the gate.
 const PRIORITY: u32 = 1;
-const CLSACT: &str = "clsact";
+pub(super) const CLSACT: &str = "clsact";
 
 /// The place of one filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,13 +27,19 @@ pub(super) struct TcFilter {
 }
 
 impl TcFilter {
-    /// Makes it run `program`, whose id is `id`, unless it does already. A replacement is atomic.
-    pub(super) fn ensure(self, program: BorrowedFd<'_>, id: u32, name: &str) -> Result<(), String> {
+    /// Makes it run `program`, whose id is `id`, unless it does already. A replacement is atomic. `on_qdisc` is called if that adds the qdisc.
+    pub(super) fn ensure(
+        self,
+        program: BorrowedFd<'_>,
+        id: u32,
+        name: &str,
+        on_qdisc: impl FnOnce(),
+    ) -> Result<(), String> {
         let mut netlink = Netlink::open().map_err(|error| error.to_string())?;
         if self.program_id(&mut netlink) == Some(id) {
             return Ok(());
         }
-        self.ensure_qdisc(&mut netlink)?;
+        self.ensure_qdisc(&mut netlink, on_qdisc)?;
         let options = [
             TcFilterBpfOption::ProgFd(program.as_raw_fd().cast_unsigned()),
             TcFilterBpfOption::ProgName(format!("ringbeat:{name}")),
@@ -51,7 +57,7 @@ impl TcFilter {
         }
     }
 
-    /// Deletes it, if it is there. The qdisc stays, because others may use it by now.
+    /// Deletes it, if it is there. The qdisc stays.
     pub(super) fn remove(self) {
         let request = RouteNetlinkMessage::DelTrafficFilter(self.message());
         if let Err(error) = Netlink::open().and_then(|mut it| it.exchange(request, NLM_F_ACK, |_| Ok(()))) {
@@ -71,14 +77,14 @@ impl TcFilter {
     }
 
     /// The older `ingress` qdisc has the same place, and would take an egress filter for an ingress one.
-    fn ensure_qdisc(self, netlink: &mut Netlink) -> Result<(), String> {
-        let mut message = TcMessage::with_index(self.ifindex.cast_signed());
-        (message.header.parent, message.header.handle) =
-            (TcHandle::CLSACT, TcHandle { major: u16::MAX, minor: 0 });
-        message.attributes.push(TcAttribute::Kind(CLSACT.to_owned()));
+    fn ensure_qdisc(self, netlink: &mut Netlink, on_qdisc: impl FnOnce()) -> Result<(), String> {
+        let message = qdisc_message(self.ifindex);
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
         match netlink.exchange(RouteNetlinkMessage::NewQueueDiscipline(message.clone()), flags, |_| Ok(())) {
-            Ok(_) => Ok(()),
+            Ok(_) => {
+                on_qdisc();
+                Ok(())
+            }
             // A request that names a kind is refused if the qdisc is of another.
             Err(error) if is_code(&error, libc::EEXIST) => {
                 ask(netlink, RouteNetlinkMessage::GetQueueDiscipline(message)).map(drop).map_err(|error| {
@@ -101,6 +107,35 @@ impl TcFilter {
         message.attributes.push(TcAttribute::Kind("bpf".to_owned()));
         message
     }
+}
+
+fn qdisc_message(ifindex: u32) -> TcMessage {
+    let mut message = TcMessage::with_index(ifindex.cast_signed());
+    (message.header.parent, message.header.handle) =
+        (TcHandle::CLSACT, TcHandle { major: u16::MAX, minor: 0 });
+    message.attributes.push(TcAttribute::Kind(CLSACT.to_owned()));
+    message
+}
+
+/// Deletes an interface's clsact qdisc, unless it has a filter.
+pub(super) fn remove_unused_qdisc(ifindex: u32) -> Result<(), NetlinkError> {
+    let (mut netlink, mut is_used) = (Netlink::open()?, false);
+    for minor in [TcHandle::MIN_INGRESS, TcHandle::MIN_EGRESS] {
+        let mut request = TcMessage::with_index(ifindex.cast_signed());
+        request.header.parent = TcHandle { major: u16::MAX, minor };
+        netlink.exchange(RouteNetlinkMessage::GetTrafficFilter(request), NLM_F_DUMP, |_| {
+            is_used = true;
+            Ok(())
+        })?;
+    }
+    if !is_used {
+        netlink.exchange(
+            RouteNetlinkMessage::DelQueueDiscipline(qdisc_message(ifindex)),
+            NLM_F_ACK,
+            |_| Ok(()),
+        )?;
+    }
+    Ok(())
 }
 
 /// The attributes of the one filter or qdisc that a request names.

@@ -18,6 +18,7 @@ use ringbeat_common::maps::{AddressKey, Desired, GateLog, Latch, LeaseTable, Nod
 use super::attach::InterfaceProgram;
 use super::desired::DesiredAddresses;
 use super::features::{Feature, KernelSupport};
+use super::filter::CLSACT;
 use super::lease::{LeaseCells, LeaseMemory};
 use super::load::{GATE_IN, GATE_LOCAL, GATE_OUT, LoadError, Loaded, chain};
 use super::logs::GateLogs;
@@ -102,7 +103,10 @@ impl KernelGates {
             pins.remove_links(|pin| loaded.has_kept(pin) || is_in_use(pin));
         }
         let mut support = KernelSupport::default();
-        support.note(Feature::Xdp, ["heartbeat", "egress"].into_iter().try_for_each(|name| loaded.has(name)));
+        support.note(
+            Feature::Xdp,
+            ["heartbeat", "heartbeat_tc", "egress"].into_iter().try_for_each(|name| loaded.has(name)),
+        );
         support.note(Feature::XdpFrags, variant::has_frags());
         support.note(Feature::BpfAtomics, variant::has_atomics());
         support.note(Feature::BpfTimer, loaded.has("arm"));
@@ -307,7 +311,7 @@ impl KernelGates {
 fn is_in_use(pin: &str) -> bool {
     match pin.split_once('-') {
         None => pin.starts_with("obituary") || pin == MARKED,
-        Some((GATE_LOCAL | GATE_OUT | GATE_IN, ifindex)) => ifindex.parse().is_ok_and(is_interface),
+        Some((GATE_LOCAL | GATE_OUT | GATE_IN | CLSACT, ifindex)) => ifindex.parse().is_ok_and(is_interface),
         Some((kind, _)) => matches!(kind, "xdp" | "tcx" | GATE_CGROUP),
     }
 }

@@ -25,11 +25,11 @@ use super::link_table::LinkTable;
 use super::load::{LoadError, Loaded, Tried, chain};
 use super::pins::Pins;
 use super::relay::FrameRelay;
+use super::stub::XdpStub;
 use super::test_table::{TestTable, support_flag};
 use super::timer_thread::TimerThread;
 use super::{CellReading, FrameKeys, Identity, PlaneLink};
 use crate::agreed::digest_of;
-use crate::sys::bpf;
 use crate::sys::clock::boot_ns;
 use crate::sys::mapped::Mapped;
 use crate::sys::pod::Value;
@@ -98,7 +98,7 @@ impl KernelPlane {
     ) -> Result<Self, LoadError> {
         let program = |name| gates.program(name).map_err(LoadError::Unsupported);
         let (heartbeat, egress) = (program("heartbeat")?, program("egress")?);
-        let classifier = program(super::programs::RELAY).ok();
+        let classifier = program("heartbeat_tc")?;
         let loaded = &mut gates.loaded;
         let drops = Arc::new(mapped(loaded, "DROPS", LINKS_MAX)?);
         let lower = HashMap::try_from(loaded.take("LOWER")?).map_err(map_error("LOWER"))?;
@@ -113,7 +113,11 @@ impl KernelPlane {
             drops,
             slots: array(loaded, "SLOTS")?,
             keys: array(loaded, "KEYS")?,
-            link_table: Arc::new(LinkTable::new(mapped(loaded, "LINKS", LINKS_MAX)?, lower)),
+            link_table: Arc::new(LinkTable::new(
+                mapped(loaded, "LINKS", LINKS_MAX)?,
+                array(loaded, "OWN_ADDRESSES")?,
+                lower,
+            )),
             events: RingBuf::try_from(loaded.take("EVENTS")?).map_err(map_error("EVENTS"))?,
             identity,
             links: links.to_vec(),
@@ -156,18 +160,24 @@ impl KernelPlane {
         &self.link_table
     }
 
-    /// Removes the pins after a clean shutdown. Native XDP stays attached, with a program that passes everything, because many
-    /// drivers reset the NIC when it is detached or attached.
-    pub fn park(&self) {
+    /// Whether the previous daemon has ended without a clean shutdown, so that the peers may still count on this node.
+    pub const fn was_running(&self) -> bool {
+        self.gates.found_pins
+    }
+
+    /// Removes the pins after a clean shutdown. The `kept` links and interfaces keep their XDP stub, with an empty slot.
+    pub fn park(&self, kept: &[(u8, u32)]) {
         let Some(pins) = &self.gates.pins else { return };
-        let idle = self.gates.program("idle");
-        pins.remove_all_but(|pin| {
-            let Ok(idle) = &idle else { return false };
-            let replace = |link: std::os::fd::OwnedFd| bpf::replace(link.as_fd(), idle.fd());
-            pin.starts_with("xdp-")
-                && pin.ends_with("-native")
-                && bpf::open_pin(&pins.path(pin)).and_then(replace).is_ok()
-        });
+        let prefix = |(link, ifindex): &(u8, u32)| format!("xdp-{link}-{ifindex}-");
+        pins.remove_all_but(|pin| kept.iter().any(|port| pin.starts_with(&prefix(port))));
+        for port in kept {
+            let stub = XdpStub { pins, prefix: prefix(port) };
+            if stub.found().is_some()
+                && let Err(error) = stub.attach(port.1, None)
+            {
+                tracing::debug!(link = port.0, %error, "cannot attach the XDP stub; the next start tries again");
+            }
+        }
     }
 
     /// The incarnation to go on as, if a planned hand-over is waiting for exactly this node on exactly these links.
@@ -406,6 +416,8 @@ impl KernelPlane {
 
     /// Goes now, inside the hand-over that was announced: the last thing that a daemon does.
     pub fn go(&self) {
+        // Release 0.1.0 would take the bit for another interface. The next daemon of this release sets it again.
+        self.links.iter().for_each(|link| self.link_table.bypass_old_programs(link.id, false));
         let state = self.gates.latch.word(0, offset_of!(Latch, state));
         // Whatever else it says stays said.
         let _ = state.compare_exchange(latch::ALIVE, latch::GOING, Ordering::SeqCst, Ordering::SeqCst);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
+use ringbeat_control::{BondReport, DatapathReason};
 
 use super::{Mode, PlaneLink};
 use crate::sockets::{BoundInterface, LinkPath, LinkSockets};
@@ -13,6 +14,16 @@ use crate::sockets::{BoundInterface, LinkPath, LinkSockets};
 pub struct DatapathState {
     /// How frames are received.
     pub mode: Mode,
+    /// What has decided that.
+    pub reason: DatapathReason,
+    /// Another mode suits better, but the change could reset the link.
+    pub is_postponed: bool,
+    /// The interfaces that keep their XDP stub after a clean shutdown.
+    pub parked: Vec<u32>,
+    /// The driver drops jumbo frames because of XDP, and refuses to detach it.
+    pub drops_jumbo_frames: bool,
+    /// The bond that the link runs over.
+    pub bond: Option<BondReport>,
     /// Why not by a better mode.
     pub fallback: Option<String>,
     /// Whether the tc program completes probes as they leave; else the probe thread has that done first.
@@ -23,7 +34,17 @@ pub struct DatapathState {
 
 impl DatapathState {
     pub(crate) const fn socket(fallback: Option<String>) -> Self {
-        Self { mode: Mode::Socket, fallback, has_egress: false, repairs: (0, String::new()) }
+        Self {
+            mode: Mode::Socket,
+            reason: DatapathReason::Unknown,
+            is_postponed: false,
+            parked: Vec::new(),
+            drops_jumbo_frames: false,
+            bond: None,
+            fallback,
+            has_egress: false,
+            repairs: (0, String::new()),
+        }
     }
 }
 

@@ -1,27 +1,34 @@
 //! The maps that tell the kernel programs which interface and port each link has.
 
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 
-use aya::maps::{HashMap, MapData, MapError};
+use aya::maps::{Array, HashMap, MapData, MapError};
 use ringbeat_common::limits::LINKS_MAX;
-use ringbeat_common::maps::Link;
+use ringbeat_common::maps::{AddressKey, Link};
 
 use super::PlaneLink;
 use crate::sys::mapped::Mapped;
 
 /// The interface is the lower half of an entry's first word, and the port the upper.
 const IFINDEX_BITS: u64 = u32::MAX as u64;
+const BYPASS_BIT: u64 = Link::BYPASSES_OLD_PROGRAMS as u64;
 
-/// `LINKS` and `LOWER`. The main loop writes ports and deadlines, and the network thread the interfaces.
+/// `LINKS`, `OWN_ADDRESSES` and `LOWER`. The main loop writes ports and deadlines, and the network thread the interfaces.
 pub struct LinkTable {
     links: Mapped<Link>,
+    addresses: Mutex<Array<MapData, AddressKey>>,
     lower: Mutex<HashMap<MapData, u32, u32>>,
 }
 
 impl LinkTable {
-    pub(super) const fn new(links: Mapped<Link>, lower: HashMap<MapData, u32, u32>) -> Self {
-        Self { links, lower: Mutex::new(lower) }
+    pub(super) const fn new(
+        links: Mapped<Link>,
+        addresses: Array<MapData, AddressKey>,
+        lower: HashMap<MapData, u32, u32>,
+    ) -> Self {
+        Self { links, addresses: Mutex::new(addresses), lower: Mutex::new(lower) }
     }
 
     /// Whether it has exactly these links, on whatever interfaces, and with whatever deadlines if `any_deadline`.
@@ -41,9 +48,17 @@ impl LinkTable {
         }
     }
 
-    /// Sets a link's interface; 0 for none.
-    pub fn set_interface(&self, link: u8, ifindex: u32) {
-        self.update(usize::from(link), |word| word & !IFINDEX_BITS | u64::from(ifindex));
+    /// Sets a link's interface, 0 for none, and this node's address there.
+    pub fn set_interface(&self, link: u8, ifindex: u32, own: Option<IpAddr>) {
+        let key: AddressKey = own.map(super::gates::key_of).unwrap_or_default();
+        // Without the address, frames reach the socket, and the self-check reports that.
+        let _ = self.addresses.lock().unwrap_or_else(PoisonError::into_inner).set(link.into(), key, 0);
+        self.update(usize::from(link), |word| word & (!IFINDEX_BITS | BYPASS_BIT) | u64::from(ifindex));
+    }
+
+    /// See [`Link::BYPASSES_OLD_PROGRAMS`].
+    pub fn bypass_old_programs(&self, link: u8, is_on: bool) {
+        self.update(usize::from(link), |word| if is_on { word | BYPASS_BIT } else { word & !BYPASS_BIT });
     }
 
     /// Sets all lower interfaces, each with the link's interface above it.

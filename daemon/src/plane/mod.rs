@@ -28,6 +28,7 @@ mod programs;
 pub mod reading;
 pub mod relay;
 pub mod socket;
+pub mod stub;
 pub mod table;
 pub mod test_table;
 mod timer_thread;
@@ -56,12 +57,14 @@ pub use socket::SocketPlane;
 const UNGATED: &str = "the BPF gate is not available on this node; run `ringbeat doctor` for the cause";
 
 /// How frames of a link reach the rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
     /// XDP in the driver.
     Native,
     /// XDP in the stack: any driver, after the packet has become a socket buffer.
     Generic,
+    /// tc ingress: costs other traffic nothing but a look at its length.
+    Tc,
     /// A UDP socket and a thread.
     Socket,
 }
@@ -72,6 +75,7 @@ impl Mode {
         match self {
             Self::Native => "native",
             Self::Generic => "generic",
+            Self::Tc => "tc",
             Self::Socket => "socket",
         }
     }

@@ -29,7 +29,7 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use thiserror::Error;
 
-use super::filter::TcFilter;
+use super::filter::{CLSACT, TcFilter, remove_unused_qdisc};
 use crate::sys::bpf;
 
 /// The gate of leased services.
@@ -45,10 +45,11 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 22] = [
+const LAYOUT: [(&str, usize, usize); 23] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
+    ("OWN_ADDRESSES", size_of::<AddressKey>(), LINKS_MAX),
     ("LOWER", 4, LOWER_MAX),
     ("KEYS", 16, KEYS_MAX),
     ("SLOTS", size_of::<Slot>(), SLOTS_MAX),
@@ -200,7 +201,7 @@ impl Pins {
     }
 
     /// Keeps the pins from being removed while something is attached.
-    pub(super) fn hold_open(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
+    pub(crate) fn hold_open(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
         let is_open = self.is_open.read().unwrap_or_else(PoisonError::into_inner);
         if *is_open { Ok(is_open) } else { Err(io::Error::other("the daemon is stopping")) }
     }
@@ -219,6 +220,16 @@ impl Pins {
     /// Removes a pin, and detaches what it stands for.
     pub(super) fn remove(&self, name: &str) {
         remove_pin(&self.path(name));
+    }
+
+    /// Whether there is a pin or a note of this name.
+    pub fn has(&self, name: &str) -> bool {
+        self.path(name).symlink_metadata().is_ok()
+    }
+
+    /// Notes that an interface's clsact qdisc is Ringbeat's, and goes with the pins.
+    pub(super) fn note_qdisc(&self, ifindex: u32) {
+        let _ = std::os::unix::fs::symlink(CLSACT, self.path(&format!("{CLSACT}-{ifindex}")));
     }
 
     /// The path of a pin.
@@ -325,7 +336,7 @@ impl Pins {
     pub fn remove_home(bpffs: &Path, cluster: &str) -> io::Result<()> {
         let folders = fs::read_dir(home(bpffs, cluster)).into_iter().flatten().flatten();
         let pins = folders.flat_map(|folder| fs::read_dir(folder.path()).into_iter().flatten().flatten());
-        pins.for_each(|pin| remove_pin(&pin.path()));
+        remove_pins(pins.map(|pin| pin.path()));
         match fs::remove_dir_all(home(bpffs, cluster)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -340,7 +351,7 @@ impl Pins {
     /// The same, except for the pins that `keep` wants. Nothing is attached afterwards.
     pub(super) fn remove_all_but(&self, keep: impl Fn(&str) -> bool) {
         *self.is_open.write().unwrap_or_else(PoisonError::into_inner) = false;
-        self.names().iter().filter(|name| !keep(name)).for_each(|name| self.remove(name));
+        remove_pins(self.names().iter().filter(|name| !keep(name)).map(|name| self.path(name)));
         self.remove_guard();
         let _ = fs::remove_dir(&self.folder);
         if let Some(home) = self.folder.parent() {
@@ -356,6 +367,14 @@ impl Pins {
     fn check_layout(&self) -> Result<(), PinError> {
         check_layout(&self.folder)
     }
+}
+
+/// Qdiscs go after their filters.
+fn remove_pins(paths: impl Iterator<Item = PathBuf>) {
+    let qdisc =
+        |path: PathBuf| path.file_name()?.to_str()?.strip_prefix(CLSACT)?.strip_prefix('-')?.parse().ok();
+    let qdiscs: Vec<u32> = paths.inspect(|path| remove_pin(path)).filter_map(qdisc).collect();
+    qdiscs.into_iter().for_each(|ifindex| drop(remove_unused_qdisc(ifindex)));
 }
 
 /// A tc filter outlives the note of it. An XDP link has to be gone before another can take its place.

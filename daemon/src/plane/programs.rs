@@ -35,15 +35,12 @@ enum Kind {
     Cgroup,
 }
 
-/// The one that takes the verifier longer than all others together.
+/// The verifier reads this one beside the others.
 const LONGEST: &str = "heartbeat";
-/// Only the object for kernels without multi-buffer XDP has it.
-pub(super) const RELAY: &str = "relay";
 /// All programs, each with the feature that it is part of. One that the kernel refuses costs only that feature.
-const PROGRAMS: [(&str, Kind, Feature); 13] = [
+const PROGRAMS: [(&str, Kind, Feature); 12] = [
     (LONGEST, Kind::Xdp, Feature::Xdp),
-    (RELAY, Kind::Classifier, Feature::Xdp),
-    ("idle", Kind::Xdp, Feature::Xdp),
+    ("heartbeat_tc", Kind::Classifier, Feature::Xdp),
     ("egress", Kind::Classifier, Feature::Xdp),
     ("timer_step", Kind::Classifier, Feature::Xdp),
     ("arm", Kind::Xdp, Feature::BpfTimer),
@@ -124,9 +121,6 @@ impl<'a> Store<'a> {
         let there: Vec<String> = there.filter_map(|entry| entry.file_name().into_string().ok()).collect();
         let (mut programs, mut names) = (HashMap::new(), Vec::new());
         for (name, kind, feature) in PROGRAMS {
-            if name == RELAY && super::variant::has_frags().is_ok() {
-                continue;
-            }
             let prefix = prefix(name);
             let found = there.iter().filter(|pin| pin.starts_with(&prefix)).find_map(|pin| {
                 let program = open(kind, &self.pins.path(pin)).ok()?;

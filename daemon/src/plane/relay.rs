@@ -25,8 +25,7 @@ use crate::sys::realtime::{self, PROBE_PRIORITY};
 
 /// Ethernet, IPv4 and UDP.
 const HEADER_BYTES: usize = 14 + 20 + 8;
-const XDP_PASS: u32 = 2;
-const XDP_TX: u32 = 3;
+const TC_REDIRECT: u32 = 7;
 const TC_NEXT: u32 = u32::MAX;
 
 /// The two ends of a link as programs, and the thread that reads the links without XDP.
@@ -34,8 +33,8 @@ const TC_NEXT: u32 = u32::MAX;
 pub struct FrameRelay {
     /// The XDP program.
     pub heartbeat: InterfaceProgram,
-    /// Runs in its place on older kernels.
-    classifier: Option<InterfaceProgram>,
+    /// The same for tc ingress. It also takes relayed frames: a test run of an XDP program is slow before Linux 5.16.
+    pub classifier: InterfaceProgram,
     /// The tc program that completes probes.
     pub egress: InterfaceProgram,
     drops: Arc<Mapped<Drops>>,
@@ -48,7 +47,7 @@ pub struct FrameRelay {
 impl FrameRelay {
     pub(super) fn new(
         heartbeat: InterfaceProgram,
-        classifier: Option<InterfaceProgram>,
+        classifier: InterfaceProgram,
         egress: InterfaceProgram,
         drops: Arc<Mapped<Drops>>,
     ) -> Self {
@@ -63,9 +62,9 @@ impl FrameRelay {
             self.drops.word(usize::from(link.id), offset).fetch_add(1, Ordering::Relaxed);
             return Outcome::Dropped;
         }
-        match run(self.classifier.as_ref().unwrap_or(&self.heartbeat), link.port, frame) {
-            Ok((XDP_TX, answer)) => Outcome::Answer(answer),
-            Ok((XDP_PASS, _)) => Outcome::Handshake,
+        match run(&self.classifier, link.port, frame) {
+            Ok((TC_REDIRECT, answer)) => Outcome::Answer(answer),
+            Ok((TC_NEXT, _)) => Outcome::Handshake,
             Ok(_) => Outcome::Taken,
             Err(_) => Outcome::Dropped,
         }

@@ -8,12 +8,12 @@ use crate::sys::old_kernel::allow_bpf_memory;
 
 /// `r0 = 0` and `exit`.
 const CLEAR: u64 = 0xb7;
-const EXIT: u64 = 0x95;
+pub(super) const EXIT: u64 = 0x95;
 /// `*(u64 *)(r10 - 8) = r0`, and a compare-and-swap on that word.
 const STORE: u64 = 0xfff8_0a7b;
 const SWAP: u64 = 0xf1_fff8_0adb;
 /// `BPF_F_XDP_HAS_FRAGS`.
-const HAS_FRAGS: u32 = 1 << 5;
+pub(super) const HAS_FRAGS: u32 = 1 << 5;
 
 /// Any other error than that for an unknown instruction or flag is left to the real programs, which report it.
 fn accepts(feature: Feature, program: &[u64], flags: u32, lacks: &str) -> Result<(), String> {

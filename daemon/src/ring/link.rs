@@ -1,7 +1,7 @@
 //! One link of the ring: its socket, and frames in batches.
 //!
 //! One UDP socket, beside that of the heartbeats. A message is sealed once and lies once in the buffer, whoever is to have it.
-//! `quinn-udp` hands runs of frames of one length to the kernel in one system call (UDP_SEGMENT), takes many in one, and
+//! Runs of frames of one length go to the kernel in one system call (UDP_SEGMENT). `quinn-udp` takes many in one, and
 //! forbids fragments: what is too long for the path to a peer goes there in parts, each a frame of its own.
 //!
 //! Where a multicast group is configured, what goes to several goes to that once; who does not get it gets a frame of its own.
@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use bytes::BytesMut;
-use quinn_udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSockRef, UdpSocketState};
+use quinn_udp::{BATCH_SIZE, RecvMeta, UdpSockRef, UdpSocketState};
 use ringbeat_common::limits::NODES_MAX;
 use ringbeat_control::RingLink;
 use ringbeat_core::limits::PATH_FLOOR;
@@ -24,7 +24,7 @@ use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockAddr, Socket, Type}
 
 use super::seal::{OVERHEAD, Sealer};
 use crate::sys::clock::boot_ns;
-use crate::sys::socket::{force_buffers, interface_mtu, interface_name};
+use crate::sys::socket::{force_buffers, interface_mtu, interface_name, send_segments};
 
 /// Bytes that a socket keeps for a thread that is late, and before they leave.
 pub(super) const SOCKET_BYTES: usize = 4 << 20;
@@ -36,8 +36,6 @@ const RECEIVE_BYTES: usize = 65_535;
 const RUN_BYTES: usize = 60_000;
 /// What is tried at the most on a link without an interface of its own.
 const ROUTED_MTU: usize = 1500;
-/// SO_PRIORITY: as the heartbeats.
-const PRIORITY: u32 = 6;
 
 /// A link, as it is opened.
 #[derive(Clone, PartialEq, Eq)]
@@ -100,6 +98,8 @@ pub(super) struct Link {
     headers: usize,
     socket: Socket,
     state: UdpSocketState,
+    /// Frames in one run.
+    segments_max: usize,
     peers: Vec<Option<Peer>>,
     multicast: Option<Multicast>,
     /// With a group the socket has no address of its own, and says it with each frame.
@@ -133,7 +133,7 @@ impl Link {
             let _ = socket.set_recv_buffer_size(SOCKET_BYTES);
             let _ = socket.set_send_buffer_size(SOCKET_BYTES);
         }
-        let _ = socket.set_priority(PRIORITY);
+        crate::sockets::prioritize(&socket, spec.own.ip());
         if spec.own.is_ipv6() {
             socket.set_only_v6(true)?;
         }
@@ -161,6 +161,7 @@ impl Link {
             spec: spec.clone(),
             headers,
             socket,
+            segments_max: state.max_gso_segments(),
             state,
             peers,
             source: multicast.is_some().then_some(spec.own.ip()),
@@ -397,10 +398,7 @@ impl Link {
         );
         self.ceiling = ceiling;
         self.peers.iter_mut().flatten().for_each(|peer| peer.path.set_ceiling(ceiling, now_ns));
-        // It gives up runs of frames for good when one was refused for its length.
-        if let Ok(state) = UdpSocketState::new(UdpSockRef::from(&self.socket)) {
-            self.state = state;
-        }
+        self.segments_max = self.state.max_gso_segments();
         true
     }
 
@@ -473,7 +471,7 @@ impl Link {
     fn run(&self, queue: &[u32]) -> usize {
         let (begin, end) = self.span(queue[0]);
         let length = end - begin;
-        let most = self.state.max_gso_segments().min(RUN_BYTES / length.max(1)).max(1);
+        let most = self.segments_max.min(RUN_BYTES / length.max(1)).max(1);
         let mut run = 1;
         while run < most.min(queue.len()) && queue[run] == queue[run - 1] + 1 {
             let (begin, end) = self.span(queue[run]);
@@ -491,18 +489,15 @@ impl Link {
     fn transmit(&mut self, destination: SocketAddr, first: u32, run: usize) {
         let (begin, end) = self.span(first);
         let (_, last) = self.span(first + run as u32 - 1);
-        let transmit = Transmit {
-            destination,
-            ecn: None,
-            contents: &self.buffer[begin..last],
-            segment_size: (run > 1).then_some(end - begin),
-            src_ip: self.source,
-        };
-        match self.state.try_send(UdpSockRef::from(&self.socket), &transmit) {
+        match send_segments(&self.socket, destination, self.source, &self.buffer[begin..last], end - begin) {
             Ok(()) => self.counts.sent += run as u64,
             Err(error) => {
                 // The ring asks for what is missing.
                 self.counts.refused += run as u64;
+                // The device cannot segment, or its MTU has shrunk.
+                if run > 1 && matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) {
+                    self.segments_max = 1;
+                }
                 self.is_refused |= matches!(error.raw_os_error(), Some(libc::EMSGSIZE | libc::EINVAL));
                 tracing::trace!(link = self.id, %error, "cannot send ring frames");
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringbeat_common::frame::{Frame, Kind, MAGIC, VERSION};
 use ringbeat_config::Config;
-use ringbeat_control::Event;
+use ringbeat_control::{DatapathHook, DetailedLinkReport, Event, LinkReport};
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::membership::envelope::{Post, PostOffice, Refused};
 use ringbeat_core::node::supervisor::{Input, Supervisor};
@@ -19,7 +19,7 @@ use crate::carrier;
 use crate::keys::Keys;
 use crate::network::neighbours::{ECHO_INTERVAL_NS, ECHO_REPLY, ECHO_REQUEST};
 use crate::network::selfcheck::{self, LinkCheck, Symptom};
-use crate::network::{LinkBinding, Network, check_reload};
+use crate::network::{LinkBinding, Network, RECONFIGURE_GRACE, check_reload};
 use crate::plane::inbox::{self, Datagram};
 use crate::plane::table::Outcome;
 use crate::plane::{Identity, Mode, Plane, PlaneLink};
@@ -41,6 +41,8 @@ pub(super) struct LinkView {
     check: LinkCheck,
     /// The kernel refuses all its probes.
     is_refused: bool,
+    /// When a probe has last left.
+    sent_ns: u64,
     /// Refusals and probes that left, at the last look.
     flow: (u64, u64),
     /// When the next echo requests are due.
@@ -141,7 +143,13 @@ impl Links {
         } else if new.fault.is_none()
             && (&new.interface, new.datapath.mode) != (&old.interface, old.datapath.mode)
         {
-            tracing::info!(link, interface, mode, "the link is bound to its interface");
+            tracing::info!(
+                link,
+                interface,
+                mode,
+                reason = new.datapath.reason.text(),
+                "the link is bound to its interface"
+            );
             // A repair is logged below, with the same reason.
             if let Some(why) =
                 new.datapath.fallback.as_ref().filter(|_| new.datapath.repairs == old.datapath.repairs)
@@ -287,10 +295,18 @@ impl Links {
     pub(super) fn look_at_flow(&mut self, kernel: &KernelPort, supervisor: &Supervisor) -> bool {
         let mut has_changed = false;
         for (link, view) in kernel.links.iter().zip(&mut self.all) {
-            let errors = kernel.book.send_errors(link.id).0;
+            let (errors, last) = kernel.book.send_errors(link.id);
             let sent = supervisor.peers().map(|slot| kernel.plane.counters(link.id, slot).probes_sent).sum();
             let before = std::mem::replace(&mut view.flow, (errors, sent));
-            let is_refused = sent <= before.1 && (errors > before.0 || view.is_refused);
+            if sent > before.1 {
+                view.sent_ns = boot_ns();
+            }
+            let is_unrouted = matches!(
+                last.and_then(|it| it.raw_os_error()),
+                Some(libc::ENETUNREACH | libc::EHOSTUNREACH | libc::EINVAL)
+            );
+            let is_tolerated = is_unrouted && boot_ns() < view.sent_ns + RECONFIGURE_GRACE.as_nanos() as u64;
+            let is_refused = sent <= before.1 && (errors > before.0 && !is_tolerated || view.is_refused);
             has_changed |= std::mem::replace(&mut view.is_refused, is_refused) != is_refused;
         }
         has_changed
@@ -310,6 +326,10 @@ impl Links {
             let fault = carrier.or(view.binding.fault.as_deref()).or(view.is_refused.then_some(REFUSED));
             if fault.is_some() != view.fault.is_some() {
                 changes.push(Input::OwnLink { link: shared.id, up: fault.is_none() });
+                // Probes that were refused while the link was down say nothing about it now.
+                if fault.is_none() {
+                    view.flow.0 = u64::MAX;
+                }
             }
             view.fault = fault.map(str::to_owned);
         }
@@ -362,6 +382,13 @@ impl Links {
             warnings.extend(
                 fallback.map(|why| format!("link {} uses a plain socket instead of XDP: {why}", link.id)),
             );
+            if binding.datapath.drops_jumbo_frames {
+                warnings.push(format!(
+                    "link {} drops jumbo frames, because virtio has XDP attached: set the MTU to 1500, stop ringbeatd, raise the MTU, \
+                     and start it with datapath = \"auto\"",
+                    link.id
+                ));
+            }
             warnings.extend(
                 binding.fault.iter().chain(&binding.unresolved).map(|why| format!("link {}: {why}", link.id)),
             );
@@ -371,6 +398,14 @@ impl Links {
 }
 
 impl LinkView {
+    pub(super) fn detailed(&self, report: LinkReport) -> DetailedLinkReport {
+        let (state, mut link) = (&self.binding.datapath, DetailedLinkReport::from(report));
+        link.datapath.hook = if state.mode == Mode::Tc { DatapathHook::Tc } else { link.hook() };
+        (link.datapath.reason, link.datapath.is_postponed) = (state.reason, state.is_postponed);
+        link.datapath.bond.clone_from(&state.bond);
+        link
+    }
+
     fn sockets_to_read(&self, plane: &Plane) -> Option<&Arc<LinkSockets>> {
         let Plane::Kernel(plane) = plane else { return None };
         self.binding.sockets.as_ref().filter(|_| !plane.relay().reads(self.binding.datapath.mode))

@@ -576,6 +576,7 @@ impl Runtime {
         let socket = self.info.config.cluster().control();
         let _ = std::fs::remove_file(socket);
         self.end_failover(is_graceful);
+        crate::network::delete_temporary_routes();
         if let (Plane::Kernel(plane), true) = (&self.kernel.plane, is_graceful) {
             tracing::info!("exiting for a graceful restart; resources keep running");
             plane.go();
@@ -604,10 +605,11 @@ impl Runtime {
             (Some(_), _) if !gated.is_empty() => {
                 tracing::warn!(?gated, "lease-protected services are still running; their gate stays closed");
             }
-            (Some(_), Plane::Kernel(plane)) => plane.park(),
+            (Some(_), Plane::Kernel(plane)) => plane.park(&self.links.network.parked_ports()),
             (Some(pins), Plane::Socket(_)) => pins.remove_all(),
             (None, _) => {}
         }
+        crate::network::AcceptLocal::of(&self.info.config).restore();
         if boot_ns() > self.kernel.plane.lease().promised_ns()
             && let Err(error) = reserve::note_clean(&self.files.clean_note)
         {

@@ -43,7 +43,9 @@ const LOSS_READINGS: usize = 3;
 pub(super) fn answer(runtime: &mut Runtime, request: Request, keys: Option<Keys>) -> Reply {
     match request {
         Request::Status => Reply::Status(Box::new(status(runtime))),
-        Request::Link => Reply::Links(links(runtime)),
+        Request::Link => Reply::Links(
+            links(runtime).into_iter().zip(&runtime.links.all).map(|(it, view)| view.detailed(it)).collect(),
+        ),
         Request::Peers => Reply::Peers(peers(runtime)),
         Request::Stats => Reply::Stats(Box::new(stats(runtime))),
         Request::Events { .. } | Request::EventLog => {
@@ -379,7 +381,7 @@ fn links(runtime: &Runtime) -> Vec<LinkReport> {
                 .map_or_else(|| own.address_on(index).to_string(), |path| path.own.to_string()),
             mode: match mode {
                 plane::Mode::Native => Mode::Native,
-                plane::Mode::Generic => Mode::Generic,
+                plane::Mode::Generic | plane::Mode::Tc => Mode::Generic,
                 plane::Mode::Socket => Mode::Socket,
             },
             forced: runtime.info.config.cluster().datapath() != Datapath::Auto,

@@ -151,7 +151,7 @@ impl PlaneSetup<'_> {
 
     fn without_gates(mut self, former: &[IpAddr], support: KernelSupport) -> Result<ChosenPlane, Refusal> {
         self.remove_former(former)?;
-        if let (Datapath::Native | Datapath::Generic, Err(why)) =
+        if let (Datapath::Native | Datapath::Generic | Datapath::Tc, Err(why)) =
             (self.config.cluster().datapath(), support.has_heartbeats())
         {
             return Err(Refusal::because(Exit::Datapath, why));

@@ -9,7 +9,7 @@ use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use aya_obj::generated::{bpf_attach_type, bpf_attr, bpf_cmd, bpf_prog_type};
+use aya_obj::generated::{bpf_attach_type, bpf_attr, bpf_cmd, bpf_link_info, bpf_map_type, bpf_prog_type};
 
 /// XDP_FLAGS_SKB_MODE and XDP_FLAGS_DRV_MODE of linux/if_link.h.
 const XDP_GENERIC: u32 = 1 << 1;
@@ -37,9 +37,47 @@ pub fn load_xdp(instructions: &[u64], flags: u32) -> io::Result<OwnedFd> {
     attr.__bindgen_anon_3.insn_cnt = instructions.len() as u32;
     attr.__bindgen_anon_3.insns = instructions.as_ptr() as u64;
     attr.__bindgen_anon_3.license = c"Dual MIT/GPL".as_ptr() as u64;
+    // As aya does. Programs that share a program array have to agree in it.
+    attr.__bindgen_anon_3.expected_attach_type = bpf_attach_type::BPF_XDP as u32;
+    attr.__bindgen_anon_3.prog_name =
+        b"ringbeat\0\0\0\0\0\0\0\0".map(|byte| libc::c_char::from_ne_bytes([byte]));
     attr.__bindgen_anon_3.prog_flags = flags;
     // SAFETY: the instructions outlive the call, which returns a new descriptor.
     unsafe { call(bpf_cmd::BPF_PROG_LOAD, &mut attr).map(|fd| OwnedFd::from_raw_fd(fd)) }
+}
+
+/// Creates a program array with one slot. The kernel empties it once it is neither open nor pinned.
+pub fn create_slot() -> io::Result<OwnedFd> {
+    let mut attr = zeroed();
+    attr.__bindgen_anon_1.map_type = bpf_map_type::BPF_MAP_TYPE_PROG_ARRAY as u32;
+    (attr.__bindgen_anon_1.key_size, attr.__bindgen_anon_1.value_size) = (4, 4);
+    attr.__bindgen_anon_1.max_entries = 1;
+    // SAFETY: no memory is passed, and the command returns a new descriptor.
+    unsafe { call(bpf_cmd::BPF_MAP_CREATE, &mut attr).map(|fd| OwnedFd::from_raw_fd(fd)) }
+}
+
+/// Replaces the program in that slot atomically, or empties the slot.
+pub fn set_slot(slot: BorrowedFd<'_>, program: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    let (key, value, mut attr) = (0u32, program.map(number), zeroed());
+    (attr.__bindgen_anon_2.map_fd, attr.__bindgen_anon_2.key) = (number(slot), &raw const key as u64);
+    attr.__bindgen_anon_2.__bindgen_anon_1.value =
+        value.as_ref().map_or(0, |it| std::ptr::from_ref(it) as u64);
+    let command = if value.is_some() { bpf_cmd::BPF_MAP_UPDATE_ELEM } else { bpf_cmd::BPF_MAP_DELETE_ELEM };
+    // SAFETY: key and value outlive the call, which only reads them.
+    unsafe { call(command, &mut attr) }.map(drop)
+}
+
+/// The id of an XDP link's program; none once the link is detached.
+pub fn attached_program(link: BorrowedFd<'_>) -> Option<u32> {
+    // SAFETY: plain numbers.
+    let (mut info, mut attr): (bpf_link_info, _) = (unsafe { std::mem::zeroed() }, zeroed());
+    (attr.info.bpf_fd, attr.info.info_len) = (number(link), size_of::<bpf_link_info>() as u32);
+    attr.info.info = &raw mut info as u64;
+    // SAFETY: the kernel fills at most `info`.
+    unsafe {
+        call(bpf_cmd::BPF_OBJ_GET_INFO_BY_FD, &mut attr).ok()?;
+        (info.__bindgen_anon_1.xdp.ifindex != 0).then_some(info.prog_id)
+    }
 }
 
 /// Attaches a program for as long as the returned link is open or pinned.

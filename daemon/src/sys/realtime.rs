@@ -272,7 +272,8 @@ pub fn is_breathless() -> bool {
     BREATHLESS.load(Ordering::Acquire)
 }
 
-pub(crate) fn thread_cpu_ns() -> u64 {
+/// The calling thread's CPU time.
+pub fn thread_cpu_ns() -> u64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     u64::try_from(time.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
 }

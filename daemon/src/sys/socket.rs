@@ -1,10 +1,10 @@
 //! Socket options that no crate names, and batches of datagrams.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use socket2::SockAddr;
+use socket2::{MsgHdr, SockAddr, Socket};
 
 /// SO_NO_CHECK: UDP over IPv4 without a checksum (RFC 768: zero means none).
 pub fn no_checksum(socket: BorrowedFd<'_>) -> io::Result<()> {
@@ -132,6 +132,50 @@ fn send_all(socket: BorrowedFd<'_>, messages: &mut [libc::mmsghdr], mut refused:
     }
 }
 
+/// Sends `bytes` as datagrams of `segment` bytes. Unlike `quinn-udp`, this leaves the socket's DSCP and priority in force.
+pub fn send_segments(
+    socket: &Socket,
+    to: SocketAddr,
+    from: Option<IpAddr>,
+    bytes: &[u8],
+    segment: usize,
+) -> io::Result<()> {
+    let (mut control, mut length) = ([0u8; 64], 0);
+    // A `cmsghdr` and its data.
+    let mut push = |level: libc::c_int, kind: libc::c_int, data: &[&[u8]]| {
+        let size: usize = size_of::<libc::cmsghdr>() + data.iter().map(|it| it.len()).sum::<usize>();
+        for part in [&size.to_ne_bytes()[..], &level.to_ne_bytes(), &kind.to_ne_bytes()].iter().chain(data) {
+            control[length..length + part.len()].copy_from_slice(part);
+            length += part.len();
+        }
+        length = length.next_multiple_of(size_of::<usize>());
+    };
+    if segment < bytes.len() {
+        push(libc::SOL_UDP, libc::UDP_SEGMENT, &[&(segment as u16).to_ne_bytes()]);
+    }
+    match from {
+        Some(IpAddr::V4(from)) => {
+            push(libc::IPPROTO_IP, libc::IP_PKTINFO, &[&[0; 4], &from.octets(), &[0; 4]])
+        }
+        Some(IpAddr::V6(from)) => push(libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, &[&from.octets(), &[0; 4]]),
+        None => {}
+    }
+    let (to, buffers) = (SockAddr::from(to), [io::IoSlice::new(bytes)]);
+    socket
+        .sendmsg(&MsgHdr::new().with_addr(&to).with_buffers(&buffers).with_control(&control[..length]), 0)
+        .map(drop)
+}
+
+/// The name of an interface's driver, as `ethtool --driver` prints it.
+pub fn interface_driver(interface: &str) -> io::Result<String> {
+    const ETHTOOL_GDRVINFO: u32 = 3;
+    // `struct ethtool_drvinfo`: the command, then the name.
+    let mut info = [0u8; 196];
+    info[..4].copy_from_slice(&ETHTOOL_GDRVINFO.to_ne_bytes());
+    ask_interface_with(interface, libc::SIOCETHTOOL, &mut info)?;
+    Ok(info[4..36].iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte)).collect())
+}
+
 /// The flags of an interface (netdevice(7)), in the network namespace that we are in; /sys may show another one.
 pub fn interface_flags(interface: &str) -> io::Result<i32> {
     let request = ask_interface(interface, libc::SIOCGIFFLAGS)?;
@@ -230,6 +274,11 @@ pub fn interface_name(ifindex: u32) -> Option<String> {
 
 /// One of the requests of netdevice(7) that fill in a value.
 fn ask_interface(interface: &str, what: libc::c_ulong) -> io::Result<libc::ifreq> {
+    ask_interface_with(interface, what, &mut [])
+}
+
+/// `data` has the size that the request expects at `ifr_data`.
+fn ask_interface_with(interface: &str, what: libc::c_ulong, data: &mut [u8]) -> io::Result<libc::ifreq> {
     let socket = rustix::net::socket_with(
         rustix::net::AddressFamily::INET,
         rustix::net::SocketType::DGRAM,
@@ -238,6 +287,7 @@ fn ask_interface(interface: &str, what: libc::c_ulong) -> io::Result<libc::ifreq
     )?;
     // SAFETY: all zeros is a valid request.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    request.ifr_ifru.ifru_data = data.as_mut_ptr().cast();
     if interface.len() >= request.ifr_name.len() {
         return Err(io::ErrorKind::InvalidInput.into());
     }

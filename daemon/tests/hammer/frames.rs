@@ -80,7 +80,9 @@ pub(crate) fn run(plane: &mut KernelPlane, frame: &Frame) -> Option<Frame> {
 
 /// The same, under whichever key.
 pub(crate) fn answer_to(plane: &mut KernelPlane, frame: &Frame) -> Option<Frame> {
-    let tried = plane.try_out(&packet(frame), 1).unwrap_or_else(|error| panic!("{}", chain(&error)));
+    // Both hooks take part in every race.
+    let run = if frame.tag().is_multiple_of(2) { crate::programs::at_xdp } else { crate::programs::at_tc };
+    let tried = run(plane, &packet(frame));
     if tried.verdict != TX {
         return None;
     }

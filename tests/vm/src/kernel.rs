@@ -14,8 +14,8 @@ use crate::platform::{GuestPlatform, MIXED};
 
 /// A name without a file is built into that kernel.
 const MODULES: &str = "virtio_pci virtio_blk virtio_console ext4 crc32c_generic autofs4 \
-     virtio_net e1000 vmxnet3 bonding 8021q ipip veth bridge dummy \
-     sch_ingress cls_bpf inet_diag tcp_diag udp_diag unix_diag \
+     virtio_net e1000 e1000e vrf vmxnet3 bonding 8021q ipip veth bridge dummy \
+     sch_ingress sch_tbf sch_fq sch_fq_codel cls_bpf inet_diag tcp_diag udp_diag unix_diag \
      drbd nfsd nfsv4 dlm sctp gfs2 i6300esb ip_vs ip_vs_rr";
 
 /// The other groups need packages that only the root image of Debian 12 on x86-64 has.

@@ -46,6 +46,7 @@ fn boot(cache: &CacheDirectory, kernel: &str, bin_dir: &Path, script: Option<&Pa
         bin_dir,
         programs: &["ringbeat", "ringbeatd"],
         has_iproute2: script.is_some(),
+        devices: Vec::new(),
         clock: GuestClock::Host,
         timeout: Duration::from_secs(900),
     };

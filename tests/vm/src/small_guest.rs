@@ -24,6 +24,8 @@ pub(crate) struct SmallGuest<'a> {
     /// Executables of `bin_dir`.
     pub(crate) programs: &'a [&'a str],
     pub(crate) has_iproute2: bool,
+    /// Further options of QEMU.
+    pub(crate) devices: Vec<String>,
     pub(crate) clock: GuestClock,
     /// Only there to end a guest that hangs: a loaded host must not reach it.
     pub(crate) timeout: Duration,
@@ -59,7 +61,7 @@ impl SmallGuest<'_> {
         // The lab sets the clock only if the kernel's command line has `ringbeat.guest`.
         let options = format!("OUTPUT={tty} ringbeat.guest");
         qemu.append_machine(&mut command, &kernel, &tree.pack()?, &options, &console, self.clock);
-        command.args(["-chardev", "stdio,id=output,signal=off"]).args(port);
+        command.args(["-chardev", "stdio,id=output,signal=off"]).args(port).args(&self.devices);
         eprintln!("booting Linux {}", kernel.release);
         let mut guest = BoundChild::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
         let output = host::lines_of(guest.0.stdout.take().context("QEMU has no output")?);

@@ -40,6 +40,8 @@ pub(super) const SERIES: Phase = phase("long series", 1500);
 pub(super) const UNIT_FULL: Phase = phase("long unit", 120);
 pub(super) const UNIT_PACKAGES_FULL: Phase = phase("long packages", 600);
 pub(super) const VM_INSTALL: Phase = phase("vm install", 3000);
+pub(super) const VM_NICS: [(Phase, &str); 2] =
+    [(phase("vm nics 6.1", 1500), "6.1"), (phase("vm nics 6.12", 1500), "6.12")];
 pub(super) const VM_COROSYNC: Phase = phase("vm corosync", 3000);
 pub(super) const VM_STORAGE: Phase = phase("vm storage", 3000);
 pub(super) const VM_SERVICES: Phase = phase("vm services", 3000);

@@ -22,6 +22,8 @@ pub(super) enum FullPart {
     Releases,
     /// In guests: the tutorial, the tarball and network drivers
     VmInstall,
+    /// In guests: NICs, bonds, VLANs, bridges and VRFs through upgrades and network changes
+    VmNics,
     /// In guests: Pacemaker on the package
     VmCorosync,
     /// In guests: DRBD and GFS2
@@ -50,6 +52,11 @@ impl FullPart {
                 }
             }
             Self::VmInstall => _ = runner.guests(budget::VM_INSTALL, "tutorial,tarball,links"),
+            Self::VmNics => {
+                for (phase, kernel) in budget::VM_NICS {
+                    runner.vm(phase, &["lab", "--kernel", kernel, "--", "e2e", "--set", "nics"]);
+                }
+            }
             Self::VmCorosync => _ = runner.guests(budget::VM_COROSYNC, "corosync3,corosync1"),
             Self::VmStorage => _ = runner.guests(budget::VM_STORAGE, "drbd,gfs2"),
             Self::VmServices => _ = runner.guests(budget::VM_SERVICES, "sbd,lvs,rpm,ansible"),

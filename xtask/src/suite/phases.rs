@@ -54,7 +54,11 @@ impl PhaseRunner<'_> {
 
     /// Groups of `cargo xtask vm`.
     pub(super) fn guests(&self, phase: Phase, groups: &str) -> bool {
-        let command = || vm::command(self.workspace, &["--only".into(), groups.into()]);
+        self.vm(phase, &["--only", groups])
+    }
+
+    pub(super) fn vm(&self, phase: Phase, args: &[&str]) -> bool {
+        let command = || vm::command(self.workspace, &args.iter().map(Into::into).collect::<Vec<_>>());
         self.report.phase(phase, || self.counted(&["--online"], &command()?, false)).failed == 0
     }
 

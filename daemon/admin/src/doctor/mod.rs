@@ -1,7 +1,9 @@
 //! The checks of `ringbeat doctor`. Each finding that is not good says how to fix it.
 
 mod cluster;
+mod datapath;
 mod devices;
+mod host;
 mod kernel;
 mod node;
 mod nodes;

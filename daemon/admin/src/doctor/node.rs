@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use ringbeat_control::{
-    Client, ClientError, EdgeState, Event, EventLogReport, EventRecord, LinkReport, LinkState, LinkUpCause,
-    Mode, Request, Stats, Status,
+    Client, ClientError, DetailedLinkReport, EdgeState, Event, EventLogReport, EventRecord, LinkState,
+    LinkUpCause, Request, Stats, Status,
 };
 
 use super::{Finding, Health, kernel_findings};
@@ -25,7 +25,7 @@ pub struct NodeCheck {
     /// Its status.
     pub status: Status,
     /// Its links at the start and at the end of the window.
-    links: [Vec<LinkReport>; 2],
+    pub(super) links: [Vec<DetailedLinkReport>; 2],
     stats: Stats,
     recent: Vec<EventRecord>,
     log: EventLogReport,
@@ -37,9 +37,9 @@ impl NodeCheck {
     /// # Errors
     /// The daemon does not answer.
     pub fn take(client: &mut Client) -> Result<Self, ClientError> {
-        let before = client.link()?;
+        let before = client.detailed_links()?;
         std::thread::sleep(WINDOW);
-        let (links, now) = ([before, client.link()?], Timestamp::now());
+        let (links, now) = ([before, client.detailed_links()?], Timestamp::now());
         let mut recent = client.events(None, Some(EVENTS_MAX))?;
         recent.retain(|event| now.duration_since(time_of(event)) < EVENT_AGE_MAX);
         // An older daemon has no log.
@@ -62,6 +62,8 @@ impl NodeCheck {
                 "add a second [[link]] on a separate network",
             ));
         }
+        findings.extend(super::datapath::problems(&self.links[1]));
+        findings.extend(super::host::host_findings());
         findings.extend(self.stalls());
         findings
             .extend(kernel_findings(&self.status.kernel).into_iter().filter(|it| it.health != Health::Good));
@@ -83,14 +85,19 @@ impl NodeCheck {
 
     /// What should be equal on all nodes, though members may differ in it.
     fn settings(&self) -> String {
-        let link = |link: &LinkReport| {
+        let link = |link: &DetailedLinkReport| {
             format!(", link {}: {} heartbeats of {} µs", link.id, link.count, link.interval_us)
         };
         let links: String = self.links[1].iter().map(link).collect();
         format!("Ringbeat {}, link_mode {}{links}", self.status.version, self.status.ring.link_mode)
     }
 
-    fn check_link(&self, before: &LinkReport, link: &LinkReport, findings: &mut Vec<Finding>) {
+    fn check_link(
+        &self,
+        before: &DetailedLinkReport,
+        link: &DetailedLinkReport,
+        findings: &mut Vec<Finding>,
+    ) {
         let name = format!("link {} ({})", link.id, link.interface);
         let mut warn = |check: &str, found: String, advice: &str| {
             findings.push(Finding::new(check, Health::Warning, found, advice))
@@ -102,14 +109,6 @@ impl NodeCheck {
                 format!("{name} is down: {reason}"),
                 "check the cable, the interface and outgoing firewall rules",
             );
-        }
-        if link.mode != Mode::Native && !link.forced {
-            let reason = link.fallback.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
-            let advice = format!(
-                "use a NIC and kernel with native XDP, or accept this with datapath = \"{}\" in ringbeat.toml",
-                link.mode
-            );
-            warn("datapath", format!("{name} fell back to {} mode{reason}", link.mode), &advice);
         }
         for (reason, what, advice) in [
             ("forged", "fail authentication", "copy the same authkey to all nodes"),

@@ -15,9 +15,10 @@ pub fn node_findings(own: &NodeCheck, others: Option<InspectionReport>) -> Vec<F
     let others = others
         .unwrap_or_else(|| InspectionReport { silent: members.collect(), ..InspectionReport::default() });
     // The command has printed this node's kernel features already.
+    let hooks = super::datapath::choices(&own.links[1]).map(|it| (name.clone(), it));
     let own =
         own.findings().into_iter().filter(|it| it.check != "kernel").map(|finding| (name.clone(), finding));
-    join(own.collect(), name, others)
+    join(own.chain(hooks).collect(), name, others)
 }
 
 fn join(mut all: Vec<(String, Finding)>, own: &str, others: InspectionReport) -> Vec<Finding> {

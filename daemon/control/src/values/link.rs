@@ -53,7 +53,7 @@ pub struct LinkReport {
 pub enum Mode {
     /// By XDP, in the driver.
     Native,
-    /// By XDP, behind the driver.
+    /// In the network stack, by XDP or at tc ingress: see [`DetailedLinkReport`](crate::DetailedLinkReport).
     Generic,
     /// By the daemon, through a UDP socket.
     Socket,

@@ -1,6 +1,7 @@
 //! What is told. All times are in the unit that their names end with; numbers that are not known are absent, not 0.
 
 mod builds;
+mod datapath;
 mod discovery;
 mod events;
 mod failover;
@@ -17,6 +18,7 @@ mod status_details;
 mod test_session;
 
 pub use builds::{BuildReport, NodeBuild};
+pub use datapath::{BondReport, DatapathHook, DatapathReason, DatapathReport, DetailedLinkReport};
 pub use discovery::{DiscoveredNodeReport, DiscoveryReport, DiscoveryStep};
 pub use events::{EventLogReport, EventRecord, Evidence, HandoverReport};
 pub use failover::{
@@ -90,6 +92,7 @@ mod tests {
         }
         check(DaemonState::ALL);
         check(Mode::ALL);
+        check(DatapathHook::ALL);
         check(HealthLevel::ALL);
         check(MemberState::ALL);
         check(InstanceState::ALL);

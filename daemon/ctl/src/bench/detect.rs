@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use ringbeat_config::Profile;
-use ringbeat_control::{Mode, TestSample, TestTarget, TestTargetReport};
+use ringbeat_control::{DatapathHook, Mode, TestSample, TestTarget, TestTargetReport};
 use serde::Serialize;
 
 use super::latency::{Bucket, Latency, histogram, histogram_text};
@@ -70,6 +70,7 @@ pub(super) struct LinkResult {
     pub(super) link: u8,
     pub(super) interface: String,
     pub(super) mode: Mode,
+    pub(super) hook: DatapathHook,
     pub(super) interval_ms: f64,
     pub(super) timeout_ms: f64,
     #[serde(flatten)]
@@ -182,6 +183,7 @@ fn peer_result(plan: &TestPlan, target: &TestTarget, result: TestTargetReport) -
         link: link.id,
         interface: link.interface.clone(),
         mode: link.mode,
+        hook: link.hook(),
         interval_ms: to_ms(tested.interval_us * 1000),
         timeout_ms: to_ms(tested.deadline_us * 1000),
         detection: Detection::new(tested.samples, tested.false_alarms),
@@ -207,7 +209,7 @@ fn text(report: &DetectionReport, screen: Screen) -> String {
     for peer in &report.peers {
         for link in &peer.links {
             let (name, timeout) = (format!("{} {}", link.link, link.interface), link.timeout_ms.to_string());
-            push([&peer.peer, &name, link.mode.name(), &timeout].map(Cell::from), &link.detection);
+            push([&peer.peer, &name, link.hook.name(), &timeout].map(Cell::from), &link.detection);
         }
         if peer.links.len() > 1 {
             push([&peer.peer, "all", "-", "-"].map(Cell::from), &peer.all_links);

@@ -101,7 +101,7 @@ fn table(report: &DetectionReport) -> String {
     for peer in &report.peers {
         for link in &peer.links {
             let name = format!("{} ({})", link.link, link.interface);
-            row("link", [&peer.peer, &name, link.mode.name()], &link.timeout_ms.to_string(), &link.detection);
+            row("link", [&peer.peer, &name, link.hook.name()], &link.timeout_ms.to_string(), &link.detection);
         }
         if peer.links.len() > 1 {
             row("all", [&peer.peer, "all", "-"], "-", &peer.all_links);
@@ -222,6 +222,7 @@ mod tests {
             link: 0,
             interface,
             mode,
+            hook: ringbeat_control::DatapathHook::Native,
             interval_ms: 5.0,
             timeout_ms: 20.0,
             detection: detection(),

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ringbeat_config::Profile;
 use ringbeat_control::{
-    Client, ClientError, EdgeState, LinkReport, TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS, TestReport, TestStep,
-    TestTarget, TestTargetReport, code,
+    Client, ClientError, DetailedLinkReport, EdgeState, LinkReport, TEST_LINKS_MAX, TEST_POLL_TIMEOUT_MS,
+    TestReport, TestStep, TestTarget, TestTargetReport, code,
 };
 use serde::Serialize;
 
@@ -53,7 +53,7 @@ impl Skipped {
 pub(super) struct TestPlan {
     pub(super) cluster: String,
     pub(super) node: String,
-    pub(super) links: Vec<LinkReport>,
+    pub(super) links: Vec<DetailedLinkReport>,
     /// Each peer with those of its links that are up.
     pub(super) peers: Vec<(String, Vec<u8>)>,
     pub(super) skipped: Vec<Skipped>,
@@ -62,7 +62,7 @@ pub(super) struct TestPlan {
 impl TestPlan {
     pub(super) fn new(cluster: &Cluster<'_>, selection: &Selection) -> Result<Self, Failure> {
         let mut client = cluster.client()?;
-        let (status, mut links) = (client.status()?, client.link()?);
+        let (status, mut links) = (client.status()?, client.detailed_links()?);
         let known: Vec<u8> = links.iter().map(|link| link.id).collect();
         if let Some(&id) = selection.links.iter().find(|id| !known.contains(id)) {
             return Err(Failure::NoSuchLink { id, known });
@@ -80,8 +80,9 @@ impl TestPlan {
         names.retain(|name| selection.peers.is_empty() || selection.peers.contains(name));
         let (mut peers, mut skipped) = (Vec::new(), Vec::new());
         for peer in names {
-            let is_up =
-                |link: &&LinkReport| link.peers.iter().any(|it| it.name == peer && it.state == EdgeState::Up);
+            let is_up = |link: &&DetailedLinkReport| {
+                link.peers.iter().any(|it| it.name == peer && it.state == EdgeState::Up)
+            };
             let (up, down): (Vec<_>, Vec<_>) = links.iter().partition(is_up);
             let skip = |link, reason: &str| Skipped { peer: peer.clone(), link, reason: reason.to_owned() };
             if up.is_empty() {

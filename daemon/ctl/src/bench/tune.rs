@@ -134,7 +134,7 @@ impl TuneReport {
         let is_watched = |id| watched.iter().any(|(target, _)| target.links.contains(&id));
         let links = plan.links.into_iter().filter(|link| is_watched(link.id)).map(|link| {
             let profiles = results(Some(link.id));
-            let (interface, configured) = (link.interface, link.profile);
+            let (interface, configured) = (link.interface.clone(), link.profile.clone());
             LinkAdvice { link: link.id, interface, configured, recommended: recommend(&profiles), profiles }
         });
         let stalls = watched.iter().flat_map(|(_, result)| &result.links).map(|link| link.stall_max_ns);

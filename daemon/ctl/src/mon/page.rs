@@ -1,7 +1,9 @@
 //! The text of `ringbeat mon`.
 
 use ringbeat_control::text::printable;
-use ringbeat_control::{ClusterSnapshot, EdgeState, FencingReport, HealthLevel, LinkState, ResourceSnapshot};
+use ringbeat_control::{
+    ClusterSnapshot, EdgeState, FencingReport, HealthLevel, LinkState, Mode, ResourceSnapshot,
+};
 
 use super::words::{self, Toned, local_time};
 use crate::failure::Failure;
@@ -160,7 +162,8 @@ impl Page {
             line.push(plain(format!(
                 ", deadline {}, {}",
                 words::duration(link.deadline_us as f64),
-                link.mode
+                // The snapshot has one mode for generic XDP and tc.
+                if link.mode == Mode::Generic { "kernel" } else { link.mode.name() }
             )));
             self.push(line);
         }

@@ -1,17 +1,17 @@
 //! `ringbeat link`: three tables, and the first word of a record says which it is of.
 
-use ringbeat_control::{LinkReport, Quantiles};
+use ringbeat_control::{DatapathHook, DetailedLinkReport, Quantiles};
 
 use crate::table::Column::{Left, Right};
 use crate::table::{Cell, Screen, Table};
 
-pub(crate) fn links(links: &[LinkReport], screen: Screen) -> String {
+pub(crate) fn links(links: &[DetailedLinkReport], screen: Screen) -> String {
     let tables = [link_table(links), edge_table(links), drop_table(links)];
     let tables = tables.iter().enumerate().filter(|(at, table)| *at == 0 || !table.is_empty());
     tables.map(|(_, table)| table.render(screen)).collect::<Vec<_>>().join("\n")
 }
 
-fn link_table(links: &[LinkReport]) -> Table {
+fn link_table(links: &[DetailedLinkReport]) -> Table {
     let mut table = Table::new([
         Left("TYPE"),
         Right("LINK"),
@@ -56,7 +56,7 @@ fn link_table(links: &[LinkReport]) -> Table {
             Cell::from(&link.interface),
             Cell::maybe((link.ifindex != 0).then_some(link.ifindex)),
             Cell::state(link.state.name()),
-            Cell::from(link.mode.name()),
+            Cell::from(link.hook().name()),
             Cell::from(if link.forced { "yes" } else { "no" }),
             Cell::from(&link.address),
             Cell::from(link.port.to_string()),
@@ -77,13 +77,15 @@ fn link_table(links: &[LinkReport]) -> Table {
 }
 
 /// What else is to be said of a link, in words.
-fn note(link: &LinkReport) -> String {
+fn note(link: &DetailedLinkReport) -> String {
     let reason = link.reason.as_ref().map(|reason| format!("{}: {reason}", link.state));
-    let fallback = link.fallback.as_ref().map(|fallback| format!("fell back to {}: {fallback}", link.mode));
-    reason.into_iter().chain(fallback).collect::<Vec<_>>().join("; ")
+    let is_notable = link.fallback.is_some()
+        || link.datapath.is_postponed
+        || link.hook() == DatapathHook::Tc && !link.forced;
+    reason.into_iter().chain(is_notable.then(|| link.choice())).collect::<Vec<_>>().join("; ")
 }
 
-fn edge_table(links: &[LinkReport]) -> Table {
+fn edge_table(links: &[DetailedLinkReport]) -> Table {
     let mut table = Table::new([
         Left("TYPE"),
         Right("LINK"),
@@ -138,7 +140,7 @@ fn edge_table(links: &[LinkReport]) -> Table {
     table
 }
 
-fn drop_table(links: &[LinkReport]) -> Table {
+fn drop_table(links: &[DetailedLinkReport]) -> Table {
     let mut table = Table::new([Left("TYPE"), Right("LINK"), Left("REASON"), Right("FRAMES")]);
     for link in links {
         for (reason, frames) in link.drops.iter().filter(|(_, frames)| **frames != 0) {
@@ -165,9 +167,9 @@ mod tests {
 
     #[test]
     fn golden() {
-        assert_golden("link.txt", &links(&samples::links(), Screen::PIPE));
+        assert_golden("link.txt", &links(&samples::detailed_links(), Screen::PIPE));
         let narrow = Screen { columns: Some(80), ..Screen::PIPE };
-        assert_golden("link_80.txt", &links(&samples::links(), narrow));
+        assert_golden("link_80.txt", &links(&samples::detailed_links(), narrow));
     }
 
     #[test]

@@ -153,6 +153,10 @@ fn edge(id: u8, state: EdgeState) -> EdgeReport {
     }
 }
 
+pub(super) fn detailed_links() -> Vec<ringbeat_control::DetailedLinkReport> {
+    links().into_iter().map(Into::into).collect()
+}
+
 pub(super) fn links() -> Vec<LinkReport> {
     let unknown = EdgeReport {
         round_trip_us: Quantiles::default(),

@@ -1,10 +1,10 @@
 //! `ringbeat status`: lines of `key: value`.
 
-use ringbeat_control::{LeaseReport, RingLink, RingReport, Status};
+use ringbeat_control::{DetailedLinkReport, LeaseReport, RingLink, RingReport, Status};
 
 use crate::table::{Paint, Screen, Tone, one_line};
 
-pub(crate) fn status(status: &Status, screen: Screen) -> String {
+pub(crate) fn status(status: &Status, links: &[DetailedLinkReport], screen: Screen) -> String {
     let mut page = Page { text: String::new(), paint: screen.paint };
     page.plain("cluster", &status.cluster);
     page.plain("node", &status.node_name);
@@ -60,6 +60,9 @@ pub(crate) fn status(status: &Status, screen: Screen) -> String {
         (false, Some(reason)) => (Tone::Warning, format!("not compiled in: {reason}")),
     };
     page.line("bpf", tone, &bpf);
+    for link in links {
+        page.plain("datapath", &format!("link {} on {}, {}", link.id, link.interface, link.choice()));
+    }
     let (tone, granted) =
         if status.realtime.granted { (Tone::Good, "granted") } else { (Tone::Warning, "not granted") };
     page.line("realtime", tone, granted);
@@ -164,19 +167,20 @@ mod tests {
 
     #[test]
     fn golden() {
-        assert_golden("status.txt", &status(&samples::status(), Screen::PIPE));
-        assert_golden("status_degraded.txt", &status(&samples::status_degraded(), Screen::PIPE));
+        assert_golden("status.txt", &status(&samples::status(), &samples::detailed_links(), Screen::PIPE));
+        assert_golden("status_degraded.txt", &status(&samples::status_degraded(), &[], Screen::PIPE));
     }
 
     #[test]
     fn colour_marks_what_is_wrong_and_nothing_else_changes() {
-        let coloured = status(&samples::status_degraded(), Screen { paint: Paint::Colour, columns: None });
+        let coloured =
+            status(&samples::status_degraded(), &[], Screen { paint: Paint::Colour, columns: None });
         assert!(coloured.contains("peers_up: \x1b[31m0 of 2\x1b[0m\n"), "{coloured:?}");
         let mut plain = coloured;
         for colour in ["\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[0m"] {
             plain = plain.replace(colour, "");
         }
-        assert_eq!(plain, status(&samples::status_degraded(), Screen::PIPE));
+        assert_eq!(plain, status(&samples::status_degraded(), &[], Screen::PIPE));
     }
 
     #[test]

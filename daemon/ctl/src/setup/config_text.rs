@@ -15,14 +15,19 @@ const TIMEOUTS_PER_STALL: u32 = 10;
 const STALL_LEAST: Duration = Duration::from_secs(1);
 
 /// The ring's `token_ms` is left out: its default is ten times the timeout.
-pub(super) fn generate(options: &SetupOptions, nodes: &[NodeFacts], links: &[PlannedLink]) -> String {
+pub(super) fn generate(
+    options: &SetupOptions,
+    timeout: Option<Duration>,
+    nodes: &[NodeFacts],
+    links: &[PlannedLink],
+) -> String {
     let mut lines = vec![
         "# Written by `ringbeat cluster setup`. Keep this file the same on all nodes.".to_owned(),
         "# `ringbeat config example` describes every key.".to_owned(),
         format!("\n[cluster]\nname = {}", Value::from(options.name.as_str())),
         "version = 1".to_owned(),
     ];
-    if let Some(timeout) = options.timeout {
+    if let Some(timeout) = timeout {
         lines
             .push(format!("daemon_stall_ms = {}", STALL_LEAST.max(timeout * TIMEOUTS_PER_STALL).as_millis()));
     }
@@ -33,9 +38,9 @@ pub(super) fn generate(options: &SetupOptions, nodes: &[NodeFacts], links: &[Pla
         lines.push(format!("\n[[link]]\nid = {id}"));
         lines.extend(link.interface().map(|name| format!("interface = {}", Value::from(name))));
         lines.extend(link.network().map(|network| format!("network = \"{network}\"")));
-        lines.push(match options.timeout.map(|timeout| (timeout / BEATS_PER_TIMEOUT).as_micros()) {
+        lines.push(match timeout.map(|timeout| (timeout / BEATS_PER_TIMEOUT).as_micros()) {
             Some(interval_us) => format!("interval_us = {interval_us}\ncount = {BEATS_PER_TIMEOUT}"),
-            None => format!("profile = \"{}\"", options.profile.name()),
+            None => format!("profile = \"{}\"", options.profile().name()),
         });
     }
     for (index, node) in nodes.iter().enumerate() {
@@ -69,7 +74,7 @@ mod tests {
             NodeFacts { name: format!("n{id}"), addresses, ..NodeFacts::default() }
         };
         let nodes: Vec<_> = (1..).zip(nodes).map(node).collect();
-        generate(&options, &nodes, &links::choose(&nodes, &[]).unwrap())
+        generate(&options, None, &nodes, &links::choose(&nodes, &[]).unwrap())
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! destroys it.
 
 mod addresses;
+mod bonds;
 mod config_text;
 mod error;
 mod existing;
@@ -116,8 +117,7 @@ fn set_up(output: Output, options: &SetupOptions) -> Result<SetupReport, Failure
     if is_new
         && options.timeout.is_none()
         && output.is_text()
-        && let Some(advice) =
-            stalls::measure(&mut shells, u64::from(options.profile.interval_us() * options.profile.count()))?
+        && let Some(advice) = stalls::measure(&mut shells, plan.timeout.as_micros() as u64)?
     {
         output.narrate(|_| advice);
     }
@@ -163,10 +163,26 @@ fn connect(output: Output, options: &SetupOptions) -> Result<Vec<NodeShell>, Set
 fn make_plan(options: &SetupOptions, nodes: &[NodeFacts]) -> Result<SetupPlan, Failure> {
     existing::check_names(nodes)?;
     let links = links::choose(nodes, &options.links)?;
-    let config = config_text::generate(options, nodes, &links);
+    let bond = bonds::slowest(nodes, &links)
+        .filter(|it| options.asked_timeout().as_millis() < it.timeout_ms().into());
+    // A repeated setup must not refuse the file that an earlier release wrote for the same arguments.
+    let plain = ExistingConfig::parse(Some(config_text::generate(options, None, nodes, &links).as_bytes()));
+    let may_choose = options.profile.is_none() && nodes.iter().all(|node| node.config != plain);
+    let timeout = options.timeout.or(bond.as_ref().filter(|_| may_choose).map(bonds::timeout));
+    let config = config_text::generate(options, timeout, nodes, &links);
     Config::parse(&config, "generated ringbeat.toml", nodes.first().map(|node| node.name.as_str()))?;
     let wanted = ExistingConfig::parse(Some(config.as_bytes()));
-    let mut plan = SetupPlan::new(options, nodes, &links, config);
+    let mut plan = SetupPlan::new(options, timeout, nodes, &links, config);
+    if let Some(bond) = bond {
+        let then = if plan.timeout.as_millis() < bond.timeout_ms().into() {
+            "a pulled cable may move resources"
+        } else {
+            "the timeout covers that"
+        };
+        plan.notes.push(crate::table::one_line(&format!(
+            "{bond}; {then}. A link outside the bond or a faster monitor allows a short timeout."
+        )));
+    }
     if let Some(directory) = &options.directory {
         export::prepare(directory, &wanted, &mut plan)?;
     } else {

@@ -87,9 +87,9 @@ pub(crate) struct SetupOptions {
     /// Heartbeat network, by CIDR or interface name; up to 8 times [default: all shared subnets].
     #[arg(long = "link", value_name = "NETWORK|INTERFACE")]
     pub(super) links: Vec<LinkSelector>,
-    /// Heartbeat timing: metal, fast, lan or wan.
-    #[arg(long, default_value = "lan", value_parser = profile)]
-    pub(super) profile: Profile,
+    /// Heartbeat timing: metal, fast, lan or wan [default: lan, or a timeout that covers a bond].
+    #[arg(long, value_parser = profile)]
+    pub(super) profile: Option<Profile>,
     /// Failure detection timeout, 2s at most; for virtual machines on busy hosts.
     #[arg(long, value_name = "TIME", conflicts_with = "profile", value_parser = detection_timeout)]
     pub(super) timeout: Option<Duration>,
@@ -194,6 +194,18 @@ fn cluster_name(text: &str) -> Result<String, &'static str> {
     let is_valid = (1..=CLUSTER_NAME_MAX).contains(&text.len())
         && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'));
     is_valid.then(|| text.to_owned()).ok_or("use 1 to 63 of the characters a-z, 0-9, '-', '_' and '.'")
+}
+
+impl SetupOptions {
+    pub(super) fn profile(&self) -> Profile {
+        self.profile.unwrap_or(Profile::Lan)
+    }
+
+    /// The timeout that the arguments ask for.
+    pub(super) fn asked_timeout(&self) -> Duration {
+        self.timeout
+            .unwrap_or(Duration::from_micros((self.profile().interval_us() * self.profile().count()).into()))
+    }
 }
 
 fn profile(text: &str) -> Result<Profile, &'static str> {

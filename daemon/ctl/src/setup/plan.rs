@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ringbeat_config::{CONFIG_PATH, PORT_BASE, RING_PORT_BASE};
 use serde::Serialize;
@@ -59,7 +60,9 @@ pub(super) struct SetupPlan {
     pub(super) key_from: Option<String>,
     /// With `--output`, the files to write on this machine.
     pub(super) files: Vec<PathBuf>,
-    notes: Vec<&'static str>,
+    pub(super) notes: Vec<String>,
+    #[serde(skip)]
+    pub(super) timeout: Duration,
     /// The text of ringbeat.toml.
     pub(super) config: String,
 }
@@ -90,6 +93,7 @@ struct LinkMember {
 impl SetupPlan {
     pub(super) fn new(
         options: &SetupOptions,
+        timeout: Option<Duration>,
         nodes: &[NodeFacts],
         links: &[PlannedLink],
         config: String,
@@ -115,15 +119,16 @@ impl SetupPlan {
         };
         Self {
             cluster: options.name.clone(),
-            timing: match options.timeout {
+            timing: match timeout {
                 Some(timeout) => format!("timeout {} ms", timeout.as_millis()),
-                None => format!("profile {}", options.profile.name()),
+                None => format!("profile {}", options.profile().name()),
             },
             nodes: (1..).zip(nodes).map(node_plan).collect(),
             links: (0..).zip(links).map(link_plan).collect(),
             key_from: None,
             files: Vec::new(),
-            notes: notes(nodes.len(), links.len(), options.two_node),
+            notes: notes(nodes.len(), links.len(), options.two_node).into_iter().map(str::to_owned).collect(),
+            timeout: timeout.unwrap_or(options.asked_timeout()),
             config,
         }
     }

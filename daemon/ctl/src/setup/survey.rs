@@ -46,6 +46,8 @@ pub(super) struct NodeFacts {
     /// The NODE argument, or `None` for this machine.
     pub(super) ssh: Option<String>,
     pub(super) addresses: Vec<NodeAddress>,
+    /// The output of `ip -d -j link`.
+    pub(super) devices: Vec<serde_json::Value>,
     pub(super) config: ExistingConfig,
     pub(super) key: Option<Vec<u8>>,
     pub(super) defaults: Option<Vec<u8>>,
@@ -68,6 +70,8 @@ pub(super) fn network(shell: &mut NodeShell) -> Result<NodeFacts, SetupError> {
         ssh: (!shell.is_local).then(|| shell.target.to_string()),
         addresses: addresses::parse(&json, &routes, &hosts)
             .map_err(|error| shell.error(task).quoting(&error.to_string()))?,
+        devices: serde_json::from_str(&shell.check("list interfaces", "ip -d -j link 2>/dev/null || :")?)
+            .unwrap_or_default(),
         config: ExistingConfig::parse(files::read(shell, CONFIG_PATH)?.as_deref()),
         ..NodeFacts::default()
     })

@@ -25,6 +25,7 @@ ssh\ *)
     ;;
 "uname -n") cat "$root/hostname" ;;
 "ip -j address") cat "$root/addresses.json" ;;
+"ip -d -j link") cat "$root/links.json" ;;
 "ip route show default") echo 'default via 192.0.2.254 dev eth0' ;;
 "ip -6 route show default" | getent\ *) ;;
 "systemctl is-enabled --quiet ringbeatd") [ -e "$root/enabled" ] ;;

@@ -24,6 +24,8 @@ use std::time::Instant;
 
 use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
 
+use crate::network::InterfaceTable;
+
 /// Clients wait for this thread while the node starts services. Its work grows with the connections, which rules out real time.
 const NICE: i32 = -15;
 
@@ -47,13 +49,13 @@ pub(super) struct ResetHandle {
 
 impl ResetHandle {
     /// Starts the thread, which sleeps until an address has the option, and ends with the handle.
-    pub(super) fn start(cpg_socket: PathBuf) -> io::Result<Self> {
+    pub(super) fn start(cpg_socket: PathBuf, interfaces: InterfaceTable) -> io::Result<Self> {
         let (notices, inbox) = mailbox(LOSSLESS, None);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let run = move || {
             // Without CAP_SYS_NICE, resets only come later under load.
             let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICE);
-            runtime.block_on(worker::ResetWorker::new(cpg_socket).run(inbox));
+            runtime.block_on(worker::ResetWorker::new(cpg_socket, interfaces).run(inbox));
         };
         std::thread::Builder::new().name("ringbeat-reset".to_owned()).spawn(run)?;
         Ok(Self { notices: Some(notices), addresses: BTreeSet::new() })

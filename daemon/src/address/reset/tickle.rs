@@ -41,12 +41,13 @@ pub(super) struct TickleSocket {
 }
 
 impl TickleSocket {
-    pub(super) fn open(address: IpAddr, ifindex: u32) -> io::Result<Self> {
+    pub(super) fn open(address: IpAddr, ifindex: u32, vrf: Option<u32>) -> io::Result<Self> {
         let domain = if address.is_ipv4() { Domain::IPV4 } else { Domain::IPV6 };
         // This protocol receives nothing, and takes packets with their IP header.
         let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(Protocol::from(libc::IPPROTO_RAW)))?;
         // The default size serves a few hundred connections.
         let _ = set_socket_send_buffer_size_force(&socket, SEND_BUFFER_BYTES);
+        socket.bind_device_by_index_v4(vrf.and_then(std::num::NonZero::new))?;
         // Routing rules may select by source.
         socket.bind(&scoped(address, ifindex))?;
         Ok(Self { socket, address, ifindex })

@@ -15,6 +15,7 @@ use super::group::{GroupEvent, ListGroup};
 use super::list::{ConnectionList, limit_for};
 use super::message::{Connection, ListUpdate, Operation};
 use super::tickle::{TickleSocket, lacks_local_route, timestamps};
+use crate::network::InterfaceTable;
 use crate::sys::realtime::thread_cpu_ns;
 
 /// Between two periodic scans, at least.
@@ -63,17 +64,19 @@ impl TrackedAddress {
 pub(super) struct ResetWorker {
     addresses: BTreeMap<IpAddr, TrackedAddress>,
     group: ListGroup,
+    interfaces: InterfaceTable,
     scan_at: Instant,
     activity: TcpActivity,
     warned_at: Option<Instant>,
 }
 
 impl ResetWorker {
-    pub(super) fn new(cpg_socket: PathBuf) -> Self {
+    pub(super) fn new(cpg_socket: PathBuf, interfaces: InterfaceTable) -> Self {
         let group = ListGroup::new(cpg_socket);
         Self {
             addresses: BTreeMap::new(),
             group,
+            interfaces,
             activity: TcpActivity::default(),
             scan_at: Instant::now(),
             warned_at: None,
@@ -247,19 +250,20 @@ impl ResetWorker {
     fn tickle(&mut self, address: IpAddr, ifindex: u32, now: Instant) {
         let Some(tracked) = self.addresses.get_mut(&address) else { return };
         let due = tracked.list.take_tickles(now);
-        let result = TickleSocket::open(address, ifindex).and_then(|socket| {
-            let send = |(index, (connection, timestamp)): (usize, _)| {
-                if index > 0 && index % BURST_TICKLES == 0 {
-                    std::thread::sleep(BURST_PAUSE);
-                }
-                socket.send(connection, timestamp)
-            };
-            let tickles = due
-                .iter()
-                .flat_map(|(connection, is_first)| timestamps(*is_first).iter().map(|it| (*connection, *it)));
-            // An unreachable client must not keep the others waiting.
-            tickles.enumerate().map(send).fold(Ok(()), Result::and)
-        });
+        let result = TickleSocket::open(address, ifindex, self.interfaces.snapshot().vrf_of(ifindex))
+            .and_then(|socket| {
+                let send = |(index, (connection, timestamp)): (usize, _)| {
+                    if index > 0 && index % BURST_TICKLES == 0 {
+                        std::thread::sleep(BURST_PAUSE);
+                    }
+                    socket.send(connection, timestamp)
+                };
+                let tickles = due.iter().flat_map(|(connection, is_first)| {
+                    timestamps(*is_first).iter().map(|it| (*connection, *it))
+                });
+                // An unreachable client must not keep the others waiting.
+                tickles.enumerate().map(send).fold(Ok(()), Result::and)
+            });
         let connections = due.iter().filter(|(_, is_first)| *is_first).count();
         if connections > 0 {
             tracing::info!(%address, connections, "resetting the TCP connections of the previous holder");

@@ -5,6 +5,7 @@
 
 pub(crate) mod awake;
 mod bulk;
+mod bystander;
 pub(crate) mod calm;
 mod datapath;
 pub(crate) mod detect;
@@ -214,6 +215,8 @@ enum Bench {
         #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
         runs: u16,
     },
+    /// What Ringbeat costs unrelated traffic on a shared NIC
+    Bystander,
     /// Nanoseconds for each packet, CPU and memory at rest
     Datapath {
         /// For how long the machine is watched at rest, for each profile
@@ -263,6 +266,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         Bench::Sizes { nodes, links, interval, seconds, runs } => {
             print(args, &scale::sizes(args, (nodes, *links), *interval, *seconds, *runs)?)
         }
+        Bench::Bystander => print(args, &bystander::run(args)?),
         Bench::Gate { runs } => print(args, &gate::run(args, *runs)?),
         Bench::Bulk(options) => print(args, &bulk::run(args, options)?),
         Bench::Datapath { seconds } => print(args, &datapath::run(args, *seconds)?),

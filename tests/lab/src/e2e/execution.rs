@@ -122,6 +122,7 @@ fn missing(need: Need) -> Option<String> {
         Need::Root if !spaces::is_permitted() => "needs root",
         Need::Bpf if !switch::is_built() => "this build has no BPF programs",
         Need::Bpf if !Path::new("/sys/kernel/btf/vmlinux").exists() => "the kernel has no BTF",
+        Need::Nics if !clock::is_guest() => "needs emulated NICs; run `cargo xtask test --full vm-nics`",
         Need::Guest if !clock::is_guest() => "sets the clock; run `cargo xtask test --only kernel`",
         Need::Packages if !Path::new(DUMMY_AGENT).exists() => "needs the packages of `cargo xtask setup`",
         Need::Optimized if !optimized_daemon().is_ok_and(|path| path.exists()) => "needs `cargo xtask build`",

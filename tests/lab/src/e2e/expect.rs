@@ -11,7 +11,9 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use ringbeat_control::{Client, EdgeReport, EdgeState, EventRecord, LinkReport, PeerReport, Status};
+use ringbeat_control::{
+    Client, DetailedLinkReport, EdgeReport, EdgeState, EventRecord, LinkReport, PeerReport, Status,
+};
 use serde_json::json;
 
 use super::{Broken, Ctx};
@@ -89,7 +91,11 @@ pub(super) fn status(node: &Node<'_>) -> Result<Status> {
 
 /// What the node says of one of its links.
 pub(super) fn link(node: &Node<'_>, id: u8) -> Result<LinkReport> {
-    let links = client(node)?.link()?;
+    Ok(detailed_link(node, id)?.report)
+}
+
+pub(super) fn detailed_link(node: &Node<'_>, id: u8) -> Result<DetailedLinkReport> {
+    let links = client(node)?.detailed_links()?;
     links.into_iter().find(|link| link.id == id).with_context(|| format!("{} has no link {id}", node.name()))
 }
 

@@ -78,6 +78,8 @@ enum TestSet {
     Optimized,
     /// Tests that set the clock, for `cargo xtask vm lab`
     Guest,
+    /// Tests on emulated NICs, for `cargo xtask vm lab`
+    Nics,
     /// Sweeps that take minutes
     Long,
     /// Tests with the earlier releases
@@ -88,6 +90,7 @@ impl TestSet {
     fn of(test: &Test) -> Self {
         let sets = [
             (Need::Guest, Self::Guest),
+            (Need::Nics, Self::Nics),
             (Need::Releases, Self::Releases),
             (Need::Time, Self::Long),
             (Need::Optimized, Self::Optimized),
@@ -104,7 +107,7 @@ impl E2eArgs {
             set if !self.set.is_empty() => self.set.contains(&set),
             TestSet::Basic | TestSet::Packages => true,
             TestSet::Optimized | TestSet::Long | TestSet::Releases => is_named || self.full,
-            TestSet::Guest => is_named,
+            TestSet::Guest | TestSet::Nics => is_named,
         };
         is_in_set && (is_named || self.filter.is_empty())
     }

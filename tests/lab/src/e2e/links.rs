@@ -469,10 +469,11 @@ fn generic_datapath(ctx: &mut Ctx) -> Result<()> {
 fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     let lab = Lab::up(ctx.spec())?;
     let n1 = lab.node("n1")?;
-    // A bridge has none.
+    // A veth has none if its other end has more queues.
     let script = "set -e; mac=$(cat /sys/class/net/hb0/address); ip link set hb0 down; ip addr flush dev hb0; \
-                  ip link set hb0 name wire0; ip link add hb0 address $mac type bridge; ip link set wire0 master hb0; \
-                  ip link set wire0 up; ip link set hb0 up; ip addr add 10.77.0.1/24 dev hb0";
+                  ip link set hb0 name wire0 address 02:00:00:00:00:99; ip link add br0 up type bridge; ip link set wire0 master br0 up; \
+                  ip link add wire1 up master br0 numtxqueues 2 type veth peer name hb0 address $mac numrxqueues 1; \
+                  ip link set hb0 up; ip addr add 10.77.0.1/24 dev hb0";
     let made = n1.output("sh", &["-c", script])?;
     ensure!(made.status.success(), "{made:?}");
     lab.start_all()?;
@@ -508,7 +509,7 @@ fn driver_without_xdp(ctx: &mut Ctx) -> Result<()> {
     n1.start(&StartOptions::default())?;
     n1.wait_ready(Duration::from_secs(10))?;
     all_up(&lab)?;
-    ensure!(before.len() == 2 && attached()? == before, "{before:?} became {:?}", attached()?);
+    ensure!(before.len() == 4 && attached()? == before, "{before:?} became {:?}", attached()?);
     let bridged = link(&n1, 0)?;
     ensure!(bridged.mode == Mode::Generic && bridged.fallback.is_some(), "{bridged:?}");
     lab.down()

@@ -48,6 +48,7 @@ mod monitoring;
 mod moves;
 mod network;
 mod new_daemon;
+mod nics;
 mod node_commands;
 mod outages;
 mod pacemaker;
@@ -134,6 +135,8 @@ pub enum Need {
     Packages,
     /// A virtual machine, because it sets the clock.
     Guest,
+    /// A virtual machine, for its emulated NICs and its kernel modules.
+    Nics,
     /// The builds of the earlier releases.
     Releases,
     /// The daemon's release build, because it checks memory or CPU time.
@@ -220,6 +223,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         blips::TESTS,
         corosync_conf::TESTS,
         network::TESTS,
+        nics::TESTS,
         routing::TESTS,
         kernels::TESTS,
         hostile::TESTS,

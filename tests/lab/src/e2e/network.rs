@@ -30,7 +30,6 @@ pub(super) const TESTS: &[Test] = &[
     test!(lost_answers_fall_back),
     test!(missed_frames_are_relayed),
     test!(older_kernels_relay_too),
-    test!(clean_restart_keeps_xdp),
     test!(address_moves_to_a_bridge),
     test!(new_mac_is_announced),
     test!(own_address_outlasts_the_floating_ip),
@@ -196,38 +195,18 @@ fn relays(ctx: &Ctx, spec: LabSpec) -> Result<()> {
         Ok(link(&n2, 0)?.mode == Mode::Socket)
     })?;
     let said = repairs(&n2)?.join("\n");
-    ensure!(said.contains("attached again: native") && said.contains("changed to: generic"), "{said}");
+    ensure!(
+        said.contains("attached again: native")
+            && said.contains("changed to: generic")
+            && said.contains("changed to: tc"),
+        "{said}"
+    );
     ensure!(
         link(&n2, 0)?.ifindex == ifindex && link(&n2, 1)?.mode == Mode::Native,
         "the other link has changed"
     );
     is_answered(&lab, "n2")?;
     ensure!(status(&n2)?.warnings.iter().any(|it| it.contains("link 0 uses a plain socket")), "no warning");
-    lab.down()
-}
-
-fn xdp_of(node: &Node<'_>) -> Result<String> {
-    Ok(String::from_utf8_lossy(&node.output("ip", &["-d", "link", "show", "hb0"])?.stdout).into_owned())
-}
-
-/// Attaching and detaching resets many NICs, so a clean stop only replaces the program.
-fn clean_restart_keeps_xdp(ctx: &mut Ctx) -> Result<()> {
-    let lab = cluster(ctx, one_link(ctx))?;
-    let n2 = lab.node("n2")?;
-    let pin = n2.root()?.join(format!("sys/fs/bpf/ringbeat-lab/abi2/xdp-0-{}-native", link(&n2, 0)?.ifindex));
-    let link_id = || -> Result<u32> {
-        Ok(aya::programs::links::FdLink::from(aya::programs::links::PinnedLink::from_pin(&pin)?).info()?.id())
-    };
-    let before = link_id()?;
-    n2.stop(PATIENCE)?;
-    ensure!(xdp_of(&n2)?.contains("name idle"), "{}", xdp_of(&n2)?);
-    n2.start(&StartOptions::default())?;
-    n2.wait_ready(PATIENCE)?;
-    all_up(&lab)?;
-    ensure!(link_id()? == before && xdp_of(&n2)?.contains("name heartbeat"), "XDP was attached anew");
-    n2.stop(PATIENCE)?;
-    shell(&n2, "ringbeatd --clear-pins")?;
-    ensure!(!xdp_of(&n2)?.contains("prog/xdp"), "{}", xdp_of(&n2)?);
     lab.down()
 }
 
@@ -285,7 +264,6 @@ fn own_address_outlasts_the_floating_ip(ctx: &mut Ctx) -> Result<()> {
 fn one_interface(ctx: &mut Ctx) -> Result<()> {
     let floating = format!("[[address]]\naddress = \"{ADDRESS}/24\"\ninterface = \"svc0\"\n");
     let text = file("interface = \"svc0\"", ["10.78.0.1", "10.78.0.2", "10.78.0.3"], &floating);
-    let text = text.replace("[[link]]", "datapath = \"generic\"\n[[link]]");
     let lab = cluster(ctx, LabSpec { config: Some(text), ..one_link(ctx) })?;
     let held = serve_shop(&lab)?;
     wait("the file's address answers", || address::answers(&lab.client(), ADDRESS))?;

@@ -154,7 +154,12 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
         let node = lab.node(name)?;
         let other = lab.nodes().find(|other| other.name() != name).context("another node")?;
         let since = client(&other)?.stats()?.events_told;
+        let program = super::nics::driver_program(&node, "hb0")?;
         cluster.replace(&node, next)?;
+        if next.executable.is_none() {
+            ensure!(super::nics::driver_program(&node, "hb0")? == program, "the driver got another program");
+            ensure!(super::expect::detailed_link(&node, 0)?.hook().name() == "tc", "the old program answers");
+        }
         // From 0.3.0 on, the gates log their passes in a further map.
         watch.tenures.refresh(lab)?;
         cluster.change(&node, &step)?;

@@ -13,7 +13,7 @@ mod read_only;
 mod state;
 pub(crate) mod state_disk;
 pub(crate) mod switch;
-mod topology;
+pub(crate) mod topology;
 
 use std::{
     collections::BTreeMap,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, os::fd::AsFd as _, path::PathBuf};
 use anyhow::{Context as _, Result, bail};
 use aya::{
     EbpfLoader,
-    maps::{Map, MapData},
+    maps::{Array, Map, MapData},
     programs::{
         ProgramInfo, Xdp,
         links::{FdLink, PinnedLink},
@@ -19,7 +19,8 @@ use super::Node;
 /// Where the pins of the lab's cluster are, inside the node.
 const PINS: &str = "sys/fs/bpf/ringbeat-lab";
 /// What the newest version added.
-const ADDED: [&str; 10] = [
+const ADDED: [&str; 11] = [
+    "OWN_ADDRESSES",
     "LEASE",
     "GATE_LOGS",
     "GATE_PASTS",
@@ -31,6 +32,10 @@ const ADDED: [&str; 10] = [
     "TESTS",
     "marked",
 ];
+
+fn is_of_stub(pin: &str) -> bool {
+    pin.ends_with("-slot") || pin.ends_with("-stub")
+}
 
 impl Node<'_> {
     /// The pins of this build's daemon, as seen from outside.
@@ -96,20 +101,24 @@ impl Node<'_> {
         let links = self.pins_of(&["xdp-", "tcx-", "gate_in-", "gate_out-", "gate_local-", "obituary"])?;
         let program = |name: String| {
             let link = FdLink::from(PinnedLink::from_pin(self.pins()?.join(&name))?);
-            Ok((name, link.info()?.program_id()))
+            let called = name.strip_suffix("native").map(|prefix| self.slot_program(prefix)).transpose()?;
+            Ok((name, called.flatten().unwrap_or(link.info()?.program_id())))
         };
-        links.into_iter().map(program).collect()
+        links.into_iter().filter(|name| !is_of_stub(name)).map(program).collect()
     }
 
-    /// Fails unless the pins are those of a clean shutdown: nothing but native XDP links, with the idle program.
+    /// The program that an XDP stub calls.
+    fn slot_program(&self, prefix: &str) -> Result<Option<u32>> {
+        let slot = MapData::from_pin(self.pins()?.join(format!("{prefix}slot")))?;
+        Ok(Array::<_, u32>::try_from(Map::Array(slot))?.get(&0, 0).ok())
+    }
+
+    /// Fails unless the pins are those of a clean shutdown: nothing but XDP stubs with empty slots.
     pub(crate) fn has_only_idle_pins(&self) -> Result<()> {
         let names = if self.pins()?.exists() { self.pins_of(&[""])? } else { Vec::new() };
-        for name in names {
-            anyhow::ensure!(name.starts_with("xdp-") && name.ends_with("-native"), "the pin {name} is left");
-            let id = FdLink::from(PinnedLink::from_pin(self.pins()?.join(&name))?).info()?.program_id();
-            let program = aya::programs::loaded_programs().flatten().find(|program| program.id() == id);
-            let runs = program.as_ref().and_then(ProgramInfo::name_as_str);
-            anyhow::ensure!(runs == Some("idle"), "{name} runs {runs:?}");
+        for name in names.into_iter().filter(|name| !is_of_stub(name)) {
+            let prefix = name.strip_suffix("native").with_context(|| format!("the pin {name} is left"))?;
+            anyhow::ensure!(self.slot_program(prefix)?.is_none(), "{name} still calls a program");
         }
         Ok(())
     }

@@ -11,7 +11,8 @@ use crate::cluster::{NODES, TestCluster};
 
 /// The modes that a link may be in.
 pub(super) type LinkModes = &'static [&'static str];
-pub(super) const XDP: LinkModes = &["native", "generic"];
+pub(super) const IN_KERNEL: LinkModes = &["native", "generic", "tc"];
+const TC: LinkModes = &["tc"];
 const NATIVE: LinkModes = &["native"];
 const GENERIC: LinkModes = &["generic"];
 pub(super) const SOCKET: LinkModes = &["socket"];
@@ -29,7 +30,7 @@ const REALTIME_KERNEL: &str = "linux-image-6.12-rt-amd64";
 #[derive(Debug, Deserialize)]
 struct LinkReport {
     interface: String,
-    mode: String,
+    datapath: serde_json::Value,
     fallback: Option<String>,
     peers: Vec<PeerReport>,
 }
@@ -54,7 +55,10 @@ fn reports(cluster: &mut TestCluster, interface: &str, modes: LinkModes) -> Resu
         let links: Vec<LinkReport> = serde_json::from_str(&json).context("cannot parse `ringbeat link`")?;
         let link = links.into_iter().find(|link| link.interface == interface);
         let link = link.with_context(|| format!("n{node} has no link on {interface}"))?;
-        let (mode, reason) = (link.mode.as_str(), link.fallback.as_deref().unwrap_or("no reason given"));
+        let (mode, reason) = (
+            link.datapath["hook"].as_str().unwrap_or_default(),
+            link.fallback.as_deref().unwrap_or("no reason given"),
+        );
         ensure!(modes.contains(&mode), "{interface} of n{node} is in mode {mode}, not {modes:?}: {reason}");
         ensure!(link.peers.len() == NODES.len() - 1, "{interface} of n{node} has {} peers", link.peers.len());
         Ok(link)
@@ -97,18 +101,18 @@ fn survives(cluster: &mut TestCluster, interface: &str, modes: LinkModes, change
     Ok(())
 }
 
-/// Native XDP from the Linux version on in which the driver gained it, and generic XDP before.
-fn native_since(cluster: &TestCluster, version: [u32; 2]) -> LinkModes {
+/// Native XDP from the Linux version on in which the driver gained it.
+fn native_since(cluster: &TestCluster, version: [u32; 2], before: LinkModes) -> LinkModes {
     let release = cluster.boot.kernel.release.split('.').map_while(|number| number.parse::<u32>().ok());
-    if release.ge(version) { NATIVE } else { GENERIC }
+    if release.ge(version) { NATIVE } else { before }
 }
 
 fn vmxnet3_modes(cluster: &TestCluster) -> LinkModes {
-    native_since(cluster, [6, 6])
+    native_since(cluster, [6, 6], GENERIC)
 }
 
 pub(super) fn virtio(cluster: &mut TestCluster) -> Result<()> {
-    wait_until_answered(cluster, "hb0", NATIVE)
+    wait_until_answered(cluster, "hb0", native_since(cluster, [6, 3], TC))
 }
 
 pub(super) fn e1000(cluster: &mut TestCluster) -> Result<()> {
@@ -121,12 +125,12 @@ pub(super) fn vmxnet3(cluster: &mut TestCluster) -> Result<()> {
 
 /// vmxnet3 forgets its XDP program when it is reset, while the kernel still lists the program.
 pub(super) fn vmxnet3_down_up(cluster: &mut TestCluster) -> Result<()> {
-    survives(cluster, "vmxnet3", XDP, "ip link set vmxnet3 down; ip link set vmxnet3 up")
+    survives(cluster, "vmxnet3", IN_KERNEL, "ip link set vmxnet3 down; ip link set vmxnet3 up")
 }
 
 pub(super) fn vmxnet3_mtu(cluster: &mut TestCluster) -> Result<()> {
-    survives(cluster, "vmxnet3", XDP, "ip link set vmxnet3 mtu 1400")?;
-    survives(cluster, "vmxnet3", XDP, "ip link set vmxnet3 mtu 1500")
+    survives(cluster, "vmxnet3", IN_KERNEL, "ip link set vmxnet3 mtu 1400")?;
+    survives(cluster, "vmxnet3", IN_KERNEL, "ip link set vmxnet3 mtu 1500")
 }
 
 /// vmxnet3 drops its carrier when an XDP program is attached or detached.
@@ -142,7 +146,7 @@ pub(super) fn vmxnet3_carrier(cluster: &mut TestCluster) -> Result<()> {
 }
 
 pub(super) fn bond(cluster: &mut TestCluster) -> Result<()> {
-    wait_until_answered(cluster, "bond0", NATIVE)
+    wait_until_answered(cluster, "bond0", TC)
 }
 
 pub(super) fn bond_failover(cluster: &mut TestCluster) -> Result<()> {
@@ -150,20 +154,20 @@ pub(super) fn bond_failover(cluster: &mut TestCluster) -> Result<()> {
         ip link set $active down
         until grep -qvx $active /sys/class/net/bond0/bonding/active_slave; do sleep 1; done
         ip link set $active up";
-    survives(cluster, "bond0", NATIVE, change)
+    survives(cluster, "bond0", TC, change)
 }
 
 pub(super) fn vlan(cluster: &mut TestCluster) -> Result<()> {
-    wait_until_answered(cluster, "vlan7", XDP)
+    wait_until_answered(cluster, "vlan7", TC)
 }
 
 pub(super) fn vlan_recreated(cluster: &mut TestCluster) -> Result<()> {
-    survives(cluster, "vlan7", XDP, &format!("ip link delete vlan7; sleep 3; {CONFIGURE} vlan7"))
+    survives(cluster, "vlan7", TC, &format!("ip link delete vlan7; sleep 3; {CONFIGURE} vlan7"))
 }
 
 /// virtio-net takes XDP programs for packets of several buffers since Linux 6.3.
 pub(super) fn jumbo(cluster: &mut TestCluster) -> Result<()> {
-    wait_until_answered(cluster, "jumbo", native_since(cluster, [6, 3]))
+    wait_until_answered(cluster, "jumbo", native_since(cluster, [6, 3], TC))
 }
 
 pub(super) fn rebind(cluster: &mut TestCluster) -> Result<()> {
@@ -174,13 +178,13 @@ pub(super) fn rebind(cluster: &mut TestCluster) -> Result<()> {
         echo $device > /sys/bus/virtio/drivers/virtio_net/bind
         {CONFIGURE} names hb0"
     );
-    survives(cluster, "hb0", NATIVE, &change)
+    survives(cluster, "hb0", native_since(cluster, [6, 3], TC), &change)
 }
 
 /// Only the tunnel falls back to sockets.
 pub(super) fn tunnel(cluster: &mut TestCluster) -> Result<()> {
     wait_until_answered(cluster, "tunl0", SOCKET)?;
-    reports(cluster, "hb0", XDP).map(drop)
+    reports(cluster, "hb0", IN_KERNEL).map(drop)
 }
 
 /// A PREEMPT_RT kernel may refuse `bpf_timer`. The node has to hold the floating IP with or without it.

@@ -85,7 +85,7 @@ pub(super) fn follow(cluster: &mut TestCluster) -> Result<()> {
 
 /// The tutorial's last claim.
 pub(super) fn uses_xdp(cluster: &mut TestCluster) -> Result<()> {
-    let modes = if cluster.has_xdp() { links::XDP } else { links::SOCKET };
+    let modes = if cluster.has_xdp() { links::IN_KERNEL } else { links::SOCKET };
     links::wait_until_answered(cluster, "hb0", modes)
 }
 

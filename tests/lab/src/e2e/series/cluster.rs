@@ -83,6 +83,10 @@ impl Cluster {
         let lab = Lab::up(LabSpec { nodes: model.nodes.len() as u8, addresses: Vec::new(), ..ctx.spec() })?;
         lab.mount_state_disks(FileSystem::Ext4)?;
         for node in lab.nodes() {
+            // Every series runs on both hooks.
+            if node.id()?.is_multiple_of(2) {
+                configure(&node, |text| text.replace("[cluster]\n", "[cluster]\ndatapath = \"tc\"\n"))?;
+            }
             match shape {
                 Shape::Two => configure(&node, |text| format!("{text}\n[quorum]\ntwo_node = true\n"))?,
                 Shape::Witness => {

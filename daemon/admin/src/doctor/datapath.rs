@@ -1,0 +1,59 @@
+//! The checks of the links' hooks, and of a bond below them.
+
+use ringbeat_control::{BondReport, DatapathHook, DetailedLinkReport, LinkState};
+
+use super::{Finding, Health};
+
+const CHECK: &str = "datapath";
+
+/// The hook of each link that has no problem with it, and the reason.
+pub(super) fn choices(links: &[DetailedLinkReport]) -> impl Iterator<Item = Finding> {
+    usable(links).filter(|link| advice(link).is_none()).map(|link| Finding::good(CHECK, describe(link)))
+}
+
+pub(super) fn problems(links: &[DetailedLinkReport]) -> impl Iterator<Item = Finding> {
+    let warning = |link| Some(Finding::new(CHECK, Health::Warning, describe(link), advice(link)?));
+    usable(links).filter_map(warning).chain(slow_bond(links))
+}
+
+fn usable(links: &[DetailedLinkReport]) -> impl Iterator<Item = &DetailedLinkReport> {
+    links.iter().filter(|link| link.state == LinkState::Up)
+}
+
+fn describe(link: &DetailedLinkReport) -> String {
+    let verb = if link.fallback.is_some() { "" } else { "uses " };
+    format!("link {} ({}) {verb}{}", link.id, link.interface, link.choice())
+}
+
+fn advice(link: &DetailedLinkReport) -> Option<String> {
+    let hook: DatapathHook = link.hook();
+    if link.datapath.is_postponed {
+        return Some(
+            "at a convenient time, stop ringbeatd and start it again; that moves the node's resources"
+                .to_owned(),
+        );
+    }
+    (link.fallback.is_some() && !link.forced).then(|| {
+        format!(
+            "use a NIC and kernel with native XDP, or accept this with datapath = \"{hook}\" in ringbeat.toml"
+        )
+    })
+}
+
+/// A bond's failover is harmless if another link is independent of that bond, or if one link's timeout covers it.
+fn slow_bond(links: &[DetailedLinkReport]) -> Option<Finding> {
+    let bond: &BondReport = usable(links).next()?.datapath.bond.as_ref()?;
+    let is_lost = |link: &DetailedLinkReport| {
+        link.datapath.bond.as_ref() == Some(bond)
+            && link.deadline_us.saturating_sub(link.interval_us) / 1000 <= bond.failover_ms()
+    };
+    let timeout_ms = usable(links).map(|link| link.deadline_us).max()? as f64 / 1e3;
+    usable(links).all(is_lost).then(|| {
+        let found = format!("{bond}, but the heartbeat timeout is {timeout_ms} ms: a pulled cable can move resources");
+        let advice = format!(
+            "shorten the bond's monitor interval, add a link outside the bond, or set interval_us = {} and count = 5 in [[link]]",
+            bond.timeout_ms().saturating_mul(200)
+        );
+        Finding::new("bond", Health::Warning, found, advice)
+    })
+}

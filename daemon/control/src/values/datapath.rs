@@ -1,0 +1,177 @@
+//! Where a link's heartbeats are answered, and why there.
+
+use serde::{Deserialize, Serialize};
+
+use super::{LinkReport, Mode};
+
+/// One entry of the answer to [`Request::Link`](crate::Request::Link).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DetailedLinkReport {
+    /// The part that every release has. Its `mode` is `generic` for [`DatapathHook::Tc`].
+    #[serde(flatten)]
+    pub report: LinkReport,
+    /// Empty from a daemon before 0.4.0.
+    #[serde(default)]
+    pub datapath: DatapathReport,
+}
+
+impl DetailedLinkReport {
+    /// The hook, also from a daemon before 0.4.0.
+    pub const fn hook(&self) -> DatapathHook {
+        match (self.datapath.hook, self.report.mode) {
+            (DatapathHook::Unknown, Mode::Native) => DatapathHook::Native,
+            (DatapathHook::Unknown, Mode::Generic) => DatapathHook::Generic,
+            (DatapathHook::Unknown, Mode::Socket) => DatapathHook::Socket,
+            (hook, _) => hook,
+        }
+    }
+
+    /// The hook and its reason, in words.
+    pub fn choice(&self) -> String {
+        let (hook, reason) = (self.hook(), self.datapath.reason.text());
+        match &self.report.fallback {
+            Some(why) => format!("fell back to {hook}: {why}"),
+            None if reason.is_empty() => hook.to_string(),
+            None if self.datapath.is_postponed => {
+                format!("{hook} until ringbeatd is stopped and started: {reason}")
+            }
+            None => format!("{hook}: {reason}"),
+        }
+    }
+}
+
+impl From<LinkReport> for DetailedLinkReport {
+    fn from(report: LinkReport) -> Self {
+        Self { report, datapath: DatapathReport::default() }
+    }
+}
+
+impl std::ops::Deref for DetailedLinkReport {
+    type Target = LinkReport;
+
+    fn deref(&self) -> &LinkReport {
+        &self.report
+    }
+}
+
+/// The datapath of one link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DatapathReport {
+    /// Where heartbeats are answered.
+    pub hook: DatapathHook,
+    /// What has decided that.
+    pub reason: DatapathReason,
+    /// Another hook suits better, but the change could reset the link. It is made at the next clean stop and start.
+    pub is_postponed: bool,
+    /// The bond that the link runs over.
+    pub bond: Option<BondReport>,
+}
+
+/// Where heartbeats are answered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DatapathHook {
+    /// XDP in the driver.
+    Native,
+    /// XDP in the network stack.
+    Generic,
+    /// tc ingress.
+    Tc,
+    /// The daemon.
+    Socket,
+    /// Not reported, or a hook of a later release.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+super::named!(DatapathHook { Native = "native", Generic = "generic", Tc = "tc", Socket = "socket", Unknown = "unknown" });
+
+/// What has decided the hook.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "`text` explains each variant")]
+pub enum DatapathReason {
+    Configured,
+    Dedicated,
+    DefaultRoute,
+    FloatingIp,
+    OtherAddress,
+    UpperDevice,
+    StackedDevice,
+    SharedBefore,
+    JumboFrames,
+    OldProgram,
+    /// Not reported, or a reason of a later release.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl DatapathReason {
+    /// In words.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::Configured => "set by the key datapath",
+            Self::Dedicated => "the interface is dedicated to the link",
+            Self::DefaultRoute => "the interface has a default route",
+            Self::FloatingIp => "the interface serves a floating IP",
+            Self::OtherAddress => "the interface has another address",
+            Self::UpperDevice => "a VLAN or another device uses the interface",
+            Self::StackedDevice => "the interface is a bond, bridge, VLAN or similar device",
+            Self::SharedBefore => "the interface carried other traffic earlier",
+            Self::JumboFrames => "this kernel's virtio driver cannot combine XDP and jumbo frames",
+            Self::OldProgram => "replacing the XDP program of an earlier release could reset the link",
+            Self::Unknown => "",
+        }
+    }
+}
+
+/// A bond's link monitor. The fields have the names of the bonding options.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BondReport {
+    /// The bond's interface.
+    pub name: String,
+    /// Between two checks of the carriers, in ms.
+    pub miimon: u32,
+    /// From a lost carrier to the failover, in ms.
+    pub downdelay: u32,
+    /// Between two ARP checks, in ms.
+    pub arp_interval: u32,
+    /// ARP checks that may fail; 0 if the kernel does not report it, and allows 2.
+    pub arp_missed_max: u32,
+}
+
+impl BondReport {
+    /// The longest time for which the bond uses a dead member, in ms.
+    pub fn failover_ms(&self) -> u64 {
+        let missed = if self.arp_missed_max == 0 { 2 } else { u64::from(self.arp_missed_max) };
+        match u64::from(self.arp_interval) {
+            0 => u64::from(self.miimon) + u64::from(self.downdelay),
+            // The kernel allows half an interval more, and acts at the next check.
+            interval => interval.saturating_mul(missed + 2),
+        }
+    }
+
+    /// A heartbeat timeout that covers the failover, in ms. The margin is for the heartbeat interval and the switches.
+    pub fn timeout_ms(&self) -> u64 {
+        self.failover_ms().saturating_mul(2)
+    }
+}
+
+impl std::fmt::Display for BondReport {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "bond {} needs up to {} ms to fail over ", self.name, self.failover_ms())?;
+        match self.arp_interval {
+            0 => write!(out, "(miimon {}, downdelay {})", self.miimon, self.downdelay),
+            interval => write!(out, "(arp_interval {interval})"),
+        }
+    }
+}
