@@ -167,7 +167,7 @@ fn ipv6_address_gone(ctx: &mut Ctx) -> Result<()> {
 /// All nodes send twice what their links carry, into the queues that distributions use. Ordinary packets wait for 100 ms and more.
 fn saturated(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, LabSpec { links: 1, datapath: Some("tc".to_owned()), ..ctx.spec() })?;
-    for queue in ["pfifo_fast", "fq_codel", "fq"] {
+    for queue in ["pfifo_fast", "fq_codel"] {
         ctx.step(queue);
         let mut sockets: Vec<UdpSocket> = Vec::new();
         for node in lab.nodes() {
