@@ -56,7 +56,8 @@ impl RouteWriter {
         entries.iter().find_map(|(entry, text)| match entry {
             RoutingEntry::Route(route) if route.destination.is_ipv6() => {
                 if self.listed.is_none() {
-                    self.listed = Some((Instant::now(), Netlink::ipv6_routes(PROTOCOL.into()).ok()?));
+                    self.listed =
+                        Some((Instant::now(), Netlink::routes(AddressFamily::Inet6, PROTOCOL.into()).ok()?));
                 }
                 let wanted = message_of(route, None);
                 let is_there = self.listed.as_ref()?.1.iter().any(|found| is_same(&wanted, found));

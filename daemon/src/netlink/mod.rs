@@ -164,15 +164,15 @@ impl Netlink {
         )))
     }
 
-    /// The IPv6 routes with this protocol. The kernel leaves out the others, of which a router may have a great many.
-    pub fn ipv6_routes(protocol: RouteProtocol) -> Result<Vec<RouteMessage>, NetlinkError> {
+    /// The routes with this protocol. The kernel leaves out the others, of which a router may have a great many.
+    pub fn routes(family: AddressFamily, protocol: RouteProtocol) -> Result<Vec<RouteMessage>, NetlinkError> {
         let (mut netlink, mut request, mut found) = (Self::open()?, RouteMessage::default(), Vec::new());
         netlink
             .socket
             .iter()
             .try_for_each(|it| crate::sys::socket::filter_dumps(it.as_fd()))
             .map_err(NetlinkError::Gone)?;
-        (request.header.address_family, request.header.protocol) = (AddressFamily::Inet6, protocol);
+        (request.header.address_family, request.header.protocol) = (family, protocol);
         netlink.exchange(RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP, |bytes| {
             if let RouteNetlinkMessage::NewRoute(route) = read(bytes)? {
                 found.push(route);

@@ -6,10 +6,14 @@
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 
 use ringbeat_config::Config;
 
 use crate::sys::socket::interface_name;
+
+/// The sysctl is restored, or cannot be written.
+static IS_FINAL: Mutex<bool> = Mutex::new(false);
 
 /// Sets and restores the sysctl.
 pub struct AcceptLocal {
@@ -23,11 +27,13 @@ impl AcceptLocal {
     }
 
     pub(super) fn enable(&self, ifindex: u32) {
-        let Some(path) = sysctl(ifindex) else { return };
-        if fs::read_to_string(&path).is_ok_and(|value| value.trim() != "0") {
+        let mut is_final = IS_FINAL.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(path) = sysctl(ifindex).filter(|_| !*is_final) else { return };
+        if !fs::read_to_string(&path).is_ok_and(|value| value.trim() == "0") {
             return;
         }
         if let Err(error) = fs::write(&path, "1") {
+            *is_final = error.kind() != io::ErrorKind::NotFound;
             return tracing::warn!(%path, %error, "cannot set accept_local; a second machine with this node's id and address would not be detected");
         }
         let note: io::Result<fs::File> = fs::File::options().append(true).create(true).open(&self.note);
@@ -36,6 +42,7 @@ impl AcceptLocal {
 
     /// Clears it where Ringbeat has set it.
     pub fn restore(&self) {
+        *IS_FINAL.lock().unwrap_or_else(PoisonError::into_inner) = true;
         for path in fs::read_to_string(&self.note)
             .unwrap_or_default()
             .lines()

@@ -133,13 +133,7 @@ impl LinkSetup {
                 let network = self.link.network().unwrap_or(network);
                 let own = SocketAddr::new(own, self.link.port());
                 match LinkSockets::open(&path, network, own, before.as_ref().map(|(_, sockets)| &**sockets)) {
-                    Ok(sockets) => {
-                        bound_to
-                            .into_iter()
-                            .filter(|_| own.is_ipv4())
-                            .for_each(|it| self.accept_local.enable(it));
-                        self.sockets = Some((settings, Arc::new(sockets)));
-                    }
+                    Ok(sockets) => self.sockets = Some((settings, Arc::new(sockets))),
                     Err(error) => {
                         binding.fault = Some(error.to_string());
                         lasting = Some(error).filter(|error| !error.is_of_network());
@@ -149,6 +143,8 @@ impl LinkSetup {
             Some(_) => {}
         }
         if let Some((_, sockets)) = &self.sockets {
+            // Each time, because the shutdown of another cluster may have cleared it.
+            bound_to.into_iter().filter(|_| own.is_ipv4()).for_each(|it| self.accept_local.enable(it));
             sockets.set_peers(&path.peers);
             (binding.path, binding.sockets) = (Some(path), Some(Arc::clone(sockets)));
         }
@@ -167,8 +163,7 @@ impl LinkSetup {
         match (found.map(|(_, address)| AddressRoutes { address, ifindex, vrf_table }), &mut self.routes) {
             (None, Some((_, gone_at))) => *gone_at = self.missing_since,
             (Some(found), Some((known, _))) if found == *known => {}
-            // A daemon that crashed may have left them.
-            (found, _) => self.routes = found.inspect(AddressRoutes::delete).map(|it| (it, None)),
+            (found, _) => self.routes = found.map(|it| (it, None)),
         }
     }
 
@@ -189,6 +184,11 @@ impl LinkSetup {
     fn candidates(&self, interfaces: &Interfaces, own: IpAddr, taken: &[(u32, u8)]) -> Vec<u32> {
         let is_local = |name| interfaces.all.iter().any(|it| it.name == name && it.is_local);
         let mut ports = mesh::candidates(interfaces, own);
+        // Giving up a port whose address is briefly gone would detach XDP, and reset the NIC.
+        let stays = |port: &&u32| {
+            !ports.contains(port) && interfaces.by_index(**port).is_some_and(|it| it.master.is_none())
+        };
+        ports.extend(self.ports.mesh().iter().filter(stays).collect::<Vec<_>>());
         ports.retain(|port| {
             self.link.interface().is_none_or(is_local) && taken.iter().all(|(other, _)| other != port)
         });

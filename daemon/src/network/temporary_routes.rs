@@ -39,6 +39,18 @@ pub(super) fn set(wanted: Vec<AddressRoutes>) {
     }
 }
 
+/// Deletes those of a daemon that has crashed.
+pub(super) fn delete_leftovers() {
+    let routes = [AddressFamily::Inet, AddressFamily::Inet6]
+        .map(|it| Netlink::routes(it, PROTOCOL.into()).unwrap_or_default());
+    for route in
+        routes.concat().into_iter().filter(|it| it.attributes.contains(&RouteAttribute::Priority(METRIC)))
+    {
+        let _ = Netlink::open()
+            .and_then(|mut it| it.exchange(RouteNetlinkMessage::DelRoute(route), NLM_F_ACK, |_| Ok(())));
+    }
+}
+
 /// For the daemon's exit.
 pub fn delete_temporary_routes() {
     ADDED
@@ -51,7 +63,7 @@ pub fn delete_temporary_routes() {
 }
 
 impl AddressRoutes {
-    pub(super) fn delete(&self) {
+    fn delete(&self) {
         self.send(RouteNetlinkMessage::DelRoute, 0);
     }
 

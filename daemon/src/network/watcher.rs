@@ -107,9 +107,10 @@ impl NetworkWatcher {
         self.links.iter().filter(|_| wanted != Datapath::Auto).try_for_each(|link| {
             let binding = link.shared.binding();
             match (&binding.interface, &binding.datapath) {
-                (Some(interface), DatapathState { mode: Mode::Socket, fallback: Some(why), .. }) => {
-                    Err(format!("link {} on {}: {why}", link.shared.id, interface.name))
-                }
+                (
+                    Some(interface),
+                    DatapathState { mode: Mode::Socket, fallback: Some(why), is_postponed: false, .. },
+                ) => Err(format!("link {} on {}: {why}", link.shared.id, interface.name)),
                 _ => Ok(()),
             }
         })
@@ -126,6 +127,7 @@ impl NetworkWatcher {
         self.resolver.start(&self.nudge)?;
         self.tell_relay();
         let run = move || {
+            super::temporary_routes::delete_leftovers();
             loop {
                 self.wait();
                 while let Some(reload) = self.reloads.1.take() {

@@ -29,7 +29,7 @@ fn advice(link: &DetailedLinkReport) -> Option<String> {
     let hook: DatapathHook = link.hook();
     if link.datapath.is_postponed {
         return Some(
-            "at a convenient time, stop ringbeatd and start it again; that moves the node's resources"
+            "at a convenient time, stop ringbeatd and start it again; that moves the node's resources, and may reset the NIC"
                 .to_owned(),
         );
     }
@@ -43,17 +43,24 @@ fn advice(link: &DetailedLinkReport) -> Option<String> {
 /// A bond's failover is harmless if another link is independent of that bond, or if one link's timeout covers it.
 fn slow_bond(links: &[DetailedLinkReport]) -> Option<Finding> {
     let bond: &BondReport = usable(links).next()?.datapath.bond.as_ref()?;
+    if bond.failover_ms() == 0 {
+        let found = format!("bond {} has no link monitor, so it keeps using a dead member", bond.name);
+        return Some(Finding::new("bond", Health::Warning, found, "set the bond's option miimon"));
+    }
     let is_lost = |link: &DetailedLinkReport| {
         link.datapath.bond.as_ref() == Some(bond)
             && link.deadline_us.saturating_sub(link.interval_us) / 1000 <= bond.failover_ms()
     };
     let timeout_ms = usable(links).map(|link| link.deadline_us).max()? as f64 / 1e3;
     usable(links).all(is_lost).then(|| {
-        let found = format!("{bond}, but the heartbeat timeout is {timeout_ms} ms: a pulled cable can move resources");
-        let advice = format!(
-            "shorten the bond's monitor interval, add a link outside the bond, or set interval_us = {} and count = 5 in [[link]]",
-            bond.timeout_ms().saturating_mul(200)
+        let found = format!(
+            "{bond}, but the heartbeat timeout is {timeout_ms} ms: a pulled cable can move resources"
         );
+        let mut advice = "shorten the bond's monitor interval, or add a link outside the bond".to_owned();
+        if bond.timeout_ms() <= ringbeat_common::limits::LEASE_MAX_NS / 1_000_000 {
+            advice +=
+                &format!(", or set interval_us = {} and count = 5 in [[link]]", bond.timeout_ms() * 200);
+        }
         Finding::new("bond", Health::Warning, found, advice)
     })
 }

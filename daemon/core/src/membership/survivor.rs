@@ -141,7 +141,8 @@ impl Membership {
         } else if now_ns >= self.survivor.listen_until_ns {
             return;
         }
-        self.survivor.listen_until_ns = now_ns + LISTEN_NS + self.config.interval_ns;
+        self.survivor.listen_until_ns =
+            self.survivor.listen_until_ns.max(now_ns + LISTEN_NS + self.config.interval_ns);
     }
 
     /// A link has gone up or down. A new daemon's wait for its peer counts from the first usable link, because attaching XDP resets
