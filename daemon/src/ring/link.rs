@@ -148,6 +148,8 @@ impl Link {
             if spec.own.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let own = if multicast.is_some() { any } else { spec.own.ip() };
         socket.bind(&SockAddr::from(scoped(own, spec.own.port(), spec.ifindex)))?;
+        // Lets it send while the address is briefly gone: the kernel does not look for a source in a VRF's table.
+        let _ = socket.set_ip_transparent_v4(true);
         let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
         let headers = HEADERS[usize::from(spec.own.is_ipv6())];
         let ceiling = ceiling(spec, headers)?;
