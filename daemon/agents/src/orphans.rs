@@ -66,7 +66,7 @@ impl Orphans {
 /// The closed sockets that were made in these cgroups.
 fn closed_in(cgroups: &VecDeque<u64>) -> io::Result<Vec<Socket>> {
     let mut found = Vec::new();
-    dump(CLOSED, |message| {
+    dump(CLOSED, &[], |message| {
         if cgroup_of(message).is_some_and(|cgroup| cgroups.contains(&cgroup)) {
             found.extend(field(message, 4).map(|id| (message[0], id)));
         }

@@ -18,20 +18,48 @@ pub(crate) const MESSAGE: usize = 72;
 /// The largest datagram that the kernel makes of a dump.
 const DATAGRAM_BYTES: usize = 32 * 1024;
 
+/// `INET_DIAG_REQ_BYTECODE`, and two of its operations.
+const BYTECODE: u16 = 1;
+const JUMP: u8 = 1;
+const LOCAL_IS: u8 = 7;
+/// The kernel compares each socket with every address.
+const FILTER_ADDRESSES_MAX: usize = 64;
+
 /// A socket: its family, and what the kernel knows it by.
 pub(crate) type Socket = (u8, [u8; ID]);
 
 /// Calls `take` with the local and the remote end of each TCP connection. IPv4 connections of dual-stack sockets have IPv4
-/// addresses.
+/// addresses. The kernel leaves out those of other local addresses than `locals`, unless these are too many.
 ///
 /// # Errors
 /// The kernel lacks `CONFIG_INET_DIAG`.
-pub fn tcp_connections(mut take: impl FnMut(SocketAddr, SocketAddr)) -> io::Result<()> {
-    dump(CONNECTED, |message| {
+pub fn tcp_connections(locals: &[IpAddr], mut take: impl FnMut(SocketAddr, SocketAddr)) -> io::Result<()> {
+    dump(CONNECTED, &local_filter(locals), |message| {
         if let Some((local, remote)) = endpoint(message, 4, 8).zip(endpoint(message, 6, 24)) {
             take(local, remote);
         }
     })
+}
+
+/// A socket passes if a jump lands exactly at the end.
+fn local_filter(locals: &[IpAddr]) -> Vec<u8> {
+    if locals.is_empty() || locals.len() > FILTER_ADDRESSES_MAX {
+        return Vec::new();
+    }
+    let operation = |code: u8, yes: usize, no: usize| [[code, yes as u8], (no as u16).to_ne_bytes()].concat();
+    let mut code: Vec<u8> = Vec::new();
+    for address in locals {
+        let (family, octets) = match address {
+            IpAddr::V4(it) => (libc::AF_INET as u8, it.octets().to_vec()),
+            IpAddr::V6(it) => (libc::AF_INET6 as u8, it.octets().to_vec()),
+        };
+        // The prefix length, and any port.
+        let condition = [&[family, 8 * octets.len() as u8, 0, 0][..], &[0xff; 4], &octets].concat();
+        let accept = if code.is_empty() { Vec::new() } else { operation(JUMP, 4, code.len() + 4) };
+        code =
+            [operation(LOCAL_IS, condition.len() + 4, condition.len() + 8), condition, accept, code].concat();
+    }
+    [&(code.len() as u16 + 4).to_ne_bytes()[..], &BYTECODE.to_ne_bytes(), &code].concat()
 }
 
 fn endpoint(message: &[u8], port_at: usize, address_at: usize) -> Option<SocketAddr> {
@@ -43,15 +71,15 @@ fn endpoint(message: &[u8], port_at: usize, address_at: usize) -> Option<SocketA
 }
 
 /// Calls `take` with the `inet_diag_msg` of each socket in one of the `states`, a bit for each.
-pub(crate) fn dump(states: u32, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+pub(crate) fn dump(states: u32, filter: &[u8], mut take: impl FnMut(&[u8])) -> io::Result<()> {
     [libc::AF_INET as u8, libc::AF_INET6 as u8]
         .into_iter()
-        .try_for_each(|family| ask(BY_FAMILY, libc::NLM_F_DUMP, states, (family, [0; ID]), &mut take))
+        .try_for_each(|family| ask(BY_FAMILY, libc::NLM_F_DUMP, states, (family, [0; ID]), filter, &mut take))
 }
 
 /// Aborts a connection.
 pub(crate) fn destroy(socket: Socket) -> io::Result<()> {
-    ask(DESTROY, libc::NLM_F_ACK, u32::MAX, socket, |_| {})
+    ask(DESTROY, libc::NLM_F_ACK, u32::MAX, socket, &[], |_| {})
 }
 
 /// One `inet_diag_req_v2`; `take` gets each `inet_diag_msg` of the answer. The kernel answers within the calls.
@@ -60,10 +88,11 @@ fn ask(
     flags: i32,
     states: u32,
     (family, id): Socket,
+    filter: &[u8],
     mut take: impl FnMut(&[u8]),
 ) -> io::Result<()> {
     let line = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(SOCK_DIAG))?;
-    let body = [&[family, libc::IPPROTO_TCP as u8, 0, 0][..], &states.to_ne_bytes(), &id].concat();
+    let body = [&[family, libc::IPPROTO_TCP as u8, 0, 0][..], &states.to_ne_bytes(), &id, filter].concat();
     let mut header = NetlinkHeader::default();
     (header.message_type, header.flags) = (kind, (libc::NLM_F_REQUEST | flags) as u16);
     let mut request = [vec![0; header.buffer_len()], body].concat();
@@ -107,8 +136,13 @@ mod tests {
             let client = TcpStream::connect((connect, port)).expect("a connection");
             let _accepted = listener.accept().expect("the other end");
             let (server, mut found) = (client.peer_addr().expect("the server"), Vec::new());
-            tcp_connections(|local, remote| found.extend((local == server).then_some(remote)))
+            let [one, other]: [IpAddr; 2] = ["192.0.2.1", "2001:db8::1"].map(|it| it.parse().unwrap());
+            tcp_connections(&[one, other], |local, _| panic!("{local} has passed the filter"))
                 .expect("a dump");
+            tcp_connections(&[one, server.ip(), other], |local, remote| {
+                found.extend((local == server).then_some(remote))
+            })
+            .expect("a dump");
             assert_eq!(found, [client.local_addr().expect("the client")], "{listen}");
         }
     }

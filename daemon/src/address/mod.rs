@@ -86,8 +86,8 @@ impl AddressThread {
     }
 
     /// Starts the thread for `reset_connections`, which inherits the caller's scheduling. `cpg_socket` is this daemon's.
-    pub fn start_resets(&self, cpg_socket: PathBuf) -> io::Result<()> {
-        self.jobs.send(Job::ReportTo(ResetHandle::start(cpg_socket, self.interfaces.clone())?));
+    pub fn start_resets(&self, cpg_socket: PathBuf, is_realtime: bool) -> io::Result<()> {
+        self.jobs.send(Job::ReportTo(ResetHandle::start(cpg_socket, self.interfaces.clone(), is_realtime)?));
         Ok(())
     }
 

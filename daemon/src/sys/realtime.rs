@@ -245,6 +245,11 @@ impl Courtesy {
         Self::new(priority.filter(|it| !is_over_budget() && schedule(0, libc::SCHED_FIFO, *it).is_ok()))
     }
 
+    /// Normal scheduling, until the result is dropped.
+    pub fn suspend(&self) -> NormalScheduling {
+        NormalScheduling(self.priority.filter(|_| self.is_real && schedule(0, libc::SCHED_OTHER, 0).is_ok()))
+    }
+
     /// To be called in each round. Above half of a core it goes to normal scheduling, below a quarter it comes back.
     pub fn look(&mut self, now_ns: u64) {
         let Some(priority) = self.priority else { return };
@@ -264,6 +269,15 @@ impl Courtesy {
         } else if !self.is_real && share_pct < 25 {
             self.is_real = schedule(0, libc::SCHED_FIFO, priority).is_ok();
         }
+    }
+}
+
+/// See [`Courtesy::suspend`].
+pub struct NormalScheduling(Option<i32>);
+
+impl Drop for NormalScheduling {
+    fn drop(&mut self) {
+        let _ = self.0.map(|priority| schedule(0, libc::SCHED_FIFO, priority));
     }
 }
 

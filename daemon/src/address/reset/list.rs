@@ -122,7 +122,7 @@ impl ConnectionList {
         self.entries.values().any(|state| state.needs_tickle(now))
     }
 
-    /// The connections whose tickle ACK is due, each with whether it is the first. A scan must come right before.
+    /// The connections whose tickle ACK is due, each with whether it is the first.
     pub(super) fn take_tickles(&mut self, now: Instant) -> Vec<(Connection, bool)> {
         let due = self.entries.iter_mut().filter(|(_, state)| state.needs_tickle(now));
         due.map(|(connection, state)| {

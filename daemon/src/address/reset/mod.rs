@@ -7,7 +7,7 @@
 //! Tickle ACKs only follow an announcement that has passed the gate. The client's answer then finds the new holder, and no
 //! neighbour lookup starts behind a closed gate, where it would stall that neighbour for a second.
 //!
-//! The thread has normal scheduling, and no other thread waits for it.
+//! Tickle ACKs leave at real-time priority, and scans have normal scheduling. No other thread waits for this one.
 
 mod activity;
 mod group;
@@ -25,8 +25,11 @@ use std::time::Instant;
 use ringbeat_mailbox::{LOSSLESS, Sender, mailbox};
 
 use crate::network::InterfaceTable;
+use crate::sys::realtime::Courtesy;
 
-/// Clients wait for this thread while the node starts services. Its work grows with the connections, which rules out real time.
+/// Below the address thread, and above the ring.
+const PRIORITY: i32 = 65;
+/// For scans and long lists. Clients wait for this thread while the node starts services.
 const NICE: i32 = -15;
 
 /// What the address thread reports.
@@ -49,13 +52,24 @@ pub(super) struct ResetHandle {
 
 impl ResetHandle {
     /// Starts the thread, which sleeps until an address has the option, and ends with the handle.
-    pub(super) fn start(cpg_socket: PathBuf, interfaces: InterfaceTable) -> io::Result<Self> {
+    pub(super) fn start(
+        cpg_socket: PathBuf,
+        interfaces: InterfaceTable,
+        is_realtime: bool,
+    ) -> io::Result<Self> {
         let (notices, inbox) = mailbox(LOSSLESS, None);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let run = move || {
             // Without CAP_SYS_NICE, resets only come later under load.
             let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICE);
-            runtime.block_on(worker::ResetWorker::new(cpg_socket, interfaces).run(inbox));
+            runtime.block_on(
+                worker::ResetWorker::new(
+                    cpg_socket,
+                    interfaces,
+                    Courtesy::enter(is_realtime.then_some(PRIORITY)),
+                )
+                .run(inbox),
+            );
         };
         std::thread::Builder::new().name("ringbeat-reset".to_owned()).spawn(run)?;
         Ok(Self { notices: Some(notices), addresses: BTreeSet::new() })

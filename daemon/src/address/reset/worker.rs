@@ -16,12 +16,15 @@ use super::list::{ConnectionList, limit_for};
 use super::message::{Connection, ListUpdate, Operation};
 use super::tickle::{TickleSocket, lacks_local_route, timestamps};
 use crate::network::InterfaceTable;
-use crate::sys::realtime::thread_cpu_ns;
+use crate::sys::clock::boot_ns;
+use crate::sys::realtime::{Courtesy, thread_cpu_ns};
 
 /// Between two periodic scans, at least.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval is at least this multiple of a scan's CPU time, so scans take at most 5 % of a core.
 const SCAN_COST_FACTOR: u32 = 20;
+/// A scan waits so long after a takeover, while the clients reconnect.
+const SCAN_DELAY: Duration = Duration::from_millis(4);
 /// Tickle ACKs may follow an announcement for this long. In a planned move, the last changes of the list arrive after it.
 const ANNOUNCEMENT_VALID: Duration = Duration::from_millis(250);
 /// Between two checks for the local route of a new address.
@@ -66,16 +69,18 @@ pub(super) struct ResetWorker {
     group: ListGroup,
     interfaces: InterfaceTable,
     scan_at: Instant,
+    courtesy: Courtesy,
     activity: TcpActivity,
     warned_at: Option<Instant>,
 }
 
 impl ResetWorker {
-    pub(super) fn new(cpg_socket: PathBuf, interfaces: InterfaceTable) -> Self {
+    pub(super) fn new(cpg_socket: PathBuf, interfaces: InterfaceTable, courtesy: Courtesy) -> Self {
         let group = ListGroup::new(cpg_socket);
         Self {
             addresses: BTreeMap::new(),
             group,
+            courtesy,
             interfaces,
             activity: TcpActivity::default(),
             scan_at: Instant::now(),
@@ -125,6 +130,9 @@ impl ResetWorker {
                     if std::mem::take(&mut tracked.is_leaving) {
                         tracked.list.release();
                     }
+                    if tracked.announced.is_none() {
+                        self.scan_at = at + SCAN_DELAY;
+                    }
                     (tracked.announced, tracked.may_tickle) = (Some((ifindex, at)), true);
                 }
             }
@@ -164,12 +172,15 @@ impl ResetWorker {
 
     fn work(&mut self) {
         let now = Instant::now();
-        let tickled = self.ready_for_tickles(now);
+        self.courtesy.look(boot_ns());
+        // The list may name a connection that this node has. Its tickle ACK only causes a duplicate ACK, and the scan corrects the entry.
+        for (address, ifindex) in self.ready_for_tickles(now) {
+            self.tickle(address, ifindex, now);
+        }
         let is_periodic = now >= self.scan_at && self.scans_periodically() && !self.skip_scan(now);
         let is_leaving = self.addresses.values().any(|it| it.is_leaving);
-        // Without a scan, this node cannot tell its own connections from those to reset.
-        if (is_periodic || is_leaving || !tickled.is_empty()) && self.scan(now) {
-            tickled.into_iter().for_each(|(address, ifindex)| self.tickle(address, ifindex, now));
+        if is_periodic || is_leaving {
+            self.scan(now);
         }
         let has_backlog = self.group.has_backlog();
         for (address, tracked) in &mut self.addresses {
@@ -211,12 +222,15 @@ impl ResetWorker {
         ready
     }
 
-    /// Compares the lists of held addresses with the kernel's sockets, and publishes the changes. Returns whether that succeeded.
-    fn scan(&mut self, now: Instant) -> bool {
+    /// Compares the lists of held addresses with the kernel's sockets, and publishes the changes.
+    fn scan(&mut self, now: Instant) {
+        let _normal = self.courtesy.suspend();
         let cpu_before_ns = thread_cpu_ns();
         self.addresses.values_mut().filter(|it| it.is_scanned()).for_each(|it| it.list.begin_scan(now));
         let mut added: BTreeMap<IpAddr, Vec<Connection>> = BTreeMap::new();
-        let result = tcp_connections(|local, remote| {
+        let held: Vec<IpAddr> =
+            self.addresses.iter().filter(|(_, it)| it.is_scanned()).map(|(address, _)| *address).collect();
+        let result = tcp_connections(&held, |local, remote| {
             let Some(tracked) = self.addresses.get_mut(&local.ip()) else { return };
             let connection =
                 Connection { client_port: remote.port(), client: remote.ip(), port: local.port() };
@@ -244,7 +258,6 @@ impl ResetWorker {
         {
             tracing::warn!(%error, "cannot list TCP connections for reset_connections; load the kernel module tcp_diag");
         }
-        result.is_ok()
     }
 
     fn tickle(&mut self, address: IpAddr, ifindex: u32, now: Instant) {
@@ -255,6 +268,7 @@ impl ResetWorker {
                 let send = |(index, (connection, timestamp)): (usize, _)| {
                     if index > 0 && index % BURST_TICKLES == 0 {
                         std::thread::sleep(BURST_PAUSE);
+                        self.courtesy.look(boot_ns());
                     }
                     socket.send(connection, timestamp)
                 };
@@ -266,6 +280,7 @@ impl ResetWorker {
             });
         let connections = due.iter().filter(|(_, is_first)| *is_first).count();
         if connections > 0 {
+            self.scan_at = now + SCAN_DELAY;
             tracing::info!(%address, connections, "resetting the TCP connections of the previous holder");
         }
         if let Err(error) = result
