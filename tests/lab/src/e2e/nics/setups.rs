@@ -137,11 +137,7 @@ pub(super) fn lend(nic: Nic, end: u8, pid: impl std::fmt::Display, name: &str) -
             .ok()
     };
     wait("the NIC is free", || Ok(find().is_some()))?;
-    let line = format!(
-        "link set {} netns {pid} name {name} mtu 1500 address 02:00:00:00:0{}:0{end}",
-        find().context("no NIC")?,
-        nic as u8
-    );
+    let line = format!("link set {} netns {pid} name {name} mtu 1500", find().context("no NIC")?);
     ensure!(Command::new("ip").args(line.split(' ')).status()?.success(), "ip {line} has failed");
     Ok(())
 }
