@@ -2,6 +2,7 @@
 //!
 //! `own` is bound to the node's address: probes, answers and the handshake go out and come in here. `everyone` is bound
 //! to no address: it hears what is sent to all nodes of the link, by which two machines with one id find one another.
+//! `routine` shares the address of `own`, and gets the messages that need not wake a thread.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,9 +12,12 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use ringbeat_common::limits::{NODES_MAX, QUEUE_PRIORITY};
+use ringbeat_core::membership::envelope::{MAGIC, ROUTINE_AT};
 use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use thiserror::Error;
+
+use crate::sys::socket::steer_flagged;
 
 /// The interface that a link's sockets are bound to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,10 +72,11 @@ impl SocketError {
     }
 }
 
-/// Both sockets of a link, and where its peers are.
+/// The sockets of a link, and where its peers are.
 #[derive(Debug)]
 pub struct LinkSockets {
     own: Socket,
+    routine: Socket,
     everyone: Socket,
     peers: ArcSwap<Vec<Option<SocketAddr>>>,
     ifindex: u32,
@@ -81,7 +86,7 @@ pub struct LinkSockets {
 }
 
 impl LinkSockets {
-    /// Opens both, for no peer yet. `before` are the link's sockets so far, which other threads may still use.
+    /// Opens them, for no peer yet. `before` are the link's sockets so far, which other threads may still use.
     pub fn open(
         path: &LinkPath,
         network: IpNet,
@@ -115,6 +120,7 @@ impl LinkSockets {
             let socket = make(bound).map_err(fail("cannot create a socket", ""))?;
             let bind = |socket: &Socket| {
                 socket.set_reuse_address(shares)?;
+                socket.set_reuse_port(bound == own)?;
                 socket.bind(&SockAddr::from(bound))?;
                 socket.set_reuse_address(true)
             };
@@ -136,8 +142,16 @@ impl LinkSockets {
                 bind(scoped(unspecified(own.ip()), port, 0), overlaps)?
             }
         };
+        // The steering goes by the order of binding, so a second pair must not join the first.
+        let [first, second] =
+            match before.filter(|it| (it.ifindex, it.port, it.address) == (ifindex, port, own.ip())) {
+                Some(it) => [&it.own, &it.routine]
+                    .map(|it| it.try_clone().map_err(fail("cannot duplicate a socket", ""))),
+                None => [bind(own, true), bind(own, true)],
+            };
         let sockets = Self {
-            own: bind(own, true)?,
+            own: first?,
+            routine: second?,
             everyone,
             peers: ArcSwap::default(),
             ifindex,
@@ -146,6 +160,8 @@ impl LinkSockets {
             broadcast: scoped(broadcast(network), port, ifindex),
         };
         without_checksum(&sockets.own, own).map_err(fail("cannot disable UDP checksums", ""))?;
+        steer_flagged(sockets.own(), MAGIC.to_le_bytes(), ROUTINE_AT as u32)
+            .map_err(fail("cannot attach a socket filter", ""))?;
         // Lets it send while the address is briefly gone. After binding, which has to fail without the address.
         let _ = sockets.own.set_ip_transparent_v4(true);
         Ok(sockets)
@@ -156,9 +172,9 @@ impl LinkSockets {
         self.own.as_fd()
     }
 
-    /// The socket of everyone's address.
-    pub fn everyone(&self) -> BorrowedFd<'_> {
-        self.everyone.as_fd()
+    /// All sockets. Routine messages come first, because they may be older than those of `own`.
+    pub fn all(&self) -> [BorrowedFd<'_>; 3] {
+        [self.routine.as_fd(), self.own.as_fd(), self.everyone.as_fd()]
     }
 
     /// Sets the other nodes' slots and addresses.

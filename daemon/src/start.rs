@@ -196,7 +196,7 @@ fn start_daemon(
     let cpg_socket = ringbeat_client::socket_beside(config.cluster().control());
     actions
         .as_ref()
-        .map_or(Ok(()), |actions| actions.start_resets(cpg_socket))
+        .map_or(Ok(()), |actions| actions.start_resets(cpg_socket, config.cluster().realtime()))
         .map_err(|error| Refusal::because(Exit::Failed, format!("cannot start the reset thread: {error}")))?;
     let host = Host {
         interfaces: network.interfaces.clone(),
@@ -284,7 +284,7 @@ fn start_daemon(
     })?;
     if let Plane::Kernel(kernel) = &plane {
         let enter = scheduling::enter_probe(&config, &granted, true);
-        probe::start(Arc::clone(&network.set), kernel, config.own().slot(), Arc::clone(&book), enter)
+        probe::start(Arc::clone(&network.set), kernel, &config, Arc::clone(&book), enter)
             .and_then(|()| kernel.start_timer_thread(config.cluster().realtime()))
             .map_err(|error| {
                 Refusal::because(Exit::Failed, format!("cannot start the heartbeat thread: {error}"))

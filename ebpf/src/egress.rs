@@ -9,7 +9,7 @@ use aya_ebpf::helpers::generated::{bpf_spin_lock, bpf_spin_unlock};
 use aya_ebpf::programs::TcContext;
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::Drop;
-use ringbeat_common::frame::{FRAME_WORDS, Frame, Kind};
+use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::{self, Whole};
 use ringbeat_common::limits::cell;
 
@@ -27,19 +27,21 @@ pub(crate) fn send(ctx: &TcContext) -> Outcome {
     if !is_own || link.port != u32::from(place.port) {
         return Outcome::Pass;
     }
-    let mut frame = Frame([0; FRAME_WORDS]);
-    if ctx.load_frame(place.udp + 8, &mut frame).is_none() || frame.kind() != Kind::Probe as u8 {
+    let mut room = core::mem::MaybeUninit::uninit();
+    let frame = crate::ingress::empty_frame(&mut room);
+    if ctx.load_frame(place.udp + 8, frame).is_none() || frame.kind() != Kind::Probe as u8 {
         return Outcome::Pass;
     }
+    crate::pacer::learn(ctx, cell(frame.link(), frame.target()));
     let on_link = u32::from(place.link);
-    let before = if place.ipv6 { sum(&mut frame) } else { 0 };
-    if complete(&mut frame).is_none() {
+    let before = if place.ipv6 { sum(frame) } else { 0 };
+    if complete(frame).is_none() {
         return Outcome::Dropped(Drop::Closed, on_link);
     }
     if place.ipv6 {
-        ctx.update_checksum(place.udp + 6, before, sum(&mut frame));
+        ctx.update_checksum(place.udp + 6, before, sum(frame));
     }
-    ctx.store_frame(place.udp + 8, &mut frame)
+    ctx.store_frame(place.udp + 8, frame)
         .map_or(Outcome::Dropped(Drop::Malformed, on_link), |()| Outcome::Pass)
 }
 

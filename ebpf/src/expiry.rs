@@ -16,7 +16,7 @@ use aya_ebpf::helpers::generated::{bpf_loop, bpf_timer_init, bpf_timer_set_callb
 use aya_ebpf::macros::btf_map;
 use ringbeat_common::event::Event;
 use ringbeat_common::lease;
-use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS};
+use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, SLOTS_MAX, TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS};
 use ringbeat_common::test_session::running;
 use ringbeat_common::watch::{Credit, Survey, Watch, state};
 
@@ -113,6 +113,7 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
             (*tick).late_max_ns = late_ns;
         }
         check_lease(now_ns);
+        crate::pacer::report_missed_beat(planned_ns);
         let is_late = survey.earliest_ns <= now_ns;
         let earliest_ns = if is_late { scan(cells, now_ns, credit.ns) } else { survey.earliest_ns };
         let interval_ns = atomic::load(addr_of!((*node).interval_min_ns)).clamp(TICK_MIN_NS, TICK_MAX_NS);
@@ -206,7 +207,7 @@ unsafe fn survey(cells: *mut Watch, now_ns: u64, credit_ns: u64) -> Survey {
     let mut look = Look { cells, than_ns: credit_ns, found: now_ns + TICK_MAX_NS, at: SLOTS_MAX as u64 };
     // SAFETY: the callbacks take what they are given here; the cell is inside the array.
     unsafe {
-        bpf_loop(STEPS as u32, earliest_step as *mut c_void, addr_of_mut!(look).cast(), 0);
+        bpf_loop(used_steps(), earliest_step as *mut c_void, addr_of_mut!(look).cast(), 0);
         let mut survey =
             Survey { earliest_ns: look.found, deadline_ns: 0, interval_ns: 0, newest_ns: 0, peers: 0 };
         if look.at >= SLOTS_MAX as u64 {
@@ -224,6 +225,13 @@ unsafe fn survey(cells: *mut Watch, now_ns: u64, credit_ns: u64) -> Survey {
         }
         survey
     }
+}
+
+/// The steps up to the end of the last link. Reading the unused cells would be most of an idle run.
+#[inline(always)]
+fn used_steps() -> u32 {
+    let last = (1..LINKS_MAX as u32).rfind(|id| maps::LINKS.get(*id).is_some_and(|link| link.port != 0));
+    (last.unwrap_or(0) + 1) * (NODES_MAX / STEP_CELLS) as u32
 }
 
 /// Looks for the earliest deadline, in some cells one after the other: a loop in here would have an end that the verifier

@@ -10,11 +10,12 @@ use aya_ebpf::helpers::generated::{bpf_csum_diff, bpf_spin_lock, bpf_spin_unlock
 use ringbeat_common::compose::{Address, Granting, compose, may_grant};
 use ringbeat_common::drops::Drop;
 use ringbeat_common::event::Event;
-use ringbeat_common::frame::{FRAME_BYTES, FRAME_WORDS, Frame, Kind, VERSION};
+use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind, VERSION};
 use ringbeat_common::histogram::{self, BUCKETS, Histogram};
 use ringbeat_common::lease::{self, Counted, Serving, Whole};
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
 use ringbeat_common::maps::{AddressKey, Link, Node, ipv4_key};
+use ringbeat_common::pacing::BeatAlignment;
 use ringbeat_common::slot::{Local, Snapshot};
 use ringbeat_common::test_session;
 use ringbeat_common::watch::{after_proof, state};
@@ -42,14 +43,15 @@ pub(crate) fn receive(ctx: &impl Ingress) -> Outcome {
         Ok(None) => return Outcome::Pass,
         Err(arrived_on) => return Outcome::Dropped(Drop::WrongLink, arrived_on),
     };
-    let mut frame = Frame([0; FRAME_WORDS]);
-    if ctx.load_frame(place.udp + 8, &mut frame).is_none() || u64::from(frame.target()) != node.slot {
+    let mut room = core::mem::MaybeUninit::uninit();
+    let frame = crate::ingress::empty_frame(&mut room);
+    if ctx.load_frame(place.udp + 8, frame).is_none() || u64::from(frame.target()) != node.slot {
         return Outcome::Pass;
     }
     let on_link = u32::from(place.link);
-    match authentic(&frame, &node) {
+    match authentic(frame, &node) {
         Err(reason) => return Outcome::Dropped(reason, on_link),
-        Ok(Kind::TestProbe | Kind::TestAnswer) => return take_test(ctx, place, &mut frame, &node),
+        Ok(Kind::TestProbe | Kind::TestAnswer) => return take_test(ctx, place, frame, &node),
         // The handshake is user space's.
         Ok(kind) if kind != Kind::Probe && kind != Kind::Answer => return Outcome::Pass,
         Ok(_) => {}
@@ -57,10 +59,10 @@ pub(crate) fn receive(ctx: &impl Ingress) -> Outcome {
     let Some(lease) = maps::lease() else { return Outcome::Pass };
     // The generation before everything that it guards.
     let serving = lease::serving(&lease);
-    match take_in(&frame, &node, &link, &lease, &serving) {
+    match take_in(frame, &node, &link, &lease, &serving) {
         Err(reason) => Outcome::Dropped(reason, on_link),
         Ok(now_ns) if frame.kind() == Kind::Probe as u8 => {
-            answer(ctx, place, &mut frame, &node, &lease, &serving, now_ns)
+            answer(ctx, place, frame, &node, &lease, &serving, now_ns)
         }
         Ok(_) => Outcome::Taken,
     }
@@ -178,6 +180,9 @@ fn take_in(
         seen(frame, index, now_ns);
         if !answer {
             test_session::overheard(&TestMap, index, now_ns);
+            if BeatAlignment::follows(node.slot as u8, node.heard, frame.sender()) {
+                crate::pacer::note_leader(now_ns);
+            }
         }
     } else {
         // SAFETY: as above.

@@ -101,11 +101,17 @@ impl Ingress for XdpContext {
     #[inline(always)]
     fn update_checksum(&self, offset: usize, before: u32, after: u32) -> Option<()> {
         let sum = u64::from(!self.read::<u16>(offset)?) + u64::from(!before) + u64::from(after);
-        let sum = (sum & 0xffff) + ((sum >> 16) & 0xffff) + ((sum >> 32) & 0xffff);
-        let sum = (sum & 0xffff) + (sum >> 16);
-        let checksum = !(((sum & 0xffff) + (sum >> 16)) as u16);
-        self.write(offset, if checksum == 0 { 0xffff } else { checksum })
+        self.write(offset, folded(sum))
     }
+}
+
+/// A sum as a UDP checksum, in which 0 would mean none.
+#[inline(always)]
+pub(crate) const fn folded(sum: u64) -> u16 {
+    let sum = (sum & 0xffff) + ((sum >> 16) & 0xffff) + ((sum >> 32) & 0xffff);
+    let sum = (sum & 0xffff) + (sum >> 16);
+    let checksum = !(((sum & 0xffff) + (sum >> 16)) as u16);
+    if checksum == 0 { 0xffff } else { checksum }
 }
 
 /// Writes by helpers only. With one direct write, the kernel would copy every cloned packet before the program runs.
@@ -183,4 +189,14 @@ fn store<T>(ctx: &TcContext, offset: usize, value: &T) -> Option<()> {
 fn at<T>(ctx: &XdpContext, offset: usize) -> Option<*mut T> {
     let start = ctx.data() + offset;
     if start + size_of::<T>() > ctx.data_end() { None } else { Some(start as *mut T) }
+}
+
+/// A frame of zeros. The compiler would clear it byte by byte.
+#[inline(always)]
+pub(crate) fn empty_frame(frame: &mut core::mem::MaybeUninit<Frame>) -> &mut Frame {
+    // SAFETY: a frame is so many words, and each is written.
+    unsafe {
+        (0..size_of::<Frame>() / 8).for_each(|at| frame.as_mut_ptr().cast::<u64>().add(at).write_volatile(0));
+        frame.assume_init_mut()
+    }
 }

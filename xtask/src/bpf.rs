@@ -73,13 +73,27 @@ fn compile(workspace: &Workspace) -> Result<Vec<(String, Vec<u8>)>> {
     setup::ensure_bpf(workspace)?;
     let (built, mut objects) = (compile_variant(workspace, "")?, Vec::new());
     for name in PROGRAMS {
-        objects.push((name.to_owned(), fs::read(built.join(name))?));
+        objects.push((name.to_owned(), stripped(workspace, &built.join(name))?));
     }
     for variant in VARIANTS {
-        let bytes = fs::read(compile_variant(workspace, variant)?.join(PROGRAMS[0]))?;
+        let bytes = stripped(workspace, &compile_variant(workspace, variant)?.join(PROGRAMS[0]))?;
         objects.push((format!("{}-{variant}", PROGRAMS[0]), bytes));
     }
     Ok(objects)
+}
+
+/// The object without DWARF, which only served to make its BTF.
+fn stripped(workspace: &Workspace, object: &Path) -> Result<Vec<u8>> {
+    let libraries: String = process::output_of(workspace.program("rustc").args(["--print", "target-libdir"]))
+        .context("rustc does not print its libraries")?;
+    let (objcopy, copy) =
+        (Path::new(libraries.trim()).with_file_name("bin/rust-objcopy"), object.with_extension("o"));
+    ensure!(
+        process::shown(Command::new(objcopy).arg("--strip-debug").arg(object).arg(&copy))?,
+        "cannot strip {}",
+        object.display()
+    );
+    Ok(fs::read(copy)?)
 }
 
 /// Returns the directory of the programs.

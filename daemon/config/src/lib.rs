@@ -92,6 +92,8 @@ pub struct Cluster {
     gate_slack_us: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_drift_percent: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kernel_pacing: Option<bool>,
     realtime: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     watchdog: Option<PathBuf>,
@@ -329,6 +331,11 @@ impl Cluster {
     /// How far the rate of any node's clock is from true time at most, if that is less than Linux allows.
     pub const fn clock_drift_percent(&self) -> Option<u8> {
         self.clock_drift_percent
+    }
+
+    /// Whether the kernel sends the probes; none if that depends on the interval.
+    pub const fn kernel_pacing(&self) -> Option<bool> {
+        self.kernel_pacing
     }
 
     /// Whether the probe thread asks for real-time scheduling.

@@ -44,6 +44,7 @@ pub(crate) struct RawCluster {
     pub(crate) gate_slack_us: Option<Spanned<i128>>,
     pub(crate) clock_drift_percent: Option<Spanned<i128>>,
     pub(crate) node: Option<Spanned<String>>,
+    pub(crate) kernel_pacing: Option<bool>,
     pub(crate) realtime: Option<bool>,
     pub(crate) watchdog: Option<Spanned<String>>,
     pub(crate) sysrq: Option<Spanned<String>>,

@@ -144,6 +144,7 @@ impl Check<'_> {
                 DRIFT_MAX_PERCENT.into(),
             )?)
             .filter(|percent| *percent < DRIFT_MAX_PERCENT),
+            kernel_pacing: raw.kernel_pacing,
             realtime: raw.realtime.unwrap_or(true),
             watchdog: optional("cluster.watchdog", raw.watchdog.as_ref())?,
             sysrq: optional("cluster.sysrq", raw.sysrq.as_ref())?,

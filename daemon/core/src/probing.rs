@@ -5,31 +5,20 @@
 
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};
 use ringbeat_common::maps::Counters;
+pub use ringbeat_common::pacing::HOLD_NS;
+use ringbeat_common::pacing::{ProbeHistory, ProbeTurn};
 
 use crate::detector::LinkTimes;
 
-/// After a loss, a peer is probed on all links for this long. That outlasts the repair of a link whose answers are dropped.
-pub const HOLD_NS: u64 = 2_000_000_000;
-/// Probes that are skipped in a row. The others keep the link's round-trip and loss figures current.
-const SKIPS_MAX: u8 = 15;
 /// Slower links cost little. They would also stay unused for over 100 ms, in which one send error marks a link as refused.
 const INTERVAL_MAX_NS: u64 = 5_000_000;
 /// A timeout of fewer intervals has none to spare for noticing a loss.
 const COUNT_MIN: u64 = 4;
 
-/// One peer on one link, at the last beat.
-#[derive(Clone, Copy, Debug, Default)]
-struct Cell {
-    counters: Counters,
-    /// 0 if that beat sent a probe.
-    skips: u8,
-}
-
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
-    cells: [Cell; LINKS_MAX],
-    /// The last loss on any link, or else the first beat.
-    lost_ns: Option<u64>,
+    cells: [ProbeHistory; LINKS_MAX],
+    hold_until_ns: u64,
 }
 
 /// Decides which probes are sent. A change of the links needs a new one.
@@ -39,6 +28,7 @@ pub struct ProbePolicy {
     /// A bit for each link's id; 0 if the links are not divided.
     links: u32,
     hold_ns: u64,
+    interval_ns: u64,
     peers: Vec<Peer>,
 }
 
@@ -51,27 +41,33 @@ impl ProbePolicy {
                 && it.deadline_ns >= COUNT_MIN * it.interval_ns
         };
         let is_divided = links.len() > 1 && links.iter().all(fits);
+        let interval_ns = links.first().map_or(0, |it| it.interval_ns);
         let links = if is_divided { links.iter().fold(0, |set, it| set | 1 << it.link) } else { 0 };
-        Self { own, links, hold_ns, peers: vec![Peer::default(); if is_divided { NODES_MAX } else { 0 }] }
+        Self {
+            own,
+            links,
+            hold_ns,
+            interval_ns,
+            peers: vec![Peer::default(); if is_divided { NODES_MAX } else { 0 }],
+        }
     }
 
     /// Whether this beat of a link probes the peer in `slot`. To be asked at every beat, also if the link cannot send.
     pub fn should_probe(&mut self, link: u8, slot: u8, counters: Counters, now_ns: u64) -> bool {
+        let turn = ProbeTurn {
+            is_own: self.is_own_turn(link, slot),
+            now_ns,
+            interval_ns: self.interval_ns,
+            hold_ns: self.hold_ns,
+        };
         let Some(peer) = self.peers.get_mut(usize::from(slot)) else { return true };
-        let cell = &mut peer.cells[usize::from(link) % LINKS_MAX];
-        let before = std::mem::replace(&mut cell.counters, counters);
-        let lost_ns = peer.lost_ns.get_or_insert(now_ns);
-        if cell.skips == 0 && counters.answers == before.answers || counters.unproven != before.unproven {
-            *lost_ns = now_ns;
-        }
-        // Each node keeps a link, because only its own probes renew its lease with a current timestamp.
-        let rank = (self.links & ((1 << link) - 1)).count_ones();
-        let should_probe = rank.is_multiple_of(2) == (self.own < slot)
-            || now_ns < *lost_ns + self.hold_ns
-            || counters.probes_answered == before.probes_answered
-            || cell.skips == SKIPS_MAX;
-        cell.skips = if should_probe { 0 } else { cell.skips + 1 };
-        should_probe
+        peer.cells[usize::from(link) % LINKS_MAX].should_probe(turn, &counters, &mut peer.hold_until_ns)
+    }
+
+    /// Each node keeps a link, because only its own probes renew its lease with a current timestamp.
+    pub const fn is_own_turn(&self, link: u8, slot: u8) -> bool {
+        self.links == 0
+            || (self.links & ((1 << link) - 1)).count_ones().is_multiple_of(2) == (self.own < slot)
     }
 }
 
@@ -159,5 +155,6 @@ mod tests {
         let mut pair = Pair::new(&[(0, 1, 5), (1, 1, 5)]);
         pair.counters[0][1].unproven += 1;
         assert_eq!(pair.run(32, |_, _| true)[0], [32, 32]);
+        assert_eq!(pair.run(32, |_, _| true)[0], [32, 2], "a single loss is soon forgotten");
     }
 }

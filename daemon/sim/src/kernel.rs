@@ -11,6 +11,7 @@ use ringbeat_common::frame::{Frame, Kind};
 use ringbeat_common::lease::{self, Counted, Installation, Serving, Words};
 use ringbeat_common::limits::{TICK_LATE_NS, TICK_MAX_NS, TICK_MIN_NS, cell};
 use ringbeat_common::maps::{Counters, Latch, Node, latch};
+use ringbeat_common::pacing::BeatAlignment;
 use ringbeat_common::slot::{Local, Slot, Snapshot};
 use ringbeat_common::userspace;
 use ringbeat_common::view::View;
@@ -72,6 +73,9 @@ pub(crate) struct Kernel {
     /// The peers that get probes.
     aimed: u64,
     policy: ProbePolicy,
+    /// By link.
+    alignments: Vec<BeatAlignment>,
+    leader_ns: u64,
     random: SplitMix,
 }
 
@@ -94,7 +98,7 @@ impl Kernel {
         };
         let cells = links.iter().map(|link| {
             let watch = Watch {
-                deadline_ns: link.deadline_ns as u32,
+                deadline_ns: (link.deadline_ns + BeatAlignment::margin_ns(link.interval_ns)) as u32,
                 interval_ns: link.interval_ns as u32,
                 ..Watch::default()
             };
@@ -105,6 +109,8 @@ impl Kernel {
             functions: Functions::whole(),
             now_ns,
             aimed: 0,
+            alignments: vec![BeatAlignment::default(); links.len()],
+            leader_ns: 0,
             policy: ProbePolicy::new(slot, links, HOLD_NS),
             random: SplitMix::new(incarnation ^ now_ns),
             node,
@@ -181,6 +187,12 @@ impl Kernel {
         }
     }
 
+    /// From this beat of a link to its next.
+    pub(crate) fn beat_interval_ns(&mut self, link: usize, now_ns: u64) -> u64 {
+        let interval_ns = self.links[link].interval_ns;
+        interval_ns - self.alignments[link].shift_ns(now_ns, self.leader_ns, interval_ns)
+    }
+
     /// The egress program.
     pub(crate) fn probe(&mut self, link: usize, target: u8, now_ns: u64) -> Option<Frame> {
         let cell = &mut self.cells[link][usize::from(target)];
@@ -227,6 +239,10 @@ impl Kernel {
             self.count(frame, serving, now_ns);
         }
         let is_probe = frame.kind() == Kind::Probe as u8;
+        if proves && is_probe && BeatAlignment::follows(self.node.slot as u8, self.node.heard, frame.sender())
+        {
+            self.leader_ns = now_ns;
+        }
         let counters = &mut self.cells[link][usize::from(frame.sender())].counters;
         counters.probes_answered += u64::from(is_probe);
         counters.answers += u64::from(!is_probe);
@@ -318,7 +334,10 @@ impl supervisor::Kernel for Kernel {
         self.links[usize::from(times.link)] = *times;
         self.policy = ProbePolicy::new(self.node.slot as u8, &self.links, HOLD_NS);
         for Cell { watch, .. } in &mut self.cells[usize::from(times.link)] {
-            (watch.interval_ns, watch.deadline_ns) = (times.interval_ns as u32, times.deadline_ns as u32);
+            (watch.interval_ns, watch.deadline_ns) = (
+                times.interval_ns as u32,
+                (times.deadline_ns + BeatAlignment::margin_ns(times.interval_ns)) as u32,
+            );
         }
         self.node.deadline_max_ns = self.links.iter().map(|link| link.deadline_ns).max().unwrap_or(0);
         self.node.interval_min_ns = self.links.iter().map(|link| link.interval_ns).min().unwrap_or(0);

@@ -1,10 +1,12 @@
 //! Reads a link's sockets: heartbeats are answered on the spot, and all else is for the main loop.
 
 use std::collections::VecDeque;
+use std::os::fd::AsFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringbeat_common::frame::{Frame, MAGIC};
 use ringbeat_core::membership::envelope::ENVELOPE_BYTES_MAX;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::table::{EVENTS_MAX, Outcome};
 use crate::sockets::LinkSockets;
@@ -29,7 +31,9 @@ pub fn drain(
 ) {
     // One byte more than a message, so that a longer one is seen to be longer.
     let mut buffer = [0; ENVELOPE_BYTES_MAX + 1];
-    for socket in [sockets.own(), sockets.everyone()] {
+    let mut ready = sockets.all().map(|it| PollFd::from_borrowed_fd(it, PollFlags::IN));
+    let _ = poll(&mut ready, Some(&Timespec::default()));
+    for socket in ready.iter().filter(|it| !it.revents().is_empty()).map(AsFd::as_fd) {
         for _ in 0..BURST_MAX {
             let Ok((length, from)) = LinkSockets::receive(socket, &mut buffer) else { break };
             let Some(mut frame) = Frame::from_bytes(&buffer[..length]).filter(|it| it.magic() == MAGIC)

@@ -23,6 +23,7 @@ use super::keys::Step;
 use super::lease::LeaseCells;
 use super::link_table::LinkTable;
 use super::load::{LoadError, Loaded, Tried, chain};
+use super::pacer::PacerMaps;
 use super::pins::Pins;
 use super::relay::FrameRelay;
 use super::stub::XdpStub;
@@ -41,6 +42,8 @@ const UNDER_LOCK: u64 = 4;
 pub struct KernelPlane {
     /// The gates, and the loaded object.
     pub gates: KernelGates,
+    /// The maps of the pacer.
+    pub pacer: Arc<PacerMaps>,
     pub(super) tests: Arc<TestTable>,
     node: Arc<Mapped<Node>>,
     watches: Arc<Mapped<Watches>>,
@@ -103,6 +106,10 @@ impl KernelPlane {
         let drops = Arc::new(mapped(loaded, "DROPS", LINKS_MAX)?);
         let lower = HashMap::try_from(loaded.take("LOWER")?).map_err(map_error("LOWER"))?;
         let mut plane = Self {
+            pacer: Arc::new(PacerMaps::new(
+                mapped(loaded, "PACER", 1)?,
+                mapped(loaded, "TEMPLATES", SLOTS_MAX)?,
+            )),
             tests: Arc::new(TestTable::Mapped(mapped(loaded, "TESTS", TEST_ROWS)?)),
             node: Arc::new(mapped(loaded, "NODE", 1)?),
             watches: Arc::new(mapped(loaded, "WATCHES", 1)?),
@@ -486,7 +493,7 @@ fn watch_word(watches: &Mapped<Watches>, index: usize, offset: usize) -> &Atomic
 /// `deadline_ns` and `interval_ns` of a watch: two halves of one word, low one first.
 fn timing_word(link: &PlaneLink) -> u64 {
     let half = |ns: u64| ns.min(u64::from(u32::MAX));
-    half(link.interval_ns) << 32 | half(link.deadline_ns)
+    half(link.interval_ns) << 32 | half(link.watched_ns())
 }
 
 fn empty_trips() -> Trips {

@@ -81,7 +81,8 @@ impl LinkSet {
         sleep_unless_changed(&self.generation, seen, at_ns);
     }
 
-    fn announce(&self) {
+    /// Has the threads read the links anew, and beat at once.
+    pub fn announce(&self) {
         self.generation.fetch_add(1, Ordering::Release);
         wake_sleepers(&self.generation);
     }

@@ -22,6 +22,8 @@ pub mod logs;
 mod macs;
 mod orderings;
 pub mod others;
+pub mod pacer;
+mod pacer_loop;
 pub mod pins;
 pub mod probe;
 mod programs;
@@ -102,6 +104,13 @@ impl From<&ringbeat_config::Link> for PlaneLink {
             interval_ns: link.interval_ns(),
             deadline_ns: link.kernel_deadline_ns(),
         }
+    }
+}
+
+impl PlaneLink {
+    /// The silence after which the timer reports a peer.
+    pub const fn watched_ns(&self) -> u64 {
+        self.deadline_ns + ringbeat_common::pacing::BeatAlignment::margin_ns(self.interval_ns)
     }
 }
 

@@ -12,6 +12,8 @@ use ringbeat_common::frame::{FRAME_BYTES, Frame, Kind};
 use ringbeat_common::histogram::Histogram;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
 use ringbeat_common::maps::Counters;
+use ringbeat_common::pacing::BeatAlignment;
+use ringbeat_config::Config;
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::probing::{HOLD_NS, ProbePolicy};
@@ -19,6 +21,8 @@ use ringbeat_core::probing::{HOLD_NS, ProbePolicy};
 use super::kernel::KernelPlane;
 use super::link::SharedLink;
 use super::link_set::LinkSet;
+use super::pacer::{KernelPacer, PacerMaps};
+use super::pacer_loop::LoopSettings;
 use crate::plane::relay::FrameRelay;
 use crate::sys::clock::boot_ns;
 use crate::sys::mapped::Mapped;
@@ -99,6 +103,18 @@ impl ProbeSchedule {
         ProbePolicy::new(own, &times.collect::<Vec<_>>(), HOLD_NS)
     }
 
+    /// The interval, if all links have the same.
+    fn common_interval_ns(&self) -> Option<u64> {
+        let interval_ns = self.links.first()?.1.interval_ns;
+        self.links.iter().all(|(_, pace)| pace.interval_ns == interval_ns).then_some(interval_ns)
+    }
+
+    fn loop_settings(&self) -> Option<LoopSettings> {
+        let is_ipv6 =
+            self.links.iter().find_map(|(link, _)| Some(link.binding().path.as_ref()?.own.is_ipv6()))?;
+        Some(LoopSettings { interval_ns: self.common_interval_ns()?, is_ipv6 })
+    }
+
     /// The shortest interval, and the probes of one beat on all links.
     pub(super) fn load(&self, set: &LinkSet) -> (u64, usize) {
         let interval_ns = self.links.iter().map(|(_, pace)| pace.interval_ns).min().unwrap_or_default();
@@ -134,6 +150,10 @@ impl Book {
     /// Probes these slots on the link from now on.
     pub fn aim(&self, link: u8, slots: u64) {
         self.targets[usize::from(link) % LINKS_MAX].store(slots, Ordering::Release);
+    }
+
+    fn targets(&self, link: u8) -> u64 {
+        self.targets[usize::from(link) % LINKS_MAX].load(Ordering::Acquire)
     }
 
     /// A beat of the link that was late by so much, after so many that were left out.
@@ -185,62 +205,100 @@ impl Book {
 pub fn start(
     links: Arc<LinkSet>,
     plane: &KernelPlane,
-    own: u8,
+    config: &Config,
     book: Arc<Book>,
     enter: impl FnMut(u64, usize) + Send + 'static,
 ) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("ringbeat-probe".to_owned()).stack_size(256 << 10);
-    let (relay, counters) = (Arc::clone(plane.relay()), Arc::clone(&plane.counters));
-    thread.spawn(move || run(&links, &relay, &counters, own, &book, enter)).map(drop)
+    let sender = ProbeThread {
+        relay: Arc::clone(plane.relay()),
+        counters: Arc::clone(&plane.counters),
+        maps: Arc::clone(&plane.pacer),
+        pacer: KernelPacer::new(plane, config.cluster().kernel_pacing()),
+        schedule: ProbeSchedule::default(),
+        policy: ProbeSchedule::default().policy(0),
+        alignment: BeatAlignment::default(),
+        book,
+    };
+    let own: u8 = config.own().slot();
+    thread.spawn(move || sender.run(&links, own, enter)).map(drop)
 }
 
-fn run(
-    links: &LinkSet,
-    relay: &FrameRelay,
-    counters: &Mapped<Counters>,
-    own: u8,
-    book: &Book,
-    mut enter: impl FnMut(u64, usize),
-) {
-    let (mut schedule, mut load) = (ProbeSchedule::default(), None);
-    let (mut batch, mut breath) = (Batch::new(NODES_MAX), Breath::default());
-    let mut policy = schedule.policy(own);
-    loop {
-        if schedule.follow(links) {
-            policy = schedule.policy(own);
-            let new = schedule.load(links);
-            if load.replace(new) != Some(new) {
-                enter(new.0, new.1);
+struct ProbeThread {
+    relay: Arc<FrameRelay>,
+    counters: Arc<Mapped<Counters>>,
+    maps: Arc<PacerMaps>,
+    pacer: KernelPacer,
+    schedule: ProbeSchedule,
+    policy: ProbePolicy,
+    alignment: BeatAlignment,
+    book: Arc<Book>,
+}
+
+impl ProbeThread {
+    fn run(mut self, links: &LinkSet, own: u8, mut enter: impl FnMut(u64, usize)) {
+        let (mut batch, mut breath, mut load) = (Batch::new(NODES_MAX), Breath::default(), None);
+        loop {
+            if self.schedule.follow(links) {
+                self.policy = self.schedule.policy(own);
+                let new = self.schedule.load(links);
+                if load.replace(new) != Some(new) {
+                    enter(new.0, new.1);
+                }
             }
+            self.round(links.take_extra(boot_ns()), &mut batch);
+            let next_ns = self.schedule.next_ns().min(links.extra_ns());
+            let has_slept = next_ns > boot_ns();
+            if has_slept {
+                links.sleep_until(self.schedule.generation.unwrap_or_default(), next_ns);
+            }
+            breath.taken(has_slept);
         }
-        let is_extra = links.take_extra(boot_ns());
+    }
+
+    /// Sends the probes that are due, and sets the next beat.
+    fn round(&mut self, is_extra: bool, batch: &mut Batch<FRAME_BYTES>) {
+        let Self { relay, counters, maps, pacer, schedule, policy, alignment, book } = self;
+        let (now_ns, beat_ns) = (boot_ns(), schedule.next_ns());
+        let cells = schedule
+            .links
+            .iter()
+            .flat_map(|(link, _)| bits(book.targets(link.id)).map(|slot| (link.id, slot)));
+        let is_paced = pacer.update(
+            schedule.loop_settings(),
+            cells.map(|(link, slot)| (cell(link, slot), policy.is_own_turn(link, slot))),
+            now_ns,
+        );
+        let mut is_covered = is_paced;
         for (link, pace) in &mut schedule.links {
-            let now_ns = boot_ns();
-            let late_ns = pace.due(now_ns);
-            let targets = book.targets[usize::from(link.id) % LINKS_MAX].load(Ordering::Acquire);
+            let targets = book.targets(link.id);
             let mut due = if is_extra { targets } else { 0 };
-            if let Some(late_ns) = late_ns {
+            if let Some(late_ns) = pace.due(now_ns) {
                 link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
-                book.beat(link.id, late_ns, pace.skipped());
+                book.beat(link.id, late_ns, if is_paced { 0 } else { pace.skipped() });
                 for slot in bits(targets) {
-                    due |= u64::from(policy.should_probe(
-                        link.id,
-                        slot,
-                        counters.copy(cell(link.id, slot)),
-                        now_ns,
-                    )) << slot;
+                    let index = cell(link.id, slot);
+                    let is_due = if is_paced {
+                        !pacer.covers(index, now_ns)
+                    } else {
+                        policy.should_probe(link.id, slot, counters.copy(index), now_ns)
+                    };
+                    due |= u64::from(is_due) << slot;
                 }
             }
             if due != 0 {
-                beat(link, due, relay, book, &mut batch);
+                beat(link, due, relay, book, batch);
             }
+            is_covered = is_covered && bits(targets).all(|slot| pacer.covers(cell(link.id, slot), now_ns));
         }
-        let next_ns = schedule.next_ns().min(links.extra_ns());
-        let has_slept = next_ns > boot_ns();
-        if has_slept {
-            links.sleep_until(schedule.generation.unwrap_or_default(), next_ns);
+        if let Some(interval_ns) = schedule.common_interval_ns().filter(|_| now_ns >= beat_ns) {
+            let next_ns = if is_covered {
+                pacer.renewal_ns(interval_ns)
+            } else {
+                schedule.next_ns() - alignment.shift_ns(beat_ns, maps.leader_ns(), interval_ns)
+            };
+            schedule.links.iter_mut().for_each(|(_, pace)| pace.next_ns = next_ns);
         }
-        breath.taken(has_slept);
     }
 }
 

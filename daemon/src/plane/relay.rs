@@ -124,7 +124,7 @@ impl FrameRelay {
                 ))
             };
             let read: Vec<_> = links.links().iter().filter_map(with_sockets).collect();
-            let sockets = read.iter().flat_map(|(_, sockets)| [sockets.own(), sockets.everyone()]);
+            let sockets = read.iter().flat_map(|(_, sockets)| sockets.all());
             let mut polled = vec![PollFd::new(nudge, PollFlags::IN)];
             polled.extend(sockets.map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)));
             while polled[0].revents().is_empty() {

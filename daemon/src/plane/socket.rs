@@ -229,7 +229,7 @@ fn run(shared: &Shared, links: &LinkSet, mut schedule: ProbeSchedule, book: &Boo
         let mut polled: Vec<PollFd<'_>> = sockets
             .iter()
             .filter_map(|(_, sockets)| sockets.as_ref())
-            .flat_map(|link| [link.own(), link.everyone()])
+            .flat_map(|link| link.all())
             .map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN))
             .collect();
         let _ = poll(&mut polled, Some(&timeout));

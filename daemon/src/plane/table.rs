@@ -352,7 +352,7 @@ impl Table {
 
 fn with_timing(watch: Watch, link: &PlaneLink) -> Watch {
     let narrow = |ns| u32::try_from(ns).unwrap_or(u32::MAX);
-    Watch { deadline_ns: narrow(link.deadline_ns), interval_ns: narrow(link.interval_ns), ..watch }
+    Watch { deadline_ns: narrow(link.watched_ns()), interval_ns: narrow(link.interval_ns), ..watch }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ringbeat_common::event::Event;
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, cell};
+use ringbeat_common::pacing::PACER_CELL;
 use ringbeat_common::watch::state;
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::choice::bits;
@@ -105,8 +106,18 @@ impl KernelPort {
         self.links.iter().filter(|link| is_heard(link.id)).fold(0, |set, link| set | 1 << link.id)
     }
 
+    /// When the thread or the kernel has last had a beat.
+    pub(super) fn last_beat_ns(&self) -> u64 {
+        let paced_ns = if let Plane::Kernel(plane) = &self.plane { plane.pacer.beat_ns() } else { 0 };
+        self.book.last_beat_ns().max(paced_ns)
+    }
+
     pub(super) fn next_event(&mut self) -> Option<Event> {
-        let event = self.plane.next_event()?;
+        let mut event = self.plane.next_event()?;
+        while event.cell == PACER_CELL {
+            self.set.announce();
+            event = self.plane.next_event()?;
+        }
         if let Some(known) = self.known.get_mut(event.cell as usize) {
             *known = event.to;
         }
@@ -185,8 +196,10 @@ impl Kernel for KernelPort {
     }
 
     fn aim(&mut self, peers: u64) {
-        self.targets = peers;
         self.links.iter().for_each(|link| self.book.aim(link.id, peers));
+        if std::mem::replace(&mut self.targets, peers) != peers {
+            self.set.announce();
+        }
     }
 
     fn say(&mut self, heard: u64, flags: u8) {

@@ -164,10 +164,10 @@ impl Links {
         }
     }
 
-    /// The sockets that no other thread reads.
+    /// The sockets that wake the main loop. Routine messages and broadcast hellos wait for its next round.
     pub(super) fn fds<'a>(&'a self, plane: &'a Plane) -> impl Iterator<Item = BorrowedFd<'a>> {
         let sockets = self.all.iter().filter_map(|view| view.sockets_to_read(plane));
-        sockets.flat_map(|sockets| [sockets.own(), sockets.everyone()])
+        sockets.map(|sockets| sockets.own())
     }
 
     /// Handshakes and messages, each with its link. Heartbeats that XDP has missed are answered on the way.
@@ -219,7 +219,7 @@ impl Links {
                 match selfcheck::reported_link(&opened.message) {
                     Some(link) => self.take_answer_report(opened.from, link, kernel),
                     None if opened.message == ECHO_REQUEST => {
-                        self.send_on(Some(link), 1 << opened.from, ECHO_REPLY, supervisor);
+                        self.send_on(Some(link), 1 << opened.from, ECHO_REPLY, true, supervisor);
                     }
                     None if opened.message == ECHO_REPLY => {
                         let views = self.network.links.iter().zip(&mut self.all);
@@ -244,12 +244,19 @@ impl Links {
         None
     }
 
-    pub(super) fn send(&mut self, to: u64, bytes: &[u8], supervisor: &Supervisor) {
-        self.send_on(None, to, bytes, supervisor);
+    pub(super) fn send(&mut self, to: u64, bytes: &[u8], is_routine: bool, supervisor: &Supervisor) {
+        self.send_on(None, to, bytes, is_routine, supervisor);
     }
 
     /// Sends on one link, or on all.
-    fn send_on(&mut self, only: Option<u8>, to: u64, bytes: &[u8], supervisor: &Supervisor) {
+    fn send_on(
+        &mut self,
+        only: Option<u8>,
+        to: u64,
+        bytes: &[u8],
+        is_routine: bool,
+        supervisor: &Supervisor,
+    ) {
         let number = self.office.number();
         for slot in bits(to) {
             let Some(life) = supervisor.detector().incarnation(slot) else { continue };
@@ -259,7 +266,7 @@ impl Links {
                 else {
                     continue;
                 };
-                let sealed = self.office.seal(number, slot, life, link, bytes);
+                let sealed = self.office.seal_marked(number, (slot, life), link, bytes, is_routine);
                 let sent = if view.echoed >> slot & 1 != 0 {
                     sockets.send_confirmed(slot, &sealed)
                 } else {
@@ -346,7 +353,7 @@ impl Links {
             let peers = supervisor.peers().fold(0u64, |set, slot| set | 1 << slot);
             let peers: u64 = peers & !self.all[index].replied;
             if peers != 0 {
-                self.send_on(Some(link.id), peers, ECHO_REQUEST, supervisor);
+                self.send_on(Some(link.id), peers, ECHO_REQUEST, true, supervisor);
             }
         }
     }
@@ -356,7 +363,7 @@ impl Links {
         for slot in supervisor.peers() {
             for (index, link) in kernel.links.iter().enumerate() {
                 if self.all[index].check.lacks_answers(slot, kernel.plane.counters(link.id, slot), now_ns) {
-                    self.send(1 << slot, &selfcheck::report(link.id), supervisor);
+                    self.send(1 << slot, &selfcheck::report(link.id), false, supervisor);
                 }
             }
         }

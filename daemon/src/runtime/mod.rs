@@ -35,6 +35,7 @@ use ringbeat_common::event::LEASE_CELL;
 use ringbeat_common::test_session::FIRST_TEST_CELL;
 use ringbeat_config::Config;
 use ringbeat_control::{DaemonState, Event, EventRecord, Realtime, incarnation_text};
+use ringbeat_core::limits::IDLE_ROUND_NS;
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::node::admin::{DaemonRestart, KeyChange};
 use ringbeat_core::node::floating::{self as addresses, FloatingIps};
@@ -79,7 +80,6 @@ use crate::sys::realtime;
 const LOOK_NS: u64 = 100_000_000;
 /// After this long without an event, the loop sleeps for [`IDLE_ROUND_NS`] at a time.
 const IDLE_AFTER_NS: u64 = 1_000_000_000;
-const IDLE_ROUND_NS: u64 = 50_000_000;
 
 /// What the start has found, for reports and for the exit.
 pub struct NodeInfo {
@@ -269,7 +269,9 @@ impl Runtime {
         self.threads.pacemaker.service_is_up();
         stop::extend_watchdog(self.info.config.cluster().daemon_stall_ms());
         loop {
-            self.events.journal.publish();
+            if self.events.journal.due_ns().is_some_and(|due_ns| due_ns <= self.now_ns) {
+                self.events.journal.publish();
+            }
             self.wait();
             self.now_ns = boot_ns();
             self.kernel.plane.beat(self.now_ns);
@@ -288,7 +290,7 @@ impl Runtime {
                     corosync.renew(
                         &self.info.config,
                         self.now_ns,
-                        has_peers.then(|| self.kernel.book.last_beat_ns()),
+                        has_peers.then(|| self.kernel.last_beat_ns()),
                     );
                 } else {
                     corosync.clear_deadline();
@@ -297,8 +299,8 @@ impl Runtime {
             if let Some(is_graceful) = self.exit {
                 return self.end(is_graceful);
             }
-            self.events.journal.publish();
             while let Some(Ask { request, keys, reply }) = self.threads.asks.take() {
+                self.events.journal.publish();
                 // Whoever asked may be gone.
                 let _ = reply.send(report::answer(&mut self, request, keys));
             }
@@ -308,8 +310,12 @@ impl Runtime {
 
     fn wait(&self) {
         let now_ns = boot_ns();
-        let timeouts =
-            [self.supervisor.next_timeout(), Some(self.floating.next_timeout()), self.restart.next_timeout()];
+        let timeouts = [
+            self.supervisor.next_timeout(),
+            Some(self.floating.next_timeout()),
+            self.restart.next_timeout(),
+            self.events.journal.due_ns(),
+        ];
         // The quorum of Corosync's clients expires unless each round renews it.
         let is_idle = now_ns >= self.active_ns + IDLE_AFTER_NS && self.threads.corosync.is_none();
         let round_ns = if is_idle { self.look_ns.min(now_ns + IDLE_ROUND_NS) } else { now_ns + ROUND_NS };
@@ -466,7 +472,9 @@ impl Runtime {
             Output::Transmit { link, target, broadcast, frame } => {
                 self.links.transmit(link, target, broadcast, frame, &self.kernel);
             }
-            Output::Send { to, bytes } => self.links.send(to, &bytes, &self.supervisor),
+            Output::Send { to, bytes, is_routine } => {
+                self.links.send(to, &bytes, is_routine, &self.supervisor)
+            }
             Output::Membership(output) => self.persist_or_tell(output),
             Output::Accepted { slot, incarnation } => {
                 self.threads.ring.send(RingMessage::Accepted { slot, incarnation })

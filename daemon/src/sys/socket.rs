@@ -11,6 +11,22 @@ pub fn no_checksum(socket: BorrowedFd<'_>) -> io::Result<()> {
     enable(socket, libc::SOL_SOCKET, libc::SO_NO_CHECK)
 }
 
+/// In a group of `SO_REUSEPORT`, steers datagrams that begin with `magic` and have 1 at `flag_at` to the second socket, and others to the first.
+pub fn steer_flagged(socket: BorrowedFd<'_>, magic: [u8; 4], flag_at: u32) -> io::Result<()> {
+    use libc::{BPF_ABS, BPF_B, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
+    let mut code = [
+        (BPF_LD | BPF_W | BPF_ABS, 0, 0),
+        (BPF_JMP | BPF_JEQ, u32::from_be_bytes(magic), 3),
+        (BPF_LD | BPF_B | BPF_ABS, flag_at, 0),
+        (BPF_JMP | BPF_JEQ, 1, 1),
+        (BPF_RET, 1, 0),
+        (BPF_RET, 0, 0),
+    ]
+    .map(|(code, k, jf)| libc::sock_filter { code: code as u16, jt: 0, jf, k });
+    let program = libc::sock_fprog { len: code.len() as u16, filter: code.as_mut_ptr() };
+    set_option(socket, libc::SOL_SOCKET, libc::SO_ATTACH_REUSEPORT_CBPF, &program)
+}
+
 /// Has the kernel filter a netlink dump by the fields of its request.
 pub fn filter_dumps(socket: BorrowedFd<'_>) -> io::Result<()> {
     enable(socket, libc::SOL_NETLINK, libc::NETLINK_GET_STRICT_CHK)
@@ -43,15 +59,23 @@ pub fn peer_groups(socket: BorrowedFd<'_>) -> io::Result<Vec<libc::gid_t>> {
 }
 
 fn enable(socket: BorrowedFd<'_>, level: libc::c_int, option: libc::c_int) -> io::Result<()> {
-    let on: libc::c_int = 1;
-    // SAFETY: a valid descriptor and an int of the size that is said.
+    set_option::<libc::c_int>(socket, level, option, &1)
+}
+
+fn set_option<T>(
+    socket: BorrowedFd<'_>,
+    level: libc::c_int,
+    option: libc::c_int,
+    value: &T,
+) -> io::Result<()> {
+    // SAFETY: a valid descriptor and a value of the size that is said.
     let set = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
             level,
             option,
-            (&raw const on).cast(),
-            size_of_val(&on) as libc::socklen_t,
+            std::ptr::from_ref(value).cast(),
+            size_of::<T>() as libc::socklen_t,
         )
     };
     if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

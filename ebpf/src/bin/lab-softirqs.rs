@@ -7,7 +7,7 @@
 #![no_main]
 
 use aya_ebpf::{
-    helpers::{bpf_get_smp_processor_id, generated::bpf_ktime_get_boot_ns},
+    helpers::{bpf_get_current_pid_tgid, bpf_get_smp_processor_id, generated::bpf_ktime_get_boot_ns},
     macros::{map, raw_tracepoint},
     maps::{PerCpuArray, RingBuf},
     programs::RawTracePointContext,
@@ -29,6 +29,32 @@ static DUE: PerCpuArray<u64> = PerCpuArray::with_max_entries(VECTORS, 0);
 /// Since when, until when, on which core, which one.
 #[map]
 static STALLS: RingBuf = RingBuf::with_byte_size(1 << 16, 0);
+
+/// When the present softirq began, and the time of all that interrupted the idle task.
+#[map]
+static IDLE: PerCpuArray<[u64; 2]> = PerCpuArray::with_max_entries(1, 0);
+
+/// Starts timing a softirq of an idle core.
+#[raw_tracepoint(tracepoint = "softirq_entry")]
+pub(crate) fn idle_entry(_: RawTracePointContext) -> i32 {
+    if let Some(times) = IDLE.get_ptr_mut(0).filter(|_| bpf_get_current_pid_tgid() == 0) {
+        // SAFETY: a value of this core, and softirqs do not nest.
+        unsafe { (*times)[0] = bpf_ktime_get_boot_ns() };
+    }
+    0
+}
+
+/// Adds its time.
+#[raw_tracepoint(tracepoint = "softirq_exit")]
+pub(crate) fn idle_exit(_: RawTracePointContext) -> i32 {
+    // SAFETY: as in `idle_entry`.
+    unsafe {
+        if let Some([began_ns @ 1..=u64::MAX, sum_ns]) = IDLE.get_ptr_mut(0).map(|it| &mut *it) {
+            *sum_ns += bpf_ktime_get_boot_ns() - core::mem::take(began_ns);
+        }
+    }
+    0
+}
 
 /// A softirq becomes due.
 #[raw_tracepoint(tracepoint = "softirq_raise")]

@@ -3,7 +3,7 @@
 //! ```text
 //! word 0  "RBM1" (32 bits), version (8), link (8), the oldest and the newest version of messages that the sender speaks (8, 8)
 //! word 1  cluster id, which names the key of the tag
-//! word 2  sender's slot (8), target's slot (8), bytes of the message (16)
+//! word 2  sender's slot (8), target's slot (8), bytes of the message (16), 1 if it is routine (8)
 //! word 3  the sender's incarnation          word 4  the target's
 //! word 5  sequence number: rises with every message of the sender's life, the same on every link
 //! then    the message, in whole words       last    SipHash-2-4 over all words before it
@@ -22,6 +22,8 @@ use crate::protocol::Versions;
 pub const MAGIC: u32 = u32::from_le_bytes(*b"RBM1");
 /// The version that is written and read.
 pub const VERSION: u8 = 6;
+/// The byte that marks a routine message. Earlier releases ignore it.
+pub const ROUTINE_AT: usize = 20;
 /// Words before the message.
 const HEAD: usize = 6;
 /// The most bytes of a message: with headers it fits an Ethernet frame over IPv6.
@@ -159,13 +161,28 @@ impl PostOffice {
 
     /// A sealed message; the message is cut at [`MESSAGE_BYTES_MAX`] and filled up to whole words.
     pub fn seal(&self, number: u64, target: u8, life: u64, link: u8, message: &[u8]) -> Vec<u8> {
+        self.seal_marked(number, (target, life), link, message, false)
+    }
+
+    /// The same. A routine message need not wake its receiver.
+    pub fn seal_marked(
+        &self,
+        number: u64,
+        (target, life): (u8, u64),
+        link: u8,
+        message: &[u8],
+        is_routine: bool,
+    ) -> Vec<u8> {
         let message = &message[..message.len().min(MESSAGE_BYTES_MAX)];
         let (post, seals) = (&self.post, self.keys.0);
         let speaks = u64::from(post.speaks.oldest) << 48 | u64::from(post.speaks.newest) << 56;
         let mut words = vec![
             u64::from(MAGIC) | u64::from(VERSION) << 32 | u64::from(link) << 40 | speaks,
             seals.cluster_id,
-            u64::from(post.own) | u64::from(target) << 8 | (message.len() as u64) << 16,
+            u64::from(post.own)
+                | u64::from(target) << 8
+                | (message.len() as u64) << 16
+                | u64::from(is_routine) << 32,
             post.incarnation,
             life,
             number,

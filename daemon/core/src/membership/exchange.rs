@@ -94,7 +94,7 @@ impl Membership {
     }
 
     /// Tells some of them how this node is, what it stands by, what it knows, and some rows of others.
-    pub(super) fn say(&mut self, to: u64, others: u64, asks: bool) {
+    pub(super) fn say(&mut self, to: u64, others: u64, asks: bool, is_routine: bool) {
         let announced =
             Some(self.announced).filter(|announced| announced.view.is_some() && !self.owners_partial);
         let others: Vec<Row> = bits(others).filter_map(|slot| self.rows[usize::from(slot)]).collect();
@@ -111,7 +111,7 @@ impl Membership {
                 rows: std::iter::once(self.own_row()).chain(part.copied()).collect(),
             };
             let bytes = message.to_bytes(self.owner_count());
-            self.outputs.push_back(Output::Send { to, bytes });
+            self.outputs.push_back(Output::Send { to, bytes, is_routine });
         }
     }
 }

@@ -206,6 +206,8 @@ pub enum Output {
         to: u64,
         /// The message.
         bytes: Vec<u8>,
+        /// It has no news, and may wait for the receiver's next round.
+        is_routine: bool,
     },
     /// A wish for a ceiling on disk; `Reserved` comes when it is there.
     Reserve {

@@ -141,7 +141,7 @@ impl Membership {
         }
         let mut tells_news = false;
         // Who gets the same: the same rows of others, and the same question.
-        let mut targets: BTreeMap<(u64, bool), u64> = BTreeMap::new();
+        let mut targets: BTreeMap<(u64, bool, bool), u64> = BTreeMap::new();
         for slot in bits(self.everybody & !(1 << self.config.own)) {
             if self.lives[usize::from(slot)] == 0 {
                 continue;
@@ -149,15 +149,17 @@ impl Membership {
             let due_ns = self.due_ns(slot);
             if due_ns <= now_ns || gossips {
                 tells_news |= (1..self.news).contains(&self.peers[usize::from(slot)].sent);
-                *targets.entry(self.prepare(slot, gossips, now_ns)).or_default() |= 1 << slot;
+                let (rows, asks) = self.prepare(slot, gossips, now_ns);
+                let is_routine = due_ns == u64::MAX && rows == 0;
+                *targets.entry((rows, asks, is_routine)).or_default() |= 1 << slot;
                 self.send_at_ns = self.send_at_ns.min(self.due_ns(slot));
             } else {
                 self.send_at_ns = self.send_at_ns.min(due_ns);
             }
         }
         self.burst.count += u32::from(tells_news);
-        for ((rows, asks), to) in targets {
-            self.say(to, rows, asks);
+        for ((rows, asks, is_routine), to) in targets {
+            self.say(to, rows, asks, is_routine);
         }
         // What comes next has a turn of its own.
         self.look_at_turn(now_ns);

@@ -143,7 +143,7 @@ impl Cluster {
                     let machine = self.machines.get_mut(&slot).expect("there");
                     machine.handle(Input::Reserved { ceiling }, self.now_ns);
                 }
-                Output::Send { to, bytes } => {
+                Output::Send { to, bytes, .. } => {
                     self.sent += u64::from(to.count_ones());
                     self.waiting.extend(bits(to).map(|to| (slot, to, bytes.clone())));
                 }

@@ -53,8 +53,8 @@ impl Service {
 impl World {
     /// The probes of a link. They leave by a thread of the daemon, so while that does not run there are answers only.
     pub(crate) fn beat(&mut self, slot: u8, link: u8, boot: u32) {
-        let (now_ns, node) = (self.local_ns(slot), &self.nodes[usize::from(slot)]);
-        let next_ns = node.clock.true_at(now_ns + node.kernel.links[usize::from(link)].interval_ns);
+        let (now_ns, node) = (self.local_ns(slot), &mut self.nodes[usize::from(slot)]);
+        let next_ns = node.clock.true_at(now_ns + node.kernel.beat_interval_ns(link.into(), now_ns));
         if node.is_alive && !self.stands_still(slot) {
             for peer in 0..self.plan.nodes {
                 if let Some(frame) = self.nodes[usize::from(slot)].kernel.probe(link.into(), peer, now_ns) {

@@ -164,7 +164,9 @@ impl World {
     fn supervisor_says(&mut self, slot: u8, output: Output) {
         match output {
             Output::Transmit { target, frame, .. } => self.send_frame(slot, target, frame),
-            Output::Send { to, bytes } => bits(to).for_each(|to| self.send_message(slot, to, &bytes)),
+            Output::Send { to, bytes, is_routine } => {
+                bits(to).for_each(|to| self.send_message(slot, to, &bytes, is_routine))
+            }
             Output::Membership(output) => self.persist(slot, &output),
             Output::Edges(edges) => self.daemon(slot).edges = edges[..usize::from(self.plan.nodes)].to_vec(),
             Output::Address(order) => self.address_order(slot, order),
@@ -231,7 +233,7 @@ impl World {
     }
 
     /// A message has an envelope for the incarnation that its sender knows. It travels on every link, and counts once.
-    fn send_message(&mut self, from: u8, to: u8, bytes: &[u8]) {
+    fn send_message(&mut self, from: u8, to: u8, bytes: &[u8], is_routine: bool) {
         let node = &self.nodes[usize::from(from)];
         let Some(lives) =
             node.daemon.supervisor.detector().incarnation(to).map(|it| (node.incarnation(from), it))
@@ -240,6 +242,8 @@ impl World {
         };
         self.counts.view_messages += u64::from(ringbeat_core::keyring::Held::from_bytes(bytes).is_none());
         if let Some(wait_ns) = (0..self.plan.links).filter_map(|link| self.travels(link, from, to)).min() {
+            let round_ns = ringbeat_core::limits::IDLE_ROUND_NS;
+            let wait_ns = wait_ns + if is_routine { round_ns - self.local_ns(to) % round_ns } else { 0 };
             self.after(wait_ns, Event::Message { from, to, lives, bytes: bytes.to_vec() });
         }
     }

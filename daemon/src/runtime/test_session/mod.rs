@@ -217,7 +217,10 @@ fn fill_cell(table: &TestTable, index: usize, slot: u8, planned: &PlannedLink) {
     (0..ROW_WORDS).for_each(|at| row.store(at, 0));
     row.store(word::EDGE, cell(real.id, slot) as u64);
     row.store(word::INTERVAL_NS, planned.interval_ns);
-    row.store(word::DEADLINE_NS, planned.deadline_ns);
+    row.store(
+        word::DEADLINE_NS,
+        planned.deadline_ns + ringbeat_common::pacing::BeatAlignment::margin_ns(planned.interval_ns),
+    );
     if planned.interval_ns == real.interval_ns {
         table.at(edge_row(cell(real.id, slot))).store(edge::FOLLOWER, index as u64 + 1);
     }

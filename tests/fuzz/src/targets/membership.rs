@@ -88,7 +88,7 @@ fn history() -> &'static History {
             for (slot, node) in nodes.iter_mut().enumerate() {
                 while let Some(output) = node.poll_output() {
                     match output {
-                        Output::Send { to, bytes } => {
+                        Output::Send { to, bytes, .. } => {
                             let targets = (0..3usize).filter(|target| to >> target & 1 == 1);
                             wire.extend(targets.map(|target| (slot as u8, target, bytes.clone())));
                         }

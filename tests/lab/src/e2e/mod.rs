@@ -52,6 +52,7 @@ mod nics;
 mod node_commands;
 mod outages;
 mod pacemaker;
+mod pacing;
 mod page;
 mod pins;
 mod programs;
@@ -224,6 +225,7 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         corosync_conf::TESTS,
         network::TESTS,
         nics::TESTS,
+        pacing::TESTS,
         routing::TESTS,
         kernels::TESTS,
         hostile::TESTS,

@@ -19,7 +19,9 @@ use super::Node;
 /// Where the pins of the lab's cluster are, inside the node.
 const PINS: &str = "sys/fs/bpf/ringbeat-lab";
 /// What the newest version added.
-const ADDED: [&str; 11] = [
+const ADDED: [&str; 13] = [
+    "PACER",
+    "TEMPLATES",
     "OWN_ADDRESSES",
     "LEASE",
     "GATE_LOGS",

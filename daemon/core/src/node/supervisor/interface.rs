@@ -147,7 +147,7 @@ pub enum Output {
     /// Sends a handshake frame.
     Transmit { link: u8, target: u8, broadcast: bool, frame: Frame },
     /// Sends a message to these slots, on every link.
-    Send { to: u64, bytes: Vec<u8> },
+    Send { to: u64, bytes: Vec<u8>, is_routine: bool },
     /// An output that needs no other step: something to persist, a probe of the ring's port, or a warning. From `Confirmed`
     /// on, addresses have their positions in the new list.
     Membership(membership::Output),

@@ -473,9 +473,10 @@ impl Supervisor {
     }
 
     fn update_keys(&mut self, input: keyring::Input, now_ns: u64) {
+        let is_routine = matches!(input, keyring::Input::Timeout);
         self.keyring.handle(input, now_ns);
         while let Some(keyring::Output { to, bytes }) = self.keyring.poll_output() {
-            self.outputs.push_back(Output::Send { to, bytes });
+            self.outputs.push_back(Output::Send { to, bytes, is_routine });
         }
     }
 
@@ -497,7 +498,9 @@ impl Supervisor {
                     self.install(installed.view, owned, keeps, kernel)
                 }
                 membership::Output::Judged(verdict) => self.judged(&verdict, kernel.now_ns()),
-                membership::Output::Send { to, bytes } => self.outputs.push_back(Output::Send { to, bytes }),
+                membership::Output::Send { to, bytes, is_routine } => {
+                    self.outputs.push_back(Output::Send { to, bytes, is_routine })
+                }
                 membership::Output::Outlived { slot, view } => {
                     self.outputs.push_back(Output::Replication(ToReplication::Fenced { slot, view }));
                 }
