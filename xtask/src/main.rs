@@ -215,8 +215,10 @@ fn run(verb: Verb) -> Result<bool> {
 fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
     setup::ensure(workspace)?;
     let needs_others = ["--pacemaker", "pacemaker", "corosync", "cpg", "libcpg", "blips", "ocf"];
-    let is_other =
-        |arg: &OsString| needs_others.iter().any(|word| arg == word) || verb == "bench" && arg == "peers";
+    let is_other = |arg: &OsString| {
+        needs_others.iter().any(|word| arg == word)
+            || verb == "bench" && (arg == "peers" || arg == "regression")
+    };
     if verb == "e2e" {
         setup::ensure_test_tools(workspace)?;
     } else if verb == "twin" || args.iter().take_while(|arg| *arg != "--").any(is_other) {
@@ -226,6 +228,9 @@ fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
     bpf::refresh(workspace)?;
     let profile = if verb == "bench" { Profile::Release } else { Profile::Dev };
     process::build(workspace, profile)?;
+    if verb == "bench" && args.iter().any(|arg| arg == "regression") {
+        old_releases::build_previous(workspace)?;
+    }
     if verb == "e2e" && suite::needs_optimized_daemon(workspace, args) {
         process::build_optimized_daemon(workspace)?;
     }

@@ -14,10 +14,19 @@ const PROGRAMS: [&str; 2] = ["ringbeatd", "ringbeat"];
 
 /// Builds those that are not there yet.
 pub(crate) fn build(workspace: &Workspace) -> Result<()> {
+    build_missing(workspace, &RELEASES)
+}
+
+/// The same for the latest one.
+pub(crate) fn build_previous(workspace: &Workspace) -> Result<()> {
+    build_missing(workspace, &RELEASES[RELEASES.len() - 1..])
+}
+
+fn build_missing(workspace: &Workspace, releases: &[(&str, &str)]) -> Result<()> {
     let folder = workspace.target().join("releases");
     // The releases share one target directory, and so most of their dependencies.
     let scratch = folder.join("build");
-    for (release, commit) in RELEASES {
+    for (release, commit) in releases {
         let done = folder.join(release);
         if !done.exists() {
             compile(workspace, commit, &scratch)

@@ -173,6 +173,7 @@ pub(crate) fn run(args: LabArgs) -> Result<ExitCode> {
             let (cluster_extra, link_extra, config) = (extra(), extra(), config.transpose()?);
             let addresses = if addresses.is_empty() { LabSpec::default().addresses } else { addresses };
             let spec = LabSpec {
+                daemon: None,
                 name,
                 nodes,
                 links,

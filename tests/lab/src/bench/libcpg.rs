@@ -57,7 +57,7 @@ pub(super) fn run(args: &BenchArgs, turns: usize) -> Result<Comparison> {
     let mut samples: [Samples; 2] = Default::default();
     for _ in 0..turns {
         for (engine, samples) in [Engine::Ringbeat, Engine::Corosync].into_iter().zip(&mut samples) {
-            turn(&args.name, engine, samples)?;
+            turn(LabSpec { name: args.name.clone(), ..LabSpec::default() }, engine, samples)?;
         }
     }
     let [ringbeat, corosync] = samples.map(EngineResult::of);
@@ -70,10 +70,10 @@ pub(super) fn require_installed() -> Result<()> {
     Ok(())
 }
 
-/// Measures one engine once, in a lab of this name.
-pub(super) fn turn(name: &str, engine: Engine, samples: &mut Samples) -> Result<()> {
+/// Measures one engine once.
+pub(super) fn turn(plain: LabSpec, engine: Engine, samples: &mut Samples) -> Result<()> {
     let corosync = Some(CorosyncSpec { engine, ..CorosyncSpec::default() });
-    let lab = Lab::up(LabSpec { name: name.to_owned(), corosync, ..LabSpec::default() })?;
+    let lab = Lab::up(LabSpec { corosync, ..plain })?;
     let measured = measure(&lab, samples);
     lab.down()?;
     measured

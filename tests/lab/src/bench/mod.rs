@@ -162,6 +162,8 @@ enum Bench {
     },
     /// Ringbeat, keepalived, Pacemaker and BIRD's BFD in turns: outages, false alarms, idle cost and ordered messages
     Peers(peers::PeersArgs),
+    /// This build and the previous release in turns; fails if a headline figure is more than a fifth worse
+    Regression(peers::RegressionArgs),
     /// Time to persist a cluster configuration of 64 KiB
     State {
         /// Changes
@@ -258,6 +260,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
             print(args, &pacemaker::run(args, usize::from(*runs), *token, *corosync_token)?)
         }
         Bench::Peers(options) => peers::run(args, options),
+        Bench::Regression(options) => peers::regression(args, options),
         Bench::State { runs } => print(args, &state::run(args, *runs)?),
         Bench::Soak { seconds } => print(args, &soak::run(args, *seconds)?),
         Bench::Scale { nodes, links, seconds, runs } => {

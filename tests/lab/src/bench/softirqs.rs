@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result};
 use aya::{
     Ebpf,
-    maps::{MapData, RingBuf},
+    maps::{MapData, PerCpuArray, RingBuf},
     programs::RawTracePoint,
 };
 
@@ -31,14 +31,7 @@ pub(super) struct Softirqs {
 impl Softirqs {
     /// Starts; none in a build without kernel programs.
     pub(super) fn start() -> Result<Option<Self>> {
-        let Some(object) = ringbeat_ebpf_object::LAB_SOFTIRQS else { return Ok(None) };
-        let mut loaded = Ebpf::load(object).context("cannot load the watch over softirqs")?;
-        for (name, tracepoint) in PROGRAMS {
-            let program = loaded.program_mut(name).with_context(|| format!("no program `{name}`"))?;
-            let program: &mut RawTracePoint = program.try_into()?;
-            program.load().with_context(|| format!("the kernel refuses `{name}`"))?;
-            program.attach(tracepoint).with_context(|| format!("cannot attach to {tracepoint}"))?;
-        }
+        let Some(mut loaded) = attach(PROGRAMS)? else { return Ok(None) };
         let ring = loaded.take_map(STALLS).context("no map of stalls")?;
         Ok(Some(Self { ring: Mutex::new(RingBuf::try_from(ring)?), _loaded: loaded }))
     }
@@ -52,6 +45,32 @@ impl Softirqs {
         }
         stalls
     }
+}
+
+/// Times the softirqs of idle cores, which no thread is charged for. /proc/stat may count them as idle time.
+pub(super) struct IdleSoftirqs(Option<Ebpf>);
+
+impl IdleSoftirqs {
+    pub(super) fn start() -> Result<Self> {
+        attach([("idle_exit", "softirq_exit"), ("idle_entry", "softirq_entry")]).map(Self)
+    }
+
+    pub(super) fn total_ns(&self) -> Result<u64> {
+        let Some(map) = self.0.as_ref().and_then(|it| it.map("IDLE")) else { return Ok(0) };
+        Ok(PerCpuArray::<_, [u64; 2]>::try_from(map)?.get(&0, 0)?.iter().map(|it| it[1]).sum())
+    }
+}
+
+fn attach(programs: [(&str, &str); 2]) -> Result<Option<Ebpf>> {
+    let Some(object) = ringbeat_ebpf_object::LAB_SOFTIRQS else { return Ok(None) };
+    let mut loaded = Ebpf::load(object).context("cannot load the watch over softirqs")?;
+    for (name, tracepoint) in programs {
+        let program = loaded.program_mut(name).with_context(|| format!("no program `{name}`"))?;
+        let program: &mut RawTracePoint = program.try_into()?;
+        program.load().with_context(|| format!("the kernel refuses `{name}`"))?;
+        program.attach(tracepoint).with_context(|| format!("cannot attach to {tracepoint}"))?;
+    }
+    Ok(Some(loaded))
 }
 
 fn stall(record: &[u8]) -> Option<Stall> {

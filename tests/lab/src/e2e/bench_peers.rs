@@ -9,7 +9,7 @@ use super::{Ctx, PACKAGES_ALONE, Skip, TIMEOUT, Test};
 use crate::{Lab, LabSpec, bench::peers, lab::program};
 
 pub(super) const TESTS: &[Test] =
-    &[Test { name: "bench/peers", needs: PACKAGES_ALONE, timeout: TIMEOUT, run: compares }];
+    &[Test { name: "bench/peers", needs: PACKAGES_ALONE, timeout: TIMEOUT.saturating_mul(4), run: compares }];
 
 const ENGINES: [&str; 3] = ["ringbeat-lan", "keepalived-fast", "bird-lan"];
 /// All three have timeouts of 20 ms or more, which run from the last heartbeat. A shorter time was measured wrongly.
@@ -23,7 +23,7 @@ fn compares(ctx: &mut Ctx) -> Result<()> {
     let folder = Lab::up(LabSpec { nodes: 1, links: 1, ..ctx.spec() })?;
     let engines = ENGINES.join(",");
     let line = format!(
-        "bench peers --engines {engines} --measures crash,kill,idle --runs 1 --turns 1 --seconds 1 --cold"
+        "bench peers --engines {engines} --measures crash,kill,idle,tolerance --runs 1 --turns 1 --seconds 1 --cold"
     );
     let mut command = Command::new(program("ringbeat-lab")?);
     command.args(line.split(' ')).args(["--name", &ctx.name("peers"), "--out"]).arg(folder.dir());
@@ -40,7 +40,9 @@ fn compares(ctx: &mut Ctx) -> Result<()> {
     for (at, name) in ENGINES.into_iter().enumerate() {
         let engine = &result["engines"][at];
         ensure!(engine["engine"] == name && engine["idle"]["rss_mib"].as_f64() > Some(1.0), "{engine}");
-        ensure!(chart.descendants().any(|node| node.text() == engine["label"].as_str()), "no row for {name}");
+        let is_drawn = chart.descendants().any(|node| node.text() == engine["label"].as_str());
+        ensure!(is_drawn == (name != "bird-lan"), "the chart has the engines that move an address: {name}");
+        ensure!(engine["tolerances_ms"][0].as_f64() > Some(LEAST_MS), "{name}: {}", engine["tolerances_ms"]);
         for fault in ["crash", "kill"] {
             let series = &engine[fault];
             ensure!(series["runs"] == 1 && series["missed"] == 0, "{name}, {fault}: {series}");

@@ -93,6 +93,9 @@ pub struct LabSpec {
     /// Gives each node a corosync.conf and its own files of Corosync and Pacemaker, and chooses the engine.
     #[serde(default)]
     pub corosync: Option<CorosyncSpec>,
+    /// Another build of the daemon.
+    #[serde(default)]
+    pub daemon: Option<PathBuf>,
 }
 
 impl Default for LabSpec {
@@ -112,6 +115,7 @@ impl Default for LabSpec {
             without: String::new(),
             config: None,
             corosync: None,
+            daemon: None,
         }
     }
 }

@@ -208,7 +208,11 @@ impl Node<'_> {
         let without = without.map(|features| ("RINGBEAT_LAB_WITHOUT".to_owned(), features));
         let plays = options.clock.is_some() || options.speaks.is_some() || is_watched || without.is_some();
         let name = if plays { PLAYING_DAEMON } else { DAEMON };
-        let daemon = options.executable.clone().map_or_else(|| state::program(name), Ok)?;
+        let daemon = options
+            .executable
+            .clone()
+            .or_else(|| self.lab.spec().daemon.clone())
+            .map_or_else(|| state::program(name), Ok)?;
         let daemon = daemon.to_string_lossy().into_owned();
         let daemon = match self.engine()? {
             Some(Engine::Corosync) => vec!["corosync", "-f"],

@@ -25,6 +25,10 @@ pub(super) enum EngineName {
     RingbeatFast,
     /// The same at profile lan, the default
     RingbeatLan,
+    /// 1 ms × 11, which tolerates as much as keepalived-tuned
+    RingbeatEqual,
+    /// Profile lan on one link
+    RingbeatOneLink,
     /// Profile fast with clock_drift_percent = 1
     RingbeatFastDrift,
     /// Profile lan with clock_drift_percent = 1
@@ -52,11 +56,15 @@ pub(super) enum EngineName {
 impl EngineName {
     pub(super) fn engine(self) -> &'static dyn Engine {
         match self {
-            Self::RingbeatMetal => &Ringbeat { profile: Profile::Metal, drift_percent: None },
-            Self::RingbeatFast => &Ringbeat { profile: Profile::Fast, drift_percent: None },
-            Self::RingbeatLan => &Ringbeat { profile: Profile::Lan, drift_percent: None },
-            Self::RingbeatFastDrift => &Ringbeat { profile: Profile::Fast, drift_percent: Some(1) },
-            Self::RingbeatLanDrift => &Ringbeat { profile: Profile::Lan, drift_percent: Some(1) },
+            Self::RingbeatMetal => &Ringbeat { profile: Profile::Metal, ..Ringbeat::LAN },
+            Self::RingbeatFast => &Ringbeat { profile: Profile::Fast, ..Ringbeat::LAN },
+            Self::RingbeatLan => &Ringbeat::LAN,
+            Self::RingbeatEqual => &Ringbeat { profile: Profile::Fast, count: Some(11), ..Ringbeat::LAN },
+            Self::RingbeatOneLink => &Ringbeat { links: 1, ..Ringbeat::LAN },
+            Self::RingbeatFastDrift => {
+                &Ringbeat { profile: Profile::Fast, drift_percent: Some(1), ..Ringbeat::LAN }
+            }
+            Self::RingbeatLanDrift => &Ringbeat { drift_percent: Some(1), ..Ringbeat::LAN },
             Self::KeepalivedTuned => &Keepalived { advert_ms: 10, adverts: 2, has_bfd: false },
             Self::KeepalivedBfd => &Keepalived { advert_ms: 10, adverts: 2, has_bfd: true },
             Self::KeepalivedFast => &Keepalived { advert_ms: 10, adverts: 3, has_bfd: false },
@@ -75,6 +83,8 @@ impl EngineName {
             Self::RingbeatMetal
                 | Self::RingbeatFast
                 | Self::RingbeatLan
+                | Self::RingbeatEqual
+                | Self::RingbeatOneLink
                 | Self::RingbeatFastDrift
                 | Self::RingbeatLanDrift
         )
@@ -111,6 +121,9 @@ pub(super) trait Engine {
     /// The time between two heartbeats. The faults are spread over it.
     fn heartbeat(&self) -> Duration;
 
+    /// The configured timeout. The search for the tolerance begins there.
+    fn timeout(&self) -> Duration;
+
     /// How much longer a TCP connection must exist before a fault, for the engine to know it.
     fn connection_delay(&self) -> Duration {
         Duration::ZERO
@@ -133,6 +146,11 @@ pub(super) trait Engine {
 
     /// Waits until all nodes have joined and are idle.
     fn settle(&self, lab: &Lab) -> Result<()>;
+
+    /// How often the nodes' leases have lapsed, if there are any.
+    fn lease_lapses(&self, _: &Lab) -> Result<Option<u64>> {
+        Ok(None)
+    }
 
     /// Watches a node from now on.
     fn watch(&self, lab: &Lab, node: &Node<'_>) -> Result<Box<dyn FailureWatch>>;

@@ -38,7 +38,7 @@ const FALSE_ALARM_WINDOW_NS: u64 = 300_000_000;
 /// The victim of an engine without an address.
 const DEFAULT_VICTIM: u8 = 2;
 /// The multiples of the golden ratio spread evenly over a heartbeat interval, however few they are.
-const PHASE_STEP: f64 = 0.618_033_988_75;
+pub(super) const PHASE_STEP: f64 = 0.618_033_988_75;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {

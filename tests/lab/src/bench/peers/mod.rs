@@ -5,11 +5,13 @@
 mod chart;
 mod engine;
 mod faults;
+mod regression;
 mod results;
 mod steady;
 mod tables;
 mod targets;
 mod tcp;
+mod tolerance;
 
 use std::{
     fs,
@@ -22,6 +24,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
 use serde::Serialize;
 
+pub(super) use self::regression::{RegressionArgs, regression};
 pub use self::tcp::answer_tcp;
 use self::{
     engine::EngineName,
@@ -41,7 +44,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const LOAD: usize = 2;
 
 /// Arguments of `bench peers`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct PeersArgs {
     /// Only these engines, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
@@ -64,6 +67,9 @@ pub(super) struct PeersArgs {
     /// Turns of each engine, over which the faults and seconds are divided
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
     turns: u16,
+    /// A further key of Ringbeat's `[cluster]`; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    set: Vec<(String, String)>,
     /// The folder for peers.json and peers.svg [default: target/bench]
     #[arg(long, value_name = "FOLDER")]
     out: Option<PathBuf>,
@@ -77,6 +83,10 @@ enum Measure {
     Kill,
     /// The same as crash, with two busy loops for each core
     LoadedCrash,
+    /// The same as crash, with 10,000 unrelated TCP sockets on each node
+    CrowdedCrash,
+    /// The longest silence of the holder that raises no alarm
+    Tolerance,
     /// False alarms with two busy loops for each core
     Load,
     /// False alarms with a real-time busy loop on each core
@@ -85,6 +95,10 @@ enum Measure {
     Idle,
     /// Ordered messages through libcpg, on Ringbeat and on Corosync
     Messages,
+}
+
+fn setting(text: &str) -> Result<(String, String)> {
+    text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).context("expected KEY=VALUE")
 }
 
 impl PeersArgs {
@@ -141,7 +155,7 @@ pub(super) fn run(args: &BenchArgs, options: &PeersArgs) -> Result<()> {
         }
     };
     fs::create_dir_all(&out).with_context(|| format!("cannot create {}: check --out", out.display()))?;
-    let comparison = Session { args, options, machine: None }.compare()?;
+    let comparison = Session::new(args, options).compare()?;
     let json = Some(serde_json::to_string_pretty(&comparison)? + "\n");
     match args.output {
         Format::Json => super::print(args, &comparison)?,
@@ -160,10 +174,28 @@ pub(super) fn run(args: &BenchArgs, options: &PeersArgs) -> Result<()> {
 struct Session<'a> {
     args: &'a BenchArgs,
     options: &'a PeersArgs,
+    /// What each engine's lab is made from.
+    plain: LabSpec,
     machine: Option<MachineReport>,
 }
 
-impl Session<'_> {
+impl<'a> Session<'a> {
+    fn new(args: &'a BenchArgs, options: &'a PeersArgs) -> Self {
+        let plain = LabSpec {
+            name: args.name.clone(),
+            cluster_extra: options.set.iter().cloned().collect(),
+            ..LabSpec::default()
+        };
+        Self { args, options, plain, machine: None }
+    }
+
+    fn messages(&mut self, engine: crate::Engine, samples: &mut libcpg::Samples) -> Result<()> {
+        let machine = Machine::start(!self.args.cold, 0, 0)?;
+        libcpg::turn(self.plain.clone(), engine, samples)?;
+        self.note(machine.report()?);
+        Ok(())
+    }
+
     fn compare(mut self) -> Result<Comparison> {
         let (options, names, start) = (self.options, self.options.engines(), Instant::now());
         let engines = names.iter().map(|&name| Ok(EngineResult::new(name, name.engine().version()?)));
@@ -203,12 +235,7 @@ impl Session<'_> {
             }
             for (ring, samples) in &mut rings {
                 let Some(samples) = samples else { continue };
-                attempt(format!("messages on {ring:?}"), &mut || {
-                    let machine = Machine::start(!self.args.cold, 0, 0)?;
-                    libcpg::turn(&self.args.name, *ring, samples)?;
-                    self.note(machine.report()?);
-                    Ok(())
-                });
+                attempt(format!("messages on {ring:?}"), &mut || self.messages(*ring, samples));
             }
         }
         let is_complete = |samples: &libcpg::Samples| samples.iter().all(|samples| !samples.is_empty());
@@ -228,7 +255,7 @@ impl Session<'_> {
 
     /// One engine's share of all measures, in a lab of its own.
     fn turn(&mut self, result: &mut EngineResult, turn: u16, baseline_pct: Option<f64>) -> Result<()> {
-        let plain = LabSpec { name: self.args.name.clone(), addresses: Vec::new(), ..LabSpec::default() };
+        let plain = LabSpec { addresses: Vec::new(), ..self.plain.clone() };
         let lab = Lab::up(result.engine.engine().spec(plain))?;
         let measured = self.measure(&lab, result, turn, baseline_pct);
         lab.down()?;
@@ -255,13 +282,15 @@ impl Session<'_> {
             (Measure::Crash, Fault::Crash, 0, &mut result.crash),
             (Measure::Kill, Fault::Kill, 0, &mut result.kill),
             (Measure::LoadedCrash, Fault::Crash, LOAD, &mut result.loaded_crash),
+            (Measure::CrowdedCrash, Fault::Crash, 0, &mut result.crowded_crash),
         ] {
             for run in options.runs(name, turn).filter(|_| options.has(measure)) {
+                let sockets = (measure == Measure::CrowdedCrash).then(|| tcp::crowd(lab)).transpose()?;
                 // The repair runs without the load, which would only prolong it.
                 let machine = Machine::start(warm, load, 0)?;
                 let (victim, sample) = faults::measure(lab, name, &machine, fault, run)?;
                 self.note(machine.report()?);
-                drop(machine);
+                drop((machine, sockets));
                 series.get_or_insert_default().add(name, sample);
                 faults::repair(lab, name, &victim)?;
             }
@@ -280,6 +309,10 @@ impl Session<'_> {
                     stress,
                 )?);
             }
+        }
+        if options.has(Measure::Tolerance) && (turn == 0 || !name.is_slow()) {
+            let _machine = Machine::start(warm, 0, 0)?;
+            result.tolerances_ms.push(tolerance::measure(lab, name)?);
         }
         Ok(())
     }

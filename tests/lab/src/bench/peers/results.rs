@@ -18,6 +18,10 @@ pub(super) struct EngineResult {
     pub(super) crash: Option<FaultSeries>,
     pub(super) kill: Option<FaultSeries>,
     pub(super) loaded_crash: Option<FaultSeries>,
+    /// With 10,000 unrelated TCP sockets on each node.
+    pub(super) crowded_crash: Option<FaultSeries>,
+    /// The longest silence that it rode out, in each turn.
+    pub(super) tolerances_ms: Vec<f64>,
     /// With two busy loops per core. One stall can cause six reports from Ringbeat or BIRD, so counts above
     /// zero do not rank the engines.
     pub(super) under_load: Option<FalseAlarms>,
@@ -38,11 +42,17 @@ impl EngineResult {
             crash: None,
             kill: None,
             loaded_crash: None,
+            crowded_crash: None,
+            tolerances_ms: Vec::new(),
             under_load: None,
             under_hogs: None,
             idle: None,
             idle_turns: Vec::new(),
         }
+    }
+
+    pub(super) fn tolerance_ms(&self) -> Option<f64> {
+        (!self.tolerances_ms.is_empty()).then(|| Quantiles::of(self.tolerances_ms.clone()).p50)
     }
 
     pub(super) fn add_idle(&mut self, cost: IdleCost) {
@@ -52,6 +62,7 @@ impl EngineResult {
         self.idle = Some(IdleCost {
             cpu_pct: median(|cost| cost.cpu_pct),
             threads_pct: median(|cost| cost.threads_pct),
+            busiest_pct: median(|cost| cost.busiest_pct),
             rss_mib: median(|cost| cost.rss_mib),
             pss_mib: median(|cost| cost.pss_mib),
         });
@@ -75,6 +86,8 @@ pub(super) struct FaultSeries {
     pub(super) reset_ms: Option<Quantiles>,
     /// From the takeover to that reset.
     pub(super) reset_after_takeover_ms: Option<Quantiles>,
+    /// From the takeover to the recovery of the busy client.
+    pub(super) tcp_after_takeover_ms: Option<Quantiles>,
     samples: Vec<FaultSample>,
 }
 
@@ -94,6 +107,7 @@ impl FaultSeries {
         self.address_ms = of(|sample| sample.address_ms);
         self.unanswered_ms = of(|sample| sample.unanswered_ms);
         self.tcp_ms = of(|sample| sample.tcp_ms);
+        self.tcp_after_takeover_ms = of(|sample| Some(sample.tcp_ms? - sample.address_ms?));
         self.reset_ms = of(|sample| sample.reset_ms);
         self.reset_after_takeover_ms = of(|sample| Some(sample.reset_ms? - sample.address_ms?));
     }

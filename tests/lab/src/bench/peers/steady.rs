@@ -17,6 +17,7 @@ use crate::{
     bench::{
         machine::{Machine, MachineReport, busy_pct},
         prober::ordinary::{ABOVE_HOGS, PingClient},
+        softirqs::IdleSoftirqs,
     },
     boottime_ns, web,
 };
@@ -32,10 +33,12 @@ const POLL: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct IdleCost {
     /// The machine's busy time less its baseline, in percent of a core, without the warming loops; at least
-    /// `threads_pct`.
+    /// `threads_pct`. Plus the softirqs of idle cores, in which the kernel's pacer and timer run.
     pub(super) cpu_pct: f64,
     /// The time of the engine's threads alone, without interrupts and short-lived processes.
     pub(super) threads_pct: f64,
+    /// The same on the node where it is highest, such as a VRRP master, plus one node's share of those softirqs.
+    pub(super) busiest_pct: f64,
     /// Summed over the processes, so a shared page counts once for each.
     pub(super) rss_mib: f64,
     /// The same with shared pages divided among their users, which include the other nodes.
@@ -50,24 +53,27 @@ pub(super) fn baseline_pct(period: Duration) -> Result<f64> {
 
 pub(super) fn idle_cost(lab: &Lab, period: Duration, baseline_pct: f64) -> Result<IdleCost> {
     thread::sleep(AFTER_START);
-    let mut all = Vec::new();
-    for node in lab.nodes() {
+    let (softirqs, mut all) = (IdleSoftirqs::start()?, Vec::new());
+    for (index, node) in lab.nodes().enumerate() {
         let timed = processes(&node)?.into_iter();
-        all.extend(timed.filter_map(|(process, _)| Some((process, process.cpu_time_ns().ok()?))));
+        all.extend(timed.filter_map(|(process, _)| Some((index, process, process.cpu_time_ns().ok()?))));
     }
-    let busy_pct = busy_pct(period)?;
-    let (mut ran_ns, mut rss_kib, mut pss_kib) = (0, 0, 0);
-    for (process, before_ns) in all.into_iter().filter(|(process, _)| process.is_alive()) {
-        ran_ns += process.cpu_time_ns()?.saturating_sub(before_ns);
+    let (before_ns, busy_pct) = (softirqs.total_ns()?, busy_pct(period)?);
+    let softirqs_ns: u64 = softirqs.total_ns()? - before_ns;
+    let (mut ran_ns, mut rss_kib, mut pss_kib) = (vec![0; lab.nodes().count()], 0, 0);
+    for (index, process, before_ns) in all.into_iter().filter(|(_, process, _)| process.is_alive()) {
+        ran_ns[index] += process.cpu_time_ns()?.saturating_sub(before_ns);
         rss_kib += process.memory_kib("Rss")?;
         pss_kib += process.memory_kib("Pss")?;
     }
     let nodes = f64::from(lab.spec().nodes);
-    let threads_pct = ran_ns as f64 * 100.0 / period.as_nanos() as f64 / nodes;
+    let percent = |ns: u64| ns as f64 * 100.0 / period.as_nanos() as f64;
+    let threads_pct = percent(ran_ns.iter().sum()) / nodes;
     Ok(IdleCost {
         // Other work on the machine during the baseline must not make an engine look cheaper than its threads are.
-        cpu_pct: ((busy_pct - baseline_pct) / nodes).max(threads_pct),
+        cpu_pct: ((busy_pct - baseline_pct) / nodes).max(threads_pct) + percent(softirqs_ns) / nodes,
         threads_pct,
+        busiest_pct: percent(ran_ns.into_iter().max().unwrap_or(0)) + percent(softirqs_ns) / nodes,
         rss_mib: rss_kib as f64 / 1024.0 / nodes,
         pss_mib: pss_kib as f64 / 1024.0 / nodes,
     })
@@ -79,6 +85,8 @@ pub(super) struct FalseAlarms {
     pub(super) seconds: f64,
     /// Reports of any node that another has failed.
     pub(super) reports: usize,
+    /// Of all nodes.
+    pub(super) lease_lapses: Option<u64>,
     /// How often the client's answers changed to another node.
     pub(super) moves: Option<usize>,
     /// The longest time in which the address did not answer.
@@ -101,7 +109,7 @@ impl FalseAlarms {
         wait_until("the address answers", || Ok(ping.as_ref().is_none_or(|ping| ping.holder().is_some())))?;
         let mut watches = lab.nodes().map(|node| engine.watch(lab, &node)).collect::<Result<Vec<_>>>()?;
         let mut count = || watches.iter_mut().map(|watch| Ok(watch.reports()?.len())).sum::<Result<usize>>();
-        let since_ns = boottime_ns();
+        let (since_ns, lapses) = (boottime_ns(), engine.lease_lapses(lab)?);
         let (machine, start) = (stress()?, Instant::now());
         while let Some(left) = period.checked_sub(start.elapsed()) {
             thread::sleep(left.min(POLL));
@@ -113,6 +121,9 @@ impl FalseAlarms {
         self.seconds += start.elapsed().as_secs_f64();
         thread::sleep(AFTER_STRESS);
         self.reports += count()?;
+        if let Some((before, after)) = lapses.zip(engine.lease_lapses(lab)?) {
+            *self.lease_lapses.get_or_insert(0) += after.saturating_sub(before);
+        }
         if let Some(log) = ping.map(PingClient::finish).transpose()? {
             *self.moves.get_or_insert(0) += log.moves();
             let longest_ms = self.unanswered_ms.get_or_insert(0.0);

@@ -28,11 +28,19 @@ pub(super) fn render(comparison: &Comparison) -> String {
         "busy TCP",
         "blocked TCP",
     ];
-    let alarms = ["engine", "seconds", "false alarms", "moves", "longest outage, ms", "longest stall, ms"];
+    let alarms = [
+        "engine",
+        "seconds",
+        "false alarms",
+        "lease lapses",
+        "moves",
+        "longest outage, ms",
+        "longest stall, ms",
+    ];
     let idle = rows(&|result| {
-        result
-            .idle
-            .map(|idle| [idle.cpu_pct, idle.threads_pct, idle.rss_mib, idle.pss_mib].map(rounded).into())
+        result.idle.map(|idle| {
+            [idle.cpu_pct, idle.threads_pct, idle.busiest_pct, idle.rss_mib, idle.pss_mib].map(rounded).into()
+        })
     });
     let messages = [("Ringbeat", &comparison.messages.ringbeat), ("Corosync", &comparison.messages.corosync)];
     let messages = messages.into_iter().filter_map(|(name, rates)| {
@@ -61,9 +69,23 @@ pub(super) fn render(comparison: &Comparison) -> String {
             &faults,
             rows(&|it| it.loaded_crash.as_ref().map(fault_cells)),
         ),
+        table(
+            "Node crash beside 10,000 sockets, ms, p50 / max",
+            &faults,
+            rows(&|it| it.crowded_crash.as_ref().map(fault_cells)),
+        ),
+        table(
+            "Longest silence without an alarm",
+            &["engine", "ms"],
+            rows(&|it| Some(vec![rounded(it.tolerance_ms()?)])),
+        ),
         table("No fault, under load", &alarms, rows(&|it| it.under_load.map(alarm_cells))),
         table("No fault, under real-time hogs", &alarms, rows(&|it| it.under_hogs.map(alarm_cells))),
-        table("Idle, per node", &["engine", "CPU, %", "threads, %", "RSS, MiB", "PSS, MiB"], idle),
+        table(
+            "Idle, per node",
+            &["engine", "CPU, %", "threads, %", "busiest node, %", "RSS, MiB", "PSS, MiB"],
+            idle,
+        ),
         table(
             "Ordered messages",
             &["engine", "1 KiB per s", "16 KiB per s", "round trip, µs"],
@@ -93,6 +115,7 @@ fn alarm_cells(alarms: FalseAlarms) -> Vec<String> {
     vec![
         format!("{:.0}", alarms.seconds),
         alarms.reports.to_string(),
+        alarms.lease_lapses.map_or_else(|| ABSENT.to_owned(), |it| it.to_string()),
         alarms.moves.map_or_else(|| ABSENT.to_owned(), |moves| moves.to_string()),
         alarms.unanswered_ms.map_or_else(|| ABSENT.to_owned(), rounded),
         rounded(alarms.stall_max_ms),
@@ -100,7 +123,7 @@ fn alarm_cells(alarms: FalseAlarms) -> Vec<String> {
 }
 
 /// Empty if there are no rows.
-fn table(title: &str, head: &[&str], mut rows: Vec<Vec<String>>) -> String {
+pub(super) fn table(title: &str, head: &[&str], mut rows: Vec<Vec<String>>) -> String {
     if rows.is_empty() {
         return String::new();
     }

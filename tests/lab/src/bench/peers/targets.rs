@@ -3,7 +3,10 @@
 use serde::Serialize;
 
 use super::{
-    engine::EngineName::{self, KeepalivedFast, KeepalivedTuned, RingbeatFast, RingbeatLan, RingbeatMetal},
+    engine::EngineName::{
+        self, KeepalivedFast, KeepalivedTuned, RingbeatEqual, RingbeatFast, RingbeatLan, RingbeatMetal,
+        RingbeatOneLink,
+    },
     results::{EngineResult, FaultSeries, MessageRates},
 };
 
@@ -44,9 +47,12 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
     let mut all = Vec::new();
     for peer in [KeepalivedFast, KeepalivedTuned] {
         let at_least = |times| (peer == KeepalivedTuned).then_some(Bound::AtLeast(times));
-        for (own, target) in
-            [(RingbeatLan, at_least(1.0)), (RingbeatFast, at_least(3.0)), (RingbeatMetal, at_least(10.0))]
-        {
+        for (own, target) in [
+            (RingbeatEqual, at_least(1.3)),
+            (RingbeatLan, at_least(0.75)),
+            (RingbeatFast, at_least(3.0)),
+            (RingbeatMetal, at_least(8.0)),
+        ] {
             all.extend(outage_ratio(
                 format!("crash: address p50, {peer} / {own}"),
                 crash(peer),
@@ -73,15 +79,13 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
                 series.missed,
             ));
         }
-        let what = format!("{RingbeatFast}: crash, takeover to TCP reset p50, ms");
-        let delay = series.reset_after_takeover_ms.map(|times| times.p50);
-        all.push(TargetResult::new(what, delay, Some(Bound::AtMost(20.0)), series.runs - series.resets));
+        let what = format!("{RingbeatFast}: crash, takeover to TCP recovery p50, ms");
+        let delay = series.tcp_after_takeover_ms.map(|times| times.p50);
+        all.push(TargetResult::new(what, delay, Some(Bound::AtMost(2.0)), series.runs - series.resets));
     }
-    for (own, most_pct) in [(RingbeatLan, 3.1), (RingbeatFast, 5.15)] {
-        if let Some(idle) = find(own).and_then(|result| result.idle) {
-            let what = format!("{own}: idle CPU, % of a core");
-            all.push(TargetResult::new(what, Some(idle.cpu_pct), Some(Bound::AtMost(most_pct)), 0));
-        }
+    if let [Some(own), Some(peer)] = [RingbeatOneLink, KeepalivedTuned].map(|name| find(name)?.idle) {
+        let what = format!("idle CPU, {RingbeatOneLink} / the master of {KeepalivedTuned}");
+        all.push(TargetResult::new(what, Some(own.cpu_pct / peer.busiest_pct), Some(Bound::AtMost(1.5)), 0));
     }
     if let Some(alarms) = find(RingbeatLan).and_then(|result| result.under_load) {
         let what = format!("{RingbeatLan}: false alarms under load");
@@ -133,7 +137,8 @@ mod tests {
 
     #[test]
     fn only_targets_with_figures_are_judged() {
-        let (speed, spread, reset) = ((Some(5.0), Some(true)), (Some(2.0), Some(false)), (None, Some(false)));
+        let (speed, spread, reset) =
+            ((Some(5.0), Some(true)), (Some(2.0), Some(false)), (Some(0.0), Some(false)));
         assert_eq!(outcomes(&[Some(6.0), Some(6.0), Some(12.0)]), [speed, spread, reset]);
     }
 

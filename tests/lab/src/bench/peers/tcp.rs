@@ -12,6 +12,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use rustix::process::{Resource, Rlimit};
+use socket2::{Domain, Socket, Type};
 
 use super::wait_until;
 use crate::{
@@ -43,6 +45,29 @@ pub(super) fn start_server(node: &Node<'_>) -> Result<()> {
     node.start_program("tcp", &[&lab.to_string_lossy(), "answer-tcp", &id])?;
     let listens = || node.in_network(|| TcpStream::connect((Ipv4Addr::LOCALHOST, PORT)).is_ok());
     wait_until("the TCP server listens", listens)
+}
+
+/// Opens 10,000 unrelated sockets on each node. The server's ends wait in a backlog, and need no descriptors.
+pub(super) fn crowd(lab: &Lab) -> Result<Vec<Socket>> {
+    let limit = rustix::process::getrlimit(Resource::Nofile);
+    rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
+    let mut sockets: Vec<Socket> = Vec::new();
+    let mut open = || -> io::Result<()> {
+        let listener = Socket::from(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?);
+        listener.listen(1000)?;
+        let address = listener.local_addr()?;
+        sockets.push(listener);
+        for _ in 0..1000 {
+            let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+            socket.connect(&address)?;
+            sockets.push(socket);
+        }
+        Ok(())
+    };
+    for node in lab.nodes() {
+        node.in_network(|| (0..5).try_for_each(|_| open()))??;
+    }
+    Ok(sockets)
 }
 
 /// Two connections to the holder. The *busy* client sends request after request, and reconnects after an error. The

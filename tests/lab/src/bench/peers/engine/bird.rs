@@ -25,6 +25,10 @@ impl Engine for Bird {
         version_of(PROGRAM, "--version")
     }
 
+    fn timeout(&self) -> Duration {
+        self.heartbeat() * self.0.count()
+    }
+
     fn heartbeat(&self) -> Duration {
         Duration::from_micros(self.0.interval_us().into())
     }

@@ -76,6 +76,10 @@ impl Engine for Keepalived {
         version_of(PROGRAM, "--version")
     }
 
+    fn timeout(&self) -> Duration {
+        self.heartbeat() * self.adverts
+    }
+
     fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.advert_ms.into())
     }

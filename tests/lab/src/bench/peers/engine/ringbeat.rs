@@ -1,4 +1,4 @@
-//! Ringbeat with one address resource, on two heartbeat links.
+//! Ringbeat with one address resource.
 
 use std::{path::PathBuf, thread, time::Duration};
 
@@ -21,16 +21,31 @@ use crate::{
 pub(super) struct Ringbeat {
     pub(super) profile: Profile,
     pub(super) drift_percent: Option<u8>,
+    pub(super) count: Option<u32>,
+    pub(super) links: u8,
+}
+
+impl Ringbeat {
+    pub(super) const LAN: Self = Self { profile: Profile::Lan, drift_percent: None, count: None, links: 2 };
 }
 
 impl Engine for Ringbeat {
     fn label(&self) -> String {
-        let settings = self.drift_percent.map_or_else(|| timers(self.profile), |it| format!("drift {it} %"));
-        format!("Ringbeat {}, {settings}", self.profile.name())
+        let name: &str = self.profile.name();
+        match (self.count, self.drift_percent, self.links) {
+            (Some(count), ..) => format!("Ringbeat, {} ms × {count}", self.heartbeat().as_millis()),
+            (_, Some(percent), _) => format!("Ringbeat {name}, drift {percent} %"),
+            (.., 1) => format!("Ringbeat {name}, one link"),
+            _ => format!("Ringbeat {name}, {}", timers(self.profile)),
+        }
     }
 
     fn version(&self) -> Result<String> {
         Ok(format!("Ringbeat {}", env!("CARGO_PKG_VERSION")))
+    }
+
+    fn timeout(&self) -> Duration {
+        self.heartbeat() * self.count.unwrap_or(self.profile.count())
     }
 
     fn heartbeat(&self) -> Duration {
@@ -45,7 +60,9 @@ impl Engine for Ringbeat {
         let drift = self.drift_percent.map(|it| ("clock_drift_percent".to_owned(), it.to_string()));
         LabSpec {
             profile: self.profile.name().to_owned(),
-            cluster_extra: drift.into_iter().collect(),
+            cluster_extra: plain.cluster_extra.into_iter().chain(drift).collect(),
+            link_extra: self.count.map(|it| ("count".to_owned(), it.to_string())).into_iter().collect(),
+            links: self.links,
             ..plain
         }
     }
@@ -79,6 +96,10 @@ parameters = {{ address = "{}/24", interface = "svc0", reset_connections = true 
         // Until then the nodes send twice the heartbeats that they send at rest.
         thread::sleep(Duration::from_nanos(HOLD_NS));
         wait_prepared(lab, "address")
+    }
+
+    fn lease_lapses(&self, lab: &Lab) -> Result<Option<u64>> {
+        lab.nodes().map(|node| Ok(Some(Client::connect(&node.socket()?)?.status()?.lease.lapses))).sum()
     }
 
     fn watch(&self, _: &Lab, node: &Node<'_>) -> Result<Box<dyn FailureWatch>> {
