@@ -14,16 +14,12 @@ use crate::sys::clock::wall_ns;
 /// A daemon that exits waits at most this long for its last events to reach the log.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// The steps of a takeover follow each other within the first time. Its events wait for a pause, but no longer than the second.
-const PAUSE_NS: u64 = 500_000;
-const DELAY_MAX_NS: u64 = 4_000_000;
-
 /// The daemon's events.
 pub struct Journal {
     queue: Sender<Entry>,
     progress: Arc<LogProgress>,
     told: u64,
-    /// The events that are not logged yet, each with its time by the wall clock.
+    /// The events of the present round, each with its time by the wall clock.
     pending: Vec<(EventRecord, u64)>,
 }
 
@@ -39,12 +35,7 @@ impl Journal {
         self.pending.push((record, wall_ns()));
     }
 
-    /// When to call [`Self::publish`].
-    pub fn due_ns(&self) -> Option<u64> {
-        Some((self.pending.first()?.0.told_ns + DELAY_MAX_NS).min(self.pending.last()?.0.told_ns + PAUSE_NS))
-    }
-
-    /// Logs the waiting events. Never blocks: a full queue loses an event, which shows as a gap in the numbers.
+    /// Logs the events of a round. Never blocks: a full queue loses an event, which shows as a gap in the numbers.
     pub fn publish(&mut self) {
         for (record, wall_ns) in std::mem::take(&mut self.pending) {
             self.log(record, wall_ns);

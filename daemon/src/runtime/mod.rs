@@ -269,9 +269,7 @@ impl Runtime {
         self.threads.pacemaker.service_is_up();
         stop::extend_watchdog(self.info.config.cluster().daemon_stall_ms());
         loop {
-            if self.events.journal.due_ns().is_some_and(|due_ns| due_ns <= self.now_ns) {
-                self.events.journal.publish();
-            }
+            self.events.journal.publish();
             self.wait();
             self.now_ns = boot_ns();
             self.kernel.plane.beat(self.now_ns);
@@ -299,8 +297,8 @@ impl Runtime {
             if let Some(is_graceful) = self.exit {
                 return self.end(is_graceful);
             }
+            self.events.journal.publish();
             while let Some(Ask { request, keys, reply }) = self.threads.asks.take() {
-                self.events.journal.publish();
                 // Whoever asked may be gone.
                 let _ = reply.send(report::answer(&mut self, request, keys));
             }
@@ -310,12 +308,8 @@ impl Runtime {
 
     fn wait(&self) {
         let now_ns = boot_ns();
-        let timeouts = [
-            self.supervisor.next_timeout(),
-            Some(self.floating.next_timeout()),
-            self.restart.next_timeout(),
-            self.events.journal.due_ns(),
-        ];
+        let timeouts =
+            [self.supervisor.next_timeout(), Some(self.floating.next_timeout()), self.restart.next_timeout()];
         // The quorum of Corosync's clients expires unless each round renews it.
         let is_idle = now_ns >= self.active_ns + IDLE_AFTER_NS && self.threads.corosync.is_none();
         let round_ns = if is_idle { self.look_ns.min(now_ns + IDLE_ROUND_NS) } else { now_ns + ROUND_NS };
