@@ -14,10 +14,12 @@ const HOLD_BEATS: u64 = 32;
 /// Probes that are skipped in a row. The others keep the link's round-trip and loss figures current.
 const SKIPS_MAX: u64 = 15;
 
-/// The cell of the event that the pacer has missed a beat. Earlier releases take it for an unknown test cell.
+/// The cell of the event that the pacer needs the thread. Earlier releases take it for an unknown test cell.
 pub const PACER_CELL: u32 = u32::MAX;
 /// The pacer uses a template for so long. It thus follows routes, neighbours and firewall rules, and stops with the probe thread.
 pub const TEMPLATE_LIFE_NS: u64 = 500_000_000;
+/// When the thread wakes, it renews the templates that are older.
+pub const TEMPLATE_FRESH_NS: u64 = 100_000_000;
 /// The length of a probe with its headers, over IPv4 and over IPv6.
 pub const PACKET_BYTES: [usize; 2] = [14 + 20 + 8 + FRAME_BYTES, 14 + 40 + 8 + FRAME_BYTES];
 
@@ -47,6 +49,12 @@ pub struct ProbeTurn {
 }
 
 impl ProbeHistory {
+    /// Whether to suspect the template: a MAC address or a route may have changed. That gets rarer while the losses go on.
+    #[inline(always)]
+    pub const fn needs_template(&self) -> bool {
+        self.losses.is_power_of_two()
+    }
+
     /// Whether the beat sends a probe. Until `hold_until_ns`, the peer is probed on all links.
     #[inline(always)]
     pub fn should_probe(&mut self, turn: ProbeTurn, counters: &Counters, hold_until_ns: &mut u64) -> bool {
@@ -86,8 +94,8 @@ impl BeatAlignment {
         interval_ns >= 1_000_000 && interval_ns <= 10_000_000
     }
 
-    /// With aligned beats, the last tolerated heartbeat is due at the very timeout. The detector waits this much longer. The wait for
-    /// the lease is longer still, so no takeover is delayed.
+    /// With aligned beats, the last tolerated heartbeat is due at the very timeout. The detector waits this much longer. The default wait for
+    /// the lease is longer still.
     pub const fn margin_ns(interval_ns: u64) -> u64 {
         if Self::suits(interval_ns) { interval_ns / 8 } else { 0 }
     }
@@ -129,6 +137,8 @@ pub struct PacerState {
     pub cells: [u64; SLOTS_MAX],
     /// The last beat.
     pub beat_ns: u64,
+    /// How many beats the loop has missed.
+    pub skipped: u64,
     /// The last beat after which a missed one was reported.
     pub reported_ns: u64,
     /// See [`BeatAlignment::shift_ns`]. It is also kept without the pacer.

@@ -15,7 +15,8 @@ use ringbeat_common::event::Event;
 use ringbeat_common::frame::FRAME_BYTES;
 use ringbeat_common::limits::{NODES_MAX, QUEUE_PRIORITY, SLOTS_MAX};
 use ringbeat_common::pacing::{
-    HOLD_NS, PACER_CELL, PACKET_BYTES, PacerState, ProbeTemplate, ProbeTurn, TEMPLATE_LIFE_NS,
+    HOLD_NS, PACER_CELL, PACKET_BYTES, PacerState, ProbeTemplate, ProbeTurn, TEMPLATE_FRESH_NS,
+    TEMPLATE_LIFE_NS,
 };
 
 use crate::ingress::{Ingress, folded};
@@ -82,11 +83,13 @@ pub(crate) fn report_missed_beat(planned_ns: u64) {
     let beat_ns: u64 = pacer.beat_ns;
     if pacer.generation != 0 && planned_ns > beat_ns + 2 * pacer.interval_ns && pacer.reported_ns != beat_ns {
         pacer.reported_ns = beat_ns;
-        let _ = maps::EVENTS.output(
-            Event { stamp_ns: planned_ns, cell: PACER_CELL, heard_ns: beat_ns, ..Event::default() },
-            0,
-        );
+        wake_thread();
     }
+}
+
+#[inline(always)]
+fn wake_thread() {
+    let _ = maps::EVENTS.output(Event { cell: PACER_CELL, ..Event::default() }, 0);
 }
 
 /// The generation, if this is the frame that should be circling.
@@ -116,6 +119,7 @@ pub(crate) fn beat(ctx: &TcContext) -> Option<()> {
         (*skb).priority = QUEUE_PRIORITY;
         let mut beat = Beat { skb, now_ns };
         bpf_loop((*pacer).count as u32, probe_step as *mut c_void, addr_of_mut!(beat).cast(), 0);
+        (*pacer).skipped += now_ns.saturating_sub((*pacer).beat_ns + interval_ns).checked_div(interval_ns)?;
         atomic::store(addr_of_mut!((*pacer).beat_ns), now_ns);
         let shift_ns: u64 =
             (*pacer).alignment.shift_ns(now_ns, atomic::load(addr_of!((*pacer).leader_ns)), interval_ns);
@@ -151,6 +155,10 @@ fn probe(number: usize, &Beat { skb, now_ns }: &Beat) -> Option<()> {
                 == 0
         {
             bpf_clone_redirect(skb, maps::LINKS.get(cell / NODES_MAX as u32)?.interface(), 0);
+            if template.history.needs_template() {
+                template.learned_ns = template.learned_ns.min(now_ns - TEMPLATE_FRESH_NS);
+                wake_thread();
+            }
         }
     }
     Some(())

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
 use ringbeat_common::limits::SLOTS_MAX;
-use ringbeat_common::pacing::{PacerState, ProbeTemplate};
+use ringbeat_common::pacing::{PacerState, ProbeTemplate, TEMPLATE_FRESH_NS};
 
 use super::attach::InterfaceProgram;
 use super::kernel::KernelPlane;
@@ -66,6 +66,7 @@ pub(super) struct KernelPacer {
     opening: Option<JoinHandle<Result<Option<PacerLoop>, LoopError>>>,
     opened_ns: u64,
     injected_ns: u64,
+    skipped: u64,
 }
 
 impl KernelPacer {
@@ -88,6 +89,7 @@ impl KernelPacer {
             opening: None,
             opened_ns: 0,
             injected_ns: 0,
+            skipped: 0,
         }
     }
 
@@ -123,7 +125,15 @@ impl KernelPacer {
 
     /// Whether a cell's template lasts beyond the next renewal.
     pub(super) fn covers(&self, cell: usize, now_ns: u64) -> bool {
-        now_ns < self.maps.learned_ns(cell).load(Ordering::Relaxed) + RENEWAL_NS / 2
+        now_ns < self.maps.learned_ns(cell).load(Ordering::Relaxed) + TEMPLATE_FRESH_NS
+    }
+
+    /// The beats that the loop has missed since the last call, and those that are overdue.
+    pub(super) fn take_skipped(&mut self, now_ns: u64) -> u64 {
+        let Some(interval_ns) = self.running.as_ref().map(|it| it.settings.interval_ns) else { return 0 };
+        let skipped: u64 = self.maps.state.word(0, offset_of!(PacerState, skipped)).load(Ordering::Relaxed);
+        skipped - std::mem::replace(&mut self.skipped, skipped)
+            + now_ns.saturating_sub(self.maps.beat_ns() + interval_ns) / interval_ns
     }
 
     /// When the thread has to wake, if all cells are covered.
@@ -151,7 +161,7 @@ impl KernelPacer {
                 Ok(Some(_)) => tracing::info!("the kernel paces the heartbeats"),
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "a thread paces the heartbeats; the kernel needs CAP_SYS_ADMIN and the modules veth and sch_tbf")
+                    tracing::info!(%error, "a thread paces the heartbeats; the kernel needs CAP_SYS_ADMIN and the modules veth and sch_tbf")
                 }
             }
             opened

@@ -110,8 +110,13 @@ impl ProbeSchedule {
     }
 
     fn loop_settings(&self) -> Option<LoopSettings> {
-        let is_ipv6 =
-            self.links.iter().find_map(|(link, _)| Some(link.binding().path.as_ref()?.own.is_ipv6()))?;
+        // With a shorter timeout, the thread would stand in too late for a loop that misses a beat.
+        if self.links.iter().any(|(link, pace)| link.plane().deadline_ns < 4 * pace.interval_ns) {
+            return None;
+        }
+        let mut bindings =
+            self.links.iter().map(|(link, _)| link.binding()).filter(|it| it.datapath.has_egress);
+        let is_ipv6 = bindings.find_map(|it| Some(it.path.as_ref()?.own.is_ipv6()))?;
         Some(LoopSettings { interval_ns: self.common_interval_ns()?, is_ipv6 })
     }
 
@@ -218,6 +223,7 @@ pub fn start(
         schedule: ProbeSchedule::default(),
         policy: ProbeSchedule::default().policy(0),
         alignment: BeatAlignment::default(),
+        is_covered: false,
         book,
     };
     let own: u8 = config.own().slot();
@@ -232,6 +238,8 @@ struct ProbeThread {
     schedule: ProbeSchedule,
     policy: ProbePolicy,
     alignment: BeatAlignment,
+    /// The kernel sends all probes.
+    is_covered: bool,
     book: Arc<Book>,
 }
 
@@ -258,7 +266,7 @@ impl ProbeThread {
 
     /// Sends the probes that are due, and sets the next beat.
     fn round(&mut self, is_extra: bool, batch: &mut Batch<FRAME_BYTES>) {
-        let Self { relay, counters, maps, pacer, schedule, policy, alignment, book } = self;
+        let Self { relay, counters, maps, pacer, schedule, policy, alignment, is_covered, book } = self;
         let (now_ns, beat_ns) = (boot_ns(), schedule.next_ns());
         let cells = schedule
             .links
@@ -269,13 +277,14 @@ impl ProbeThread {
             cells.map(|(link, slot)| (cell(link, slot), policy.is_own_turn(link, slot))),
             now_ns,
         );
-        let mut is_covered = is_paced;
+        let was_covered = std::mem::replace(is_covered, is_paced);
+        let skipped: u64 = if now_ns >= beat_ns { pacer.take_skipped(now_ns) } else { 0 };
         for (link, pace) in &mut schedule.links {
             let targets = book.targets(link.id);
             let mut due = if is_extra { targets } else { 0 };
             if let Some(late_ns) = pace.due(now_ns) {
                 link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
-                book.beat(link.id, late_ns, if is_paced { 0 } else { pace.skipped() });
+                book.beat(link.id, late_ns, if was_covered { skipped } else { pace.skipped() });
                 for slot in bits(targets) {
                     let index = cell(link.id, slot);
                     let is_due = if is_paced {
@@ -289,10 +298,10 @@ impl ProbeThread {
             if due != 0 {
                 beat(link, due, relay, book, batch);
             }
-            is_covered = is_covered && bits(targets).all(|slot| pacer.covers(cell(link.id, slot), now_ns));
+            *is_covered = *is_covered && bits(targets).all(|slot| pacer.covers(cell(link.id, slot), now_ns));
         }
         if let Some(interval_ns) = schedule.common_interval_ns().filter(|_| now_ns >= beat_ns) {
-            let next_ns = if is_covered {
+            let next_ns = if *is_covered {
                 pacer.renewal_ns(interval_ns)
             } else {
                 schedule.next_ns() - alignment.shift_ns(beat_ns, maps.leader_ns(), interval_ns)

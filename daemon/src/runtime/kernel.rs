@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringbeat_common::event::Event;
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, cell};
-use ringbeat_common::pacing::PACER_CELL;
+use ringbeat_common::pacing::{PACER_CELL, TEMPLATE_FRESH_NS, TEMPLATE_LIFE_NS};
 use ringbeat_common::watch::state;
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::choice::bits;
@@ -109,7 +109,9 @@ impl KernelPort {
     /// When the thread or the kernel has last had a beat.
     pub(super) fn last_beat_ns(&self) -> u64 {
         let paced_ns = if let Plane::Kernel(plane) = &self.plane { plane.pacer.beat_ns() } else { 0 };
-        self.book.last_beat_ns().max(paced_ns)
+        let thread_ns: u64 = self.book.last_beat_ns();
+        // Without the thread the templates expire, and the kernel's beats send nothing.
+        paced_ns.clamp(thread_ns, thread_ns + TEMPLATE_LIFE_NS - TEMPLATE_FRESH_NS)
     }
 
     pub(super) fn next_event(&mut self) -> Option<Event> {

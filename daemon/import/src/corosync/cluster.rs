@@ -104,6 +104,9 @@ impl ClusterSettings {
         if let Some(entry) = reader.get("ringbeat.realtime").or_else(|| reader.get("system.sched_rr")) {
             out.value("realtime", entry.flag()?, None);
         }
+        if let Some(entry) = reader.get("ringbeat.kernel_pacing") {
+            out.value("kernel_pacing", entry.flag()?, None);
+        }
         for key in ["node", "state", "control", "datapath", "watchdog", "sysrq"] {
             match (reader.get(&format!("ringbeat.{key}")), own) {
                 (Some(entry), _) => out.string(key, &entry.value, Some(&entry.at)),

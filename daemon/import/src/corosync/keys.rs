@@ -198,7 +198,7 @@ pub const KEYS: &[KeyGroup] = &[
     replaced("", "compatibility", "Ringbeat talks to no version of Corosync or OpenAIS"),
     applied(
         "ringbeat",
-        "node state control datapath realtime daemon_stall_ms watchdog sysrq",
+        "node state control datapath realtime kernel_pacing daemon_stall_ms watchdog sysrq",
         "the `[cluster]` key of that name; Corosync ignores this section",
     ),
     applied("ringbeat", "http_listen", "`http.listen`"),

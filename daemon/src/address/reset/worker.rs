@@ -52,6 +52,11 @@ struct TrackedAddress {
 }
 
 impl TrackedAddress {
+    /// Whether clients of another node wait for their first tickle ACK. All other rounds wait for a scan.
+    fn is_taken_over(&self) -> bool {
+        self.list.has_remote() && self.author.is_some()
+    }
+
     const fn is_scanned(&self) -> bool {
         self.announced.is_some() || self.is_leaving
     }
@@ -174,7 +179,11 @@ impl ResetWorker {
         let now = Instant::now();
         self.courtesy.look(boot_ns());
         // The list may name a connection that this node has. Its tickle ACK only causes a duplicate ACK, and the scan corrects the entry.
+        let mut has_scanned = false;
         for (address, ifindex) in self.ready_for_tickles(now) {
+            if !self.addresses[&address].is_taken_over() && !std::mem::replace(&mut has_scanned, true) {
+                self.scan(now);
+            }
             self.tickle(address, ifindex, now);
         }
         let is_periodic = now >= self.scan_at && self.scans_periodically() && !self.skip_scan(now);
@@ -217,7 +226,7 @@ impl ResetWorker {
         }
         // Repeats come last, and a short list does not wait for a long one.
         ready.sort_by_cached_key(|(address, _)| {
-            self.addresses.get(address).map(|it| (!it.list.has_remote(), it.list.len()))
+            self.addresses.get(address).map(|it| (!it.is_taken_over(), it.list.len()))
         });
         ready
     }

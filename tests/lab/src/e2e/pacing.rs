@@ -79,6 +79,7 @@ fn kernel(ctx: &mut Ctx) -> Result<()> {
     shell(&n1, &format!("ip link set {LOOP} up"))?;
     is_probed(&lab, true)?;
     ears.told_only(&[], &[])?;
+    ensure!(super::expect::link(&n1, 0)?.beats_skipped > 0, "the loop's gap was not counted");
     ctx.step("a stalled holder is replaced, and a dead one leaves no loop");
     whole(&lab)?;
     let held = lab.node(&holder(&lab)?)?;
@@ -92,13 +93,24 @@ fn kernel(ctx: &mut Ctx) -> Result<()> {
     lab.down()
 }
 
-/// Only a socket verifies the UDP checksum of the copies.
+/// Only a socket verifies the UDP checksum and the destination of the copies.
 fn ipv6_to_a_socket(ctx: &mut Ctx) -> Result<()> {
     let lab = Lab::up(LabSpec { nodes: 2, ipv6: true, without: "tcx".to_owned(), ..paced(ctx) })?;
     configure(&lab.node("n2")?, |text| text.replace("[cluster]\n", "[cluster]\ndatapath = 'socket'\n"))?;
     lab.start_all()?;
     all_up(&lab)?;
     is_probed(&lab, true)?;
+    ctx.step("the copies follow a new MAC address within the timeout");
+    let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
+    shell(&n2, "echo 1 >/proc/sys/net/ipv6/conf/hb0/ndisc_notify")?;
+    let lost = || edge(&n1, 0, "n2").map(|it| it.sent.saturating_sub(it.answered));
+    let before: u64 = lost()?;
+    for last in 1..=6 {
+        shell(&n2, &format!("ip link set hb0 address 02:00:00:77:00:0{last}"))?;
+        sleep(Duration::from_millis(230));
+    }
+    let lost: u64 = lost()?.saturating_sub(before);
+    ensure!(lost < 40, "{lost} probes went to old addresses");
     lab.down()
 }
 

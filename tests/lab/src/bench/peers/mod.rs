@@ -226,12 +226,12 @@ impl<'a> Session<'a> {
                     errors.push(format!("{what}: {error:#}"));
                 }
             };
-            let baseline_pct = options
+            let baseline = options
                 .has(Measure::Idle)
-                .then(|| steady::baseline_pct(options.period(Measure::Idle)))
+                .then(|| steady::baseline(options.period(Measure::Idle)))
                 .transpose()?;
             for result in engines.iter_mut().filter(|_| options.measures != [Measure::Messages]) {
-                attempt(result.engine.to_string(), &mut || self.turn(result, turn, baseline_pct));
+                attempt(result.engine.to_string(), &mut || self.turn(result, turn, baseline));
             }
             for (ring, samples) in &mut rings {
                 let Some(samples) = samples else { continue };
@@ -254,10 +254,15 @@ impl<'a> Session<'a> {
     }
 
     /// One engine's share of all measures, in a lab of its own.
-    fn turn(&mut self, result: &mut EngineResult, turn: u16, baseline_pct: Option<f64>) -> Result<()> {
+    fn turn(
+        &mut self,
+        result: &mut EngineResult,
+        turn: u16,
+        baseline: Option<steady::MachineLoad>,
+    ) -> Result<()> {
         let plain = LabSpec { addresses: Vec::new(), ..self.plain.clone() };
         let lab = Lab::up(result.engine.engine().spec(plain))?;
-        let measured = self.measure(&lab, result, turn, baseline_pct);
+        let measured = self.measure(&lab, result, turn, baseline);
         lab.down()?;
         measured
     }
@@ -267,7 +272,7 @@ impl<'a> Session<'a> {
         lab: &Lab,
         result: &mut EngineResult,
         turn: u16,
-        baseline_pct: Option<f64>,
+        baseline: Option<steady::MachineLoad>,
     ) -> Result<()> {
         let (options, name, warm) = (self.options, result.engine, !self.args.cold);
         if name.has_address() {
@@ -275,8 +280,8 @@ impl<'a> Session<'a> {
         }
         name.engine().start_cluster(lab)?;
         name.engine().settle(lab)?;
-        if let Some(baseline_pct) = baseline_pct {
-            result.add_idle(steady::idle_cost(lab, options.period(Measure::Idle), baseline_pct)?);
+        if let Some(baseline) = baseline {
+            result.add_idle(steady::idle_cost(lab, options.period(Measure::Idle), baseline)?);
         }
         for (measure, fault, load, series) in [
             (Measure::Crash, Fault::Crash, 0, &mut result.crash),

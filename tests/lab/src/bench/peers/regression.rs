@@ -115,15 +115,15 @@ fn measure(args: &BenchArgs, options: &PeersArgs, other: PathBuf) -> Result<Vec<
     let mut messages: [libcpg::Samples; 2] = Default::default();
     for turn in 0..options.turns {
         eprintln!("turn {} of {}", turn + 1, options.turns);
-        let baseline_pct = options
+        let baseline = options
             .has(Measure::Idle)
-            .then(|| steady::baseline_pct(options.period(Measure::Idle)))
+            .then(|| steady::baseline(options.period(Measure::Idle)))
             .transpose()?;
         for pair in &mut pairs {
             sessions
                 .iter_mut()
                 .zip(pair)
-                .try_for_each(|(session, result)| session.turn(result, turn, baseline_pct))?;
+                .try_for_each(|(session, result)| session.turn(result, turn, baseline))?;
         }
         for (session, samples) in
             sessions.iter_mut().zip(&mut messages).filter(|_| options.has(Measure::Messages))

@@ -45,21 +45,37 @@ pub(super) struct IdleCost {
     pub(super) pss_mib: f64,
 }
 
-/// The machine's busy time without a lab, once the kernel has removed the last one.
-pub(super) fn baseline_pct(period: Duration) -> Result<f64> {
-    thread::sleep(AFTER_START);
-    busy_pct(period)
+/// In percent of a core.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MachineLoad {
+    busy_pct: f64,
+    idle_softirqs_pct: f64,
 }
 
-pub(super) fn idle_cost(lab: &Lab, period: Duration, baseline_pct: f64) -> Result<IdleCost> {
+impl MachineLoad {
+    fn measure(softirqs: &IdleSoftirqs, period: Duration) -> Result<Self> {
+        let (before_ns, busy_pct) = (softirqs.total_ns()?, busy_pct(period)?);
+        Ok(Self {
+            busy_pct,
+            idle_softirqs_pct: (softirqs.total_ns()? - before_ns) as f64 * 100.0 / period.as_nanos() as f64,
+        })
+    }
+}
+
+/// Without a lab, once the kernel has removed the last one.
+pub(super) fn baseline(period: Duration) -> Result<MachineLoad> {
+    thread::sleep(AFTER_START);
+    MachineLoad::measure(&IdleSoftirqs::start()?, period)
+}
+
+pub(super) fn idle_cost(lab: &Lab, period: Duration, baseline: MachineLoad) -> Result<IdleCost> {
     thread::sleep(AFTER_START);
     let (softirqs, mut all) = (IdleSoftirqs::start()?, Vec::new());
     for (index, node) in lab.nodes().enumerate() {
         let timed = processes(&node)?.into_iter();
         all.extend(timed.filter_map(|(process, _)| Some((index, process, process.cpu_time_ns().ok()?))));
     }
-    let (before_ns, busy_pct) = (softirqs.total_ns()?, busy_pct(period)?);
-    let softirqs_ns: u64 = softirqs.total_ns()? - before_ns;
+    let load = MachineLoad::measure(&softirqs, period)?;
     let (mut ran_ns, mut rss_kib, mut pss_kib) = (vec![0; lab.nodes().count()], 0, 0);
     for (index, process, before_ns) in all.into_iter().filter(|(_, process, _)| process.is_alive()) {
         ran_ns[index] += process.cpu_time_ns()?.saturating_sub(before_ns);
@@ -69,11 +85,12 @@ pub(super) fn idle_cost(lab: &Lab, period: Duration, baseline_pct: f64) -> Resul
     let nodes = f64::from(lab.spec().nodes);
     let percent = |ns: u64| ns as f64 * 100.0 / period.as_nanos() as f64;
     let threads_pct = percent(ran_ns.iter().sum()) / nodes;
+    let softirqs_pct: f64 = (load.idle_softirqs_pct - baseline.idle_softirqs_pct).max(0.0) / nodes;
     Ok(IdleCost {
         // Other work on the machine during the baseline must not make an engine look cheaper than its threads are.
-        cpu_pct: ((busy_pct - baseline_pct) / nodes).max(threads_pct) + percent(softirqs_ns) / nodes,
+        cpu_pct: ((load.busy_pct - baseline.busy_pct) / nodes).max(threads_pct) + softirqs_pct,
         threads_pct,
-        busiest_pct: percent(ran_ns.into_iter().max().unwrap_or(0)) + percent(softirqs_ns) / nodes,
+        busiest_pct: percent(ran_ns.into_iter().max().unwrap_or(0)) + softirqs_pct,
         rss_mib: rss_kib as f64 / 1024.0 / nodes,
         pss_mib: pss_kib as f64 / 1024.0 / nodes,
     })

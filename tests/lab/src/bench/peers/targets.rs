@@ -84,8 +84,13 @@ pub(super) fn evaluate(engines: &[EngineResult], messages: &MessageRates) -> Vec
         all.push(TargetResult::new(what, delay, Some(Bound::AtMost(2.0)), series.runs - series.resets));
     }
     if let [Some(own), Some(peer)] = [RingbeatOneLink, KeepalivedTuned].map(|name| find(name)?.idle) {
-        let what = format!("idle CPU, {RingbeatOneLink} / the master of {KeepalivedTuned}");
-        all.push(TargetResult::new(what, Some(own.cpu_pct / peer.busiest_pct), Some(Bound::AtMost(1.5)), 0));
+        let what = format!("idle CPU, the holder of {RingbeatOneLink} / the master of {KeepalivedTuned}");
+        all.push(TargetResult::new(
+            what,
+            Some(own.busiest_pct / peer.busiest_pct),
+            Some(Bound::AtMost(1.5)),
+            0,
+        ));
     }
     if let Some(alarms) = find(RingbeatLan).and_then(|result| result.under_load) {
         let what = format!("{RingbeatLan}: false alarms under load");

@@ -19,7 +19,7 @@ const SILENCES_MAX: u32 = 600;
 /// For reports to be written.
 const REST: Duration = Duration::from_millis(30);
 
-/// In ms: the shortest silence of the first series without an alarm. A sample can miss the worst phase, so this errs upwards.
+/// In ms: the shortest silence of the first series without an alarm. A sample can miss the worst phase.
 pub(super) fn measure(lab: &Lab, name: EngineName) -> Result<f64> {
     let (engine, (series, step)) = (name.engine(), if name.is_slow() { SLOW_SEARCH } else { SEARCH });
     let (mut length, mut count) = (engine.timeout().saturating_sub(engine.heartbeat() / 2), 0);

@@ -63,12 +63,12 @@ impl Engine for Pacemaker {
         Ok(format!("{}; {}", version_of("pacemakerd", "--version")?, version_of("corosync", "-v")?))
     }
 
-    /// About the time for which an idle ring holds its token.
     fn timeout(&self) -> Duration {
         // Token and consensus: a node that is back before both have passed stays a member.
         Duration::from_millis(self.token_ms.unwrap_or(3650).into()).mul_f64(2.2)
     }
 
+    /// About the time for which an idle ring holds its token.
     fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.token_ms.unwrap_or(3000).into()) / 5
     }
