@@ -92,7 +92,7 @@ fn interruption(
 
 #[cfg(test)]
 mod tests {
-    use super::super::interfaces::Interface;
+    use super::super::interface::Interface;
     use super::*;
 
     /// Each link is its id, further keys, and the last bytes of the addresses of n1 and n2.

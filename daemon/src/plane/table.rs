@@ -431,12 +431,13 @@ mod tests {
         exchange(&mut a, &mut b, 100 * MS);
         a.events.clear();
         let _lost = a.probe(0, 1, 101 * MS);
-        a.expire(104 * MS, 104 * MS);
+        let deadline = 105 * MS + MS / 8 + 20;
+        a.expire(deadline - 1, deadline - 1);
         assert!(a.events.is_empty());
-        a.expire(105 * MS + 20, 105 * MS + 20);
+        a.expire(deadline, deadline);
         a.expire(106 * MS, 106 * MS);
         let told: Vec<_> = a.events.iter().map(|event| (event.stamp_ns, event.by_timer, event.to)).collect();
-        assert_eq!(told, [(105 * MS + 20, 1, state::WATCHED)]);
+        assert_eq!(told, [(deadline, 1, state::WATCHED)]);
     }
 
     #[test]
