@@ -83,6 +83,12 @@ impl Network {
         self.nudge.signal();
     }
 
+    /// Has the kernel ask again for a peer's MAC address, if it lacks that.
+    pub fn report_stuck(&self, index: usize, slot: u8) {
+        self.links[index].stuck_peers.fetch_or(1 << slot, Ordering::Release);
+        self.nudge.signal();
+    }
+
     /// The links and interfaces that keep their XDP stub after a clean shutdown.
     pub fn parked_ports(&self) -> Vec<(u8, u32)> {
         self.links

@@ -130,6 +130,7 @@ impl NetworkWatcher {
             super::temporary_routes::delete_leftovers();
             loop {
                 self.wait();
+                self.links.iter().for_each(WatchedLink::resolve_stuck_peers);
                 while let Some(reload) = self.reloads.1.take() {
                     self.reconfigure(reload);
                 }
@@ -244,6 +245,17 @@ impl NetworkWatcher {
 impl WatchedLink {
     fn new(config: &Config, index: usize, shared: Arc<SharedLink>) -> Self {
         Self { setup: LinkSetup::new(config, index), datapath: None, shared }
+    }
+
+    fn resolve_stuck_peers(&self) {
+        let (slots, binding) =
+            (self.shared.stuck_peers.swap(0, std::sync::atomic::Ordering::Acquire), self.shared.binding());
+        for (_, peer) in
+            binding.path.iter().flat_map(|it| &it.peers).filter(|(slot, _)| slots >> slot & 1 != 0)
+        {
+            // A peer behind a router has no entry.
+            self.setup.ifindexes().iter().for_each(|it| _ = super::neighbours::resolve_again(*it, *peer));
+        }
     }
 
     /// Publishes the binding if it differs from the last one; true if so.

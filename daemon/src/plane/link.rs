@@ -87,6 +87,8 @@ pub struct SharedLink {
     pub(crate) binding: ArcSwap<LinkBinding>,
     /// Symptoms that the main loop has seen and the network thread has not treated yet.
     pub(crate) symptoms: [AtomicBool; 2],
+    /// The same for slots whose addresses seem unresolved.
+    pub(crate) stuck_peers: AtomicU64,
 }
 
 impl SharedLink {
@@ -98,6 +100,7 @@ impl SharedLink {
             interval_ns: link.interval_ns.into(),
             deadline_ns: link.deadline_ns.into(),
             next_probe_ns: 0.into(),
+            stuck_peers: 0.into(),
             binding: ArcSwap::default(),
             symptoms: Default::default(),
         }

@@ -17,7 +17,7 @@ use super::kernel::KernelPort;
 use crate::agreed::config_id;
 use crate::carrier;
 use crate::keys::Keys;
-use crate::network::neighbours::{ECHO_INTERVAL_NS, ECHO_REPLY, ECHO_REQUEST};
+use crate::network::neighbours::{ECHO_INTERVAL_NS, ECHO_REPLY, ECHO_REQUEST, ProbeBalance};
 use crate::network::selfcheck::{self, LinkCheck, Symptom};
 use crate::network::{LinkBinding, Network, RECONFIGURE_GRACE, check_reload};
 use crate::plane::inbox::{self, Datagram};
@@ -45,6 +45,7 @@ pub(super) struct LinkView {
     sent_ns: u64,
     /// Refusals and probes that left, at the last look.
     flow: (u64, u64),
+    balances: std::collections::BTreeMap<u8, ProbeBalance>,
     /// When the next echo requests are due.
     echo_ns: u64,
     /// The peers whose neighbour entry the next message confirms.
@@ -362,7 +363,11 @@ impl Links {
     pub(super) fn check_answers(&mut self, kernel: &KernelPort, supervisor: &Supervisor, now_ns: u64) {
         for slot in supervisor.peers() {
             for (index, link) in kernel.links.iter().enumerate() {
-                if self.all[index].check.lacks_answers(slot, kernel.plane.counters(link.id, slot), now_ns) {
+                let (view, counters) = (&mut self.all[index], kernel.plane.counters(link.id, slot));
+                if view.balances.entry(slot).or_default().is_stuck(&counters) {
+                    self.network.report_stuck(index, slot);
+                }
+                if view.check.lacks_answers(slot, counters, now_ns) {
                     self.send(1 << slot, &selfcheck::report(link.id), false, supervisor);
                 }
             }

@@ -70,6 +70,13 @@ fn neighbour_entries(ctx: &mut Ctx) -> Result<()> {
     shell(&n2, "sysctl net.ipv4.conf.hb0.arp_ignore=0")?;
     set("02:00:00:00:00:99")?;
     wait("the entry is right again", || Ok(entry()?.contains(mac)))?;
+
+    ctx.step("a lost request is repeated before the kernel would");
+    shell(&n2, "sysctl net.ipv4.conf.hb0.arp_ignore=8 net.ipv4.neigh.hb0.delay_first_probe_time=60")?;
+    shell(&n1, "sysctl net.ipv4.neigh.hb0.retrans_time_ms=60000; ip neighbour flush dev hb0")?;
+    wait("the request is lost", || Ok(entry()?.contains("INCOMPLETE")))?;
+    shell(&n2, "sysctl net.ipv4.conf.hb0.arp_ignore=0")?;
+    wait("the address is resolved", || Ok(entry()?.contains(mac)))?;
     lab.down()
 }
 
