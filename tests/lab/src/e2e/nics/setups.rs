@@ -100,7 +100,9 @@ impl Setup {
             ip(&client, "address add 10.77.0.250/24 dev hb0")?;
         }
         ip(&switch, "link set clients mtu 9000")?;
-        ip(&client, &format!("link set {name} mtu 9000 up"))?;
+        // Without LRO, which XDP turns off, QEMU's vmxnet3 receives a frame into one buffer only.
+        let mtu: u32 = if self.0 == Nic::Vmxnet3 { 3000 } else { 9000 };
+        ip(&client, &format!("link set {name} mtu {mtu} up"))?;
         let made = match self.1 {
             Layout::Dedicated | Layout::Shared => format!("link set nic name {name}"),
             Layout::Jumbo => format!("link set nic name {name} mtu 9000"),
