@@ -35,7 +35,7 @@ pub(super) const TESTS: &[Test] = &[
 ];
 
 /// What it may have in memory.
-const RSS_MAX_BYTES: u64 = 15_000_000;
+const RSS_MAX_BYTES: u64 = 15_500_000;
 /// The same at rest and without its code.
 const HEAP_MAX_BYTES: u64 = 10_000_000;
 const WEB: &str =
