@@ -218,7 +218,12 @@ agent = {fence:?}
             }
             Step::Stop(node) => end(&self.node(node)?, Signal::TERM),
             Step::Crash(node) => {
+                let init = self.node(node)?.init()?;
                 let started = end(&self.node(node)?, Signal::KILL).and_then(|()| start(&self.node(node)?));
+                // If the fence device was quicker, that start has turned the node on again.
+                if self.node(node)?.init().is_ok_and(|it| it != init) {
+                    return self.power_off(node);
+                }
                 started.or_else(|error| if self.fence.wants(&name(node)) { Ok(()) } else { Err(error) })
             }
             Step::Start(node) => {
