@@ -5,12 +5,13 @@
 use std::{
     collections::BTreeMap,
     io::{Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     time::Duration,
 };
 
 use anyhow::Result;
 use ringbeatd::sys::realtime::thread_cpu_ns;
+use socket2::{Domain, Socket, Type};
 
 use super::{BenchArgs, Quantiles};
 use crate::{Lab, LabSpec, Node, StartOptions};
@@ -54,12 +55,13 @@ fn stream(lab: &Lab, name: &str) -> Result<impl FnMut() -> Result<f64> + use<>> 
     let node: Node<'_> = lab.node(name)?;
     let address: String = node.service_address()?;
     let listener = node.in_network(|| TcpListener::bind((address, 0)))??;
-    let mut sender = lab.client().in_network(|| TcpStream::connect(listener.local_addr()?))??;
+    let mut sender = lab.client().in_network(|| Socket::new(Domain::IPV4, Type::STREAM, None))??;
+    sender.set_tcp_nodelay(true)?;
+    // Reno sends nothing from a timer. After connecting, BBR's pacing would stay on.
+    sender.set_tcp_congestion(b"reno")?;
+    sender.set_send_buffer_size(1 << 20)?;
+    sender.connect(&listener.local_addr()?.into())?;
     let (mut receiver, mut block) = (listener.accept()?.0, vec![0; 60 << 10]);
-    sender.set_nodelay(true)?;
-    // Reno sends nothing from a timer.
-    rustix::net::sockopt::set_tcp_congestion(&sender, "reno")?;
-    rustix::net::sockopt::set_socket_send_buffer_size(&sender, 1 << 20)?;
     receiver.set_read_timeout(Some(TIMEOUT))?;
     Ok(move || {
         let before_ns: u64 = thread_cpu_ns();
