@@ -11,15 +11,16 @@ use ringbeat_common::pacing::PacerState;
 
 use super::{
     ALL, Ctx, TIMEOUT, Test,
-    address::{holder, whole},
-    expect::{Ears, all_up, cluster, edge, wait},
+    address::{AWAY_MS, holder, patient, whole},
+    expect::{Ears, PATIENCE, all_up, client, cluster, edge, wait},
     state::shell,
     views::configure,
 };
-use crate::{Lab, LabSpec, Node};
+use crate::{Lab, LabSpec, Node, StartOptions};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "pacing/kernel", needs: ALL, timeout: TIMEOUT, run: kernel },
+    Test { name: "pacing/restart_and_reload", needs: ALL, timeout: TIMEOUT, run: restart_and_reload },
     Test { name: "pacing/ipv6_to_a_socket", needs: ALL, timeout: TIMEOUT, run: ipv6_to_a_socket },
     Test { name: "pacing/routine_messages", needs: ALL, timeout: TIMEOUT, run: routine_messages },
 ];
@@ -90,6 +91,44 @@ fn kernel(ctx: &mut Ctx) -> Result<()> {
     })?;
     held.kill()?;
     wait("the loop is gone", || Ok(shell(&held, &format!("test -z \"{LOOP}\"")).is_ok()))?;
+    lab.down()
+}
+
+fn restart_and_reload(ctx: &mut Ctx) -> Result<()> {
+    let mut spec = paced(ctx);
+    patient(&mut spec);
+    let lab = cluster(ctx, spec)?;
+    let n1 = lab.node("n1")?;
+    is_probed(&lab, true)?;
+    let mut ears = Ears::on(&lab, &["n2"])?;
+    client(&n1)?.handover(AWAY_MS - 1000)?;
+    n1.stop(PATIENCE)?;
+    n1.start(&StartOptions::default())?;
+    n1.wait_ready(PATIENCE)?;
+    ensure!(super::expect::status(&n1)?.adopted.is_some(), "the restart was not graceful");
+    is_probed(&lab, true)?;
+    ctx.step("a count of 3 ends the loop, and a count of 4 brings it back");
+    for (old, new, loops) in [
+        ("profile = \"lan\"", "interval_us = 20000\ncount = 3", 0),
+        ("interval_us = 20000\ncount = 3", "profile = \"lan\"", 1),
+    ] {
+        for node in lab.nodes() {
+            configure(&node, |text| {
+                let lines: Vec<&str> = text.lines().filter(|it| !it.starts_with("version =")).collect();
+                lines
+                    .join("\n")
+                    .replace(old, new)
+                    .replace("[cluster]\n", &format!("[cluster]\nversion = {}\n", 2 + loops))
+            })?;
+            client(&node)?.reload(false)?;
+        }
+        wait("the loop follows", || {
+            Ok(shell(&n1, &format!("set -- $(echo {LOOP}); test $# = {loops}")).is_ok())
+        })?;
+        sleep(WINDOW);
+    }
+    is_probed(&lab, true)?;
+    ensure!(ears.of("n2")?.told()?.iter().all(|it| it.kind != "peer_down"), "n2 has lost a peer");
     lab.down()
 }
 
