@@ -13,8 +13,6 @@ use super::kernel::KernelPlane;
 use super::pacer_loop::{LoopError, LoopSettings, PacerLoop};
 use crate::sys::mapped::Mapped;
 
-/// Without `kernel_pacing`, the longest interval that the kernel paces.
-const DEFAULT_INTERVAL_MAX_NS: u64 = 1_000_000;
 /// Longer intervals cost the thread nothing worth saving.
 const INTERVAL_MAX_NS: u64 = 20_000_000;
 /// The thread renews the templates this often.
@@ -61,7 +59,6 @@ pub(super) struct KernelPacer {
     maps: Arc<PacerMaps>,
     /// None if the kernel does not pace.
     programs: Option<Arc<[InterfaceProgram; 2]>>,
-    interval_max_ns: u64,
     running: Option<PacerLoop>,
     opening: Option<JoinHandle<Result<Option<PacerLoop>, LoopError>>>,
     opened_ns: u64,
@@ -82,9 +79,8 @@ impl KernelPacer {
             maps: Arc::clone(&plane.pacer),
             programs: programs
                 .ok()
-                .filter(|_| plane.gates.has_timer && is_wanted != Some(false))
+                .filter(|_| plane.gates.has_timer && is_wanted == Some(true))
                 .map(Arc::new),
-            interval_max_ns: if is_wanted.is_some() { INTERVAL_MAX_NS } else { DEFAULT_INTERVAL_MAX_NS },
             running: None,
             opening: None,
             opened_ns: 0,
@@ -100,7 +96,7 @@ impl KernelPacer {
         cells: impl Iterator<Item = (usize, bool)>,
         now_ns: u64,
     ) -> bool {
-        self.follow(wanted.filter(|it| it.interval_ns <= self.interval_max_ns), now_ns);
+        self.follow(wanted.filter(|it| it.interval_ns <= INTERVAL_MAX_NS), now_ns);
         let Some(running) = &self.running else { return false };
         let mut count: usize = 0;
         for (cell, is_own) in cells {
