@@ -74,7 +74,7 @@ struct Packets {
     forged_ns: Quantiles,
     /// A packet of somebody else passed.
     foreign_ns: Quantiles,
-    /// A scan over 64 peers on 8 links, all heard and unanswered.
+    /// A scan over 64 peers on the one link, all heard and unanswered.
     scan_ns: Quantiles,
     /// What the gate costs a packet that is not leased, on average over many in a row.
     gate_unleased_ns: Gated,

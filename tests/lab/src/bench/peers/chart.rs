@@ -64,7 +64,7 @@ fn frame(axis: &LogAxis) -> String {
 <title>Outage of a floating IP after a node crash, against the silence that each engine tolerates</title>
 <text x="2" y="18" font-size="15"><tspan font-weight="bold">Outage against tolerance.</tspan> Medians; nearer to the dashed line is better. Ringbeat runs with reset_connections.</text>
 <path d="M{LEFT} {TOP}v{SIDE}h{SIDE}" stroke="{TEXT}" fill="none"/><path d="M{LEFT} {BOTTOM}l{SIDE} -{SIDE}" stroke="{TEXT}" stroke-dasharray="4"/>
-<text x="{}" y="{}" text-anchor="middle">longest silence without a failover</text>
+<text x="{}" y="{}" text-anchor="middle">longest silence without an alarm</text>
 <text transform="translate(16 {}) rotate(-90)" text-anchor="middle">outage of the address after a crash</text>
 <g font-weight="bold">{}</g>
 "#,
