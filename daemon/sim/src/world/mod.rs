@@ -18,7 +18,7 @@ pub(crate) mod node;
 pub(crate) mod plan;
 mod programs;
 pub(crate) mod promises;
-mod provider;
+pub(crate) mod provider;
 mod reload;
 pub(crate) mod resources;
 mod service;

@@ -163,6 +163,7 @@ pub(crate) struct Story {
     pub(crate) keeps_power_off: bool,
     /// Heartbeats use the cable of the service interface.
     pub(crate) has_one_cable: bool,
+    pub(crate) provider: Option<super::provider::ProviderKind>,
     /// At each of these times this node, and no other, serves every address resource.
     pub(crate) holders: Vec<(u64, u8)>,
 }

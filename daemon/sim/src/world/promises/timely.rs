@@ -23,7 +23,9 @@ pub(crate) fn overdue(world: &World) -> Option<Broken> {
         0 => it.longest_delay_ms(),
         _ => it.longest_delay_ms() + watchdog_wait_ms(&it.cluster),
     });
-    let due_ns = world.facts.changed_ns + STEP_NS + delays.max()? * MS;
+    let story = &world.upper.story;
+    let provider_ms = story.provider.map_or(0, |it| it.needs_ms(story.desired[0].resources.len() as u64));
+    let due_ns = world.facts.changed_ns + STEP_NS + (delays.max()? + provider_ms) * MS;
     let late_ns = world.now_ns.checked_sub(due_ns)?;
     pending(world).filter(|_| !Exemption::Backoff.excuses(late_ns < world.facts.episode.backoff_ns())).filter(
         |it| {
