@@ -21,7 +21,7 @@ pub(crate) fn default_path(socket: Option<&Path>) -> PathBuf {
     in_use.filter(|path| path.is_file()).or_else(corosync).unwrap_or_else(|| CONFIG_PATH.into())
 }
 
-fn is_unset() -> bool {
+pub(crate) fn is_unset() -> bool {
     // The package installs the example, whose comments differ between releases.
     let words = |text: &str| without_comments(text).split_whitespace().collect::<String>();
     match fs::read_to_string(CONFIG_PATH) {

@@ -35,7 +35,11 @@ fn two_files_give_both_configurations_and_nothing_is_replaced() {
     let directory = directory(CIB);
     let (code, out, err) = run(&directory, "import cib.xml corosync.conf --write new");
     assert_eq!((code, out.as_str()), (0, "wrote new/ringbeat.toml\nwrote new/cluster.toml\n"), "{err}");
-    assert_eq!(run(&directory, "config check new/cluster.toml").0, 0);
+    let (code, _, err) = run(&directory, "config check new/cluster.toml");
+    assert!(code == 4 && err.contains("FILL IN"), "{err}");
+    let text = fs::read_to_string(directory.path().join("new/cluster.toml")).expect("written");
+    fs::write(directory.path().join("done.toml"), text.replace("FILL IN", "resolved:")).expect("writable");
+    assert_eq!(run(&directory, "config check done.toml").0, 0);
     let (node, cluster) =
         (directory.path().join("new/ringbeat.toml"), directory.path().join("new/cluster.toml"));
     assert_eq!(fs::metadata(&cluster).expect("written").permissions().mode() & 0o077, 0);

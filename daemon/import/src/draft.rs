@@ -54,6 +54,11 @@ impl Findings {
         }
     }
 
+    /// A failover would lack this setting, or go differently.
+    pub(crate) fn lost(&mut self, at: &Location, key: &str, text: impl Into<String>) {
+        self.open(at, format!("{key}: {}", text.into()), crate::imported::AFFECTS_FAILOVER);
+    }
+
     fn first_time(&mut self, at: &Location, key: &str, text: String) -> Option<Note> {
         let is_new = self.seen.insert((at.clone(), format!("{key}: {text}")));
         is_new.then(|| Note { at: at.clone(), key: key.to_owned(), text })

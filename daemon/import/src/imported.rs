@@ -8,6 +8,8 @@ use crate::error::{ImportError, Location};
 use crate::format::Format;
 use crate::text::{decode_within, read_within};
 
+pub(crate) const AFFECTS_FAILOVER: &str = "this affects a failover";
+
 /// A file to import.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InputFile {

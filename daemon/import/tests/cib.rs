@@ -60,7 +60,7 @@ fn the_sample_becomes_its_golden_file() {
     }
     assert_eq!(text, fs::read_to_string(path).expect("the golden file"));
     assert_eq!(toml::from_str::<Desired>(&text).expect("TOML"), cib.desired);
-    assert_eq!(imported.open, []);
+    assert!(matches!(&imported.open[..], [only] if only.message.contains("start-delay")));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn a_parameter_in_another_encoding_is_not_passed_on_silently() {
     let file = InputFile::new(&[head.as_bytes(), b"b\xf6nd", tail.as_bytes()].concat(), "cib.xml", None)
         .expect("recognised");
     let open = parse(&file.text).expect("a CIB").open;
-    assert!(open.len() == 1 && open[0].message.contains("nic of ip is not UTF-8"), "{open:?}");
+    assert!(open.len() == 2 && open[0].message.contains("nic of ip is not UTF-8"), "{open:?}");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn references_cannot_multiply_without_limit() {
         )
     };
     let circular = location(r#"<rule id-ref="a"/>"#).expect("a CIB");
-    assert!(circular.desired.locations.is_empty() && notes(&circular)[0].contains("nested more than"));
+    assert!(circular.desired.locations.is_empty() && circular.open[0].message.contains("nested more than"));
     let tags: String = (1..60)
         .map(|n| format!(r#"<tag id="t{n}">{0}{0}</tag>"#, format_args!(r#"<obj_ref id="t{}"/>"#, n - 1)))
         .collect();
@@ -193,16 +193,16 @@ fn every_unknown_element_attribute_and_pair_is_noted() {
 }
 
 #[test]
-fn values_that_depend_on_a_node_are_left_out_with_a_note() {
+fn values_that_depend_on_a_node_are_left_to_fill_in() {
     let set = r#"<instance_attributes><rule id="x"><expression attribute="a" operation="defined"/></rule>
                  <nvpair name="p" value="1"/></instance_attributes>"#;
     let cib = cib(&format!(r#"<resources><primitive id="r" {DUMMY}>{set}</primitive></resources>"#), "")
         .expect("a CIB");
     assert!(cib.desired.resources[0].parameters.is_empty());
     assert!(
-        notes(&cib).len() == 1 && notes(&cib)[0].starts_with("cib.xml:2: primitive r, rule x: "),
+        cib.open.len() == 1 && cib.open[0].to_string().starts_with("cib.xml:2: primitive r, rule x: "),
         "{:?}",
-        cib.notes
+        cib.open
     );
 }
 

@@ -58,9 +58,9 @@ fn holders(ha_cf: &str, steps: &[Option<(u32, u32)>]) -> String {
 #[test]
 fn resources_become_addresses_agents_and_scripts() {
     let imported = import(HA_CF, RESOURCES, &facts()).expect("an import");
-    assert_eq!(imported.open, []);
+    assert!(matches!(&imported.open[..], [only] if only.to_string().starts_with("ha.cf:7: serial")));
     let listed: Vec<_> = imported.notes.iter().map(|note| format!("{} {}", note.at, note.key)).collect();
-    assert_eq!(listed, ["ha.cf stonith", "ha.cf:7 serial", "haresources:2 drbddisk"]);
+    assert_eq!(listed, ["ha.cf stonith", "haresources:2 drbddisk"]);
     let desired = desired(&imported);
     let resources = desired.resources.iter().map(|it| {
         let parameters: String =
@@ -102,7 +102,7 @@ fn a_missing_prefix_comes_from_a_flag_or_stays_open() {
     let elsewhere = ClusterFacts { availability_first: true, ..ClusterFacts::default() };
     let open = import(HA_CF, RESOURCES, &elsewhere).expect("an import").open;
     assert!(
-        open.len() == 1 && open[0].to_string().starts_with("haresources:2: the prefix length"),
+        open.len() == 2 && open[1].to_string().starts_with("haresources:2: the prefix length"),
         "{open:?}"
     );
     let told = ClusterFacts { networks: vec!["192.0.0.0/22".parse().expect("a network")], ..facts() };
@@ -126,7 +126,7 @@ fn stonith_stays_enabled() {
         (desired.fence_devices.len(), &desired.fence_devices[0].nodes[..]),
         (1, &["ash".to_owned()][..])
     );
-    assert!(imported.open.len() == 1 && imported.open[0].message.contains("rps10"), "{:?}", imported.open);
+    assert!(imported.open.len() == 2 && imported.open[1].message.contains("rps10"), "{:?}", imported.open);
 }
 
 #[test]

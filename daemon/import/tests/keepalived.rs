@@ -47,7 +47,7 @@ fn notes(imported: &Imported) -> Vec<String> {
 }
 
 fn listed(imported: &Imported) -> String {
-    let open = imported.open.iter().map(|open| open.message.as_str());
+    let open = imported.open.iter().flat_map(|open| [open.message.as_str(), &open.help]);
     imported.notes.iter().map(|note| note.text.as_str()).chain(open).collect::<Vec<_>>().join("\n")
 }
 
@@ -244,7 +244,7 @@ fn includes_are_relative_to_their_file() {
         || keepalived::import(&[InputFile::read(&directory.path().join("keepalived.conf"))?], &facts());
     let listed = notes(&import().expect("an import")).join("\n");
     assert!(listed.contains("conf.d/common:2 vrrp_instance web: smtp_alert"), "{listed}");
-    assert!(listed.contains("keepalived.conf:2 include"), "{listed}");
+    assert!(import().expect("an import").open[0].to_string().contains("keepalived.conf:2: include"));
     write("conf.d/common", "include common\n");
     assert_eq!(import().expect_err("a loop").code, "import.too_deep");
     fs::set_permissions(directory.path().join("conf.d/common"), fs::Permissions::from_mode(0o755))
@@ -278,15 +278,13 @@ fn every_other_setting_is_listed_with_its_line() {
     let lines = "prority 3\nvirtual_rules {\n from 192.0.2.0/24 goto 2\n}\nvirtual_routes {\n\
                  10.0.0.0/8 via 192.0.2.8 or 192.0.2.9\n}\ntrack_script { none }\n\
                  virtual_ipaddress_excluded {\n192.0.2.11 scope link\n}";
-    let listed = notes(&import(&[instance(lines), instance(lines)]));
-    let expected = [
-        (3, "prority"),
-        (5, "virtual_rules"),
-        (8, "virtual_routes"),
-        (10, "track_script"),
-        (12, "virtual_ipaddress"),
-    ];
-    assert_eq!(listed[..5], expected.map(|(line, key)| format!("1.conf:{line} vrrp_instance web: {key}")));
+    let imported = import_with(&[instance(lines), instance(lines)], &facts()).expect("an import");
+    assert_eq!([0, 1].map(|at| imported.open[at].at.line), [Some(5), Some(8)]);
+    let expected = [(3, "prority"), (10, "track_script"), (12, "virtual_ipaddress")];
+    assert_eq!(
+        notes(&imported)[..3],
+        expected.map(|(line, key)| format!("1.conf:{line} vrrp_instance web: {key}"))
+    );
 }
 
 #[test]

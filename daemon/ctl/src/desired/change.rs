@@ -58,7 +58,7 @@ pub(crate) struct Manner {
     /// Dry run: show the change and the actions that it would cause.
     #[arg(long)]
     pub(crate) check: bool,
-    /// Apply even if validation fails on a node, or the file is empty.
+    /// Apply even if validation fails on a node, or the file is empty or has a FILL IN.
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask before running resources are removed.

@@ -5,10 +5,11 @@ use std::path::Path;
 use ringbeat_admin::canonical::canonicalize;
 use ringbeat_admin::validate;
 use ringbeat_admin::warnings::warnings;
-use ringbeat_config::{Config, FileKind};
+use ringbeat_config::{CONFIG_PATH, Config, FileKind};
 use ringbeat_import::corosync::CorosyncConf;
 use serde::Serialize;
 
+use super::fill_in::{refuse_marks, stored_text};
 use super::{invalid, is_stdin, read, source_name};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -35,7 +36,15 @@ pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>) -> Result<(), Fa
     if let Some(conf) = node_config::corosync_conf(path)? {
         return check_corosync(cluster, &conf, path);
     }
-    let config = match file.map(read) {
+    let text = file.map(read);
+    if let Some(Ok(text)) = &text {
+        let in_use = || match FileKind::of(text) {
+            Some(FileKind::Cluster) => stored_text(cluster),
+            _ => std::fs::read_to_string(cluster.config).unwrap_or_default(),
+        };
+        refuse_marks(text, &source_name(path), in_use)?;
+    }
+    let config = match text {
         Some(Ok(text)) if FileKind::of(&text) == Some(FileKind::Cluster) => {
             return check_cluster(cluster, &text, source_name(path));
         }
@@ -62,12 +71,22 @@ fn check_corosync(cluster: &Cluster<'_>, conf: &CorosyncConf, path: &Path) -> Re
     cluster.output.value(&node_config::load_with_text(path)?.0, |config, _| render::config(config, path))
 }
 
+/// Whether it is the example of Ringbeat's package, or the corosync.conf of Debian's.
+fn is_sample(config: &Config, path: &Path) -> bool {
+    path == Path::new(CONFIG_PATH) && node_config::is_unset()
+        || matches!(config.nodes(), [only] if only.name() == "node1") && config.cluster().name() == "debian"
+}
+
 fn check_cluster(cluster: &Cluster<'_>, text: &str, file: String) -> Result<(), Failure> {
     let desired = canonicalize(text).map_err(invalid(&file))?.desired;
-    let config = configured(cluster.config).ok();
+    let config = configured(cluster.config).ok().filter(|it| !is_sample(it, cluster.config));
     let nodes: Vec<String> =
         config.iter().flat_map(Config::nodes).map(|node| node.name().to_owned()).collect();
-    validate::check(&desired, &nodes).map_err(invalid(&file))?;
+    validate::check(&desired, &nodes).map_err(|mut error| {
+        let about_nodes = error.faults.iter_mut().filter(|it| it.contains("the nodes are"));
+        about_nodes.for_each(|it| it.push_str(&format!(" (in {})", cluster.config.display())));
+        invalid(&file)(error)
+    })?;
     for warning in warnings(&desired) {
         cluster.output.warn(&format!("{file}: warning {}", warning.line()));
     }
@@ -84,7 +103,7 @@ fn check_cluster(cluster: &Cluster<'_>, text: &str, file: String) -> Result<(), 
         let rest = if checked.node_names_checked {
             "`ringbeat config apply --check` also checks the agents on each node".to_owned()
         } else {
-            format!("node names and some limits were not checked: {} is missing or invalid", cluster.config.display())
+            format!("node names and some limits were not checked: {} is missing, invalid or a sample", cluster.config.display())
         };
         format!(
             "{file}: valid cluster configuration (resources: {resources}, constraints: {constraints}, fence devices: {fence_devices})\n{rest}\n"

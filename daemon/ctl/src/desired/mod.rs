@@ -9,6 +9,7 @@ pub(crate) mod backup;
 pub(crate) mod change;
 pub(crate) mod check;
 pub(crate) mod editor;
+mod fill_in;
 pub(crate) mod removal;
 mod survivor;
 
@@ -41,7 +42,11 @@ pub(crate) const STORED: &str = "the cluster configuration";
 /// Makes a file the desired state, or says what that would change.
 pub(crate) fn apply(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<Exit, Failure> {
     let name = source_name(file);
-    let text = prepare(&cluster, &read(file)?, &name, manner)?;
+    let text = read(file)?;
+    if !manner.force {
+        fill_in::refuse_marks(&text, &name, || fill_in::stored_text(&cluster))?;
+    }
+    let text = prepare(&cluster, &text, &name, manner)?;
     let words = format!("config apply {}", file.display());
     Change { cluster, manner, words, about: Vec::new() }.replace(&text)
 }

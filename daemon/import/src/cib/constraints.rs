@@ -22,7 +22,14 @@ impl<'a> Converter<'a> {
                     _ => self.order(element),
                 };
                 if let Err(reason) = result {
-                    element.skip(reason);
+                    let resource = element.get("rsc").filter(|id| self.constrained(id).is_some());
+                    // The others have no effect on resources in Pacemaker either.
+                    if resource.is_some() && element.child("rule").is_some() {
+                        element.lost(format!("not converted: {reason}"));
+                        element.finish();
+                    } else {
+                        element.skip(reason);
+                    }
                 }
             }
         }

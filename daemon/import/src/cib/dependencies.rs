@@ -43,7 +43,7 @@ impl<'a> Converter<'a> {
                 ("it watches Pacemaker", "use [[alert]] or `ringbeat events` instead")
             }
             "drbd" if resource.agent.as_deref() == Some("linbit:drbd") => {
-                return element.note(
+                return element.lost(
                     "DRBD's handler crm-fence-peer needs Pacemaker: replace it with ringbeat-drbd in DRBD's configuration",
                 );
             }

@@ -49,7 +49,16 @@ impl<'a> Converter<'a> {
             self.leave_open(*element, message, glue::advice(agent));
         }
         parameters.get("pcmk_host_argument", |name| ["port", "plug"].contains(&name).then_some(()));
-        parameters.skip("pcmk_delay_max", "delays are not random: set delay_ms on the device of one node");
+        let reason = "delays are not random: set delay_ms on the device of one node";
+        // Only a pair can fence each other at once.
+        if self.desired.nodes.len() == 2
+            && let Some(pair) = parameters.pair("pcmk_delay_max")
+        {
+            pair.lost(reason);
+            pair.finish();
+        } else {
+            parameters.skip("pcmk_delay_max", reason);
+        }
         parameters.skip("action", "stonith_action in [cluster] sets the action");
         for name in parameters.names().filter(|name| name.starts_with("pcmk_") && name.ends_with("_timeout"))
         {

@@ -116,6 +116,7 @@ impl Cib {
         let status = converter.convert_status(root);
         configuration.note_unread();
         let notes = tree.notes()?;
+        converter.open.extend(tree.losses());
         let faults = converter.faults(&file);
         let descriptions = converter.sources.iter().filter_map(|((table, name), element)| {
             Some(((table.replace(' ', "_"), name.clone()), element.get("description")?.to_owned()))
@@ -357,13 +358,6 @@ impl<'a> Converter<'a> {
         is_wanted: impl Fn(&str) -> bool,
     ) -> BTreeMap<String, Value> {
         let parameters = primitive.parameters.values(is_wanted);
-        let sets = primitive.owners.iter().flat_map(|owner| owner.all("instance_attributes"));
-        let mut rules = sets.filter_map(|set| set.child("rule"));
-        if let Some(rule) = rules.find(|rule| rule.descendants().any(|it| it.tag() == "expression")) {
-            let message =
-                format!("parameters of {} depend on the node, and are left out", primitive.element.id());
-            self.leave_open(rule, message, "use one value for all nodes, or one resource for each node");
-        }
         for (name, _) in parameters.iter().filter(|(_, value)| value.text() == Some("lrm://")) {
             let id = primitive.element.id();
             let help = format!("insert the value that `cibsecret get {id} {name}` prints");

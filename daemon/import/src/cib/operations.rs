@@ -93,7 +93,7 @@ impl<'a> Converter<'a> {
         if let Some(element) =
             element.filter(|it| it.get("start-delay").is_some_and(|it| duration_ms(it) != Some(0)))
         {
-            element.note("start-delay has no equivalent: the operation runs without a delay");
+            element.lost("start-delay has no equivalent: the operation runs without a delay");
         }
         let own_timeout_ms = element.and_then(|element| element.parsed("timeout", timeout_ms));
         let default_ms = self.desired.cluster.operation_timeout_ms;

@@ -26,7 +26,7 @@ pub(super) struct RuleScope<'a> {
 pub(super) fn selects(rule: Element<'_>, scope: &RuleScope<'_>) -> bool {
     evaluate(rule, scope, 0).unwrap_or_else(|reason| {
         rule.finish();
-        rule.note(format!("the values under this rule are not converted: {reason}"));
+        rule.lost(format!("the values under this rule are not converted: {reason}"));
         false
     })
 }
@@ -59,12 +59,12 @@ fn evaluate(part: Element<'_>, scope: &RuleScope<'_>, depth: usize) -> Result<bo
             // A calendar is tested in the zone that `date` gives it.
             let holds = date(part, &scope.options.zone)?
                 .holds(&Facts { attribute: &|_| None, now: scope.options.now });
-            part.note(format!(
+            part.lost(format!(
                 "only locations can depend on the date: this is taken as always {holds}, as it is now"
             ));
             Ok(holds)
         }
-        _ => Err("only locations can depend on a node attribute".to_owned()),
+        _ => Err("only locations can depend on the node; use one value for all nodes, or one resource for each node".to_owned()),
     }
 }
 
@@ -130,10 +130,10 @@ fn attribute(expression: Element<'_>, scope: &LocationScope<'_>) -> Result<Condi
     let is =
         expression.get("operation").and_then(values::word).ok_or("an expression has no valid operation")?;
     if name == "#is_dc" {
-        expression.note("Ringbeat has no DC, so no node has the attribute #is_dc");
+        expression.lost("Ringbeat has no DC, so no node has the attribute #is_dc");
     }
     if name.starts_with("fail-count-") || name.starts_with("last-failure-") {
-        expression.note("fail counts are not node attributes: use migration_threshold");
+        expression.lost("fail counts are not node attributes: use migration_threshold");
     }
     let kind = expression.parsed("type", |kind| match kind {
         "string" => Some(ValueKind::Text),

@@ -56,6 +56,7 @@ pub(super) struct Tree<'a> {
     /// The positions of the attributes that were read.
     attributes: RefCell<HashSet<usize>>,
     notes: RefCell<BTreeSet<(usize, String, String)>>,
+    losses: RefCell<BTreeSet<(usize, String)>>,
 }
 
 impl<'a> Tree<'a> {
@@ -72,6 +73,7 @@ impl<'a> Tree<'a> {
             selected: RefCell::default(),
             attributes: RefCell::default(),
             notes: RefCell::default(),
+            losses: RefCell::default(),
         };
         for node in document.descendants().filter(Node::is_element) {
             if node.ancestors().nth(DEPTH_MAX + 1).is_some() {
@@ -97,6 +99,14 @@ impl<'a> Tree<'a> {
     fn spend(&self, bytes: usize) -> bool {
         self.read_bytes.set(self.read_bytes.get().saturating_add(bytes));
         self.read_bytes.get() <= READ_BYTES_MAX
+    }
+
+    /// The settings that a failover would lack.
+    pub(super) fn losses(&self) -> impl Iterator<Item = ImportError> {
+        let losses = self.losses.take().into_iter();
+        losses.map(|(position, text)| {
+            self.location(position).error("import.incomplete", text, crate::imported::AFFECTS_FAILOVER)
+        })
     }
 
     /// The notes in the order of the file. An error if the conversion was cut short.
@@ -226,6 +236,14 @@ impl<'a> Element<'a> {
         let (key, text) = (self.key(), text.into());
         if self.tree.spend(key.len() + text.len()) {
             self.tree.notes.borrow_mut().insert((self.node.range().start, key, text));
+        }
+    }
+
+    /// Marks it FILL IN, because a failover depends on it.
+    pub(super) fn lost(self, text: impl AsRef<str>) {
+        let text: String = format!("{}: {}", self.key(), text.as_ref());
+        if self.tree.spend(text.len()) {
+            self.tree.losses.borrow_mut().insert((self.node.range().start, text));
         }
     }
 

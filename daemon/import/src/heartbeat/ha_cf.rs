@@ -83,7 +83,7 @@ pub(super) fn read<'a>(files: &'a [InputFile], draft: &mut Draft) -> Result<Sett
                         "{} is not started; if it still works, run it from systemd",
                         argument(&line, 1)?
                     );
-                    findings.note(at, &keyword, text);
+                    findings.lost(at, &keyword, text);
                 }
                 "ping" | "ping6" | "ping_group" => pings.push(line),
                 "stonith" | "stonith_host" => settings.stonith.push(line),
@@ -98,10 +98,10 @@ pub(super) fn read<'a>(files: &'a [InputFile], draft: &mut Draft) -> Result<Sett
                     findings.note(at, &keyword, "set realtime = false in [cluster] of ringbeat.toml")
                 }
                 "serial" => {
-                    findings.note(at, &keyword, "heartbeats need an IP network; add a second link instead")
+                    findings.lost(at, &keyword, "heartbeats need an IP network; add a second link instead")
                 }
                 "hbaping" => {
-                    findings.note(at, &keyword, "write a [[track]] with a command that tests the adapter")
+                    findings.lost(at, &keyword, "write a [[track]] with a command that tests the adapter")
                 }
                 "initdead" => {
                     findings.note(at, &keyword, "a new cluster waits for all nodes, without a timeout")
@@ -179,7 +179,7 @@ fn convert_pings(lines: &[Line<'_>], deadping_ms: u64, draft: &mut Draft) -> Vec
                 Ok(address) => addresses.extend((!addresses.contains(&address)).then_some(address)),
                 Err(_) => {
                     let text = format!("{host} is left out, because ping checks need IP addresses");
-                    draft.findings.note(&line.at, line.keyword, text);
+                    draft.findings.lost(&line.at, line.keyword, text);
                 }
             }
         }

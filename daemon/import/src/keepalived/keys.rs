@@ -8,6 +8,8 @@ use crate::error::ImportError;
 enum Fate {
     /// The import fails, with this help.
     Refused(&'static str),
+    /// Marked FILL IN, because a failover depends on it.
+    Lost,
     /// Listed as a difference.
     Noted,
     /// Ringbeat behaves the same without it.
@@ -19,7 +21,7 @@ const KEYWORDS: &[(&str, Fate, &str)] = &[
     ("virtual_server virtual_server_group", Fate::Unneeded, "keepalived still reads this block itself"),
     (
         "use_ipvlan",
-        Fate::Noted,
+        Fate::Lost,
         "the addresses go on the parent interface; correct each [[track]] and script that names the ipvlan",
     ),
     (
@@ -57,7 +59,7 @@ const KEYWORDS: &[(&str, Fate, &str)] = &[
         "use the Prometheus metrics or events",
     ),
     (
-        "*notify_fifo *notify_fifo_script fifo_write* *notify_priority_changes notify_deleted \
+        "fifo_write* *notify_priority_changes notify_deleted \
          notify_master_rx_lower_pri",
         Fate::Noted,
         "there is no such notification; follow `ringbeat events`, or use an [[alert]]",
@@ -69,20 +71,20 @@ const KEYWORDS: &[(&str, Fate, &str)] = &[
     ),
     (
         "static_ipaddress static_routes static_rules track_group",
-        Fate::Noted,
+        Fate::Lost,
         "move these to the host's network configuration, because keepalived removes them when it stops",
     ),
     (
-        "track_file vrrp_track_file track_bfd bfd_instance track_src_ip",
-        Fate::Noted,
+        "track_bfd bfd_instance track_src_ip",
+        Fate::Lost,
         "this kind of tracking is not converted; write a [[track]] with a command",
     ),
     (
         "startup_script* shutdown_script* vrrp_startup_delay",
-        Fate::Noted,
+        Fate::Lost,
         "use ExecStartPre or ExecStopPost in a drop-in for ringbeatd.service",
     ),
-    ("interface_up_down_delays", Fate::Noted, "set rise and fall in the interface's [[track]]"),
+    ("interface_up_down_delays", Fate::Lost, "set rise and fall in the interface's [[track]]"),
     ("linkbeat_* dynamic_interfaces promote_secondaries", Fate::Unneeded, "the daemon does this by itself"),
     (
         "router_id lvs_* checker_* bfd_* *process_name process_names *_priority *_no_swap *_cpu_affinity \
@@ -116,6 +118,7 @@ pub(super) fn unconverted(
                 *help,
             ));
         }
+        Some((_, Fate::Lost, why)) => findings.lost(at, &key, *why),
         Some((_, Fate::Noted, why)) => findings.note(at, &key, *why),
         Some((_, Fate::Unneeded, why)) => findings.unneeded(at, &key, *why),
         None => findings.note(at, &key, "this keyword is not known in this place, and has no effect"),

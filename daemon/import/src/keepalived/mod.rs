@@ -5,6 +5,7 @@
 //! `convert` writes resources and constraints.
 
 mod convert;
+mod fifo;
 mod keys;
 mod lvs;
 mod model;
@@ -41,6 +42,7 @@ pub fn import(files: &[InputFile], facts: &ClusterFacts) -> Result<Imported, Imp
     let mut draft = Draft::default();
     let (nodes, mut configs) = nodes::read(files, facts, &at, &mut draft.findings)?;
     scripts::inspect(&mut configs, &nodes, facts, &mut draft.findings);
+    configs.iter_mut().for_each(fifo::add_writers);
     let instances = configs.iter().flat_map(|config| &config.instances);
     draft.timeout_ms = instances.map(model::Instance::timeout_ms).min().unwrap_or_default();
     draft.desired.cluster.stonith_enabled = false;
@@ -48,5 +50,6 @@ pub fn import(files: &[InputFile], facts: &ClusterFacts) -> Result<Imported, Imp
     let units = units::merge(&configs, &mut draft.findings);
     let names = convert::convert(&units, &mut draft);
     lvs::add_checker(&configs, &names, facts, &mut draft);
+    fifo::add_readers(&configs, &names, &mut draft);
     draft.finish("keepalived", &at, facts)
 }

@@ -22,6 +22,17 @@ pub(super) struct NodeConfig {
     pub(super) virtual_server: Option<Location>,
     /// The interfaces that keepalived creates for `use_vmac`.
     pub(super) virtual_interfaces: Vec<String>,
+    pub(super) fifos: Vec<(NotifyFifo, Location)>,
+}
+
+/// `notify_fifo` or `vrrp_notify_fifo`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct NotifyFifo {
+    pub(super) path: String,
+    /// Its script; empty if another program reads it.
+    pub(super) reader: Vec<String>,
+    /// A user and a group.
+    pub(super) account: (Option<String>, Option<String>),
 }
 
 /// A `vrrp_instance`.

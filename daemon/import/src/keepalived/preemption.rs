@@ -30,7 +30,7 @@ impl Preemption {
                     let text = format!(
                         "{rival_name} now preempts {holder}, because {other} does; set nopreempt on both or neither"
                     );
-                    findings.note(rival.first.line_of("nopreempt"), &rival.first.key("nopreempt"), text);
+                    findings.lost(rival.first.line_of("nopreempt"), &rival.first.key("nopreempt"), text);
                 } else {
                     exempt.insert(holder.node);
                 }

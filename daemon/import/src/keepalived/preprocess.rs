@@ -255,7 +255,7 @@ impl Expander<'_> {
         self.directory = Some(directory);
         if !is_found {
             let text = format!("no file matches {pattern}; if this is another host's file, correct the path");
-            self.findings.note(at, keyword, text);
+            self.findings.lost(at, keyword, text);
         } else if pattern.starts_with('/') {
             let text = format!(
                 "{pattern} was read on this machine; in another host's file, name a copy of that host's"

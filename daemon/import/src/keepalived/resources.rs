@@ -41,7 +41,7 @@ pub(super) fn resources(merged: &Merged<'_>, findings: &mut Findings) -> Vec<Res
             .collect();
         for (text, at) in merged.values().flat_map(|instance| entries(instance)) {
             if resources.is_empty() || !texts[0].contains(text) {
-                findings.note(
+                findings.lost(
                     at,
                     &key,
                     "left out, because the first node lacks it or the instance has no address",

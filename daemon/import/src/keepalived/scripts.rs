@@ -213,6 +213,7 @@ impl ScriptInspector<'_> {
 
     fn note_dependencies(&mut self, command: &[String], is_check: bool, at: &Location, key: &str) {
         for (dependency, place) in script_text::dependencies(command, self.files, &self.virtual_interfaces) {
+            let is_needed: bool = is_check || !matches!(dependency, Dependency::Uses);
             let (what, help) = match dependency {
                 Dependency::Stops if is_check => (
                     "stops keepalived, which no longer causes a failover",
@@ -227,7 +228,7 @@ impl ScriptInspector<'_> {
                     ("names a virtual MAC's interface, which no longer exists", "correct the script")
                 }
             };
-            if is_check {
+            if is_needed {
                 self.findings.open(at, format!("{key}: {place} {what}"), help);
             } else {
                 self.findings.note(at, key, format!("{place} {what}; {help}"));

@@ -20,7 +20,6 @@ fn a_mistake_has_the_effect_that_it_has_in_keepalived_and_is_listed() {
         (with("advert_int NaN"), &plain, "not a number"),
         (with("advert_int 0.2"), &plain, "rounded to 1 s"),
         (with("lvs_sync_daemon_interface eth0"), &plain, "no virtual_server"),
-        (with("use_ipvlan"), &plain, "parent interface"),
         (with("virtual_ipaddress { 192.0.2./24 }"), &plain, "not an IP address"),
         (with("virtual_ipaddress { 192.0.2.9 label eth0:far-too-long }"), &plain, "label"),
         (plain.replace("/24", "/24\n2001:db8::1"), &plain, "mix IPv4 and IPv6"),
@@ -149,7 +148,11 @@ fn the_address_follows_the_checker_of_its_virtual_servers() {
     use ringbeat_core::policy::{Score, scene};
 
     let server = "global_defs {\nlvs_sync_daemon eth0 web\n}\nvirtual_server 192.0.2.10 80 {\nreal_server 192.0.2.21 80 {\n}\n}";
-    let imported = import(&["priority 150\nnopreempt", "nopreempt"].map(|it| instance(it) + server));
+    let imported = super::import_with(
+        &["priority 150\nnopreempt", "nopreempt"].map(|it| instance(it) + server),
+        &super::facts(),
+    )
+    .expect("an import");
     assert!(listed(&imported).contains("without an instance"));
     let (mut desired, mut status) = (desired(&imported), scene::beginning(["lb1", "lb2"]));
     status.nodes.iter_mut().for_each(|node| _ = node.attributes.insert("link-eth0".into(), "1".into()));
@@ -172,4 +175,22 @@ fn the_address_follows_the_checker_of_its_virtual_servers() {
             ..Location::default()
         });
     }
+}
+
+#[test]
+fn what_a_failover_would_lack_is_left_to_fill_in() {
+    let file = "track_file drain {\n file /run/drain\n weight -60\n}\n";
+    let with = |line: &str| {
+        let texts = [150, 100].map(|it| file.to_owned() + &instance(&format!("priority {it}\n{line}")));
+        super::import_with(&texts, &super::facts()).expect("an import")
+    };
+    for (line, cause) in [
+        ("use_ipvlan", "parent interface"),
+        ("track_src_ip", "not converted"),
+        ("track_file { drain }", "by -60"),
+    ] {
+        assert!(with(line).open[0].message.contains(cause), "{line}");
+    }
+    assert_eq!(super::holders(&with("track_file { drain }"), &["", "lb1:drain", ""]), "lb1 lb2 lb1");
+    assert_eq!(super::holders(&with("track_file { drain weight 60 }"), &["", "lb2:drain"]), "lb1 lb2");
 }

@@ -97,7 +97,7 @@ impl Reader<'_> {
             }
             Err(why) => {
                 let text = format!("the route is left out, because {why}; add it from a [[notify]] script");
-                self.note(&line.at, "virtual_routes", text);
+                self.lost(&line.at, "virtual_routes", text);
             }
         }
     }
@@ -127,7 +127,7 @@ impl Reader<'_> {
             Ok(_) => instance.rules.push((text, line.at.clone())),
             Err(why) => {
                 let text = format!("the rule is left out, because {why}; add it from a [[notify]] script");
-                self.note(&line.at, "virtual_rules", text);
+                self.lost(&line.at, "virtual_rules", text);
             }
         }
     }

@@ -92,14 +92,14 @@ impl Reader<'_> {
             return Ok(());
         }
         if self.facts.files.as_ref().is_some_and(|files| files.find(PGREP).is_none()) {
-            self.note(&section.at, "process", "the check fails without pgrep; install procps on every node");
+            self.lost(&section.at, "process", "the check fails without pgrep; install procps on every node");
         }
         process.track.command = wanted.command();
         self.define("track_process", section, process);
         Ok(())
     }
 
-    fn define(&mut self, keyword: &'static str, section: &Statement, check: Tracked) {
+    pub(super) fn define(&mut self, keyword: &'static str, section: &Statement, check: Tracked) {
         match self.definitions.entry((keyword, check.track.name.clone())) {
             Entry::Occupied(_) => self.ignore_block(section, "an earlier block has this name"),
             // keepalived takes the brace as part of the name, which no list then matches.
@@ -136,14 +136,14 @@ impl Reader<'_> {
             if tracked.iter().any(|known| known.track == entry.track) {
                 self.ignore(&line.at, keyword, &format!("`{name}` is already tracked"));
             } else if line.words.len() == 1 || self.weight(&mut entry, &line.words[1..], &line.at) {
-                tracked.push(entry);
+                tracked.push(if keyword == "track_file" { self.weigh_file(entry) } else { entry });
             }
         }
         Ok(())
     }
 
     /// Reads `weight NUMBER [reverse|noreverse]`. False if the words have another form.
-    fn weight(&mut self, tracked: &mut Tracked, words: &[String], at: &Location) -> bool {
+    pub(super) fn weight(&mut self, tracked: &mut Tracked, words: &[String], at: &Location) -> bool {
         let Some(word) = words.get(1).filter(|_| words[0] == "weight") else {
             self.ignore(at, &tracked.track.name, "the line does not end in `weight NUMBER`");
             return false;

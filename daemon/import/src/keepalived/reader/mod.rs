@@ -6,6 +6,7 @@
 mod addresses;
 mod checks;
 mod instance;
+mod track_file;
 mod values;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use ringbeat_core::policy::desired::{NotifyScript, NotifyState};
 
 use super::keys::unconverted;
-use super::model::{NodeConfig, Notify, SyncGroup, Tracked};
+use super::model::{NodeConfig, Notify, NotifyFifo, SyncGroup, Tracked};
 use super::syntax::{Statement, command_words};
 use super::{lvs, virtual_mac};
 use crate::draft::Findings;
@@ -115,6 +116,7 @@ impl Reader<'_> {
             "global_defs" => self.globals(statement)?,
             "vrrp_script" => self.script(statement)?,
             "vrrp_track_process" => self.process(statement)?,
+            "track_file" | "vrrp_track_file" => self.file(statement)?,
             "vrrp_instance" => self.instance(statement)?,
             "vrrp_sync_group" => self.group(statement)?,
             _ => unconverted("", statement, self.findings)?,
@@ -129,6 +131,10 @@ impl Reader<'_> {
         self.findings.note(at, &format!("{}: {keyword}", self.section), text);
     }
 
+    fn lost(&mut self, at: &Location, keyword: &str, text: impl Into<String>) {
+        self.findings.lost(at, &format!("{}: {keyword}", self.section), text);
+    }
+
     fn ignore(&mut self, at: &Location, keyword: &str, why: &str) {
         self.note(at, keyword, format!("ignored, as in keepalived, because {why}"));
     }
@@ -140,7 +146,8 @@ impl Reader<'_> {
     fn list(&mut self, line: &Statement) -> Result<(), ImportError> {
         if line.keyword().starts_with("lvs_sync_daemon") {
             if let Some(text) = lvs::sync_difference(line, self.config.virtual_server.is_some()) {
-                self.note(&line.at, line.keyword(), text);
+                let report = if self.config.virtual_server.is_some() { Self::lost } else { Self::note };
+                report(self, &line.at, line.keyword(), text);
             }
             return Ok(());
         }
@@ -163,8 +170,29 @@ impl Reader<'_> {
                     self.config.router_id = line.words.get(1).cloned();
                     self.list(line)?;
                 }
+                "notify_fifo" | "vrrp_notify_fifo" | "notify_fifo_script" | "vrrp_notify_fifo_script" => {}
                 _ => self.list(line)?,
             }
+        }
+        for keyword in ["notify_fifo", "vrrp_notify_fifo"] {
+            let find = |keyword: &str| section.block.iter().find(|it| it.keyword() == keyword);
+            let (Some(line), script) = (find(keyword), find(&format!("{keyword}_script"))) else { continue };
+            let named = script.into_iter().chain([line]).find(|it| it.words.len() > 2);
+            let account = named.map_or_else(
+                || self.account.clone(),
+                |it| (it.words.get(2).cloned(), it.words.get(3).cloned()),
+            );
+            let reader: Vec<String> = script.and_then(|it| self.command(it)).unwrap_or_default();
+            if keyword == "notify_fifo" && self.config.virtual_server.is_some() {
+                self.lost(
+                    &line.at,
+                    keyword,
+                    "the checker would start a second reader; use lvs_notify_fifo in its file",
+                );
+            }
+            self.config
+                .fifos
+                .push((NotifyFifo { path: line.argument()?.to_owned(), reader, account }, line.at.clone()));
         }
         Ok(())
     }
@@ -214,6 +242,7 @@ impl Reader<'_> {
             "track_interface" => return self.tracks("track_interface", line, tracked),
             "track_script" => return self.tracks("track_script", line, tracked),
             "track_process" => return self.tracks("track_process", line, tracked),
+            "track_file" => return self.tracks("track_file", line, tracked),
             "notify_master" => vec![NotifyState::Master],
             "notify_backup" => vec![NotifyState::Backup],
             "notify_fault" => vec![NotifyState::Fault],
