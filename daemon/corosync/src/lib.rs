@@ -45,5 +45,5 @@ pub trait Engine {
     /// Ends the daemon at once, as a crash would.
     fn kill(&self);
     /// Called once in each round of the server's loop.
-    fn on_round(&mut self);
+    fn on_round(&mut self, has_clients: bool);
 }

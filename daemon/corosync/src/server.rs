@@ -97,7 +97,7 @@ impl<E: Engine> Server<E> {
             for id in self.clients.wait(timeout, |peer| self.cmap.may_connect(peer)) {
                 self.clients.get(id).into_iter().for_each(|connection| self.cmap.opened(id, connection));
             }
-            self.engine.on_round();
+            self.engine.on_round(self.clients.iter().next().is_some());
             if !self.ring.take_updates().into_iter().all(|update| self.update(update)) {
                 tracing::error!("no longer serving Corosync's clients: this node is not a cluster member");
                 return;

@@ -6,6 +6,7 @@ mod recovery;
 mod reload;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -47,6 +48,7 @@ pub fn listen(config: &Config) -> Result<Option<Listeners>, Refusal> {
 pub struct CorosyncService {
     updates: UpdateSender,
     verdict: Option<QuorumVerdict>,
+    has_clients: Arc<AtomicBool>,
     _alias: Option<ProcessAlias>,
 }
 
@@ -66,15 +68,27 @@ impl CorosyncService {
         let alias = ProcessAlias::start(shut_down, exit_as_killed).inspect_err(|error| {
             tracing::warn!(%error, "cannot start /bin/sh, so `pcs cluster kill` will not end ringbeatd");
         });
+        let has_clients: Arc<AtomicBool> = Arc::default();
+        let shared = Arc::clone(&has_clients);
         thread::Builder::new().name("ringbeat-corosync".to_owned()).spawn(move || {
-            let engine =
-                DaemonEngine { control, reload, updates: sender, courtesy: Courtesy::enter(priority) };
+            let engine = DaemonEngine {
+                control,
+                reload,
+                updates: sender,
+                courtesy: Courtesy::enter(priority),
+                has_clients: shared,
+            };
             match Server::new(setup, engine) {
                 Ok(server) => server.run(),
                 Err(error) => tracing::error!(%error, "cannot serve Corosync's clients"),
             }
         })?;
-        Ok(Self { updates, verdict: None, _alias: alias.ok() })
+        Ok(Self { updates, verdict: None, has_clients, _alias: alias.ok() })
+    }
+
+    /// Whether a client is connected.
+    pub fn has_clients(&self) -> bool {
+        self.has_clients.load(Ordering::Relaxed)
     }
 
     /// Renews the deadline of this node's quorum: seven eighths of the time after which peers drop a node whose thread stalls.
@@ -110,6 +124,7 @@ struct DaemonEngine {
     reload: Arc<Notify>,
     updates: UpdateSender,
     courtesy: Courtesy,
+    has_clients: Arc<AtomicBool>,
 }
 
 fn exit_as_killed() {
@@ -176,7 +191,8 @@ impl Engine for DaemonEngine {
         exit_as_killed();
     }
 
-    fn on_round(&mut self) {
+    fn on_round(&mut self, has_clients: bool) {
+        self.has_clients.store(has_clients, Ordering::Relaxed);
         self.courtesy.look(boot_ns());
     }
 }

@@ -31,7 +31,8 @@ impl Runtime {
     pub(super) fn restart_conditions(&self) -> RestartConditions {
         RestartConditions {
             store_error: self.threads.ring.state().now().trouble,
-            serves_corosync: self.info.config.corosync().is_some(),
+            serves_corosync: self.info.config.corosync().is_some_and(|it| it.start_pacemaker)
+                || self.threads.corosync.as_ref().is_some_and(|it| it.has_clients()),
             kernel_links: self.kernel.plane.is_kernel().then(|| self.kernel_links()),
             is_pinned: self.info.pins.is_some(),
             is_list_written: self.files.reserve.is_written(self.writes.new_list),

@@ -9,13 +9,13 @@ pub(super) const DEFAULTS_PATH: &str = "/etc/default/ringbeat";
 pub(super) const STATE_PATH: &str = "/var/lib/ringbeat";
 const START_LINE: &[u8] = b"START=yes\n";
 
-/// A constant path as a shell word. Tests set the variable on their stand-in nodes; on real nodes it is unset.
-pub(super) fn shell_path(path: &'static str) -> String {
-    format!("\"$RINGBEAT_SETUP_ROOT{path}\"")
+/// A path as a shell word. Tests set the variable on their stand-in nodes; on real nodes it is unset.
+pub(super) fn shell_path(path: &str) -> String {
+    format!("\"$RINGBEAT_SETUP_ROOT\"'{}'", path.replace('\'', r"'\''"))
 }
 
 /// The contents of a file, or `None` if it does not exist.
-pub(super) fn read(shell: &mut NodeShell, path: &'static str) -> Result<Option<Vec<u8>>, SetupError> {
+pub(super) fn read(shell: &mut NodeShell, path: &str) -> Result<Option<Vec<u8>>, SetupError> {
     let (task, file) = (format!("read {path}"), shell_path(path));
     let script =
         format!("if [ -e {file} ]; then echo found; od -An -v -tx1 -N {CONFIG_BYTES_MAX} {file}; fi");
@@ -37,7 +37,7 @@ pub(super) enum WriteMode {
 /// Writes a file atomically and durably.
 pub(super) fn write(
     shell: &mut NodeShell,
-    path: &'static str,
+    path: &str,
     contents: &[u8],
     mode: WriteMode,
 ) -> Result<(), SetupError> {

@@ -9,7 +9,6 @@ use super::files::{self, DEFAULTS_PATH, WriteMode};
 use super::plan::NodeAction;
 use super::shell::{NodeShell, STEP_TIMEOUT};
 use super::survey::{ExistingConfig, NodeFacts};
-use crate::arguments::KEY_PATH;
 
 /// `systemctl start` returns when the daemon is ready, which takes a minute under emulation.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
@@ -34,11 +33,11 @@ pub(super) fn write_files(
     node: &NodeFacts,
     actions: &[NodeAction],
     config: &str,
-    key: &[u8],
+    (key_path, key): (&str, &[u8]),
 ) -> Result<(), SetupError> {
     let mode = |exists| if exists { WriteMode::Replace } else { WriteMode::Create { permissions: 0o644 } };
     if actions.contains(&NodeAction::WriteKey) {
-        files::write(shell, KEY_PATH, key, WriteMode::Create { permissions: 0o400 })?;
+        files::write(shell, key_path, key, WriteMode::Create { permissions: 0o400 })?;
     }
     if actions.contains(&NodeAction::WriteConfig) {
         files::write(shell, CONFIG_PATH, config.as_bytes(), mode(node.config != ExistingConfig::Missing))?;

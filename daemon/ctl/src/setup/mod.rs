@@ -215,7 +215,13 @@ fn apply(
         existing::key_source(nodes).and_then(|node| node.key.clone()).map_or_else(install::new_key, Ok)?;
     output.narrate(|_| "Writing files\n".to_owned());
     on_all(shells, |index, shell| {
-        install::write_files(shell, &nodes[index], &plan.nodes[index].actions, &plan.config, &key)
+        install::write_files(
+            shell,
+            &nodes[index],
+            &plan.nodes[index].actions,
+            &plan.config,
+            (crate::arguments::KEY_PATH, &key),
+        )
     })?;
     output.narrate(|_| "Starting ringbeatd\n".to_owned());
     on_all(shells, |index, shell| install::start(shell, &plan.nodes[index].actions))?;

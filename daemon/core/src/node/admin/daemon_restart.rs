@@ -13,7 +13,7 @@ const DRAIN_NS: u64 = 30_000_000_000;
 pub struct RestartConditions {
     /// Why the store cannot write.
     pub store_error: Option<String>,
-    /// The service for Corosync's clients is on.
+    /// A client of Corosync is connected, or the daemon starts Pacemaker.
     pub serves_corosync: bool,
     /// The ids of the links on which the kernel answers heartbeats; none if it has no BPF programs.
     pub kernel_links: Option<u8>,

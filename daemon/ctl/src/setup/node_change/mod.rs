@@ -30,7 +30,6 @@ use super::shell::NodeShell;
 use super::survey::{self, ExistingConfig, NodeFacts};
 use super::verify::{ask, check_store};
 use super::{confirm, existing, install};
-use crate::arguments::KEY_PATH;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -143,21 +142,24 @@ impl NodeChange {
             ));
         }
 
-        let key = files::read(&mut own.shell, KEY_PATH)?.unwrap_or_default();
-        let newcomers = shells.into_iter().zip(machines).zip(&edit.add).map(|((shell, mut facts), entry)| {
-            let is_returning = facts.was_removed
-                && facts.config == ExistingConfig::Missing
-                && facts.key.as_ref() == Some(&key);
-            facts.has_state &= !is_returning;
-            Newcomer {
-                shell,
-                facts,
-                is_returning,
-                name: entry.name.clone(),
-                text: edit::for_node(&text, &entry.name),
-            }
-        });
-        let newcomers: Vec<Newcomer> = newcomers.collect();
+        let key_path: String = next.cluster().authkey().display().to_string();
+        let key = files::read(&mut own.shell, &key_path)?.unwrap_or_default();
+        let newcomers =
+            shells.into_iter().zip(machines).zip(&edit.add).map(|((mut shell, mut facts), entry)| {
+                facts.key = files::read(&mut shell, &key_path)?;
+                let is_returning = facts.was_removed
+                    && facts.config == ExistingConfig::Missing
+                    && facts.key.as_ref() == Some(&key);
+                facts.has_state &= !is_returning;
+                Ok(Newcomer {
+                    shell,
+                    facts,
+                    is_returning,
+                    name: entry.name.clone(),
+                    text: edit::for_node(&text, &entry.name),
+                })
+            });
+        let newcomers: Vec<Newcomer> = SetupError::collect(newcomers)?;
         SetupError::collect(newcomers.iter().map(|newcomer| newcomer.check(&next, &key)))?;
         let leaving = quorum.nodes.iter().filter(|node| edit.remove.contains(&node.id) && !request.is_off);
         let leavers = SetupError::collect(leaving.map(|node| {
@@ -268,7 +270,13 @@ impl NodeChange {
             HostAction::SetStateAside => member::set_state_aside(&mut self.newcomers[at].shell),
             HostAction::Install => {
                 let Newcomer { shell, facts, text, .. } = &mut self.newcomers[at];
-                install::write_files(shell, facts, &NodeAction::needed(facts), text, &self.key)
+                install::write_files(
+                    shell,
+                    facts,
+                    &NodeAction::needed(facts),
+                    text,
+                    (&self.next.cluster().authkey().to_string_lossy(), &self.key),
+                )
             }
             HostAction::StartDaemon => {
                 let Newcomer { shell, facts, name, .. } = &mut self.newcomers[at];
@@ -340,17 +348,20 @@ impl NodeChange {
 impl Newcomer {
     /// Refuses a machine on which something would be overwritten or adopted.
     fn check(&self, next: &Config, key: &[u8]) -> Result<(), SetupError> {
-        if (next.cluster().authkey(), next.cluster().state()) != (Path::new(KEY_PATH), Path::new(STATE_PATH))
-        {
+        if next.cluster().state() != Path::new(STATE_PATH) {
             let help = format!("copy the key and an edited {CONFIG_PATH} by hand, and run `ringbeat reload`");
-            return Err(refusal("cluster.authkey or cluster.state is not the default path", help));
+            return Err(refusal("cluster.state is not the default path", help));
         }
         existing::check_nodes(
             std::slice::from_ref(&self.facts),
             &ExistingConfig::parse(Some(self.text.as_bytes())),
         )?;
         if self.facts.key.as_ref().is_some_and(|own| own != key) {
-            let message = format!("{}: {KEY_PATH} differs from this cluster's key", self.name);
+            let message = format!(
+                "{}: {} differs from this cluster's key",
+                self.name,
+                next.cluster().authkey().display()
+            );
             return Err(SetupError::new(ErrorKind::Exists, message, "remove that file, unless it is in use"));
         }
         Ok(())
