@@ -8,7 +8,7 @@ use ringbeat_control::admin::OperationReport;
 use ringbeat_control::{ActReport, DetailedFailoverReport, ErrorReply, FailoverReport, FencingReport, code};
 use ringbeat_core::node::controller::{Controller, DeviceReport};
 use ringbeat_core::policy::desired::{Desired, Fencing};
-use ringbeat_core::policy::status::{NodeState, NodeStatus};
+use ringbeat_core::policy::status::{CLAIM_ERROR_PREFIX, NodeState, NodeStatus};
 use ringbeat_core::policy::{self, Status};
 
 use crate::health::Health;
@@ -183,7 +183,11 @@ impl Reporter<'_> {
         };
         FailoverSample {
             facts: StandbyFacts {
-                obstacles: self.health.obstacles(self.controller),
+                obstacles: status
+                    .iter()
+                    .flat_map(claim_errors)
+                    .chain(self.health.obstacles(self.controller))
+                    .collect(),
                 full_disks: self.health.full_disks(self.controller),
                 armed: self.controller.machine().member().armed_nodes().map(str::to_owned).collect(),
                 device_tests: StandbyFacts::device_tests(&report.fence_devices),
@@ -195,6 +199,16 @@ impl Reporter<'_> {
             status,
         }
     }
+}
+
+/// By resource and node.
+fn claim_errors(status: &Status) -> impl Iterator<Item = ((String, String), String)> {
+    status.nodes.iter().flat_map(|node| {
+        node.attributes.iter().filter_map(|(name, how)| {
+            let resource: &str = name.strip_prefix(CLAIM_ERROR_PREFIX)?;
+            Some(((resource.to_owned(), node.name.clone()), format!("`claim_check` fails: {how}")))
+        })
+    })
 }
 
 fn told(fencing: Fencing) -> FencingReport {

@@ -267,6 +267,8 @@ pub enum Mutation {
     ClaimedWithoutLease,
     /// A claim that has held once is not checked again.
     ClaimUnchecked,
+    /// An address that cannot be claimed moves, although the other nodes do not reach the provider either.
+    SharedFailureMoves,
     /// No disk space is reserved for the state files.
     SpaceUnreserved,
     /// A graceful restart does not hand over which configuration is committed.

@@ -57,6 +57,11 @@ impl GateReader {
             && (entry.is_fenced() || lease::is_open(&LeaseCells(self.lease.words()), entry.gate(), now_ns))
     }
 
+    /// The members of the view that was installed last.
+    pub fn members(&self) -> u64 {
+        LeaseCells(self.lease.words()).load(lease::VIEW + 1)
+    }
+
     /// The epoch of the view that was installed last. It is written before that view's gates open.
     pub fn epoch(&self) -> u64 {
         LeaseCells(self.lease.words()).load(lease::VIEW)

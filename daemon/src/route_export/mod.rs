@@ -28,6 +28,8 @@ const POLL_NS: u64 = 5_000_000;
 const POLL_EACH_NS: u64 = 50_000;
 /// Between two repairs of routes that another program has deleted.
 const REFRESH_NS: u64 = 1_000_000_000;
+/// After a move the same members agree on a new view. For so long a new route takes the metric of such a view.
+const RENEWAL_NS: u64 = 10_000_000_000;
 /// The metric at epoch 0. Some routers take a MED for signed.
 const METRIC_MAX: u32 = 2_000_000_000;
 
@@ -49,7 +51,7 @@ pub(crate) fn run(config: &Path, table: u32) -> Result<(), Refusal> {
     if matches!(ended, Ok(Ending::Restart)) {
         return Ok(());
     }
-    ended.and(routes.set(&BTreeSet::new(), 0).map_err(|error| failed(&error)))
+    ended.and(routes.set(&BTreeSet::new(), 0).map(drop).map_err(|error| failed(&error)))
 }
 
 enum Ending {
@@ -63,6 +65,7 @@ fn follow_gates(cluster: &str, routes: &mut ExportTable) -> Result<Ending, Netli
     stop.check_restarts_by(Arc::new(|| Ok(0)));
     let changes = Subscription::new(GROUPS_ADDRESS).map_err(NetlinkError::Gone)?;
     let (mut netlink, mut watched, mut refresh_ns) = (Netlink::open()?, WatchedAddresses::default(), 0);
+    let mut recent: Vec<(IpAddr, u64, u64)> = Vec::new();
     notify_ready("exporting routes");
     loop {
         wake.clear();
@@ -77,7 +80,11 @@ fn follow_gates(cluster: &str, routes: &mut ExportTable) -> Result<Ending, Netli
             watched.refresh(cluster, &mut netlink);
         }
         let open = watched.open();
-        routes.set(&open, metric(watched.gates.as_ref().map_or(0, GateReader::epoch)))?;
+        let (epoch, members) = watched.gates.as_ref().map_or((0, 0), |it| (it.epoch(), it.members()));
+        let added = routes.set(&open, metric(epoch))?;
+        recent.retain(|(_, until_ns, then)| boot_ns() < *until_ns && *then == members);
+        recent.iter().try_for_each(|(address, ..)| routes.lower(*address, metric(epoch)))?;
+        recent.extend(added.into_iter().map(|it| (it, boot_ns() + RENEWAL_NS, members)));
         if is_due {
             routes.repair()?;
             refresh_ns = boot_ns() + REFRESH_NS;

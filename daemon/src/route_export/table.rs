@@ -39,8 +39,13 @@ impl ExportTable {
     }
 
     /// Leaves routes to exactly these addresses. Only new ones get `metric`: a holder that waits to be fenced must not outbid
-    /// its successor.
-    pub(super) fn set(&mut self, addresses: &BTreeSet<IpAddr>, metric: u32) -> Result<(), NetlinkError> {
+    /// its successor. Returns the new ones.
+    pub(super) fn set(
+        &mut self,
+        addresses: &BTreeSet<IpAddr>,
+        metric: u32,
+    ) -> Result<Vec<IpAddr>, NetlinkError> {
+        let mut added: Vec<IpAddr> = Vec::new();
         let closed: Vec<_> = self.routes.iter().filter(|it| !addresses.contains(&it.0)).copied().collect();
         for route in closed {
             self.change(route, false)?;
@@ -52,7 +57,19 @@ impl ExportTable {
                 self.change((address, metric), true)?;
                 self.routes.insert((address, metric));
                 tracing::info!(%address, metric, "route exported");
+                added.push(address);
             }
+        }
+        Ok(added)
+    }
+
+    /// Gives an exported address a lower metric, without a gap.
+    pub(super) fn lower(&mut self, address: IpAddr, metric: u32) -> Result<(), NetlinkError> {
+        if let Some(&former) = self.routes.range((address, metric + 1)..=(address, u32::MAX)).next() {
+            self.change((address, metric), true)?;
+            self.routes.insert((address, metric));
+            self.change(former, false)?;
+            self.routes.remove(&former);
         }
         Ok(())
     }

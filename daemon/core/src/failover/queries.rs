@@ -181,12 +181,23 @@ impl Member {
         self.own.traits.is_released
     }
 
-    /// Whether another member can run resources: it is no witness, and neither in standby nor in maintenance.
-    pub fn has_other_node(&self) -> bool {
+    /// The other members that can run resources: no witnesses, and neither in standby nor in maintenance.
+    pub fn other_nodes(&self) -> impl Iterator<Item = u8> {
         let nodes = || self.catalogue.iter().flat_map(|known| &known.desired.nodes);
-        let mut others =
-            self.resource_nodes().filter(|(slot, _)| *slot != self.config.own && self.view.has(*slot));
-        others.any(|(_, name)| !nodes().any(|it| it.name == name && (it.standby || it.maintenance)))
+        self.resource_nodes()
+            .filter(|(slot, _)| *slot != self.config.own && self.view.has(*slot))
+            .filter(move |(_, name)| !nodes().any(|it| it.name == *name && (it.standby || it.maintenance)))
+            .map(|(slot, _)| slot)
+    }
+
+    /// Whether a member has reported this attribute.
+    pub fn has_attribute_on(&self, slot: u8, name: &str) -> bool {
+        self.book.nodes.get(&slot).is_some_and(|it| it.standing.traits.attributes.contains_key(name))
+    }
+
+    /// Whether a resource is kept from a member because it did not start there.
+    pub fn has_failed_start_on(&self, slot: u8, key: &Key) -> bool {
+        self.book.nodes.get(&slot).and_then(|it| it.records.get(key)).is_some_and(|it| it.start_failed)
     }
 
     /// What may run on this node.

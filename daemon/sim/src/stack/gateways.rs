@@ -5,6 +5,7 @@ use ringbeat_core::policy::desired::Node;
 use crate::stack::Seed;
 use crate::stack::scenes::{caught, holds};
 use crate::world::plan::{Fault, MS};
+use crate::world::provider::ProviderKind;
 use crate::world::story::Deed;
 
 /// An address with these further parameters, which prefers one node.
@@ -132,6 +133,34 @@ fn claimed_back(number: u64) -> Seed {
     seed.with([(1200, 500, Fault::Parted(1)), (3000, 9000, Fault::Crash(1))])
 }
 
+/// The addresses of a group stay on their first node until the provider has moved them all.
+fn patient(number: u64) -> Seed {
+    let (kind, count) = [
+        (ProviderKind::Down(25_000), 2),
+        (ProviderKind::Slow(17_000 + number % 16 * 1000), 2),
+        (ProviderKind::Locking(17_000), 2),
+        (ProviderKind::Locking(700), 12),
+    ][number as usize % 4];
+    let names: Vec<String> = (0..count).map(|at| format!("ip{at}")).collect();
+    let mut text = format!(
+        "group = [{{ name = 'public', members = {names:?} }}]\nlocation = [{{ name = 'there', resource = 'public', node = 'n0', score = 50 }}]\n"
+    );
+    for (name, host) in names.iter().zip(1..) {
+        text += &format!(
+            "[[resource]]\nname = '{name}'\nkind = 'address'\n\
+             parameters = {{ address = '192.0.2.{host}/24', interface = 'eth0', claim = '/claim', claim_check = '/check' }}\n"
+        );
+    }
+    let mut seed = Seed::quiet(number, 3, &text).edit(0, |desired| desired.cluster.stonith_enabled = false);
+    (seed.story.provider, seed.plan.trouble_ns) = (Some(kind), 65_000 * MS);
+    expect(seed, 0, (3000..65_000).step_by(500))
+}
+
+#[test]
+fn a_slow_provider_moves_nothing() {
+    holds(20, patient);
+}
+
 #[test]
 fn a_node_that_was_deaf_listens_first() {
     [replugged, replugged_alone, slow_port, late_carrier].into_iter().for_each(|seed| holds(12, seed));
@@ -164,5 +193,6 @@ caught! {
     deaf_presumes: expected_holder by PresumedAtOnce in late_carrier;
     lone_boot_waits: expected_holder by LoneBootWaits in lone_boot;
     claimed_without_lease: holder_claims by ClaimedWithoutLease in claimed;
+    shared_failure_moves: expected_holder by SharedFailureMoves in patient;
     claim_unchecked: claimed by ClaimUnchecked in claimed;
 }

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::policy::desired::{Desired, Reach, Track};
-use crate::policy::status::{CLAIMED_PREFIX, GATEWAYS_ATTRIBUTE, ROUTING_ERROR_PREFIX};
+use crate::policy::status::{
+    CLAIM_ERROR_PREFIX, CLAIMED_PREFIX, CLAIMING_PREFIX, GATEWAYS_ATTRIBUTE, ROUTING_ERROR_PREFIX,
+};
 
 /// The ids of checks begin here, far above those of actions.
 const FIRST_CHECK: u64 = 1 << 60;
@@ -169,7 +171,9 @@ impl Checks {
 
     /// Whether a check sets this attribute.
     pub(super) fn sets(&self, name: &str) -> bool {
-        ["#health", CLAIMED_PREFIX, ROUTING_ERROR_PREFIX].iter().any(|it| name.starts_with(it))
+        ["#health", CLAIMED_PREFIX, CLAIMING_PREFIX, CLAIM_ERROR_PREFIX, ROUTING_ERROR_PREFIX]
+            .iter()
+            .any(|it| name.starts_with(it))
             || self.running.contains_key(name)
     }
 

@@ -109,7 +109,7 @@ impl Controller {
             }
             ControllerInput::FenceMethod { agent, method } => self.devices.methods.extend([(agent, method)]),
             ControllerInput::ScriptEnded(resource) => self.notifications.end(&resource, now_ns),
-            ControllerInput::ClaimEnded { id, result } => self.claim_ended(id, result, now_ns),
+            ControllerInput::ClaimEnded { id, result } => self.claim_ended(id, &result, now_ns),
             ControllerInput::Reload { question, request } => self.reload(question, &request),
             ControllerInput::ReloadEnded { id, ended, reason } => {
                 self.reloads.end(id, ended, reason);

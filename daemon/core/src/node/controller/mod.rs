@@ -26,6 +26,7 @@ mod restart;
 mod resumption;
 mod retries;
 mod roster;
+mod route_metric;
 mod startup;
 mod survival;
 mod unfencing;
@@ -63,6 +64,7 @@ pub use self::resumption::UnmanagedAddress;
 use self::resumption::{Removals, Resumptions};
 use self::retries::Retries;
 pub use self::roster::NodeNames;
+use self::route_metric::RoutedMoves;
 use self::startup::StartupWaits;
 pub use self::survival::RecoveryError;
 use self::survival::Survival;
@@ -109,6 +111,7 @@ pub struct Controller {
     presumption: Presumption,
     startup: StartupWaits,
     claims: ProviderClaims,
+    routed_moves: RoutedMoves,
     /// The last regular configuration of the ring, and whether it has ended.
     view: View,
     is_apart: bool,
@@ -156,6 +159,7 @@ impl Controller {
             presumption: Presumption::default(),
             startup: StartupWaits::default(),
             claims: ProviderClaims::new(mutation),
+            routed_moves: RoutedMoves::default(),
             view: View::NONE,
             is_apart: true,
             version: None,
@@ -258,6 +262,9 @@ impl Controller {
         self.update_survival();
         self.run_resumptions();
         self.run_claims();
+        if self.routed_moves.renew_at_ns.take_if(|at_ns| *at_ns <= now_ns).is_some() {
+            self.give(Input::Renew);
+        }
         self.run_notifications();
         self.save_attributes();
         self.run_drain();
@@ -286,6 +293,7 @@ impl Controller {
             self.startup.next_timeout(),
             self.devices.power_off.next_timeout(),
             self.claims.next_timeout(),
+            self.routed_moves.renew_at_ns,
             self.ledger.next_timeout(self.now_ns),
             self.drain.next_timeout(self.now_ns),
             fencing,
@@ -295,6 +303,7 @@ impl Controller {
 
     fn enter(&mut self, view: View, status: ViewStatus, protocol: u8) {
         (self.view, self.is_apart) = (view, false);
+        self.routed_moves = RoutedMoves::default();
         self.switch_roster(view);
         self.restore_devices();
         self.survival.enter(view, protocol);
@@ -371,7 +380,10 @@ impl Controller {
             failover::Output::Told(told) if self.is_witness() && !matches!(told, Told::Fenced { .. }) => {
                 return;
             }
-            failover::Output::Told(told) => Output::Told(told),
+            failover::Output::Told(told) => {
+                self.routed_moves.note(&told, self.config.own, self.machine.member(), self.now_ns);
+                Output::Told(told)
+            }
         };
         self.outputs.push_back(output);
     }

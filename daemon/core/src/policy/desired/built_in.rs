@@ -15,7 +15,7 @@ pub const NODE_ADDRESSES_MAX: usize = 1024;
 const _: () = assert!(super::RESOURCES_MAX <= ringbeat_common::limits::DESIRED_MAX);
 
 /// All that an address can be told.
-const ADDRESS: [&str; 14] = [
+const ADDRESS: [&str; 15] = [
     "address",
     "interface",
     "label",
@@ -30,6 +30,7 @@ const ADDRESS: [&str; 14] = [
     "claim_interval_ms",
     "claim_timeout_ms",
     "claim_attempts",
+    "claim_calls_per_hour",
 ];
 /// All that a service can be told.
 pub const SERVICE_PARAMETERS: [&str; 16] = [

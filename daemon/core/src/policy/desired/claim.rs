@@ -8,11 +8,15 @@ use super::check::Check;
 /// Addresses with a claim in one cluster. Each may have a process running.
 pub const CLAIMS_MAX: usize = 64;
 
+/// Hetzner Cloud allows a project 3,600.
+pub const CLAIM_CALLS_PER_HOUR: u64 = 2400;
+
 /// Each with its default and its range.
-const NUMBERS: [(&str, u64, RangeInclusive<u64>); 3] = [
+const NUMBERS: [(&str, u64, RangeInclusive<u64>); 4] = [
     ("claim_interval_ms", 30_000, 100..=3_600_000),
     ("claim_timeout_ms", 30_000, 100..=3_600_000),
     ("claim_attempts", 5, 1..=1000),
+    ("claim_calls_per_hour", CLAIM_CALLS_PER_HOUR, 60..=3_600_000),
 ];
 
 /// How the holder of an address has the provider send it the traffic.
@@ -28,6 +32,10 @@ pub struct ProviderClaim {
     pub timeout_ms: u64,
     /// After so many claims without effect, another node tries.
     pub attempts: u64,
+    /// The provider's budget, if it is configured.
+    pub calls_per_hour: Option<u64>,
+    /// The interval is configured, so the default budget does not stretch it.
+    pub has_own_interval: bool,
 }
 
 impl Resource {
@@ -35,14 +43,16 @@ impl Resource {
     pub fn claim(&self) -> Option<ProviderClaim> {
         self.address()?;
         let words = |name: &str| Some(self.parameters.get(name)?.list().to_vec());
-        let [interval_ms, timeout_ms, attempts] =
+        let [interval_ms, timeout_ms, attempts, _] =
             NUMBERS.map(|(name, default, _)| number(self, name).unwrap_or(default));
         Some(ProviderClaim {
             command: words("claim")?,
             check: words("claim_check")?,
             interval_ms,
             timeout_ms,
-            attempts,
+            attempts: attempts.max(1),
+            calls_per_hour: number(self, "claim_calls_per_hour").filter(|calls| *calls > 0),
+            has_own_interval: self.parameters.contains_key("claim_interval_ms"),
         })
     }
 }

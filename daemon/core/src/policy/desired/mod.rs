@@ -39,7 +39,7 @@ pub use check::{
     CONSTRAINTS_MAX, COPIES_MAX, DEVICES_MAX, Fault, MEMBERS_MAX, NAME_BYTES_MAX, OPERATIONS_MAX,
     RESOURCES_MAX, RULE_DEPTH_MAX, VALUE_BYTES_MAX, VALUES_MAX,
 };
-pub use claim::{CLAIMS_MAX, ProviderClaim};
+pub use claim::{CLAIM_CALLS_PER_HOUR, CLAIMS_MAX, ProviderClaim};
 pub use constraint::{Colocation, Discovery, Location, Order, OrderKind, ResourceSet};
 pub use device::{Device, FenceDevice, FenceLevel, Level};
 pub use memory::{FAILURES_MAX, FENCINGS_MAX, Failures, Fencing, Losses, Memory};

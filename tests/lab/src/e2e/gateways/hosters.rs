@@ -33,7 +33,7 @@ impl MockProvider {
             let (name, path) = (node.name(), mock.0.display());
             fs::write(
                 node.etc().join("provider"),
-                format!("MOCK={path} HCLOUD_TOKEN={SECRET} FLOATING_IP=web SERVER_ID={name} ENI={name}"),
+                format!("MOCK={path} HCLOUD_TOKEN={SECRET} SERVER_ID={name} ENI={name}"),
             )?;
             fs::write(node.etc().join("mock"), include_str!("provider.sh"))?;
             fs::write(node.etc().join("floating-ip"), page.blocks(section, "shell")?)?;
@@ -78,17 +78,21 @@ pub(super) fn hetzner(ctx: &mut Ctx) -> Result<()> {
     mock.clear("slow-n1")?;
     wait("n2 corrects it", || mock.has_seen(&["n1", "n2", "n2"]))?;
     lab.heal(None)?;
-    wait("n2 claims after the partition", || mock.has_seen(&["n1", "n2", "n2", "n2"]))?;
     shows(&n3, 0, "public")?;
 
-    ctx.step("restarts and an outage of the API change nothing");
+    ctx.step("the join, restarts and an outage of the API change nothing");
     hand_over(&n2)?;
-    stays(1, "no claim", || mock.has_seen(&["n1", "n2", "n2", "n2"]))?;
+    stays(1, "no claim", || mock.has_seen(&["n1", "n2", "n2"]))?;
     mock.set("down")?;
     shell(&n2, "ringbeat resource set public label=svc0:web --wait")?;
     stays(2, "n2 serves", || {
         Ok(shell(&n3, "ringbeat resources | grep public | grep n2 | grep started").is_ok())
     })?;
+
+    ctx.step("readiness shows that the standbys do not reach the provider");
+    shows(&n3, 1, "`claim_check` fails: exit status 2")?;
+    mock.clear("down")?;
+    shows(&n3, 0, "public")?;
     lab.down()
 }
 

@@ -7,6 +7,7 @@
 cd "$MOCK" || exit 9
 echo "debug: using the credential $HCLOUD_TOKEN" >&2
 [ ! -e down ] || exit 1
+case "$1 $*" in ec2* | *" 203.0.113.10"*) ;; *) exit 1 ;; esac
 case "$1 $2" in
 "floating-ip assign" | "ec2 assign-private-ip-addresses")
     echo "$4" >>claims

@@ -16,7 +16,7 @@ use crate::e2e::{
     services::{is_at_rest, runs_on},
     state::shell,
 };
-use crate::{Cut, Lab, LabSpec, Node, ProcessId, StartOptions, boottime_ns};
+use crate::{Cut, Lab, LabSpec, Links, Node, ProcessId, StartOptions, boottime_ns};
 
 const BIRD: &str = "/usr/sbin/bird";
 const UNIT: &str = include_str!("../../../../../packaging/ringbeat-routes.service");
@@ -144,6 +144,8 @@ pub(super) fn failover(ctx: &mut Ctx) -> Result<()> {
     cluster.measure(ctx, "killed daemon", &["n2"], || n1.kill())?;
     ensure!(output(&n1, "ip address show lo")?.contains(ROUTED[0]), "the address has left with the daemon");
     n1.start(&StartOptions::default())?;
+    cluster.measure(ctx, "dead uplink", &["n2", "n1"], || lab.cut(&Cut::node("n1").links(Links::Service)))?;
+    lab.heal(None)?;
     // The router still has the route of n1, which would win by its router id.
     cluster.measure(ctx, "crash", &["n2", "n1"], || lab.crash("n1"))?;
     cluster.lab.down()

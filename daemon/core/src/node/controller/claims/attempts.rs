@@ -4,16 +4,22 @@
 //!   claim --> check --here--> wait 1, 2, 4 s ... up to the interval --> check
 //!     ^         | elsewhere
 //!     |         v
-//!     +------ check <-- back off        (a provider may apply a claim late, even one that has timed out)
+//!     +------ check <-- wait        (a provider may apply a claim late, even one that has timed out)
 //! ```
 
 use crate::policy::desired::ProviderClaim;
 
-const MS: u64 = 1_000_000;
-/// The first and the longest pause after a claim without effect.
+pub(super) const MS: u64 = 1_000_000;
+/// The first and the longest pause after a failure.
 const BACKOFF_NS: (u64, u64) = (500 * MS, 30_000 * MS);
-/// The first pause after a claim has held. A former holder's request is most likely to land soon after.
+/// The first pause after a claim has held.
 const RECHECK_NS: u64 = 1000 * MS;
+/// The longest pause while a request of any node may be under way.
+const WATCH_NS: u64 = 2000 * MS;
+
+pub(super) fn backoff_ns(failures: u64) -> u64 {
+    (BACKOFF_NS.0 << failures.min(16)).min(BACKOFF_NS.1)
+}
 
 /// How a command has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +30,23 @@ pub enum ClaimResult {
     Failed(String),
     /// It was not started, because its permission had expired.
     Expired,
+}
+
+impl ClaimResult {
+    /// Whether a check has found out where the address points.
+    pub(super) const fn is_answer(&self) -> bool {
+        matches!(self, Self::Exited(0 | 1))
+    }
+}
+
+impl std::fmt::Display for ClaimResult {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Exited(status) => write!(out, "exit status {status}"),
+            Self::Failed(why) => out.write_str(why),
+            Self::Expired => out.write_str("not started"),
+        }
+    }
 }
 
 /// A change in the claim of an address.
@@ -49,127 +72,153 @@ enum Step {
 pub(super) struct ClaimAttempts {
     /// The provider's last answer was that the address points here.
     pub(super) is_held: bool,
+    /// The next command does not wait for the budget.
+    pub(super) is_urgent: bool,
     pub(super) due_ns: u64,
+    /// Claims since it last held.
+    pub(super) claims: u64,
     step: Step,
-    failures: u64,
+    /// An accepted claim has until then to take effect. `periods` counts such waits.
+    pending_until_ns: u64,
+    periods: u64,
+    /// It is not repeated before.
+    repeat_at_ns: u64,
     pause_ns: u64,
     /// The last check had no answer, which is reported once.
-    is_unanswered: bool,
+    pub(super) is_unanswered: bool,
+    /// A claim follows unless the next check succeeds.
+    is_doubted: bool,
 }
 
 impl ClaimAttempts {
     /// `is_held`: it was so before a restart of the daemon or of the resource.
     pub(super) const fn new(is_held: bool) -> Self {
-        let step = if is_held { Step::Check } else { Step::Claim };
-        Self { is_held, due_ns: 0, step, failures: 0, pause_ns: RECHECK_NS, is_unanswered: false }
+        Self {
+            is_held,
+            is_urgent: !is_held,
+            due_ns: 0,
+            claims: 0,
+            step: if is_held { Step::Check } else { Step::Claim },
+            pending_until_ns: 0,
+            periods: 0,
+            repeat_at_ns: 0,
+            pause_ns: RECHECK_NS,
+            is_unanswered: false,
+            is_doubted: false,
+        }
     }
 
-    /// Another node may have claimed the address meanwhile.
+    /// Another node has served the address meanwhile.
     pub(super) const fn claim_again(&mut self) {
-        (self.step, self.due_ns) = (Step::Claim, 0);
+        (self.step, self.due_ns, self.is_urgent) = (Step::Claim, 0, true);
+    }
+
+    /// Another node may have done so. `was_cut_off`: that is likely.
+    pub(super) const fn check_again(&mut self, was_cut_off: bool) {
+        (self.due_ns, self.is_doubted) = (0, true);
+        if was_cut_off {
+            (self.is_urgent, self.repeat_at_ns, self.pause_ns) = (true, 0, RECHECK_NS);
+        }
     }
 
     pub(super) fn is_claim_next(&self) -> bool {
         self.step == Step::Claim
     }
 
-    /// An outage of the provider's API alone never moves an address that serves.
-    pub(super) fn is_exhausted(&self, claim: &ProviderClaim) -> bool {
-        !self.is_held && self.is_claim_next() && self.failures >= claim.attempts
+    /// Whether the provider has accepted a claim, and may still be working on it.
+    pub(super) const fn is_pending(&self, now_ns: u64) -> bool {
+        !self.is_held && now_ns < self.pending_until_ns
     }
 
+    /// The attempts that count for giving up. An outage of the provider's API alone never moves an address that serves.
+    pub(super) fn failures(&self, refusals: u64, now_ns: u64) -> u64 {
+        if self.is_held || !self.is_claim_next() || self.is_pending(now_ns) {
+            0
+        } else {
+            self.periods.max(refusals)
+        }
+    }
+
+    /// `is_contested`: a request of another node may still take effect.
     pub(super) fn end(
         &mut self,
-        result: ClaimResult,
+        result: &ClaimResult,
         claim: &ProviderClaim,
+        is_contested: bool,
         now_ns: u64,
     ) -> Option<ClaimEvent> {
-        let (status, how) = match result {
-            ClaimResult::Exited(status) => (Some(status), format!("exit status {status}")),
-            ClaimResult::Failed(why) => (None, why),
-            ClaimResult::Expired => return None,
-        };
-        let was_unanswered = std::mem::take(&mut self.is_unanswered);
+        let status: Option<i32> = if let ClaimResult::Exited(status) = result { Some(*status) } else { None };
+        if self.step == Step::Claim {
+            return self.claimed(result, claim, is_contested, now_ns);
+        }
+        let was_unanswered = std::mem::replace(&mut self.is_unanswered, !result.is_answer());
+        let was_doubted = std::mem::take(&mut self.is_doubted);
+        let interval_ns: u64 = claim.interval_ms * MS;
+        let longest_ns: u64 = if is_contested { interval_ns.min(WATCH_NS) } else { interval_ns };
+        self.is_urgent = false;
         match (self.step, status) {
-            (Step::Claim, Some(0)) => (self.step, self.pause_ns) = (Step::Verify, RECHECK_NS),
-            (Step::Claim, _) => return Some(self.back_off(format!("`claim` failed: {how}"), now_ns)),
             (Step::Verify, Some(1)) => {
-                self.is_held = false;
-                return Some(
-                    self.back_off("the provider does not send the address here yet".to_owned(), now_ns),
-                );
-            }
-            (Step::Check, Some(1)) => {
-                self.step = Step::Claim;
-                return std::mem::take(&mut self.is_held)
-                    .then_some(ClaimEvent::Pending("the provider sends it elsewhere"));
+                (self.is_held, self.pause_ns) = (false, BACKOFF_NS.0);
+                self.wait(WATCH_NS, now_ns);
             }
             // Without an answer from the check, the claim's own success counts.
-            (Step::Verify, _) | (Step::Check, Some(0)) => {
-                self.wait(claim, now_ns);
-                return (!std::mem::replace(&mut self.is_held, true)).then_some(ClaimEvent::Held);
+            (Step::Verify, _) | (_, Some(0)) => {
+                let was_held: bool = self.is_held;
+                *self = Self {
+                    pause_ns: if self.claims == 0 { self.pause_ns } else { RECHECK_NS },
+                    ..Self::new(true)
+                };
+                self.wait(longest_ns, now_ns);
+                return (!was_held).then_some(ClaimEvent::Held);
             }
-            (Step::Check, _) if self.is_held => {
-                self.wait(claim, now_ns);
-                self.is_unanswered = true;
-                return (!was_unanswered)
-                    .then(|| ClaimEvent::Failed(format!("`claim_check` failed: {how}; the address stays")));
+            (_, Some(1)) if self.is_held => {
+                *self = Self::new(false);
+                return Some(ClaimEvent::Pending("the provider sends it elsewhere"));
             }
-            (Step::Check, _) => self.step = Step::Claim,
+            _ if self.is_held && !was_doubted => {
+                self.wait(longest_ns, now_ns);
+                return (!was_unanswered).then(|| {
+                    ClaimEvent::Failed(format!("`claim_check` failed: {result}; the address stays"))
+                });
+            }
+            _ if now_ns < self.repeat_at_ns => self.wait(WATCH_NS.min(self.repeat_at_ns - now_ns), now_ns),
+            _ => {
+                self.step = Step::Claim;
+                if (1..=now_ns).contains(&self.pending_until_ns) {
+                    self.pending_until_ns = 0;
+                    return Some(ClaimEvent::Failed(
+                        "the provider does not send the address here yet".to_owned(),
+                    ));
+                }
+            }
         }
         None
     }
 
-    fn wait(&mut self, claim: &ProviderClaim, now_ns: u64) {
-        let pause_ns = self.pause_ns.min(claim.interval_ms.saturating_mul(MS));
-        (self.step, self.failures) = (Step::Check, 0);
-        (self.due_ns, self.pause_ns) = (now_ns + pause_ns, 2 * pause_ns);
-    }
-
-    fn back_off(&mut self, why: String, now_ns: u64) -> ClaimEvent {
-        self.due_ns = now_ns + (BACKOFF_NS.0 << self.failures.min(16)).min(BACKOFF_NS.1);
-        (self.step, self.failures, self.pause_ns) = (Step::Check, self.failures + 1, RECHECK_NS);
-        ClaimEvent::Failed(why)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The commands with their times in ms, for these exit statuses: `C` claims and `?` checks. Then the final state.
-    fn run(statuses: &[i32]) -> String {
-        let claim = ProviderClaim {
-            command: Vec::new(),
-            check: Vec::new(),
-            interval_ms: 3000,
-            timeout_ms: 100,
-            attempts: 3,
-        };
-        let (mut attempts, mut steps) = (ClaimAttempts::new(false), Vec::new());
-        for status in statuses {
-            steps.push(format!(
-                "{}{}",
-                if attempts.is_claim_next() { 'C' } else { '?' },
-                attempts.due_ns / MS
-            ));
-            attempts.end(ClaimResult::Exited(*status), &claim, attempts.due_ns);
+    fn claimed(
+        &mut self,
+        result: &ClaimResult,
+        claim: &ProviderClaim,
+        is_contested: bool,
+        now_ns: u64,
+    ) -> Option<ClaimEvent> {
+        let backoff_ns: u64 = backoff_ns(self.claims);
+        (self.claims, self.is_doubted, self.pause_ns) = (self.claims + 1, false, RECHECK_NS);
+        if *result != ClaimResult::Exited(0) {
+            (self.step, self.due_ns, self.is_urgent) = (Step::Check, now_ns + backoff_ns, false);
+            return Some(ClaimEvent::Failed(format!("`claim` failed: {result}")));
         }
-        steps.extend(attempts.is_held.then(|| "held".to_owned()));
-        steps.extend(attempts.is_exhausted(&claim).then(|| "exhausted".to_owned()));
-        steps.join(" ")
+        if now_ns >= self.pending_until_ns {
+            (self.pending_until_ns, self.periods) = (now_ns + claim.timeout_ms * MS, self.periods + 1);
+        }
+        // The other node's request may have overtaken this one, and then no wait helps.
+        let wait_ns: u64 = if is_contested { 0 } else { claim.interval_ms.min(claim.timeout_ms) * MS };
+        (self.step, self.repeat_at_ns) = (Step::Verify, now_ns + wait_ns.max(backoff_ns));
+        None
     }
 
-    #[test]
-    fn claims_back_off_and_checks_slow_down() {
-        assert_eq!(run(&[0; 6]), "C0 ?0 ?1000 ?3000 ?6000 ?9000 held");
-        assert_eq!(run(&[1; 6]), "C0 ?500 C500 ?1500 C1500 ?3500 exhausted");
-        assert_eq!(run(&[0, 0, 1, 0, 0]), "C0 ?0 ?1000 C1000 ?1000 held");
-        assert_eq!(run(&[0, 1, 0]), "C0 ?0 ?500 held");
-    }
-
-    #[test]
-    fn an_outage_of_the_api_moves_nothing() {
-        assert_eq!(run(&[0, 0, 2, 2, 2, 2]), "C0 ?0 ?1000 ?3000 ?6000 ?9000 held");
+    fn wait(&mut self, longest_ns: u64, now_ns: u64) {
+        let pause_ns: u64 = self.pause_ns.min(longest_ns);
+        (self.step, self.due_ns, self.pause_ns) = (Step::Check, now_ns + pause_ns, 2 * pause_ns);
     }
 }

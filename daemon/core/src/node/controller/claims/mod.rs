@@ -3,7 +3,9 @@
 //! Only a node that has started the address claims it, and the supervisor confirms the lease before each claim. No lease can call
 //! back a request that has left the machine, so the holder keeps checking where the address points.
 
+mod address;
 mod attempts;
+mod queue;
 
 use core::net::IpAddr;
 use core::ops::Range;
@@ -11,15 +13,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringbeat_common::view::View;
 
-use self::attempts::ClaimAttempts;
+use self::address::ClaimedAddress;
 pub use self::attempts::{ClaimEvent, ClaimResult};
-use super::resumption::is_unmanaged;
+use self::queue::{CallKind, ProviderCall, ProviderQueue};
 use super::{Controller, Output};
 use crate::failover::{Beginning, Ended, Input, Key, Member};
 use crate::mutation::Mutation;
 use crate::node::messages::ToSupervisor;
-use crate::policy::desired::{Desired, Fence, ProviderClaim};
-use crate::policy::status::CLAIMED_PREFIX;
+use crate::policy::desired::{Desired, Fence};
 
 /// The ids of commands, between those of actions and of checks.
 pub(super) const IDS: Range<u64> = 1 << 58..1 << 59;
@@ -43,45 +44,25 @@ pub struct ClaimRun {
     pub begin_by_ns: Option<u64>,
 }
 
-/// An address with a claim.
-#[derive(Debug)]
-struct ClaimedAddress {
-    address: IpAddr,
-    /// None once the configuration has dropped it.
-    claim: Option<ProviderClaim>,
-    /// Present while it is started here.
-    attempts: Option<ClaimAttempts>,
-    /// The command that runs, or waits for its permission.
-    running: Option<u64>,
-    /// The members when this node last served it.
-    members: Option<u64>,
-    /// Its claim held when it stopped here, and no other node has had it since.
-    was_held: bool,
-    /// Another node has served it while it was started here, so it has to be claimed back even in maintenance.
-    was_displaced: bool,
-}
-
-impl ClaimedAddress {
-    fn run(&self, node: &str, begin_by_ns: Option<u64>) -> Option<Output> {
-        let (id, claim) = self.running.zip(self.claim.as_ref())?;
-        let command = if begin_by_ns.is_some() { &claim.command } else { &claim.check }.clone();
-        let (address, node, timeout_ms) = (self.address, node.to_owned(), claim.timeout_ms);
-        Some(Output::Claim(ClaimRun { id, command, address, node, timeout_ms, begin_by_ns }))
-    }
-}
-
-/// The addresses with a claim, by resource.
+/// The addresses with a claim.
 #[derive(Debug, Default)]
 pub(super) struct ProviderClaims {
     mutation: Mutation,
     node: String,
-    addresses: BTreeMap<Key, ClaimedAddress>,
+    /// By the program of `claim`.
+    providers: BTreeMap<String, ProviderQueue>,
+    /// The attributes of addresses that the configuration has dropped.
+    dropped: Vec<String>,
     count: u64,
     next_ns: Option<u64>,
 }
 
-fn attribute_of(key: &Key) -> String {
-    format!("{CLAIMED_PREFIX}{}", key.resource)
+fn run(queue: &ProviderQueue, node: &str, begin_by_ns: Option<u64>) -> Option<Output> {
+    let (id, call) = queue.running.as_ref()?;
+    let ClaimedAddress { address, claim, .. } = queue.addresses.get(&call.key)?;
+    let command = if begin_by_ns.is_some() { &claim.command } else { &claim.check }.clone();
+    let (id, address, node, timeout_ms) = (*id, *address, node.to_owned(), claim.timeout_ms);
+    Some(Output::Claim(ClaimRun { id, command, address, node, timeout_ms, begin_by_ns }))
 }
 
 impl ProviderClaims {
@@ -91,104 +72,105 @@ impl ProviderClaims {
 
     pub(super) fn configure(&mut self, desired: &Desired, node: &str) {
         node.clone_into(&mut self.node);
-        self.addresses.values_mut().for_each(|it| it.claim = None);
+        let mut before: BTreeMap<Key, ClaimedAddress> =
+            self.providers.values_mut().flat_map(|it| std::mem::take(&mut it.addresses)).collect();
         for resource in desired.resources.iter().map(|it| desired.whole(it)) {
             let Some((address, claim)) = resource.address().zip(resource.claim()) else { continue };
-            let new = ClaimedAddress {
-                address,
-                claim: None,
-                attempts: None,
-                running: None,
-                members: None,
-                was_held: false,
-                was_displaced: false,
-            };
-            let entry = self.addresses.entry(Key::of(&resource.name)).or_insert(new);
-            if entry.address != address {
-                (entry.attempts, entry.was_held) = (None, false);
-            }
-            (entry.address, entry.claim) = (address, Some(claim));
+            let key = Key::of(&resource.name);
+            let known = before.remove(&key).filter(|it| it.address == address);
+            let mut entry =
+                known.unwrap_or_else(|| ClaimedAddress::new(&resource.name, address, claim.clone()));
+            let program: String = claim.command.first().cloned().unwrap_or_default();
+            entry.claim = claim;
+            self.providers.entry(program).or_default().addresses.insert(key, entry);
         }
+        self.dropped.extend(before.into_values().flat_map(|it| it.names));
     }
 
     /// The supervisor allows a claim to begin until this time, or not at all.
     pub(super) fn permit(&mut self, id: u64, begin_by_ns: Option<u64>, now_ns: u64) -> Option<Output> {
-        let entry = self.addresses.values_mut().find(|it| it.running == Some(id))?;
+        let queue =
+            self.providers.values_mut().find(|it| it.running.as_ref().is_some_and(|it| it.0 == id))?;
+        let (_, call) = queue.running.as_ref()?;
+        let attempts = queue.addresses.get_mut(&call.key)?.attempts.as_mut()?;
         if begin_by_ns.is_none() {
-            (entry.running, entry.attempts.as_mut()?.due_ns) = (None, now_ns + REFUSED_NS);
+            (queue.running, attempts.due_ns) = (None, now_ns + REFUSED_NS);
         }
-        entry.run(&self.node, begin_by_ns)
+        run(queue, &self.node, begin_by_ns)
     }
 
     /// Ends what this node may no longer do, and notes which addresses it holds.
-    fn follow(&mut self, member: &Member, out: &mut VecDeque<Output>) {
-        for (key, entry) in &mut self.addresses {
-            let is_holder = entry.claim.is_some() && member.holds(key, entry.address);
-            if !is_holder || !member.is_serving() {
-                out.extend(entry.running.take().map(Output::CancelClaim));
-                entry.members = entry.members.map(|_| 0);
+    fn follow(&mut self, member: &Member, now_ns: u64, out: &mut VecDeque<Output>) {
+        self.providers.retain(|_, queue| {
+            for (key, entry) in &mut queue.addresses {
+                let event = entry.follow(key, member, now_ns);
+                out.extend(event.map(|event| Output::ClaimEvent { resource: key.name(), event }));
             }
-            if let Some(attempts) =
-                entry.attempts.as_mut().filter(|_| member.is_silent() && member.runs_elsewhere(key))
-            {
-                attempts.claim_again();
-                entry.was_displaced = true;
-            }
-            if !is_holder {
-                let was_held = entry.attempts.take().map_or(entry.was_held, |it| it.is_held);
-                entry.was_held = was_held && member.is_serving() && !member.runs_elsewhere(key);
-            } else if entry.attempts.is_none() {
-                let is_held = std::mem::take(&mut entry.was_held)
-                    || member.attributes().contains_key(&attribute_of(key));
-                entry.attempts = Some(ClaimAttempts::new(is_held));
-                let event = ClaimEvent::Pending("it has started here");
-                out.extend((!is_held).then(|| Output::ClaimEvent { resource: key.name(), event }));
-            }
-        }
+            let is_void = |(_, call): &mut (u64, ProviderCall)| {
+                !member.is_serving()
+                    || queue
+                        .addresses
+                        .get(&call.key)
+                        .is_none_or(|it| it.attempts.is_none() != (call.kind == CallKind::Test))
+            };
+            out.extend(queue.running.take_if(is_void).map(|(id, _)| Output::CancelClaim(id)));
+            !queue.addresses.is_empty()
+        });
     }
 
     /// Begins the commands that are due. Returns the addresses that another node is to try.
     fn poll(&mut self, member: &Member, view: View, now_ns: u64, out: &mut VecDeque<Output>) -> Vec<Key> {
-        let (mut exhausted, is_maintained) = (Vec::new(), member.is_maintained());
-        for (key, entry) in self.addresses.iter_mut().filter(|(_, it)| it.running.is_none()) {
-            let Some((attempts, claim)) = entry.attempts.as_mut().zip(entry.claim.as_ref()) else { continue };
-            let Some((_, fence)) = member
-                .definition(&key.resource)
-                .filter(|(it, _)| entry.was_displaced || !is_maintained && !is_unmanaged(it))
-            else {
-                continue;
-            };
-            if entry.members.replace(view.members).is_some_and(|before| view.members & !before != 0) {
-                attempts.claim_again();
-            }
-            if now_ns < attempts.due_ns {
-                self.next_ns = self.next_ns.into_iter().chain([attempts.due_ns]).min();
-            } else if attempts.is_exhausted(claim) && member.has_other_node() {
-                exhausted.push(key.clone());
-            } else if !(attempts.is_held && self.mutation == Mutation::ClaimUnchecked) {
-                self.count += 1;
-                let id = *entry.running.insert(IDS.start + self.count);
-                let (is_claim, beginning) =
-                    (attempts.is_claim_next(), Beginning { view, is_leased: fence == Fence::Lease });
-                if is_claim && self.mutation != Mutation::ClaimedWithoutLease {
-                    out.push_back(Output::Supervisor(ToSupervisor::MayBegin { id, beginning }));
-                } else {
-                    out.extend(entry.run(&self.node, is_claim.then_some(u64::MAX)));
+        let mut exhausted: Vec<Key> = Vec::new();
+        for queue in self.providers.values_mut() {
+            let mut due: Vec<ProviderCall> = Vec::new();
+            for (at_ns, call) in queue.calls(member, view.members, now_ns) {
+                let is_held = queue.addresses[&call.key].attempts.as_ref().is_some_and(|it| it.is_held);
+                if now_ns < at_ns {
+                    self.next_ns = self.next_ns.into_iter().chain([at_ns]).min();
+                } else if queue.is_exhausted(&call.key, member, self.mutation, now_ns) {
+                    // If the failure is ignored, the attempts begin again.
+                    queue.addresses.entry(call.key.clone()).and_modify(|it| it.attempts = None);
+                    exhausted.push(call.key);
+                } else if !(is_held && self.mutation == Mutation::ClaimUnchecked) {
+                    due.push(call);
                 }
+            }
+            if !exhausted.is_empty() {
+                queue.refusals = 0;
+            }
+            let Some(call) = due.into_iter().min() else { continue };
+            // A takeover does not wait for a check that hangs.
+            let overtaken = queue
+                .running
+                .take_if(|(_, it)| it.kind >= CallKind::Test && it.is_budgeted && !call.is_budgeted);
+            out.extend(overtaken.map(|(id, _)| Output::CancelClaim(id)));
+            if queue.running.is_some() {
+                continue;
+            }
+            self.count += 1;
+            let (id, is_claim) = (IDS.start + self.count, call.kind == CallKind::Claim);
+            let is_leased =
+                member.definition(&call.key.resource).is_some_and(|(_, fence)| fence == Fence::Lease);
+            queue.begin(id, call, now_ns);
+            if is_claim && self.mutation != Mutation::ClaimedWithoutLease {
+                out.push_back(Output::Supervisor(ToSupervisor::MayBegin {
+                    id,
+                    beginning: Beginning { view, is_leased },
+                }));
+            } else {
+                out.extend(run(queue, &self.node, is_claim.then_some(u64::MAX)));
             }
         }
         exhausted
     }
 
-    /// The attribute of each address, and whether it is set.
-    fn attributes(&mut self) -> Vec<(String, bool)> {
-        let all = self
-            .addresses
-            .iter()
-            .map(|(key, it)| (attribute_of(key), it.attempts.as_ref().is_some_and(|it| it.is_held)));
-        let all = all.collect();
-        self.addresses.retain(|_, it| it.claim.is_some());
-        all
+    fn changed_attributes(&mut self, member: &Member, now_ns: u64) -> Vec<(String, Option<String>)> {
+        let addresses = self.providers.values().flat_map(|it| it.addresses.values());
+        let all = addresses.flat_map(|it| it.names.iter().zip(it.attributes(now_ns)));
+        let changed =
+            all.filter(|(name, value)| member.attributes().get(*name).map(String::as_str) != *value);
+        let changed = changed.map(|(name, value)| (name.clone(), value.map(str::to_owned)));
+        self.dropped.drain(..).map(|name| (name, None)).chain(changed).collect()
     }
 
     pub(super) const fn next_timeout(&self) -> Option<u64> {
@@ -198,26 +180,18 @@ impl ProviderClaims {
 
 impl Controller {
     /// Takes the result of [`Output::Claim`].
-    pub(super) fn claim_ended(&mut self, id: u64, result: ClaimResult, now_ns: u64) {
-        let Some((key, entry)) = self.claims.addresses.iter_mut().find(|(_, it)| it.running == Some(id))
-        else {
-            return;
-        };
-        entry.running = None;
-        let event = entry
-            .attempts
-            .as_mut()
-            .zip(entry.claim.as_ref())
-            .and_then(|(it, claim)| it.end(result, claim, now_ns));
-        entry.was_displaced &= entry.attempts.as_ref().is_some_and(|it| !it.is_held || it.is_claim_next());
-        self.outputs.extend(event.map(|event| Output::ClaimEvent { resource: key.name(), event }));
+    pub(super) fn claim_ended(&mut self, id: u64, result: &ClaimResult, now_ns: u64) {
+        let queue =
+            self.claims.providers.values_mut().find(|it| it.running.as_ref().is_some_and(|it| it.0 == id));
+        let event = queue.and_then(|it| it.end(result, now_ns));
+        self.outputs.extend(event.map(|(key, event)| Output::ClaimEvent { resource: key.name(), event }));
     }
 
     /// To be called after each message, because an address can stop and start again within one round.
     pub(super) fn follow_claims(&mut self) {
-        self.claims.follow(self.machine.member(), &mut self.outputs);
-        for (name, is_held) in self.claims.attributes() {
-            self.publish(&name, is_held.then(|| "1".to_owned()));
+        self.claims.follow(self.machine.member(), self.now_ns, &mut self.outputs);
+        for (name, value) in self.claims.changed_attributes(self.machine.member(), self.now_ns) {
+            self.publish(&name, value);
         }
     }
 
@@ -230,8 +204,6 @@ impl Controller {
         }
         for key in self.claims.poll(member, self.view, self.now_ns, &mut self.outputs) {
             self.outages.start_ended(key.clone(), false);
-            // If the failure is ignored, the attempts begin again.
-            self.claims.addresses.entry(key.clone()).and_modify(|it| it.attempts = None);
             let reason =
                 "it could not be claimed at the provider; run its `claim` command by hand to see why"
                     .to_owned();
