@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ringbeat_agents::metadata::Metadata;
 use ringbeat_agents::{Action, Agent, Code, Order, Outcome, Role};
 use ringbeat_control::FenceDeviceReport;
 use ringbeat_core::policy::desired::{Desired, FenceDevice};
 
 use super::descriptions::{Descriptions, Silence};
 use super::failures::cut;
+use super::outlet_tests::OutletTests;
 use ringbeat_core::node::controller::parameters_for;
 
 /// Orders for tests have numbers from here on, above those that ask for units.
@@ -36,6 +38,32 @@ struct Tested {
     /// The last test has failed.
     has_failed: bool,
     report: Option<FenceDeviceReport>,
+    outlets: OutletTests,
+    /// The device has answered, and this test of an outlet is next.
+    step: Option<(Action, Option<String>)>,
+    agent: Option<Metadata>,
+}
+
+impl Tested {
+    /// Returns the result of a whole round, once that has ended.
+    fn advance(&mut self, outcome: &Outcome) -> Option<Result<(), String>> {
+        // A target without power is an answer too.
+        let mut error = (!matches!(outcome.code, Code::Success | Code::NotRunning)).then(|| {
+            let status = outcome.exit_status.map(|status| format!("exit code {status}"));
+            let parts =
+                status.into_iter().chain([cut(&outcome.reason).to_owned()]).filter(|it| !it.is_empty());
+            parts.collect::<Vec<String>>().join(": ")
+        });
+        let step = self.step.take();
+        if let Some((_, node)) = &step {
+            error = self.outlets.end(&self.device, node.as_deref(), outcome, error);
+        }
+        if error.is_none() && (step.is_none() || self.outlets.has_untested()) {
+            let next = self.agent.as_ref().and_then(|agent| self.outlets.next(agent));
+            self.step = next.map(|(action, node)| (action, node.map(str::to_owned)));
+        }
+        self.step.is_none().then(|| error.map_or(Ok(()), Err))
+    }
 }
 
 /// See the file. Times are those of the boot-time clock.
@@ -58,14 +86,18 @@ impl DeviceMonitor {
             let is_tester = testers.take(TESTERS).any(|(name, _)| *name == own);
             let Some(target) = target_for(own).filter(|_| is_tester) else { continue };
             let tested = before.remove(&device.name).filter(|tested| tested.device == *device);
-            let tested = tested.unwrap_or_else(|| Tested {
+            let mut tested = tested.unwrap_or_else(|| Tested {
                 device: device.clone(),
                 target: target.to_owned(),
                 due_ms: 0,
                 order: None,
                 has_failed: false,
                 report: None,
+                outlets: OutletTests::default(),
+                step: None,
+                agent: None,
             });
+            tested.outlets.assign(device, nodes);
             self.devices.insert(device.name.clone(), tested);
         }
     }
@@ -79,6 +111,11 @@ impl DeviceMonitor {
         let mut orders = Vec::new();
         for (action, tested) in due.into_iter().take(TESTS_MAX.saturating_sub(running)) {
             let (id, device) = (FIRST_TEST + self.count, &tested.device);
+            let (action, node) = tested.step.clone().unwrap_or((action, None));
+            tested.agent = descriptions
+                .find(&Agent::Fence(device.agent.clone()))
+                .and_then(|it| it.as_ref().ok())
+                .map(|it| Metadata::clone(it));
             self.count += 1;
             tested.order = Some(id);
             // A device's name has no space.
@@ -91,7 +128,7 @@ impl DeviceMonitor {
             let parameters = if action == Action::MetaData {
                 BTreeMap::new()
             } else {
-                parameters_for(device, &tested.target)
+                parameters_for(device, node.as_ref().unwrap_or(&tested.target))
             };
             orders.push(Order { parameters, timeout: TIMEOUT, ..order });
         }
@@ -108,8 +145,9 @@ impl DeviceMonitor {
         let Some(tested) = self.devices.values_mut().find(|tested| tested.order == Some(outcome.id)) else {
             return false;
         };
-        // A target without power is an answer too.
-        let has_failed = !matches!(outcome.code, Code::Success | Code::NotRunning);
+        tested.order = None;
+        let Some(error) = tested.advance(outcome).map(Result::err) else { return true };
+        let has_failed = error.is_some();
         let is_first = !std::mem::replace(&mut tested.has_failed, has_failed) && has_failed;
         let interval_ms = tested.device.monitor_interval_ms.unwrap_or(INTERVAL_MS);
         let pause_ms = match (is_first, has_failed) {
@@ -117,12 +155,8 @@ impl DeviceMonitor {
             (false, true) => interval_ms.min(FAILING_INTERVAL_MS),
             (false, false) => interval_ms,
         };
-        (tested.order, tested.due_ms) = (None, now_ms.saturating_add(pause_ms));
+        tested.due_ms = now_ms.saturating_add(pause_ms);
         if !is_first && tested.report.as_ref().is_none_or(|report| report.error.is_some() != has_failed) {
-            let status = outcome.exit_status.map(|status| format!("exit code {status}"));
-            let parts =
-                status.into_iter().chain([cut(&outcome.reason).to_owned()]).filter(|it| !it.is_empty());
-            let error = has_failed.then(|| parts.collect::<Vec<String>>().join(": "));
             let device = tested.device.name.clone();
             tested.report = Some(FenceDeviceReport { device, node: String::new(), error, since_ms: wall_ms });
         }
@@ -180,6 +214,39 @@ mod tests {
             assert_eq!(orders.iter().map(|order| order.action).collect::<Vec<_>>(), wanted);
             assert!(orders.iter().all(|order| order.parameters.is_empty()));
         }
+    }
+
+    #[test]
+    fn each_outlet_must_exist_have_power_and_name_its_node() {
+        let error = |plugs: &str| {
+            let text = format!("fence_device = [{{ name = 'pdu', agent = 'a', plugs = {{ {plugs} }} }}]");
+            let (mut descriptions, mut monitor) = (Descriptions::default(), DeviceMonitor::default());
+            let asked = descriptions.ask(&Agent::Fence("a".to_owned())).unwrap();
+            let actions = ["monitor", "status", "list", "off", "reboot"]
+                .map(|it| format!("<action name='{it}'/>"))
+                .concat();
+            let output = format!(
+                "<resource-agent name='a'><parameters/><actions>{actions}</actions></resource-agent>"
+            );
+            descriptions.heard(&Outcome { output, ..outcome(&asked, Code::Success, "") });
+            monitor.assign(&toml::from_str(&text).unwrap(), "n1", &[("n1", true), ("n2", true)]);
+            for now_ms in (0..5000).step_by(100) {
+                for order in monitor.poll(&descriptions, now_ms) {
+                    let code = match (order.action, order.parameters["plug"].as_str()) {
+                        (Action::Status, "11") => Code::Generic,
+                        (Action::Status, "4") => Code::NotRunning,
+                        _ => Code::Success,
+                    };
+                    let output = "1,N1.example.org\n2,n2-psu\n3,n10\n4,\n".to_owned();
+                    monitor.heard(&Outcome { output, ..outcome(&order, code, "unknown") }, now_ms, 0);
+                }
+            }
+            monitor.reports().remove(0).error.unwrap_or_default()
+        };
+        assert_eq!([error("n1 = '1', n2 = '2'"), error("n1 = '1', n2 = '3'")], ["", ""]);
+        assert_eq!(error("n1 = '11', n2 = '2'"), "the outlet 11 of n1: unknown");
+        assert_eq!(error("n1 = '1', n2 = '4'"), "the outlet 4 of n2: it is off, although the node runs");
+        assert!(error("n1 = '2', n2 = '1'").starts_with("the outlet 2 of n1 is labelled n2"));
     }
 
     #[test]

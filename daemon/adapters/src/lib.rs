@@ -14,6 +14,7 @@ pub mod members;
 pub mod operations;
 pub mod orders;
 pub mod outcomes;
+mod outlet_tests;
 pub mod released_status;
 pub mod report;
 pub mod requests;

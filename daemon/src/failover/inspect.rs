@@ -55,8 +55,8 @@ impl Inspector {
     }
 
     /// From now on, checks whether the resources of this configuration could start here.
-    pub(super) fn watch(&mut self, desired: &Arc<Desired>) {
-        self.obstacles.configure(desired, &self.host, &self.door);
+    pub(super) fn watch(&mut self, desired: &Arc<Desired>, own: String) {
+        self.obstacles.configure(desired, own, &self.host, &self.door);
     }
 
     /// Asks all members what only they can know of a state.

@@ -54,6 +54,9 @@ const SLEEP_NS: u64 = 1_000_000_000;
 /// A daemon that has to end waits no longer for the reset of its machine, in ns: its gates close only then.
 const RESET_NS: u64 = 10_000_000;
 
+/// The previous daemon ran one of so many newest configurations. A store can be ahead of its controller.
+const FORMER_MAX: usize = 3;
+
 /// The controller, and the parts that do its I/O. Each part owns its state.
 pub(super) struct Worker {
     controller: Controller,
@@ -74,6 +77,8 @@ pub(super) struct Worker {
     files: RestartFiles,
     shedding: Shedding,
     sysrq: Option<Sysrq>,
+    /// Those of the configurations on disk at the start, until the first one is in force.
+    former_options: AddressOptions,
 }
 
 impl Worker {
@@ -108,6 +113,7 @@ impl Worker {
             files,
             shedding: Shedding::default(),
             sysrq,
+            former_options: AddressOptions::default(),
         };
         let store = worker.state.now();
         let head = store.history.head().filter(|_| !own.witness());
@@ -121,6 +127,13 @@ impl Worker {
             entries.map(|entry| Notes::split(&entry.change.text()).0.to_owned()).collect();
         // Most changes are of the notes behind them.
         texts.dedup();
+        for entry in store.history.entries().iter().rev().take(FORMER_MAX).filter(|_| !own.witness()) {
+            let text = entry.change.text();
+            if ["routes", "rules", "mac"].iter().any(|it| text.contains(it)) {
+                worker.former_options =
+                    AddressOptions::of(&reading::in_part(Notes::split(&text).0)).after(worker.former_options);
+            }
+        }
         let found = Inheritance {
             absent: worker.absent.read(&store),
             stored,
@@ -371,9 +384,9 @@ impl Worker {
                         "no majority has confirmed the cluster configuration yet; this node monitors and stops its resources by the copy on its disk"
                     );
                     self.runner.outdate();
-                    self.main.send(MainMessage::AddressOptions(AddressOptions::of(&desired)));
+                    self.send_address_options(&desired);
                     self.main.send(MainMessage::Alerts(desired.alerts.clone()));
-                    self.inspector.watch(&desired);
+                    self.inspector.watch(&desired, self.controller.nodes().own_name());
                     self.update_services();
                 }
                 Output::Draining(until_ns) => self.main.send(MainMessage::BusyUntil(until_ns)),
@@ -401,7 +414,7 @@ impl Worker {
     fn committed(&mut self, entry: &Arc<Entry>, (desired, error): Reading) {
         self.proposer.committed = Some(Arc::clone(entry));
         self.runner.outdate();
-        self.main.send(MainMessage::AddressOptions(AddressOptions::of(&desired)));
+        self.send_address_options(&desired);
         if let Some(error) = &error {
             tracing::error!(
                 error,
@@ -409,7 +422,7 @@ impl Worker {
                  upgrade this node"
             );
         } else if !self.controller.is_witness() {
-            self.inspector.watch(&desired);
+            self.inspector.watch(&desired, self.controller.nodes().own_name());
         }
         let (before, loaded) = (self.controller.desired().cloned(), self.load(entry, (desired, error)));
         self.feed(ControllerInput::Committed(loaded));
@@ -419,6 +432,11 @@ impl Worker {
             self.runner.share_metadata(&mut self.controller);
         }
         self.update_services();
+    }
+
+    fn send_address_options(&mut self, desired: &Desired) {
+        let options = AddressOptions::of(desired).after(std::mem::take(&mut self.former_options));
+        self.main.send(MainMessage::AddressOptions(options));
     }
 
     fn update_services(&mut self) {

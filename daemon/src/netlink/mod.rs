@@ -20,7 +20,7 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, CacheInfo,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
-use netlink_packet_route::route::{RouteMessage, RouteProtocol};
+use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol};
 use netlink_packet_route::rule::RuleMessage;
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::io::Errno;
@@ -180,6 +180,24 @@ impl Netlink {
             Ok(())
         })?;
         Ok(found)
+    }
+
+    /// Whether the kernel reaches an address without a gateway.
+    pub fn is_on_link(address: IpAddr) -> bool {
+        let (mut request, mut is_direct) = (RouteMessage::default(), false);
+        (request.header.address_family, request.header.destination_prefix_length) =
+            if address.is_ipv4() { (AddressFamily::Inet, 32) } else { (AddressFamily::Inet6, 128) };
+        request.attributes.push(RouteAttribute::Destination(address.into()));
+        let take = |bytes: &[u8]| {
+            if let RouteNetlinkMessage::NewRoute(route) = read(bytes)? {
+                is_direct = !route.attributes.iter().any(|it| matches!(it, RouteAttribute::Gateway(_)));
+            }
+            Ok(())
+        };
+        Self::open()
+            .and_then(|mut it| it.exchange(RouteNetlinkMessage::GetRoute(request), NLM_F_ACK, take))
+            .is_ok()
+            && is_direct
     }
 
     /// The routing rules of all families, except those that cannot be parsed.

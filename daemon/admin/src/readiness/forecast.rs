@@ -87,7 +87,13 @@ impl<'a> Forecaster<'a> {
             let outcome = match then.get(&key) {
                 Some((role_then, nodes)) if *role_then >= role => {
                     let node = nodes.difference(&before).next()?;
-                    self.takeover(node, *after.starts.get(&(name.clone(), node.clone()))?, *role_then)
+                    let at: StepTime = *after.starts.get(&(name.clone(), node.clone()))?;
+                    match self.failing_check(name, node, &loss.node) {
+                        Some(why) => {
+                            Outcome::Outage { reason: format!("it would start on {node}, where {why}") }
+                        }
+                        None => self.takeover(node, at, *role_then),
+                    }
                 }
                 None if pinned.contains(name) => Outcome::Pinned,
                 rest => Outcome::Outage { reason: self.reason(name, rest.is_some(), after, &excluded) },
@@ -95,6 +101,31 @@ impl<'a> Forecaster<'a> {
             Some((named(name, key.1), outcome))
         });
         outcomes.collect()
+    }
+
+    /// A check that only lowers a node's score does not keep a resource off the best node that is left.
+    fn failing_check(&self, name: &str, node: &str, lost: &str) -> Option<String> {
+        let fails = |node: &str, check: &str| {
+            let node = self.settled.nodes.iter().find(|it| it.name == node);
+            node.and_then(|it| it.attributes.get(check)).is_some_and(|it| it.to_string() == "0")
+        };
+        let pings = self.desired.reaches.iter().map(|it| (&it.name, "ping check"));
+        // A track that fails on the holder too is evidently not needed.
+        let tracks =
+            self.desired.tracks.iter().filter(|it| !fails(lost, &it.name)).map(|it| (&it.name, "track"));
+        let (check, kind) =
+            pings.chain(tracks).filter(|(check, _)| fails(node, check)).find(|(check, _)| {
+                let containers: Vec<String> = self.index.containers(name);
+                let own = self
+                    .desired
+                    .locations
+                    .iter()
+                    .filter(|it| it.resource == name || containers.contains(&it.resource));
+                own.flat_map(|it| &it.rule).any(|it| {
+                    it.score_attribute.as_ref() == Some(check) || it.attributes().contains(&check.as_str())
+                })
+            })?;
+        Some(format!("the {kind} {check} fails"))
     }
 
     fn takeover(&self, node: &str, at: StepTime, role: Role) -> Outcome {

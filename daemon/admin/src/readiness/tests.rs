@@ -39,6 +39,11 @@ fn each_outcome_names_its_cause() {
             "start on n2 after 5.0 s and fencing",
         ),
         (&rule("proxy", "1"), "service", "be down: on n2, n3: location l: track proxy fails"),
+        (
+            &rule("proxy", "0").replace("'-INFINITY'", "10"),
+            "service",
+            "be down: it would start on n2, where the track proxy fails",
+        ),
         (&rule("#uname", "n1"), "service", "stop, as no other node is allowed"),
         (small, "service", "be down: on n2: not enough capacity; on n3: the node is in standby"),
     ] {

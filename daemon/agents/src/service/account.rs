@@ -18,6 +18,14 @@ pub(crate) fn find(user: Option<&str>, group: Option<&str>) -> Result<Option<Ide
     find_in(&read("/etc/passwd")?, &read("/etc/group")?, user, group).map(Some)
 }
 
+/// Whether a program could run as this user and group.
+///
+/// # Errors
+/// Which of them is missing.
+pub fn check_account(user: Option<&str>, group: Option<&str>) -> Result<(), String> {
+    find(user, group).map(drop)
+}
+
 fn find_in(users: &str, groups: &str, user: Option<&str>, group: Option<&str>) -> Result<Identity, String> {
     let user = user.unwrap_or("0");
     // passwd(5): name, password, user, group.

@@ -202,7 +202,7 @@ impl Resources {
                 _ => {}
             }
         }
-        // The host may have added one of them to `lo`, or removed it there.
+        // The host may have added one of them itself, or removed it again.
         select(table, is_released).into_iter().for_each(|address| point_released(address, table, host));
         self.update_standby(table, host);
     }
@@ -469,8 +469,10 @@ fn lose(address: IpAddr, why: String, table: &mut Lifecycle) {
 }
 
 fn point_released(address: IpAddr, table: &Lifecycle, host: &mut impl Host) {
-    // The host answers from that address for connections that the holder passes on to it.
-    if host.is_on_loopback(address) && table.records.get(&address).is_some_and(is_released) {
+    // The host has added it itself: on `lo` for connections that the holder passes on to it, or to serve it by other means.
+    let is_hosts =
+        |it: &FloatingIp| host.is_on_loopback(address) || host.check_free_on(address, &it.interface).is_err();
+    if table.records.get(&address).is_some_and(|it| is_released(it) && is_hosts(it)) {
         host.forget(address);
     } else if let Err(why) = table.point(address, host) {
         tracing::warn!(%address, why, "cannot update the gate table; packets of this floating IP are not forwarded");

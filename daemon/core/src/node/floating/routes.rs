@@ -48,9 +48,17 @@ pub struct AddressOptions {
     pub(super) macs: BTreeMap<IpAddr, [u8; 6]>,
     /// The plain link-local addresses that several resources have.
     pub(super) shared: BTreeSet<IpAddr>,
+    former: Vec<RoutingEntry>,
 }
 
 impl AddressOptions {
+    /// Adds the entries of an earlier configuration, which a daemon that was killed may have left.
+    #[must_use]
+    pub fn after(mut self, former: Self) -> Self {
+        self.former.extend(former.routes.into_values().flatten().map(|it| it.0).chain(former.former));
+        self
+    }
+
     /// Leaves out what this version cannot parse.
     pub fn of(desired: &Desired) -> Self {
         let (mut options, mut link_local) = (Self::default(), BTreeSet::new());
@@ -79,7 +87,8 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    pub(super) fn configure(&mut self, options: AddressOptions) {
+    pub(super) fn configure(&mut self, mut options: AddressOptions) {
+        self.present.extend(std::mem::take(&mut options.former));
         let known: BTreeSet<&RoutingEntry> = self.options.routes.values().flatten().map(|it| &it.0).collect();
         let routes = options.routes.values().flatten().map(|it| &it.0);
         self.present.extend(routes.filter(|route| !known.contains(route)).cloned());
