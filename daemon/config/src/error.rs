@@ -304,7 +304,12 @@ impl ConfigError {
             Self::AddressCount { .. } => {
                 "give one address for each link, in ascending order of link ids".into()
             }
-            Self::FamilyMismatch { network, .. } | Self::AddressOutside { network, belongs: None, .. } => {
+            Self::AddressOutside { network, belongs: None, .. } => {
+                format!(
+                    "choose an address inside {network}; for nodes behind a router, remove the link's `network`"
+                )
+            }
+            Self::FamilyMismatch { network, .. } => {
                 format!("choose an address inside {network}, or correct the link's network")
             }
             Self::AddressOutside { belongs: Some(link), .. } => {

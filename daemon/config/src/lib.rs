@@ -333,7 +333,7 @@ impl Cluster {
         self.clock_drift_percent
     }
 
-    /// Whether the kernel sends the probes; none if that depends on the interval.
+    /// Whether the kernel sends the probes; by default it does not.
     pub const fn kernel_pacing(&self) -> Option<bool> {
         self.kernel_pacing
     }

@@ -88,7 +88,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
 fn status(arguments: &Arguments, output: Output) -> Result<Exit, Failure> {
     let mut client = connect(arguments)?;
     let (status, links) = (client.status()?, client.detailed_links().unwrap_or_default());
-    output.value(&status, |status, screen| render::status(status, &links, screen))?;
+    let snapshot = output.is_text().then(|| client.snapshot().ok()).flatten();
+    let summary: String = snapshot.map_or_else(String::new, |it| {
+        format!("summary: {}; see `ringbeat mon`\n", crate::mon::words::totals(&it))
+    });
+    output.value(&status, |status, screen| render::status(status, &links, screen) + &summary)?;
     Ok(if status.quorate { Exit::Fine } else { Exit::NotQuorate })
 }
 

@@ -14,7 +14,7 @@ const RESOURCES_MAX: usize = 20;
 /// Checks the cluster as one node sees it. Only the node configuration has the ring's ports.
 pub fn cluster_findings(snapshot: &ClusterSnapshot, config: Option<&Config>) -> Vec<Finding> {
     let ring = config.map_or_else(String::new, |config| format!(" ({})", ring_ports(config)));
-    let absent = snapshot.nodes.iter().filter(|node| !node.state.is_member());
+    let absent = snapshot.nodes.iter().filter(|node| !node.state.is_member() && !is_waiting(snapshot, node));
     let mut findings = Vec::from_iter(isolation(snapshot));
     findings.extend(absent.map(|node| absent_node(snapshot, node, &ring)));
     findings.extend(snapshot.problems.iter().filter_map(|problem| of_problem(snapshot, problem, &ring)));
@@ -56,6 +56,17 @@ pub fn quorum_only(status: &Status, refusal: &ErrorReply) -> [Finding; 2] {
             "if Ringbeat was upgraded, run `systemctl restart ringbeatd`",
         ),
     ]
+}
+
+/// A new cluster has no members until all nodes are heard. That is no fault of those that are.
+fn is_waiting(snapshot: &ClusterSnapshot, node: &NodeSnapshot) -> bool {
+    let (status, peers) = (&snapshot.status, || snapshot.peers.iter().filter(|it| !it.own));
+    let is_alike = |version| version == status.config_version;
+    node.id == status.node_id
+        || status.view.is_none()
+            && peers().any(|it| it.state != "up")
+            && peers()
+                .any(|it| it.id == node.id && it.state == "up" && it.config_version.is_none_or(is_alike))
 }
 
 fn absent_node(snapshot: &ClusterSnapshot, node: &NodeSnapshot, ring: &str) -> Finding {

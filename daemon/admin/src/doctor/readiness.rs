@@ -1,6 +1,9 @@
 //! The readiness table, and the failures that no check would notice.
 
+use std::net::IpAddr;
+
 use ringbeat_control::ClusterSnapshot;
+use ringbeat_core::node::controller::place_of;
 use ringbeat_core::policy::desired::{Desired, Kind};
 
 use super::{Finding, Health};
@@ -39,7 +42,9 @@ pub fn client_network_finding(snapshot: &ClusterSnapshot, desired: &Desired) -> 
             || resources().any(|it| it.agent.as_deref().is_some_and(|agent| agent.ends_with(":ping")));
     let mut addresses = resources().filter(|it| it.kind == Some(Kind::Address) && !is_watched);
     let address = addresses.find(|address| match &snapshot.links[..] {
-        [_] if address.interface().is_empty() => false,
+        [link] if address.interface().is_empty() => place_of(address).is_ok_and(|(network, _)| {
+            link.address.to_string().parse().is_ok_and(|own: IpAddr| !network.contains(&own))
+        }),
         links => links.iter().any(|link| link.interface != address.interface()),
     })?;
     let found = format!(

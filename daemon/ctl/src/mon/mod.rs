@@ -1,5 +1,6 @@
 //! `ringbeat mon`: the cluster on one screen, once or after each change.
 
+mod addresses;
 mod page;
 pub(crate) mod words;
 
@@ -13,6 +14,7 @@ use ringbeat_control::{Client, ClientError, ClusterSnapshot, HealthLevel, code};
 use serde::Serialize;
 use serde_json::json;
 
+use self::addresses::AddressLabels;
 use self::page::Page;
 use crate::arguments::Format;
 use crate::cluster::Cluster;
@@ -61,7 +63,9 @@ fn once(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
         SnapshotDetails::fetch(&mut cluster.client()?)?
     };
     let whole = FullSnapshot { cluster: &snapshot, details: &details };
-    match cluster.output.value(&whole, |_, screen| Page::of(&snapshot, None).whole(screen.paint)) {
+    match cluster.output.value(&whole, |_, screen| {
+        Page::of(&AddressLabels::default().add(cluster, &snapshot), None).whole(screen.paint)
+    }) {
         // `mon -1 | head -1` still needs the right code.
         Ok(()) | Err(Failure::ReaderGone) => {}
         Err(failure) => return Err(failure),
@@ -82,7 +86,7 @@ fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     let output = cluster.output;
     // The last thing printed, so that a pipe gets only changes.
     let mut shown: Option<ClusterSnapshot> = None;
-    let mut is_outage_shown = false;
+    let (mut is_outage_shown, mut labels) = (false, AddressLabels::default());
     loop {
         let error = match Client::connect(cluster.socket) {
             Ok(client) => {
@@ -97,7 +101,12 @@ fn watch(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
                     };
                     let size = terminal_size().filter(|_| output.is_text());
                     if size.is_some() || shown.as_ref().is_none_or(|shown| has_changed(shown, &snapshot)) {
-                        show(output, &snapshot, || Page::of(&snapshot, size.map(|(_, rows)| rows)), size)?;
+                        show(
+                            output,
+                            &snapshot,
+                            || Page::of(&labels.add(cluster, &snapshot), size.map(|(_, rows)| rows)),
+                            size,
+                        )?;
                     }
                     (shown, is_outage_shown) = (Some(snapshot), false);
                 }

@@ -29,6 +29,9 @@ pub(crate) fn totals(snapshot: &ClusterSnapshot) -> String {
     if !failover.known || failover.resources.is_empty() || failover.resources_omitted != 0 {
         return nodes;
     }
+    if !snapshot.quorum.quorate {
+        return format!("{nodes}, state of resources unknown");
+    }
     let enabled = || failover.resources.iter().filter(|resource| !resource.disabled);
     format!(
         "{nodes}, {} of {} resources running",

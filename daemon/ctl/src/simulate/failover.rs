@@ -116,6 +116,14 @@ pub(crate) fn run(cluster: &Cluster<'_>, case: &FailoverCase) -> Result<Exit, Fa
     }
     let tests =
         if case.source.file.is_none() { cluster.client()?.failover()?.fence_devices } else { Vec::new() };
+    for Plan { placements, steps, .. } in plans.iter_mut().chain(&mut due) {
+        // A removed resource stays in the status for as long as its failures do.
+        placements.retain(|it| {
+            it.node.is_some()
+                || desired.resources.iter().any(|known| known.name == it.resource)
+                || steps.iter().any(|step| step.resource.as_ref() == Some(&it.resource))
+        });
+    }
     let blocked = drop_blocked(&desired, &tests, &mut plans);
     cluster.output.value(&Prospect { due, plans, quorum, blocked }, |prospect, _| text(prospect))?;
     if case.source.file.is_none() { cluster.end_listing() } else { Ok(Exit::Fine) }
