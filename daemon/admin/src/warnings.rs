@@ -1,6 +1,6 @@
 //! Warnings about a cluster configuration that is valid, but unlikely to work as intended.
 
-use ringbeat_core::policy::desired::{Action, Desired, Fence, Resource, Role};
+use ringbeat_core::policy::desired::{Action, Desired, Fence, Location, Resource, Role};
 
 use crate::edits::effective;
 use crate::inspection::Remark;
@@ -54,9 +54,34 @@ pub fn shared_outlets(before: &Desired, after: &Desired, nodes: &[String]) -> Ve
     remarks.collect()
 }
 
+/// Each member of a group adds its stickiness, so a ping check that moves one resource may never move two.
+fn outweighed_ping(desired: &Desired, location: &Location) -> Option<Remark> {
+    let name = location.rule.as_ref()?.score_attribute.as_ref()?;
+    let reach = desired.reaches.iter().find(|it| it.name == *name && location.role.is_none())?;
+    let highest: i64 = i64::from(reach.multiplier) * i64::try_from(reach.addresses.len()).ok()?;
+    let members = desired.primitives_of(&location.resource);
+    let stickiness: i64 = members
+        .iter()
+        .filter_map(|it| effective(desired, it).resource_stickiness)
+        .map(|it| i64::from(it.value()))
+        .sum();
+    let is_used = |it: &&Location| {
+        it.resource == location.resource
+            && it.rule.as_ref().is_some_and(|rule| rule.score_attribute.is_none())
+    };
+    (stickiness >= highest && desired.locations.iter().filter(is_used).count() == 0).then(|| Remark {
+        is_error: false,
+        of: Some(location.resource.clone()),
+        what: format!("the ping check {name} scores at most {highest}, which cannot outweigh a stickiness of {stickiness} in all"),
+        hint: "raise its `multiplier`; a group's stickiness counts once for each member".to_owned(),
+        nodes: vec!["all nodes".to_owned()],
+    })
+}
+
 /// All warnings about `desired`.
 pub fn warnings(desired: &Desired) -> Vec<Remark> {
     let mut warnings = Vec::from_iter(missing_fencing(desired));
+    warnings.extend(desired.locations.iter().filter_map(|it| outweighed_ping(desired, it)));
     for clone in desired.clones.iter().filter(|clone| clone.promotable) {
         let group = desired.groups.iter().find(|group| group.name == clone.of);
         let members = group.map_or(std::slice::from_ref(&clone.of), |group| &group.members);

@@ -1,7 +1,9 @@
 //! What gateways need of floating IPs: availability first, routing, virtual MAC addresses, and claims at a provider.
 
 mod availability;
+mod by_hand;
 mod hosters;
+mod recipes;
 mod routing;
 
 use std::time::{Duration, Instant};
@@ -28,6 +30,9 @@ pub(super) const TESTS: &[Test] = &[
     test("gateways/link_local", routing::link_local),
     test("gateways/virtual_mac", routing::virtual_mac),
     test("gateways/direct_routing", routing::direct_routing),
+    test("gateways/ping_check", recipes::ping_check),
+    test("gateways/track_file_and_fifo", recipes::track_file_and_fifo),
+    test("gateways/leftovers", by_hand::leftovers),
     test("gateways/hetzner", hosters::hetzner),
     test("gateways/aws", hosters::aws),
 ];

@@ -1,7 +1,7 @@
 //! Follows `docs/how-to/firewall.md`. n3 is the witness, n4 a host inside, and the lab's client a server outside.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -20,6 +20,8 @@ use crate::{Lab, LabSpec, Node, StartOptions};
 const CONNTRACKD: &str = "/usr/sbin/conntrackd";
 /// Enough for two retransmissions.
 const SILENCE: Duration = Duration::from_millis(800);
+
+const UDP_TIMEOUT_S: u64 = 8;
 
 /// Both ends of a connection through the firewall.
 struct NatConnection {
@@ -60,11 +62,37 @@ impl NatConnection {
     }
 }
 
+/// A UDP stream from the outside, as of a call. Only its first datagram comes from the inside.
+struct NatStream {
+    inner: UdpSocket,
+    outer: UdpSocket,
+}
+
+impl NatStream {
+    fn open(lab: &Lab) -> Result<Self> {
+        let outer = lab.client().in_network(|| UdpSocket::bind("10.78.0.250:0"))??;
+        let inner = lab.node("n4")?.in_network(|| UdpSocket::bind("0.0.0.0:0"))??;
+        inner.set_read_timeout(Some(SILENCE))?;
+        outer.set_read_timeout(Some(PATIENCE))?;
+        inner.send_to(b"go", outer.local_addr()?)?;
+        outer.connect(outer.recv_from(&mut [0; 2])?.1)?;
+        Ok(Self { inner, outer })
+    }
+
+    fn flows(&self) -> Result<()> {
+        wait("the stream arrives", || {
+            Ok(self.outer.send(b"x").and_then(|_| self.inner.recv(&mut [0])).is_ok())
+        })
+    }
+}
+
 fn set_up(page: &Page, node: &Node<'_>) -> Result<()> {
     make_private(node, "/etc/conntrackd")?;
     for heading in ["Load the rules", "Copy the connection table"] {
         follow(page, heading, node, |unit| node.start_program(unit, &[CONNTRACKD]).map(drop))?;
     }
+    let timeout = "net.netfilter.nf_conntrack_udp_timeout";
+    output(node, &format!("sysctl {timeout}={UDP_TIMEOUT_S} {timeout}_stream={UDP_TIMEOUT_S}"))?;
     wait("conntrackd answers", || output(node, "conntrackd -s").map(|_| true))?;
     node.start(&StartOptions::default()).map(drop)
 }
@@ -102,8 +130,26 @@ pub(super) fn survives_crashes(ctx: &mut Ctx) -> Result<()> {
     let shown = follow(&page, "Check the result", &first, |_| Ok(()))?;
     ensure!(shown.contains("ESTABLISHED src=10.77.1.4"), "{shown}");
 
-    ctx.step("the holder crashes");
+    ctx.step("the gateway moves there and back");
+    for node in [&second, &first] {
+        output(
+            &first,
+            &format!(
+                "ringbeat resource move gateway {} --wait; ringbeat resource clear gateway",
+                node.name()
+            ),
+        )?;
+        (0..50).try_for_each(|_| connection.exchange(PATIENCE)).context("after a move")?;
+    }
+
+    ctx.step("a stream outlasts the kernel's timeout, and the holder crashes");
+    let stream = NatStream::open(&lab)?;
+    for _ in 0..2 * (UDP_TIMEOUT_S + 5) {
+        stream.flows()?;
+        std::thread::sleep(Duration::from_millis(500));
+    }
     crash(&lab, &first, &second)?;
+    stream.flows()?;
     connection.exchange(PATIENCE).context("after the first crash")?;
 
     ctx.step("it boots, and receives the connection");
