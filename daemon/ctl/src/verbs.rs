@@ -88,11 +88,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
 fn status(arguments: &Arguments, output: Output) -> Result<Exit, Failure> {
     let mut client = connect(arguments)?;
     let (status, links) = (client.status()?, client.detailed_links().unwrap_or_default());
-    let snapshot = output.is_text().then(|| client.snapshot().ok()).flatten();
-    let summary: String = snapshot.map_or_else(String::new, |it| {
-        format!("summary: {}; see `ringbeat mon`\n", crate::mon::words::totals(&it))
-    });
-    output.value(&status, |status, screen| render::status(status, &links, screen) + &summary)?;
+    output.value(&status, |status, screen| render::status(status, &links, screen))?;
+    // Last, because a snapshot waits for the failover thread, which may be the one that hangs.
+    if output.is_text()
+        && let Ok(snapshot) = client.snapshot()
+    {
+        let _ = output.raw(
+            format!("summary: {}; see `ringbeat mon`\n", crate::mon::words::totals(&snapshot)).as_bytes(),
+        );
+    }
     Ok(if status.quorate { Exit::Fine } else { Exit::NotQuorate })
 }
 
