@@ -128,6 +128,13 @@ impl Draft {
         self.desired.locations.push(desired::Location { name, resource, node, score, ..Default::default() });
     }
 
+    pub(crate) fn add_optional_order(&mut self, first: &str, then: &str) {
+        let name = self.constraint_names.unique(&format!("{first}-before-{then}"));
+        let (first, then, kind) =
+            (Some(first.to_owned()), Some(then.to_owned()), desired::OrderKind::Optional);
+        self.desired.orders.push(desired::Order { name, first, then, kind, ..Default::default() });
+    }
+
     pub(crate) fn add_rule(&mut self, resource: &str, subject: &str, rule: Rule) {
         let name = self.constraint_names.unique(&format!("{resource}-{subject}"));
         let (resource, rule) = (resource.to_owned(), Some(rule));

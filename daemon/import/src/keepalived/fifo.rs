@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringbeat_core::policy::desired::{
-    self, Fence, Kind, NotifyScript, NotifyState, Order, OrderKind, Resource, Value,
-};
+use ringbeat_core::policy::desired::{self, Fence, Kind, NotifyScript, NotifyState, Resource, Value};
 use ringbeat_core::policy::score::Score;
 
 use super::model::{NodeConfig, Notify, NotifyFifo};
@@ -45,13 +43,7 @@ pub(super) fn add_readers(configs: &[NodeConfig], units: &[String], draft: &mut 
         let lacking: Vec<String> = lacking.map(|(_, node)| node.name.clone()).collect();
         lacking.iter().for_each(|node| draft.add_preference(&name, node, Score::MINUS_INFINITY));
         for unit in units {
-            draft.desired.orders.push(Order {
-                name: draft.constraint_names.unique(&format!("{name}-before-{unit}")),
-                first: Some(name.clone()),
-                then: Some(unit.clone()),
-                kind: OrderKind::Optional,
-                ..Order::default()
-            });
+            draft.add_optional_order(&name, unit);
         }
         let clone_max = u32::try_from(configs.len() - lacking.len()).ok();
         draft.desired.clones.push(desired::Clone { name, of, clone_max, ..Default::default() });

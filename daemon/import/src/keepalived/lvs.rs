@@ -2,7 +2,7 @@
 //!
 //! It runs on the backups too, as before, so that their IPVS tables are ready at a failover.
 
-use ringbeat_core::policy::desired::{self, Colocation, Fence, Kind, Order, OrderKind, Resource, Value};
+use ringbeat_core::policy::desired::{self, Colocation, Fence, Kind, Resource, Value};
 use ringbeat_core::policy::score::Score;
 
 use super::model::NodeConfig;
@@ -62,13 +62,7 @@ pub(super) fn add_checker(configs: &[NodeConfig], units: &[String], facts: &Clus
             influence: Some(false),
             ..Colocation::default()
         });
-        draft.desired.orders.push(Order {
-            name: draft.constraint_names.unique(&format!("{name}-before-{unit}")),
-            first: Some(name.clone()),
-            then: Some(unit.clone()),
-            kind: OrderKind::Optional,
-            ..Order::default()
-        });
+        draft.add_optional_order(&name, unit);
     }
 }
 
