@@ -130,7 +130,7 @@ const fn tool(name: &'static str, why: &'static str, program: &'static str) -> T
 }
 
 /// What tests of agents need beside these: the real agents, and what they look after.
-const AGENTS: [Thing; 16] = [
+const AGENTS: [Thing; 17] = [
     agents("resource-agents", "tests run the OCF agents themselves", "ocf-tester"),
     agents("fence-agents", "tests run `fence_dummy`, and read the metadata of all others", "fence_dummy"),
     agents("pacemaker-cli-utils", "placements are compared with those of `crm_simulate`", "crm_simulate"),
@@ -143,6 +143,7 @@ const AGENTS: [Thing; 16] = [
     agents("systemd", "its units are resources in the tests", "systemctl"),
     agents("dbus-daemon", "the bus of systemd, played or real", "dbus-daemon"),
     agents("conntrackd", "a test follows the page for a firewall pair", "conntrackd"),
+    agents("frr", "tests follow the page for BGP", "vtysh"),
     agents("kmod", "an OCF agent asks it for file systems", "modprobe"),
     agents("curl", "an OCF agent asks nginx with it", "curl"),
     agents("python3", "a service that tests run", "python3"),

@@ -19,6 +19,9 @@ use crate::e2e::{
 use crate::{Cut, Lab, LabSpec, Links, Node, ProcessId, StartOptions, boottime_ns};
 
 const BIRD: &str = "/usr/sbin/bird";
+const FRR: &str = "/usr/lib/frr/frrinit.sh";
+const FRR_SECTION: &str = "Use FRR instead";
+const FRR_SCRIPT: &str = "ringbeat-frr";
 const UNIT: &str = include_str!("../../../../../packaging/ringbeat-routes.service");
 const EXPORTER: &str = "ringbeat-routes";
 const ROUTED: [&str; 2] = ["203.0.113.10", "2001:db8:f::10"];
@@ -26,6 +29,8 @@ const ROUTED: [&str; 2] = ["203.0.113.10", "2001:db8:f::10"];
 const LAYER_2: &str = "10.78.0.100";
 /// Far below the hold time, and enough for a loaded machine.
 const EXCESS_MAX: Duration = Duration::from_secs(3);
+/// Longer than the page's hold time.
+const PAST_HOLD_TIME: Duration = Duration::from_secs(35);
 /// Longer than the cluster takes to prepare a takeover.
 const SETTLE: Duration = Duration::from_millis(200);
 /// With a lease of 1 s, a successor adds the address 1 s after a cut, and its gate opens after 1.25 s.
@@ -37,6 +42,34 @@ const HOST: &str = "ip link set svc0 down; ip link set to-client up
     ip route add default via 10.79.0.1; ip route add default via fd79::1";
 const NODE: &str = "ip route add default via 10.78.0.250; ip route add default via fd78::250";
 
+/// The routing daemon of the nodes. The router always runs BIRD.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BgpSpeaker {
+    Bird,
+    Frr,
+}
+
+impl BgpSpeaker {
+    /// Gives a node its own copies of the directories that the page writes to, and returns the section to follow.
+    fn install(self, node: &Node<'_>) -> Result<&'static str> {
+        if self == Self::Bird {
+            return make_private(node, "/etc/bird").map(|()| "Prepare the nodes");
+        }
+        require(FRR)?;
+        output(node, "cp -a /etc/frr /run/etc-frr; mount --bind /run/etc-frr /etc/frr")?;
+        make_private(node, "/usr/local/sbin /etc/systemd/system /var/tmp").map(|()| FRR_SECTION)
+    }
+
+    fn cluster_config(self, page: &Page) -> Result<String> {
+        let text = page.blocks("Configure the cluster", "toml")?;
+        if self == Self::Bird {
+            return Ok(text);
+        }
+        let check = text.lines().find(|it| it.starts_with("command =")).context("no tracked check")?;
+        Ok(text.replace(check, &page.blocks(FRR_SECTION, "toml")?))
+    }
+}
+
 struct RoutedCluster {
     lab: Lab,
     page: Page,
@@ -44,21 +77,33 @@ struct RoutedCluster {
 }
 
 fn start_unit(node: &Node<'_>, unit: &str) -> Result<ProcessId> {
-    if unit != EXPORTER {
-        output(node, &format!("mkdir -p /run/bird; {BIRD} -p"))?;
-        return node.start_program(unit, &[BIRD, "-f"]);
+    match unit {
+        "bird" => {
+            output(node, &format!("mkdir -p /run/bird; {BIRD} -p"))?;
+            node.start_program(unit, &[BIRD, "-f"])
+        }
+        "frr" => node.start_program(unit, &[FRR, "restart"]),
+        EXPORTER => start_exporter(node),
+        _ => {
+            let program =
+                output(node, &format!("sed -n s/^ExecStart=//p /etc/systemd/system/{unit}.service"))?;
+            node.start_program(unit, &[program.trim()])
+        }
     }
+}
+
+fn start_exporter(node: &Node<'_>) -> Result<ProcessId> {
     let line = UNIT
         .lines()
         .find_map(|it| it.strip_prefix("ExecStart=/usr/bin/ringbeatd "))
         .context("no ExecStart")?;
     let program = crate::lab::program("ringbeatd")?.display().to_string();
     let words = ["env", "NOTIFY_SOCKET=/run/notify", &program].into_iter().chain(line.split(' '));
-    node.start_program(unit, &words.collect::<Vec<_>>())
+    node.start_program(EXPORTER, &words.collect::<Vec<_>>())
 }
 
 impl RoutedCluster {
-    fn new(ctx: &Ctx, cluster: &str, link: &str) -> Result<Self> {
+    fn new(ctx: &Ctx, speaker: BgpSpeaker, cluster: &str, link: &str) -> Result<Self> {
         require(BIRD)?;
         let config = Some(node_file(cluster, link, "10.77.0."));
         let lab = Lab::up(LabSpec { nodes: 4, links: 1, config, ..ctx.spec() })?;
@@ -72,8 +117,7 @@ impl RoutedCluster {
         let mut exporters = BTreeMap::new();
         for node in lab.nodes().take(NODES.len()) {
             output(&node, NODE)?;
-            make_private(&node, "/etc/bird")?;
-            follow(&page, "Prepare the nodes", &node, |unit| {
+            follow(&page, speaker.install(&node)?, &node, |unit| {
                 let process = start_unit(&node, unit)?;
                 exporters.extend((unit == EXPORTER).then(|| (node.name().to_owned(), process)));
                 Ok(())
@@ -86,7 +130,7 @@ impl RoutedCluster {
         let text = format!(
             "{NO_FENCING}{}[[resource]]\nname = 'near'\nkind = 'address'\nparameters = {{ address = '{LAYER_2}/24' }}\n\
              [[location]]\nname = 'home'\nresource = 'routed'\nnode = 'n1'\nscore = 1000\n",
-            page.blocks("Configure the cluster", "toml")?.replace("members = [", "members = ['near', ")
+            speaker.cluster_config(&page)?.replace("members = [", "members = ['near', ")
         );
         wait("the configuration is accepted", || apply(&lab.node("n1")?, &text).map(|_| true))?;
         let cluster = Self { lab, page, exporters };
@@ -110,6 +154,12 @@ impl RoutedCluster {
         self.is_announced_by(&["n1"])
     }
 
+    fn pingers(&self) -> Result<[Pinger; 3]> {
+        let host = self.lab.node("n4")?;
+        let [near, ipv4, ipv6] = [LAYER_2, ROUTED[0], ROUTED[1]].map(|it| Pinger::start(&host, it.parse()?));
+        Ok([near?, ipv4?, ipv6?])
+    }
+
     fn measure(
         &self,
         ctx: &Ctx,
@@ -119,14 +169,17 @@ impl RoutedCluster {
     ) -> Result<()> {
         self.is_home()?;
         thread::sleep(SETTLE);
-        let host = self.lab.node("n4")?;
-        let [near, ipv4, ipv6] = [LAYER_2, ROUTED[0], ROUTED[1]].map(|it| Pinger::start(&host, it.parse()?));
-        let pingers = [near?, ipv4?, ipv6?];
+        let mut pingers = self.pingers()?;
         fault()?;
+        self.has_moved(ctx, name, after, &mut pingers)
+    }
+
+    /// Waits for routes from the nodes `after`, and compares the outage by BGP with that on layer 2.
+    fn has_moved(&self, ctx: &Ctx, name: &str, after: &[&str], pingers: &mut [Pinger; 3]) -> Result<()> {
         // Asking the router would take processor time from the failover.
         thread::sleep(SETTLE);
         self.is_announced_by(after).context(name.to_owned())?;
-        let [near, ipv4, ipv6] = pingers.map(Pinger::outage);
+        let [near, ipv4, ipv6] = pingers.each_mut().map(Pinger::outage);
         let (near, ipv4, ipv6) = (near?, ipv4?, ipv6?);
         ctx.step(&format!("{name}: layer 2 {near:.1?}, BGP {ipv4:.1?} in IPv4 and {ipv6:.1?} in IPv6"));
         ensure!(ipv4.max(ipv6) < near + EXCESS_MAX, "{name}: the route has moved late");
@@ -134,8 +187,8 @@ impl RoutedCluster {
     }
 }
 
-pub(super) fn failover(ctx: &mut Ctx) -> Result<()> {
-    let cluster = RoutedCluster::new(ctx, "", "")?;
+pub(super) fn failover(ctx: &mut Ctx, speaker: BgpSpeaker) -> Result<()> {
+    let cluster = RoutedCluster::new(ctx, speaker, "", "")?;
     let (lab, n1) = (&cluster.lab, cluster.lab.node("n1")?);
     cluster.measure(ctx, "partition", &["n2"], || lab.cut(&Cut::node("n1")))?;
     lab.heal(None)?;
@@ -152,11 +205,17 @@ pub(super) fn failover(ctx: &mut Ctx) -> Result<()> {
 }
 
 /// The lease is long, so that no stall of the machine closes the gate.
-pub(super) fn restarts(ctx: &mut Ctx) -> Result<()> {
-    let cluster = RoutedCluster::new(ctx, "daemon_stall_ms = 10000", "interval_us = 20000\ncount = 50")?;
+pub(super) fn restarts(ctx: &mut Ctx, speaker: BgpSpeaker) -> Result<()> {
+    let cluster =
+        RoutedCluster::new(ctx, speaker, "daemon_stall_ms = 10000", "interval_us = 20000\ncount = 50")?;
     let (lab, n1) = (&cluster.lab, cluster.lab.node("n1")?);
     for (node, count) in [("n1", 2), ("n2", 0)] {
-        let shown = follow(&cluster.page, "Check the result", &lab.node(node)?, |_| Ok(()))?;
+        let shown = match speaker {
+            BgpSpeaker::Bird => follow(&cluster.page, "Check the result", &lab.node(node)?, |_| Ok(()))?,
+            BgpSpeaker::Frr => {
+                output(&lab.node(node)?, "ip route show table all proto 115; vtysh -c 'show bgp all'")?
+            }
+        };
         ensure!(ROUTED.iter().all(|it| shown.matches(it).count() == count), "{node}: {shown}");
     }
 
@@ -196,6 +255,7 @@ pub(super) fn restarts(ctx: &mut Ctx) -> Result<()> {
         exported_ns / 1_000_000
     ));
     ensure!(exported_ns > STAGED_NS, "the route has come before the lease");
+    cluster.is_announced_by(&["n2"])?;
     lab.heal(None)?;
     cluster.is_home()?;
 
@@ -209,5 +269,67 @@ pub(super) fn restarts(ctx: &mut Ctx) -> Result<()> {
     ctx.step("a stopped exporter withdraws its routes, and the addresses leave its node");
     end(cluster.exporters["n2"], Signal::TERM)?;
     cluster.is_announced_by(&["n3"])?;
+    cluster.lab.down()
+}
+
+/// One client stays through all moves. The router keeps the route of a node without an uplink, so only the MED moves the traffic.
+pub(super) fn hold_time(ctx: &mut Ctx, speaker: BgpSpeaker) -> Result<()> {
+    let cluster = RoutedCluster::new(ctx, speaker, "", "count = 40")?;
+    let (lab, mut pingers) = (&cluster.lab, cluster.pingers()?);
+    for is_lasting in [false, true] {
+        lab.cut(&Cut::node("n1").links(Links::Service))?;
+        cluster.has_moved(ctx, "dead uplink", &["n2", "n1"], &mut pingers)?;
+        if is_lasting {
+            thread::sleep(PAST_HOLD_TIME);
+            cluster.is_announced_by(&["n2"])?;
+            pingers.iter_mut().try_for_each(Pinger::is_undisturbed)?;
+        }
+        lab.heal(None)?;
+        cluster.is_home()?;
+        cluster.has_moved(ctx, "failback", &["n1"], &mut pingers)?;
+    }
+    lab.crash("n1")?;
+    cluster.has_moved(ctx, "crash", &["n2", "n1"], &mut pingers)?;
+    thread::sleep(PAST_HOLD_TIME);
+    cluster.is_announced_by(&["n2"])?;
+    pingers.iter_mut().try_for_each(Pinger::is_undisturbed)?;
+    cluster.lab.down()
+}
+
+/// The script's statements are only in FRR's running configuration, and outlive the script.
+pub(super) fn frr_script(ctx: &mut Ctx) -> Result<()> {
+    let cluster = RoutedCluster::new(ctx, BgpSpeaker::Frr, "", "count = 40")?;
+    let (lab, n1) = (&cluster.lab, cluster.lab.node("n1")?);
+    let stop_script = format!("kill $(pgrep -x {FRR_SCRIPT})");
+
+    ctx.step("the MED is the route's metric, and the script's repeats send no update");
+    wait("the router has the metric", || {
+        let metric = output(&n1, "ip route show table 114 | grep -o 'metric [0-9]*'")?;
+        let routes = output(&lab.client(), "birdc show route all")?;
+        Ok(routes.matches(&metric.replace("metric", "BGP.med:")).count() == ROUTED.len())
+    })?;
+    let updates =
+        || output(&lab.client(), "birdc show protocols all n1 | grep -E 'Import (updates|withdraws)'");
+    thread::sleep(Duration::from_secs(7));
+    let before = updates()?;
+    thread::sleep(Duration::from_secs(12));
+    ensure!(updates()? == before, "{before}{}", updates()?);
+
+    ctx.step("the routes return after a restart of FRR");
+    ensure!(start_unit(&n1, "frr")?.wait_dead(2 * PATIENCE), "FRR does not restart");
+    cluster.is_home()?;
+
+    ctx.step("the addresses leave a node whose script has stopped");
+    output(&n1, &stop_script)?;
+    cluster.is_announced_by(&["n2"])?;
+    start_unit(&n1, FRR_SCRIPT)?;
+    cluster.is_home()?;
+
+    ctx.step("a new script withdraws the routes that the former one has left");
+    output(&n1, &stop_script)?;
+    n1.kill()?;
+    cluster.is_announced_by(&["n2", "n1"])?;
+    start_unit(&n1, FRR_SCRIPT)?;
+    cluster.is_announced_by(&["n2"])?;
     cluster.lab.down()
 }

@@ -15,13 +15,15 @@ use crate::e2e::{
     services::{holder, is_at_rest, runs_on},
     state::shell,
 };
-use crate::{Lab, LabSpec, Node, StartOptions};
+use crate::{Cut, Lab, LabSpec, Links, Node, StartOptions};
 
 const CONNTRACKD: &str = "/usr/sbin/conntrackd";
 /// Enough for two retransmissions.
 const SILENCE: Duration = Duration::from_millis(800);
 
 const UDP_TIMEOUT_S: u64 = 8;
+/// The shorter of the kernel's two defaults. It outlasts the detection by a ping check.
+const LONG_UDP_TIMEOUT_S: u64 = 30;
 
 /// Both ends of a connection through the firewall.
 struct NatConnection {
@@ -79,6 +81,14 @@ impl NatStream {
         Ok(Self { inner, outer })
     }
 
+    fn flows_for(&self, seconds: u64) -> Result<()> {
+        for _ in 0..2 * seconds {
+            self.flows()?;
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        Ok(())
+    }
+
     fn flows(&self) -> Result<()> {
         wait("the stream arrives", || {
             Ok(self.outer.send(b"x").and_then(|_| self.inner.recv(&mut [0])).is_ok())
@@ -86,13 +96,17 @@ impl NatStream {
     }
 }
 
+fn set_udp_timeout(node: &Node<'_>, seconds: u64) -> Result<()> {
+    let timeout = "net.netfilter.nf_conntrack_udp_timeout";
+    output(node, &format!("sysctl {timeout}={seconds} {timeout}_stream={seconds}")).map(drop)
+}
+
 fn set_up(page: &Page, node: &Node<'_>) -> Result<()> {
     make_private(node, "/etc/conntrackd")?;
     for heading in ["Load the rules", "Copy the connection table"] {
         follow(page, heading, node, |unit| node.start_program(unit, &[CONNTRACKD]).map(drop))?;
     }
-    let timeout = "net.netfilter.nf_conntrack_udp_timeout";
-    output(node, &format!("sysctl {timeout}={UDP_TIMEOUT_S} {timeout}_stream={UDP_TIMEOUT_S}"))?;
+    set_udp_timeout(node, UDP_TIMEOUT_S)?;
     wait("conntrackd answers", || output(node, "conntrackd -s").map(|_| true))?;
     node.start(&StartOptions::default()).map(drop)
 }
@@ -103,7 +117,7 @@ fn crash(lab: &Lab, holder: &Node<'_>, next: &Node<'_>) -> Result<()> {
     wait("the other node takes over", || Ok(runs_on(next, "inside")?.iter().any(|it| it == next.name())))
 }
 
-pub(super) fn survives_crashes(ctx: &mut Ctx) -> Result<()> {
+fn firewall_pair(ctx: &Ctx) -> Result<(Lab, Page)> {
     [CONNTRACKD, "/usr/sbin/nft"].into_iter().try_for_each(require)?;
     let config = Some(node_file("", "count = 40", "10.77.0.") + "witness = true\n");
     let lab = Lab::up(LabSpec { nodes: 4, config, ..ctx.spec() })?;
@@ -123,8 +137,18 @@ pub(super) fn survives_crashes(ctx: &mut Ctx) -> Result<()> {
     lab.nodes().take(2).try_for_each(|node| set_up(&page, &node))?;
     let text = NO_FENCING.to_owned() + &page.blocks("Configure the cluster", "toml")?;
     wait("the configuration is accepted", || apply(&lab.node("n1")?, &text).map(|_| true))?;
-    let first = lab.node(&holder(&lab, "inside")?.0)?;
+    Ok((lab, page))
+}
+
+fn holder_and_standby(lab: &Lab) -> Result<[Node<'_>; 2]> {
+    let first = lab.node(&holder(lab, "inside")?.0)?;
     let second = lab.node(if first.name() == "n1" { "n2" } else { "n1" })?;
+    Ok([first, second])
+}
+
+pub(super) fn survives_crashes(ctx: &mut Ctx) -> Result<()> {
+    let (lab, page) = firewall_pair(ctx)?;
+    let [first, second] = holder_and_standby(&lab)?;
     let connection = NatConnection::open(&lab)?;
     connection.reaches(&second)?;
     let shown = follow(&page, "Check the result", &first, |_| Ok(()))?;
@@ -144,10 +168,7 @@ pub(super) fn survives_crashes(ctx: &mut Ctx) -> Result<()> {
 
     ctx.step("a stream outlasts the kernel's timeout, and the holder crashes");
     let stream = NatStream::open(&lab)?;
-    for _ in 0..2 * (UDP_TIMEOUT_S + 5) {
-        stream.flows()?;
-        std::thread::sleep(Duration::from_millis(500));
-    }
+    stream.flows_for(UDP_TIMEOUT_S + 5)?;
     crash(&lab, &first, &second)?;
     stream.flows()?;
     connection.exchange(PATIENCE).context("after the first crash")?;
@@ -165,5 +186,30 @@ pub(super) fn survives_crashes(ctx: &mut Ctx) -> Result<()> {
     connection.exchange(PATIENCE).context("after the second crash")?;
     (&uncopied.inner).write_all(b"x")?;
     ensure!(uncopied.exchange(SILENCE).is_err(), "a connection survives without conntrackd");
+    lab.down()
+}
+
+/// The page's ping check moves the gateway there, back and there again, under one connection and one stream.
+pub(super) fn survives_dead_uplinks(ctx: &mut Ctx) -> Result<()> {
+    let (lab, _) = firewall_pair(ctx)?;
+    let mut nodes = holder_and_standby(&lab)?;
+    nodes.iter().try_for_each(|node| set_udp_timeout(node, LONG_UDP_TIMEOUT_S))?;
+    let (connection, stream) = (NatConnection::open(&lab)?, NatStream::open(&lab)?);
+    connection.reaches(&nodes[1])?;
+    stream.flows_for(LONG_UDP_TIMEOUT_S + 5)?;
+    for _ in 0..3 {
+        let [holder, next] = &nodes;
+        let has_moved = || Ok(runs_on(next, "resync")? == [next.name()]);
+        ctx.step(&format!("the uplink of {} forwards nothing", holder.name()));
+        lab.cut(&Cut::node(holder.name()).links(Links::Service))?;
+        wait("the gateway moves", has_moved)?;
+        stream.flows()?;
+        (0..50).try_for_each(|_| connection.exchange(PATIENCE)).context("after the failover")?;
+        lab.heal(None)?;
+        stream.flows_for(LONG_UDP_TIMEOUT_S + 5)?;
+        connection.exchange(PATIENCE).context("after a pause")?;
+        ensure!(has_moved()?, "the gateway has returned by itself");
+        nodes.reverse();
+    }
     lab.down()
 }

@@ -4,22 +4,53 @@ mod bgp;
 mod firewall;
 mod mesh;
 mod neighbours;
-mod pinger;
+pub(super) mod pinger;
 
 use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::{ALL, PACKAGES, Skip, TIMEOUT, Test, page::Page, state::shell};
+use self::bgp::BgpSpeaker::{Bird, Frr};
+use super::{ALL, Ctx, Need, PACKAGES, Skip, TIMEOUT, Test, page::Page, services::LONG, state::shell};
 use crate::Node;
+
+const fn long(name: &'static str, run: fn(&mut Ctx) -> Result<()>) -> Test {
+    Test {
+        name,
+        needs: &[Need::Root, Need::Bpf, Need::Daemon, Need::Packages, Need::Time],
+        timeout: LONG.saturating_mul(2),
+        run,
+    }
+}
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "routing/router_flag", needs: ALL, timeout: TIMEOUT, run: neighbours::router_flag },
     Test { name: "routing/mesh", needs: ALL, timeout: TIMEOUT, run: mesh::faults },
     Test { name: "routing/mesh_grows", needs: ALL, timeout: TIMEOUT, run: mesh::grows },
-    Test { name: "routing/bgp_failover", needs: PACKAGES, timeout: TIMEOUT, run: bgp::failover },
-    Test { name: "routing/bgp_restarts", needs: PACKAGES, timeout: TIMEOUT, run: bgp::restarts },
+    Test {
+        name: "routing/bgp_failover",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: |ctx| bgp::failover(ctx, Bird),
+    },
+    Test {
+        name: "routing/bgp_restarts",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: |ctx| bgp::restarts(ctx, Bird),
+    },
+    long("routing/bgp_hold_time", |ctx| bgp::hold_time(ctx, Bird)),
+    Test {
+        name: "routing/frr_failover",
+        needs: PACKAGES,
+        timeout: TIMEOUT,
+        run: |ctx| bgp::failover(ctx, Frr),
+    },
+    long("routing/frr_restarts", |ctx| bgp::restarts(ctx, Frr)),
+    long("routing/frr_hold_time", |ctx| bgp::hold_time(ctx, Frr)),
+    long("routing/frr_script", bgp::frr_script),
     Test { name: "routing/firewall", needs: PACKAGES, timeout: TIMEOUT, run: firewall::survives_crashes },
+    long("routing/firewall_uplinks", firewall::survives_dead_uplinks),
 ];
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -80,6 +111,7 @@ fn follow(
     for step in page.steps(heading, NODES)?.iter().filter(|it| ["all", node.name()].contains(&&*it.node)) {
         match step.script.split(' ').collect::<Vec<_>>()[..] {
             ["apt", "install", ..] | ["systemctl", "enable", _] => {}
+            ["systemctl", "enable", "--now", ref units @ ..] => units.iter().try_for_each(|it| start(it))?,
             ["systemctl", .., unit] => start(unit)?,
             _ => text += &output(node, &step.script)?,
         }

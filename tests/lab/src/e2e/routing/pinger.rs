@@ -5,25 +5,27 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 
 use crate::Node;
 use crate::e2e::expect::PATIENCE;
 
 const INTERVAL: Duration = Duration::from_millis(1);
+/// The longest silence that a loaded machine may cause without a fault.
+const GAP_MAX: Duration = Duration::from_millis(500);
 
 /// It pings until it is dropped.
-pub(super) struct Pinger {
+pub(in crate::e2e) struct Pinger {
     address: IpAddr,
     replies: Receiver<Instant>,
-    first: Instant,
+    last: Instant,
     _stop: mpsc::Sender<()>,
 }
 
 impl Pinger {
     /// Returns after the first reply.
-    pub(super) fn start(client: &Node<'_>, address: IpAddr) -> Result<Self> {
+    pub(in crate::e2e) fn start(client: &Node<'_>, address: IpAddr) -> Result<Self> {
         let (family, protocol, echo) = match address {
             IpAddr::V4(_) => (AddressFamily::INET, ipproto::ICMP, 8),
             IpAddr::V6(_) => (AddressFamily::INET6, ipproto::ICMPV6, 128),
@@ -47,20 +49,27 @@ impl Pinger {
                 }
             }
         });
-        let first = replies.recv_timeout(PATIENCE).with_context(|| format!("{address} does not answer"))?;
-        Ok(Self { address, replies, first, _stop: stop })
+        let last = replies.recv_timeout(PATIENCE).with_context(|| format!("{address} does not answer"))?;
+        Ok(Self { address, replies, last, _stop: stop })
     }
 
-    /// Waits for one more reply, and returns the longest time between two.
-    pub(super) fn outage(self) -> Result<Duration> {
-        let (now, mut last, mut longest) = (Instant::now(), self.first, Duration::ZERO);
-        while last < now {
+    /// Waits for one more reply, and returns the longest time between two since the previous call.
+    pub(in crate::e2e) fn outage(&mut self) -> Result<Duration> {
+        let (now, mut longest) = (Instant::now(), Duration::ZERO);
+        while self.last < now {
             let next = self
                 .replies
                 .recv_timeout(PATIENCE)
                 .with_context(|| format!("{} stays silent", self.address))?;
-            (last, longest) = (next, longest.max(next - last));
+            (self.last, longest) = (next, longest.max(next - self.last));
         }
         Ok(longest)
+    }
+
+    /// Fails if the address has had an outage since the previous call of this or of [`Self::outage`].
+    pub(in crate::e2e) fn is_undisturbed(&mut self) -> Result<()> {
+        let outage = self.outage()?;
+        ensure!(outage < GAP_MAX, "{} was silent for {outage:?} without a fault", self.address);
+        Ok(())
     }
 }
