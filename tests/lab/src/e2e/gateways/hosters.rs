@@ -5,32 +5,53 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 
-use super::{apply, cluster, prefers_n1, shows, stays};
+use super::{apply, cluster, prefers_n1, shows, stays, whole};
 use crate::e2e::Ctx;
 use crate::e2e::changes::hand_over;
 use crate::e2e::expect::wait;
 use crate::e2e::floating::output;
 use crate::e2e::page::Page;
+use crate::e2e::routing::pinger::Pinger;
 use crate::e2e::state::shell;
-use crate::{Cut, Lab};
+use crate::{Cut, Lab, Links};
 
 const SECRET: &str = "h8Kq2vXw";
+const PUBLIC: [&str; 2] = ["203.0.113.10", "203.0.113.11"];
+/// The provider's network: it routes the address `$1` to the node that the file `$2` names.
+const NETWORK: &str =
+    r#"while sleep 0.05; do read node <"$2" && ip route replace "$1" via "10.78.0.${node#n}"; done"#;
 
 struct MockProvider(PathBuf);
 
 impl MockProvider {
     /// Follows the page with the script of one section. The mock begins with the file `fault`.
     fn install(lab: &Lab, section: &str, fault: &str) -> Result<Self> {
-        let mock = Self(lab.dir().join("provider"));
-        fs::create_dir(&mock.0)?;
-        ["target", "claims", fault].iter().try_for_each(|name| mock.set(name))?;
+        let mock = Self::new(lab.dir().join("provider"))?;
+        mock.set(fault)?;
+        let resource = mock.write_scripts(lab, section)?;
+        apply(
+            &lab.node("n1")?,
+            &format!("{resource}claim_attempts = 2\nclaim_interval_ms = 300\n{}", prefers_n1("public")),
+        )?;
+        Ok(mock)
+    }
+
+    fn new(directory: PathBuf) -> Result<Self> {
+        fs::create_dir(&directory)?;
+        let mock = Self(directory);
+        ["target", "claims"].iter().try_for_each(|name| mock.set(name))?;
+        Ok(mock)
+    }
+
+    /// Returns the page's resource, which calls them.
+    fn write_scripts(&self, lab: &Lab, section: &str) -> Result<String> {
         // By their paths, so that no real tool can be run.
         let page = Page::read("hosters.md")?
             .replace("hcloud floating-ip", "/etc/ringbeat/mock floating-ip")
             .replace("aws ec2", "/etc/ringbeat/mock ec2");
         let page = page.replace("/usr/local/sbin", "/etc/ringbeat").replace("eth0", "svc0");
         for node in lab.nodes() {
-            let (name, path) = (node.name(), mock.0.display());
+            let (name, path) = (node.name(), self.0.display());
             fs::write(
                 node.etc().join("provider"),
                 format!("MOCK={path} HCLOUD_TOKEN={SECRET} SERVER_ID={name} ENI={name}"),
@@ -39,12 +60,7 @@ impl MockProvider {
             fs::write(node.etc().join("floating-ip"), page.blocks(section, "shell")?)?;
             shell(&node, "cd /etc/ringbeat; chmod +x mock floating-ip")?;
         }
-        let resource = page.blocks("Add the address", "toml")?;
-        apply(
-            &lab.node("n1")?,
-            &format!("{resource}claim_attempts = 2\nclaim_interval_ms = 300\n{}", prefers_n1("public")),
-        )?;
-        Ok(mock)
+        page.blocks("Add the address", "toml")
     }
 
     fn set(&self, name: &str) -> Result<()> {
@@ -93,6 +109,43 @@ pub(super) fn hetzner(ctx: &mut Ctx) -> Result<()> {
     shows(&n3, 1, "`claim_check` fails: exit status 2")?;
     mock.clear("down")?;
     shows(&n3, 0, "public")?;
+    lab.down()
+}
+
+/// Two addresses with the page's own timeouts, and a client that reaches them only where the provider points.
+pub(super) fn hetzner_failovers(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, 3)?;
+    let (client, n3) = (lab.client(), lab.node("n3")?);
+    let directory = lab.dir().join("provider");
+    let mocks = [MockProvider::new(directory.clone())?, MockProvider::new(directory.join("second"))?];
+    let first = mocks[0].write_scripts(&lab, "Hetzner Cloud")? + &prefers_n1("public");
+    let second = first.replace("public", "second").replace(PUBLIC[0], PUBLIC[1]);
+    apply(&n3, &format!("{first}{second}[[node]]\nname = 'n3'\nstandby = true\n"))?;
+    let mut pingers = Vec::new();
+    for (mock, address) in mocks.iter().zip(PUBLIC) {
+        let target = mock.0.join("target").display().to_string();
+        client.start_program(address, &["sh", "-c", NETWORK, "-", address, &target])?;
+        pingers.push(Pinger::start(&client, address.parse()?)?);
+    }
+    let have_seen = |claims: &[&str]| Ok(mocks[0].has_seen(claims)? && mocks[1].has_seen(claims)?);
+    let mut claims = vec!["n1"];
+    for (holder, next) in [("n1", "n2"), ("n2", "n1"), ("n1", "n2")] {
+        lab.cut(&Cut::node(holder).links(Links::All))?;
+        claims.push(next);
+        wait("the next node claims each address once", || have_seen(&claims))?;
+        for pinger in &mut pingers {
+            ctx.step(&format!("{next} serves after {:.1?}", pinger.outage()?));
+        }
+        lab.heal(None)?;
+        whole(&lab)?;
+        stays(3, "the join claims nothing", || have_seen(&claims))?;
+        pingers.iter_mut().try_for_each(Pinger::is_undisturbed)?;
+    }
+
+    ctx.step("nothing changes for twice `claim_timeout_ms` and one `claim_interval_ms`");
+    stays(95, "no further claim", || have_seen(&claims))?;
+    pingers.iter_mut().try_for_each(Pinger::is_undisturbed)?;
+    shell(&n3, "[ $(ringbeat resources | grep n2 | grep -c started) = 2 ]")?;
     lab.down()
 }
 

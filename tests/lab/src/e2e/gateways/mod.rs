@@ -15,11 +15,15 @@ use super::expect::{PATIENCE, all_up, wait};
 use super::floating::{NO_RATE_LIMIT, count};
 use super::services::LONG;
 use super::state::{command, shell};
-use super::{ALL, Ctx, Test};
+use super::{ALL, Ctx, Need, Test};
 use crate::{Lab, LabSpec, Node, StartOptions};
 
 const fn test(name: &'static str, run: fn(&mut Ctx) -> Result<()>) -> Test {
     Test { name, needs: ALL, timeout: LONG, run }
+}
+
+const fn long(name: &'static str, run: fn(&mut Ctx) -> Result<()>) -> Test {
+    Test { needs: &[Need::Root, Need::Bpf, Need::Daemon, Need::Time], ..test(name, run) }
 }
 
 pub(super) const TESTS: &[Test] = &[
@@ -30,10 +34,11 @@ pub(super) const TESTS: &[Test] = &[
     test("gateways/link_local", routing::link_local),
     test("gateways/virtual_mac", routing::virtual_mac),
     test("gateways/direct_routing", routing::direct_routing),
-    test("gateways/ping_check", recipes::ping_check),
+    long("gateways/ping_check", recipes::ping_check),
     test("gateways/track_file_and_fifo", recipes::track_file_and_fifo),
     test("gateways/leftovers", by_hand::leftovers),
     test("gateways/hetzner", hosters::hetzner),
+    long("gateways/hetzner_failovers", hosters::hetzner_failovers),
     test("gateways/aws", hosters::aws),
 ];
 

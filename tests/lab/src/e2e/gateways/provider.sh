@@ -4,10 +4,11 @@
 #   down       all calls fail
 #   deny-NODE  that node's claims fail
 #   slow-NODE  that node's claims take effect only when the file is gone, even if the command was killed
+#   second/    the same for 203.0.113.11
 cd "$MOCK" || exit 9
 echo "debug: using the credential $HCLOUD_TOKEN" >&2
 [ ! -e down ] || exit 1
-case "$1 $*" in ec2* | *" 203.0.113.10"*) ;; *) exit 1 ;; esac
+case "$1 $*" in ec2* | *" 203.0.113.10"*) ;; *" 203.0.113.11"*) cd second || exit 1 ;; *) exit 1 ;; esac
 case "$1 $2" in
 "floating-ip assign" | "ec2 assign-private-ip-addresses")
     echo "$4" >>claims

@@ -4,14 +4,17 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 
-use super::{ADDRESS, apply, cluster, has, resource, shows};
+use super::{ADDRESS, BARE, apply, cluster, has, resource, shows, stays};
 use crate::e2e::Ctx;
 use crate::e2e::expect::{PATIENCE, wait};
 use crate::e2e::floating::output;
 use crate::e2e::page::Page;
+use crate::e2e::routing::pinger::Pinger;
 use crate::e2e::state::{command, shell};
 use crate::{Cut, Links};
 
+/// Longer than the interval, timeout and damping of a ping check together.
+const PAST_DAMPING_S: u64 = 12;
 const GROUP: &str = "[[resource]]\nname = 'web'\nkind = 'service'\nparameters = { command = ['/bin/sleep', '1000'] }\n\
                      [[group]]\nname = 'shop'\nmembers = ['ip', 'web']\nmeta = { resource_stickiness = 150 }\n";
 const KEEPALIVED: &str =
@@ -20,6 +23,7 @@ const KEEPALIVED: &str =
     vrrp_instance web {\n interface svc0\n@n1 priority 150\n@n2 priority 100\n track_src_ip
     track_file {\n drain\n }\n virtual_ipaddress {\n 10.78.0.100/24\n }\n}\n";
 
+/// One client stays through three failovers.
 pub(super) fn ping_check(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, 3)?;
     let recipe =
@@ -34,11 +38,17 @@ pub(super) fn ping_check(ctx: &mut Ctx) -> Result<()> {
     if has(&nodes[1])? {
         nodes.reverse();
     }
+    let mut pinger = Pinger::start(&lab.client(), BARE.parse()?)?;
     for _ in 0..3 {
         lab.cut(&Cut::node(nodes[0].name()).links(Links::Service))?;
         wait("the group moves", || has(&nodes[1]))?;
         shows(&nodes[1], 1, "the ping check clients fails")?;
+        ctx.step(&format!("{} serves after {:.1?}", nodes[1].name(), pinger.outage()?));
+        let has_moved = || Ok(has(&nodes[1])? && !has(&nodes[0])?);
+        stays(PAST_DAMPING_S, "the group stays during the fault", has_moved)?;
         lab.heal(None)?;
+        stays(PAST_DAMPING_S, "the group stays after the repair", has_moved)?;
+        pinger.is_undisturbed()?;
         nodes.reverse();
     }
     lab.down()
