@@ -131,6 +131,8 @@ pub enum FailoverMessage {
     ScriptEnded { resource: String, script: String, result: Result<(), String> },
     /// A repeated check of this machine has a new result.
     Obstacles(ringbeat_adapters::health::Obstacles),
+    /// What the other engine has on this node during a trial.
+    Observed(ringbeat_adapters::trial::Observation),
     /// A graceful restart is announced until this time, in ns.
     HandOver(u64),
     /// A request of the control socket.

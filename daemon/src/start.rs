@@ -24,6 +24,7 @@ use self::successor::SuccessorCheck;
 pub use self::successor::check;
 use crate::address::AddressThread;
 use crate::agreed;
+use crate::carrier::LOOPBACK;
 use crate::control;
 use crate::corosync::{self, CorosyncService};
 use crate::discovery;
@@ -34,7 +35,7 @@ use crate::identity::{self, ClusterIdentity};
 use crate::incarnation;
 use crate::keys::{KeySource, Keys};
 use crate::messages::{FailoverDoor, FailoverMessage, inbox};
-use crate::netlink::Netlink;
+use crate::netlink::{Found, Netlink};
 use crate::network::{InterfaceTable, NetworkWatcher};
 use crate::pacemaker::Pacemaker;
 use crate::persist::{SpaceWatch, lock_file};
@@ -407,7 +408,7 @@ fn actions(
 }
 
 /// The addresses that a former daemon had gates for, and whether one of them is on an interface without Ringbeat's mark
-/// because an older release has added it. `interfaces` learns which.
+/// because an older release or another engine has added it. `interfaces` learns which.
 fn leased(config: &Config, interfaces: &InterfaceTable) -> Result<(Vec<IpAddr>, bool), Refusal> {
     let (bpffs, cluster) = (Path::new(BPFFS), config.cluster().name());
     let former = Pins::leased(bpffs, cluster).map_err(|error| Refusal::because(Exit::Pins, chain(&error)))?;
@@ -418,9 +419,15 @@ fn leased(config: &Config, interfaces: &InterfaceTable) -> Result<(Vec<IpAddr>, 
     let there =
         there.map_err(|error| Refusal::because(Exit::Failed, format!("cannot list addresses: {error}")))?;
     let unmarked = there.iter().filter(|it| !it.is_marked && former.contains(&it.address));
-    let unmarked: BTreeSet<IpAddr> = unmarked.map(|it| it.address).collect();
+    // A copy on `lo` is the host's own.
+    let is_copy = |it: &&Found| {
+        it.ifindex == LOOPBACK
+            && there.iter().any(|other| other.address == it.address && other.ifindex != LOOPBACK)
+    };
+    let unmarked: BTreeSet<(IpAddr, u32)> =
+        unmarked.filter(|it| !is_copy(it)).map(|it| (it.address, it.ifindex)).collect();
     let has_unmarked = !unmarked.is_empty();
-    interfaces.adopt_unmarked(unmarked);
+    interfaces.adopt_unmarked(&unmarked);
     Ok((former, has_unmarked))
 }
 

@@ -13,6 +13,7 @@ use ringbeat_control::{BuildReport, Event, FailedAction, FenceDeviceReport, Node
 use ringbeat_core::failover::inspection::{health_message, health_report};
 use ringbeat_core::failover::{Told, Version};
 use ringbeat_core::node::controller::{CheckResult, Controller};
+use ringbeat_core::policy::desired::Role;
 use ringbeat_core::policy::plan::Task;
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +67,9 @@ struct NodeChecks {
     tracks: BTreeMap<String, Option<String>>,
     /// By resource: why it could not start there.
     obstacles: BTreeMap<String, String>,
+    /// In a trial: the resources that the other engine runs there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    observed: Option<BTreeMap<String, Role>>,
 }
 
 /// The events that a report causes.
@@ -144,6 +148,15 @@ impl Health {
         let all = peers.chain([(&own, &self.own_full_disks)]);
         all.flat_map(|(slot, full)| full.iter().map(|it| (controller.nodes().name(*slot), it.clone())))
             .collect()
+    }
+
+    pub(crate) fn observed(&self, slot: u8) -> Option<&BTreeMap<String, Role>> {
+        self.checks.get(&slot)?.observed.as_ref()
+    }
+
+    pub(crate) fn set_observed(&mut self, roles: Option<BTreeMap<String, Role>>) {
+        self.is_changed |=
+            std::mem::replace(&mut self.own_checks.observed, roles) != self.own_checks.observed;
     }
 
     /// Takes a new result of a check.

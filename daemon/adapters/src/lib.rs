@@ -19,3 +19,4 @@ pub mod released_status;
 pub mod report;
 pub mod requests;
 pub mod scripts;
+pub mod trial;

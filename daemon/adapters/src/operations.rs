@@ -1,5 +1,7 @@
 //! Administrative operations on the control socket: their requests, and their progress in released types and in words.
 
+use ringbeat_admin::outlook::short_list as list;
+use ringbeat_admin::readiness::configuration_digest;
 use ringbeat_admin::validate;
 use ringbeat_control::admin::{
     AdminAction, Operation, OperationCause as Cause, OperationKind, OperationReport, OperationState,
@@ -16,9 +18,6 @@ use ringbeat_core::slots::bits;
 use ringbeat_core::state::{OWN_AUTHOR, Short, Standing};
 
 use crate::requests::slot_of;
-
-/// A text names so many resources.
-const NAMES_MAX: usize = 5;
 
 /// Carries out an action that is about an operation.
 pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<OperationReport, ErrorReply> {
@@ -56,6 +55,10 @@ pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<Opera
         }
         Operation::Refresh { name, node } => {
             AdminRequest::Refresh(name, node.map(|it| slot_of(&it, controller)).transpose()?)
+        }
+        Operation::Drill { resource, node } => {
+            let digest = controller.configured().map_or(0, |it| configuration_digest(it));
+            AdminRequest::Drill(resource, controller.nodes().name(slot_of(&node, controller)?), digest)
         }
         Operation::Recover { off } => {
             let off =
@@ -121,6 +124,12 @@ pub fn report(operation: AdminOperation, name: impl Fn(u8) -> String) -> Operati
         OperationName::RotateKey => OperationKind::RotateKey,
         OperationName::RestartDaemon => OperationKind::RestartDaemon,
         OperationName::ChangeNodes => OperationKind::ChangeNodes,
+        OperationName::Trial => OperationKind::Trial,
+        OperationName::Takeover => OperationKind::Takeover,
+        OperationName::Drill(resource, node) => {
+            (report.resource, report.instance_node) = (resource, Some(node));
+            OperationKind::Drill
+        }
         OperationName::Refresh => OperationKind::Refresh,
         OperationName::RestartResource(resource, node) => {
             (report.resource, report.instance_node) = (Some(resource), node);
@@ -143,12 +152,6 @@ pub fn report(operation: AdminOperation, name: impl Fn(u8) -> String) -> Operati
     report
 }
 
-fn list(mut names: Vec<String>) -> String {
-    let more = names.len().saturating_sub(NAMES_MAX);
-    names.truncate(NAMES_MAX);
-    names.join(", ") + &if more == 0 { String::new() } else { format!(" and {more} more") }
-}
-
 fn places(places: &[(String, String)]) -> String {
     list(places.iter().map(|(resource, node)| format!("{resource} on {node}")).collect())
 }
@@ -165,6 +168,9 @@ fn wait(reason: WaitReason) -> Wording {
         WaitReason::Start(names) => (Cause::NotStarted, 0, format!("the start of {}", list(names))),
         WaitReason::Probe(open) => (Cause::Actions, 0, format!("the probe of {}", places(&open))),
         WaitReason::Actions => (Cause::Actions, 0, "pending actions".to_owned()),
+        WaitReason::Return => {
+            (Cause::NotRestored, 0, "the former nodes to be ready, 60 s at most".to_owned())
+        }
         WaitReason::Host(step) => return host_step(step),
     };
     Wording(cause, nodes, format!("waiting for {what}"), "")
@@ -193,8 +199,15 @@ fn host_step(HostStep { action, nodes }: HostStep) -> Wording {
         HostAction::AddKey => ("the new key is missing on @", "run `ringbeat key add` there"),
         HostAction::UseKey => ("the former key is in use on @", "run `ringbeat key use` there"),
         HostAction::DropKey => ("@ still accepts the former key", "run `ringbeat key drop` there"),
+        HostAction::Fence => ("@ is empty", "the command fences it now"),
+        HostAction::TakeOver => ("another engine runs the resources", "see `ringbeat cluster trial`"),
+        HostAction::EndTakeover => (
+            "it has not ended, and nothing fails over until then",
+            "if its command is gone, run `ringbeat cluster takeover`, with --undo to go back",
+        ),
     };
     let cause = match action {
+        HostAction::Fence => Cause::Fencing,
         HostAction::StopDaemon => Cause::StopDaemons,
         HostAction::StartDaemon => Cause::StartDaemons,
         _ => Cause::HostStep,
@@ -255,6 +268,15 @@ fn refusal(reason: RefusalReason) -> Wording {
             &format!("unmanaged resources would keep running: {}", places(&active)),
             "end the maintenance, or manage them again",
         ),
+        RefusalReason::NotMovable(name, why) => {
+            (Cause::Configuration, 0, &format!("{name} cannot move: {why}"), "see `ringbeat explain`")
+        }
+        RefusalReason::Busy => (
+            Cause::NotReady,
+            0,
+            "another operation or an action is under way",
+            "see `ringbeat mon`, and try again",
+        ),
         RefusalReason::SelfFencing => (
             Cause::Configuration,
             0,
@@ -306,6 +328,12 @@ fn failure(reason: FailureReason) -> Wording {
         ),
         FailureReason::NotStarted => {
             (Cause::NotStarted, "it has not started again", "see `ringbeat resources`")
+        }
+        FailureReason::TestFailed => {
+            (Cause::NotStarted, "the node has failed the test", "see `ringbeat events`")
+        }
+        FailureReason::NotRestored => {
+            (Cause::NotRestored, "resources are not back on their former nodes", "see `ringbeat resources`")
         }
         FailureReason::Superseded => (Cause::Superseded, "the cluster was started again", ""),
         FailureReason::Cancelled => (

@@ -12,7 +12,7 @@ use ringbeat_core::policy::status::{CLAIM_ERROR_PREFIX, NodeState, NodeStatus};
 use ringbeat_core::policy::{self, Status};
 
 use crate::health::Health;
-use crate::{operations, released_status};
+use crate::{operations, released_status, trial};
 
 /// Why a witness cannot tell what runs.
 pub(crate) const EXCUSE: &str =
@@ -136,8 +136,12 @@ impl Reporter<'_> {
         let now_ns = self.now_ns;
         let excuse =
             (self.controller.is_witness() && self.controller.version().is_some()).then(|| EXCUSE.to_owned());
+        let on_trial = trial::configuration(self.controller);
         let status = match self.controller.version() {
             _ if excuse.is_some() => None,
+            _ if on_trial.is_some() => {
+                on_trial.and_then(|it| trial::status(it, self.health, self.controller, now_ns))
+            }
             Some(_) => self.controller.machine().status(now_ns),
             None => Some(self.blank()),
         };
@@ -149,6 +153,8 @@ impl Reporter<'_> {
             "empty"
         } else if status.is_none() {
             "reporting"
+        } else if on_trial.is_some() {
+            "idle"
         } else {
             "working"
         };
@@ -189,13 +195,13 @@ impl Reporter<'_> {
                     .chain(self.health.obstacles(self.controller))
                     .collect(),
                 full_disks: self.health.full_disks(self.controller),
-                armed: self.controller.machine().member().armed_nodes().map(str::to_owned).collect(),
+                armed: trial::armed(self.controller),
                 device_tests: StandbyFacts::device_tests(&report.fence_devices),
             },
             report,
             operations: operations::reports(self.controller, None),
             fencing_error: self.unfenced(),
-            desired: self.controller.desired().cloned(),
+            desired: on_trial.or(self.controller.desired()).cloned(),
             status,
         }
     }

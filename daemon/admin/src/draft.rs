@@ -3,6 +3,7 @@
 //! An entry is a table with a `name` in one of the lists, written `[[resource]]` or `resource = [{ … }]`. A comment right above
 //! an entry goes with it; one that an empty line parts from it stays. Deliberately not here: what the values mean.
 
+use ringbeat_core::policy::desired::Migration;
 use toml_edit::{
     Array, ArrayOfTables, DocumentMut, InlineTable, Item, RawString, Table, TableLike, TomlError, Value,
 };
@@ -78,6 +79,15 @@ impl Draft {
                 _ => unset(root, &[section, key]),
             },
         }
+    }
+
+    /// Replaces or removes the table `[migration]`.
+    pub fn set_migration(&mut self, migration: Option<&Migration>) {
+        self.document.remove("migration");
+        let table = migration.and_then(|it| toml::Table::try_from(it).ok()).unwrap_or_default();
+        table
+            .iter()
+            .for_each(|(key, value)| self.set_property("migration", key, value.to_string().parse().ok()));
     }
 
     /// The list that has a resource, group or clone of that name.

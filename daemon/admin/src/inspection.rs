@@ -53,9 +53,11 @@ pub fn request(
     let arms_watchdog =
         after.cluster.stonith_watchdog_timeout_ms > before.cluster.stonith_watchdog_timeout_ms;
     let is_newer = needs_release_0_3(after) && !needs_release_0_3(before);
-    if !is_whole && !arms_watchdog && !is_newer && wanted == Desired::default() {
+    let begins_migration = before.migration.is_none() && after.migration.is_some();
+    if !is_whole && !begins_migration && !arms_watchdog && !is_newer && wanted == Desired::default() {
         return Ok(None);
     }
+    let wanted = Desired { migration: after.migration.clone(), ..wanted };
     Ok(Some(format!(
         "{}{}",
         if is_newer { NEEDS_RELEASE_0_3 } else { "" },
@@ -121,7 +123,9 @@ pub fn needs_upgraded_nodes(before: &Desired, after: &Desired) -> bool {
             || !it.notify_scripts.is_empty()
             || it.resources.iter().any(|resource| has_later_parameters(&it.whole(resource)))
     };
-    !uses(before) && uses(after) || !needs_release_0_3(before) && needs_release_0_3(after)
+    before.migration.is_none() && after.migration.is_some()
+        || !uses(before) && uses(after)
+        || !needs_release_0_3(before) && needs_release_0_3(after)
 }
 
 fn needs_release_0_3(desired: &Desired) -> bool {

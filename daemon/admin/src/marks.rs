@@ -14,6 +14,11 @@ use crate::span::Span;
 pub(crate) const MOVE: &str = "move-";
 pub(crate) const BAN: &str = "ban-";
 
+/// Whether `move` or `ban` has made the constraint with this name.
+pub fn is_mark(name: &str) -> bool {
+    name.starts_with(MOVE) || name.starts_with(BAN)
+}
+
 /// A wish about one resource and one node.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
@@ -63,7 +68,7 @@ pub fn clear(draft: &mut Draft, ground: &Ground, name: &str) -> Result<(), EditE
 fn marks<'d>(desired: &'d Desired, resource: &str) -> impl Iterator<Item = (&'d str, Option<&'d str>)> {
     let about = desired.locations.iter().filter(move |location| location.resource == resource);
     about
-        .filter(|location| location.name.starts_with(MOVE) || location.name.starts_with(BAN))
+        .filter(|location| is_mark(&location.name))
         .map(|location| (location.name.as_str(), location.node.as_deref()))
 }
 

@@ -79,6 +79,14 @@ impl Outlook {
 }
 
 impl Deed {
+    /// As in `stop web on n1`.
+    pub fn line(&self) -> String {
+        match &self.resource {
+            Some(resource) => format!("{} {resource} on {}", self.task, self.node),
+            None => format!("{} {}", self.task, self.node),
+        }
+    }
+
     fn of(step: &Step) -> Self {
         let resource = step.resource.as_ref().map(|name| named(name, step.copy));
         Self { task: step.task.to_string(), resource, node: step.node.clone(), reason: step.reason.clone() }
@@ -88,6 +96,14 @@ impl Deed {
 /// A resource with the number of its copy.
 pub fn named(resource: &str, copy: Option<u32>) -> String {
     copy.map_or_else(|| resource.to_owned(), |copy| format!("{resource}:{copy}"))
+}
+
+/// The first few of some names, and the number of the others.
+pub fn short_list(mut names: Vec<String>) -> String {
+    const NAMES_MAX: usize = 5;
+    let more = names.len().saturating_sub(NAMES_MAX);
+    names.truncate(NAMES_MAX);
+    names.join(", ") + &if more == 0 { String::new() } else { format!(" and {more} more") }
 }
 
 /// Whether somebody outside may notice it.

@@ -1,6 +1,6 @@
 //! The effects of replacing the whole cluster configuration on settings that were made at run time.
 
-use ringbeat_core::policy::desired::{Desired, Location, Notes};
+use ringbeat_core::policy::desired::{Desired, Location, Migration, Notes};
 
 use crate::draft::Draft;
 use crate::error::InvalidConfig;
@@ -12,16 +12,46 @@ use crate::validate::parse;
 const HANDLER_PREFIX: &str = "drbd-fence-";
 const LIST: &str = "location";
 
-fn handler_bans(desired: &Desired) -> impl Iterator<Item = &Location> {
+/// The constraints by which DRBD's fence handler bans stale replicas.
+pub fn handler_bans(desired: &Desired) -> impl Iterator<Item = &Location> {
     desired.locations.iter().filter(|it| it.name.starts_with(HANDLER_PREFIX))
+}
+
+/// `after` with the state that no file can change; none if it has that already.
+///
+/// # Errors
+/// If `after` is malformed, or lacks the resource of a fence handler's ban.
+pub fn keep_state(before: &str, after: &str) -> Result<Option<String>, InvalidConfig> {
+    let kept = keep_handler_bans(before, after)?;
+    Ok(keep_migration(Notes::split(before).0, Notes::split(kept.as_deref().unwrap_or(after)).0)?.or(kept))
+}
+
+/// A file neither ends a trial, nor begins one on a cluster that has resources. Either would change which engine runs them.
+fn keep_migration(before: &str, after: &str) -> Result<Option<String>, InvalidConfig> {
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default)]
+    struct Stored {
+        migration: Option<Migration>,
+        resource: Vec<serde::de::IgnoredAny>,
+    }
+    if [before, after].iter().all(|it| !it.contains("migration") || !it.contains("phase")) {
+        return Ok(None);
+    }
+    let read =
+        |text: &str| toml::from_str::<Stored>(text).map_err(|error| InvalidConfig::new(error.message()));
+    let (old, new) = (read(before)?, read(after)?);
+    let wanted = match old.migration {
+        None if old.resource.is_empty() => new.migration.as_ref().map(|_| Migration::default()),
+        present => present,
+    };
+    let mut draft = Draft::parse(after)?;
+    draft.set_migration(wanted.as_ref());
+    Ok((wanted != new.migration).then(|| draft.text()))
 }
 
 /// `after` with the bans that a fence handler has in `before`; none if it has just those already. Such a ban is the only
 /// record that a replica is stale. One that was lifted must not return, because its node may be the primary by now.
-///
-/// # Errors
-/// If `after` is malformed, or lacks the resource of a ban.
-pub fn keep_handler_bans(before: &str, after: &str) -> Result<Option<String>, InvalidConfig> {
+fn keep_handler_bans(before: &str, after: &str) -> Result<Option<String>, InvalidConfig> {
     let (before, after) = (Notes::split(before).0, Notes::split(after).0);
     if !before.contains(HANDLER_PREFIX) && !after.contains(HANDLER_PREFIX) {
         return Ok(None);
@@ -65,7 +95,7 @@ fn remark(what: String, hint: String) -> Remark {
     Remark { what, hint, nodes: vec!["all nodes".to_owned()], ..Remark::default() }
 }
 
-/// Names the bans that [`keep_handler_bans`] has removed from `proposed` to give `kept`.
+/// Names the bans that [`keep_state`] has removed from `proposed` to give `kept`.
 pub fn lifted_bans(proposed: &str, kept: &str) -> Vec<Remark> {
     let [proposed, kept] = [proposed, kept].map(|it| parse(Notes::split(it).0).unwrap_or_default());
     let lifted = handler_bans(&proposed).filter(|ban| kept.locations.iter().all(|it| it.name != ban.name));
@@ -117,7 +147,13 @@ pub fn remarks(before: &Desired, after: &Desired) -> Vec<Remark> {
             format!("it ends when DRBD has resynchronised, or with `ringbeat constraint remove {name}`"),
         )
     });
-    ended.chain(managed).chain(kept).collect()
+    let trial = before.is_trial().then(|| {
+        remark(
+            "this is a trial, so no action is carried out".to_owned(),
+            "see `ringbeat cluster trial`".to_owned(),
+        )
+    });
+    ended.chain(managed).chain(kept).chain(trial).collect()
 }
 
 #[cfg(test)]
@@ -153,6 +189,18 @@ mod tests {
         assert_eq!(parse(&kept).unwrap(), parse(FILE).unwrap());
         assert!(lifted_bans(&old, &kept)[0].what.contains("drbd-fence-r0"));
         assert_eq!(keep_handler_bans("", &old).unwrap(), None);
+    }
+
+    #[test]
+    fn no_file_changes_which_engine_runs_the_resources() {
+        let (own, trial) = (
+            "resource = [{ name = 'db' }]\n",
+            "resource = [{ name = 'db' }]\n[migration]\nphase = 'trial'\n",
+        );
+        let is_trial = |before, after| {
+            parse(keep_state(before, after).unwrap().as_deref().unwrap_or(after)).unwrap().is_trial()
+        };
+        assert!(is_trial(trial, own) && is_trial("", trial) && !is_trial(own, trial) && !is_trial("", own));
     }
 
     #[test]

@@ -116,6 +116,21 @@ impl Tree {
         names
     }
 
+    /// Moves the processes that an agent has started to a cgroup of no resource.
+    pub fn disown(&self, name: &str) {
+        let (from, to) = (self.resource(name, false), self.root.join(FREE).join("disowned"));
+        // A process may fork meanwhile.
+        for _ in (0..8).take_while(|_| populated(&from)) {
+            let _ = fs::create_dir(&to);
+            let below = fs::read_dir(&from).into_iter().flatten().flatten().map(|it| it.path());
+            let pids: String = below
+                .chain([from.clone()])
+                .filter_map(|it| fs::read_to_string(it.join("cgroup.procs")).ok())
+                .collect();
+            pids.lines().for_each(|pid| drop(fs::write(to.join("cgroup.procs"), pid)));
+        }
+    }
+
     /// Whether anything of a resource runs in the open, where no gate is.
     pub fn is_in_the_open(&self, name: &str) -> bool {
         populated(&self.resource(name, false))

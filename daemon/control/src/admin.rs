@@ -88,6 +88,14 @@ pub enum Operation {
         /// None for all members.
         node: Option<String>,
     },
+    /// One step of a drill.
+    Drill {
+        /// The resource, group or promotable clone that moves to the node and back. Without one the node is emptied, and the client then
+        /// fences it with the reason `drill ID`.
+        resource: Option<String>,
+        /// The node that is tested.
+        node: String,
+    },
     /// Lets the members go on without a majority of nodes or stores.
     Recover {
         /// The nodes that are known to be off. No other node may be absent.
@@ -104,9 +112,9 @@ pub struct OperationReport {
     pub id: Option<u64>,
     /// What it is.
     pub kind: OperationKind,
-    /// The resource of a restart.
+    /// The resource of a restart or a drill.
     pub resource: Option<String>,
-    /// The node, if only one instance is restarted.
+    /// The node of a drill, or of the only instance that is restarted.
     pub instance_node: Option<String>,
     /// How far it is.
     pub state: OperationState,
@@ -134,6 +142,10 @@ impl OperationReport {
             OperationKind::RotateKey => "key rotation",
             OperationKind::RestartDaemon => "graceful restart",
             OperationKind::ChangeNodes => "change of the node configuration",
+            OperationKind::Drill if self.resource.is_some() => "drill of ",
+            OperationKind::Drill => "fencing drill",
+            OperationKind::Trial => "trial",
+            OperationKind::Takeover => "takeover",
             OperationKind::Unknown => "operation",
         };
         let step = self.next_step.as_ref().map(|it| format!("; {it}")).unwrap_or_default();
@@ -155,6 +167,9 @@ pub enum OperationKind {
     RotateKey,
     RestartDaemon,
     ChangeNodes,
+    Drill,
+    Trial,
+    Takeover,
     /// Of a later release.
     #[default]
     #[serde(other)]
@@ -193,6 +208,10 @@ pub enum OperationCause {
     NotStopped,
     /// Resources have not started.
     NotStarted,
+    /// Resources are not back on their former nodes.
+    NotRestored,
+    /// A node has to be fenced.
+    Fencing,
     /// Other actions have to end.
     Actions,
     /// Daemons have to be stopped.

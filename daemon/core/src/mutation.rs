@@ -297,6 +297,10 @@ pub enum Mutation {
     PhaseNeedsCommit,
     /// Members do not follow a phase that is not committed.
     PhaseUnshared,
+    /// A drill leaves its resources where they are.
+    DrillUnrestored,
+    /// The whole configuration is in force during a trial.
+    TrialIgnored,
     /// A node uses a new key without waiting for its peers.
     KeyUnawaited,
     /// A reload may queue behind another action.

@@ -226,7 +226,7 @@ pub(crate) enum Verb {
         #[command(subcommand)]
         verb: CpgVerb,
     },
-    /// Set up, start, stop or recover a cluster; change its nodes.
+    /// Set up, take over, drill, stop, resize or recover a cluster.
     Cluster {
         #[command(subcommand)]
         verb: ClusterVerb,

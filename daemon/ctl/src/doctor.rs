@@ -74,9 +74,9 @@ fn ask_cluster(
         Ok(snapshot) => {
             findings.extend(doctor::cluster_findings(&snapshot, config));
             findings.extend(desired.and_then(|desired| doctor::client_network_finding(&snapshot, desired)));
-            readiness =
-                doctor::readiness_findings(&snapshot, &SnapshotDetails::fetch(&mut client)?.readiness);
-            if let Some(desired) = desired.filter(|it| it.cluster.stonith_enabled && snapshot.failover.known)
+            readiness = doctor::readiness_findings(&snapshot, &SnapshotDetails::fetch(&mut client)?);
+            if let Some(desired) = desired
+                .filter(|it| it.cluster.stonith_enabled && it.migration.is_none() && snapshot.failover.known)
             {
                 findings.extend(doctor::device_findings(desired, &snapshot.failover.fence_devices));
             }

@@ -34,6 +34,9 @@ pub(crate) struct ImportOptions {
     /// Print only this configuration.
     #[arg(long, value_enum, value_name = "WHICH")]
     only: Option<Part>,
+    /// Convert corosync.conf for a daemon beside Corosync, with other ports.
+    #[arg(long)]
+    trial: bool,
     #[command(flatten)]
     facts: FactOptions,
 }
@@ -55,7 +58,10 @@ struct Report {
 
 pub(crate) fn run(output: Output, options: &ImportOptions) -> Result<Exit, Failure> {
     let files: Vec<InputFile> = options.files.iter().map(|path| read(path)).collect::<Result<_, _>>()?;
-    let imported = convert(&files, &options.facts)?;
+    let mut imported = convert(&files, &options.facts)?;
+    if options.trial && files.iter().any(|it| it.format == Format::Corosync) {
+        imported.node = imported.node.map(crate::trial::beside_corosync);
+    }
     // A corosync.conf alone gives one short file, whose comments are enough.
     if options.strict || output.is_text() && (imported.cluster.is_some() || options.write.is_some()) {
         imported

@@ -21,6 +21,7 @@ mod cpg;
 mod desired;
 mod discovery;
 mod doctor;
+mod drill;
 mod equivalents;
 mod escape;
 mod exit;
@@ -56,6 +57,7 @@ mod stale;
 mod stonith;
 mod table;
 mod top;
+mod trial;
 mod verbs;
 
 use std::process::ExitCode;

@@ -1,11 +1,14 @@
 //! Begins an administrative operation, and follows it. The cluster goes on if the command ends.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use ringbeat_control::admin::{AdminAction, Operation, OperationCause, OperationReport, OperationState};
 use ringbeat_control::{Client, ClientError, code};
 use ringbeat_core::limits::STATE_TEXT_MAX;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::cluster::Cluster;
 use crate::exit::Exit;
@@ -95,6 +98,15 @@ pub(crate) fn accepted(report: OperationReport) -> Result<OperationReport, Failu
         what: format!("nothing was changed: {}", report.text),
         help: report.next_step.unwrap_or_default(),
     })
+}
+
+/// From now on, SIGINT, SIGTERM and SIGHUP only set this flag.
+pub(crate) fn catch_interrupts() -> std::io::Result<Arc<AtomicBool>> {
+    let flag = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM, SIGHUP] {
+        signal_hook::flag::register(signal, Arc::clone(&flag))?;
+    }
+    Ok(flag)
 }
 
 /// Ends a cluster stop, if there is one.

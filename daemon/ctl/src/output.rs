@@ -82,6 +82,23 @@ impl Output {
         Ok(Some(line.trim().to_owned()))
     }
 
+    /// Shows a plan, and asks whether to go on unless that `is_confirmed` already.
+    pub(crate) fn confirm(self, plan: &str, is_confirmed: bool) -> Result<(), Failure> {
+        if is_confirmed {
+            self.narrate(|_| format!("{plan}\n"));
+            return Ok(());
+        }
+        match self.ask(&format!("{plan}Continue? [y/N] "))? {
+            Some(answer) if ["y", "yes"].contains(&answer.to_ascii_lowercase().as_str()) => return Ok(()),
+            Some(_) => {}
+            None => self.narrate(|_| plan.to_owned()),
+        }
+        Err(Failure::Wish {
+            what: "not confirmed; nothing was changed".to_owned(),
+            help: "--yes skips the question".to_owned(),
+        })
+    }
+
     /// Prints one value: a document for machines, the rendered text for people.
     pub(crate) fn value<T: Serialize + ?Sized>(
         self,

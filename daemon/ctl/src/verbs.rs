@@ -62,6 +62,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Exit, Failure> {
             setup::lifecycle::run(output, arguments, verb)
         }
         Verb::Cluster { verb: ClusterVerb::Change(verb) } => setup::node_change::run(output, verb),
+        Verb::Cluster { verb: ClusterVerb::Trial(options) } => crate::trial::run(cluster, options),
+        Verb::Cluster { verb: ClusterVerb::Takeover(options) } => setup::takeover::run(cluster, options),
+        Verb::Cluster { verb: ClusterVerb::Drill(options) } => crate::drill::run(cluster, options),
         Verb::Cluster { verb: ClusterVerb::Recover(options) } => crate::recover::run(&cluster, options),
         Verb::Cluster { verb: ClusterVerb::Relay { action } } => crate::operation::relay(cluster, action),
         Verb::Cluster { verb: ClusterVerb::Nodes } => discovery::run(&cluster, DiscoveryStep::Show),

@@ -140,7 +140,7 @@ mod tests {
         assert!(!sweep.takes(&here));
         sweep.added.insert(("10.78.0.100/24".parse().expect("an address"), 3));
         assert!(sweep.takes(&here) && !sweep.takes(&elsewhere));
-        sweep.interfaces.adopt_unmarked([ip("10.78.0.100")].into());
+        sweep.interfaces.adopt_unmarked(&[(ip("10.78.0.100"), 4)].into());
         assert!(sweep.takes(&elsewhere));
     }
 

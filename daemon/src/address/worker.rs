@@ -198,6 +198,9 @@ impl<'a> Worker<'a> {
         let left = sweep.remove(&mut self.netlink);
         let results = removals.iter().map(|Removal { ticket, .. }| {
             let why = left.as_ref().map_or_else(Some, |left| left.get(&scope::plain(ticket.address)));
+            if why.is_none() {
+                self.interfaces.disown(ticket.address);
+            }
             (*ticket, why.cloned().map_or(Ok(()), Err))
         });
         self.reporter.send(Report::Removed { results: results.collect(), stamp_ns: boot_ns() });

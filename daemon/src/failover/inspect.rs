@@ -24,6 +24,7 @@ use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::protocol;
 
 use super::Host;
+use super::observer::EngineObserver;
 use super::reading::parse;
 use super::runner::ActionRunner;
 use crate::messages::{FailoverDoor, FailoverMessage, Reply};
@@ -40,6 +41,7 @@ pub(super) struct Inspector {
     /// For threads that look at files.
     door: FailoverDoor,
     obstacles: obstacles::ObstacleWatch,
+    observer: EngineObserver,
 }
 
 impl Inspector {
@@ -51,11 +53,13 @@ impl Inspector {
             host,
             door,
             obstacles: obstacles::ObstacleWatch::default(),
+            observer: EngineObserver::default(),
         }
     }
 
     /// From now on, checks whether the resources of this configuration could start here.
     pub(super) fn watch(&mut self, desired: &Arc<Desired>, own: String) {
+        self.observer.configure(desired, own.clone(), self.host.interfaces.clone(), self.door.clone());
         self.obstacles.configure(desired, own, &self.host, &self.door);
     }
 

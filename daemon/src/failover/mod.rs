@@ -7,6 +7,7 @@ mod agent_state;
 mod config_events;
 mod inspect;
 mod legacy_agents;
+mod observer;
 mod proposer;
 mod read_ahead;
 mod reading;

@@ -123,6 +123,12 @@ impl ActionRunner {
         }
     }
 
+    /// A resource no longer runs here. In a trial it may be the other engine's now, and no later daemon must find its processes.
+    pub(super) fn forget(&mut self, key: &Key, controller: &Controller) {
+        self.starts.forget(key);
+        self.cgroups.iter().filter(|_| controller.is_trial()).for_each(|tree| tree.disown(&key.name()));
+    }
+
     /// Takes an outcome, and returns whether it was one of [`Self::adopt`].
     pub(super) fn adopted(&mut self, outcome: &Outcome, controller: &mut Controller) -> bool {
         let Some(key) = self.adopting.remove(&outcome.id) else { return false };

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ringbeat_adapters::health::Health;
 use ringbeat_adapters::report::Reporter;
 use ringbeat_adapters::scripts::notify_notice;
+use ringbeat_adapters::trial::TrialWatch;
 use ringbeat_adapters::{legacy, members, operations, orders, outcomes, requests};
 use ringbeat_agents::{Outcome, Report};
 use ringbeat_control::{DetailedFailoverReport, Event, NodeBuild};
@@ -72,6 +73,7 @@ pub(super) struct Worker {
     cleanups: Vec<(PendingCleanup, Reply<DetailedFailoverReport>)>,
     inspector: Inspector,
     health: Health,
+    trial: TrialWatch,
     scripts: Scripts,
     absent: AbsentFile,
     files: RestartFiles,
@@ -108,6 +110,7 @@ impl Worker {
             cleanups: Vec::new(),
             inspector: Inspector::new(own.slot(), host, door.clone()),
             health: Health::new(NodeBuild::new(ringbeat_version::RELEASE, ringbeat_version::COMMIT)),
+            trial: TrialWatch::default(),
             scripts: Scripts::new(door),
             absent: AbsentFile::new(config.cluster().state()),
             files,
@@ -199,6 +202,8 @@ impl Worker {
         if is_due(self.inspector.inspection.next_timeout()) {
             self.inspector.inspect(inspection::Input::Timeout);
         }
+        let notices = self.trial.poll(&mut self.health, controller, boot_ns());
+        notices.into_iter().for_each(|it| self.main.send(MainMessage::Script(it)));
         // Tests of devices are cancelled before a fencing uses one.
         let health = self.health.report(controller, &mut self.runner.descriptions, boot_ns());
         health.cancelled.into_iter().for_each(|id| self.runner.agents.cancel(id));
@@ -237,6 +242,9 @@ impl Worker {
         match message {
             FailoverMessage::Node(message) => self.receive(message),
             FailoverMessage::Obstacles(obstacles) => self.health.set_obstacles(obstacles),
+            FailoverMessage::Observed(found) => {
+                self.trial.observe(found, &mut self.health, &mut self.controller, boot_ns())
+            }
             FailoverMessage::Tracked { id, name, result } => {
                 if self.controller.check_ended(id, result.clone(), boot_ns()) {
                     self.health.note_track(name, &result, &self.controller);
@@ -357,7 +365,7 @@ impl Worker {
                 Output::Cancel(id) => self.runner.agents.cancel(id),
                 Output::Ended { act, ended } => self.runner.ended(&act, ended),
                 Output::Script { state, script } => self.scripts.notify(state, script),
-                Output::Forget(key) => self.runner.starts.forget(&key),
+                Output::Forget(key) => self.runner.forget(&key, &self.controller),
                 Output::Adopt { key, definition } => self.runner.adopt(key, definition),
                 Output::Absent(report) => self.main.send(self.absent.write(report)),
                 Output::Propose(proposal) => {
@@ -385,7 +393,7 @@ impl Worker {
                     );
                     self.runner.outdate();
                     self.send_address_options(&desired);
-                    self.main.send(MainMessage::Alerts(desired.alerts.clone()));
+                    self.main.send(MainMessage::Alerts(desired.in_force().alerts.clone()));
                     self.inspector.watch(&desired, self.controller.nodes().own_name());
                     self.update_services();
                 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
@@ -119,7 +119,7 @@ pub(crate) fn changed_interfaces(message: &[u8]) -> impl Iterator<Item = u32> {
 
 /// The newest snapshot, for any thread.
 #[derive(Clone, Debug, Default)]
-pub struct InterfaceTable(pub(super) Arc<ArcSwap<Interfaces>>, Arc<OnceLock<BTreeSet<IpAddr>>>);
+pub struct InterfaceTable(pub(super) Arc<ArcSwap<Interfaces>>, Arc<ArcSwap<BTreeSet<(IpAddr, u32)>>>);
 
 impl InterfaceTable {
     pub(super) fn new(interfaces: Interfaces) -> Self {
@@ -131,18 +131,38 @@ impl InterfaceTable {
         self.0.load_full()
     }
 
-    /// Names the floating IPs that release 0.1 has left without a mark. Before Linux 6.4 an IPv4 address cannot get one later.
-    pub fn adopt_unmarked(&self, addresses: BTreeSet<IpAddr>) {
-        let _ = self.1.set(addresses);
+    /// Adds floating IPs that release 0.1 or another engine has left without a mark. Before Linux 6.4 an IPv4 address cannot get one later.
+    pub fn adopt_unmarked(&self, places: &BTreeSet<(IpAddr, u32)>) {
+        self.1.rcu(|adopted| &**adopted | places);
     }
 
-    fn is_adopted(&self, address: IpAddr) -> bool {
-        self.1.get().is_some_and(|adopted| adopted.contains(&address))
+    /// From now on, only its mark makes an address Ringbeat's.
+    pub fn disown(&self, address: IpAddr) {
+        let stays = |it: &(IpAddr, u32)| it.0 != scope::plain(address);
+        if !self.1.load().iter().all(stays) {
+            self.1.rcu(|adopted| adopted.iter().copied().filter(stays).collect::<BTreeSet<_>>());
+        }
+    }
+
+    fn is_adopted(&self, place: &(IpAddr, u32)) -> bool {
+        self.1.load().contains(place)
+    }
+
+    /// Where the host has the address of a resource, with any mark.
+    pub fn places(&self, address: IpAddr, interface: &str) -> BTreeSet<(IpAddr, u32)> {
+        let (interfaces, plain) = (self.0.load(), scope::plain(address));
+        let is_virtual = |it: &Interface| {
+            it.kind == "macvlan"
+                && it.parent.and_then(|it| interfaces.by_index(it)).is_some_and(|it| it.name == interface)
+        };
+        let holders =
+            interfaces.holders(plain).filter(|(it, _)| competes(it, address, interface) || is_virtual(it));
+        holders.map(|(it, _)| (plain, it.ifindex)).collect()
     }
 
     /// Whether Ringbeat has added an address.
     pub fn is_floating(&self, found: &Found) -> bool {
-        found.is_marked || self.is_adopted(found.address)
+        found.is_marked || self.is_adopted(&(found.address, found.ifindex))
     }
 
     /// Refuses a floating IP that is one of the host's own addresses.
@@ -158,12 +178,7 @@ impl InterfaceTable {
     /// # Errors
     /// As above.
     pub fn check_free_on(&self, address: IpAddr, interface: &str) -> Result<(), String> {
-        let plain = scope::plain(address);
-        self.check_free_of(plain, |it| {
-            let is_apart =
-                if it.is_local { interface != "lo" } else { plain != address && !interface.is_empty() };
-            it.name == interface || !is_apart
-        })
+        self.check_free_of(scope::plain(address), |it| competes(it, address, interface))
     }
 
     /// Whether the host has the address as its own on a loopback or dummy interface.
@@ -173,10 +188,8 @@ impl InterfaceTable {
 
     fn check_free_of(&self, address: IpAddr, counts: impl Fn(&Interface) -> bool) -> Result<(), String> {
         let interfaces = self.0.load();
-        let own = interfaces
-            .unmarked
-            .range((address, 0)..=(address, u32::MAX))
-            .filter(|_| !self.is_adopted(address));
+        let own =
+            interfaces.unmarked.range((address, 0)..=(address, u32::MAX)).filter(|it| !self.is_adopted(it));
         match own.filter_map(|(_, ifindex)| interfaces.by_index(*ifindex)).find(|it| counts(it)) {
             Some(Interface { name, .. }) => {
                 Err(format!("address conflict: {address} is this node's own address on {name}"))
@@ -200,6 +213,16 @@ impl InterfaceTable {
             None => self.0.load().for_address(scope::plain(address)).map(str::to_owned),
         }
     }
+}
+
+/// Whether an address on `holder` is the same one as that of a resource on the interface with this name.
+fn competes(holder: &Interface, address: IpAddr, interface: &str) -> bool {
+    let is_apart = if holder.is_local {
+        interface != "lo"
+    } else {
+        scope::plain(address) != address && !interface.is_empty()
+    };
+    holder.name == interface || !is_apart
 }
 
 #[cfg(test)]

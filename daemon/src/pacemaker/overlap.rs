@@ -15,7 +15,7 @@ use ringbeat_agents::describe_ocf_agent;
 use ringbeat_agents::metadata::Parameter;
 use ringbeat_config::Config;
 use ringbeat_control::text::printable;
-use ringbeat_core::policy::desired::Notes;
+use ringbeat_core::policy::desired::{Desired, Notes};
 
 use super::claims::{self, Inventory, ManagedResource, Overlap, Subject};
 use super::{WarningList, cib};
@@ -130,7 +130,10 @@ impl SharedState {
 
     /// A text that this version cannot parse is reported elsewhere.
     fn inventory(&self, text: &str) -> Inventory {
-        let desired = toml::from_str(Notes::split(text).0).unwrap_or_default();
+        let desired = toml::from_str(Notes::split(text).0)
+            .ok()
+            .filter(|it: &Desired| it.migration.is_none())
+            .unwrap_or_default();
         let mut inventory = Inventory::of(&desired);
         inventory.resources.extend(self.addresses.load().iter().cloned());
         inventory

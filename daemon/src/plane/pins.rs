@@ -307,6 +307,11 @@ impl Pins {
         }
     }
 
+    /// Notes that one may lack it.
+    pub fn note_unmarked(&self) {
+        let _ = fs::remove_file(self.path(MARKED));
+    }
+
     /// Keeps release 0.1 from taking over these pins.
     pub(super) fn add_guard(&self) -> io::Result<()> {
         let folder = self.cluster_folder().join(GUARD);

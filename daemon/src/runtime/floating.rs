@@ -21,6 +21,7 @@ use crate::address::wire::mac_text;
 use crate::carrier;
 use crate::network::InterfaceTable;
 use crate::plane::Others;
+use crate::plane::pins::Pins;
 use crate::sys::clock::boot_ns;
 use crate::sys::socket::{interface_index, interface_name};
 
@@ -66,6 +67,7 @@ pub(super) struct ThisHost<'a> {
     pub(super) kernel: &'a mut KernelPort,
     pub(super) config: &'a Config,
     pub(super) links: &'a Links,
+    pub(super) pins: Option<&'a Pins>,
 }
 
 impl Host for ThisHost<'_> {
@@ -74,6 +76,7 @@ impl Host for ThisHost<'_> {
     }
 
     fn forget(&mut self, address: IpAddr) {
+        self.port.interfaces.disown(address);
         self.kernel.plane.forget(address);
     }
 
@@ -145,6 +148,13 @@ impl Host for ThisHost<'_> {
 
     fn check_free_on(&self, address: IpAddr, interface: &str) -> Result<(), String> {
         self.port.interfaces.check_free_on(address, interface)
+    }
+
+    fn adopt(&mut self, address: IpAddr, interface: &str) -> bool {
+        let places = self.port.interfaces.places(address, interface);
+        self.port.interfaces.adopt_unmarked(&places);
+        self.pins.into_iter().for_each(Pins::note_unmarked);
+        !places.is_empty()
     }
 
     fn is_on_loopback(&self, address: IpAddr) -> bool {

@@ -512,7 +512,13 @@ impl Runtime {
     /// Hands the floating IP machine an input, and carries out what it says. The supervisor may have outputs afterwards.
     fn feed_addresses(&mut self, input: addresses::Input) {
         let (port, kernel) = (&mut self.address_port, &mut self.kernel);
-        let mut host = ThisHost { port, kernel, config: &self.info.config, links: &self.links };
+        let mut host = ThisHost {
+            port,
+            kernel,
+            config: &self.info.config,
+            links: &self.links,
+            pins: self.info.pins.as_ref(),
+        };
         self.floating.handle(input, &self.supervisor, &mut host, boot_ns());
         self.carry_out_addresses();
     }

@@ -84,7 +84,7 @@ impl ProposalValidator {
         let last = now.committed.clone().or_else(|| now.history.entries().iter().last().cloned());
         let validated = tokio::task::spawn_blocking(move || {
             let before = last.as_ref().map(|entry| entry.change.text()).unwrap_or_default();
-            let kept = if is_whole { replacement::keep_handler_bans(&before, &text) } else { Ok(None) };
+            let kept = if is_whole { replacement::keep_state(&before, &text) } else { Ok(None) };
             let text = match kept {
                 Ok(kept) => kept.unwrap_or(text),
                 Err(error) => return Ok((text, Some(one_line(&error.faults)))),

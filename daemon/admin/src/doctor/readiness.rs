@@ -4,14 +4,15 @@ use std::net::IpAddr;
 
 use ringbeat_control::ClusterSnapshot;
 use ringbeat_core::node::controller::place_of;
-use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_core::policy::desired::{Desired, Kind, Moment};
 
 use super::{Finding, Health};
-use crate::readiness::LossForecast;
+use crate::outlook::short_list;
+use crate::snapshot::SnapshotDetails;
 
-/// One finding for each effect of each member's loss.
-pub fn readiness_findings(snapshot: &ClusterSnapshot, forecasts: &[LossForecast]) -> Vec<Finding> {
-    let mut findings = Vec::new();
+/// One finding for each effect of each member's loss, and one for the last drill.
+pub fn readiness_findings(snapshot: &ClusterSnapshot, details: &SnapshotDetails) -> Vec<Finding> {
+    let (mut findings, forecasts) = (Vec::new(), &details.readiness);
     let members = snapshot.nodes.iter().filter(|node| node.state.is_member() && !forecasts.is_empty());
     for node in members.map(|node| &node.name) {
         let row = |health: Health, text: &str, advice: &str| {
@@ -29,7 +30,35 @@ pub fn readiness_findings(snapshot: &ClusterSnapshot, forecasts: &[LossForecast]
     if let Some(last) = findings.iter_mut().rfind(|it| it.health != Health::Good && it.advice.is_empty()) {
         "remove the cause; `ringbeat explain NAME` shows a resource's scores".clone_into(&mut last.advice);
     }
+    findings.extend(drill_finding(details));
     findings
+}
+
+fn drill_finding(details: &SnapshotDetails) -> Option<Finding> {
+    let has_untested = details.readiness.iter().flat_map(|it| &it.effects).any(|it| !it.untested.is_empty());
+    let advice = if has_untested {
+        "`ringbeat cluster drill` tests failovers, and interrupts the resources"
+    } else {
+        ""
+    };
+    let Some(last) = details.drills.last() else {
+        return has_untested.then(|| Finding::new("drill", Health::Good, "none has been run", advice));
+    };
+    let since = if last.outdated { "the configuration has changed since" } else { "with this configuration" };
+    let found = format!("last run {}, {since}", Moment(last.time_ms / 1000));
+    let failed = details.drills.iter().filter(|it| !it.passed && it.outdated == last.outdated);
+    let failed = short_list(failed.map(|it| it.name()).collect());
+    Some(if failed.is_empty() {
+        Finding::new("drill", Health::Good, found, advice)
+    } else {
+        let health = if last.outdated { Health::Good } else { Health::Warning };
+        Finding::new(
+            "drill",
+            health,
+            format!("{found}; failed: {failed}"),
+            "fix the cause, and repeat the drill",
+        )
+    })
 }
 
 /// Heartbeats on another network go on when the holder's client network fails behind its switch port.

@@ -54,10 +54,10 @@ impl<'a> Forecaster<'a> {
         {
             outcomes.entry(outcome).or_default().push(name);
         }
-        let effects = outcomes.into_iter().take(EFFECTS_MAX).map(|(outcome, mut resources)| {
-            let omitted = resources.len().saturating_sub(NAMES_MAX);
-            resources.truncate(NAMES_MAX);
-            LossEffect { resources, omitted, outcome }
+        let effects = outcomes.into_iter().take(EFFECTS_MAX).map(|(outcome, all)| {
+            let (resources, omitted) =
+                (all.iter().take(NAMES_MAX).cloned().collect(), all.len().saturating_sub(NAMES_MAX));
+            LossEffect { resources, omitted, all, untested: Vec::new(), outcome }
         });
         let effects: Vec<LossEffect> = effects.collect();
         LossForecast { node: loss.node.clone(), ready: !effects.iter().any(LossEffect::is_outage), effects }

@@ -4,9 +4,11 @@
 //! The simulator compares these forecasts with what happens.
 
 mod cache;
+mod drills;
 mod fencing;
 mod forecast;
 mod rehearsal;
+mod shadow;
 #[cfg(test)]
 mod tests;
 
@@ -19,8 +21,11 @@ use ringbeat_core::membership::choice::bits;
 use serde::{Deserialize, Serialize};
 
 pub use self::cache::ReadinessCache;
+pub(crate) use self::drills::mark_untested;
+pub use self::drills::{DrillRecord, configuration_digest};
 pub use self::fencing::{FenceMethod, fence_method};
 pub use self::forecast::Forecaster;
+pub use self::shadow::{ShadowCluster, awaits_checks};
 
 /// What a takeover would meet, and the planner does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -132,6 +137,12 @@ pub struct LossEffect {
     pub resources: Vec<String>,
     /// How many more there are.
     pub omitted: usize,
+    /// All of them.
+    #[serde(skip)]
+    all: Vec<String>,
+    /// The steps of a takeover that no check covers, and no drill with this configuration.
+    #[serde(default)]
+    pub untested: Vec<String>,
     /// What would become of them.
     #[serde(flatten)]
     pub outcome: Outcome,
@@ -172,7 +183,12 @@ impl fmt::Display for LossEffect {
                     ..1000 => write!(out, "{after_ms} ms")?,
                     _ => write!(out, "{:.1} s", *after_ms as f64 / 1e3)?,
                 }
-                out.write_str(if *fenced { " and fencing" } else { "" })
+                out.write_str(if *fenced { " and fencing" } else { "" })?;
+                if self.untested.is_empty() {
+                    Ok(())
+                } else {
+                    write!(out, "; untested: {}", self.untested.join(", and "))
+                }
             }
         }
     }

@@ -108,6 +108,25 @@ impl<'a> Rehearsal<'a> {
         self
     }
 
+    /// Runs the steps that are due now.
+    pub(super) fn without_waiting(mut self) -> Self {
+        for _ in 0..PLANS_MAX {
+            // Of a pair, the node that has fenced its peer is the sole survivor.
+            self.status.majority |=
+                self.status.pair && self.status.nodes.iter().any(|it| it.state == NodeState::Offline);
+            let plan = plan(self.desired, &self.status);
+            // A watchdog is taken to have fired.
+            self.now.ms = self.fencings.values().copied().max().unwrap_or(0);
+            let count = self.fencings.len();
+            let has_acted = self.carry_out(&plan, BTreeSet::new()) || self.fencings.len() > count;
+            self.plan = plan;
+            if !has_acted {
+                break;
+            }
+        }
+        self
+    }
+
     fn wait(&mut self, wait_ms: u64) {
         let clocks = self.status.nodes.iter_mut().filter_map(|node| node.unreachable_ms.as_mut());
         clocks.chain([&mut self.now.ms]).for_each(|ms| *ms = ms.saturating_add(wait_ms));

@@ -8,7 +8,7 @@ use ringbeat_core::policy::desired::Desired;
 use ringbeat_core::policy::status::{CLAIMED_PREFIX, NodeState, Status};
 use serde::{Deserialize, Serialize};
 
-use crate::readiness::LossForecast;
+use crate::readiness::{DrillRecord, LossForecast, mark_untested};
 
 /// All but the operations are empty on a witness, without quorum, and from a daemon before 0.3.0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +16,8 @@ use crate::readiness::LossForecast;
 pub struct SnapshotDetails {
     /// What the loss of each member would do.
     pub readiness: Vec<LossForecast>,
+    /// The last result of each step of a drill, the oldest first.
+    pub drills: Vec<DrillRecord>,
     /// By track and node: whether it passes.
     pub tracks: BTreeMap<String, BTreeMap<String, bool>>,
     /// By address resource with a `claim`: whether the provider sends it to its holder.
@@ -36,7 +38,9 @@ pub struct FullSnapshot<'a> {
 }
 
 impl SnapshotDetails {
-    pub(super) fn new(desired: &Desired, status: &Status, readiness: Vec<LossForecast>) -> Self {
+    pub(super) fn new(desired: &Desired, status: &Status, mut readiness: Vec<LossForecast>) -> Self {
+        let drills = DrillRecord::all(desired);
+        mark_untested(&mut readiness, desired, &drills);
         let members = || status.nodes.iter().filter(|node| node.state == NodeState::Online);
         let results = |track: &str| {
             members()
@@ -49,6 +53,7 @@ impl SnapshotDetails {
         let claimed = desired.resources.iter().filter(|it| desired.whole(it).claim().is_some());
         Self {
             readiness,
+            drills,
             operations: Vec::new(),
             tracks: desired.tracks.iter().map(|it| (it.name.clone(), results(&it.name))).collect(),
             claims: claimed.map(|it| (it.name.clone(), is_held(&it.name))).collect(),

@@ -60,7 +60,9 @@ pub(super) fn find(
     nodes(snapshot, &mut list);
     let full: Vec<String> = facts.full_disks.iter().map(|(node, path)| format!("{node} ({path})")).collect();
     list.add_all(Warning, "disk_full", "disk full", full.iter());
-    resources(snapshot, &mut list);
+    if details.operations.iter().all(|it| it.kind != OperationKind::Trial) {
+        resources(snapshot, &mut list);
+    }
     fencing(snapshot, &mut list);
     links(snapshot, &mut list);
     snapshot.status.warnings.iter().for_each(|warning| list.add(Warning, "daemon_warning", warning));

@@ -1,4 +1,4 @@
-//! The events of tracks and notify scripts. [`Event`] cannot grow without breaking its users, so their records have
+//! The events of tracks, notify scripts and trials. [`Event`] cannot grow without breaking its users, so their records have
 //! [`Event::Unknown`] as `details`, and the sentence as `text`.
 
 use super::{Event, EventKind, Severity};
@@ -16,10 +16,21 @@ pub enum ScriptEvent {
     NotifyDone,
     /// It failed.
     NotifyFailed,
+    /// In a trial, Ringbeat would have acted.
+    TrialAction,
+    /// In a trial, the other engine moved resources.
+    TrialMove,
 }
 
 impl ScriptEvent {
-    const ALL: [Self; 4] = [Self::TrackFailed, Self::TrackPassed, Self::NotifyDone, Self::NotifyFailed];
+    const ALL: [Self; 6] = [
+        Self::TrackFailed,
+        Self::TrackPassed,
+        Self::NotifyDone,
+        Self::NotifyFailed,
+        Self::TrialAction,
+        Self::TrialMove,
+    ];
 
     /// The kind of a record, if it is one of these.
     pub fn of(record: &EventRecord) -> Option<Self> {
@@ -38,6 +49,8 @@ impl ScriptEvent {
             Self::NotifyFailed => {
                 ("notify_failed", Warning, "It failed, and is not retried.", "Fix it, and run it by hand.")
             }
+            Self::TrialAction => ("trial_action", Info, "Outside a trial, Ringbeat would have acted.", ""),
+            Self::TrialMove => ("trial_move", Info, "The other engine moved resources.", ""),
         };
         EventKind { name, severity, meaning, advice, fields: &[] }
     }

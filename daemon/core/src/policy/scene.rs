@@ -2,6 +2,8 @@
 //!
 //! Deliberately not here: time, and failures that nobody has asked for.
 
+use std::collections::BTreeMap;
+
 use super::desired::{Clone, Desired, Role};
 use super::plan::{Plan, Step, Task};
 use super::status::{Instance, NodeState, NodeStatus, Status};
@@ -107,6 +109,17 @@ fn clone_of<'d>(desired: &'d Desired, resource: &str) -> Option<&'d Clone> {
     let group = desired.groups.iter().find(|group| group.members.iter().any(|member| member == resource));
     let inner = group.map_or(resource, |group| group.name.as_str());
     desired.clones.iter().find(|clone| clone.of == inner)
+}
+
+/// The member of each resource that runs on just one. Of a clone only the promoted role counts.
+pub fn holders(desired: &Desired, status: &Status) -> BTreeMap<String, String> {
+    let mut found: BTreeMap<&String, Option<&String>> = BTreeMap::new();
+    for it in status.instances.iter().filter(|it| it.role.is_active() && status.is_online(&it.node)) {
+        if it.role == Role::Promoted || !is_cloned(desired, &it.resource) {
+            found.entry(&it.resource).and_modify(|node| *node = None).or_insert(Some(&it.node));
+        }
+    }
+    found.into_iter().filter_map(|(name, node)| Some((name.clone(), node?.clone()))).collect()
 }
 
 /// Whether copies of it are promoted.

@@ -69,6 +69,13 @@ impl Default for Status {
     }
 }
 
+impl Status {
+    /// Whether the node with this name is a member that has reported.
+    pub fn is_online(&self, node: &str) -> bool {
+        self.nodes.iter().any(|it| it.name == node && it.state == NodeState::Online)
+    }
+}
+
 /// One node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -65,7 +65,7 @@ pub(super) fn run(cluster: Cluster<'_>, options: &FailoverOptions) -> Result<Exi
     }
     let subject = Subject::find(cluster, &options.resource, options.timeout.0)?;
     let plan = plan_text(&subject, &subject.preview()?, options.runs);
-    confirm(&cluster, &plan, options.yes)?;
+    cluster.output.confirm(&plan, options.yes)?;
     let before = moves::placement(&cluster)?;
     let (bar, mut moves) = (progress_bar(2 * u64::from(options.runs), "moves"), Vec::new());
     supervisor::supervise(&subject, options, &bar, |done| moves.push(done))?;
@@ -100,22 +100,6 @@ fn plan_text(subject: &Subject<'_>, outlook: &Outlook, runs: u32) -> String {
         "Its constraints are removed at the end.\n\
          It uses {changes} of the {STATE_HISTORY_MAX} entries that `config history` keeps.\n"
     )
-}
-
-fn confirm(cluster: &Cluster<'_>, plan: &str, is_confirmed: bool) -> Result<(), Failure> {
-    if is_confirmed {
-        cluster.output.narrate(|_| format!("{plan}\n"));
-        return Ok(());
-    }
-    match cluster.output.ask(&format!("{plan}Continue? [y/N] "))? {
-        Some(answer) if ["y", "yes"].contains(&answer.to_ascii_lowercase().as_str()) => Ok(()),
-        answer => {
-            if answer.is_none() {
-                cluster.output.narrate(|_| plan.to_owned());
-            }
-            Err(refusal("not confirmed; nothing was changed", "--yes skips the question"))
-        }
-    }
 }
 
 fn text(result: &FailoverResult, screen: Screen) -> String {

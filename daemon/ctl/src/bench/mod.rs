@@ -64,11 +64,11 @@ fn progress_bar(length: u64, unit: &str) -> ProgressBar {
     ProgressBar::new(length).with_style(style).with_finish(ProgressFinish::AndClear)
 }
 
-fn refusal(what: impl Into<String>, help: impl Into<String>) -> Failure {
+pub(crate) fn refusal(what: impl Into<String>, help: impl Into<String>) -> Failure {
     Failure::Wish { what: what.into(), help: help.into() }
 }
 
 /// To the microsecond.
-fn to_ms(ns: u64) -> f64 {
+pub(crate) fn to_ms(ns: u64) -> f64 {
     (ns / 1000) as f64 / 1000.0
 }

@@ -67,6 +67,9 @@ impl<'a> Subject<'a> {
                 desired.resources.iter().map(|it| &it.name).chain(desired.groups.iter().map(|it| &it.name));
             return Err(EditError::no_such_resource(name, known).into());
         }
+        if desired.migration.is_some() {
+            return Err(refusal("another engine runs the resources", "see `ringbeat cluster trial`"));
+        }
         refuse_second_benchmark(&desired, now())?;
         if !status.quorate || report.standing != "idle" || own.iter().any(|row| !row.is_well) {
             let what = format!("{name} is not running normally, or the cluster is busy or has no quorum");

@@ -91,7 +91,7 @@ pub(crate) struct Applied {
     /// What is new, gone or another, by its place.
     changes: Vec<Difference>,
     /// What the nodes say of it, errors first.
-    remarks: Vec<Remark>,
+    pub(crate) remarks: Vec<Remark>,
     /// What the cluster does then; none while nobody knows what runs.
     then: Option<Outlook>,
     /// With `--wait`.
@@ -210,7 +210,7 @@ impl Change<'_> {
 
     /// Replaces the given text and version, and prints nothing.
     pub(crate) fn replace_version(&self, base: (&str, Option<&str>), text: &str) -> Result<Applied, Failure> {
-        let kept = replacement::keep_handler_bans(base.0, text).map_err(invalid(NAME))?;
+        let kept = replacement::keep_state(base.0, text).map_err(invalid(NAME))?;
         let proposed = self.propose(base, kept.as_deref().unwrap_or(text), true);
         let mut applied = proposed.map_err(|failure| self.explained(failure))?;
         applied.remarks.extend(kept.iter().flat_map(|kept| replacement::lifted_bans(text, kept)));
@@ -284,7 +284,7 @@ impl Change<'_> {
             });
         }
         if !check {
-            if !self.manner.yes {
+            if !self.manner.yes && !former.is_trial() {
                 removal::confirm(self.cluster.output, &removed_running(&former, &desired, status.as_ref()))?;
             }
             if !desired.fences_alike(&former)
@@ -502,11 +502,7 @@ fn text(applied: &Applied, screen: Screen) -> String {
     if let Some(outlook) = &applied.then {
         let shown = screen.columns.map_or(usize::MAX, |_| STEPS_SHOWN);
         for step in outlook.steps.iter().take(shown) {
-            let what = match &step.resource {
-                Some(resource) => format!("{} {resource} on {}", step.task, step.node),
-                None => format!("{} {}", step.task, step.node),
-            };
-            text.push_str(&format!("then {what}: {}\n", step.reason));
+            text.push_str(&format!("then {}: {}\n", step.line(), step.reason));
         }
         if outlook.steps.len() > shown {
             text.push_str(&format!(

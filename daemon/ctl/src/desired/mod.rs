@@ -41,14 +41,18 @@ pub(crate) const STORED: &str = "the cluster configuration";
 
 /// Makes a file the desired state, or says what that would change.
 pub(crate) fn apply(cluster: Cluster<'_>, file: &Path, manner: &Manner) -> Result<Exit, Failure> {
-    let name = source_name(file);
-    let text = read(file)?;
-    if !manner.force {
-        fill_in::refuse_marks(&text, &name, || fill_in::stored_text(&cluster))?;
-    }
-    let text = prepare(&cluster, &text, &name, manner)?;
+    let text = load(&cluster, file, manner)?;
     let words = format!("config apply {}", file.display());
     Change { cluster, manner, words, about: Vec::new() }.replace(&text)
+}
+
+/// The canonical text of a valid file.
+pub(crate) fn load(cluster: &Cluster<'_>, file: &Path, manner: &Manner) -> Result<String, Failure> {
+    let (name, text) = (source_name(file), read(file)?);
+    if !manner.force {
+        fill_in::refuse_marks(&text, &name, || fill_in::stored_text(cluster))?;
+    }
+    prepare(cluster, &text, &name, manner)
 }
 
 /// Validates a whole configuration from the file `name`, and returns its canonical text.

@@ -23,6 +23,7 @@ mod plan;
 mod shell;
 pub(crate) mod stalls;
 mod survey;
+pub(crate) mod takeover;
 mod verify;
 
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX};

@@ -35,6 +35,20 @@ pub(crate) enum ClusterVerb {
     Lifecycle(LifecycleVerb),
     #[command(flatten)]
     Change(NodeChangeVerb),
+    /// Try a configuration beside a running keepalived or Pacemaker.
+    ///
+    /// Ringbeat runs its heartbeats and checks, and touches no address, service or fence device. Without a file, shows where the
+    /// resources run, whether Ringbeat agrees, and each failover that it would have made. Exits with 5 if it disagrees or is not ready.
+    Trial(crate::trial::TrialOptions),
+    /// End a trial by taking over from keepalived or Pacemaker, or go back.
+    ///
+    /// Acts on all nodes through ssh. Resources keep running where they are. If a step fails, the engine that had them keeps them.
+    Takeover(super::takeover::TakeoverOptions),
+    /// Move each resource to each standby and back (interrupts the service).
+    ///
+    /// Reports each outage, or the step that failed. The cluster moves the resources back even if the command is killed.
+    /// Exits with 5 if a step has failed, or none was possible.
+    Drill(crate::drill::DrillOptions),
     /// Resume service on the remaining nodes after the majority was lost.
     ///
     /// Declares all absent nodes off. If one of them still runs, resources run twice and data can be lost. Run it on

@@ -45,10 +45,29 @@ pub(super) struct NodeShell {
 impl NodeShell {
     /// Logs in. Call it for one node at a time, because ssh may prompt on the terminal.
     pub(super) fn open(target: &SshTarget, is_local: bool, as_root: bool) -> Result<Self, SetupError> {
+        Self::spawn(target, is_local, if as_root { ROOT_SHELL } else { USER_SHELL }, |program| {
+            Command::new(program)
+        })
+    }
+
+    /// The same as root, for steps that Ctrl-C or a closed terminal must not cut short.
+    pub(super) fn open_uninterruptible(target: &SshTarget, is_local: bool) -> Result<Self, SetupError> {
+        Self::spawn(target, is_local, ROOT_SHELL, |program| {
+            let mut command = Command::new("sh");
+            command.args(["-c", r#"trap '' INT HUP; exec "$0" "$@""#, program]);
+            command
+        })
+    }
+
+    fn spawn(
+        target: &SshTarget,
+        is_local: bool,
+        shell: &str,
+        launcher: fn(&str) -> Command,
+    ) -> Result<Self, SetupError> {
         let can_prompt = io::stdin().is_terminal() || io::stderr().is_terminal();
-        let shell = if as_root { ROOT_SHELL } else { USER_SHELL };
         let program = if is_local { "sh" } else { "ssh" };
-        let mut command = Command::new(program);
+        let mut command = launcher(program);
         if is_local {
             command.args(["-c", shell]);
         } else {

@@ -171,7 +171,7 @@ impl Cib {
                 table = line.trim_matches(['[', ']']);
             }
         }
-        // The migration adds `maintenance_mode` to this table.
+        // Scripts add `maintenance_mode` to this table.
         if !text.contains("\n[cluster]\n") {
             text += "\n[cluster]\n";
         }

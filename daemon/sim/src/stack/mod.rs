@@ -8,6 +8,7 @@ mod operations;
 mod outages;
 mod pauses;
 mod readiness;
+mod rehearsals;
 mod released_status;
 mod restarts;
 mod scenes;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use ringbeat_core::failover::Input;
 use ringbeat_core::failover::inspection::{Question, ResourceReload};
 use ringbeat_core::keyring::Held;
 use ringbeat_core::node::admin::{
     AdminProgress, AdminRequest, HostAction, HostStep, RecoveryCause, Requester, WaitReason,
+    drill_fencing_reason,
 };
 use ringbeat_core::node::controller::ControllerInput;
 use ringbeat_core::slots::bits;
@@ -24,6 +26,10 @@ pub(crate) enum Command {
     /// Of the first clone's instance on the node itself.
     RestartInstance,
     Refresh,
+    /// Of the resource with this number, to this node.
+    Drill(u8, u8),
+    /// Of this node.
+    FencingDrill(u8),
     /// Of all resources.
     Reload,
     Stop,
@@ -43,6 +49,9 @@ pub(crate) struct Followed {
     until_ns: u64,
     /// Of a restart: the instances that ran before it, and have not been started since.
     pub(crate) old: BTreeSet<(u8, String)>,
+    /// Of a drill: the instances that ran before it.
+    pub(crate) placement: BTreeSet<(u8, String)>,
+    has_fenced: bool,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +87,12 @@ impl World {
                 let Some(clone) = desired.clones.first() else { return };
                 AdminRequest::RestartInstance(clone.name.clone(), format!("n{slot}"))
             }
+            Command::Drill(which, to) => AdminRequest::Drill(
+                Some(resources[usize::from(which) % resources.len()].clone()),
+                format!("n{to}"),
+                0,
+            ),
+            Command::FencingDrill(node) => AdminRequest::Drill(None, format!("n{node}"), 0),
             Command::Refresh => AdminRequest::Refresh(None, None),
             Command::Stop => AdminRequest::StopCluster,
             Command::Start => AdminRequest::StartCluster,
@@ -127,8 +142,15 @@ impl World {
         self.facts.episode.has_change = true;
         let until_ns =
             if self.dice.permille(300) { self.now_ns + self.dice.within(0, 1500 * MS) } else { u64::MAX };
+        let is_drill = matches!(request, AdminRequest::Drill(..));
+        let placement = operations::running(self, if is_drill { u64::MAX } else { 0 }).collect();
         let old = operations::instances(self, request);
-        self.upper.admin.followed.push(Followed { slot, id, until_ns, old });
+        self.upper.admin.followed.push(Followed { slot, id, until_ns, old, placement, has_fenced: false });
+    }
+
+    pub(crate) fn fence_by_hand(&mut self, by: u8, slot: u8, reason: String) {
+        self.facts.episode.dead |= 1 << slot;
+        self.tell_failover(by, Job::Input(Input::Fence { slot, reason }));
     }
 
     fn answers(&self, slot: u8) -> bool {
@@ -142,7 +164,20 @@ impl World {
             let report = self.daemon(slot).controller.operations(Some(followed.id)).pop();
             match report.map(|it| it.progress).filter(|_| self.answers(slot)) {
                 _ if self.now_ns > followed.until_ns => {}
-                Some(AdminProgress::Waiting(WaitReason::Host(HostStep { action, nodes }))) => {
+                Some(AdminProgress::Waiting(WaitReason::Host(HostStep {
+                    action: HostAction::Fence,
+                    nodes,
+                }))) if !followed.has_fenced && self.is_stormy() => {
+                    self.busy_for(0);
+                    bits(nodes).for_each(|target| {
+                        self.fence_by_hand(slot, target, drill_fencing_reason(followed.id))
+                    });
+                    self.upper.admin.followed.push(Followed { has_fenced: true, ..followed });
+                }
+                Some(AdminProgress::Waiting(WaitReason::Host(HostStep {
+                    action: action @ HostAction::StopDaemon,
+                    nodes,
+                }))) => {
                     self.wrong.extend(operations::stopped(self, nodes));
                     bits(nodes)
                         .for_each(|it| self.host_step_soon(action, it, if it == slot { 600 } else { 200 }));

@@ -65,11 +65,7 @@ impl World {
         match deed {
             Deed::Apply(version) => self.wish(version),
             Deed::Cleanup => self.clean_up(),
-            Deed::Fence(by, slot) => {
-                self.facts.episode.dead |= 1 << slot;
-                let reason = "somebody wants it".to_owned();
-                self.tell_failover(by, Job::Input(Input::Fence { slot, reason }));
-            }
+            Deed::Fence(by, slot) => self.fence_by_hand(by, slot, "somebody wants it".to_owned()),
             // Its daemon refuses to hear it of a member.
             Deed::Vouch(by, slot) if !self.nodes[usize::from(slot)].is_up => {
                 self.tell_failover(by, Job::Confirm(slot))

@@ -139,6 +139,10 @@ impl floating::Host for HostView<'_> {
         Ok(())
     }
 
+    fn adopt(&mut self, address: IpAddr, _interface: &str) -> bool {
+        self.host.addresses.get_mut(&address).map(|is_marked| *is_marked = true).is_some()
+    }
+
     fn is_on_loopback(&self, _address: IpAddr) -> bool {
         false
     }

@@ -16,7 +16,9 @@ use ringbeat_core::node::controller::place_of;
 /// Probes the network for each address but those of `in_use`, for which a node of the cluster may answer. This takes a while.
 pub(super) fn conflicts(wanted: &Desired, host: &Host, in_use: &BTreeSet<IpAddr>) -> Vec<Finding> {
     let mut by_interface: BTreeMap<u32, BTreeMap<IpAddr, &Resource>> = BTreeMap::new();
-    for resource in wanted.resources.iter().filter(|it| it.has_conflict_probes()) {
+    for resource in
+        wanted.resources.iter().filter(|it| it.has_conflict_probes() && wanted.migration.is_none())
+    {
         let Some(address) = resource.address().filter(|address| !in_use.contains(address)) else { continue };
         let interface =
             place_of(resource).and_then(|(_, named)| host.interfaces.choose(Some(&named), address));
@@ -44,7 +46,7 @@ fn on_interface(ifindex: u32, resources: &BTreeMap<IpAddr, &Resource>) -> Vec<Fi
     let finding = |(address, mac): (IpAddr, [u8; 6])| {
         let resource = resources[&address];
         let what = format!("address conflict: the host with MAC address {} uses {address}", mac_text(mac));
-        let hint = "choose another address, or remove it from that host";
+        let hint = "choose another address, or remove it from that host; beside another engine, use `ringbeat cluster trial`";
         // A stopped resource may be the first step of a migration from that host.
         let is_error = resource.meta.target_role != Some(Role::Stopped);
         Finding { is_error, of: resource.name.clone(), what, hint: hint.to_owned() }

@@ -19,7 +19,26 @@ const SCRIPTS: &str = "/etc/init.d";
 
 /// What the kernel, files and interfaces say. This may take any time.
 pub(super) fn files(wanted: &Desired, host: &Host) -> Vec<Finding> {
-    wanted.resources.iter().filter_map(|it| ungated(wanted, it, host).or_else(|| file(it, host))).collect()
+    wanted
+        .resources
+        .iter()
+        .filter_map(|it| {
+            ungated(wanted, it, host).or_else(|| taken(wanted, it, host)).or_else(|| file(it, host))
+        })
+        .collect()
+}
+
+/// An address that is this node's own, unless another engine is expected to have it.
+pub(super) fn taken(wanted: &Desired, resource: &Resource, host: &Host) -> Option<Finding> {
+    let (address, named) = place_of(resource)
+        .ok()
+        .filter(|_| resource.kind == Some(Kind::Address) && wanted.migration.is_none())?;
+    let why = host.interfaces.check_free_on(address.addr(), &named).err()?;
+    Some(error(
+        &resource.name,
+        why,
+        "choose another address, or remove it from the node's network configuration",
+    ))
 }
 
 /// A resource that needs a gate which this node does not have.
@@ -40,10 +59,6 @@ pub(super) fn file(resource: &Resource, host: &Host) -> Option<Finding> {
     match resource.kind? {
         Kind::Address => {
             let (address, named) = place_of(resource).ok()?;
-            if let Err(why) = host.interfaces.check_free_on(address.addr(), &named) {
-                let hint = "choose another address, or remove it from the node's network configuration";
-                return Some(error(&resource.name, why, hint));
-            }
             if let Err(why) = check_prefix(address, &named) {
                 return Some(error(&resource.name, why, "correct its prefix"));
             }

@@ -20,7 +20,7 @@ use ringbeat_core::node::controller::place_of;
 use ringbeat_core::node::floating::RoutingEntry;
 use ringbeat_core::policy::desired::{Desired, Kind, NotifyState, Resource, Route, is_link_local};
 
-use super::files::{file, program_at, ungated};
+use super::files::{file, program_at, taken, ungated};
 use crate::carrier;
 use crate::failover::runner::OCF_ROOT;
 use crate::failover::{Host, Starts};
@@ -87,6 +87,7 @@ fn obstacles(desired: &Desired, own: &str, host: &Host) -> BTreeMap<String, Stri
         };
         let is_prepared = || predecessors(desired, &index, &whole.name).iter().any(may_provide);
         let why = ungated(desired, &whole, host)
+            .or_else(|| taken(desired, &whole, host))
             .map(|it| it.what)
             .or_else(|| missing(&whole, host, is_prepared))
             .or_else(|| {
@@ -105,13 +106,8 @@ fn missing(resource: &Resource, host: &Host, is_prepared: impl Fn() -> bool) -> 
         let (address, named) = place_of(resource).ok()?;
         let programs = resource.claim().into_iter().flat_map(|it| [it.command, it.check]);
         let mut programs = programs.filter_map(|it| program_at(&resource.name, it.first()?, "its command"));
-        if let Some(why) = host
-            .interfaces
-            .check_free_on(address.addr(), &named)
-            .err()
-            .or_else(|| Some(programs.next()?.what))
-        {
-            return Some(why);
+        if let Some(finding) = programs.next() {
+            return Some(finding.what);
         }
         return match host.interfaces.choose(Some(&named), address.addr()) {
             Ok(name) => {

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use ringbeat_common::limits::NODES_MAX;
 use serde::{Deserialize, Serialize};
 
+use super::drill::{self, DrillStep};
 use super::journal::OperationJournal;
-use super::phases::{self, TargetResources};
+use super::phases::{self, PhaseClock, TargetResources};
 use super::recovery::{self, RecoveryPlan, RunningRecovery};
 use super::{
-    AdminOperation, AdminProgress, AdminRequest, OperationName, RefusalReason, Requester, WaitReason,
+    AdminOperation, AdminProgress, AdminRequest, HostAction, HostStep, OperationName, RefusalReason,
+    Requester, WaitReason,
 };
-use super::{refresh, uncommitted};
+use super::{migration, refresh, uncommitted};
 use crate::failover::{Failover, Member, Refresh};
 use crate::mutation::Mutation;
 use crate::node::restart::RunningState;
@@ -28,8 +30,6 @@ use crate::{policy, protocol};
 const MS: u64 = 1_000_000;
 /// How long a quorate cluster that starts waits for its other nodes. Resources that start without them may move when they join.
 const JOIN_WAIT_NS: u64 = 30_000 * MS;
-/// A phase is given up when no action has run for so long.
-const PHASE_TIMEOUT_NS: u64 = 60_000 * MS;
 /// A request is cancelled if its node has not confirmed it by then.
 const REQUEST_TIMEOUT_NS: u64 = 3500 * MS;
 /// The least and the most time between two checks. Each may cost a plan.
@@ -85,8 +85,8 @@ pub struct AdminMachine {
     journal: OperationJournal,
     /// The configuration as it is stored; none if this node cannot read it.
     configured: Option<Arc<Desired>>,
-    /// The ids of the operations that the planner's configuration follows.
-    overlaid: Vec<u64>,
+    /// The operations that the planner's configuration follows: see [`overlay_id`].
+    overlaid: Vec<(u64, bool)>,
     /// This daemon has had a committed configuration, so any later stop is meant for it too.
     is_configured: bool,
     /// The cluster stop that it has started into.
@@ -94,8 +94,7 @@ pub struct AdminMachine {
     /// After a boot or a clean shutdown: the stop on disk, if its resources had stopped. Otherwise its command may still be at work.
     finished_stop: Option<u64>,
     resume_at_ns: Option<u64>,
-    /// By id and phase: when this coordinator first saw it, and when an action last ran.
-    clocks: BTreeMap<(u64, OperationPhase), (u64, u64)>,
+    clocks: BTreeMap<(u64, OperationPhase), PhaseClock>,
     check_at_ns: Option<u64>,
     start_id: Option<u64>,
     refresh_id: Option<u64>,
@@ -141,18 +140,27 @@ impl AdminMachine {
         }
         self.is_configured |= is_committed;
         self.configured = Some(Arc::clone(desired));
-        self.overlay(Arc::clone(desired))
+        self.overlay(desired)
+    }
+
+    pub(crate) const fn configured(&self) -> Option<&Arc<Desired>> {
+        self.configured.as_ref()
     }
 
     pub(crate) fn set_unreadable(&mut self) {
         self.configured = None;
     }
 
-    fn overlay(&mut self, mut desired: Arc<Desired>) -> Arc<Desired> {
+    fn overlay(&mut self, configured: &Arc<Desired>) -> Arc<Desired> {
+        let mut desired = if self.mutation == Mutation::TrialIgnored {
+            Arc::clone(configured)
+        } else {
+            configured.in_force()
+        };
         self.overlaid.clear();
         for operation in self.journal.current.iter().filter(|it| it.has_overlay()) {
             operation.overlay(Arc::make_mut(&mut desired));
-            self.overlaid.push(operation.id);
+            self.overlaid.push(overlay_id(operation));
         }
         desired
     }
@@ -209,8 +217,14 @@ impl AdminMachine {
             AdminRequest::RestartInstance(name, node) => {
                 (OperationKind::RestartResource(name.clone()), Some(node.clone()))
             }
+            AdminRequest::Drill(name, node, _) => (
+                name.clone().map_or(OperationKind::DrillFencing, OperationKind::DrillMove),
+                Some(node.clone()),
+            ),
         };
-        let operation = self.checked(StoredOperation { node, ..StoredOperation::new(id, kind) }, facts)?;
+        let digest = if let AdminRequest::Drill(.., digest) = request { Some(*digest) } else { None };
+        let operation =
+            self.checked(StoredOperation { node, digest, ..StoredOperation::new(id, kind) }, facts)?;
         Ok(by.map(|by| {
             self.journal.add(operation, by, facts.now_ns);
             (id, FirstStep::Nothing)
@@ -238,6 +252,21 @@ impl AdminMachine {
         }
         let targets = TargetResources::new(&operation, desired, &status, member);
         match &operation.kind {
+            OperationKind::StopCluster if desired.is_trial() => {}
+            _ if desired.migration.is_some() => {
+                let action = if desired.is_trial() { HostAction::TakeOver } else { HostAction::EndTakeover };
+                return Err(RefusalReason::Instead(HostStep { action, nodes: 0 }));
+            }
+            OperationKind::DrillFencing if facts.members != facts.nodes => {
+                return Err(RefusalReason::Absent(facts.nodes & !facts.members));
+            }
+            OperationKind::DrillMove(_) | OperationKind::DrillFencing => {
+                let is_alone = self.journal.active().chain(self.journal.uncommitted()).next().is_none();
+                if !is_alone || targets.is_cluster_busy() || !policy::plan(desired, &status).is_idle() {
+                    return Err(RefusalReason::Busy);
+                }
+                return drill::plan_drill(operation, desired, &status);
+            }
             OperationKind::StopCluster if desired.cluster.no_quorum_policy == NoQuorumPolicy::Suicide => {
                 return Err(RefusalReason::SelfFencing);
             }
@@ -294,9 +323,9 @@ impl AdminMachine {
         if self.mutation != Mutation::PhaseNeedsCommit {
             self.journal.enact(!matches!(facts.store.standing, Standing::Short(_)), facts.now_ns);
         }
-        let wanted = self.journal.current.iter().filter(|it| it.has_overlay()).map(|it| &it.id);
-        let configured = self.configured.clone().filter(|_| !wanted.eq(&self.overlaid))?;
-        Some(self.overlay(configured))
+        let wanted = self.journal.current.iter().filter(|it| it.has_overlay()).map(overlay_id);
+        let configured = self.configured.clone().filter(|_| !wanted.eq(self.overlaid.iter().copied()))?;
+        Some(self.overlay(&configured))
     }
 
     fn resume(&mut self, is_ready: bool, facts: &ClusterFacts<'_>) {
@@ -317,16 +346,24 @@ impl AdminMachine {
         let now_ns = facts.now_ns;
         let is_due = |it: &&StoredOperation| {
             is_coordinator
-                && it.phase != OperationPhase::Stopped
+                && (it.phase != OperationPhase::Stopped || it.is_drill())
                 && (self.mutation != Mutation::OperationOrphaned
                     || it.id % NODES_MAX as u64 == u64::from(facts.own))
         };
         let due: Vec<StoredOperation> = self.journal.active().filter(is_due).cloned().collect();
-        let clock =
-            |key: (u64, OperationPhase)| (key, self.clocks.get(&key).copied().unwrap_or((now_ns, now_ns)));
+        let clock = |key: (u64, OperationPhase)| {
+            (
+                key,
+                self.clocks.get(&key).copied().unwrap_or(PhaseClock {
+                    since_ns: now_ns,
+                    busy_ns: now_ns,
+                    arrived_ns: None,
+                }),
+            )
+        };
         self.clocks = due.iter().map(|it| clock((it.id, it.phase))).collect();
         let pauses =
-            self.clocks.values().map(|(since_ns, _)| ((now_ns - since_ns) / 8).clamp(CHECK_NS.0, CHECK_NS.1));
+            self.clocks.values().map(|it| ((now_ns - it.since_ns) / 8).clamp(CHECK_NS.0, CHECK_NS.1));
         let is_time = self.check_at_ns.take_if(|at_ns| *at_ns <= now_ns).is_some();
         self.check_at_ns =
             pauses.min().map(|pause_ns| (now_ns + pause_ns).min(self.check_at_ns.unwrap_or(u64::MAX)));
@@ -334,23 +371,32 @@ impl AdminMachine {
         let Some((desired, status)) = facts.desired.zip(status) else { return };
         let (plan, is_held) = (
             LazyCell::new(|| policy::plan(desired, &status)),
-            due.iter().any(|it| it.phase.holds() && !it.stops_cluster()),
+            due.iter().any(|it| it.holds() && !it.stops_cluster()),
         );
         for mut operation in due {
             let targets = TargetResources::new(&operation, desired, &status, facts.machine.member());
-            let (since_ns, busy_ns) = self.clocks.entry((operation.id, operation.phase)).or_default();
+            let clock = self.clocks.entry((operation.id, operation.phase)).or_default();
             if operation.phase == OperationPhase::Requested {
-                if now_ns >= *since_ns + REQUEST_TIMEOUT_NS {
+                if now_ns >= clock.since_ns + REQUEST_TIMEOUT_NS {
                     self.journal
                         .advance(StoredOperation { phase: OperationPhase::Cancelled, ..operation }, now_ns);
                 }
                 continue;
             }
             if targets.is_cluster_busy() {
-                *busy_ns = now_ns;
+                clock.busy_ns = now_ns;
             }
-            let has_timed_out = now_ns >= *busy_ns + PHASE_TIMEOUT_NS;
-            if self.mutation == Mutation::StopUnawaited
+            let has_timed_out = clock.has_timed_out(now_ns);
+            if let Some(configured) = self.configured.as_deref().filter(|_| operation.is_drill()) {
+                let step =
+                    DrillStep { operation: &operation, configured, status: &status, plan: &plan, facts };
+                if let Some(mut next) = step.advance(clock) {
+                    if self.mutation == Mutation::DrillUnrestored && next.phase == OperationPhase::Starting {
+                        next.phase = OperationPhase::Done;
+                    }
+                    self.journal.advance(next, now_ns);
+                }
+            } else if self.mutation == Mutation::StopUnawaited
                 && operation.phase.holds()
                 && !operation.stops_cluster()
             {
@@ -385,7 +431,12 @@ impl AdminMachine {
             OperationKind::RestartResource(name) => {
                 OperationName::RestartResource(name.clone(), it.node.clone())
             }
+            OperationKind::DrillMove(name) => {
+                OperationName::Drill(Some(name.clone()), it.node.clone().unwrap_or_default())
+            }
+            OperationKind::DrillFencing => OperationName::Drill(None, it.node.clone().unwrap_or_default()),
         };
+        all.extend(migration::report(facts).filter(|_| id.is_none()));
         let is_meant = |it: &&StoredOperation| id.map_or(!it.phase.has_ended(), |id| it.id == id);
         let storing = AdminProgress::Waiting(WaitReason::Store);
         for it in self.journal.uncommitted().filter(is_meant) {
@@ -399,6 +450,9 @@ impl AdminMachine {
             let is_resuming =
                 id.is_none() && Some(it.id) == self.inherited_stop && it.phase != OperationPhase::Stopping;
             let progress = match facts.desired.zip(status.as_ref()) {
+                known if it.is_drill() && (known.is_some() || it.phase.has_ended()) => {
+                    drill::progress(it, facts)
+                }
                 _ if it.phase.has_ended() => phases::result(it),
                 None => AdminProgress::Waiting(WaitReason::Quorum),
                 Some(_) if is_resuming => {
@@ -408,7 +462,7 @@ impl AdminMachine {
                     .progress(it, facts.members),
             };
             let name = if is_resuming { OperationName::StartCluster } else { name(it) };
-            all.push(AdminOperation { holds: it.phase.holds(), id: Some(asked.id), name, progress });
+            all.push(AdminOperation { holds: it.holds(), id: Some(asked.id), name, progress });
         }
         if id.is_some() && id == self.start_id {
             let progress = self.stop().map_or(AdminProgress::Done, |_| storing);
@@ -424,6 +478,11 @@ impl AdminMachine {
         all.extend(recovery.or(advice.map(|it| AdminOperation::waiting(OperationName::Recover, it))));
         all
     }
+}
+
+/// Changes whenever an operation's overlay does.
+fn overlay_id(operation: &StoredOperation) -> (u64, bool) {
+    (operation.id, operation.phase == OperationPhase::Starting)
 }
 
 /// The resource's own `target_role` counts first, then those of its group and its clone.

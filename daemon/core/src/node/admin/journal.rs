@@ -14,6 +14,8 @@ const PHASE_WAIT_NS: u64 = 2_000_000_000;
 const BEGIN_WAIT_NS: u64 = 4_000_000_000;
 /// So many operations stay stored after their end, for the commands that wait for them.
 const ENDED_MAX: usize = 32;
+/// The same for the steps of drills, whose results readiness shows.
+const DRILLS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct OperationJournal {
@@ -44,7 +46,8 @@ impl OperationJournal {
     pub(super) fn confirm(&mut self, now_ns: u64) {
         let committed = self.new.extract_if(.., |(own, ..)| self.stored.iter().any(|it| it.id == own.id));
         for (operation, by, _) in committed.collect::<Vec<_>>() {
-            self.requesters.insert(operation.id, by);
+            // The steps of a drill would push the administrator's changes out of the history.
+            self.requesters.extend((!operation.is_drill()).then_some((operation.id, by)));
             self.advance(operation, now_ns);
         }
     }
@@ -94,7 +97,13 @@ impl OperationJournal {
             self.next.get(&it.id).filter(|(next, _)| is_ahead(next, it)).map_or(it, |(next, _)| next)
         });
         let (mut all, active): (Vec<_>, Vec<_>) = latest.cloned().partition(|it| it.phase.has_ended());
-        all.drain(..all.len().saturating_sub(ENDED_MAX));
+        let mut drills: Vec<StoredOperation> = Vec::new();
+        for drill in all.extract_if(.., |it| it.is_drill() && it.phase != OperationPhase::Cancelled) {
+            drills.retain(|it| (&it.kind, &it.node) != (&drill.kind, &drill.node));
+            drills.push(drill);
+        }
+        let kept = drills.split_off(drills.len().saturating_sub(DRILLS_MAX));
+        all.splice(..all.len().saturating_sub(ENDED_MAX), kept);
         all.extend(active);
         all.extend(
             self.uncommitted().map(|it| StoredOperation { phase: OperationPhase::Requested, ..it.clone() }),

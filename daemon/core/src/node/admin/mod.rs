@@ -3,6 +3,8 @@
 //! | file | operations | state | runs in |
 //! |---|---|---|---|
 //! | `cluster` | stop and start of the cluster, restart of a resource | the configuration's notes | the controller |
+//! | `drill` | the steps of a drill | the configuration's notes | the controller |
+//! | `migration` | trial, takeover and the way back | the table `[migration]` | the controller |
 //! | `recovery` | recovery | the store | the controller |
 //! | `refresh` | new probes of resources | the members' records | the controller |
 //! | `resource_reload` | reload of a resource | none | the controller |
@@ -14,9 +16,11 @@
 
 mod cluster;
 mod daemon_restart;
+mod drill;
 mod identity;
 mod journal;
 mod keys;
+mod migration;
 mod node_change;
 mod phases;
 mod progress;
@@ -28,8 +32,10 @@ mod uncommitted;
 pub use self::cluster::{AdminMachine, SavedOperations};
 pub(crate) use self::cluster::{ClusterFacts, FirstStep};
 pub use self::daemon_restart::{DaemonRestart, RestartConditions, RestartObstacle, RestartStep};
+pub use self::drill::{drill_fencing_reason, plan_drill};
 pub use self::identity::IdentityChange;
 pub use self::keys::KeyChange;
+pub(crate) use self::migration::withheld;
 pub use self::node_change::{
     LeaverError, NodeChange, change_progress, check_leaver, first_version, version_to_adopt,
 };

@@ -8,6 +8,26 @@ use crate::policy::desired::{Desired, Fence, OperationKind, OperationPhase, Role
 use crate::policy::plan::{Plan, Task};
 use crate::policy::status::{Instance, NodeState, Status};
 
+/// A phase is given up when no action has run for so long, in ns.
+const PHASE_TIMEOUT_NS: u64 = 60_000_000_000;
+
+/// The times of one phase on this coordinator.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PhaseClock {
+    /// When it first saw the phase.
+    pub(super) since_ns: u64,
+    /// When an action last ran.
+    pub(super) busy_ns: u64,
+    /// Since when a drill's resources have been in place.
+    pub(super) arrived_ns: Option<u64>,
+}
+
+impl PhaseClock {
+    pub(super) const fn has_timed_out(&self, now_ns: u64) -> bool {
+        now_ns >= self.busy_ns + PHASE_TIMEOUT_NS
+    }
+}
+
 /// The resources of one operation.
 pub(super) struct TargetResources<'a> {
     /// None: all, also those that are no longer configured.
@@ -31,8 +51,8 @@ impl<'a> TargetResources<'a> {
         member: &'a Member,
     ) -> Self {
         let names = match &operation.kind {
-            OperationKind::StopCluster => None,
             OperationKind::RestartResource(name) => Some(desired.primitives_of(name)),
+            _ => None,
         };
         Self { names, node: operation.node.clone(), desired, status, member }
     }
@@ -42,7 +62,7 @@ impl<'a> TargetResources<'a> {
     }
 
     fn is_online(&self, instance: &Instance) -> bool {
-        self.status.nodes.iter().any(|it| it.name == instance.node && it.state == NodeState::Online)
+        self.status.is_online(&instance.node)
     }
 
     fn active(&self) -> impl Iterator<Item = &'a Instance> {
@@ -110,6 +130,7 @@ impl<'a> TargetResources<'a> {
             _ if operation.phase.holds() && !is_stopped && may_change => return None,
             OperationKind::StopCluster if is_stopped => Stopped,
             OperationKind::StopCluster => Blocked,
+            OperationKind::DrillMove(_) | OperationKind::DrillFencing => return None,
             OperationKind::RestartResource(_) if operation.phase.holds() => {
                 let is_lost = |state: NodeState| matches!(state, NodeState::Unseen | NodeState::Unclean);
                 let unknown = self.status.nodes.iter().filter(|it| is_lost(it.state) && !it.probed);

@@ -15,6 +15,9 @@ pub enum AdminRequest {
     RestartInstance(String, String),
     /// Probes a resource, group or clone again, or all, in one slot or all.
     Refresh(Option<String>, Option<u8>),
+    /// Moves a resource to the node with this name and back; without one, empties the node for its fencing. The number is a digest of the
+    /// configuration.
+    Drill(Option<String>, String, u32),
     /// Declares all absent nodes off, or goes on from the newest store that is left.
     Recover(RecoveryCause),
 }
@@ -51,6 +54,9 @@ pub enum OperationName {
     RotateKey,
     RestartDaemon,
     ChangeNodes,
+    Drill(Option<String>, String),
+    Trial,
+    Takeover,
 }
 
 impl From<&AdminRequest> for OperationName {
@@ -63,6 +69,7 @@ impl From<&AdminRequest> for OperationName {
                 Self::RestartResource(name.clone(), Some(node.clone()))
             }
             AdminRequest::Refresh(..) => Self::Refresh,
+            AdminRequest::Drill(name, node, _) => Self::Drill(name.clone(), node.clone()),
             AdminRequest::Recover(_) => Self::Recover,
         }
     }
@@ -121,6 +128,8 @@ pub enum WaitReason {
     Start(Vec<String>),
     /// Other actions, fencings or scripts have to end.
     Actions,
+    /// The former nodes of a drill's resources are not ready for them yet.
+    Return,
     /// A step that no daemon can take.
     Host(HostStep),
 }
@@ -161,6 +170,12 @@ pub enum HostAction {
     UseKey,
     /// `key drop`.
     DropKey,
+    /// Asks for the fencing of a drill.
+    Fence,
+    /// `cluster takeover`.
+    TakeOver,
+    /// The same, or its way back.
+    EndTakeover,
 }
 
 impl HostAction {
@@ -194,6 +209,10 @@ pub enum RefusalReason {
     Disabled,
     /// These resources would keep running, each on a node.
     Unmanaged(Vec<(String, String)>),
+    /// A drill cannot move this resource, for this reason.
+    NotMovable(String, String),
+    /// Another operation or an action is under way.
+    Busy,
     /// With `no_quorum_policy = "suicide"` the last node would fence itself.
     SelfFencing,
     /// The store is in this state, which needs no recovery.
@@ -217,6 +236,10 @@ pub enum FailureReason {
     NotStopped(Vec<(String, String)>),
     /// The resource may run, and does not.
     NotStarted,
+    /// The node has failed the test of a drill.
+    TestFailed,
+    /// It has passed, but resources are not back on their former nodes.
+    NotRestored,
     /// The cluster was started again.
     Superseded,
     /// It was committed too late, or a node of an older release has joined.

@@ -213,6 +213,9 @@ impl Ledger {
                 |it| match &it.kind {
                     OperationKind::StopCluster if it.phase.holds() => "the stop of all resources".to_owned(),
                     OperationKind::StopCluster => "the end of the cluster stop".to_owned(),
+                    OperationKind::DrillMove(_) | OperationKind::DrillFencing => {
+                        "the next phase of a drill".to_owned()
+                    }
                     OperationKind::RestartResource(name) => {
                         format!("the next phase of the restart of {name}")
                     }

@@ -70,7 +70,7 @@ pub use self::survival::RecoveryError;
 use self::survival::Survival;
 use self::unfencing::Unfencing;
 use self::watchdog::WatchdogNeed;
-use super::admin::{AdminMachine, ResourceReloads};
+use super::admin::{AdminMachine, ResourceReloads, withheld};
 use super::messages::{
     AddressAction, AddressError, AddressOrder, AddressState, ToReplication, ToSupervisor, ViewStatus,
 };
@@ -203,6 +203,7 @@ impl Controller {
     /// Only a committed one decides about what the previous daemon left.
     fn configure_partly(&mut self, loaded: LoadedConfiguration, is_committed: bool) {
         let LoadedConfiguration { version, desired: partial, fallback: last, .. } = loaded;
+        let (partial, last) = (partial.in_force(), last.map(|(version, it)| (version, it.in_force())));
         self.admin.set_unreadable();
         if is_committed {
             self.commit(version, &partial);
@@ -376,8 +377,10 @@ impl Controller {
             failover::Output::Renew { view } => Output::Supervisor(ToSupervisor::Renew(view)),
             failover::Output::Unwatched => Output::Supervisor(ToSupervisor::Unwatched),
             failover::Output::Released => return self.release(),
-            // The resources of other nodes would crowd out a witness's own events.
-            failover::Output::Told(told) if self.is_witness() && !matches!(told, Told::Fenced { .. }) => {
+            // The resources of other nodes would crowd out a witness's own events. In a trial, a stop only forgets its resource.
+            failover::Output::Told(told)
+                if (self.is_witness() || self.is_trial()) && !matches!(told, Told::Fenced { .. }) =>
+            {
                 return;
             }
             failover::Output::Told(told) => {
@@ -416,6 +419,9 @@ impl Controller {
 
     fn dispatch(&mut self, id: u64, begin_by_ns: Option<u64>) {
         let Some(RunningAction { act, .. }) = self.actions.running.get(&id) else { return };
+        if let Some(ended) = self.desired.as_deref().and_then(|it| withheld(act, it)) {
+            return self.end(id, ended, "another engine has the resource".to_owned(), None);
+        }
         if act.resource.kind != Some(Kind::Address) {
             return self.outputs.push_back(Output::Run { act: act.clone(), begin_by_ns });
         }

@@ -50,6 +50,16 @@ impl Controller {
         self.desired.as_ref()
     }
 
+    /// The same as it is stored, without the changes of operations.
+    pub const fn configured(&self) -> Option<&Arc<Desired>> {
+        self.admin.configured()
+    }
+
+    /// Whether another engine runs the resources.
+    pub fn is_trial(&self) -> bool {
+        self.desired.as_ref().is_some_and(|it| it.is_trial())
+    }
+
     /// Whether this node is a witness.
     pub const fn is_witness(&self) -> bool {
         self.config.witness_entries_max.is_some()

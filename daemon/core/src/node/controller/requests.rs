@@ -33,6 +33,8 @@ pub enum RequestError {
     BeingFenced(String),
     #[error("no fencing keeps this node from storing a change")]
     NotBlocked,
+    #[error("no fence device is used until `ringbeat cluster takeover` has ended")]
+    Migration,
 }
 
 /// A request that takes effect at once.
@@ -53,7 +55,15 @@ pub enum NodeRequest {
 impl Controller {
     /// Carries a request out. A cleanup is returned, because it has yet to reach the disks.
     pub fn request(&mut self, request: NodeRequest) -> Result<Option<PendingCleanup>, RequestError> {
+        let is_migrating = self.desired.as_ref().is_some_and(|it| it.migration.is_some());
         match request {
+            NodeRequest::Fence { is_confirmed: false, .. }
+            | NodeRequest::PowerOn { .. }
+            | NodeRequest::TryDevices(Some(_))
+                if is_migrating =>
+            {
+                return Err(RequestError::Migration);
+            }
             NodeRequest::Cleanup { resource, slot } => {
                 self.give(Input::Cleanup { resource: resource.clone(), slot });
                 return Ok(Some(PendingCleanup::new(

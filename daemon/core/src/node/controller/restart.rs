@@ -130,6 +130,11 @@ impl Controller {
                 (Some((resource, fence)), former) => Some((former.unwrap_or(resource), fence)),
                 // An orphan like any other: the policy decides whether it is stopped.
                 (None, Some(_)) => continue,
+                (None, None) if self.is_trial() => {
+                    self.outputs.push_back(Output::Forget(key.clone()));
+                    self.give(Input::Abandoned(key));
+                    continue;
+                }
                 (None, None) => None,
             };
             self.outputs.push_back(Output::Adopt { key, definition });

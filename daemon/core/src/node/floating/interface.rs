@@ -21,7 +21,7 @@ pub trait Host {
     /// # Errors
     /// There is no table, or it is full.
     fn point(&mut self, address: IpAddr, entry: GateEntry) -> Result<(), String>;
-    /// Deletes the entry of an address that is on no interface.
+    /// Deletes the entry of an address that is on no interface, or is not Ringbeat's.
     fn forget(&mut self, address: IpAddr);
     /// Begins a new log of the packets that pass the gate of resources.
     fn open_gate_log(&mut self);
@@ -56,6 +56,8 @@ pub trait Host {
     /// # Errors
     /// It has it elsewhere.
     fn check_free_on(&self, address: IpAddr, interface: &str) -> Result<(), String>;
+    /// Takes an address that another engine has added for one of Ringbeat's. Returns whether the host has it.
+    fn adopt(&mut self, address: IpAddr, interface: &str) -> bool;
     /// Whether the host has the address on `lo`, as a server behind a load balancer with direct routing does.
     fn is_on_loopback(&self, address: IpAddr) -> bool;
     /// Replaces the table of virtual MAC addresses.

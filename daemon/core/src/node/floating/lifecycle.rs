@@ -16,7 +16,7 @@ use super::verification::Verification;
 use super::{MS, SECOND, scope};
 use crate::mutation::Mutation;
 use crate::node::messages::ToController;
-use crate::policy::desired::is_link_local;
+use crate::policy::desired::{MigrationPhase, is_link_local};
 
 /// The pause before a command that has failed is repeated.
 const RETRY_NS: u64 = 100 * MS;
@@ -205,6 +205,10 @@ impl Lifecycle {
         }
     }
 
+    pub(super) const fn migration(&self) -> Option<MigrationPhase> {
+        self.routes.options.migration
+    }
+
     pub(super) fn configure(&mut self, options: AddressOptions) {
         if options.resetting != self.routes.options.resetting {
             let added = &options.resetting - &self.routes.options.resetting;
@@ -296,7 +300,9 @@ impl Lifecycle {
         let placements = present().map(|it| (it.ticket(), placement(it, &self.routes.options))).collect();
         self.outputs.push_back(Output::Command(Command::Verify(placements)));
         // The kernel deletes routes without notice when their interface goes down.
-        for address in present().filter(|it| it.is_held()).map(|it| it.address.addr()) {
+        // In a takeover, the other engine's would be reported as collisions.
+        let is_shared = self.migration() == Some(MigrationPhase::Takeover);
+        for address in present().filter(|it| it.is_held() && !is_shared).map(|it| it.address.addr()) {
             let routes = Some(self.routes.add(address)).filter(|routes| !routes.is_empty());
             self.outputs.extend(routes.map(|routes| Output::Command(Command::AddRoutes(address, routes))));
         }
@@ -404,7 +410,7 @@ impl Lifecycle {
     }
 
     fn verified(&mut self, ticket: Ticket, presence: Presence) -> Option<AddressEvent> {
-        let now_ns = self.now_ns;
+        let (now_ns, migration) = (self.now_ns, self.migration());
         let record = self.current(ticket).filter(|it| it.phase == Phase::Present)?;
         record.unmarked = if presence == Presence::Unmarked { record.unmarked.saturating_add(1) } else { 0 };
         // The next daemon would take it for the host's own. A kernel that does not take the mark is asked only a few times.
@@ -416,6 +422,9 @@ impl Lifecycle {
         }
         if presence != Presence::Missing {
             return None;
+        }
+        if migration == Some(MigrationPhase::Takeover) && record.kind.is_resource() {
+            return Some(AddressEvent::Failed("the other engine has moved the address".to_owned()));
         }
         let is_endless = record.removals.add(now_ns);
         record.phase = Phase::Restoring;

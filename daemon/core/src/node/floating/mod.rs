@@ -34,6 +34,7 @@ pub use self::routes::{AddressOptions, RoutingEntry};
 use super::controller::InheritedAddress;
 use super::supervisor::Supervisor;
 use crate::mutation::Mutation;
+use crate::policy::desired::MigrationPhase;
 
 const MS: u64 = 1_000_000;
 const SECOND: u64 = 1000 * MS;
@@ -96,6 +97,9 @@ impl FloatingIps {
             }
             Input::Members { .. } => {}
             Input::Options(options) => {
+                if options.migration == Some(MigrationPhase::Trial) {
+                    Resources::cede(table, host);
+                }
                 table.configure(options);
                 resources.update_standby(table, host);
             }

@@ -17,7 +17,7 @@ use super::standby::StandbySet;
 use super::{THREAD_EXITED, scope};
 use crate::node::messages::{AddressAction, AddressError, AddressOrder, AddressState, ToController};
 use crate::node::supervisor;
-use crate::policy::desired::is_link_local;
+use crate::policy::desired::{MigrationPhase, is_link_local};
 
 /// What becomes of an order that has not failed.
 enum Progress {
@@ -129,6 +129,15 @@ impl Resources {
         Ok(wait(id, address, table))
     }
 
+    /// Leaves the held addresses to another engine: they stay on their interfaces, without a gate.
+    pub(super) fn cede(table: &mut Lifecycle, host: &mut impl Host) {
+        for address in select(table, |it| it.kind.is_resource() && it.is_held()) {
+            settle(address, &Ok(AddressState::Stale), table);
+            table.records.remove(&address);
+            host.forget(address);
+        }
+    }
+
     /// Adds the addresses whose starts wait only for the lease.
     pub(super) fn stage(
         &mut self,
@@ -143,7 +152,7 @@ impl Resources {
     /// Adds and removes standby addresses. One that cannot be added is left to its start, which reports why.
     pub(super) fn update_standby(&mut self, table: &mut Lifecycle, host: &mut impl Host) {
         let mut wanted = self.standby.all(host);
-        wanted.retain(|address, _| !table.shares_gate(*address));
+        wanted.retain(|address, _| !table.shares_gate(*address) && table.migration().is_none());
         let is_placed =
             |it: &FloatingIp| wanted.get(&it.address.addr()).is_some_and(|(at, on)| it.is_at(*at, on));
         for address in select(table, |it| it.kind == Kind::Standby && it.is_wanted() && !is_placed(it)) {
@@ -302,6 +311,9 @@ fn hold(
         // The gate may have stayed open while other nodes held the addresses.
         host.open_gate_log();
     }
+    if table.migration() == Some(MigrationPhase::Trial) {
+        return Ok(Progress::Done(AddressState::Stale));
+    }
     if table.siblings(address).any(|it| !it.is_held()) {
         // This one would open its gate.
         return Ok(Progress::Deferred);
@@ -311,7 +323,11 @@ fn hold(
     }
     new.follows_renames = new.interface.is_empty();
     new.interface = check_place(new.address, &new.interface, table, host)?;
+    let is_shared = table.migration().is_some();
     match active(address, table) {
+        None if is_shared && !host.adopt(address, &new.interface) => {
+            return Err(AddressError::Conflict("the other engine does not have the address here".to_owned()));
+        }
         None => host.check_free_on(address, &new.interface).map_err(AddressError::Conflict)?,
         Some(old) if old.phase == Phase::Removing => {}
         Some(old) if old.kind != new.kind || !old.is_at(new.address, &new.interface) => {

@@ -4,7 +4,7 @@ use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::scope;
-use crate::policy::desired::{Desired, Resource, Route, RoutingRule, Value, is_link_local};
+use crate::policy::desired::{Desired, MigrationPhase, Resource, Route, RoutingRule, Value, is_link_local};
 
 /// An entry in the kernel's tables that follows an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +48,7 @@ pub struct AddressOptions {
     pub(super) macs: BTreeMap<IpAddr, [u8; 6]>,
     /// The plain link-local addresses that several resources have.
     pub(super) shared: BTreeSet<IpAddr>,
+    pub(super) migration: Option<MigrationPhase>,
     former: Vec<RoutingEntry>,
 }
 
@@ -61,8 +62,11 @@ impl AddressOptions {
 
     /// Leaves out what this version cannot parse.
     pub fn of(desired: &Desired) -> Self {
-        let (mut options, mut link_local) = (Self::default(), BTreeSet::new());
-        for resource in desired.resources.iter().map(|resource| desired.whole(resource)) {
+        let (mut options, mut link_local) =
+            (Self { migration: desired.migration_phase(), ..Self::default() }, BTreeSet::new());
+        for resource in
+            desired.resources.iter().filter(|_| !desired.is_trial()).map(|resource| desired.whole(resource))
+        {
             let Some(plain) = resource.address() else { continue };
             let address = scope::scoped(plain, resource.interface());
             if let Some(label) = resource.parameters.get("label").and_then(|label| label.text()) {
@@ -92,6 +96,12 @@ impl Routes {
         let known: BTreeSet<&RoutingEntry> = self.options.routes.values().flatten().map(|it| &it.0).collect();
         let routes = options.routes.values().flatten().map(|it| &it.0);
         self.present.extend(routes.filter(|route| !known.contains(route)).cloned());
+        // keepalived's virtual interface has the same entry in the NIC's filter, unless it was created after this one's.
+        if options.migration.is_some()
+            && ![self.options.migration, options.migration].contains(&Some(MigrationPhase::Return))
+        {
+            self.present.retain(|it| !matches!(it, RoutingEntry::Mac(..)));
+        }
         self.options = options;
     }
 

@@ -15,6 +15,7 @@ mod claim;
 mod constraint;
 mod device;
 mod memory;
+mod migration;
 mod notes;
 mod notify;
 mod operations;
@@ -43,6 +44,7 @@ pub use claim::{CLAIM_CALLS_PER_HOUR, CLAIMS_MAX, ProviderClaim};
 pub use constraint::{Colocation, Discovery, Location, Order, OrderKind, ResourceSet};
 pub use device::{Device, FenceDevice, FenceLevel, Level};
 pub use memory::{FAILURES_MAX, FENCINGS_MAX, Failures, Fencing, Losses, Memory};
+pub use migration::{Migration, MigrationPhase};
 pub use notes::{NOTES_MAX, Notes};
 pub use notify::{NOTIFY_SCRIPTS_MAX, NotifyScript, NotifyState, STATE_PLACEHOLDER};
 pub(crate) use operations::known_operations;
@@ -117,6 +119,9 @@ pub struct Desired {
     /// Scripts that run when a node's state for a resource changes.
     #[serde(default, rename = "notify", skip_serializing_if = "Vec::is_empty")]
     pub notify_scripts: Vec<NotifyScript>,
+    /// Set while another cluster engine has the resources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Migration>,
     /// What agents have written down, and what the cluster remembers. It stands in no file.
     #[serde(skip)]
     pub notes: Notes,
@@ -143,6 +148,7 @@ impl Desired {
             alerts,
             tracks,
             notify_scripts,
+            migration,
             notes: _,
         } = self;
         (cluster, defaults, nodes) == (&other.cluster, &other.defaults, &other.nodes)
@@ -152,5 +158,6 @@ impl Desired {
             && (fence_devices, fence_levels, reaches)
                 == (&other.fence_devices, &other.fence_levels, &other.reaches)
             && (alerts, tracks, notify_scripts) == (&other.alerts, &other.tracks, &other.notify_scripts)
+            && *migration == other.migration
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! An operation never edits the configuration. While it holds resources stopped, the planner gets a changed copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Desired, Location, Role};
+use super::{AttributeTest, Comparison, Condition, Desired, Location, Node, Role, Rule};
 use crate::policy::score::Score;
 
 /// What an operation does.
@@ -18,9 +18,13 @@ pub enum OperationKind {
     StopCluster,
     /// Stops a resource, group or clone, and lets it start again.
     RestartResource(String),
+    /// Moves a resource, a group or the promoted role of a clone to a node, and back.
+    DrillMove(String),
+    /// Empties a node, waits until it is fenced and has joined again, and moves its resources back.
+    DrillFencing,
 }
 
-/// How far an operation is. Phases only rise.
+/// How far an operation is. Phases only rise. `node::admin::drill` says what they mean in a drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationPhase {
@@ -65,15 +69,21 @@ pub struct StoredOperation {
     pub kind: OperationKind,
     /// How far it is.
     pub phase: OperationPhase,
-    /// Of a restart: only the clone's instance on this node.
+    /// Of a restart: only the clone's instance on this node. Of a drill: the node that is tested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Of a restart: the resources that ran when it began.
+    /// Of a restart: the resources that ran when it began. Of a drill: those that move to its node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub running: BTreeSet<String>,
-    /// Of a restart: the nodes on which no stop was seen.
+    /// Of a restart: the nodes on which no stop was seen. Of a drill: its node, if that has failed the test.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unstopped: BTreeSet<String>,
+    /// Of a drill: the former node of each resource that it moves.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub homes: BTreeMap<String, String>,
+    /// Of a drill: a digest of the configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<u32>,
     /// It stands for the `stop_all_resources` by which an older release has stopped the cluster, and is in no notes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_property: bool,
@@ -82,8 +92,28 @@ pub struct StoredOperation {
 impl StoredOperation {
     /// In the first phase that has an effect.
     pub fn new(id: u64, kind: OperationKind) -> Self {
-        let (running, unstopped) = (BTreeSet::new(), BTreeSet::new());
-        Self { id, kind, phase: OperationPhase::Stopping, node: None, running, unstopped, is_property: false }
+        let (running, unstopped, homes, digest) = Default::default();
+        Self {
+            id,
+            kind,
+            phase: OperationPhase::Stopping,
+            node: None,
+            running,
+            unstopped,
+            homes,
+            digest,
+            is_property: false,
+        }
+    }
+
+    /// Whether it is a step of a drill.
+    pub const fn is_drill(&self) -> bool {
+        matches!(self.kind, OperationKind::DrillMove(_) | OperationKind::DrillFencing)
+    }
+
+    /// Whether it holds resources stopped.
+    pub fn holds(&self) -> bool {
+        self.phase.holds() && !self.is_drill()
     }
 
     /// Whether it holds the whole cluster stopped.
@@ -93,13 +123,35 @@ impl StoredOperation {
 
     /// Whether [`Self::overlay`] changes anything.
     pub fn has_overlay(&self) -> bool {
+        if self.is_drill() {
+            return matches!(
+                self.phase,
+                OperationPhase::Stopping | OperationPhase::Blocked | OperationPhase::Starting
+            );
+        }
         self.phase.holds() != self.is_property
     }
 
     /// Makes the changes that the planner is to see.
     pub fn overlay(&self, desired: &mut Desired) {
+        let node = self.node.as_deref().unwrap_or_default();
         match &self.kind {
             _ if !self.has_overlay() => {}
+            OperationKind::DrillMove(_) | OperationKind::DrillFencing
+                if self.phase == OperationPhase::Starting =>
+            {
+                self.homes.iter().for_each(|(name, home)| desired.confine(name, home, "drill"));
+            }
+            OperationKind::DrillMove(name) => {
+                desired.primitives_of(name).iter().for_each(|name| desired.confine(name, node, "drill"));
+                // Without a threshold, the node restarts a service and counts no failure.
+                let arriving = desired.resources.iter_mut().filter(|it| self.running.contains(&it.name));
+                arriving.filter(|it| it.agent.is_none()).for_each(|it| it.meta.migration_threshold = Some(1));
+            }
+            OperationKind::DrillFencing => match desired.nodes.iter_mut().find(|it| it.name == node) {
+                Some(known) => known.standby = true,
+                None => desired.nodes.push(Node { name: node.to_owned(), standby: true, ..Node::default() }),
+            },
             OperationKind::StopCluster => desired.cluster.stop_all_resources = self.phase.holds(),
             OperationKind::RestartResource(name) if self.node.is_some() => {
                 let ban = desired.clone_around(name).map(|clone| Location {
@@ -121,7 +173,38 @@ impl StoredOperation {
     }
 }
 
+impl Location {
+    /// Whether a drill or a takeover has added it. No configured name has a space.
+    pub(crate) fn is_confinement(&self) -> bool {
+        self.name.contains(' ')
+    }
+}
+
 impl Desired {
+    /// Bans a resource from all other nodes. In a clone, only its promoted role is banned.
+    pub(super) fn confine(&mut self, name: &str, node: &str, cause: &str) {
+        let group = self.groups.iter().find(|it| it.members.iter().any(|member| member == name));
+        let clone = self.clone_around(group.map_or(name, |it| &it.name));
+        let test = AttributeTest {
+            name: "#uname".to_owned(),
+            is: Comparison::Ne,
+            value: Some(node.into()),
+            kind: None,
+        };
+        let ban = Location {
+            name: format!("{cause} of {name}"),
+            resource: clone.unwrap_or(name).to_owned(),
+            role: clone.map(|_| Role::Promoted),
+            rule: Some(Rule {
+                score: Some(Score::MINUS_INFINITY),
+                all: vec![Condition::Attribute(test)],
+                ..Rule::default()
+            }),
+            ..Location::default()
+        };
+        self.locations.extend(self.resources.iter().any(|it| it.name == name).then_some(ban));
+    }
+
     /// The clone with this name, or of the resource or group with this name.
     pub fn clone_around(&self, name: &str) -> Option<&str> {
         self.clones.iter().find(|it| it.name == name || it.of == name).map(|it| it.name.as_str())

@@ -35,7 +35,7 @@ fn runs(world: &World, slot: u8, resource: &Resource) -> bool {
     }
 }
 
-fn running(world: &World, nodes: u64) -> impl Iterator<Item = (u8, String)> {
+pub(crate) fn running(world: &World, nodes: u64) -> impl Iterator<Item = (u8, String)> {
     let resources = world.facts.desired().into_iter().flat_map(|it| &it.resources);
     resources.flat_map(move |it| {
         bits(nodes & world.slots(|slot| runs(world, slot, it))).map(|slot| (slot, it.name.clone()))
@@ -72,6 +72,12 @@ pub(crate) fn note_action(world: &mut World, slot: u8, act: &Act) {
 
 /// Nodes that were cut off may keep an instance, which the promises about doubles judge.
 pub(crate) fn ended(world: &World, followed: &Followed, result: &AdminProgress) -> Option<Broken> {
+    if *result == AdminProgress::Done && world.plan.faults.is_empty() && world.upper.story.deeds.len() == 1 {
+        let now: BTreeSet<(u8, String)> = running(world, u64::MAX).collect();
+        if let Some((slot, name)) = followed.placement.difference(&now).next() {
+            return Some(("drill_restores", format!("the drill is done, and {name} is not back on {slot}")));
+        }
+    }
     let episode = &world.facts.episode;
     let lost = episode.impaired | episode.starved | episode.dead | episode.cut;
     let is_only_one = |(slot, name): &(u8, String)| running(world, !(1 << slot)).all(|it| it.1 != *name);

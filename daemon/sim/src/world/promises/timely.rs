@@ -103,6 +103,7 @@ fn misdirected(world: &World, resource: &Resource) -> Option<Broken> {
 fn is_managed(desired: &Desired, name: &str) -> bool {
     let names = related(desired, name);
     !desired.cluster.maintenance_mode
+        && !desired.is_trial()
         && !desired.resources.iter().any(|it| names.contains(&*it.name) && it.meta.is_managed == Some(false))
 }
 

@@ -149,7 +149,9 @@ impl Notifications {
             before.is_none_or(is_due).then(|| (name.clone(), state))
         });
         for (resource, state) in changed.collect::<Vec<_>>() {
-            tracing::info!(resource, state = state.word(), "running notify scripts");
+            if self.desired.migration.is_none() {
+                tracing::info!(resource, state = state.word(), "running notify scripts");
+            }
             self.queues.entry(resource.clone()).or_default().skip_master(&resource);
             self.restore(resource.clone(), state);
             self.queue(&resource, |_| true);
@@ -206,7 +208,9 @@ impl Notifications {
 
     /// Queues some of a resource's scripts with its current state. An outdated state is queued again for all of them.
     fn queue(&mut self, resource: &str, is_wanted: impl Fn(&NotifyScript) -> bool) {
-        let notified = self.states.get(resource).filter(|it| !it.is_outdated);
+        // During a takeover, the other engine has told the scripts already.
+        let notified =
+            self.states.get(resource).filter(|it| !it.is_outdated && self.desired.migration.is_none());
         if let Some((watched, Notified { state, .. })) = self.watched.get(resource).zip(notified) {
             let scripts = watched.scripts.iter().filter(|it| it.on.contains(state) && is_wanted(it));
             self.queues.entry(resource.to_owned()).or_default().push(
@@ -256,7 +260,9 @@ impl Watched {
             |it: &String| it == name || members.contains(it) || group.is_some_and(|group| group.name == *it);
         let bans = desired.locations.iter().enumerate().filter(|(_, location)| {
             let score = location.rule.as_ref().and_then(|rule| rule.score.or(location.score));
-            score == Some(Score::MINUS_INFINITY) && is_about_it(&location.resource)
+            score == Some(Score::MINUS_INFINITY)
+                && is_about_it(&location.resource)
+                && !location.is_confinement()
         });
         Self {
             members: members.iter().map(|it| Key { resource: it.clone(), copy: None }).collect(),

@@ -1,0 +1,271 @@
+//! One step of a drill. The coordinator restores the placement, so the command may end at any time.
+//!
+//! | phase | the planner | ends when |
+//! |---|---|---|
+//! | stopping | moves the resources to the node, or off it | they run there, or have failed |
+//! | blocked | keeps the node empty | its fencing has ended, or was not asked for |
+//! | stopped | is left alone | the resources can return |
+//! | starting | moves them back | they run there, or have failed |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::phases::PhaseClock;
+use super::{AdminProgress, ClusterFacts, FailureReason, HostAction, RefusalReason, WaitReason};
+use crate::policy::desired::OperationPhase::{
+    Blocked, Cancelled, Done, NotStarted, NotStopped, Requested, Starting, Stopped, Stopping,
+};
+use crate::policy::desired::{Desired, OperationKind, OperationPhase, Role, StoredOperation};
+use crate::policy::plan::Plan;
+use crate::policy::scene::{holders, is_promotable, settle};
+use crate::policy::status::{CLAIMED_PREFIX, ROUTING_ERROR_PREFIX, Status};
+
+const SECOND: u64 = 1_000_000_000;
+/// The resources have to run for so long, because a service may exit right after its start.
+const DWELL_NS: u64 = SECOND;
+/// The command has so long to ask for the fencing.
+const FENCING_WAIT_NS: u64 = 4 * SECOND;
+/// A fenced node that joins later gets no resource back, because that would come as a surprise.
+const REJOIN_WAIT_NS: u64 = 900 * SECOND;
+
+/// The reason by which a drill recognises its fencing.
+pub fn drill_fencing_reason(id: u64) -> String {
+    format!("drill {id}")
+}
+
+fn after(operation: &StoredOperation, desired: &Desired, status: &Status) -> (Vec<Plan>, Status) {
+    let mut changed = desired.clone();
+    operation.overlay(&mut changed);
+    settle(&changed, status.clone())
+}
+
+/// Adds to a new step the resources that it would move.
+///
+/// # Errors
+/// It would not reach its aim, or would leave a resource without a node.
+pub fn plan_drill(
+    mut operation: StoredOperation,
+    desired: &Desired,
+    status: &Status,
+) -> Result<StoredOperation, RefusalReason> {
+    let node = operation.node.clone().unwrap_or_default();
+    let refuse = |name: &str, why: &str| Err(RefusalReason::NotMovable(name.to_owned(), why.to_owned()));
+    let (plans, then) = after(&operation, desired, status);
+    let (before, holding) = (holders(desired, status), holders(desired, &then));
+    let active = |status: &Status| -> BTreeSet<String> {
+        let instances =
+            status.instances.iter().filter(|it| it.role.is_active() && status.is_online(&it.node));
+        instances.map(|it| it.resource.clone()).collect()
+    };
+    let stopped = &active(status) - &active(&then);
+    if let Some(name) = stopped.first().or_else(|| before.keys().find(|it| !holding.contains_key(*it))) {
+        let unplaced =
+            plans.iter().flat_map(|it| it.of(name)).find(|it| it.node.is_none() && !stopped.is_empty());
+        return refuse(name, unplaced.map_or("no instance could be promoted", |it| &it.reason));
+    }
+    operation.homes = before.into_iter().filter(|(name, home)| holding.get(name) != Some(home)).collect();
+    operation.running = operation.homes.keys().filter(|it| holding[*it] == node).cloned().collect();
+    let there = || then.instances.iter().filter(|it| it.node == node);
+    match &operation.kind {
+        OperationKind::DrillMove(name) if desired.primitives_of(name).is_disjoint(&operation.running) => {
+            refuse(name, "it is stopped, unmanaged, or there already")
+        }
+        OperationKind::DrillMove(_) => {
+            match there().find(|it| it.fail_count > 0 && operation.running.contains(&it.resource)) {
+                Some(failed) => {
+                    refuse(&failed.resource, "it has failed there, and needs `ringbeat resource cleanup`")
+                }
+                None => Ok(operation),
+            }
+        }
+        _ => there()
+            .find(|it| it.role.is_active())
+            .map_or(Ok(operation), |it| refuse(&it.resource, "it is unmanaged")),
+    }
+}
+
+/// What has become of a move.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MoveState {
+    Moving,
+    Arrived,
+    Failed,
+}
+
+/// A step that is under way.
+pub(super) struct DrillStep<'a> {
+    pub(super) operation: &'a StoredOperation,
+    /// Without the changes of operations.
+    pub(super) configured: &'a Desired,
+    pub(super) status: &'a Status,
+    pub(super) plan: &'a Plan,
+    pub(super) facts: &'a ClusterFacts<'a>,
+}
+
+impl DrillStep<'_> {
+    fn node(&self) -> &str {
+        self.operation.node.as_deref().unwrap_or_default()
+    }
+
+    /// The step in its next phase, if that has come.
+    pub(super) fn advance(&self, clock: &mut PhaseClock) -> Option<StoredOperation> {
+        let (mut next, now_ns) = (self.operation.clone(), self.facts.now_ns);
+        let has_passed = match next.phase {
+            Stopping => self.test_result(clock)?,
+            Blocked => self.fencing_result(now_ns - clock.since_ns)?,
+            _ => next.unstopped.is_empty(),
+        };
+        next.unstopped.extend((!has_passed).then(|| self.node().to_owned()));
+        next.phase = match next.phase {
+            Stopping if has_passed && next.kind == OperationKind::DrillFencing => Blocked,
+            // The node may still be a member for a moment.
+            Blocked => Stopped,
+            Starting => match self.move_state(&next.homes, clock) {
+                MoveState::Moving if !clock.has_timed_out(now_ns) => return None,
+                MoveState::Arrived => Done,
+                _ => NotStopped,
+            },
+            _ => Some(self.way_back(clock)).filter(|it| *it > next.phase)?,
+        };
+        if next.phase.has_ended() {
+            next.homes.clear();
+            next.phase = if has_passed { next.phase } else { NotStarted };
+        }
+        Some(next)
+    }
+
+    fn move_state(&self, places: &BTreeMap<String, String>, clock: &mut PhaseClock) -> MoveState {
+        let Self { operation, configured, status, plan, facts } = *self;
+        let moves = |name: &String| operation.homes.contains_key(name);
+        let is_acting = status
+            .instances
+            .iter()
+            .any(|it| it.in_flight.is_some() && moves(&it.resource) && status.is_online(&it.node));
+        let (holding, mut state) = (holders(configured, status), MoveState::Arrived);
+        if is_acting || plan.steps.iter().filter_map(|it| it.resource.as_ref()).any(moves) {
+            state = MoveState::Moving;
+        }
+        for (name, node) in places {
+            let has = |prefix: &str| {
+                status
+                    .nodes
+                    .iter()
+                    .any(|it| it.name == *node && it.attributes.contains_key(&format!("{prefix}{name}")))
+            };
+            // Promotion scores change while the former primary is demoted.
+            let is_cloned = is_promotable(configured, name);
+            let is_placed = plan.of(name).any(|it| {
+                it.node.as_ref() == Some(node) && (!is_cloned || is_acting || it.role == Role::Promoted)
+            });
+            let has_claim = configured
+                .resources
+                .iter()
+                .any(|it| it.name == *name && configured.whole(it).claim().is_some());
+            let is_there = holding.get(name) == Some(node);
+            if !is_placed
+                || !status.is_online(node)
+                || has(ROUTING_ERROR_PREFIX)
+                || !is_there && plan.is_idle() && !is_acting
+            {
+                return MoveState::Failed;
+            } else if !is_there {
+                state = MoveState::Moving;
+            } else if has_claim && !has(CLAIMED_PREFIX) {
+                (state, clock.busy_ns) = (MoveState::Moving, facts.now_ns);
+            }
+        }
+        state
+    }
+
+    /// Whether the resources have reached the node, or have left it.
+    fn test_result(&self, clock: &mut PhaseClock) -> Option<bool> {
+        let (running, now_ns) = (&self.operation.running, self.facts.now_ns);
+        let there = || self.status.instances.iter().filter(|it| it.node == self.node());
+        let state = if self.operation.kind == OperationKind::DrillFencing {
+            let placed = |name: &String| {
+                let serving = self
+                    .plan
+                    .of(name)
+                    .filter(|it| it.role != Role::Unpromoted)
+                    .find_map(|it| it.node.clone());
+                (name.clone(), serving.unwrap_or_default())
+            };
+            match self.move_state(&self.operation.homes.keys().map(placed).collect(), clock) {
+                _ if self.facts.members != self.facts.nodes => MoveState::Failed,
+                MoveState::Arrived if there().any(|it| it.role.is_active()) && self.plan.is_idle() => {
+                    MoveState::Failed
+                }
+                MoveState::Arrived if there().any(|it| it.role.is_active()) => MoveState::Moving,
+                state => state,
+            }
+        } else if there()
+            .any(|it| running.contains(&it.resource) && (it.fail_count > 0 || it.failed.is_some()))
+        {
+            MoveState::Failed
+        } else {
+            self.move_state(&running.iter().map(|it| (it.clone(), self.node().to_owned())).collect(), clock)
+        };
+        clock.arrived_ns = (state == MoveState::Arrived).then(|| clock.arrived_ns.unwrap_or(now_ns));
+        match clock.arrived_ns {
+            Some(at_ns) => (now_ns >= at_ns + DWELL_NS).then_some(true),
+            None => (state == MoveState::Failed || clock.has_timed_out(now_ns)).then_some(false),
+        }
+    }
+
+    /// The controller counts a power-off only once its target is silent. No other node may have gone with it.
+    fn fencing_result(&self, waited_ns: u64) -> Option<bool> {
+        let (machine, reason) = (self.facts.machine, drill_fencing_reason(self.operation.id));
+        let node = slots_of(self.operation, self.facts);
+        if self.facts.members | node != self.facts.nodes {
+            return Some(false);
+        }
+        let is_pending = machine.pending_fencings().any(|(slot, ..)| 1 << slot == node);
+        let ended = machine.fencings().into_iter().rfind(|it| it.why == reason).map(|it| it.is_dead);
+        ended.or((!is_pending && waited_ns >= FENCING_WAIT_NS).then_some(false))
+    }
+
+    fn way_back(&self, clock: &mut PhaseClock) -> OperationPhase {
+        let Self { operation, configured, status, facts, .. } = *self;
+        let waited_ns = facts.now_ns - clock.since_ns;
+        if operation.kind == OperationKind::DrillFencing
+            && (!status.is_online(self.node()) || waited_ns < DWELL_NS)
+        {
+            clock.busy_ns = facts.now_ns;
+            return if waited_ns < REJOIN_WAIT_NS { Stopped } else { NotStopped };
+        }
+        let (_, then) = after(&StoredOperation { phase: Starting, ..operation.clone() }, configured, status);
+        let holding = holders(configured, &then);
+        if operation.homes.iter().all(|(name, home)| holding.get(name) == Some(home)) {
+            return Starting;
+        }
+        // A replica needs time for its promotion score, and a node that has booted for its checks.
+        let may_change = operation.kind == OperationKind::DrillFencing
+            || operation.homes.keys().any(|it| is_promotable(configured, it));
+        let is_online = operation.homes.values().all(|it| status.is_online(it));
+        if may_change && is_online && waited_ns < REJOIN_WAIT_NS && !clock.has_timed_out(facts.now_ns) {
+            Stopped
+        } else {
+            NotStopped
+        }
+    }
+}
+
+fn slots_of(operation: &StoredOperation, facts: &ClusterFacts<'_>) -> u64 {
+    let mut nodes = facts.machine.member().resource_nodes();
+    nodes.find(|(_, name)| Some(*name) == operation.node.as_deref()).map_or(0, |(slot, _)| 1 << slot)
+}
+
+pub(super) fn progress(operation: &StoredOperation, facts: &ClusterFacts<'_>) -> AdminProgress {
+    let (node, moved) = (slots_of(operation, facts), || operation.homes.keys().cloned().collect());
+    AdminProgress::Waiting(match operation.phase {
+        Requested => WaitReason::Store,
+        Stopping | Starting if operation.homes.is_empty() => WaitReason::Actions,
+        Stopping | Starting => WaitReason::Start(moved()),
+        Blocked => HostAction::Fence.on(node),
+        Stopped if facts.members & node == 0 => HostAction::StartDaemon.on(node),
+        Stopped => WaitReason::Return,
+        Done => return AdminProgress::Done,
+        NotStopped => return AdminProgress::Failed(FailureReason::NotRestored),
+        NotStarted => return AdminProgress::Failed(FailureReason::TestFailed),
+        Cancelled => return AdminProgress::Failed(FailureReason::Cancelled),
+    })
+}

@@ -1,0 +1,140 @@
+//! Begins one step of a drill, follows it, and finds out why it has failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use ringbeat_admin::overview::has_pending_claim;
+use ringbeat_control::admin::{Operation, OperationCause, OperationReport, OperationState};
+use ringbeat_control::{Event, EventRecord, ScriptEvent};
+use ringbeat_core::node::admin::drill_fencing_reason;
+use ringbeat_core::policy::desired::Desired;
+use ringbeat_core::policy::scene::holders;
+use serde::Serialize;
+
+use super::outage;
+use crate::bench::refusal;
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::operation::{self, OperationChannel};
+
+/// The main loop publishes an event a moment after the status shows it.
+const EVENT_DELAY: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum StepResult {
+    #[default]
+    Planned,
+    Skipped,
+    Passed,
+    Failed,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct DrillStep {
+    /// None for a fencing.
+    pub(super) resource: Option<String>,
+    pub(super) node: String,
+    /// The node of each resource that it interrupts.
+    pub(super) homes: BTreeMap<String, String>,
+    #[serde(skip)]
+    pub(super) arriving: BTreeSet<String>,
+    pub(super) result: StepResult,
+    pub(super) reason: Option<String>,
+    pub(super) outage_ms: Option<f64>,
+    pub(super) return_outage_ms: Option<f64>,
+}
+
+impl DrillStep {
+    pub(super) fn name(&self) -> String {
+        self.resource
+            .as_ref()
+            .map_or_else(|| format!("fence {}", self.node), |it| format!("move {it} to {}", self.node))
+    }
+
+    pub(super) fn skip(&mut self, reason: String) {
+        (self.result, self.reason) = (StepResult::Skipped, Some(reason));
+    }
+
+    pub(super) fn run(
+        &mut self,
+        mut cluster: Cluster<'_>,
+        desired: &Desired,
+        timeout: Duration,
+        is_interrupted: &AtomicBool,
+    ) -> Result<(), Failure> {
+        let since = cluster.client()?.events(None, Some(1))?.last().map(|it| it.seq);
+        let request = operation::begin(
+            Operation::Drill { resource: self.resource.clone(), node: self.node.clone() },
+            "cluster drill",
+        );
+        let mut report = operation::accepted(
+            cluster.request(&request)?.ok_or_else(|| refusal("this daemon has no drills", "restart it"))?,
+        )?;
+        let has_claim = desired
+            .resources
+            .iter()
+            .any(|it| self.homes.contains_key(&it.name) && desired.whole(it).claim().is_some());
+        let (deadline, mut unclaimed, mut has_fenced) =
+            (Instant::now() + timeout, [Duration::ZERO; 2], false);
+        while report.state == OperationState::Waiting {
+            let began = Instant::now();
+            if is_interrupted.load(Ordering::Relaxed) || began >= deadline {
+                let why = if began >= deadline { "timed out" } else { "interrupted" };
+                // A step that is about to end leaves a clearer result.
+                report = cluster.follow(report, Duration::from_secs(5), |_| ())?;
+                if report.state == OperationState::Waiting {
+                    return Err(refusal(format!("{why}; the cluster completes this step by itself"), ""));
+                }
+            } else if report.cause == Some(OperationCause::Fencing)
+                && !std::mem::replace(&mut has_fenced, true)
+            {
+                cluster.client()?.fence(&self.node, &drill_fencing_reason(report.id.unwrap_or(0)), None)?;
+            }
+            cluster.output.progress(&report.line());
+            report.next_step = None;
+            report = cluster.follow(report, EVENT_DELAY, |_| ())?;
+            // Only the holder has the events of a claim.
+            if has_claim
+                && let Ok((_, Some(status))) = cluster.present()
+                && has_pending_claim(desired, &status)
+            {
+                let holding = holders(desired, &status);
+                unclaimed
+                    [usize::from(self.homes.iter().any(|(name, home)| holding.get(name) == Some(home)))] +=
+                    began.elapsed();
+            }
+        }
+        cluster.output.progress("");
+        std::thread::sleep(EVENT_DELAY);
+        let events = cluster.client()?.events(since, None)?;
+        let outages = outage::measure(&events, &self.homes, desired);
+        [self.outage_ms, self.return_outage_ms] =
+            [0, 1].map(|way| outages[way].map(|ms| ms + unclaimed[way].as_millis() as f64));
+        self.reason = (report.state != OperationState::Done).then(|| self.cause(&report, &events));
+        self.result = if self.reason.is_none() { StepResult::Passed } else { StepResult::Failed };
+        Ok(())
+    }
+
+    fn cause(&self, report: &OperationReport, events: &[EventRecord]) -> String {
+        let causes = events.iter().filter_map(|event| match (&event.details, &event.node) {
+            (Event::PeerDown { .. }, Some(node)) if self.resource.is_none() => {
+                (*node != self.node).then(|| format!("{node} went silent; check the outlet of {}", self.node))
+            }
+            (
+                Event::ResourceFailed { .. }
+                | Event::FencingFailed { .. }
+                | Event::PeerDown { .. }
+                | Event::PeerGone,
+                _,
+            ) => Some(event.message().to_string()),
+            _ => (ScriptEvent::of(event) == Some(ScriptEvent::TrackFailed))
+                .then(|| event.message().to_string()),
+        });
+        causes
+            .take(2)
+            .reduce(|one, other| format!("{one}; {other}"))
+            .unwrap_or_else(|| format!("{}; see `ringbeat events` on {}", report.text, self.node))
+    }
+}

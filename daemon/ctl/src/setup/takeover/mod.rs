@@ -1,0 +1,224 @@
+//! `ringbeat cluster takeover`: the preview and the confirmation. `exchange` has the order of the steps, and each engine its host steps.
+
+mod exchange;
+mod hosts;
+mod keepalived;
+mod pacemaker;
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use ringbeat_admin::outlook::{Outlook, short_list};
+use ringbeat_admin::span::Span;
+use ringbeat_core::policy::Status;
+use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_core::policy::scene::{holders, is_cloned};
+use serde::Serialize;
+
+use self::exchange::EngineExchange;
+use self::hosts::EngineHosts;
+use super::error::{ErrorKind, SetupError};
+use crate::cluster::Cluster;
+use crate::desired::change::wait;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::table::one_line;
+
+#[derive(Debug, Args)]
+pub(crate) struct TakeoverOptions {
+    /// Give the resources back to the former engine, and resume the trial.
+    #[arg(long)]
+    undo: bool,
+    /// Only show the preview.
+    #[arg(long)]
+    check: bool,
+    /// Do not ask for confirmation; required in scripts.
+    #[arg(long)]
+    yes: bool,
+    /// Go on although the engines disagree, so that resources may move.
+    #[arg(long)]
+    force: bool,
+    /// Log in as this user, who needs passwordless sudo [default: as ssh does].
+    #[arg(long)]
+    user: Option<String>,
+    /// How long one step may take.
+    #[arg(long, value_name = "TIME", default_value = "5m")]
+    timeout: Span,
+}
+
+/// The cluster when the command begins.
+struct ClusterState {
+    desired: Desired,
+    status: Status,
+    /// The node of each address, and of each service in a group with one.
+    holders: BTreeMap<String, String>,
+    is_forced: bool,
+}
+
+/// The host steps for one engine. Each can be repeated.
+trait FormerEngine {
+    /// Also that of its unit.
+    fn name(&self) -> &'static str;
+    fn units(&self) -> &'static str;
+    /// A script that succeeds where it runs.
+    fn runs_script(&self) -> String;
+    /// Why resources might not stay as they are.
+    fn objections(
+        &self,
+        hosts: &mut EngineHosts,
+        state: &ClusterState,
+        is_undo: bool,
+    ) -> Result<Vec<String>, SetupError>;
+    /// Prepares its stop, while it still runs.
+    fn suspend(&self, hosts: &mut EngineHosts) -> Result<(), SetupError>;
+    /// Ends it, and leaves the resources running.
+    fn stop(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError>;
+    /// Returns once it has the resources where they are.
+    fn start(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError>;
+    /// Lets it fail over again.
+    fn resume(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError>;
+}
+
+/// The result, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+struct TakeoverReport {
+    /// `planned`, `taken_over` or `undone`.
+    outcome: &'static str,
+    engine: &'static str,
+    nodes: Vec<String>,
+    /// By resource.
+    holders: BTreeMap<String, String>,
+    /// The services that Ringbeat starts, or stops on the way back.
+    services: Vec<String>,
+    objections: Vec<String>,
+}
+
+fn refusal(message: impl AsRef<str>, help: &str) -> SetupError {
+    SetupError::new(ErrorKind::Refused, message, help)
+}
+
+impl ClusterState {
+    fn read(cluster: &Cluster<'_>, options: &TakeoverOptions) -> Result<Self, Failure> {
+        let absent = cluster.client()?.quorum()?.nodes.into_iter().filter(|it| !it.member && !it.witness);
+        let absent = short_list(absent.map(|it| it.name).collect());
+        if !absent.is_empty() {
+            return Err(
+                refusal(format!("{absent}: not a cluster member"), "start ringbeatd on all nodes").into()
+            );
+        } else if !wait(cluster, None, options.timeout)?.0 {
+            return Err(refusal("the cluster has pending actions", "see `ringbeat mon`").into());
+        }
+        let (desired, (_, status)) = (cluster.desired()?, cluster.known_present()?);
+        let mut state =
+            Self { holders: holders(&desired, &status), desired, status, is_forced: options.force };
+        let is_kept = |name: &String| {
+            let group = state.desired.groups.iter().find(|it| it.members.contains(name));
+            match state.kind(name) {
+                Some(Kind::Address) => !is_cloned(&state.desired, name),
+                Some(Kind::Service) => {
+                    group.is_some_and(|it| it.members.iter().any(|it| state.kind(it) == Some(Kind::Address)))
+                }
+                _ => false,
+            }
+        };
+        state.holders = state.holders.clone().into_iter().filter(|it| is_kept(&it.0)).collect();
+        Ok(state)
+    }
+
+    fn kind(&self, name: &str) -> Option<Kind> {
+        let own = name.split(':').next()?;
+        self.desired.resources.iter().find(|it| it.name == own).and_then(|it| self.desired.whole(it).kind)
+    }
+
+    /// What Ringbeat would do to the resources of this status.
+    fn disagreements(&self, status: &Status) -> Vec<String> {
+        let steps = Outlook::new(&self.desired, status).steps.into_iter();
+        let felt =
+            steps.filter(|it| it.resource.as_ref().is_none_or(|name| self.kind(name) != Some(Kind::Service)));
+        felt.map(|it| format!("Ringbeat would {}: {}", it.line(), it.reason)).collect()
+    }
+}
+
+pub(crate) fn run(cluster: Cluster<'_>, options: &TakeoverOptions) -> Result<Exit, Failure> {
+    let mut state = ClusterState::read(&cluster, options)?;
+    if state.desired.migration.is_none() && !options.undo {
+        return Err(
+            refusal("the cluster is not in a trial", "begin with `ringbeat cluster trial FILE`").into()
+        );
+    }
+    let (mut hosts, engine) = EngineHosts::connect(&cluster, options)?;
+    let mut report = TakeoverReport::new(&state, &mut hosts, engine, options.undo)?;
+    let preview = report.preview(options.undo);
+    let is_refused = !report.objections.is_empty() && !options.force;
+    if options.check {
+        cluster.output.value(&report, |_, _| preview + "Nothing was changed (--check).\n")?;
+        return Ok(if is_refused { Exit::NotAsWanted } else { Exit::Fine });
+    } else if is_refused {
+        let help = "correct the cluster configuration or the placement, or accept this with --force";
+        return Err(refusal("the engines disagree; nothing was changed", help)
+            .quoting(&report.objections.join("\n"))
+            .into());
+    }
+    cluster.output.confirm(&preview, options.yes)?;
+    if !options.yes {
+        let before = std::mem::replace(&mut state, ClusterState::read(&cluster, options)?);
+        if before.desired != state.desired
+            || TakeoverReport::new(&state, &mut hosts, engine, options.undo)?.preview(options.undo) != preview
+        {
+            return Err(refusal("the cluster has changed since the preview", "run the command again").into());
+        }
+    }
+    let exchange = EngineExchange::new(cluster, state, hosts, engine, options.timeout)?;
+    let last = if options.undo {
+        exchange.undo()?;
+        report.outcome = "undone";
+        format!("{} runs the resources again, and Ringbeat is on trial.\n", report.engine)
+    } else {
+        exchange.take_over()?;
+        report.outcome = "taken_over";
+        "Ringbeat runs the resources. `ringbeat cluster drill` tests their failover.\n".to_owned()
+    };
+    cluster.output.value(&report, |_, _| last)?;
+    Ok(Exit::Fine)
+}
+
+impl TakeoverReport {
+    fn new(
+        state: &ClusterState,
+        hosts: &mut EngineHosts,
+        engine: &dyn FormerEngine,
+        is_undo: bool,
+    ) -> Result<Self, SetupError> {
+        let ClusterState { desired, status, .. } = state;
+        let is_service = |name: &String| state.kind(name) == Some(Kind::Service);
+        let mut objections = if is_undo { Vec::new() } else { state.disagreements(status) };
+        // An unfinished takeover has passed these.
+        if if is_undo { desired.migration.is_none() } else { desired.is_trial() } {
+            objections.extend(engine.objections(hosts, state, is_undo)?);
+        }
+        Ok(Self {
+            outcome: "planned",
+            engine: engine.name(),
+            nodes: hosts.names.clone(),
+            holders: holders(desired, status).into_iter().filter(|it| !is_service(&it.0)).collect(),
+            services: desired.resources.iter().map(|it| it.name.clone()).filter(is_service).collect(),
+            objections,
+        })
+    }
+
+    fn preview(&self, is_undo: bool) -> String {
+        let (engine, nodes) = (self.engine, self.nodes.join(", "));
+        let mut lines = vec![if is_undo {
+            format!("This starts {engine} on {nodes}, and gives the resources back to it.")
+        } else {
+            format!("This stops and disables {engine} on {nodes}, and Ringbeat takes over.")
+        }];
+        lines.extend(self.holders.iter().map(|(name, node)| format!("  {name} stays on {node}")));
+        lines.extend(
+            self.services.iter().map(|name| format!("  {name} {}", if is_undo { "stops" } else { "starts" })),
+        );
+        lines.extend(self.objections.iter().map(|it| format!("warning: {it}")));
+        lines.push("Nothing fails over until the command has ended.".to_owned());
+        lines.iter().map(|it| one_line(it) + "\n").collect()
+    }
+}

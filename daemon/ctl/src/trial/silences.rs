@@ -1,0 +1,87 @@
+//! The gaps in each peer's heartbeats since this daemon's start, and a timeout that they allow.
+
+use ringbeat_control::ClusterSnapshot;
+use serde::Serialize;
+
+use crate::bench::to_ms;
+
+/// A longer silence is taken for a real outage, such as a reboot.
+const OUTAGE_MS: f64 = 10_000.0;
+/// That of the profile `lan`. A shorter one needs `ringbeat tune`.
+const TIMEOUT_MIN_MS: u64 = 20;
+
+/// One peer on one link.
+#[derive(Debug, Serialize)]
+pub(super) struct PeerSilences {
+    pub(super) peer: String,
+    pub(super) link: u8,
+    pub(super) heartbeats: u64,
+    /// Gaps of about two intervals or more, without the outages.
+    pub(super) silences: u64,
+    pub(super) longest_ms: f64,
+    pub(super) outages: u64,
+    pub(super) round_trip_max_ms: f64,
+}
+
+pub(super) fn of_peers(snapshot: &ClusterSnapshot) -> Vec<PeerSilences> {
+    let found = snapshot.timings.iter().filter_map(|it| {
+        let interval_ns = snapshot.links.iter().find(|link| link.id == it.link)?.interval_us * 1000;
+        let gaps = it.silence.0.iter().filter(|(bound_ns, _)| *bound_ns > interval_ns * 7 / 4);
+        let (short, long): (Vec<(f64, u64)>, Vec<_>) =
+            gaps.map(|(ns, count)| (to_ms(*ns), *count)).partition(|it| it.0 <= OUTAGE_MS);
+        Some(PeerSilences {
+            peer: it.peer.clone(),
+            link: it.link,
+            heartbeats: it.silence.total(),
+            silences: short.iter().map(|it| it.1).sum(),
+            longest_ms: short.last().map_or(0.0, |it| it.0),
+            outages: long.iter().map(|it| it.1).sum(),
+            round_trip_max_ms: it.round_trip.0.last().map_or(0.0, |it| to_ms(it.0)),
+        })
+    });
+    found.collect()
+}
+
+/// The longest stall of this node.
+pub(super) fn stall_ms(snapshot: &ClusterSnapshot) -> f64 {
+    snapshot.links.iter().map(|it| it.probe_lateness_us.max).fold(snapshot.stats.tick_late_max_us, f64::max)
+        / 1000.0
+}
+
+/// Twice the longest delay, rounded up. A peer is lost only on all links at once, so its best link counts.
+pub(super) fn timeout_ms(peers: &[PeerSilences], stall_ms: f64) -> Option<u64> {
+    let heard = || peers.iter().filter(|it| it.heartbeats > 0);
+    let best_ms = |peer: &String| {
+        heard()
+            .filter(|it| it.peer == *peer)
+            .map(|it| it.longest_ms.max(it.round_trip_max_ms))
+            .reduce(f64::min)
+    };
+    let worst_ms = heard().filter_map(|it| best_ms(&it.peer)).reduce(f64::max)?.max(stall_ms.min(OUTAGE_MS));
+    let least_ms = TIMEOUT_MIN_MS.max((2.0 * worst_ms).ceil() as u64);
+    Some(least_ms.next_multiple_of(10u64.pow(least_ms.ilog10())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_timeout_covers_the_best_link_of_the_worst_peer() {
+        let peer = |(peer, longest_ms): (&str, f64)| PeerSilences {
+            peer: peer.into(),
+            link: 0,
+            heartbeats: 9,
+            silences: 1,
+            longest_ms,
+            outages: 0,
+            round_trip_max_ms: 0.3,
+        };
+        let peers = [("n2", 0.0), ("n3", 900.0), ("n3", 210.0)].map(peer);
+        assert_eq!(
+            [timeout_ms(&peers, 1.0), timeout_ms(&peers[..1], 1.0), timeout_ms(&peers[..1], 31.0)],
+            [500, 20, 70].map(Some)
+        );
+        assert_eq!(timeout_ms(&[], 1.0), None);
+    }
+}
