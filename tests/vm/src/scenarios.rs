@@ -13,6 +13,7 @@ mod rpm;
 mod sbd;
 mod service;
 mod storage;
+mod takeover;
 mod tutorial;
 
 use std::io;
@@ -42,7 +43,7 @@ struct ScenarioGroup {
     scenarios: &'static [(&'static str, TestStep)],
 }
 
-const GROUPS: [ScenarioGroup; 11] = [
+const GROUPS: [ScenarioGroup; 12] = [
     ScenarioGroup {
         name: "tutorial",
         new_guests: None,
@@ -141,10 +142,19 @@ const GROUPS: [ScenarioGroup; 11] = [
         new_guests: Some(GuestClock::Host),
         set_up: lvs::set_up,
         scenarios: &[
+            ("lvs-restart", lvs::restart),
+            ("lvs-drill", takeover::drill),
             ("lvs-real-server", lvs::real_server),
             ("lvs-checker-crash", lvs::checker_crash),
             ("lvs-failover", lvs::failover),
+            ("lvs-back", lvs::way_back),
         ],
+    },
+    ScenarioGroup {
+        name: "takeover",
+        new_guests: Some(GuestClock::Host),
+        set_up: takeover::from_pacemaker,
+        scenarios: &[("takeover-drill", takeover::drill), ("takeover-back", takeover::way_back)],
     },
     ScenarioGroup {
         name: "rpm",
@@ -183,7 +193,7 @@ pub(crate) struct ScenarioOptions {
     /// 5.10, 6.1, 6.12, arm64, mixed or the name of a Debian kernel package; may be repeated
     #[arg(long, default_values = ["6.1", "6.12"])]
     kernel: Vec<String>,
-    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, lvs, rpm, ansible) or scenarios, separated by commas
+    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, lvs, takeover, rpm, ansible) or scenarios, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
     /// Keep the guests running at the end, and run lines such as `n1 ringbeat status` from standard input

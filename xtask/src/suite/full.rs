@@ -59,7 +59,7 @@ impl FullPart {
             }
             Self::VmCorosync => _ = runner.guests(budget::VM_COROSYNC, "corosync3,corosync1"),
             Self::VmStorage => _ = runner.guests(budget::VM_STORAGE, "drbd,gfs2"),
-            Self::VmServices => _ = runner.guests(budget::VM_SERVICES, "sbd,lvs,rpm,ansible"),
+            Self::VmServices => _ = runner.guests(budget::VM_SERVICES, "sbd,lvs,takeover,rpm,ansible"),
         }
     }
 }

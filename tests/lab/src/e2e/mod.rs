@@ -20,6 +20,7 @@ mod diagnoses;
 mod discovery;
 mod docs;
 mod doctor;
+mod drills;
 mod endings;
 mod execution;
 mod expect;
@@ -33,8 +34,10 @@ mod grace;
 mod groups;
 mod heirs;
 mod history;
+mod host_tools;
 mod hostile;
 mod interface;
+mod keepalived_takeover;
 mod kernels;
 mod keys;
 mod kinds;
@@ -249,6 +252,8 @@ fn groups() -> impl Iterator<Item = &'static Test> {
         resource_reload::TESTS,
         lifecycle::TESTS,
         admin_operations::TESTS,
+        drills::TESTS,
+        keepalived_takeover::TESTS,
         read_only::TESTS,
         reload_links::TESTS,
         discovery::TESTS,

@@ -85,7 +85,7 @@ pub(super) fn wait_online(cluster: &mut TestCluster, engine: &str) -> Result<()>
     Ok(())
 }
 
-fn add_address(cluster: &mut TestCluster) -> Result<()> {
+pub(super) fn add_address(cluster: &mut TestCluster) -> Result<()> {
     let nvpair = |name: &str, value: &str| format!(r#"<nvpair id="{name}" name="{name}" value="{value}"/>"#);
     let (ip, timeout) = (nvpair("ip", FLOATING_IP), nvpair("timeout", "120s"));
     let (no_fencing, sticky) = (nvpair("stonith-enabled", "false"), nvpair("resource-stickiness", "100"));

@@ -4,6 +4,7 @@
 
 use anyhow::{Result, ensure};
 
+use super::takeover;
 use crate::cluster::TestCluster;
 use crate::network::FLOATING_IP;
 use crate::page::PageSection;
@@ -36,7 +37,7 @@ pub(super) fn set_up(cluster: &mut TestCluster) -> Result<()> {
     )?;
     PageSection::find(PAGE, "Start the cluster")?.replace("all#", "both#").follow(cluster)?;
     cluster.wait_for_command(1, "ringbeat status | grep '^ring: *operational'; ringbeat status")?;
-    PageSection::find(PAGE, "Switch over")?.follow(cluster)?;
+    takeover::counted(cluster, |cluster| PageSection::find(PAGE, "Try it, and take over")?.follow(cluster))?;
     wait_for_director(cluster, 1)?;
     cluster.wait_for_command(2, HAS_REAL_SERVER)?;
     // 0070 is VRRP's protocol number.
@@ -69,4 +70,19 @@ pub(super) fn failover(cluster: &mut TestCluster) -> Result<()> {
     wait_for_director(cluster, 2)?;
     cluster.power_on()?;
     wait_for_director(cluster, 1)
+}
+
+pub(super) fn way_back(cluster: &mut TestCluster) -> Result<()> {
+    takeover::undo(cluster)?;
+    real_server(cluster)?;
+    cluster.run(1, "systemctl is-enabled keepalived; systemctl stop keepalived")?;
+    wait_for_director(cluster, 2)
+}
+
+/// Before Linux 6.4 an adopted address has no mark, by which the next daemon would know it.
+pub(super) fn restart(cluster: &mut TestCluster) -> Result<()> {
+    takeover::counted(cluster, |cluster| {
+        cluster.run(1, "systemctl restart ringbeatd")?;
+        cluster.wait_for_command(1, "ringbeat mon -1").map(drop)
+    })
 }

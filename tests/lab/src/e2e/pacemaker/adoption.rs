@@ -1,14 +1,19 @@
-//! Runs docs/how-to/migrate-from-pacemaker.md: Ringbeat adopts the resources of a live cluster, and fails them over.
+//! Runs docs/how-to/migrate-from-pacemaker.md: Ringbeat adopts the resources of a live cluster, gives them back, and fails them over.
 
 use std::{collections::BTreeSet, fs, path::Path, thread, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ringbeat_core::policy::desired::Role;
 
 use super::cluster::{Cluster, NODES, without};
 use crate::{
     Engine,
-    e2e::{Broken, Ctx, expect::wait_for, sheet::settled},
+    e2e::{
+        Broken, Ctx,
+        expect::wait_for,
+        host_tools::{self, expect},
+        sheet::settled,
+    },
     pacemaker::TIMEOUT,
 };
 
@@ -35,16 +40,32 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE))?;
     let lines =
         page.lines().filter_map(|line| line.split_once("# ").filter(|(who, _)| ["n1", "all"].contains(who)));
-    for (who, line) in lines {
-        ctx.step(&format!("{who}# {line}"));
-        if line.contains("apply --check") {
-            wait_running(&cluster, &NODES).context("in maintenance mode")?;
+    let lab = &cluster.lab;
+    host_tools::install(lab)?;
+    for (who, line) in lines.filter(|it| !it.1.ends_with("/etc/default/ringbeat")) {
+        if line.contains("cluster takeover") {
+            ctx.step("a step fails after Pacemaker has stopped");
+            expect(
+                lab,
+                "n1",
+                &format!("echo stop corosync >../n3/fail; {line}"),
+                1,
+                "pacemaker runs the resources as before",
+            )?;
+            ensure!(cluster.settled(&NODES)? == holder, "the group has left {holder}");
+            wait_for(TIMEOUT, "the engines agree", || {
+                shell(&cluster, "n1", "ringbeat cluster trial").map(|_| true)
+            })?;
+        } else if line.contains("cluster trial") {
+            wait_for(TIMEOUT, "quorum", || {
+                shell(&cluster, "n1", "ringbeat status && ringbeat node").map(|_| true)
+            })?;
         }
-        let output = run_line(&cluster, if who == "all" { &NODES } else { &NODES[..1] }, line)?;
-        if line.contains("simulate") {
-            let is_quiet =
-                output.contains("no actions are needed") || output.contains("no resource is started");
-            ensure!(is_quiet, "the simulation moves resources: {output}");
+        for node in if who == "all" { &NODES } else { &NODES[..1] } {
+            ctx.step(&format!(
+                "{node}# {line}\n{}",
+                shell(&cluster, node, &line.replace("enable --now", "start"))?
+            ));
         }
     }
     ensure!(wait_running(&cluster, &NODES)? == holder, "the group has left {holder}");
@@ -53,6 +74,24 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     let after = snapshot()?;
     ensure!(after == before, Broken(format!("resources changed: {before:?} became {after:?}")));
     cluster.ensure_not_fenced(&NODES)?;
+
+    ctx.step(&expect(lab, "n1", "ringbeat cluster drill --yes", 0, "passed")?);
+    ctx.step("Pacemaker gets what Ringbeat has started, and keeps it through a restart of ringbeatd");
+    let before = snapshot()?;
+    shell(&cluster, "n1", "ringbeat cluster takeover --undo --yes")?;
+    shell(&cluster, "n1", "ringbeat cluster trial --stop")?;
+    shell(&cluster, &holder, "systemctl stop ringbeatd; systemctl start ringbeatd")?;
+    wait_for(TIMEOUT, "it has joined", || {
+        shell(&cluster, &holder, "ringbeat status && ringbeat node").map(|_| true)
+    })?;
+    ensure!(cluster.settled(&NODES)? == holder, "the group has left {holder}");
+    shell(
+        &cluster,
+        "n1",
+        "ringbeat cluster trial converted/cluster.toml && ringbeat cluster takeover --yes",
+    )?;
+    let after = snapshot()?;
+    ensure!(after == before, Broken(format!("resources changed: {before:?} became {after:?}")));
 
     ctx.step(&format!("{holder} crashes, and the imported device fences it before the takeover"));
     cluster.fence.hold(&holder)?;
@@ -70,38 +109,8 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     cluster.down()
 }
 
-/// Returns the last node's output. A lab has no systemd, so the lines for it are translated.
-fn run_line(cluster: &Cluster, nodes: &[&str], line: &str) -> Result<String> {
-    let lab = &cluster.lab;
-    match line {
-        "systemctl disable --now pacemaker" => {
-            lab.nodes().try_for_each(|node| node.stop_pacemaker(TIMEOUT))?
-        }
-        "systemctl disable --now corosync" => {
-            lab.nodes().try_for_each(|node| node.stop(TIMEOUT).map(drop))?
-        }
-        "systemctl start ringbeatd" => {
-            lab.nodes().try_for_each(|node| node.set_engine(Engine::RingbeatToml))?;
-            lab.start_all()?;
-            wait_for(TIMEOUT, "quorum", || {
-                Ok(shell(cluster, "n1", "ringbeat status && ringbeat node").is_ok())
-            })?;
-        }
-        _ if line.ends_with("/etc/default/ringbeat") => {}
-        _ if line.starts_with("systemctl") => bail!("the test cannot translate `{line}`"),
-        _ => {
-            let outputs = nodes.iter().map(|node| shell(cluster, node, &format!("cd /run && {line}")));
-            return Ok(outputs.collect::<Result<Vec<_>>>()?.pop().unwrap_or_default());
-        }
-    }
-    Ok(String::new())
-}
-
 fn shell(cluster: &Cluster, node: &str, line: &str) -> Result<String> {
-    let output = cluster.lab.node(node)?.output("sh", &["-c", line])?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    ensure!(output.status.success(), "{node}: `{line}`: {}: {text}", output.status);
-    Ok(text)
+    host_tools::run(&cluster.lab, node, line)
 }
 
 /// Waits until Ringbeat is idle with the clone on these nodes, and returns the one with the group and the promoted role.

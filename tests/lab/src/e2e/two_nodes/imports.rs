@@ -13,7 +13,7 @@ use crate::bench::prober::Prober;
 use crate::e2e::expect::{client, wait, wait_for};
 use crate::e2e::services::double;
 use crate::e2e::views::all_quorate;
-use crate::e2e::{Broken, Ctx, Skip};
+use crate::e2e::{Broken, Ctx, Skip, host_tools};
 use crate::web::ADDRESS;
 use crate::{Cut, Lab, LabSpec, Links, Node, ProcessId, StartOptions};
 
@@ -72,11 +72,7 @@ impl Migration {
     }
 
     fn run(&self, node: &str, script: &str) -> Result<String> {
-        let script = format!("cd {}; exec 2>&1; {script}", self.directory.display());
-        let output = self.lab.node(node)?.output("sh", &["-c", &script])?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        ensure!(output.status.success(), "{node}: `{script}` failed: {text}");
-        Ok(text)
+        host_tools::run(&self.lab, node, &format!("cd {}; {script}", self.directory.display()))
     }
 
     /// The first block of this language after a heading.
@@ -105,10 +101,6 @@ impl Migration {
                 node.start(&StartOptions::default())?;
                 return node.wait_ready(SOON);
             }
-            ["systemctl", "disable", "--now", "keepalived"] => {
-                "pid=$(cat /run/keepalived.pid) && kill $pid && while kill -0 $pid; do sleep 0.05; done"
-                    .to_owned()
-            }
             ["systemctl", "disable", "--now", "heartbeat"] => {
                 format!("ip address flush dev svc0 to {ADDRESS}")
             }
@@ -121,11 +113,11 @@ impl Migration {
         self.run(node.name(), &script).map(drop)
     }
 
-    fn switch_over(&self) -> Result<()> {
+    fn switch_over(&self, heading: &str) -> Result<()> {
         self.follow("Start the cluster")?;
         all_quorate(&self.lab)?;
         wait_for(SOON, "the former engine serves", || self.has_address("n1"))?;
-        self.follow("Switch over")
+        self.follow(heading)
     }
 
     /// Waits until a node's log ends with these lines.
@@ -160,7 +152,8 @@ pub(super) fn keepalived(ctx: &mut Ctx) -> Result<()> {
         start_keepalived(&lab.node(node)?, &it.directory.join(format!("{node}.conf")))?;
     }
     it.follow("Convert the files")?;
-    it.switch_over()?;
+    host_tools::install(lab)?;
+    it.switch_over("Try it, and take over")?;
     it.logs("n1", "INSTANCE web MASTER 150 1 1")?;
     it.logs("n2", "INSTANCE web BACKUP 100 0 0")?;
 
@@ -235,7 +228,7 @@ pub(super) fn heartbeat(ctx: &mut Ctx) -> Result<()> {
     it.run("n1", &format!("ip address add {ADDRESS}/24 dev svc0"))?;
     it.follow("Convert the files")?;
     it.run("n1", "sed -i \"s|/etc/ha.d|$PWD|\" converted/cluster.toml")?;
-    it.switch_over()?;
+    it.switch_over("Switch over")?;
     let serves = |node: &str| {
         it.logs(node, "web.cf start")?;
         ensure!(it.has_address(node)?, "{node} runs the script without the address");
