@@ -49,6 +49,9 @@ pub fn plan_drill(
 ) -> Result<StoredOperation, RefusalReason> {
     let node = operation.node.clone().unwrap_or_default();
     let refuse = |name: &str, why: &str| Err(RefusalReason::NotMovable(name.to_owned(), why.to_owned()));
+    if !status.is_online(&node) {
+        return refuse(&node, "it is offline, or a witness");
+    }
     let (plans, then) = after(&operation, desired, status);
     let (before, holding) = (holders(desired, status), holders(desired, &then));
     let active = |status: &Status| -> BTreeSet<String> {
