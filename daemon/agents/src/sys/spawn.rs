@@ -348,6 +348,14 @@ unsafe fn prepare(plan: &Plan) -> (Step, c_int) {
         // Descriptors that somebody forgot to mark: a program has no business with the daemon's. Kernels before 5.11
         // refuse, and all of ours are marked.
         libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC);
+        // The unit protects the daemon from the OOM killer, and not its services. With CLONE_VFORK this changes the child alone.
+        let score = libc::syscall(
+            libc::SYS_openat,
+            libc::AT_FDCWD,
+            c"/proc/self/oom_score_adj".as_ptr(),
+            libc::O_WRONLY | libc::O_CLOEXEC,
+        );
+        libc::syscall(libc::SYS_write, score, c"0".as_ptr(), 1);
         for (resource, limit) in &plan.start_limits {
             // A failure leaves the daemon's own, which is no reason not to start.
             libc::setrlimit(*resource, limit);

@@ -10,7 +10,7 @@ use crate::host::BoundChild;
 use crate::network::{self, CLIENT_BRIDGE, FLOATING_IP};
 
 /// The oldest nginx process is the master.
-const NGINX_PID: &str = "pgrep --oldest --exact nginx";
+pub(super) const NGINX_PID: &str = "pgrep --oldest --exact nginx";
 
 pub(super) fn journal(cluster: &mut TestCluster) -> Result<()> {
     let journal = cluster.run(2, "journalctl --identifier ringbeatd --output json _TRANSPORT=journal")?;
@@ -44,7 +44,7 @@ pub(super) fn limits(cluster: &mut TestCluster) -> Result<()> {
     };
     let (nginx, sshd) = (limits_of("nginx")?, limits_of("sshd")?);
     ensure!(nginx == sshd, "nginx has\n{nginx}\nand sshd has\n{sshd}");
-    Ok(())
+    cluster.run(holder, &format!("grep -x 0 /proc/$({NGINX_PID})/oom_score_adj")).map(drop)
 }
 
 /// An address of the host is refused as a floating IP, and stays.
