@@ -7,6 +7,7 @@ mod drbd;
 mod gfs2;
 mod links;
 mod lvs;
+mod outages;
 mod package;
 mod pause;
 mod rpm;
@@ -43,7 +44,7 @@ struct ScenarioGroup {
     scenarios: &'static [(&'static str, TestStep)],
 }
 
-const GROUPS: [ScenarioGroup; 12] = [
+const GROUPS: [ScenarioGroup; 13] = [
     ScenarioGroup {
         name: "tutorial",
         new_guests: None,
@@ -138,6 +139,18 @@ const GROUPS: [ScenarioGroup; 12] = [
         ],
     },
     ScenarioGroup {
+        name: "outages",
+        new_guests: Some(GuestClock::Host),
+        set_up: outages::set_up,
+        scenarios: &[
+            ("stop-start", outages::stop_and_start),
+            ("power-cut", outages::power_cut),
+            ("memory", outages::memory),
+            ("watchdog", outages::watchdog),
+            ("destroy", outages::destroy),
+        ],
+    },
+    ScenarioGroup {
         name: "lvs",
         new_guests: Some(GuestClock::Host),
         set_up: lvs::set_up,
@@ -193,7 +206,7 @@ pub(crate) struct ScenarioOptions {
     /// 5.10, 6.1, 6.12, arm64, mixed or the name of a Debian kernel package; may be repeated
     #[arg(long, default_values = ["6.1", "6.12"])]
     kernel: Vec<String>,
-    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, lvs, takeover, rpm, ansible) or scenarios, separated by commas
+    /// Run only these groups (tutorial, tarball, links, corosync3, corosync1, drbd, gfs2, sbd, outages, lvs, takeover, rpm, ansible) or scenarios, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
     /// Keep the guests running at the end, and run lines such as `n1 ringbeat status` from standard input

@@ -44,6 +44,7 @@ pub(super) const VM_NICS: [(Phase, &str); 2] =
     [(phase("vm nics 6.1", 1500), "6.1"), (phase("vm nics 6.12", 1500), "6.12")];
 pub(super) const VM_COROSYNC: Phase = phase("vm corosync", 3000);
 pub(super) const VM_STORAGE: Phase = phase("vm storage", 3000);
+pub(super) const VM_TAKEOVER: Phase = phase("vm takeover", 3000);
 pub(super) const VM_SERVICES: Phase = phase("vm services", 3000);
 
 /// A whole run: 15 minutes for the basic tests, 25 for the rest of `--all`, and an hour for each part of `--full`.

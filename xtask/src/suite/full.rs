@@ -28,7 +28,9 @@ pub(super) enum FullPart {
     VmCorosync,
     /// In guests: DRBD and GFS2
     VmStorage,
-    /// In guests: SBD, LVS, the RPM and the Ansible role
+    /// In guests: takeovers from keepalived and Pacemaker
+    VmTakeover,
+    /// In guests: SBD, outages of whole machines, the RPM and the Ansible role
     VmServices,
 }
 
@@ -59,7 +61,8 @@ impl FullPart {
             }
             Self::VmCorosync => _ = runner.guests(budget::VM_COROSYNC, "corosync3,corosync1"),
             Self::VmStorage => _ = runner.guests(budget::VM_STORAGE, "drbd,gfs2"),
-            Self::VmServices => _ = runner.guests(budget::VM_SERVICES, "sbd,lvs,takeover,rpm,ansible"),
+            Self::VmTakeover => _ = runner.guests(budget::VM_TAKEOVER, "lvs,takeover"),
+            Self::VmServices => _ = runner.guests(budget::VM_SERVICES, "sbd,outages,rpm,ansible"),
         }
     }
 }

@@ -10,8 +10,13 @@ const NEW_LINES_MIN: usize = 5;
 
 /// Starts Ringbeat with a longer timeout than `cluster setup` allows.
 pub(super) fn start_cluster(cluster: &mut TestCluster) -> Result<()> {
+    start_cluster_with(cluster, "")
+}
+
+/// The same with more keys in `[cluster]`.
+pub(super) fn start_cluster_with(cluster: &mut TestCluster, keys: &str) -> Result<()> {
     cluster.run_all("dpkg --install ringbeat_*.deb")?;
-    let config = include_str!("../../guest/storage.toml");
+    let config = include_str!("../../guest/storage.toml").replace("[cluster]", &format!("[cluster]\n{keys}"));
     cluster.run_all(&format!("cat > /etc/ringbeat/ringbeat.toml <<'EOF'\n{config}EOF"))?;
     cluster
         .run(1, "ringbeat keygen; for n in n2 n3; do scp -p /etc/ringbeat/authkey $n:/etc/ringbeat; done")?;
