@@ -100,6 +100,14 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         Request::Handover { ms: 900 },
     ];
     let mut lines: Vec<Vec<u8>> = requests.iter().filter_map(|one| serde_json::to_vec(one).ok()).collect();
+    for operation in
+        [r#""stop_cluster""#, r#"{"drill":{"resource":"db","node":"n2"}}"#, r#"{"recover":{"off":["n2"]}}"#]
+    {
+        lines.push(
+            format!(r#"{{"request":"admin","action":"begin","author":"a","operation":{operation}}}"#)
+                .into_bytes(),
+        );
+    }
     lines.iter_mut().for_each(|line| line.push(b'\n'));
     lines.push(lines.concat());
     lines
