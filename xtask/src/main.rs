@@ -286,7 +286,8 @@ mod tests {
                 Err(_) => docs.push(path),
             }
         }
-        let pages = ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md", "packaging/README.md"];
+        let pages =
+            ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md", "packaging/README.md", "tests/README.md"];
         let mut count = 0;
         for page in pages.map(|page| top.join(page)).into_iter().chain(docs) {
             let text = std::fs::read_to_string(&page).expect("a page");

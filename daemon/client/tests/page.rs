@@ -1,10 +1,10 @@
-//! The conversation that `docs/reference/sockets.md` shows is what the code says, byte by byte.
+//! The conversation that `daemon/client/README.md` shows is what the code says, byte by byte.
 
 use bytes::{Bytes, BytesMut};
 use ringbeat_client::wire::{Answer, Piece, Request, VERSION, kind};
 use ringbeat_client::{Member, Reason};
 
-const PAGE: &str = include_str!("../../../docs/reference/sockets.md");
+const PAGE: &str = include_str!("../README.md");
 
 /// Who speaks, and the bytes; a line that begins with spaces goes on with the one before.
 fn shown() -> Vec<(String, Vec<u8>)> {

@@ -41,10 +41,6 @@ fn option(argument: &Arg) -> String {
     let short = short.map_or_else(String::new, |short| format!("-{short}, "));
     let help = argument.get_long_help().or(argument.get_help());
     let mut help = inline(&help.map(ToString::to_string).unwrap_or_default());
-    // "The node" adds nothing to `<NODE>` in the usage.
-    if argument.is_positional() && help.starts_with("The ") && help.split(' ').count() <= 3 {
-        return String::new();
-    }
     let defaults: Vec<_> =
         argument.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
     if argument.get_action().takes_values() && !defaults.is_empty() {
@@ -60,41 +56,29 @@ fn change_options() -> String {
     command.get_arguments().map(option).collect()
 }
 
-/// A heading for each top-level command, and a paragraph for each command that can be run.
-fn describe(command: &mut Command, depth: usize, page: &mut String) {
-    if depth <= 1 {
-        let _ = writeln!(page, "\n## {}", command.get_bin_name().unwrap_or(command.get_name()));
-    }
-    let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
-    let usage = command.render_usage().to_string().replace("Usage: ", "").replace(" [OPTIONS]", "");
-    let usage = usage.lines().next().unwrap_or_default();
-    let is_own =
-        |it: &&Arg| !it.is_hide_set() && it.get_id() != "help" && (depth == 0 || !it.is_global_set());
-    let options: String = command.get_arguments().filter(is_own).map(option).collect();
-    let shared = change_options();
-    let mut notes: Vec<_> = command.get_visible_aliases().map(|alias| format!("alias `{alias}`")).collect();
-    notes.extend(options.contains(&shared).then(|| "[options](#change-options)".to_owned()));
-    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join(", ")) };
-    let paragraphs: Vec<_> = about.split("\n\n").map(inline).collect();
-    let usage = usage.strip_prefix("ringbeat ").filter(|_| depth > 0).unwrap_or(usage);
-    let _ = writeln!(page, "\n**`{usage}`**{notes}: {}", paragraphs.join("\n\n"));
-    let options = options.replace(&shared, "");
-    if !options.is_empty() {
-        let _ = write!(page, "\n{options}");
-    }
-    for subcommand in command.get_subcommands_mut().filter(|it| !it.is_hide_set()) {
-        describe(subcommand, depth + 1, page);
-    }
+/// A line for each command, with its subcommands.
+fn index(command: &Command) -> String {
+    let line = |it: &Command| {
+        let below: Vec<String> = it
+            .get_subcommands()
+            .filter(|it| !it.is_hide_set())
+            .map(|it| format!("`{}`", it.get_name()))
+            .collect();
+        let about = inline(&it.get_about().map(ToString::to_string).unwrap_or_default());
+        format!("| `{}` | {about} | {} |\n", it.get_name(), below.join(", "))
+    };
+    command.get_subcommands().filter(|it| !it.is_hide_set()).map(line).collect()
 }
 
 #[test]
 fn the_command_reference_is_current() {
-    let mut command = Arguments::command().disable_help_subcommand(true).term_width(0);
-    command.build();
-    let mut page = String::new();
-    describe(&mut command, 0, &mut page);
-    let _ = write!(page, "\n## Change options\n\n{}", change_options());
-    check_page("commands.md", &page);
+    let (commands, options) = (index(&Arguments::command()), change_options());
+    check_page(
+        "commands.md",
+        &format!(
+            "\n| command | purpose | subcommands |\n|---|---|---|\n{commands}\n## Change options\n\n{options}"
+        ),
+    );
 }
 
 #[test]

@@ -377,15 +377,13 @@ fn a_key_without_effect_is_named_once() {
 }
 
 #[test]
-fn the_reference_page_lists_every_key() {
+fn the_reference_page_lists_every_supported_key() {
     const MARK: &str =
         "<!-- Generated from the source. To update: BLESS=1 cargo test -p ringbeat-import reference -->\n";
-    let mut generated =
-        "\n| section | keys | supported | effect or replacement |\n|---|---|---|---|\n".to_owned();
-    for group in KEYS {
+    let mut generated = "\n| section | keys | effect |\n|---|---|---|\n".to_owned();
+    for group in KEYS.iter().filter(|group| group.support != Support::Replaced) {
         let keys: Vec<_> = group.keys.split(' ').map(|key| format!("`{key}`")).collect();
-        let support = if group.support == Support::Replaced { "no" } else { "yes" };
-        generated += &format!("| {} | {} | {support} | {} |\n", group.section, keys.join(", "), group.text);
+        generated += &format!("| {} | {} | {} |\n", group.section, keys.join(", "), group.text);
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/corosync-conf.md");
     let page = fs::read_to_string(&path).expect("the page");

@@ -1,4 +1,4 @@
-//! Deterministic simulations. Everything here is a test; docs/testing.md says how to run and replay one.
+//! Deterministic simulations. Everything here is a test; tests/README.md says how to run and replay one.
 //!
 //! [`world`] runs the shipped machines of `ringbeat_core::node` on a model of the kernel, the network, disks and agents.
 //! [`cluster`] and [`stack`] are its two series of histories. The [`adversaries`] test one protocol each in ways that it cannot, with the same clock,

@@ -1,5 +1,5 @@
 //! What a NIC's driver does when its XDP program changes. An unlisted driver is assumed to reset its link.
-//! `docs/reference/kernel.md` has the table.
+//! `README.md` beside this file has the table.
 
 use crate::sys::old_kernel::is_before;
 use crate::sys::socket::interface_driver;

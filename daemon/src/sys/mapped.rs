@@ -1,7 +1,7 @@
 //! A BPF map as memory: 0.3 ns a read instead of 1.5 µs for a system call.
 //!
 //! Others write at any time, so nothing here hands out a reference to a value: words are atomics, values are copied
-//! word by word. A copy is whole in each word, not across words; `docs/design/atomicity.md` says where that is enough.
+//! word by word. A copy is whole in each word, not across words; `ebpf/maps.md` says where that is enough.
 
 use std::io;
 use std::mem::{MaybeUninit, size_of};

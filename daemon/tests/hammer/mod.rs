@@ -1,4 +1,4 @@
-//! Kernel and daemon at the same words at the same time: what `docs/design/atomicity.md` claims, hammered from two sides.
+//! Kernel and daemon at the same words at the same time: what `docs/design/atomicity.md` and `ebpf/maps.md` claim, hammered from two sides.
 //!
 //! One thread runs packets through the real programs, as fast as it goes. Another accepts, closes, opens, revokes and
 //! kills under it. Both use planes of their own over the same pinned maps, in a network and mount namespace of the

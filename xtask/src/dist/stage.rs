@@ -79,6 +79,26 @@ impl StagedTree {
             copy(&root.join(page), &doc.join(page), 0o644)?;
         }
         copy_directory(&root.join("docs"), &doc.join("docs"))?;
+        // The manual links to these notes beside the code.
+        for page in [
+            "benches/README.md",
+            "daemon/FILES.md",
+            "daemon/agents/README.md",
+            "daemon/client/README.md",
+            "daemon/control/README.md",
+            "daemon/corosync/README.md",
+            "daemon/src/network/README.md",
+            "common/heartbeat.md",
+            "daemon/core/src/discovery/wire.md",
+            "daemon/core/src/failover/interruptions.md",
+            "daemon/core/src/membership/protocol.md",
+            "daemon/core/src/srp/wire.md",
+            "daemon/sim/src/adversaries/lease/mutants.md",
+            "ebpf/maps.md",
+            "tests/README.md",
+        ] {
+            copy(&root.join(page), &doc.join(page), 0o644)?;
+        }
         output(workspace.program("gzip").arg("-9nr").arg(tree.join("usr/share/man"))).map(drop)
     }
 

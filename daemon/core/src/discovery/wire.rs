@@ -1,4 +1,4 @@
-//! The announcement and its bytes. `docs/design/discovery.md` has the layout.
+//! The announcement and its bytes. `wire.md` has the layout.
 
 use core::net::IpAddr;
 

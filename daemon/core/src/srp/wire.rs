@@ -10,7 +10,7 @@
 //!           44..48 backlog; then the requested numbers, eight bytes each
 //! commit    byte 4 entries; bytes 16..24 the token's own number, 24..32 members, 32..40 the rest of the view's id;
 //!           then the entries, in the order of the ring, 48 bytes each: epoch and proposer of the old ring (8 + 1),
-//!           filled (1), token and hold in ms (2, 2), 0 (2), aru (8), high (8), safe (8), obligation (8)
+//!           filled (1), token and hold in ms (2, 2), protocol (1), 0 (1), aru (8), high (8), safe (8), obligation (8)
 //! ```
 //! Little-endian. All of it is sealed by the links' layer, which also knows which life the sender is of, and cuts what is too
 //! long for a frame ([`path`](crate::path), whose kinds begin at 16). Totem (1995), section 4.1 (token), 4.2.2 (commit token).
@@ -320,9 +320,9 @@ mod tests {
         prop_oneof![packet, token, commit, wake, lost]
     }
 
-    /// Where docs/design/ring.md has this field of a message, or of an entry.
+    /// Where wire.md has this field of a message, or of an entry.
     fn place(of: &str, field: &str) -> std::ops::Range<usize> {
-        let page = include_str!("../../../../docs/design/ring.md");
+        let page = include_str!("wire.md");
         let table =
             page.split(&format!("| bytes | {of} |")).nth(1).and_then(|rest| rest.split("\n\n").next());
         let mut rows = table.expect("a table").lines().map(|row| row.split(" | ").collect::<Vec<_>>());

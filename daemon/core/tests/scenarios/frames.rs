@@ -1,4 +1,4 @@
-//! Frames of the ring as a reader wants them, read by the table in docs/design/ring.md and not by the machine's own decoder: so a
+//! Frames of the ring as a reader wants them, read by the table in daemon/core/src/srp/wire.md and not by the machine's own decoder: so a
 //! frame that changes on the wire changes a trace.
 
 /// A slot's name in a scenario.

@@ -1,4 +1,7 @@
 //! `ringbeat bench`: the time from a peer falling silent to the kernel's verdict and to the daemon's event.
+//!
+//! In each run the peer drops the test probes from a chosen time on. These times are spread evenly over the
+//! heartbeat interval. Test probes yield to the real heartbeats.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};

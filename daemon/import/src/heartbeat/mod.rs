@@ -1,4 +1,16 @@
 //! Heartbeat's ha.cf with haresources, converted to a node configuration and a cluster configuration.
+//!
+//! | Heartbeat | Ringbeat |
+//! |---|---|
+//! | a line of haresources | a group that prefers the node |
+//! | an IP address, `IPaddr`, `IPaddr2`, `IPv6addr` | an `address` resource |
+//! | `Filesystem` and Heartbeat's other wrappers | the OCF agent of that name |
+//! | another script with arguments, or in `resource.d` | an `lsb` resource in `/etc/ha.d/resource.d` |
+//! | any other name | an init script |
+//! | `auto_failback off` | a stickiness above the preference |
+//! | `ping`, `ping_group`, `deadping` | ping checks; with ipfail, groups follow the most answers |
+//! | `stonith_host` | a fence device for each node; `stonith` with a file is marked FILL IN |
+//! | `serial`, `initdead`, `autojoin`, other `respawn` lines | listed, not converted |
 
 mod ha_cf;
 mod haresources;

@@ -1,4 +1,4 @@
-//! How long it takes to come together, and how many messages, as clusters grow. The figures stand in docs/reference/benchmarks.md.
+//! How long it takes to come together, and how many messages, as clusters grow. The figures stand in benches/README.md.
 
 use ringbeat_core::mutation::Mutation;
 

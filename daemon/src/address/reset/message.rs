@@ -1,4 +1,4 @@
-//! The messages that replicate connection lists. `docs/reference/sockets.md` has the layout.
+//! The messages that replicate connection lists. `README.md` beside this file has the layout.
 
 use std::net::IpAddr;
 

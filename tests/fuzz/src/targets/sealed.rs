@@ -22,7 +22,7 @@ thread_local! {
     };
 }
 
-/// docs/design/ring.md has the table. Slot 1 is a peer whose life was accepted.
+/// daemon/src/ring/seal.rs has the layout. Slot 1 is a peer whose life was accepted.
 fn frame(session: u64, number: u64, message: &[u8]) -> Vec<u8> {
     let mut frame = b"RBR1".to_vec();
     frame.extend([1, 0, 1, 0]);

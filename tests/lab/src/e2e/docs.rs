@@ -46,16 +46,6 @@ const LEFT: [(&str, &str); 5] = [
     ("cargo test", "it compiles for minutes; `cargo xtask test` runs the same"),
     ("cargo bench", "it compiles and measures for minutes"),
 ];
-/// This page is generated from the help: it shows usage lines, which cannot be run.
-const GENERATED: &str = "docs/reference/commands.md";
-/// Spans of code that look like commands.
-const NO_COMMANDS: [&str; 5] = [
-    "ringbeat 1 cluster id",
-    "ringbeat 1 frame tag",
-    "ringbeat 1 message tag",
-    "ringbeat 1 ring",
-    "ringbeat 1 ring frames",
-];
 /// Words that stand for one of the reader's own.
 const PLACES: [(&str, &str); 1] = [("SHELL", "bash")];
 /// Lines that an answer has only when there is a reason.
@@ -228,7 +218,9 @@ fn text_of(bytes: &[u8]) -> String {
 fn pages() -> Result<Vec<(String, String)>> {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut paths: Vec<PathBuf> =
-        ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md", "packaging/README.md"].map(PathBuf::from).into();
+        ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md", "packaging/README.md", "tests/README.md"]
+            .map(PathBuf::from)
+            .into();
     let mut directories = vec![PathBuf::from("docs")];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(top.join(&directory))? {
@@ -237,7 +229,6 @@ fn pages() -> Result<Vec<(String, String)>> {
             list.push(directory.join(entry.file_name()));
         }
     }
-    paths.retain(|path| path != Path::new(GENERATED));
     paths.sort();
     let read = |path: PathBuf| {
         let text = fs::read_to_string(top.join(&path)).with_context(|| format!("no {}", path.display()))?;
@@ -309,7 +300,7 @@ fn spans(line: &str) -> impl Iterator<Item = &str> {
 
 fn is_command(span: &&str) -> bool {
     let ours = ["ringbeat ", "ringbeatd ", "target/release/ringbeat-lab ", "cargo xtask "];
-    ours.iter().any(|ours| span.starts_with(ours)) && !NO_COMMANDS.contains(span)
+    ours.iter().any(|ours| span.starts_with(ours))
 }
 
 /// What to do about a command.

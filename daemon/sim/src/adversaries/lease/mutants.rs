@@ -1,4 +1,4 @@
-//! Each clause left out: either some history objects, or the clause is redundant, and `docs/design/lease.md` says why.
+//! Each clause left out: either some history objects, or the clause is redundant, and `mutants.md` says why.
 
 use ringbeat_common::lease::Rule;
 use ringbeat_common::limits::NODES_MAX;

@@ -1,4 +1,7 @@
 //! This node's calls to one provider. They run one at a time, because providers lock a server during a change, and within one budget.
+//!
+//! After a failover, a node may use its saved calls and then the whole rate. The first claim of an address
+//! and its check are outside the budget.
 
 use std::collections::BTreeMap;
 
