@@ -147,13 +147,17 @@ pub fn remarks(before: &Desired, after: &Desired) -> Vec<Remark> {
             format!("it ends when DRBD has resynchronised, or with `ringbeat constraint remove {name}`"),
         )
     });
-    let trial = before.is_trial().then(|| {
+    ended.chain(managed).chain(kept).collect()
+}
+
+/// The remark on any change during a trial.
+pub fn trial_remark(before: &Desired, after: &Desired) -> Option<Remark> {
+    (before.is_trial() && after.is_trial()).then(|| {
         remark(
             "this is a trial, so no action is carried out".to_owned(),
-            "see `ringbeat cluster trial`".to_owned(),
+            "the other engine runs the resources; see `ringbeat cluster trial`".to_owned(),
         )
-    });
-    ended.chain(managed).chain(kept).chain(trial).collect()
+    })
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ struct Report {
 
 pub(crate) fn run(output: Output, options: &ImportOptions) -> Result<Exit, Failure> {
     let files: Vec<InputFile> = options.files.iter().map(|path| read(path)).collect::<Result<_, _>>()?;
-    let mut imported = convert(&files, &options.facts)?;
+    let mut imported = convert(&files, options)?;
     if options.trial && files.iter().any(|it| it.format == Format::Corosync) {
         imported.node = imported.node.map(crate::trial::beside_corosync);
     }
@@ -108,7 +108,8 @@ fn refuse(
     ImportError { code, at: Location::of_file(file), message: message.into(), help: help.into() }
 }
 
-fn convert(files: &[InputFile], facts: &FactOptions) -> Result<Imported, Failure> {
+fn convert(files: &[InputFile], options: &ImportOptions) -> Result<Imported, Failure> {
+    let facts = &options.facts;
     let all_are = |formats: &[Format]| files.iter().all(|file| formats.contains(&file.format));
     if all_are(&[Format::Keepalived]) {
         return Ok(keepalived::import(files, &facts.facts())?);
@@ -124,11 +125,11 @@ fn convert(files: &[InputFile], facts: &FactOptions) -> Result<Imported, Failure
         )
         .into());
     }
-    Ok(convert_pacemaker(files)?)
+    Ok(convert_pacemaker(files, &CibOptions { is_trial: options.trial, ..CibOptions::of_this_host() })?)
 }
 
 /// Converts a corosync.conf, a CIB, or both.
-fn convert_pacemaker(files: &[InputFile]) -> Result<Imported, ImportError> {
+fn convert_pacemaker(files: &[InputFile], options: &CibOptions) -> Result<Imported, ImportError> {
     let (mut conf, mut cib) = (None, None);
     for file in files {
         let (which, is_repeated) = match file.format {
@@ -137,7 +138,7 @@ fn convert_pacemaker(files: &[InputFile]) -> Result<Imported, ImportError> {
                 ("node", conf.replace(parsed).is_some())
             }
             Format::Cib => {
-                let mut parsed = Cib::parse(&file.text, &file.name, &CibOptions::of_this_host())?;
+                let mut parsed = Cib::parse(&file.text, &file.name, options)?;
                 parsed.keep_lone_node_serving();
                 ("cluster", cib.replace(parsed).is_some())
             }

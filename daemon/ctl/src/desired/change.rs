@@ -271,6 +271,7 @@ impl Change<'_> {
         if is_whole {
             applied.remarks.extend(replacement::remarks(&former, &desired));
         }
+        applied.remarks.extend(replacement::trial_remark(&former, &desired));
         // An edit is not warned of what it leaves as it was.
         let old = if is_whole { Vec::new() } else { warnings(&former) };
         applied.remarks.extend(warnings(&desired).into_iter().filter(|warning| !old.contains(warning)));

@@ -76,7 +76,9 @@ impl<'a> Converter<'a> {
                 for_agent.extend(self.convert_plugin(*element, sbd, &BTreeMap::new()).parameters);
             }
             glue::extend_sbd_timeout(&mut for_agent, self.desired.cluster.stonith_timeout_ms);
-            self.leave_open(*element, "sbd stops together with Corosync".to_owned(), glue::SBD_HELP);
+            if !self.scope.options.is_trial {
+                self.leave_open(*element, "sbd stops together with Corosync".to_owned(), glue::SBD_HELP);
+            }
         }
         // `dynamic` asks for the target's name, which the agent gets anyway.
         for_agent.retain(|name, value| {

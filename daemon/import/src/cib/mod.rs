@@ -55,6 +55,8 @@ pub struct CibOptions {
     pub models_pacemaker: bool,
     /// The text of sbd's settings, from which `external/sbd` takes its disks by default.
     pub sbd_settings: Option<String>,
+    /// A takeover will follow, which takes the steps on the hosts.
+    pub is_trial: bool,
 }
 
 impl CibOptions {
@@ -62,12 +64,12 @@ impl CibOptions {
     pub fn of_this_host() -> Self {
         let now = Moment(u64::try_from(Timestamp::now().as_second()).unwrap_or(0));
         let sbd_settings = SBD_SETTINGS_PATHS.iter().find_map(|path| std::fs::read_to_string(path).ok());
-        Self { now, zone: TimeZone::system(), models_pacemaker: false, sbd_settings }
+        Self { now, zone: TimeZone::system(), models_pacemaker: false, sbd_settings, is_trial: false }
     }
 
     /// A fixed time, in UTC.
     pub fn at(now: Moment) -> Self {
-        Self { now, zone: TimeZone::UTC, models_pacemaker: false, sbd_settings: None }
+        Self { now, zone: TimeZone::UTC, models_pacemaker: false, sbd_settings: None, is_trial: false }
     }
 }
 

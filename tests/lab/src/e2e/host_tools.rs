@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use crate::Lab;
 
 const SSH: &str = r#"while [ "$1" != -- ]; do shift; done
+[ -p "$tools/$2/logins" ] || exit 255
 pipes=$(mktemp -d "$tools/login.XXXXXX"); mkfifo "$pipes/in" "$pipes/out"; echo "$pipes" >"$tools/$2/logins"
 exec 4<&0; cat <&4 >"$pipes/in" 2>&- & exec cat "$pipes/out""#;
 const SSHD: &str = r#"PATH=$tools:$PATH

@@ -31,6 +31,7 @@ pub(super) const TESTS: &[Test] = &[
         run: |ctx| there_and_back(ctx, "use_vmac"),
     },
     Test { name: "keepalived/failed_steps", needs: PACKAGES, timeout: LONG, run: failed_steps },
+    Test { name: "keepalived/master_dies", needs: PACKAGES, timeout: LONG, run: master_dies },
 ];
 
 /// n2 is master although n1 has the higher priority, and Ringbeat is on trial.
@@ -55,15 +56,19 @@ impl Routers {
                  virtual_ipaddress_excluded {{\n fd99::7/64 dev svc0\n }}\n\
                  virtual_routes {{\n 198.51.100.0/24 via 10.78.0.200 dev svc0\n fd51::/64 dev svc0\n }}\n\
                  virtual_rules {{\n from 198.51.100.0/24 table 7\n }}\n\
-                 track_script {{\n check\n }}\n notify \"/bin/sh /run/notify\"\n}}\n"
+                 track_script {{\n check\n }}\n notify \"/bin/sh /run/notify\"\n}}\n\
+                 vrrp_instance cron {{\n interface svc0\n virtual_router_id 52\n priority {priority}\n nopreempt\n\
+                  notify \"/bin/sh /run/elected\"\n}}\n"
             );
             fs::write(host_tools::directory(&lab, node).join("keepalived.conf"), conf)?;
             run(
                 &lab,
                 node,
-                "echo 'echo $3 >>/run/states' >/run/notify; systemctl enable keepalived; systemctl start keepalived",
+                "echo 'echo $3 >>/run/states' >/run/notify; echo 'echo $3 >>/run/elections' >/run/elected; systemctl enable keepalived; systemctl start keepalived",
             )?;
-            wait_for(SOON, "n2 is master", || Ok(run(&lab, "n2", "cat /run/states")?.contains("MASTER")))?;
+            wait_for(SOON, "n2 is master", || {
+                Ok(run(&lab, "n2", "cat /run/states /run/elections")?.matches("MASTER").count() == 2)
+            })?;
         }
         let prober = Prober::watch(&lab, ADDRESS.parse()?)?;
         run(
@@ -95,7 +100,8 @@ impl Routers {
     }
 
     fn states(&self) -> Result<[String; 2]> {
-        Ok([run(&self.lab, "n1", "cat /run/states")?, run(&self.lab, "n2", "cat /run/states")?])
+        let read = |node: &str| run(&self.lab, node, "cat /run/elections /run/states");
+        Ok([read("n1")?, read("n2")?])
     }
 
     /// Runs a command on n1, during which n2 has to keep serving.
@@ -155,7 +161,7 @@ fn trial(ctx: &mut Ctx) -> Result<()> {
         "would run it on n1",
     )?;
     expect(lab, "n1", TAKEOVER, 1, "Ringbeat would stop")?;
-    run(lab, "n1", "ringbeat resource clear web")?;
+    expect(lab, "n1", "ringbeat resource clear web", 0, "this is a trial")?;
     it.is_on("n2")?;
     ensure!(
         it.prober.unanswered() == 0 && it.states()? == before,
@@ -226,5 +232,24 @@ fn failed_steps(ctx: &mut Ctx) -> Result<()> {
         "Ringbeat runs the resources as before",
     )?;
     it.fails_over()?;
+    it.down()
+}
+
+/// n2 loses power after keepalived was killed on both nodes.
+fn master_dies(ctx: &mut Ctx) -> Result<()> {
+    let it = Routers::start(ctx, "")?;
+    let lab = &it.lab;
+    run(lab, "n1", r"printf '#!/bin/sh\ntouch $0.ran; sleep 1\n' >../nft; chmod +x ../nft")?;
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            wait_for(SOON, "keepalived is killed", || Ok(host_tools::directory(lab, "nft.ran").exists()))?;
+            fs::remove_file(host_tools::directory(lab, "n2").join("logins"))?;
+            lab.turn_off("n2")
+        });
+        expect(lab, "n1", TAKEOVER, 1, "keepalived may be disabled on n2").map(|text| ctx.step(&text))
+    })?;
+    run(lab, "n1", "systemctl is-enabled keepalived")?;
+    it.prober.forget();
+    it.prober.wait_for_answer(SOON)?;
     it.down()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use ringbeat_admin::overview::current_failures;
 use ringbeat_admin::span::Span;
@@ -10,11 +11,14 @@ use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Kind, Migration, MigrationPhase};
 
 use super::hosts::EngineHosts;
-use super::{ClusterState, FormerEngine, refusal};
+use super::{ClusterState, FormerEngine, absent_nodes, refusal};
 use crate::cluster::Cluster;
 use crate::desired::change::{Change, Manner, wait};
 use crate::failure::Failure;
 use crate::operation::catch_interrupts;
+
+/// How long a node may take to leave the cluster, and a phase to take effect without that node.
+const LOSS_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) struct EngineExchange<'a> {
     cluster: Cluster<'a>,
@@ -49,13 +53,12 @@ impl<'a> EngineExchange<'a> {
             Err(failure) => failure,
         };
         self.begin_recovery();
-        let recovery = if is_running {
-            // Ringbeat moves nothing in either phase, so the other engine need not wait for this one's store.
-            let ceded = self.enter(Some(MigrationPhase::Trial));
-            self.resume().and(ceded)
-        } else {
-            self.start().and_then(|()| self.cede())
-        };
+        if !is_running && self.engine.needs_all_nodes() && !self.state.absent.is_empty() {
+            self.cluster.output.warn(&failure.message());
+            let finished = self.retire(false).and_then(|version| self.settle(version));
+            return finished.map_err(|second| recovered(&failure, Err(second), "Ringbeat"));
+        }
+        let recovery = if is_running { self.cede() } else { self.start().and_then(|()| self.cede()) };
         Err(recovered(&failure, recovery, self.engine.name()))
     }
 
@@ -76,9 +79,18 @@ impl<'a> EngineExchange<'a> {
     }
 
     fn begin_recovery(&mut self) {
-        self.cluster.output.narrate(|_| "A step has failed; going back\n".to_owned());
+        self.cluster.output.narrate(|_| "A step has failed; recovering\n".to_owned());
         self.state.is_forced = true;
-        self.hosts.reconnect();
+        let (unreachable, deadline) = (self.hosts.reconnect(), Instant::now() + LOSS_WAIT);
+        let mut lost: Vec<String> = Vec::new();
+        while lost.len() < unreachable.len() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(100));
+            lost = absent_nodes(&self.cluster).unwrap_or_default();
+            lost.retain(|it| unreachable.contains(it));
+        }
+        self.hosts.equipped.retain(|it| !lost.contains(it));
+        self.state.holders.retain(|_, it| !lost.contains(it));
+        self.state.absent.extend(lost);
     }
 
     fn suspend(&mut self) -> Result<(), Failure> {
@@ -107,24 +119,35 @@ impl<'a> EngineExchange<'a> {
         if verifies {
             self.verify()?;
         }
+        for node in &self.state.absent {
+            self.cluster
+                .output
+                .warn(&format!("{node} is absent; see that {} does not run there", self.engine.name()));
+        }
         self.commit(None)
     }
 
     fn start(&mut self) -> Result<(), Failure> {
         self.say("Starting");
-        self.enter(Some(MigrationPhase::Return))?;
+        // Without a node the store may have no majority. The former phase moves nothing either.
+        self.enter(Some(MigrationPhase::Return))
+            .or_else(|it| if self.state.absent.is_empty() { Err(it) } else { Ok(()) })?;
         Ok(self.engine.start(&mut self.hosts, &self.state)?)
     }
 
     fn cede(&mut self) -> Result<(), Failure> {
-        self.enter(Some(MigrationPhase::Trial))?;
-        self.resume()
-    }
-
-    fn resume(&mut self) -> Result<(), Failure> {
+        // Ringbeat moves nothing in any phase, so the other engine need not wait for this one's store.
+        let ceded = self.enter(Some(MigrationPhase::Trial));
         self.say("Leaving the resources to");
         let enabled = self.hosts.enable();
         self.engine.resume(&mut self.hosts, &self.state).and(enabled)?;
+        for node in &self.state.absent {
+            self.cluster.output.warn(&format!(
+                "{} may be disabled on {node}; when it is back, run `ringbeat cluster takeover --undo`",
+                self.engine.name()
+            ));
+        }
+        ceded?;
         Ok(self.hosts.forget()?)
     }
 
@@ -152,8 +175,11 @@ impl<'a> EngineExchange<'a> {
     }
 
     fn settle(&self, version: Option<String>) -> Result<(), Failure> {
-        let (is_idle, _) = wait(&self.cluster, version.as_deref(), self.timeout)?;
-        if is_idle {
+        // The plan waits for a lost node, because nothing is fenced during a migration.
+        let is_whole = self.state.absent.is_empty();
+        let (is_idle, _) =
+            wait(&self.cluster, version.as_deref(), if is_whole { self.timeout } else { Span(LOSS_WAIT) })?;
+        if is_idle || !is_whole {
             Ok(())
         } else {
             Err(refusal("the cluster still has pending actions", "see `ringbeat mon`").into())
@@ -164,7 +190,10 @@ impl<'a> EngineExchange<'a> {
     fn verify(&self) -> Result<(), Failure> {
         let (report, status) = self.cluster.known_present()?;
         let running = |status: &Status| -> BTreeSet<String> {
-            let active = status.instances.iter().filter(|it| it.role.is_active());
+            let active = status
+                .instances
+                .iter()
+                .filter(|it| it.role.is_active() && !self.state.absent.contains(&it.node));
             let adopted =
                 active.filter(|it| self.state.kind(&it.resource).is_some_and(|kind| kind != Kind::Service));
             adopted.map(|it| format!("{} {} on {}", it.resource, it.role.word(), it.node)).collect()
@@ -196,7 +225,7 @@ fn recovered(failure: &Failure, recovery: Result<(), Failure>, engine: &str) -> 
     let (what, help) = match recovery {
         Ok(()) => (failure.message(), format!("{engine} runs the resources as before; fix the cause, and run the command again")),
         Err(second) => (
-            format!("{}\n  going back has failed too: {}", failure.message(), second.message()),
+            format!("{}\n  the recovery has failed too: {}", failure.message(), second.message()),
             "failover may be off; fix the cause, then run `ringbeat cluster takeover`, with --undo for the former engine".to_owned(),
         ),
     };

@@ -37,6 +37,7 @@ impl EngineHosts {
     pub(super) fn connect(
         cluster: &Cluster<'_>,
         options: &TakeoverOptions,
+        absent: &[String],
     ) -> Result<(Self, &'static dyn FormerEngine), Failure> {
         let config = crate::node_config::load(cluster.config)?;
         if config.corosync().is_some() {
@@ -45,7 +46,9 @@ impl EngineHosts {
                 refusal("this daemon runs in place of Corosync, which a takeover would stop", help).into()
             );
         }
-        let nodes = || config.nodes().iter().filter(|it| !it.witness());
+        let nodes = || {
+            config.nodes().iter().filter(|it| !it.witness() && !absent.iter().any(|name| name == it.name()))
+        };
         let shells = SetupError::collect(nodes().map(|node| {
             let (name, is_local) = (node.name(), node.id() == config.own().id());
             let target =
@@ -114,15 +117,18 @@ impl EngineHosts {
         Ok((Self { equipped, prelude, ..hosts }, engine))
     }
 
-    /// Logs in again where the connection has ended.
-    pub(super) fn reconnect(&mut self) {
-        for shell in &mut self.shells {
-            if shell.check("answer", ":").is_err()
-                && let Ok(new) = NodeShell::open_uninterruptible(&shell.target, shell.is_local)
-            {
-                *shell = new;
+    /// Logs in again where the connection has ended. Returns the nodes where that fails.
+    pub(super) fn reconnect(&mut self) -> Vec<String> {
+        let mut unreachable = Vec::new();
+        for (name, shell) in self.names.iter().zip(&mut self.shells) {
+            if shell.check("answer", ":").is_err() {
+                match NodeShell::open_uninterruptible(&shell.target, shell.is_local) {
+                    Ok(new) => *shell = new,
+                    Err(_) => unreachable.push(name.clone()),
+                }
             }
         }
+        unreachable
     }
 
     /// Runs each node's script, all at once, and returns the outputs in the order of the names.

@@ -15,6 +15,8 @@ const ITS_ROUTES: u8 = 18;
 const OWN_ROUTES: u8 = 114;
 /// An instance that is not master by then has a fault.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
+/// A master that has started later needs this to get its instances back.
+const PREEMPTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RUNS: &str = r#"pid=$(cat /run/keepalived.pid 2>/dev/null || systemctl show --value --property MainPID keepalived) &&
     grep -qsx keepalived "/proc/$pid/comm" && [ -e "/proc/$pid/exe" ]"#;
@@ -55,6 +57,24 @@ impl FormerEngine for Keepalived {
         RUNS.to_owned()
     }
 
+    fn needs_all_nodes(&self) -> bool {
+        false
+    }
+
+    fn find_holders(&self, hosts: &mut EngineHosts, state: &mut ClusterState) -> Result<(), SetupError> {
+        if state.desired.is_trial() && state.desired.resources.iter().any(|it| state.is_election(&it.name)) {
+            let dumps = hosts.run_all("read keepalived's state", DUMP)?;
+            for (node, dump) in hosts.names.iter().zip(&dumps) {
+                let elected: Vec<&str> = instances(dump)
+                    .filter(|it| it.is_master && state.is_election(it.name))
+                    .map(|it| it.name)
+                    .collect();
+                state.holders.extend(elected.into_iter().map(|it| (it.to_owned(), node.clone())));
+            }
+        }
+        Ok(())
+    }
+
     fn objections(
         &self,
         hosts: &mut EngineHosts,
@@ -70,23 +90,31 @@ impl FormerEngine for Keepalived {
         } else if !is_undo {
             return unknown_addresses(hosts, state);
         }
+        // keepalived knows neither standby nor the constraints of a move.
+        let mut plain = desired.clone();
+        plain.locations.retain(|it| !ringbeat_admin::marks::is_mark(&it.name));
+        for node in plain.nodes.iter_mut().filter(|it| hosts.equipped.contains(&it.name)) {
+            node.standby = false;
+        }
         // Several masters start together, and elect by priority.
-        if state.holders.values().min() != state.holders.values().max() {
-            let mut plain = desired.clone();
-            plain.locations.retain(|it| !ringbeat_admin::marks::is_mark(&it.name));
-            let elected =
-                holders(&plain, &settle(&plain, Status { instances: Vec::new(), ..status.clone() }).1);
-            if let Some((name, node)) =
-                elected.iter().find(|(name, node)| state.holders.get(*name).is_some_and(|it| it != *node))
-            {
-                return Err(refusal(
-                    format!("keepalived would elect {node} for {name}"),
-                    "move it there first",
-                ));
+        let has_several = state.holders.values().min() != state.holders.values().max();
+        let instances = if has_several { Vec::new() } else { status.instances.clone() };
+        let mut objections = Vec::new();
+        for (name, node) in holders(&plain, &settle(&plain, Status { instances, ..status.clone() }).1) {
+            if state.holders.get(&name).is_some_and(|it| *it != node) && hosts.equipped.contains(&node) {
+                objections.push(format!("keepalived would elect {node} for {name}"));
             }
         }
+        if has_several {
+            if let Some(first) = objections.first() {
+                return Err(refusal(first, "move it there first"));
+            }
+            objections
+                .push("the first keepalived to start may be master of all instances for a moment".to_owned());
+        }
         let with_agent = desired.resources.iter().filter(|it| desired.whole(it).agent.is_some());
-        Ok(with_agent.map(|it| format!("no engine would manage {}", it.name)).collect())
+        objections.extend(with_agent.map(|it| format!("no engine would manage {}", it.name)));
+        Ok(objections)
     }
 
     fn suspend(&self, hosts: &mut EngineHosts) -> Result<(), SetupError> {
@@ -113,22 +141,22 @@ impl FormerEngine for Keepalived {
             |script: &'static str| move |node: &str| holds_any(state, node).then(|| script.to_owned());
         hosts.run("start keepalived", on_holders(START))?;
         let deadline = Instant::now() + hosts.timeout.min(MASTER_TIMEOUT);
+        let mut usurped_at: Option<Instant> = None;
         loop {
             let dumps = hosts.run("read keepalived's state", on_holders(DUMP))?;
-            let differing = hosts.names.iter().zip(&dumps).flat_map(|(node, dump)| {
-                let served = master_addresses(dump);
-                let is_served = move |it: &Resource| it.address().is_some_and(|it| served.contains(&it));
-                addresses(state, node)
-                    .filter(move |(it, is_held)| is_served(it) != *is_held)
-                    .map(move |it| (node, it))
-            });
+            let differing =
+                hosts.names.iter().zip(&dumps).flat_map(|(node, dump)| {
+                    mismatches(state, node, dump).into_iter().map(move |it| (node, it))
+                });
             match differing.min_by_key(|(_, (_, is_held))| *is_held) {
                 None => break,
                 Some((_, (_, true))) if Instant::now() < deadline => {}
-                Some((node, (it, is_held))) => {
+                Some((_, (_, false)))
+                    if usurped_at.get_or_insert_with(Instant::now).elapsed() < PREEMPTION_TIMEOUT => {}
+                Some((node, (name, is_held))) => {
                     let verb = if is_held { "has not become" } else { "has become" };
                     return Err(refusal(
-                        format!("{node}: keepalived {verb} master of {}; see its log", it.name),
+                        format!("{node}: keepalived {verb} master of {name}; see its log"),
                         "",
                     ));
                 }
@@ -178,12 +206,39 @@ fn unknown_addresses(hosts: &mut EngineHosts, state: &ClusterState) -> Result<Ve
     Ok(unknown.map(|it| format!("keepalived has {it}, and the cluster configuration lacks it")).collect())
 }
 
+/// The resources of which keepalived is master on this node and should not be, or the reverse; and whether it should be.
+fn mismatches(state: &ClusterState, node: &str, dump: &str) -> Vec<(String, bool)> {
+    let served = master_addresses(dump);
+    let wrong = addresses(state, node)
+        .filter(|(it, is_held)| it.address().is_some_and(|it| served.contains(&it)) != *is_held);
+    let elections = state
+        .holders
+        .iter()
+        .filter(|it| state.is_election(it.0))
+        .map(|(name, holder)| (name.clone(), holder == node));
+    let undecided = elections.filter(|(name, is_held)| {
+        *is_held && dump.is_empty() || instances(dump).any(|it| it.name == name && it.is_master != *is_held)
+    });
+    wrong.map(|(it, is_held)| (it.name, is_held)).chain(undecided).collect()
+}
+
+/// A section of keepalived's dump.
+struct DumpedInstance<'a> {
+    name: &'a str,
+    is_master: bool,
+    text: &'a str,
+}
+
+fn instances(dump: &str) -> impl Iterator<Item = DumpedInstance<'_>> {
+    dump.split("VRRP Instance = ").skip(1).filter_map(|text| {
+        let mut lines = text.lines().map(str::trim);
+        Some(DumpedInstance { name: lines.next()?, is_master: lines.next()? == "State = MASTER", text })
+    })
+}
+
 /// In a dump, an address begins its line and has a scope. A route has a protocol too.
 fn master_addresses(dump: &str) -> Vec<std::net::IpAddr> {
-    let masters = dump
-        .split("VRRP Instance = ")
-        .skip(1)
-        .filter(|it| it.lines().nth(1).is_some_and(|it| it.trim() == "State = MASTER"));
+    let masters = instances(dump).filter(|it| it.is_master).map(|it| it.text);
     let lines = masters.flat_map(str::lines).filter(|it| it.contains(" scope ") && !it.contains(" proto "));
     lines.filter_map(|it| it.trim().split([' ', '/']).next()?.parse().ok()).collect()
 }

@@ -11,7 +11,7 @@ use clap::Args;
 use ringbeat_admin::outlook::{Outlook, short_list};
 use ringbeat_admin::span::Span;
 use ringbeat_core::policy::Status;
-use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_core::policy::desired::{Desired, Kind, Value};
 use ringbeat_core::policy::scene::{holders, is_cloned};
 use serde::Serialize;
 
@@ -35,7 +35,7 @@ pub(crate) struct TakeoverOptions {
     /// Do not ask for confirmation; required in scripts.
     #[arg(long)]
     yes: bool,
-    /// Go on although the engines disagree, so that resources may move.
+    /// Go on although the engines disagree, so that resources may move; or end an unfinished takeover without all nodes.
     #[arg(long)]
     force: bool,
     /// Log in as this user, who needs passwordless sudo [default: as ssh does].
@@ -50,8 +50,10 @@ pub(crate) struct TakeoverOptions {
 struct ClusterState {
     desired: Desired,
     status: Status,
-    /// The node of each address, and of each service in a group with one.
+    /// The node of each address, of each service in a group with one, and of each VRRP instance without one.
     holders: BTreeMap<String, String>,
+    /// The nodes that were lost during the takeover.
+    absent: Vec<String>,
     is_forced: bool,
 }
 
@@ -62,6 +64,12 @@ trait FormerEngine {
     fn units(&self) -> &'static str;
     /// A script that succeeds where it runs.
     fn runs_script(&self) -> String;
+    /// Whether it might stop the resources if it started while a node is down.
+    fn needs_all_nodes(&self) -> bool;
+    /// Adds the holders that a trial cannot observe.
+    fn find_holders(&self, _: &mut EngineHosts, _: &mut ClusterState) -> Result<(), SetupError> {
+        Ok(())
+    }
     /// Why resources might not stay as they are.
     fn objections(
         &self,
@@ -97,26 +105,39 @@ fn refusal(message: impl AsRef<str>, help: &str) -> SetupError {
     SetupError::new(ErrorKind::Refused, message, help)
 }
 
+fn absent_nodes(cluster: &Cluster<'_>) -> Result<Vec<String>, Failure> {
+    let nodes = cluster.client()?.quorum()?.nodes.into_iter();
+    Ok(nodes.filter(|it| !it.member && !it.witness).map(|it| it.name).collect())
+}
+
 impl ClusterState {
     fn read(cluster: &Cluster<'_>, options: &TakeoverOptions) -> Result<Self, Failure> {
-        let absent = cluster.client()?.quorum()?.nodes.into_iter().filter(|it| !it.member && !it.witness);
-        let absent = short_list(absent.map(|it| it.name).collect());
-        if !absent.is_empty() {
-            return Err(
-                refusal(format!("{absent}: not a cluster member"), "start ringbeatd on all nodes").into()
-            );
-        } else if !wait(cluster, None, options.timeout)?.0 {
+        let absent = absent_nodes(cluster)?;
+        if absent.is_empty() && !wait(cluster, None, options.timeout)?.0 {
             return Err(refusal("the cluster has pending actions", "see `ringbeat mon`").into());
         }
-        let (desired, (_, status)) = (cluster.desired()?, cluster.known_present()?);
+        let desired = cluster.desired()?;
+        let is_unfinished = desired.migration.is_some() && (options.undo || !desired.is_trial());
+        if !(absent.is_empty() || is_unfinished && options.force) {
+            let help = if is_unfinished {
+                "start ringbeatd on all nodes; if they are down, add --force"
+            } else {
+                "start ringbeatd on all nodes"
+            };
+            return Err(refusal(format!("{}: not a cluster member", short_list(absent)), help).into());
+        }
+        let (_, status) = cluster.known_present()?;
         let mut state =
-            Self { holders: holders(&desired, &status), desired, status, is_forced: options.force };
+            Self { holders: holders(&desired, &status), desired, status, absent, is_forced: options.force };
         let is_kept = |name: &String| {
             let group = state.desired.groups.iter().find(|it| it.members.contains(name));
             match state.kind(name) {
                 Some(Kind::Address) => !is_cloned(&state.desired, name),
                 Some(Kind::Service) => {
-                    group.is_some_and(|it| it.members.iter().any(|it| state.kind(it) == Some(Kind::Address)))
+                    state.is_election(name)
+                        || group.is_some_and(|it| {
+                            it.members.iter().any(|it| state.kind(it) == Some(Kind::Address))
+                        })
                 }
                 _ => false,
             }
@@ -130,11 +151,23 @@ impl ClusterState {
         self.desired.resources.iter().find(|it| it.name == own).and_then(|it| self.desired.whole(it).kind)
     }
 
+    /// Whether it is the import of a VRRP instance without addresses.
+    fn is_election(&self, name: &str) -> bool {
+        let resource = self.desired.resources.iter().find(|it| it.name == name);
+        resource
+            .and_then(|it| it.parameters.get("command"))
+            .map(Value::list)
+            .is_some_and(|it| it == ["/bin/sleep", "infinity"])
+    }
+
     /// What Ringbeat would do to the resources of this status.
     fn disagreements(&self, status: &Status) -> Vec<String> {
         let steps = Outlook::new(&self.desired, status).steps.into_iter();
-        let felt =
-            steps.filter(|it| it.resource.as_ref().is_none_or(|name| self.kind(name) != Some(Kind::Service)));
+        let running = holders(&self.desired, status);
+        let is_felt = |name: &String| {
+            self.kind(name) != Some(Kind::Service) || self.is_election(name) && running.contains_key(name)
+        };
+        let felt = steps.filter(|it| it.resource.as_ref().is_none_or(is_felt));
         felt.map(|it| format!("Ringbeat would {}: {}", it.line(), it.reason)).collect()
     }
 }
@@ -146,7 +179,15 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &TakeoverOptions) -> Result<Exi
             refusal("the cluster is not in a trial", "begin with `ringbeat cluster trial FILE`").into()
         );
     }
-    let (mut hosts, engine) = EngineHosts::connect(&cluster, options)?;
+    let (mut hosts, engine) = EngineHosts::connect(&cluster, options, &state.absent)?;
+    if options.undo && engine.needs_all_nodes() && !state.absent.is_empty() {
+        return Err(refusal(
+            format!("{} needs all nodes for its start", engine.name()),
+            "finish the takeover, without --undo",
+        )
+        .into());
+    }
+    engine.find_holders(&mut hosts, &mut state)?;
     let mut report = TakeoverReport::new(&state, &mut hosts, engine, options.undo)?;
     let preview = report.preview(options.undo);
     let is_refused = !report.objections.is_empty() && !options.force;
@@ -162,6 +203,7 @@ pub(crate) fn run(cluster: Cluster<'_>, options: &TakeoverOptions) -> Result<Exi
     cluster.output.confirm(&preview, options.yes)?;
     if !options.yes {
         let before = std::mem::replace(&mut state, ClusterState::read(&cluster, options)?);
+        engine.find_holders(&mut hosts, &mut state)?;
         if before.desired != state.desired
             || TakeoverReport::new(&state, &mut hosts, engine, options.undo)?.preview(options.undo) != preview
         {
@@ -190,7 +232,10 @@ impl TakeoverReport {
         is_undo: bool,
     ) -> Result<Self, SetupError> {
         let ClusterState { desired, status, .. } = state;
-        let is_service = |name: &String| state.kind(name) == Some(Kind::Service);
+        let is_service = |name: &String| {
+            state.kind(name) == Some(Kind::Service)
+                && !(state.is_election(name) && state.holders.contains_key(name))
+        };
         let mut objections = if is_undo { Vec::new() } else { state.disagreements(status) };
         // An unfinished takeover has passed these.
         if if is_undo { desired.migration.is_none() } else { desired.is_trial() } {
@@ -199,8 +244,12 @@ impl TakeoverReport {
         Ok(Self {
             outcome: "planned",
             engine: engine.name(),
-            nodes: hosts.names.clone(),
-            holders: holders(desired, status).into_iter().filter(|it| !is_service(&it.0)).collect(),
+            nodes: hosts.equipped.clone(),
+            holders: holders(desired, status)
+                .into_iter()
+                .chain(state.holders.clone())
+                .filter(|it| !is_service(&it.0))
+                .collect(),
             services: desired.resources.iter().map(|it| it.name.clone()).filter(is_service).collect(),
             objections,
         })

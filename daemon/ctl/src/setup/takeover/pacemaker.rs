@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringbeat_admin::replacement::handler_bans;
-use ringbeat_core::policy::desired::{Desired, Kind};
+use ringbeat_core::policy::desired::{Desired, Kind, Meta};
 use ringbeat_import::cib::{Cib, CibOptions};
 
 use super::hosts::{EngineHosts, quoted};
@@ -16,6 +16,9 @@ const POLL: Duration = Duration::from_secs(1);
 const PREVIEW_TRIES: usize = 5;
 
 const IN_CIB_DIRECTORY: &str = "cd /var/lib/pacemaker/cib";
+/// Without cib.xml, Pacemaker would load an archive from before maintenance mode.
+const RETIRE: &str = r#"for archive in cib-*.raw*; do [ ! -e "$archive" ] || mv "$archive" "retired-$archive"; done
+    [ ! -e cib.xml ] || mv --backup=numbered cib.xml retired.xml; rm -f cib.xml.sig; sync ."#;
 const MAINTENANCE: &str = "crm_attribute --name maintenance-mode";
 /// It refuses a manual stop, and sbd.service needs its watchdog.
 const STOP_SBD: &str = "if systemctl is-active --quiet ringbeat-sbd; then
@@ -38,6 +41,10 @@ impl FormerEngine for Pacemaker {
 
     fn runs_script(&self) -> String {
         "systemctl is-active --quiet pacemaker && command -v cibadmin >/dev/null".to_owned()
+    }
+
+    fn needs_all_nodes(&self) -> bool {
+        true
     }
 
     fn objections(
@@ -103,12 +110,7 @@ impl FormerEngine for Pacemaker {
 
     fn stop(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
         hosts.run_all("stop Pacemaker", "systemctl stop pacemaker")?;
-        hosts.run_all(
-            "stop Corosync",
-            &format!(
-                "systemctl stop corosync; {IN_CIB_DIRECTORY}; [ ! -e cib.xml ] || mv cib.xml retired.xml"
-            ),
-        )?;
+        hosts.run_all("stop Corosync", &format!("systemctl stop corosync; {IN_CIB_DIRECTORY}; {RETIRE}"))?;
         if state.desired.fence_devices.iter().any(|it| it.agent.ends_with("sbd")) {
             hosts.run_all("start sbd", "systemctl enable --now ringbeat-sbd")?;
         }
@@ -116,7 +118,10 @@ impl FormerEngine for Pacemaker {
     }
 
     fn start(&self, hosts: &mut EngineHosts, state: &ClusterState) -> Result<(), SetupError> {
-        let restore = format!("{IN_CIB_DIRECTORY}; runs || [ ! -e retired.xml ] || mv retired.xml cib.xml");
+        // Someone may have started it with an empty CIB.
+        let restore = format!(
+            "{IN_CIB_DIRECTORY}; [ ! -e retired.xml ] || {{ systemctl stop pacemaker; rm -f cib.xml.sig; mv retired.xml cib.xml; }}"
+        );
         hosts.run_all("start Corosync", &format!("{restore}; {STOP_SBD}; systemctl start corosync"))?;
         hosts.run_all(
             "start Pacemaker",
@@ -155,29 +160,60 @@ impl FormerEngine for Pacemaker {
 
 fn read_cib(hosts: &mut EngineHosts, script: &str) -> Result<Cib, SetupError> {
     let text = hosts.run_once("read the CIB", script)?;
-    Cib::parse(&text, "the CIB", &CibOptions::of_this_host())
-        .map_err(|error| refusal(error.to_string(), &error.help))
+    let mut cib = Cib::parse(&text, "the CIB", &CibOptions::of_this_host())
+        .map_err(|error| refusal(error.to_string(), &error.help))?;
+    cib.keep_lone_node_serving();
+    Ok(cib)
 }
 
-/// What Pacemaker has got since the import. An old promotion score or a missing ban could promote stale data.
-fn outdated(own: &Desired, present: &Desired) -> Vec<String> {
-    let names = |it: &Desired| -> Vec<String> {
-        let constraints =
-            it.locations.iter().map(|it| &it.name).chain(it.colocations.iter().map(|it| &it.name));
-        constraints
-            .chain(it.orders.iter().map(|it| &it.name))
-            .chain(it.resources.iter().map(|it| &it.name))
-            .cloned()
-            .collect()
+/// The entries of Pacemaker's list that Ringbeat's lacks, or has in another form.
+fn differences<'a, T, K: PartialEq>(
+    own: &'a [T],
+    present: &'a [T],
+    key: impl Fn(&'a T) -> (&'a String, K),
+) -> Vec<String> {
+    let differs = |(name, value): (&String, K)| match own.iter().map(&key).find(|it| it.0 == name) {
+        Some(known) => (known.1 != value).then(|| format!("other settings for {name}")),
+        None => Some(name.clone()),
     };
-    let known = names(own);
-    let mut missing: Vec<String> = names(present).into_iter().filter(|it| !known.contains(it)).collect();
+    present.iter().map(&key).filter_map(differs).collect()
+}
+
+/// What Pacemaker has got since the import. An old promotion score could promote stale data, and an old outlet fence another machine.
+fn outdated(own: &Desired, present: &Desired) -> Vec<String> {
+    let control = |it: &Meta| (it.is_managed, it.maintenance, it.target_role);
+    let mut missing = [
+        differences(&own.resources, &present.resources, |it| (&it.name, control(&it.meta))),
+        differences(&own.groups, &present.groups, |it| (&it.name, (&it.members, control(&it.meta)))),
+        differences(&own.clones, &present.clones, |it| (&it.name, (it.promotable, control(&it.meta)))),
+        differences(&own.locations, &present.locations, |it| (&it.name, it)),
+        differences(&own.colocations, &present.colocations, |it| (&it.name, it)),
+        differences(&own.orders, &present.orders, |it| (&it.name, it)),
+        differences(&own.fence_devices, &present.fence_devices, |it| {
+            (&it.name, (&it.agent, &it.parameters, &it.nodes, &it.plugs))
+        }),
+    ]
+    .concat();
+    let removed =
+        own.fence_devices.iter().filter(|it| present.fence_devices.iter().all(|other| other.name != it.name));
+    missing.extend(
+        removed.filter(|_| present.cluster.stonith_enabled).map(|it| format!("no device {}", it.name)),
+    );
+    let settings = [
+        ("other fencing levels", own.fence_levels != present.fence_levels),
+        ("stonith-enabled", present.cluster.stonith_enabled && !own.cluster.stonith_enabled),
+        ("another no-quorum-policy", own.cluster.no_quorum_policy != present.cluster.no_quorum_policy),
+    ];
+    missing.extend(settings.iter().filter(|it| it.1).map(|it| it.0.to_owned()));
     for node in &present.nodes {
         let imported = own.nodes.iter().find(|it| it.name == node.name).cloned().unwrap_or_default();
         let changed =
             node.attributes.iter().filter(|(key, value)| imported.attributes.get(*key) != Some(value));
         missing.extend(changed.map(|(key, value)| format!("{key}={value} on {}", node.name)));
         missing.extend((node.standby && !imported.standby).then(|| format!("{} in standby", node.name)));
+        missing.extend(
+            (node.maintenance && !imported.maintenance).then(|| format!("{} in maintenance", node.name)),
+        );
     }
     for resource in &present.resources {
         let imported =

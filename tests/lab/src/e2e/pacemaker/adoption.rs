@@ -44,6 +44,10 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     host_tools::install(lab)?;
     for (who, line) in lines.filter(|it| !it.1.ends_with("/etc/default/ringbeat")) {
         if line.contains("cluster takeover") {
+            ctx.step("Pacemaker's configuration changes during the trial");
+            let policy = "crm_attribute --name no-quorum-policy";
+            expect(lab, "n1", &format!("{policy} --update freeze; {line}"), 1, "another no-quorum-policy")?;
+            expect(lab, "n1", &format!("{policy} --delete"), 0, "")?;
             ctx.step("a step fails after Pacemaker has stopped");
             expect(
                 lab,
@@ -78,6 +82,10 @@ pub(super) fn adopts_and_fails_over(ctx: &mut Ctx) -> Result<()> {
     ctx.step(&expect(lab, "n1", "ringbeat cluster drill --yes", 0, "passed")?);
     ctx.step("Pacemaker gets what Ringbeat has started, and keeps it through a restart of ringbeatd");
     let before = snapshot()?;
+    shell(&cluster, "n2", "systemctl start corosync pacemaker")?;
+    wait_for(TIMEOUT, "the retired Pacemaker has no resources", || {
+        Ok(!shell(&cluster, "n2", "cibadmin --query")?.contains("<primitive"))
+    })?;
     shell(&cluster, "n1", "ringbeat cluster takeover --undo --yes")?;
     shell(&cluster, "n1", "ringbeat cluster trial --stop")?;
     shell(&cluster, &holder, "systemctl stop ringbeatd; systemctl start ringbeatd")?;
