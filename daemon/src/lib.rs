@@ -2,7 +2,7 @@
 //!
 //! The way through: the plane (kernel or sockets) gives events, `runtime`, `ring` and `failover` each feed one machine of
 //! `ringbeat_core::node` and carry out what it says, `frontend` tells it, `control` answers who asks. Everything that can
-//! fail in a new place is tried in `start`, before the plane opens. Deliberately not there: any rule of the protocol.
+//! fail in a new place is tried in `start`, before the plane opens.
 #![deny(unsafe_code)]
 
 pub mod address;
