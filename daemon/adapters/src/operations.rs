@@ -56,6 +56,7 @@ pub fn execute(action: AdminAction, controller: &mut Controller) -> Result<Opera
         Operation::Refresh { name, node } => {
             AdminRequest::Refresh(name, node.map(|it| slot_of(&it, controller)).transpose()?)
         }
+        Operation::AbortDrill => AdminRequest::AbortDrill,
         Operation::Drill { resource, node } => {
             let digest = controller.configured().map_or(0, |it| configuration_digest(it));
             AdminRequest::Drill(resource, controller.nodes().name(slot_of(&node, controller)?), digest)

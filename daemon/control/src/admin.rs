@@ -96,6 +96,8 @@ pub enum Operation {
         /// The node that is tested.
         node: String,
     },
+    /// Fails the step of a drill that is still testing its node, so that the resources return.
+    AbortDrill,
     /// Lets the members go on without a majority of nodes or stores.
     Recover {
         /// The nodes that are known to be off. No other node may be absent.

@@ -255,7 +255,10 @@ impl Worker {
                 self.feed(ControllerInput::ClaimEnded { id, result });
             }
             FailoverMessage::ScriptEnded { resource, script, result } => {
-                self.feed(ControllerInput::ScriptEnded(resource.clone()));
+                self.feed(ControllerInput::ScriptEnded {
+                    resource: resource.clone(),
+                    has_failed: result.is_err(),
+                });
                 self.main.send(MainMessage::Script(notify_notice(
                     resource,
                     &script,

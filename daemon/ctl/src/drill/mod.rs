@@ -12,7 +12,7 @@ use ringbeat_admin::outlook::short_list;
 use ringbeat_admin::resource_index::ResourceIndex;
 use ringbeat_admin::snapshot::SnapshotDetails;
 use ringbeat_admin::span::Span;
-use ringbeat_core::node::admin::{RefusalReason, plan_drill};
+use ringbeat_core::node::admin::{RefusalReason, drill_restarts, plan_drill};
 use ringbeat_core::policy::Status;
 use ringbeat_core::policy::desired::{Desired, OperationKind, StoredOperation};
 use ringbeat_core::policy::scene::holders;
@@ -125,7 +125,10 @@ fn plan(
             desired,
             status,
         ) {
-            Ok(operation) => (step.homes, step.arriving) = (operation.homes, operation.running),
+            Ok(operation) => {
+                step.restarted = drill_restarts(&operation, desired, status);
+                (step.homes, step.arriving) = (operation.homes, operation.running);
+            }
             Err(RefusalReason::NotMovable(name, why)) => step.skip(format!("{name}: {why}")),
             Err(other) => step.skip(format!("{other:?}")),
         }
@@ -196,7 +199,11 @@ impl DrillReport {
                 short_list(it.homes.keys().cloned().collect())
             ),
         };
-        let lines: String = self.steps.iter().map(|it| one_line(&line(it)) + "\n").collect();
+        let others = |it: &DrillStep| match short_list(it.restarted.iter().cloned().collect()) {
+            names if names.is_empty() => names,
+            names => format!("; restarts {names}"),
+        };
+        let lines: String = self.steps.iter().map(|it| one_line(&(line(it) + &others(it))) + "\n").collect();
         let fences = self.steps.iter().any(|it| it.resource.is_none());
         match lines.is_empty() {
             true => "No resource runs on just one node and has a standby.\n".to_owned(),

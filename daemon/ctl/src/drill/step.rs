@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ringbeat_admin::overview::has_pending_claim;
+use ringbeat_admin::span::Span;
 use ringbeat_control::admin::{Operation, OperationCause, OperationReport, OperationState};
 use ringbeat_control::{Event, EventRecord, ScriptEvent};
 use ringbeat_core::node::admin::drill_fencing_reason;
@@ -15,6 +16,7 @@ use serde::Serialize;
 use super::outage;
 use crate::bench::refusal;
 use crate::cluster::Cluster;
+use crate::desired::change::wait;
 use crate::failure::Failure;
 use crate::operation::{self, OperationChannel};
 
@@ -38,6 +40,8 @@ pub(super) struct DrillStep {
     pub(super) node: String,
     /// The node of each resource that it interrupts.
     pub(super) homes: BTreeMap<String, String>,
+    /// The other resources that it stops, such as those that are ordered after these.
+    pub(super) restarted: BTreeSet<String>,
     #[serde(skip)]
     pub(super) arriving: BTreeSet<String>,
     pub(super) result: StepResult,
@@ -64,6 +68,7 @@ impl DrillStep {
         timeout: Duration,
         is_interrupted: &AtomicBool,
     ) -> Result<(), Failure> {
+        let running = self.running_dependents(&cluster)?;
         let since = cluster.client()?.events(None, Some(1))?.last().map(|it| it.seq);
         let request = operation::begin(
             Operation::Drill { resource: self.resource.clone(), node: self.node.clone() },
@@ -83,9 +88,11 @@ impl DrillStep {
             if is_interrupted.load(Ordering::Relaxed) || began >= deadline {
                 let why = if began >= deadline { "timed out" } else { "interrupted" };
                 // A step that is about to end leaves a clearer result.
-                report = cluster.follow(report, Duration::from_secs(5), |_| ())?;
+                report = cluster.follow(report, Duration::from_secs(2), |_| ())?;
                 if report.state == OperationState::Waiting {
-                    return Err(refusal(format!("{why}; the cluster completes this step by itself"), ""));
+                    cluster.request(&operation::begin(Operation::AbortDrill, why))?;
+                    cluster.follow(report, Duration::from_secs(5), |_| ())?;
+                    return Err(refusal(format!("{why}; the cluster moves the resources back"), ""));
                 }
             } else if report.cause == Some(OperationCause::Fencing)
                 && !std::mem::replace(&mut has_fenced, true)
@@ -107,14 +114,32 @@ impl DrillStep {
             }
         }
         cluster.output.progress("");
+        if !self.restarted.is_empty() {
+            wait(&cluster, None, Span(deadline.saturating_duration_since(Instant::now())))?;
+        }
         std::thread::sleep(EVENT_DELAY);
         let events = cluster.client()?.events(since, None)?;
         let outages = outage::measure(&events, &self.homes, desired);
         [self.outage_ms, self.return_outage_ms] =
             [0, 1].map(|way| outages[way].map(|ms| ms + unclaimed[way].as_millis() as f64));
         self.reason = (report.state != OperationState::Done).then(|| self.cause(&report, &events));
+        let again = self.running_dependents(&cluster)?;
+        if let Some((name, _)) = running.iter().find(|(name, count)| again.get(*name) < Some(count)) {
+            self.reason.get_or_insert(format!("{name} has not started again; see `ringbeat mon`"));
+        }
         self.result = if self.reason.is_none() { StepResult::Passed } else { StepResult::Failed };
         Ok(())
+    }
+
+    /// The number of healthy instances of each resource that the step restarts.
+    fn running_dependents(&self, cluster: &Cluster<'_>) -> Result<BTreeMap<String, usize>, Failure> {
+        let (_, status) = cluster.known_present()?;
+        let healthy = || status.instances.iter().filter(|it| it.role.is_active() && it.failed.is_none());
+        Ok(self
+            .restarted
+            .iter()
+            .map(|name| (name.clone(), healthy().filter(|it| it.resource == *name).count()))
+            .collect())
     }
 
     fn cause(&self, report: &OperationReport, events: &[EventRecord]) -> String {
@@ -129,7 +154,7 @@ impl DrillStep {
                 | Event::PeerGone,
                 _,
             ) => Some(event.message().to_string()),
-            _ => (ScriptEvent::of(event) == Some(ScriptEvent::TrackFailed))
+            _ => matches!(ScriptEvent::of(event), Some(ScriptEvent::TrackFailed | ScriptEvent::NotifyFailed))
                 .then(|| event.message().to_string()),
         });
         causes

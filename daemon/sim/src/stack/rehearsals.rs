@@ -27,6 +27,9 @@ fn drill(number: u64) -> Seed {
             at_ns.saturating_sub(dice.within(0, 1600 * MS)).max(1500 * MS),
             Deed::Command(slot, command),
         ));
+        seed.story
+            .deeds
+            .extend(number.is_multiple_of(4).then_some((at_ns, Deed::Command(slot, Command::AbortDrill))));
     }
     seed
 }

@@ -33,6 +33,7 @@ pub(crate) enum Command {
     /// Of all resources.
     Reload,
     Stop,
+    AbortDrill,
     Start,
     /// By mistake: no node is absent, or one of them is heard.
     Recover,
@@ -93,6 +94,7 @@ impl World {
                 0,
             ),
             Command::FencingDrill(node) => AdminRequest::Drill(None, format!("n{node}"), 0),
+            Command::AbortDrill => AdminRequest::AbortDrill,
             Command::Refresh => AdminRequest::Refresh(None, None),
             Command::Stop => AdminRequest::StopCluster,
             Command::Start => AdminRequest::StartCluster,

@@ -125,7 +125,9 @@ impl World {
                 controller.check_ended(id, result, now_ns);
             }
             Job::Claimed(id, result) => controller.handle(ControllerInput::ClaimEnded { id, result }, now_ns),
-            Job::ScriptEnded(resource) => controller.handle(ControllerInput::ScriptEnded(resource), now_ns),
+            Job::ScriptEnded(resource) => {
+                controller.handle(ControllerInput::ScriptEnded { resource, has_failed: false }, now_ns)
+            }
             Job::Device { id, answer } => {
                 controller.handle(ControllerInput::DeviceAnswered { id, answer, reason }, now_ns)
             }

@@ -29,9 +29,12 @@ fn start(ctx: &Ctx) -> Result<(Fence, Lab)> {
         resource = [
             {{ name = 'ip', kind = 'address', parameters = {{ address = '{ADDRESS}/24' }} }},
             {{ name = 'app', kind = 'service', parameters = {{ command = ['/bin/sh', '-c', 'sleep 0.3; [ -e /run/broken ] || exec sleep 999'] }} }},
+            {{ name = 'report', kind = 'service', parameters = {{ command = ['/bin/sleep', '998'] }} }},
         ]
+        order = [{{ name = 'later', first = 'web', then = 'report' }}]
+        notify = [{{ resource = 'web', on = ['master'], command = ['/bin/sh', '-c', '[ ! -e /run/hook ] || . /run/hook'] }}]
         group = [{{ name = 'web', members = ['ip', 'app'] }}]
-        location = [{{ name = 'home', resource = 'web', node = 'n2', score = 10 }}]
+        location = [{{ name = 'home', resource = 'web', node = 'n2', score = 10 }}, {{ name = 'aside', resource = 'report', node = 'n1', score = 10 }}]
         fence_device = [{{ name = 'pdu', agent = {:?}, plugs = {{ n2 = 'n2', n3 = 'n2' }} }}]",
         fence.agent()
     );
@@ -43,7 +46,9 @@ fn start(ctx: &Ctx) -> Result<(Fence, Lab)> {
 fn is_home(lab: &Lab) -> Result<()> {
     let n1 = lab.node("n1")?;
     wait("the group is on n2", || {
-        Ok(client(&n1)?.detailed_failover()?.operations.is_empty() && runs_on(&n1, "app")? == ["n2"])
+        Ok(client(&n1)?.detailed_failover()?.operations.is_empty()
+            && runs_on(&n1, "app")? == ["n2"]
+            && runs_on(&n1, "report")? == ["n1"])
     })
 }
 
@@ -54,8 +59,14 @@ fn doctor_says(lab: &Lab, words: &str) -> Result<String> {
 fn moves(ctx: &mut Ctx) -> Result<()> {
     let (_fence, lab) = start(ctx)?;
     let history = run(&lab, "n1", "ringbeat config history")?;
-    doctor_says(&lab, "untested: the start of app\n")?;
-    expect(&lab, "n1", "ringbeat cluster drill", 1, "move web to n3: interrupts app, ip twice")?;
+    doctor_says(&lab, "untested: the start of app, ip\n")?;
+    expect(
+        &lab,
+        "n1",
+        "ringbeat cluster drill",
+        1,
+        "move web to n3: interrupts app, ip twice; restarts report",
+    )?;
     let report: serde_json::Value =
         serde_json::from_str(&run(&lab, "n1", "ringbeat -o json cluster drill --yes")?)?;
     let is_timed = |step: usize| {
@@ -76,6 +87,19 @@ fn moves(ctx: &mut Ctx) -> Result<()> {
             "ringbeat cluster drill --to n3 --yes & until ip address | grep -q {ADDRESS}; do sleep 0.02; done; kill -KILL $!"
         ),
     )?;
+    is_home(&lab)?;
+
+    ctx.step("the notify script fails on n3, and then hangs");
+    let drill = "ringbeat cluster drill web --to n3 --yes";
+    expect(&lab, "n3", &format!("echo 'sleep 1.5; exit 1' >/run/hook; {drill}"), 5, "the notify script")?;
+    expect(
+        &lab,
+        "n3",
+        &format!("echo sleep 20 >/run/hook; {drill} --timeout 1s"),
+        5,
+        "All resources are where they were",
+    )?;
+    run(&lab, "n3", "rm /run/hook; pkill -xf 'sleep 20'")?;
     is_home(&lab)?;
 
     ctx.step("the service exits on n3");

@@ -169,6 +169,11 @@ impl AdminMachine {
         self.journal.current.iter().rfind(|it| it.stops_cluster())
     }
 
+    /// The step of a drill whose resources are on their way out.
+    pub(crate) fn drill_under_test(&self) -> Option<&StoredOperation> {
+        self.journal.current.iter().rfind(|it| it.phase == OperationPhase::Stopping && it.is_drill())
+    }
+
     fn next_id(&mut self, facts: &ClusterFacts<'_>) -> u64 {
         let stored_ms = self.journal.current.iter().map(|it| it.id / NODES_MAX as u64).max().unwrap_or(0);
         self.last_ms = facts.wall_ms.max(self.last_ms.max(stored_ms) + 1);
@@ -207,6 +212,14 @@ impl AdminMachine {
                     self.end_all(StoredOperation::stops_cluster, OperationPhase::Done, facts.now_ns);
                     (*self.start_id.get_or_insert(id), FirstStep::Nothing)
                 }));
+            }
+            AdminRequest::AbortDrill => {
+                if let Some(mut step) = self.drill_under_test().filter(|_| by.is_some()).cloned() {
+                    step.unstopped.extend(step.node.clone());
+                    self.journal
+                        .advance(StoredOperation { phase: OperationPhase::Stopped, ..step }, facts.now_ns);
+                }
+                return Ok(None);
             }
             AdminRequest::Refresh(name, slot) => {
                 let refresh = refresh::checked(name.as_deref(), *slot, facts)?;

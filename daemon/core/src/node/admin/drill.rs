@@ -15,7 +15,7 @@ use crate::policy::desired::OperationPhase::{
     Blocked, Cancelled, Done, NotStarted, NotStopped, Requested, Starting, Stopped, Stopping,
 };
 use crate::policy::desired::{Desired, OperationKind, OperationPhase, Role, StoredOperation};
-use crate::policy::plan::Plan;
+use crate::policy::plan::{Plan, Task};
 use crate::policy::scene::{holders, is_promotable, settle};
 use crate::policy::status::{CLAIMED_PREFIX, ROUTING_ERROR_PREFIX, Status};
 
@@ -83,6 +83,33 @@ pub fn plan_drill(
         _ => there()
             .find(|it| it.role.is_active())
             .map_or(Ok(operation), |it| refuse(&it.resource, "it is unmanaged")),
+    }
+}
+
+/// The resources that a planned step stops or demotes without moving them.
+pub fn drill_restarts(operation: &StoredOperation, desired: &Desired, status: &Status) -> BTreeSet<String> {
+    let steps = after(operation, desired, status).0.into_iter().flat_map(|it| it.steps);
+    let stopped =
+        steps.filter(|it| matches!(it.task, Task::Stop | Task::Demote)).filter_map(|it| it.resource);
+    stopped.filter(|it| !operation.homes.contains_key(it)).collect()
+}
+
+/// The state of a node's notify scripts for the resources of a step, unless all have succeeded.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DrillScripts {
+    Running,
+    Failed,
+}
+
+impl DrillScripts {
+    /// The node attribute that has it.
+    pub(crate) const ATTRIBUTE: &str = "#drill-scripts";
+
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Failed => "failed",
+        }
     }
 }
 
@@ -205,7 +232,15 @@ impl DrillStep<'_> {
         {
             MoveState::Failed
         } else {
-            self.move_state(&running.iter().map(|it| (it.clone(), self.node().to_owned())).collect(), clock)
+            let node = self.status.nodes.iter().find(|it| it.name == self.node());
+            let scripts =
+                node.and_then(|it| it.attributes.get(DrillScripts::ATTRIBUTE)).map(ToString::to_string);
+            let places = running.iter().map(|it| (it.clone(), self.node().to_owned())).collect();
+            match (self.move_state(&places, clock), scripts) {
+                (MoveState::Arrived, Some(word)) if word == DrillScripts::Failed.word() => MoveState::Failed,
+                (MoveState::Arrived, Some(_)) => MoveState::Moving,
+                (state, _) => state,
+            }
         };
         clock.arrived_ns = (state == MoveState::Arrived).then(|| clock.arrived_ns.unwrap_or(now_ns));
         match clock.arrived_ns {

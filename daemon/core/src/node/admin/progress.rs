@@ -9,6 +9,8 @@ pub enum AdminRequest {
     StopCluster,
     /// Ends such a stop.
     StartCluster,
+    /// Fails the step of a drill that is still testing its node.
+    AbortDrill,
     /// Restarts a resource, group or clone.
     RestartResource(String),
     /// Restarts the instance of a clone on the node with this name.
@@ -70,6 +72,7 @@ impl From<&AdminRequest> for OperationName {
             }
             AdminRequest::Refresh(..) => Self::Refresh,
             AdminRequest::Drill(name, node, _) => Self::Drill(name.clone(), node.clone()),
+            AdminRequest::AbortDrill => Self::Drill(None, String::new()),
             AdminRequest::Recover(_) => Self::Recover,
         }
     }

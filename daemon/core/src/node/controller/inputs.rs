@@ -42,7 +42,7 @@ pub enum ControllerInput {
     /// How a fence agent works, by its metadata.
     FenceMethod { agent: String, method: FenceMethod },
     /// The running notify script of this resource has ended.
-    ScriptEnded(String),
+    ScriptEnded { resource: String, has_failed: bool },
     /// A command for the provider has ended.
     ClaimEnded { id: u64, result: ClaimResult },
     /// A member asks for a reload of resources.
@@ -108,7 +108,9 @@ impl Controller {
                 }
             }
             ControllerInput::FenceMethod { agent, method } => self.devices.methods.extend([(agent, method)]),
-            ControllerInput::ScriptEnded(resource) => self.notifications.end(&resource, now_ns),
+            ControllerInput::ScriptEnded { resource, has_failed } => {
+                self.notifications.end(&resource, has_failed, now_ns)
+            }
             ControllerInput::ClaimEnded { id, result } => self.claim_ended(id, &result, now_ns),
             ControllerInput::Reload { question, request } => self.reload(question, &request),
             ControllerInput::ReloadEnded { id, ended, reason } => {

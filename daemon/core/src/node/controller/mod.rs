@@ -78,6 +78,7 @@ use super::restart::{LoadedConfiguration, RunningState};
 use crate::failover::{self, Act, Beginning, Ended, Failover, Input, Key, Told, Version};
 use crate::membership::choice::bits;
 use crate::mutation::Mutation;
+use crate::node::admin::DrillScripts;
 use crate::policy::desired::{Desired, Fence, Kind, Moment, Resource};
 use crate::policy::plan::Task;
 use crate::policy::status::{GATEWAYS_ATTRIBUTE, HardError};
@@ -530,6 +531,9 @@ impl Controller {
         for (name, value) in self.notifications.late_runs(&self.machine, now_ns) {
             self.publish(&name, value);
         }
+        let scripts =
+            self.admin.drill_under_test().and_then(|it| self.notifications.drill_result(&it.running));
+        self.publish(DrillScripts::ATTRIBUTE, scripts.map(|it| it.word().to_owned()));
         if self.notifications.take_release(now_ns) {
             self.save_addresses();
             self.outputs.push_back(Output::Released);

@@ -4,7 +4,7 @@ mod late;
 mod queue;
 mod state;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::late::{MasterRuns, is_late_elsewhere};
@@ -12,6 +12,7 @@ use self::queue::Queue;
 use self::state::Observation;
 use crate::failover::{Failover, Key};
 use crate::mutation::Mutation;
+use crate::node::admin::DrillScripts;
 use crate::node::messages::ViewStatus;
 use crate::policy::desired::{Desired, Facts, Moment, NotifyScript, NotifyState};
 use crate::policy::score::Score;
@@ -55,6 +56,8 @@ pub struct Notifications {
     watched: BTreeMap<String, Watched>,
     states: BTreeMap<String, Notified>,
     queues: BTreeMap<String, Queue>,
+    /// The resources with a script that has failed since their last change of state.
+    failed: BTreeSet<String>,
     master_runs: MasterRuns,
     /// The last [`ViewStatus::gaps`].
     gaps: u32,
@@ -153,6 +156,7 @@ impl Notifications {
                 tracing::info!(resource, state = state.word(), "running notify scripts");
             }
             self.queues.entry(resource.clone()).or_default().skip_master(&resource);
+            self.failed.remove(&resource);
             self.restore(resource.clone(), state);
             self.queue(&resource, |_| true);
             let is_late =
@@ -184,7 +188,22 @@ impl Notifications {
         })
     }
 
-    pub(super) fn end(&mut self, resource: &str, now_ns: u64) {
+    /// How the scripts for MASTER of these resources stand.
+    pub(super) fn drill_result(&self, resources: &BTreeSet<String>) -> Option<DrillScripts> {
+        let moved =
+            self.watched.iter().filter(|it| it.1.members.iter().any(|key| resources.contains(&key.resource)));
+        let held = moved.filter(|it| self.states.get(it.0).is_some_and(|it| it.state == NotifyState::Master));
+        let result = |name: &String| {
+            self.failed
+                .contains(name)
+                .then_some(DrillScripts::Failed)
+                .or((!self.is_done(name)).then_some(DrillScripts::Running))
+        };
+        held.filter_map(|it| result(it.0)).max()
+    }
+
+    pub(super) fn end(&mut self, resource: &str, has_failed: bool, now_ns: u64) {
+        self.failed.extend(has_failed.then(|| resource.to_owned()));
         self.master_runs.end(resource, now_ns);
         self.queues.get_mut(resource).into_iter().for_each(Queue::end);
     }
