@@ -12,19 +12,8 @@ use std::{
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-use crate::sys::clock::boottime_ns;
-
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(10);
-
-/// One line of a stream, with the boot-time stamp of its arrival here.
-#[derive(Debug, Clone)]
-pub struct Line {
-    /// When this process had read it.
-    pub seen_ns: u64,
-    /// What it says.
-    pub value: Value,
-}
 
 /// Sends one request and reads one answer.
 pub fn request(socket: &Path, request: &Value) -> Result<Value> {
@@ -40,16 +29,15 @@ pub fn request(socket: &Path, request: &Value) -> Result<Value> {
 /// Sends one request and reads answers, on a thread of their own, until the stream or the receiver ends.
 ///
 /// The request is on its way when this returns; the first line says when it is in force.
-pub fn follow(socket: &Path, request: &Value) -> Result<Receiver<Line>> {
+pub fn follow(socket: &Path, request: &Value) -> Result<Receiver<Value>> {
     let stream = send(socket, request)?;
     let (sender, receiver) = mpsc::channel();
     thread::Builder::new().name("lab-follow".to_owned()).spawn(move || {
         for line in BufReader::new(stream).lines() {
-            let seen_ns = boottime_ns();
             let Ok(line) = line else { return };
             // A last line that a killed daemon cut short is no answer.
             let Ok(value) = serde_json::from_str(&line) else { return };
-            if sender.send(Line { seen_ns, value }).is_err() {
+            if sender.send(value).is_err() {
                 return;
             }
         }

@@ -7,14 +7,14 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use ringbeat_control::{Client, EventRecord, PeerReport};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::{Node, control::Line};
+use crate::Node;
 
 /// The events of one node, from now on.
 pub(crate) struct Watch {
     node: String,
-    lines: Receiver<Line>,
+    lines: Receiver<Value>,
 }
 
 impl Watch {
@@ -51,8 +51,8 @@ impl Watch {
         self.lines.try_iter().map(|line| self.event(&line)).collect()
     }
 
-    fn event(&self, line: &Line) -> Result<EventRecord> {
-        let ok = line.value.get("ok").with_context(|| format!("{} says {}", self.node, line.value))?;
+    fn event(&self, line: &Value) -> Result<EventRecord> {
+        let ok = line.get("ok").with_context(|| format!("{} says {line}", self.node))?;
         Ok(serde_json::from_value(ok.clone())?)
     }
 }

@@ -14,10 +14,10 @@ use anyhow::{Context, Result, bail, ensure};
 use ringbeat_control::{
     Client, DetailedLinkReport, EdgeReport, EdgeState, EventRecord, LinkReport, PeerReport, Status,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Broken, Ctx};
-use crate::{Lab, LabSpec, Node, control::Line};
+use crate::{Lab, LabSpec, Node};
 
 /// How long anything that must happen may take.
 pub(super) const PATIENCE: Duration = Duration::from_secs(15);
@@ -159,7 +159,7 @@ fn others(node: &Node<'_>) -> Result<Vec<PeerReport>> {
 /// The events of one node.
 pub(super) struct Ear {
     node: String,
-    lines: Receiver<Line>,
+    lines: Receiver<Value>,
     told: Vec<EventRecord>,
 }
 
@@ -245,8 +245,8 @@ impl Ear {
         Ok(())
     }
 
-    fn take(&mut self, line: &Line) -> Result<()> {
-        let event = line.value.get("ok").with_context(|| format!("{} says {}", self.node, line.value))?;
+    fn take(&mut self, line: &Value) -> Result<()> {
+        let event = line.get("ok").with_context(|| format!("{} says {line}", self.node))?;
         self.told.push(serde_json::from_value(event.clone())?);
         Ok(())
     }

@@ -19,7 +19,7 @@ use ringbeat_common::clock::{RATE_SHIFT, rate_of_ppm};
 
 use super::{COROSYNC_CONF, Engine, Lab, cgroups, launch::launch, state, topology};
 use crate::{
-    control::{self, Line},
+    control,
     sys::{
         clock::boottime_ns,
         packet::PacketSocket,
@@ -330,7 +330,7 @@ impl Node<'_> {
 
     /// Sends a request that is answered by a stream of lines, such as the events; they come over the channel
     /// until the daemon dies or the receiver is dropped.
-    pub fn follow(&self, request: &Value) -> Result<Receiver<Line>> {
+    pub fn follow(&self, request: &Value) -> Result<Receiver<Value>> {
         control::follow(&self.socket()?, request).with_context(|| format!("{} does not answer", self.name))
     }
 
