@@ -11,7 +11,7 @@ use super::diagnoses::prints;
 use super::expect::{PATIENCE, all_up, client, wait};
 use super::history::WEB;
 use super::services::{LONG, runs_on};
-use super::state::{FOLDER, command, noise, shell};
+use super::state::{FOLDER, command, noise, shell, start};
 use super::views::configure;
 use super::{ALL, Ctx, Need, Skip, Test};
 use crate::bench::failover::services::apply;
@@ -69,11 +69,6 @@ fn serve(lab: &Lab) -> Result<()> {
 
 fn serves(node: &Node<'_>) -> Result<()> {
     wait(&format!("web runs on {}", node.name()), || Ok(runs_on(node, "web")? == [node.name()]))
-}
-
-fn start(node: &Node<'_>) -> Result<()> {
-    node.start(&StartOptions::default())?;
-    node.wait_ready(PATIENCE)
 }
 
 fn is_reserved(node: &Node<'_>) -> bool {

@@ -4,14 +4,15 @@ use anyhow::{Result, ensure};
 use ringbeat_core::policy::desired::Role;
 use rustix::process::Signal;
 
-use super::expect::{PATIENCE, all_up, status, wait};
+use super::expect::{all_up, status, wait};
 use super::fencing::Fence;
+use super::series::cluster::{end, start};
 use super::services::{Agent, LONG};
 use super::sheet::{Sheet, settled};
 use super::views::configure;
 use super::{ALL, Ctx, Test};
 use crate::bench::failover::services::apply;
-use crate::{Cut, Lab, LabSpec, Node, ProcessState, StartOptions};
+use crate::{Cut, Lab, LabSpec};
 
 pub(super) const TESTS: &[Test] = &[
     Test {
@@ -64,18 +65,6 @@ impl Database {
         wait("db runs on n1", || Ok(settled(&lab.node("n2")?, "db", Role::Started)? == ["n1"]))?;
         Ok(Self { lab, sheet, _fence: fence, _agent: agent })
     }
-}
-
-/// Under a service manager, SIGINT asks for a graceful restart.
-fn start(node: &Node<'_>) -> Result<()> {
-    let env = vec![("NOTIFY_SOCKET".to_owned(), "/run/no-systemd".to_owned())];
-    node.start(&StartOptions { env, ..StartOptions::default() })?;
-    node.wait_ready(PATIENCE)
-}
-
-fn end(node: &Node<'_>, signal: Signal) -> Result<()> {
-    node.signal(signal)?;
-    wait("the daemon has ended", || Ok(node.daemon_state()? == ProcessState::Dead))
 }
 
 fn without_quorum(ctx: &Ctx, signal: Signal) -> Result<()> {

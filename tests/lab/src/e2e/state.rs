@@ -135,7 +135,7 @@ fn applied(node: &Node<'_>, text: &str, reason: &str) -> Result<String> {
     Ok(version.context("no version")?.to_owned())
 }
 
-fn start(node: &Node<'_>) -> Result<()> {
+pub(super) fn start(node: &Node<'_>) -> Result<()> {
     node.start(&StartOptions::default())?;
     node.wait_ready(PATIENCE)
 }

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::address::{patient, whole};
-use super::expect::{PATIENCE, all_up, wait};
+use super::expect::{all_up, wait};
 use super::floating::{NO_RATE_LIMIT, count};
 use super::services::LONG;
-use super::state::{command, shell};
+use super::state::{command, shell, start};
 use super::{ALL, Ctx, Need, Test};
-use crate::{Lab, LabSpec, Node, StartOptions};
+use crate::{Lab, LabSpec, Node};
 
 const fn test(name: &'static str, run: fn(&mut Ctx) -> Result<()>) -> Test {
     Test { name, needs: ALL, timeout: LONG, run }
@@ -70,11 +70,6 @@ fn prefers_n1(name: &str) -> String {
 fn apply(node: &Node<'_>, text: &str) -> Result<()> {
     std::fs::write(node.etc().join("cluster.toml"), format!("[cluster]\nstonith_enabled = false\n{text}"))?;
     shell(node, "ringbeat config apply /etc/ringbeat/cluster.toml")
-}
-
-fn start(node: &Node<'_>) -> Result<()> {
-    node.start(&StartOptions::default())?;
-    node.wait_ready(PATIENCE)
 }
 
 fn has(node: &Node<'_>) -> Result<bool> {

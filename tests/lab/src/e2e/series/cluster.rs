@@ -66,13 +66,13 @@ fn name(node: usize) -> String {
 }
 
 /// With this variable SIGINT is a graceful restart, as under systemd.
-fn start(node: &Node<'_>) -> Result<()> {
+pub(in crate::e2e) fn start(node: &Node<'_>) -> Result<()> {
     let env = vec![("NOTIFY_SOCKET".to_owned(), "/run/no-systemd".to_owned())];
     node.start(&StartOptions { env, ..StartOptions::default() })?;
     node.wait_ready(PATIENCE)
 }
 
-fn end(node: &Node<'_>, signal: Signal) -> Result<()> {
+pub(in crate::e2e) fn end(node: &Node<'_>, signal: Signal) -> Result<()> {
     node.signal(signal)?;
     wait_for(PATIENCE, "the daemon has ended", || Ok(node.daemon_state()? == ProcessState::Dead))
 }

@@ -3,7 +3,7 @@
 //! `RINGBEAT_SEED` selects a random series, and `RINGBEAT_STEPS` its length. `model` says which steps are possible and what each
 //! may disturb, `cluster` carries them out, and `log` judges.
 
-mod cluster;
+pub(super) mod cluster;
 mod log;
 mod model;
 
