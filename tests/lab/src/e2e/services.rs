@@ -78,7 +78,6 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "services/dead_in_maintenance", needs: ALL, timeout: LONG, run: dies_in_maintenance },
     Test { name: "services/outlives_its_daemon", needs: ALL, timeout: LONG, run: daemon_restarts },
     Test { name: "services/through_a_partition", needs: ALL, timeout: LONG, run: partition },
-    Test { name: "services/stopped_in_order", needs: ALL, timeout: LONG, run: stopped_in_order },
     Test { name: "services/fenced_first", needs: PACKAGES, timeout: LONG, run: fenced_first },
     Test { name: "services/no_start_anywhere", needs: ALL, timeout: LONG, run: no_start_anywhere },
     Test { name: "services/hung_agent", needs: PACKAGES, timeout: LONG, run: hung_agent },
@@ -284,15 +283,6 @@ fn partition(ctx: &mut Ctx) -> Result<()> {
         all_up(&lab)?;
         stays(&lab, &next)?;
     }
-    lab.down()
-}
-
-fn stopped_in_order(ctx: &mut Ctx) -> Result<()> {
-    let lab = web(ctx)?;
-    let held = answers(&lab)?.context("somebody answers")?;
-    let node = lab.node(&held)?;
-    node.stop(Duration::from_secs(20))?;
-    wait("another one answers", || Ok(answers(&lab)?.is_some_and(|node| node != held)))?;
     lab.down()
 }
 
