@@ -76,7 +76,9 @@ impl Host for ThisHost<'_> {
     }
 
     fn forget(&mut self, address: IpAddr) {
-        self.port.interfaces.disown(address);
+        if self.config.services().iter().all(|it| it.address() != address) {
+            self.port.interfaces.disown(address);
+        }
         self.kernel.plane.forget(address);
     }
 
