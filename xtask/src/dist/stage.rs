@@ -96,6 +96,8 @@ impl StagedTree {
             "daemon/sim/src/adversaries/lease/mutants.md",
             "ebpf/maps.md",
             "tests/README.md",
+            "packaging/README.md",
+            "CONTRIBUTING.md",
         ] {
             copy(&root.join(page), &doc.join(page), 0o644)?;
         }

@@ -44,7 +44,7 @@ impl<'a> Converter<'a> {
             }
             "drbd" if resource.agent.as_deref() == Some("linbit:drbd") => {
                 return element.lost(
-                    "DRBD's handler crm-fence-peer needs Pacemaker: replace it with ringbeat-drbd in DRBD's configuration",
+                    "DRBD's handler crm-fence-peer needs Pacemaker: once Pacemaker has stopped, replace it with ringbeat-drbd in DRBD's configuration",
                 );
             }
             _ => return,
