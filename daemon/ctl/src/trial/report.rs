@@ -76,7 +76,7 @@ impl TrialReport {
             ended
                 .as_ref()
                 .zip(it.wall.parse::<Timestamp>().ok())
-                .is_none_or(|(end, at)| at.as_millisecond() > end.time_ms as i64)
+                .is_none_or(|(end, at)| at.as_millisecond() > end.time_ms.cast_signed())
         };
         let mut events = history::load(cluster)?;
         events.retain(|it| {

@@ -48,7 +48,8 @@ impl<'a> EngineExchange<'a> {
         });
         let failure = match result {
             Ok(version) => {
-                return self.settle(version).or_else(|it| Ok(self.cluster.output.warn(&it.message())));
+                self.settle(version).unwrap_or_else(|it| self.cluster.output.warn(&it.message()));
+                return Ok(());
             }
             Err(failure) => failure,
         };
@@ -171,7 +172,11 @@ impl<'a> EngineExchange<'a> {
             words: words.to_owned(),
             about: Vec::new(),
         };
-        Ok(change.commit(|draft, _| Ok(draft.set_migration(migration.as_ref())))?.version)
+        let applied = change.commit(|draft, _| {
+            draft.set_migration(migration.as_ref());
+            Ok(())
+        })?;
+        Ok(applied.version)
     }
 
     fn settle(&self, version: Option<String>) -> Result<(), Failure> {
