@@ -132,7 +132,9 @@ fn flags(lab: &Lab, objections: &mut Vec<String>) -> Result<()> {
     helps(&|path| tool(path), &mut Vec::new(), &mut known)?;
     for (page, text) in pages()? {
         let spans = text.lines().flat_map(spans).filter(|span| span.starts_with('-') && span.len() > 1);
-        for span in spans.filter(|span| !known.contains(span.split([' ', '=']).next().unwrap_or_default())) {
+        for span in
+            spans.filter(|span| !known.contains(span.split([' ', '=', '[']).next().unwrap_or_default()))
+        {
             objections.push(format!("{page}: no program has the flag {span}"));
         }
     }
