@@ -311,7 +311,14 @@ impl Change<'_> {
             help: "add --force to skip the validation".to_owned(),
         })?;
         let Some(request) = request else { return Ok(Vec::new()) };
-        match self.cluster.client()?.inspect(&request) {
+        let mut answer = self.cluster.client()?.inspect(&request);
+        // Silence would refuse the change. A node that has waited for an agent's metadata has it by now.
+        if answer.as_ref().is_ok_and(|it| !it.silent.is_empty())
+            && inspection::needs_upgraded_nodes(before, after)
+        {
+            answer = self.cluster.client()?.inspect(&request);
+        }
+        match answer {
             Ok(report) => Ok(inspection::remarks(report, before, after)),
             Err(ClientError::Refused(reply)) if reply.code != code::DENIED => Ok(vec![Remark {
                 what: format!("the change was not validated: {}", reply.message),
