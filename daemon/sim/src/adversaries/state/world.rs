@@ -292,7 +292,11 @@ impl World {
         let is_last = |slot: u8| self.nodes[usize::from(slot)].announced == view;
         if self.wishes[at].announced == view.members && bits(view.members).all(is_last) {
             self.wishes.remove(at);
-            self.form(view);
+            // The electorate may have changed since the wish. A real node joins no view of another configuration.
+            let electorate = |slot: u8| &self.nodes[usize::from(slot)].electorate;
+            if bits(view.members).all(|other| electorate(other) == electorate(slot)) {
+                self.form(view);
+            }
         }
     }
 
