@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use super::NODES;
 use super::imports::start_keepalived;
 use crate::e2e::Ctx;
+use crate::e2e::expect::wait_for;
 use crate::e2e::views::all_quorate;
 use crate::{Cut, Lab, LabSpec, Links, ProcessId, StartOptions};
 
@@ -179,7 +180,10 @@ fn differences(keepalived: &EnginePair, ringbeat: &EnginePair, event: &str) -> R
 
 pub(super) fn same_events(ctx: &mut Ctx) -> Result<()> {
     let mut keepalived = EnginePair { keepalived: Some(BTreeMap::new()), ..EnginePair::new(ctx, "k")? };
-    NODES.iter().try_for_each(|node| keepalived.start(node))?;
+    // Started together, n2 can be master for a moment.
+    keepalived.start("n1")?;
+    wait_for(TIMEOUT, "n1 is master", || Ok(keepalived.outcome()?["n1 holds"].len() == 6))?;
+    keepalived.start("n2")?;
     let mut ringbeat = EnginePair::new(ctx, "r")?;
     let nodes = "--node n1=10.78.0.1 --node n2=10.78.0.2 --availability-first";
     ringbeat.run("n1", &format!("ringbeat import keepalived.conf {nodes} --write converted"))?;
