@@ -85,7 +85,10 @@ impl World {
         if let Some(desired) = self.upper.story.value(&entry.change.value)
             && self.facts.configuration.as_ref().is_none_or(|(known, _)| *known < version)
         {
-            if self.facts.desired() != Some(desired) {
+            // The last configuration is new to the old builds, even if it equals one that they could not read.
+            let is_first_read =
+                self.upper.story.old_builds != 0 && self.calm.is_some() && entry.change.author == "somebody";
+            if self.facts.desired() != Some(desired) || is_first_read {
                 self.facts.episode.has_change = true;
                 self.facts.episode.replaced.extend(self.facts.configuration.take().map(|it| it.1));
                 self.facts.changed_ns = self.facts.changed_ns.max(self.now_ns);
