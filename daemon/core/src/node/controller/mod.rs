@@ -232,7 +232,8 @@ impl Controller {
     }
 
     /// To be called before [`ControllerInput::Tick`]. `is_up` tells whether the interface for an address works; its name may be empty.
-    pub fn check_interfaces(&mut self, is_up: impl FnMut(IpAddr, &str) -> bool, now_ns: u64) {
+    pub fn check_interfaces(&mut self, mut is_up: impl FnMut(IpAddr, &str) -> bool, now_ns: u64) {
+        self.notifications.check_interfaces(&self.machine, &mut is_up);
         for Key { resource, .. } in self.outages.due(&self.machine, is_up, now_ns) {
             tracing::info!(resource, "its interface is up: it may be started here again");
             self.outputs.extend(self.presumption.listen());

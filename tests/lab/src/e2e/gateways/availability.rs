@@ -35,6 +35,15 @@ pub(super) fn replugged_backup(ctx: &mut Ctx) -> Result<()> {
     shows(&n1, 0, "ip")?;
     let states = [output(&n1, "cat /run/states")?, output(&n2, "cat /run/states")?];
     ensure!(states[0] == before && !states[1].contains("MASTER"), "{states:?}");
+
+    ctx.step("a master that loses its carrier does not pass through BACKUP");
+    shell(&n1, ": >/run/states; ip link set svc0 down")?;
+    wait("n2 takes over", || has(&n2))?;
+    wait("n1 has failed", || Ok(output(&n1, "cat /run/states")?.contains("FAULT")))?;
+    hand_over(&n1)?;
+    stays(1, "n1 has run only FAULT", || Ok(output(&n1, "cat /run/states")?.trim() == "FAULT"))?;
+    shell(&n1, "ip link set svc0 up")?;
+    wait("n1 is master again", || Ok(output(&n1, "cat /run/states")?.contains("MASTER")))?;
     lab.down()
 }
 

@@ -4,17 +4,19 @@ mod late;
 mod queue;
 mod state;
 
+use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::late::{MasterRuns, is_late_elsewhere};
 use self::queue::Queue;
 use self::state::Observation;
+use super::addresses::place_of;
 use crate::failover::{Failover, Key};
 use crate::mutation::Mutation;
 use crate::node::admin::DrillScripts;
 use crate::node::messages::ViewStatus;
-use crate::policy::desired::{Desired, Facts, Moment, NotifyScript, NotifyState};
+use crate::policy::desired::{Desired, Facts, Kind, Moment, NotifyScript, NotifyState};
 use crate::policy::score::Score;
 
 /// A holder counts as backup once it has not served for so long, in ns: a sole survivor regains quorum at once.
@@ -36,6 +38,8 @@ struct Watched {
     /// The indexes of the location rules that can ban it.
     bans: Vec<usize>,
     scripts: Vec<NotifyScript>,
+    /// The interface of a floating IP among the members is down.
+    is_link_down: bool,
 }
 
 /// The last state for which the scripts of a resource were queued.
@@ -133,6 +137,27 @@ impl Notifications {
                 queue.skip_master(name);
             }
             notified.is_outdated |= is_late_elsewhere(machine.member(), name);
+        }
+    }
+
+    /// A master that loses its carrier goes straight to FAULT. A failed start or a track would ban it only after BACKUP.
+    pub(super) fn check_interfaces(
+        &mut self,
+        machine: &Failover,
+        mut is_up: impl FnMut(IpAddr, &str) -> bool,
+    ) {
+        for (name, watched) in &mut self.watched {
+            let can_fault = match self.states.get(name).map(|it| it.state) {
+                Some(NotifyState::Master) => {
+                    !watched.members.iter().all(|key| machine.member().is_started(key))
+                }
+                state => state == Some(NotifyState::Fault),
+            };
+            let resources =
+                watched.members.iter().filter_map(|key| machine.member().definition(&key.resource));
+            let mut places =
+                resources.filter(|it| it.0.kind == Some(Kind::Address)).flat_map(|it| place_of(&it.0));
+            watched.is_link_down = can_fault && places.any(|(address, named)| !is_up(address.addr(), &named));
         }
     }
 
@@ -261,7 +286,9 @@ impl Notifications {
         Observation {
             all_started: watched.members.iter().all(|key| machine.member().is_started(key)),
             any_active: watched.members.iter().any(|key| machine.member().may_run(key)),
-            is_banned: is_banned || machine.member().failed_starts().any(|key| watched.members.contains(key)),
+            is_banned: is_banned
+                || watched.is_link_down
+                || machine.member().failed_starts().any(|key| watched.members.contains(key)),
             awaits_checks: tracks.any(|track| !attributes.contains_key(&track.name)),
             is_serving: machine.member().is_serving()
                 || self.mutation == Mutation::MasterBehindShutGate && machine.member().is_silent(),
@@ -287,6 +314,7 @@ impl Watched {
             members: members.iter().map(|it| Key { resource: it.clone(), copy: None }).collect(),
             bans: bans.map(|(index, _)| index).collect(),
             scripts: Vec::new(),
+            is_link_down: false,
         }
     }
 
