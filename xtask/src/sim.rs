@@ -127,9 +127,14 @@ pub(crate) fn run(workspace: &Workspace, args: &SimArgs) -> Result<bool> {
             command.env("RINGBEAT_SCALE", workspace.root().join("docs/reference/scale.svg")),
         );
     }
+    run_with(args, || simulator(workspace))
+}
+
+/// Runs the histories with this command for the simulator's tests.
+pub(crate) fn run_with(args: &SimArgs, simulator: impl Fn() -> Command) -> Result<bool> {
     let mut all_well = true;
     for wanted in args.simulators()? {
-        let mut command = simulator(workspace);
+        let mut command = simulator();
         command.args([wanted.filter(), "--nocapture"]).env("RINGBEAT_SEEDS", args.seeds());
         let knobs = [
             ("RINGBEAT_MINUTES", args.minutes),

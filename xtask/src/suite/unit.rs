@@ -71,6 +71,13 @@ pub(super) fn run(workspace: &Workspace, selection: Selection, filter: Option<&s
     Ok(total.into_inner().unwrap_or_else(PoisonError::into_inner))
 }
 
+/// The executable of the simulations.
+pub(super) fn simulator(workspace: &Workspace) -> Result<PathBuf> {
+    let test =
+        list(workspace, Selection::Simulations)?.into_iter().find(|test| test.directory == "daemon/sim");
+    Ok(test.context("the build has no simulations")?.executable)
+}
+
 /// Runs tests that are not part of the common build.
 pub(super) fn cargo_test(workspace: &Workspace, selection: &str, filter: Option<&str>) -> Result<Tally> {
     let mut command = workspace.cargo();

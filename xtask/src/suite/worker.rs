@@ -1,5 +1,6 @@
 //! The phases that xtask carries out itself. Each is a process, so that it can have a sandbox and a priority of its own.
 
+use std::process::Command;
 use std::time::SystemTime;
 
 use anyhow::Result;
@@ -56,5 +57,8 @@ pub(crate) fn run(workspace: &Workspace, args: &WorkerArgs) -> Result<bool> {
 fn sweeps(workspace: &Workspace) -> Result<Tally> {
     let first_seed = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() * 1_000_000;
     println!("seeds from {first_seed}");
-    sim::run(workspace, &sim::SimArgs::sweep(first_seed, SWEEP_MINUTES)).map(Tally::of_one)
+    // `cargo test -p` would compile it again, with other features.
+    let simulator = unit::simulator(workspace)?;
+    sim::run_with(&sim::SimArgs::sweep(first_seed, SWEEP_MINUTES), || Command::new(&simulator))
+        .map(Tally::of_one)
 }
