@@ -7,9 +7,9 @@ use super::record::Record;
 use super::wire::{Fact, Message};
 use super::{Failover, Key};
 use crate::mutation::Mutation;
-use crate::protocol::Versions;
+use crate::protocol::{OPERATIONS, Versions};
 
-/// The last version that has changed reports. A later one would keep the previous release from reading the files.
+/// The last version that the previous release reads. It lacks the marks of stale records.
 const STORED_PROTOCOL: u8 = 7;
 
 /// A report as it is sent in the ring, with its version and its view. Files keep it, so every later build has to read it.
@@ -20,6 +20,18 @@ pub struct StoredReport(Vec<u8>);
 impl StoredReport {
     fn new(view: View, facts: Vec<Fact>) -> Self {
         Self(Message::Report { is_last: true, facts }.to_bytes(STORED_PROTOCOL, view).into())
+    }
+
+    /// Keeps the marks of other nodes' stale records: a node that is lost with one has to be fenced.
+    fn with_marks(view: View, own: u8, facts: Vec<Fact>) -> Self {
+        if facts
+            .iter()
+            .any(|it| matches!(it, Fact::Record(slot, _, record) if *slot != own && record.stale.is_some()))
+        {
+            Self(Message::Report { is_last: true, facts }.to_bytes(OPERATIONS, view).into())
+        } else {
+            Self::new(view, facts)
+        }
     }
 
     /// None if it is empty, damaged or of a later build.
@@ -112,12 +124,10 @@ impl Failover {
         facts.extend(
             records.map(|(key, record)| Fact::Record(self.member.config.own, key.clone(), record.clone())),
         );
+        let (view, own) = (self.member.view, self.member.config.own);
         SavedState {
-            report: StoredReport::new(self.member.view, facts),
-            members: StoredReport::new(
-                self.member.view,
-                self.member.book.member_pages(self.member.config.own),
-            ),
+            report: StoredReport::with_marks(view, own, facts),
+            members: StoredReport::new(view, self.member.book.member_pages(own)),
             had_quorum: self.member.own.traits.had_quorum,
             quorum_lost_ns: self.absences.quorum_lost_ns(),
             crash_loops: self.member().crash_loops().map(Key::name).collect(),

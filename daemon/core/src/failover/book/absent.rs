@@ -112,7 +112,9 @@ impl Book {
         let mut facts = Vec::new();
         for (slot, node) in self.nodes.iter().filter(|(slot, node)| is_wanted(**slot, node)) {
             facts.push(Fact::Node(*slot, Box::new(self.recollection(node))));
-            let records = node.records.iter().filter(|(_, record)| matters(record));
+            // On a lost node, a stale record may hide a resource that was started by hand.
+            let is_lost = !self.view.has(*slot) && !node.has_ended();
+            let records = node.records.iter().filter(|(_, it)| matters(it) || is_lost && it.stale.is_some());
             facts.extend(records.map(|(key, record)| Fact::Record(*slot, key.clone(), record.clone())));
         }
         facts

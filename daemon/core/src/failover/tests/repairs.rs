@@ -110,6 +110,23 @@ fn a_node_lost_during_a_maintenance_is_fenced_before_a_start() {
 }
 
 #[test]
+fn graceful_restarts_do_not_spare_a_node_lost_during_a_maintenance() {
+    let mut cluster = running();
+    apply(&mut cluster, &[DUMMY, MAINTENANCE]);
+    cluster.view(0b011);
+    for slot in [0, 1] {
+        let saved = cluster.daemon(slot).save();
+        cluster.restart_with(slot, &[DUMMY, MAINTENANCE, STICKY].concat(), |daemon| daemon.restore(&saved));
+        apply(&mut cluster, &[DUMMY, MAINTENANCE]);
+        cluster.view(0b011);
+        cluster.run();
+    }
+    assert_eq!(cluster.fences, []);
+    apply(&mut cluster, &[DUMMY]);
+    assert_eq!((cluster.tasks(), &cluster.fences[..]), (vec![], &[(0, 2)][..]));
+}
+
+#[test]
 fn no_edit_fences_a_node_that_has_left_in_maintenance() {
     let (mut cluster, away, other) =
         (running(), "[[node]]\nname = 'n0'\nmaintenance = true\n", DUMMY.replace("db", "other"));

@@ -14,12 +14,12 @@ const DEVICE: &str = "[[fence_device]]\nname = \"power\"\nagent = \"fence_dummy\
 const UNFENCED: &str = "[cluster]\nstonith_enabled = false\n";
 
 impl Cluster {
-    fn daemon(&mut self, slot: u8) -> &mut Failover {
+    pub(super) fn daemon(&mut self, slot: u8) -> &mut Failover {
         self.machines[usize::from(slot)].as_mut().expect("a running daemon")
     }
 
     /// Replaces a daemon by one that `prepare` has told what the previous one left.
-    fn restart_with(&mut self, slot: u8, text: &str, prepare: impl FnOnce(&mut Failover)) {
+    pub(super) fn restart_with(&mut self, slot: u8, text: &str, prepare: impl FnOnce(&mut Failover)) {
         self.begin(slot);
         self.acts.retain(|(of, _)| *of != slot);
         prepare(self.daemon(slot));
