@@ -528,8 +528,10 @@ impl Membership {
             }
             Input::Reserved { ceiling } => self.ceiling = self.ceiling.max(ceiling),
             Input::Parted => self.parted(),
-            Input::Timeout => self.quorum.handle(quorum::Input::Timeout, now_ns),
+            Input::Timeout => {}
         }
+        // After every input, because `next_timeout` omits the deadlines that an input has passed.
+        self.quorum.handle(quorum::Input::Timeout, now_ns);
         self.look_at_electorate(now_ns);
         self.check_ring(now_ns);
         self.look_around(now_ns);

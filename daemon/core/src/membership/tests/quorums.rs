@@ -168,3 +168,39 @@ fn another_rule_is_no_company() {
     cluster.run(1500);
     assert_eq!(cluster.views(), [0b011, 0b011, 0b100]);
 }
+
+/// Another input always comes before the timer, as in a daemon that reads its sockets first.
+fn run_busy(cluster: &mut Cluster, ms: u64) {
+    for _ in 0..ms {
+        cluster.now_ns += MS;
+        for slot in cluster.machines.keys().copied().collect::<Vec<_>>() {
+            cluster.give(slot, Input::Able { resources: 1 });
+            assert!(cluster.machines[&slot].next_timeout() > Some(cluster.now_ns));
+        }
+        cluster.deliver();
+    }
+}
+
+#[test]
+fn a_busy_node_lowers_the_expected_votes_on_time() {
+    let rule = Rule { last_man_standing: true, last_man_standing_window_ms: 1000, ..Rule::default() };
+    let mut cluster = with_rule(5, rule, Mutation::None);
+    left(&mut cluster, &[0, 1, 2]);
+    run_busy(&mut cluster, 650);
+    assert_eq!(judged(&cluster, 0).expected, 5);
+    run_busy(&mut cluster, 150);
+    assert_eq!(judged(&cluster, 0).expected, 3);
+}
+
+#[test]
+fn a_busy_node_drops_the_vote_of_a_silent_device_on_time() {
+    let device = Device { votes: 1, timeout_ms: 1000, sync_timeout_ms: 1000, master_wins: false };
+    let mut cluster = with_rule(2, Rule { device: Some(device), ..Rule::default() }, Mutation::None);
+    left(&mut cluster, &[0]);
+    let epoch = cluster.machines[&0].installed().view.epoch;
+    cluster.give(0, Input::Device { epoch, votes: true });
+    run_busy(&mut cluster, 999);
+    assert!(judged(&cluster, 0).quorate);
+    run_busy(&mut cluster, 1);
+    assert!(!judged(&cluster, 0).quorate);
+}
