@@ -2,7 +2,7 @@
 //!
 //! `own` is bound to the node's address: probes, answers and the handshake go out and come in here. `everyone` is bound
 //! to no address: it hears what is sent to all nodes of the link, by which two machines with one id find one another.
-//! `routine` shares the address of `own`, and gets the messages that need not wake a thread.
+//! `routine` shares the address of `own`, and gets the messages that need not wake a thread. It also sends test probes.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use ringbeat_common::limits::{NODES_MAX, QUEUE_PRIORITY};
 use ringbeat_core::membership::envelope::{MAGIC, ROUTINE_AT};
+use rustix::net::sockopt::set_socket_send_buffer_size_force;
 use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use thiserror::Error;
@@ -50,6 +51,11 @@ impl LinkPath {
 
 /// Bytes that a socket keeps for a loop that is late.
 const RECEIVE_BYTES: usize = 1 << 20;
+/// The default of `unres_qlen_bytes`: so much waits for each peer that does not answer ARP, and counts against the socket.
+const UNRESOLVED_BYTES: usize = 212_992;
+/// Far more than waits for all peers, or dead ones would block the heartbeats to the others. It allocates nothing, and the
+/// kernel's queues have their own limits.
+const SEND_BYTES: usize = 256 << 20;
 /// Class selector 6, network control (RFC 4594).
 const TOS: u32 = 0xc0;
 
@@ -159,11 +165,14 @@ impl LinkSockets {
             port,
             broadcast: scoped(broadcast(network), port, ifindex),
         };
-        without_checksum(&sockets.own, own).map_err(fail("cannot disable UDP checksums", ""))?;
+        set_send_buffer(&sockets.own, SEND_BYTES);
         steer_flagged(sockets.own(), MAGIC.to_le_bytes(), ROUTINE_AT as u32)
             .map_err(fail("cannot attach a socket filter", ""))?;
-        // Lets it send while the address is briefly gone. After binding, which has to fail without the address.
-        let _ = sockets.own.set_ip_transparent_v4(true);
+        for socket in [&sockets.own, &sockets.routine] {
+            without_checksum(socket, own).map_err(fail("cannot disable UDP checksums", ""))?;
+            // Lets it send while the address is briefly gone. After binding, which has to fail without the address.
+            let _ = socket.set_ip_transparent_v4(true);
+        }
         Ok(sockets)
     }
 
@@ -185,6 +194,14 @@ impl LinkSockets {
         }
         if **self.peers.load() != table {
             self.peers.store(Arc::new(table));
+            let needed = peers.len() * UNRESOLVED_BYTES;
+            if self.own.send_buffer_size().is_ok_and(|size| size < needed) {
+                tracing::warn!(
+                    address = %self.address,
+                    "the send buffer is too small: nodes that are off can block the heartbeats to the others. Give \
+                     ringbeatd CAP_NET_ADMIN or set net.core.wmem_max to {needed}, and restart it"
+                );
+            }
         }
     }
 
@@ -202,6 +219,13 @@ impl LinkSockets {
     pub fn send(&self, slot: u8, bytes: &[u8]) -> io::Result<()> {
         let to = self.address_of(slot).ok_or(io::ErrorKind::NotFound)?;
         self.send_to(to, bytes)
+    }
+
+    /// Sends a test probe. Its socket has the default buffer, so a link that is too slow soon refuses it, and heartbeats still leave.
+    pub fn send_test(&self, slot: u8, bytes: &[u8]) -> io::Result<()> {
+        let to = self.address_of(slot).ok_or(io::ErrorKind::NotFound)?;
+        sendto(&self.routine, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL, &to)?;
+        Ok(())
     }
 
     /// Sends to a node, and tells the kernel that its neighbour entry for that node is still valid.
@@ -227,6 +251,13 @@ impl LinkSockets {
         let (length, _, from) = recvfrom(socket, buffer, RecvFlags::DONTWAIT)?;
         let from = from.and_then(|from| SocketAddr::try_from(from).ok());
         from.map(|from| (length, from)).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+}
+
+/// Without CAP_NET_ADMIN, `net.core.wmem_max` limits the size.
+pub(crate) fn set_send_buffer(socket: &Socket, bytes: usize) {
+    if set_socket_send_buffer_size_force(socket, bytes).is_err() {
+        let _ = socket.set_send_buffer_size(bytes);
     }
 }
 

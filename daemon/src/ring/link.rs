@@ -24,7 +24,7 @@ use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockAddr, Socket, Type}
 
 use super::seal::{OVERHEAD, Sealer};
 use crate::sys::clock::boot_ns;
-use crate::sys::socket::{force_buffers, interface_mtu, interface_name, send_segments};
+use crate::sys::socket::{interface_mtu, interface_name, send_segments};
 
 /// Bytes that a socket keeps for a thread that is late, and before they leave.
 pub(super) const SOCKET_BYTES: usize = 4 << 20;
@@ -129,10 +129,10 @@ impl Link {
         socket.set_nonblocking(true)?;
         socket.bind_device_by_index_v4(std::num::NonZero::new(spec.ifindex))?;
         // More than an ordinary process may have, where this one may.
-        if force_buffers(socket.as_fd(), SOCKET_BYTES).is_err() {
+        if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, SOCKET_BYTES).is_err() {
             let _ = socket.set_recv_buffer_size(SOCKET_BYTES);
-            let _ = socket.set_send_buffer_size(SOCKET_BYTES);
         }
+        crate::sockets::set_send_buffer(&socket, SOCKET_BYTES);
         crate::sockets::prioritize(&socket, spec.own.ip());
         if spec.own.is_ipv6() {
             socket.set_only_v6(true)?;

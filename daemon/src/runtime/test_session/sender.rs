@@ -98,7 +98,7 @@ impl ProbeSender {
         probe.set_stamp(stamp_ns);
         self.keys.seal(&mut probe);
         row.swap_if(word::UNANSWERED_NS, 0, stamp_ns);
-        let Err(error) = sockets.send(probe.target(), &probe.to_bytes()) else {
+        let Err(error) = sockets.send_test(probe.target(), &probe.to_bytes()) else {
             stream.sent.fetch_add(1, Ordering::Relaxed);
             return;
         };

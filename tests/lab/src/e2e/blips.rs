@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use super::{
     ALL, Broken, Ctx, Test,
     address::LONG,
-    expect::{cluster, status, wait},
+    expect::{cluster, link, status, wait},
     rings::{GROUP, joined, members, message, of},
     state::shell,
 };
@@ -19,6 +19,7 @@ use crate::{Cut, Direction, Lab, LabSpec, Node};
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "blips/neighbour_entries_stay_valid", needs: ALL, timeout: LONG, run: neighbour_entries },
+    Test { name: "blips/unresolved_peers", needs: ALL, timeout: LONG, run: unresolved_peers },
     Test { name: "blips/long_timeout", needs: ALL, timeout: LONG, run: |ctx| blips(ctx, None) },
     Test {
         name: "blips/long_timeout_socket",
@@ -78,6 +79,29 @@ fn neighbour_entries(ctx: &mut Ctx) -> Result<()> {
     shell(&n2, "sysctl net.ipv4.conf.hb0.arp_ignore=0")?;
     wait("the address is resolved", || Ok(entry()?.contains(mac)))?;
     lab.down()
+}
+
+/// The packets that wait for the MAC addresses of dead nodes do not block those to the others.
+fn unresolved_peers(ctx: &mut Ctx) -> Result<()> {
+    for (ipv6, datapath) in [(false, None), (true, Some("socket".to_owned()))] {
+        let lab = cluster(ctx, LabSpec { nodes: 5, ipv6, datapath, ..ctx.spec() })?;
+        let n1 = lab.node("n1")?;
+        wait("all are members", || Ok(view_size(&n1)? == 5))?;
+        lab.partition(&[&["n1", "n2", "n3"], &["n4", "n5"]])?;
+        wait("three are left", || Ok(view_size(&n1)? == 3))?;
+        let refused = || -> Result<u64> { Ok(link(&n1, 0)?.send_errors + link(&n1, 1)?.send_errors) };
+        let before = refused()?;
+        // The entries would expire within a minute. The kernel then queues packets for 3 s at a time.
+        shell(&n1, "ip neighbour flush all")?;
+        thread::sleep(Duration::from_millis(3500));
+        let count = refused()? - before;
+        ensure!(count == 0, Broken(format!("the kernel has refused {count} heartbeats")));
+        ensure!(view_size(&n1)? == 3, "n1 has lost the others");
+        lab.heal(None)?;
+        wait("all are back", || Ok(view_size(&n1)? == 5))?;
+        lab.down()?;
+    }
+    Ok(())
 }
 
 fn view_size(node: &Node<'_>) -> Result<usize> {
