@@ -450,6 +450,18 @@ impl KernelPlane {
         self.counters.copy(cell(link, slot))
     }
 
+    /// A probe was sent after `since_ns`. If the peer was overdue by then, it counts as unanswered even though the egress
+    /// program has not seen it. Otherwise a dead peer without a neighbour entry would never expire.
+    pub fn mark_unanswered(&self, link: u8, slot: u8, since_ns: u64, now_ns: u64) {
+        let word = |offset| self.watch_word(cell(link, slot), offset);
+        let is_heard = word(offset_of!(Watch, state)).load(Ordering::SeqCst) & state::HEARD != 0;
+        let deadline_ns = word(offset_of!(Watch, deadline_ns)).load(Ordering::SeqCst) as u32;
+        if is_heard && self.heard_ns(link, slot) + u64::from(deadline_ns) < since_ns {
+            let unanswered = word(offset_of!(Watch, unanswered_ns));
+            let _ = unanswered.compare_exchange(0, now_ns, Ordering::SeqCst, Ordering::SeqCst);
+        }
+    }
+
     /// See [`super::Plane::heard_ns`].
     pub fn heard_ns(&self, link: u8, slot: u8) -> u64 {
         self.watch_word(cell(link, slot), offset_of!(Watch, heard_ns)).load(Ordering::SeqCst)

@@ -131,6 +131,8 @@ impl ProbeSchedule {
 pub struct Book {
     /// The slots to probe, for each link.
     targets: [AtomicU64; LINKS_MAX],
+    /// See [`Self::take_probed`].
+    probed: [AtomicU64; LINKS_MAX],
     send_errors: [AtomicU64; LINKS_MAX],
     last_error: [AtomicI32; LINKS_MAX],
     skipped: [AtomicU64; LINKS_MAX],
@@ -142,6 +144,7 @@ impl Default for Book {
     fn default() -> Self {
         Self {
             targets: [const { AtomicU64::new(0) }; LINKS_MAX],
+            probed: [const { AtomicU64::new(0) }; LINKS_MAX],
             send_errors: [const { AtomicU64::new(0) }; LINKS_MAX],
             last_error: [const { AtomicI32::new(0) }; LINKS_MAX],
             skipped: [const { AtomicU64::new(0) }; LINKS_MAX],
@@ -178,6 +181,11 @@ impl Book {
     /// When any link has last had a beat.
     pub fn last_beat_ns(&self) -> u64 {
         self.last_beat_ns.load(Ordering::Relaxed)
+    }
+
+    /// The targets of the beats since the last call, unless the socket refused a whole beat. Their probes may still wait for ARP.
+    pub fn take_probed(&self, link: u8) -> u64 {
+        self.probed[usize::from(link) % LINKS_MAX].swap(0, Ordering::Acquire)
     }
 
     /// A probe that could not leave.
@@ -315,6 +323,7 @@ impl ProbeThread {
 fn beat(shared: &SharedLink, targets: u64, relay: &FrameRelay, book: &Book, batch: &mut Batch<FRAME_BYTES>) {
     let (link, binding) = (shared.id, shared.binding());
     let Some(sockets) = binding.sockets.as_ref() else { return };
+    let (mut probed, mut refused) = (0u64, 0);
     for slot in 0..NODES_MAX as u8 {
         if targets & (1 << slot) != 0
             && let Some(address) = sockets.address_of(slot)
@@ -325,10 +334,17 @@ fn beat(shared: &SharedLink, targets: u64, relay: &FrameRelay, book: &Book, batc
             } else {
                 relay.complete(&shared.plane(), &probe)
             };
+            probed |= u64::from(probe.is_some()) << slot;
             probe.into_iter().for_each(|probe| batch.push(address, probe.to_bytes()));
         }
     }
-    batch.send(sockets.own(), |error| book.send_error(link, &error));
+    batch.send(sockets.own(), |error| {
+        refused += 1;
+        book.send_error(link, &error);
+    });
+    if refused < probed.count_ones() {
+        book.probed[usize::from(link) % LINKS_MAX].fetch_or(probed, Ordering::Release);
+    }
 }
 
 /// A probe but for what the egress program fills in.

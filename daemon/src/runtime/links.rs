@@ -41,8 +41,10 @@ pub(super) struct LinkView {
     check: LinkCheck,
     /// The kernel refuses all its probes.
     is_refused: bool,
-    /// When a probe has last left.
+    /// When the kernel has last taken a probe.
     sent_ns: u64,
+    /// When `flow` was read.
+    flow_ns: u64,
     /// Refusals and probes that left, at the last look.
     flow: (u64, u64),
     balances: std::collections::BTreeMap<u8, ProbeBalance>,
@@ -303,10 +305,16 @@ impl Links {
     pub(super) fn look_at_flow(&mut self, kernel: &KernelPort, supervisor: &Supervisor) -> bool {
         let mut has_changed = false;
         for (link, view) in kernel.links.iter().zip(&mut self.all) {
+            let since_ns = std::mem::replace(&mut view.flow_ns, boot_ns());
+            let probed = kernel.book.take_probed(link.id);
+            if let (Plane::Kernel(plane), None) = (&kernel.plane, &view.fault) {
+                bits(probed).for_each(|slot| plane.mark_unanswered(link.id, slot, since_ns, boot_ns()));
+            }
             let (errors, last) = kernel.book.send_errors(link.id);
             let sent = supervisor.peers().map(|slot| kernel.plane.counters(link.id, slot).probes_sent).sum();
             let before = std::mem::replace(&mut view.flow, (errors, sent));
-            if sent > before.1 {
+            let is_sending = sent > before.1 || probed != 0;
+            if is_sending {
                 view.sent_ns = boot_ns();
             }
             let is_unrouted = matches!(
@@ -314,7 +322,7 @@ impl Links {
                 Some(libc::ENETUNREACH | libc::EHOSTUNREACH | libc::EINVAL)
             );
             let is_tolerated = is_unrouted && boot_ns() < view.sent_ns + RECONFIGURE_GRACE.as_nanos() as u64;
-            let is_refused = sent <= before.1 && (errors > before.0 && !is_tolerated || view.is_refused);
+            let is_refused = !is_sending && (errors > before.0 && !is_tolerated || view.is_refused);
             has_changed |= std::mem::replace(&mut view.is_refused, is_refused) != is_refused;
         }
         has_changed

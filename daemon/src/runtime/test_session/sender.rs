@@ -3,7 +3,7 @@
 //! It is not the probe thread, whose CPU reservation is sized for the real heartbeats. It runs below every other real-time
 //! thread of the daemon, and gives up real-time scheduling above half a core.
 //!
-//! Test probes share the link and its socket with the real ones, so they yield: a cell that gets no timely answers sends no faster
+//! Test probes share the link with the real ones, so they yield: a cell that gets no timely answers sends no faster
 //! than the real heartbeat, and a full send buffer stops all cells of the link.
 
 use std::io;

@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use super::{
     ALL, Broken, Ctx, Test,
     address::LONG,
-    expect::{cluster, link, status, wait},
+    expect::{cluster, edge, link, status, wait},
     rings::{GROUP, joined, members, message, of},
     state::shell,
 };
@@ -20,6 +20,7 @@ use crate::{Cut, Direction, Lab, LabSpec, Node};
 pub(super) const TESTS: &[Test] = &[
     Test { name: "blips/neighbour_entries_stay_valid", needs: ALL, timeout: LONG, run: neighbour_entries },
     Test { name: "blips/unresolved_peers", needs: ALL, timeout: LONG, run: unresolved_peers },
+    Test { name: "blips/peer_dies_unseen", needs: ALL, timeout: LONG, run: peer_dies_unseen },
     Test { name: "blips/long_timeout", needs: ALL, timeout: LONG, run: |ctx| blips(ctx, None) },
     Test {
         name: "blips/long_timeout_socket",
@@ -102,6 +103,26 @@ fn unresolved_peers(ctx: &mut Ctx) -> Result<()> {
         lab.down()?;
     }
     Ok(())
+}
+
+/// The peer dies while the local links are down. They return without its neighbour entry, so no probe reaches the wire.
+fn peer_dies_unseen(ctx: &mut Ctx) -> Result<()> {
+    let lab = cluster(ctx, LabSpec { nodes: 2, ..ctx.spec() })?;
+    let n1 = lab.node("n1")?;
+    for outage in [Duration::ZERO, ringbeatd::network::RECONFIGURE_GRACE] {
+        set_links(&n1, "down")?;
+        lab.cut(&Cut::node("n2"))?;
+        thread::sleep(outage + Duration::from_millis(500));
+        set_links(&n1, "up")?;
+        for id in 0..2 {
+            wait("the link is up", || Ok(link(&n1, id)?.state.name() == "up"))?;
+            thread::sleep(Duration::from_millis(500));
+            wait("n2 is down on it", || Ok(edge(&n1, id, "n2")?.state.name() == "down"))?;
+        }
+    }
+    lab.heal(None)?;
+    wait("n2 is back", || Ok(view_size(&n1)? == 2))?;
+    lab.down()
 }
 
 fn view_size(node: &Node<'_>) -> Result<usize> {
