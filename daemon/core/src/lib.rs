@@ -6,8 +6,8 @@
 //! `next_timeout()`. Nothing else is asked, and no other order is needed.
 //!
 //! * Times are ns of `CLOCK_BOOTTIME`, the clock of the kernel's stamps. `now_ns` never goes back.
-//! * A timer fires on `Input::Timeout` only. A driver that woke up late finds older news in its queues, and the news
-//!   come first: what has recovered in the meantime is not told as lost.
+//! * A timer fires on `Input::Timeout`. A driver that woke up late finds older news in its queues, and the news
+//!   come first: what has recovered in the meantime is not told as lost. Only membership checks its timers after every input.
 //! * The same inputs at the same times give the same outputs, on any machine.
 //!
 //! | machine | in | out |
