@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringbeat_control::{Status, ViewReport};
 
 use super::{
-    ALL, Broken, Ctx, GUEST, Test,
+    ALL, ALONE, Broken, Ctx, GUEST, Test,
     expect::{Ear, all_up, status, wait, wait_or_broken},
 };
 use crate::{
@@ -31,10 +31,10 @@ use crate::{
 /// A fault that is made again and again, on a machine as it is or on nodes whose clocks run wrong.
 macro_rules! fault {
     ($name:literal, $scenario:expr) => {
-        Test { name: $name, needs: ALL, timeout: LONG, run: |ctx| survives(ctx, $scenario, false) }
+        Test { name: $name, needs: ALONE, timeout: LONG, run: |ctx| survives(ctx, $scenario, false) }
     };
     ($name:literal, $scenario:expr, skewed) => {
-        Test { name: $name, needs: ALL, timeout: LONG, run: |ctx| survives(ctx, $scenario, true) }
+        Test { name: $name, needs: ALONE, timeout: LONG, run: |ctx| survives(ctx, $scenario, true) }
     };
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
 use super::{
-    ALL, Broken, Ctx, Test,
+    ALL, ALONE, Broken, Ctx, Test,
     address::{self, ADDRESS, runs},
     expect::{PATIENCE, all_up, cluster, link, status, wait, wait_or_broken},
     services::{LONG, answers, stays},
@@ -26,20 +26,27 @@ macro_rules! test {
     };
 }
 
+/// Runs alone, because two real-time probers at full rate leave other tests no CPU time.
+macro_rules! fault {
+    ($name:literal, $features:expr, $scenario:expr) => {
+        Test { needs: ALONE, ..test!($name, |ctx| one_holder(ctx, $features, $scenario)) }
+    };
+}
+
 /// What these kernels lack.
 const LINUX_5_10: &str = "bpf_atomics,xdp_frags,bpf_timer,tcx";
 const LINUX_5_14: &str = "xdp_frags,bpf_timer,tcx";
 
 pub(super) const TESTS: &[Test] = &[
-    test!("no_atomics_holder_killed", |ctx| one_holder(ctx, LINUX_5_10, Scenario::Kill)),
-    test!("no_atomics_holder_frozen", |ctx| one_holder(ctx, LINUX_5_10, Scenario::Freeze)),
-    test!("no_timer_holder_cut", |ctx| one_holder(ctx, LINUX_5_14, Scenario::Cut)),
+    fault!("no_atomics_holder_killed", LINUX_5_10, Scenario::Kill),
+    fault!("no_atomics_holder_frozen", LINUX_5_10, Scenario::Freeze),
+    fault!("no_timer_holder_cut", LINUX_5_14, Scenario::Cut),
     test!("no_timer_keeps_xdp", no_timer_keeps_xdp),
     test!("restart_signal_without_a_timer", |ctx| restart_signal(ctx, LINUX_5_14)),
-    test!("no_xdp_no_tcx_holder_cut", |ctx| one_holder(ctx, "xdp,tcx,crash_evidence", Scenario::Cut)),
-    test!("no_xdp_holder_restarted_at_once", |ctx| one_holder(ctx, "xdp", Scenario::Restart)),
-    test!("no_tcx_holder_killed", |ctx| one_holder(ctx, "tcx", Scenario::Kill)),
-    test!("no_tcx_holder_frozen", |ctx| one_holder(ctx, "tcx", Scenario::FreezeAll)),
+    fault!("no_xdp_no_tcx_holder_cut", "xdp,tcx,crash_evidence", Scenario::Cut),
+    fault!("no_xdp_holder_restarted_at_once", "xdp", Scenario::Restart),
+    fault!("no_tcx_holder_killed", "tcx", Scenario::Kill),
+    fault!("no_tcx_holder_frozen", "tcx", Scenario::FreezeAll),
     test!("no_crash_evidence", no_crash_evidence),
     test!("no_xdp_serves", no_xdp_serves),
     test!("no_gate_is_refused", no_gate_is_refused),

@@ -17,7 +17,7 @@ use ringbeat_core::policy::Status;
 use ringbeat_core::policy::status::{NodeState, NodeStatus};
 
 use super::{
-    ALL, Broken, Ctx, PACKAGES, Test,
+    ALL, ALONE, Broken, Ctx, PACKAGES, Test,
     address::runs,
     expect::{all_up, client, quiet, wait},
     fencing::Fence,
@@ -39,7 +39,7 @@ use crate::{
 /// An address of the desired state under a fault, judged as those of the configuration file are.
 macro_rules! fault {
     ($name:literal, $scenario:expr, $skewed:literal) => {
-        Test { name: $name, needs: ALL, timeout: LONG, run: |ctx| survives(ctx, $scenario, $skewed) }
+        Test { name: $name, needs: ALONE, timeout: LONG, run: |ctx| survives(ctx, $scenario, $skewed) }
     };
 }
 
@@ -65,10 +65,15 @@ pub(super) const TESTS: &[Test] = &[
     fault!("services/address_crashed_with_wrong_clocks", Scenario::Crash, true),
     fault!("services/address_of_another_node", Scenario::Other, false),
     fault!("services/address_in_another_view", Scenario::Apply, false),
-    Test { name: "services/server_cut", needs: ALL, timeout: LONG, run: |ctx| is_single(ctx, Scenario::Cut) },
+    Test {
+        name: "services/server_cut",
+        needs: ALONE,
+        timeout: LONG,
+        run: |ctx| is_single(ctx, Scenario::Cut),
+    },
     Test {
         name: "services/server_killed",
-        needs: ALL,
+        needs: ALONE,
         timeout: LONG,
         run: |ctx| is_single(ctx, Scenario::Kill),
     },
