@@ -74,7 +74,9 @@ impl Failover {
                 {
                     self.desk.update(from, &update);
                 }
-                if self.member.book.is_first_failure(from, &update) {
+                if self.member.book.is_first_failure(from, &update)
+                    || super::migration::is_rechecked(&self.member, from, &update)
+                {
                     self.desk.progress();
                 }
                 // The plan knew it by another key, and knew of no second one.

@@ -3,6 +3,7 @@
 //! Deliberately not here: its steps, and how a new plan goes on with them; that is the [policy](crate::policy)'s.
 
 use super::Key;
+use super::catalogue::{Catalogue, Version};
 use super::member::Member;
 use super::wire::{Order, Update};
 use crate::policy::desired::{Action, Desired};
@@ -36,6 +37,47 @@ pub(super) fn remind_targets(member: &mut Member) {
             member.tell_news(Some(news));
         }
     }
+}
+
+/// The members and resources that have to be probed again before this order.
+///
+/// `migrate_to` can outlive all daemons that knew of it, and end after the target's first probe. A start is ready only when each
+/// possible source has been probed or fenced, which ends that action. So only a probe from then on is reliable.
+pub(super) fn possible_arrivals(member: &Member, order: &Order, catalogue: &Catalogue) -> Vec<(u8, Key)> {
+    let mut found = Vec::new();
+    if !member.quorate || !matches!(order.task, Task::Start | Task::Release) {
+        return found;
+    }
+    for (slot, node) in member.book.nodes.iter().filter(|(slot, _)| member.view.has(**slot)) {
+        let traits = &node.standing.traits;
+        if traits.is_released || traits.unread != Version::default() {
+            continue;
+        }
+        let started = order.key.as_ref().and_then(|key| node.records.get_key_value(key));
+        let released = (order.task == Task::Release && order.slot == *slot).then_some(&node.records);
+        let records = started.into_iter().chain(released.into_iter().flatten());
+        let open = records.filter(|(key, it)| it.may_arrive && !it.is_active() && catalogue.is_probed(key));
+        found.extend(open.map(|(key, _)| (*slot, key.clone())));
+    }
+    found
+}
+
+/// This is the result of such a probe.
+pub(super) fn is_rechecked(member: &Member, slot: u8, update: &Update) -> bool {
+    let known = member.book.nodes.get(&slot).and_then(|node| node.records.get(&update.key));
+    known.is_some_and(|it| it.may_arrive) && !update.record.may_arrive
+}
+
+/// It has `allow_migrate`, or may inherit it.
+pub(super) fn is_migratable(key: &Key, catalogue: &Catalogue) -> bool {
+    let own = catalogue.resource(&key.resource).and_then(|it| it.meta.allow_migrate);
+    own == Some(true) || is_inheritable(&catalogue.desired)
+}
+
+fn is_inheritable(desired: &Desired) -> bool {
+    let outer = desired.groups.iter().map(|it| &it.meta).chain(desired.clones.iter().map(|it| &it.meta));
+    let templates = desired.templates.iter().map(|it| &it.meta);
+    outer.chain(templates).chain([&desired.defaults]).any(|meta| meta.allow_migrate == Some(true))
 }
 
 /// Something is being sent to this node just now, so it cannot be stopped there yet.
@@ -74,9 +116,7 @@ fn ways(member: &Member) -> impl Iterator<Item = (u8, u8, Key)> {
 /// Something here can move alive, or does.
 pub(super) fn may_migrate(member: &Member) -> bool {
     let may = |desired: &Desired| {
-        let own = desired.resources.iter().chain(&desired.templates).map(|it| &it.meta);
-        let outer = desired.groups.iter().map(|it| &it.meta).chain(desired.clones.iter().map(|it| &it.meta));
-        own.chain(outer).chain([&desired.defaults]).any(|meta| meta.allow_migrate == Some(true))
+        desired.resources.iter().any(|it| it.meta.allow_migrate == Some(true)) || is_inheritable(desired)
     };
     let mut records = member.book.nodes.values().flat_map(|node| node.records.values());
     member.known().is_some_and(|known| may(&known.desired))

@@ -477,6 +477,12 @@ impl Own {
             // Nobody has looked.
             record.definition = 0;
         }
+        if task == Task::Probe && ended != Ended::Cancelled {
+            let is_first = !record.may_arrive && self.traits.searched == 0 && !self.has_booted;
+            record.may_arrive = is_first
+                && !matches!(ended, Ended::Well | Ended::Promoted)
+                && catalogue.is_some_and(|it| super::migration::is_migratable(&key, it));
+        }
         if task == Task::Reload && !is_well {
             // Nobody knows what it runs with: a restart does no harm.
             record.definition = UNKNOWN;

@@ -75,6 +75,8 @@ pub(super) struct Record {
     pub(super) hard_error: Option<HardError>,
     /// Follows that, from version 8 on.
     pub(super) stale: Option<Staleness>,
+    /// A migration that the previous daemon awaited may have ended after the probe. Follows `stale` in messages.
+    pub(super) may_arrive: bool,
 }
 wire_struct!(Record {
     role,
@@ -91,7 +93,7 @@ wire_struct!(Record {
     is_refused,
     is_unleased,
     untold,
-} without { migration, target, hard_error, stale });
+} without { migration, target, hard_error, stale, may_arrive });
 
 /// What others of a clone hear of.
 pub(super) fn is_told(task: Task) -> bool {

@@ -4,7 +4,7 @@
 //! byte 0   32        byte 1   the version that the ring speaks        bytes 2..26   the view that it is meant for
 //! byte 26  kind, then what the kind has; from version 2 on then, for each record in it, how far its migration has come, and where to;
 //!          from version 5 on also its hard error; from version 7 on, for each node in it, when it may have rejoined;
-//!          from version 8 on, after each hard error, whether the record is stale
+//!          from version 8 on, after each hard error, whether the record is stale, and whether the resource may arrive
 //! ```
 //! The sender's slot is the ring's to tell. The first byte is none of [`cpg`](crate::cpg)'s, nor of the state's, which
 //! share the ring. A message that is written in another version than the ring speaks comes from nowhere, and is none.
@@ -246,7 +246,7 @@ fn put_additions(record: &Record, protocol: u8, bytes: &mut BytesMut) {
         record.hard_error.put(bytes);
     }
     if protocol >= OPERATIONS {
-        record.stale.put(bytes);
+        (record.stale, record.may_arrive).put(bytes);
     }
 }
 
@@ -258,7 +258,7 @@ fn take_additions(record: &mut Record, protocol: u8, bytes: &mut Bytes) -> Optio
         record.hard_error = Wire::take(bytes)?;
     }
     if protocol >= OPERATIONS {
-        record.stale = Wire::take(bytes)?;
+        (record.stale, record.may_arrive) = Wire::take(bytes)?;
     }
     Some(())
 }
@@ -437,6 +437,7 @@ mod tests {
             target: migration.map_or(0, |_| 3),
             hard_error: (migration == Some(Migration::Arrived)).then_some(HardError::Cluster),
             stale: None,
+            may_arrive: false,
         };
         let traits = Traits {
             is_leaving: true,

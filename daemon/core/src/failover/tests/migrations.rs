@@ -196,3 +196,59 @@ fn a_target_is_reminded_though_the_source_is_lost() {
     cluster.turn();
     assert_eq!(cluster.tasks(), [(2, Task::Stop), (0, Task::Start)]);
 }
+
+fn answer_probe(cluster: &mut Cluster, slot: u8, ended: Ended) {
+    let place = cluster.acts.iter().position(|(of, act)| (*of, act.task) == (slot, Task::Probe));
+    let (_, act) = cluster.acts.remove(place.expect("a probe on that node"));
+    cluster.feed(slot, Input::Outcome { id: act.id, ended, reason: String::new() });
+    cluster.turn();
+}
+
+/// No daemon remembers the migration from n1 to n2. The machine n0 has rebooted, and n2 has not found the guest yet.
+fn forgotten() -> Cluster {
+    let mut cluster = Cluster::new(3, "");
+    let desired =
+        toml::from_str(&format!("[defaults]\nresource_stickiness = 1000\n{}", guest("n0"))).expect("TOML");
+    (0..3).for_each(|slot| cluster.boot(slot, &desired));
+    cluster.feed(0, Input::Booted);
+    cluster.view(0b111);
+    answer_probe(&mut cluster, 0, Ended::Stopped);
+    answer_probe(&mut cluster, 2, Ended::Stopped);
+    assert!(cluster.acts.iter().all(|(slot, _)| *slot == 1), "the source comes first");
+    cluster
+}
+
+#[test]
+fn a_forgotten_migration_is_found_after_the_probe_of_its_source() {
+    for (found, tasks) in [(Ended::Well, &[][..]), (Ended::Stopped, &[(0, Task::Start)])] {
+        let mut cluster = forgotten();
+        answer_probe(&mut cluster, 1, Ended::Stopped);
+        cluster.view(0b111);
+        assert!(cluster.acts.iter().all(|(slot, _)| *slot != 0), "nothing reaches a rebooted machine");
+        answer_probe(&mut cluster, 2, found);
+        assert_eq!(cluster.tasks(), tasks);
+    }
+}
+
+#[test]
+fn a_forgotten_migration_is_found_after_the_fencing_of_its_source() {
+    let mut cluster = forgotten();
+    cluster.view(0b101);
+    assert_eq!(cluster.fences, [(0, 1)]);
+    cluster.feed(0, Input::Fenced { slot: 1, began: None, is_dead: true, reason: String::new() });
+    cluster.turn();
+    answer_probe(&mut cluster, 2, Ended::Well);
+    assert_eq!(cluster.tasks(), []);
+}
+
+#[test]
+fn the_target_of_a_forgotten_migration_stops_it_before_it_leaves() {
+    let mut cluster = forgotten();
+    cluster.feed(2, Input::Leaving);
+    cluster.turn();
+    answer_probe(&mut cluster, 1, Ended::Stopped);
+    assert_eq!(cluster.released, []);
+    answer_probe(&mut cluster, 2, Ended::Well);
+    assert!(cluster.tasks().contains(&(2, Task::Stop)));
+    assert_eq!(cluster.released, [2]);
+}
