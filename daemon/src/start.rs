@@ -377,6 +377,9 @@ fn homes(config: &Config, plane: &mut Plane, support: &mut KernelSupport) -> Hom
         return Homes { cgroups: None, gate: Err("a witness runs no services".to_owned()) };
     }
     let tree = Tree::find(&cgroup_name(config)).map_err(|error| chain(&error));
+    let tree = tree.map(|it| it.with_id_folder(config.cluster().control().with_extension("cgroups")));
+    // If systemd has removed the old cgroup, its sockets lose their gate in the next step.
+    tree.iter().for_each(Tree::close_orphans);
     let leased = tree.as_ref().map(Tree::leased).map_err(String::clone);
     let gate = support.has(Feature::ServiceGate).and(leased).and_then(|leased| plane.gate_services(&leased));
     if let Err(why) = &gate {

@@ -28,11 +28,13 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 use crate::kill_fallback::kill_each;
+use crate::orphans::Orphans;
 use crate::sys::handle::open_cgroup;
 
 /// A resource's folder ends like this, so that no resource is named like a file of the kernel.
 const RESOURCE_END: &str = ".resource";
 const DEVICE_END: &str = ".device";
+const IDS_END: &str = ".ids";
 const LEASED: &str = "leased";
 const FREE: &str = "free";
 const LABEL: &str = "user.ringbeat";
@@ -67,6 +69,7 @@ pub enum CgroupError {
 #[derive(Clone, Debug)]
 pub struct Tree {
     root: PathBuf,
+    id_folder: Option<PathBuf>,
 }
 
 impl Tree {
@@ -85,7 +88,29 @@ impl Tree {
         for branch in [LEASED, FREE] {
             fs::create_dir_all(root.join(branch)).map_err(refused)?;
         }
-        Ok(Self { root: root.to_owned() })
+        Ok(Self { root: root.to_owned(), id_folder: None })
+    }
+
+    /// Lists the cgroups of leased services in this folder, for [`Self::close_orphans`] in the next daemon.
+    #[must_use]
+    pub fn with_id_folder(self, folder: PathBuf) -> Self {
+        Self { id_folder: Some(folder), ..self }
+    }
+
+    pub(crate) fn id_file(&self, name: &str) -> Option<PathBuf> {
+        Some(self.id_folder.as_ref()?.join(format!("{name}{IDS_END}")))
+    }
+
+    /// Resets the connections of leased services that have ended without a complete stop. Call it before the gate opens.
+    pub fn close_orphans(&self) {
+        for file in self.id_folder.iter().flat_map(fs::read_dir).flatten().flatten() {
+            if let Some(resource) = file.file_name().to_str().and_then(|it| it.strip_suffix(IDS_END))
+                && !populated(&self.resource(resource, true))
+                && let Err(error) = Orphans::new(Some(file.path())).end_now()
+            {
+                tracing::warn!(resource, %error, "cannot close the stopped service's connections");
+            }
+        }
     }
 
     /// Its folder.

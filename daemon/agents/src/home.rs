@@ -44,7 +44,8 @@ impl Home {
                 Places { open: tree.resource(resource, false), gated: Some(tree.resource(resource, true)) }
             }
         });
-        Self { resource: resource.to_owned(), places, check: Mutex::new(()), orphans: Orphans::default() }
+        let orphans = Orphans::new(tree.filter(|_| !is_device).and_then(|tree| tree.id_file(resource)));
+        Self { resource: resource.to_owned(), places, check: Mutex::new(()), orphans }
     }
 
     /// The place for one more cgroup of the resource. None where there are none.

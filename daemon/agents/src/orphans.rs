@@ -2,14 +2,16 @@
 //!
 //! A node that was cut off stops its leased service behind a closed gate, which opens again when the node is back. What the service had
 //! written without a lease ("committed") would reach its clients then, while another node serves them. So a stop ends such connections,
-//! found by their cgroup (sock_diag(7)).
+//! found by their cgroup (sock_diag(7)). The cgroups may be gone when the next daemon starts, so a file lists them: the boot ID
+//! and their numbers, separated by white space.
 //!
 //! Deliberately not here: other protocols than TCP.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use tokio::time::{Instant, sleep};
 
@@ -22,19 +24,26 @@ const LIVES_MAX: usize = 256;
 const DRAIN: Duration = Duration::from_millis(50);
 const LOOK: Duration = Duration::from_millis(2);
 
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
 /// `INET_DIAG_CGROUP_ID` of linux/inet_diag.h.
 const CGROUP_ID: u16 = 21;
 /// The states of a closed socket: `FIN_WAIT1`, `FIN_WAIT2`, `LAST_ACK`, `CLOSING`.
 const CLOSED: u32 = 1 << 4 | 1 << 5 | 1 << 9 | 1 << 11;
 
 /// The connections that one service may have left.
-#[derive(Default)]
 pub(crate) struct Orphans {
     /// The numbers of its cgroups behind the gate, since it was last stopped.
     lives: RefCell<VecDeque<u64>>,
+    file: Option<PathBuf>,
 }
 
 impl Orphans {
+    /// Begins with the cgroups that an earlier daemon has listed in this file.
+    pub(crate) fn new(file: Option<PathBuf>) -> Self {
+        Self { lives: RefCell::new(file.as_deref().and_then(read).unwrap_or_default()), file }
+    }
+
     /// The service runs in this cgroup, or has.
     pub(crate) fn note(&self, cgroup: &Cgroup) {
         let mut lives = self.lives.borrow_mut();
@@ -42,6 +51,11 @@ impl Orphans {
             lives.pop_front();
         }
         lives.extend(cgroup.id());
+        if let Some(file) = &self.file
+            && let Err(error) = write(file, &lives)
+        {
+            tracing::warn!(%error, file = %file.display(), "cannot record the service's cgroup; the next daemon cannot close its connections");
+        }
     }
 
     /// No process of it is left: comes back when no connection is either.
@@ -50,22 +64,50 @@ impl Orphans {
     /// The kernel cannot tell them, or end them (`CONFIG_INET_DIAG_DESTROY`).
     pub(crate) async fn end(&self) -> io::Result<()> {
         let (lives, end) = (self.lives.take(), Instant::now() + DRAIN);
-        let mut left = if lives.is_empty() { Vec::new() } else { closed_in(&lives)? };
+        let mut left = closed_in(&lives)?;
         while !left.is_empty() && Instant::now() < end {
             sleep(LOOK).await;
             left = closed_in(&lives)?;
         }
-        left.into_iter().try_for_each(|socket| match destroy(socket) {
+        self.reset(left)
+    }
+
+    /// The same without time to drain.
+    pub(crate) fn end_now(&self) -> io::Result<()> {
+        self.reset(closed_in(&self.lives.take())?)
+    }
+
+    fn reset(&self, sockets: Vec<Socket>) -> io::Result<()> {
+        let result = sockets.into_iter().try_for_each(|socket| match destroy(socket) {
             // It has ended by itself.
             Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESTALE)) => Ok(()),
             done => done,
-        })
+        });
+        let _ = self.file.as_ref().map(fs::remove_file);
+        result
     }
+}
+
+/// After a reboot the numbers are those of other cgroups.
+fn read(file: &Path) -> Option<VecDeque<u64>> {
+    let text = fs::read_to_string(file).ok()?;
+    let numbers = text.strip_prefix(&fs::read_to_string(BOOT_ID).ok()?)?;
+    numbers.split_whitespace().take(LIVES_MAX).map(|it| it.parse().ok()).collect()
+}
+
+fn write(file: &Path, cgroups: &VecDeque<u64>) -> io::Result<()> {
+    let (new, numbers) = (file.with_extension("new"), cgroups.iter().map(u64::to_string).collect::<Vec<_>>());
+    file.parent().map(fs::create_dir_all).transpose()?;
+    fs::write(&new, fs::read_to_string(BOOT_ID)? + &numbers.join(" "))?;
+    fs::rename(new, file)
 }
 
 /// The closed sockets that were made in these cgroups.
 fn closed_in(cgroups: &VecDeque<u64>) -> io::Result<Vec<Socket>> {
     let mut found = Vec::new();
+    if cgroups.is_empty() {
+        return Ok(found);
+    }
     dump(CLOSED, &[], |message| {
         if cgroup_of(message).is_some_and(|cgroup| cgroups.contains(&cgroup)) {
             found.extend(field(message, 4).map(|id| (message[0], id)));

@@ -570,25 +570,53 @@ fn what_needs_a_gate_runs_behind_it_or_not_at_all() {
 fn what_a_leased_service_has_written_does_not_leave_after_its_stop() {
     let Some(stand) = stand_with(|settings| settings.gate = Ok(())) else { return };
     for (is_gated, address) in [(true, "127.0.0.1"), (false, "127.0.0.1"), (true, "::ffff:127.0.0.1")] {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let script = format!(
-            "exec cat /dev/zero > /dev/tcp/{address}/{}",
-            listener.local_addr().expect("bound").port()
-        );
-        let service = agent(&Service::new(["/bin/bash", "-c", &script].map(str::to_owned).to_vec()));
-        let run =
-            |action| stand.run(Order { is_gated, ..stand.new_order("db", action, service.clone()) }).code;
-        assert_eq!(run(Action::Start), Code::Success);
-        let (mut client, _) = listener.accept().expect("it connects");
-        client.peek(&mut [0]).expect("it writes");
-        let state = format!("/proc/{}/stat", main_pid(&stand, "db"));
-        until("its socket is full", || {
-            std::fs::read_to_string(&state).is_ok_and(|it| it.contains("(cat) S"))
-        });
-        assert_eq!(run(Action::Stop), Code::Success);
-        let read = std::io::copy(&mut client, &mut std::io::sink()).map_err(|error| error.kind());
-        assert_eq!(read.err(), is_gated.then_some(std::io::ErrorKind::ConnectionReset), "{address}");
+        let (service, client) = blocked_writer(&stand, is_gated, address);
+        let stop = Order { is_gated, ..stand.new_order("db", Action::Stop, service) };
+        assert_eq!(stand.run(stop).code, Code::Success);
+        assert_eq!(is_reset(client), is_gated, "{address}");
     }
+}
+
+#[test]
+fn the_next_daemon_resets_the_connections_of_an_ended_service() {
+    for is_same_boot in [true, false] {
+        let Some(stand) = stand_with(|settings| settings.gate = Ok(())) else { return };
+        let (_, client) = blocked_writer(&stand, true, "127.0.0.1");
+        let (pid, file) = (main_pid(&stand, "db"), stand.path("cgroups/db.ids"));
+        let stand = stand.restart();
+        stand.tree.close_orphans();
+        let ids = std::fs::read_to_string(&file).expect("a running service keeps its list");
+        kill_process(Pid::from_raw(pid).expect("a process"), Signal::KILL).expect("it runs");
+        until("it has ended", || stand.tree.running().is_empty());
+        // As systemd does with an empty unit.
+        stand.tree.tidy();
+        if !is_same_boot {
+            std::fs::write(&file, format!("0{ids}")).expect("a file");
+        }
+        stand.tree.close_orphans();
+        assert_eq!(is_reset(client), is_same_boot);
+        assert!(!file.exists());
+    }
+}
+
+/// Starts the service `db`, and waits until it has filled its connection to the client.
+fn blocked_writer(stand: &Stand, is_gated: bool, address: &str) -> (Agent, TcpStream) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let script =
+        format!("exec cat /dev/zero > /dev/tcp/{address}/{}", listener.local_addr().expect("bound").port());
+    let service = agent(&Service::new(["/bin/bash", "-c", &script].map(str::to_owned).to_vec()));
+    let start = Order { is_gated, ..stand.new_order("db", Action::Start, service.clone()) };
+    assert_eq!(stand.run(start).code, Code::Success);
+    let (client, _) = listener.accept().expect("it connects");
+    client.peek(&mut [0]).expect("it writes");
+    let state = format!("/proc/{}/stat", main_pid(stand, "db"));
+    until("its socket is full", || std::fs::read_to_string(&state).is_ok_and(|it| it.contains("(cat) S")));
+    (service, client)
+}
+
+fn is_reset(mut client: TcpStream) -> bool {
+    let read = std::io::copy(&mut client, &mut std::io::sink());
+    read.inspect_err(|error| assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset)).is_err()
 }
 
 #[test]

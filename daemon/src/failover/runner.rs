@@ -85,6 +85,8 @@ impl ActionRunner {
         let cgroups = self.cgroups.as_ref();
         let mut starts = self.starts.read();
         let mut names: BTreeSet<String> = cgroups.into_iter().flat_map(Tree::running).collect();
+        // No stop follows for a service that has ended since the gate was attached.
+        cgroups.into_iter().for_each(Tree::close_orphans);
         let is_ungated = |name: &String| cgroups.is_some_and(|tree| tree.is_in_the_open(name));
         let gated: BTreeSet<String> = names.iter().filter(|name| !is_ungated(name)).cloned().collect();
         for (name, start) in &starts {

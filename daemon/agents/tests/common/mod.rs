@@ -56,6 +56,7 @@ pub fn stand_in(enter: impl FnOnce() + Send + 'static, ocf_root: &str) -> Option
         }
     };
     let folder = Arc::new(tempfile::tempdir().expect("a folder"));
+    let tree = tree.with_id_folder(folder.path().join("cgroups"));
     Some(Stand::new(tree, folder, enter, ocf_root))
 }
 
