@@ -3,7 +3,7 @@
 //! A graceful restart, a reload, a full disk, a drifting clock and the loss of one of two links never do.
 
 use ringbeat_core::failover::Act;
-use ringbeat_core::policy::desired::{Fence, Kind};
+use ringbeat_core::policy::desired::{Fence, Kind, PlacementStrategy};
 use ringbeat_core::policy::plan::Task;
 
 use super::single_active::NOTICE_NS;
@@ -80,11 +80,17 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     let may_move = desired.defaults.resource_stickiness.is_none()
         || names.len() > 1
         || desired.locations.iter().any(|it| it.resource == name);
+    // As in Pacemaker, a lost node's resources are placed before clones, and can take an instance's capacity.
+    let may_be_displaced = desired.cluster.placement_strategy != PlacementStrategy::Default
+        && desired.clones.iter().any(|it| it.of == name);
+    let has_lost_gateways =
+        !desired.cluster.gateways.is_empty() && world.upper.machines[usize::from(slot)].host.outages > 0;
     let is_needed = episode.has_change
         || absent >> slot & 1 == 1
         || episode.doubled.contains(name)
         || failures.any_of(desired, &names)
         || failures.ban(desired, &names, slot)
+        || absent != 0 && (may_be_displaced || has_lost_gateways)
         || may_move && (absent != 0 || !failures.is_empty())
         || act.task == Task::Demote && world.upper.story.has_changing_scores;
     let is_excused = || {
