@@ -229,6 +229,8 @@ pub struct Courtesy {
     is_real: bool,
     since_ns: u64,
     used_ns: u64,
+    /// The thread's CPU time at its last [`NAP`].
+    napped_ns: u64,
 }
 
 /// Between two looks, in ns.
@@ -237,7 +239,7 @@ const COURTESY_NS: u64 = 10_000_000;
 impl Courtesy {
     /// For a thread that starts in real-time scheduling of this priority.
     pub const fn new(priority: Option<i32>) -> Self {
-        Self { priority, is_real: priority.is_some(), since_ns: 0, used_ns: 0 }
+        Self { priority, is_real: priority.is_some(), since_ns: 0, used_ns: 0, napped_ns: 0 }
     }
 
     /// Puts a short-lived thread into real-time scheduling, if that can be had. Unlike [`enter`], this keeps no thread id.
@@ -260,6 +262,11 @@ impl Courtesy {
         let used_ns = thread_cpu_ns();
         let share_pct = (used_ns - self.used_ns) * 100 / passed_ns;
         (self.since_ns, self.used_ns) = (now_ns, used_ns);
+        // Only a real-time wakeup resets RLIMIT_RTTIME. A thread that works in bursts may do all its sleeping as a normal one.
+        if self.is_real && used_ns - self.napped_ns > BUDGET_US * 1000 / 8 {
+            std::thread::sleep(NAP);
+            self.napped_ns = used_ns;
+        }
         if is_over_budget() {
             // Whoever found that may have put back itself alone.
             let _ = schedule(0, libc::SCHED_OTHER, 0);
@@ -418,6 +425,29 @@ mod tests {
         assert_eq!(shares(1000, 40), [], "and so would half a core");
         assert_eq!(shares(5000, 63), [(1250, 2500), (625, 2500)]);
         assert_eq!(shares(10, 0), [], "no period is shorter than the kernel takes");
+    }
+
+    #[test]
+    fn bursts_do_not_add_up_to_the_budget() {
+        // The budget is that of a whole process.
+        if !std::env::args().any(|it| it == "--exact") {
+            let mut alone = std::process::Command::new(std::env::current_exe().expect("this program"));
+            alone.args(["--exact", std::thread::current().name().expect("this test")]);
+            return assert!(alone.status().expect("it starts").success());
+        }
+        let mut courtesy = super::Courtesy::enter(Some(1));
+        if !courtesy.is_real {
+            return ringbeat_test_support::skipped("needs real-time scheduling");
+        }
+        super::set_budget().expect("a limit");
+        for second_ns in (1..=30).map(|it| it * 1_000_000_000) {
+            courtesy.look(second_ns);
+            let end_ns = super::thread_cpu_ns() + super::COURTESY_NS;
+            while super::thread_cpu_ns() < end_ns {}
+            courtesy.look(second_ns + super::COURTESY_NS);
+            assert!(!courtesy.is_real && !super::is_over_budget());
+            std::thread::sleep(super::NAP);
+        }
     }
 
     #[test]
