@@ -107,6 +107,7 @@ impl Node {
                 fencings: Vec::new(),
                 turned_on: Vec::new(),
                 rival: false,
+                has_view: false,
                 has_failed: false,
             };
             for stream in listener.incoming() {
@@ -202,6 +203,8 @@ struct Daemon {
     turned_on: Vec<FencingReport>,
     /// Somebody who was faster once.
     rival: bool,
+    /// The first validation comes before the first membership.
+    has_view: bool,
     /// The one failure that there is.
     has_failed: bool,
 }
@@ -231,6 +234,11 @@ impl Daemon {
                     ..StateReport::default()
                 };
                 return encode(&Response::Ok(report));
+            }
+            Request::Inspect { .. } if !self.has_view => {
+                self.has_view = true;
+                let away = ["n1", "n2", "n3"].map(str::to_owned).to_vec();
+                return encode(&Response::Ok(InspectionReport { away, ..InspectionReport::default() }));
             }
             Request::Inspect { wanted } => return encode(&Response::Ok(inspected(&wanted))),
             Request::Quorum => return encode(&Response::Ok(self.company.quorum(&self.status))),

@@ -41,6 +41,8 @@ use crate::table::Screen;
 
 /// So often an edit is made anew because somebody else was faster.
 const TRIES_MAX: usize = 8;
+/// How long a validation waits for a daemon that has just started.
+const FIRST_VIEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// Between two looks at what the cluster does.
 const LOOK: Duration = Duration::from_millis(200);
 /// What a refused text is called: nobody has it as a file.
@@ -312,6 +314,16 @@ impl Change<'_> {
         })?;
         let Some(request) = request else { return Ok(Vec::new()) };
         let mut answer = self.cluster.client()?.inspect(&request);
+        // Before its first membership a daemon can ask no node, and would still accept the change a moment later.
+        let (nodes, end) = (self.cluster.nodes()?, Instant::now() + FIRST_VIEW_TIMEOUT);
+        while answer
+            .as_ref()
+            .is_ok_and(|it| !it.away.is_empty() && nodes.iter().all(|node| it.away.contains(node)))
+            && Instant::now() < end
+        {
+            thread::sleep(FIRST_VIEW_TIMEOUT / 100);
+            answer = self.cluster.client()?.inspect(&request);
+        }
         // Silence would refuse the change. A node that has waited for an agent's metadata has it by now.
         if answer.as_ref().is_ok_and(|it| !it.silent.is_empty())
             && inspection::needs_upgraded_nodes(before, after)
