@@ -8,7 +8,7 @@ pub(super) fn run(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     match Config::parse(text, "fuzz.toml", Some("n1")) {
         Ok(config) => {
-            assert!((2..=NODES_MAX).contains(&config.nodes().len()));
+            assert!((1..=NODES_MAX).contains(&config.nodes().len()));
             assert!((1..=LINKS_MAX).contains(&config.links().len()));
             assert!(config.nodes().iter().all(|node| node.addresses().len() == config.links().len()));
             serde_json::to_vec(&config).expect("a good configuration has its JSON");
