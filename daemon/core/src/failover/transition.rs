@@ -32,6 +32,8 @@ use crate::policy::is_wish;
 use crate::policy::plan::{Placement, Plan, Step, Task};
 use crate::policy::status::{NodeState, Status};
 
+mod orders;
+
 /// Orders in one message.
 const ORDERS_MAX: usize = 256;
 /// So many plans in a row may lead to something to do before the next one has to wait.
@@ -107,41 +109,8 @@ impl Transition {
         leaving.filter_map(round).filter(|round| !open.contains(round)).collect()
     }
 
-    /// A probe outside the plan. None while another action runs there.
-    fn extra_probe(&self, member: &Member, (slot, key): (u8, Key), catalogue: &Catalogue) -> Option<Order> {
-        member.book.nodes.get(&slot)?.records.get(&key).filter(|it| it.in_flight.is_none())?;
-        let step = Step {
-            task: Task::Probe,
-            resource: Some(key.resource.clone()),
-            copy: key.copy,
-            node: member.config.peers.get(&slot)?.name.clone(),
-            after: Vec::new(),
-            in_flight: false,
-            is_preferred: false,
-            reason: "a live migration may have ended since the last probe".to_string(),
-        };
-        let meta = meta::of_step(catalogue, &self.plan, &self.metas, &step);
-        Some(Order { meta, ..plain_order(&step, slot, Some(key), catalogue) })
-    }
-
     fn name(&self, number: usize) -> Option<(Key, Task)> {
         Some((self.items.get(number)?.key.clone()?, self.plan.steps[number].task))
-    }
-}
-
-fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &Catalogue) -> Order {
-    Order {
-        slot,
-        task: step.task,
-        key,
-        target: slot,
-        after: Vec::new(),
-        meta: Meta::new(),
-        is_preferred: step.is_preferred,
-        version: catalogue.version,
-        address: None,
-        is_unleased: false,
-        reason: step.reason.clone(),
     }
 }
 
@@ -459,8 +428,9 @@ impl Desk {
             let arrivals = super::migration::possible_arrivals(member, &order, catalogue);
             if !arrivals.is_empty() {
                 // No step stands for these probes, so their results cause a new plan.
-                for probe in
-                    arrivals.into_iter().filter_map(|it| transition.extra_probe(member, it, catalogue))
+                for probe in arrivals
+                    .into_iter()
+                    .filter_map(|it| orders::extra_probe(&transition, member, it, catalogue))
                 {
                     let is_same = |it: &Order| (it.slot, &it.key) == (probe.slot, &probe.key);
                     if !self.sent.iter().chain(&orders).any(is_same) && load.takes(&probe) {
@@ -519,7 +489,7 @@ impl Desk {
         catalogue: &Catalogue,
     ) -> Option<Order> {
         let (step, key) = (&transition.plan.steps[number], transition.items[number].key.clone());
-        let mut order = plain_order(step, slot, key, catalogue);
+        let mut order = orders::plain_order(step, slot, key, catalogue);
         if let (Task::Start | Task::MigrateFrom, Some(resource)) = (step.task, &step.resource) {
             order.is_unleased = catalogue.fence(resource) == Some(Fence::Required);
         }

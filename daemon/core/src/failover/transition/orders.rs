@@ -1,0 +1,42 @@
+//! Builds the orders of a transition.
+
+use super::{Catalogue, Key, Member, Meta, Order, Step, Task, Transition, meta};
+
+/// The order for a step, without meta attributes and dependencies.
+pub(super) fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &Catalogue) -> Order {
+    Order {
+        slot,
+        task: step.task,
+        key,
+        target: slot,
+        after: Vec::new(),
+        meta: Meta::new(),
+        is_preferred: step.is_preferred,
+        version: catalogue.version,
+        address: None,
+        is_unleased: false,
+        reason: step.reason.clone(),
+    }
+}
+
+/// A probe outside the plan. None while another action runs there.
+pub(super) fn extra_probe(
+    transition: &Transition,
+    member: &Member,
+    (slot, key): (u8, Key),
+    catalogue: &Catalogue,
+) -> Option<Order> {
+    member.book.nodes.get(&slot)?.records.get(&key).filter(|it| it.in_flight.is_none())?;
+    let step = Step {
+        task: Task::Probe,
+        resource: Some(key.resource.clone()),
+        copy: key.copy,
+        node: member.config.peers.get(&slot)?.name.clone(),
+        after: Vec::new(),
+        in_flight: false,
+        is_preferred: false,
+        reason: "a live migration may have ended since the last probe".to_string(),
+    };
+    let meta = meta::of_step(catalogue, &transition.plan, &transition.metas, &step);
+    Some(Order { meta, ..plain_order(&step, slot, Some(key), catalogue) })
+}
