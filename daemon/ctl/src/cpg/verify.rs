@@ -23,6 +23,8 @@ const DATA: u8 = 1;
 const MARK: u8 = 2;
 /// So many sums are kept to be compared.
 const SUMS_MAX: usize = 100_000;
+/// Events read between two sends at most, so that fast senders cannot silence a slow one.
+const READS_PER_MEMBER: usize = 16;
 /// Violations that are told in words.
 const TOLD_MAX: usize = 20;
 
@@ -109,19 +111,26 @@ fn converse(client: &mut Client, checker: &mut Checker, plan: &Plan<'_>) -> Resu
     let (begin, mut next) = (Instant::now(), Instant::now());
     let mut back = 0u64;
     let mut last = Instant::now();
+    // Pending events to read before the next send. With a growing backlog, every sum would be about an outdated mark.
+    let mut reads_due: usize = 0;
     loop {
         let now = Instant::now();
         let sends = now < begin + plan.time;
         if !sends && (back == checker.report.sent || now > last + PATIENCE) {
             break;
         }
-        if sends && now >= next {
+        if sends && now >= next && reads_due == 0 {
+            reads_due = READS_PER_MEMBER * checker.members.len();
             next = (next + plan.pause).max(now.checked_sub(plan.pause).unwrap_or(now));
             let size = if dice.below(10) == 0 { dice.below(plan.size as u64 + 1) } else { dice.below(1000) };
             checker.send(client, plan.group, DATA, run, size as usize)?;
         }
         let patience = next.saturating_duration_since(Instant::now());
-        let Some(event) = client.next(Some(if sends { patience } else { PATIENCE }))? else { continue };
+        let Some(event) = client.next(Some(if sends { patience } else { PATIENCE }))? else {
+            reads_due = 0;
+            continue;
+        };
+        reads_due = reads_due.saturating_sub(1);
         last = Instant::now();
         match event {
             Event::Configuration { members, .. } => {

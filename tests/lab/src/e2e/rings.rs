@@ -487,6 +487,6 @@ fn verify_under_faults(ctx: &mut Ctx) -> Result<()> {
     let found = soak(&lab, Duration::from_secs(20), 500)?;
     ctx.step(&format!("{found:?}"));
     ensure!(found.violations == 0, Broken(format!("{:#?}", found.what)));
-    ensure!(found.compared > 0 && found.delivered > 1000, "hardly anything was checked");
+    ensure!(found.compared > 0 && found.delivered > 1000, "hardly anything was checked: {found:?}");
     lab.down()
 }
