@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringbeat_admin::snapshot::NodeSample;
-use ringbeat_control::admin::OperationReport;
+use ringbeat_control::admin::{AdminAction, Operation, OperationReport};
 use ringbeat_control::{
     DetailedLinkReport, DiscoveryReport, DiscoveryStep, ErrorReply, HandoverReport, KeysReport, PeerReport,
     QuorumReport, ReloadReport, Request, RequestLines, Response, SNAPSHOT_KEEPALIVE, Stats, Status,
@@ -24,6 +24,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{broadcast, oneshot};
 
 use crate::connections::{CONNECTIONS_MAX, ConnectionSlot, Connections};
+use crate::departures;
 use crate::frontend::events::{self, EventHub};
 use crate::frontend::snapshot::{self, SnapshotPublisher, SnapshotReader};
 use crate::keys::{KeySource, Keys};
@@ -42,6 +43,8 @@ use crate::sys::socket::peer_groups;
 const QUEUE_MAX: usize = 2 * CONNECTIONS_MAX;
 /// A client that takes no byte for so long is let go.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// Clients wait 5 s for an answer.
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What the main loop answers.
 #[derive(Debug)]
@@ -114,6 +117,11 @@ impl ControlHandle {
     /// The quorum, unless the main loop does not answer.
     pub async fn quorum(&self) -> Option<QuorumReport> {
         if let Reply::Quorum(quorum) = self.ask(Request::Quorum).await { Some(*quorum) } else { None }
+    }
+
+    /// The nodes; none if the main loop does not answer.
+    pub async fn peers(&self) -> Vec<PeerReport> {
+        peers(&self.door).await
     }
 
     /// The main loop's operations that are under way.
@@ -292,12 +300,20 @@ async fn converse(stream: &mut ClientStream, door: &Door, mut place: ConnectionS
                     continue;
                 }
                 Ok(ClientRequest::Operation(action)) => {
+                    if let AdminAction::Check { operation } | AdminAction::Begin { operation, .. } = &action
+                        && matches!(operation, Operation::Recover { .. })
+                    {
+                        departures::wait(None, DEPARTURE_TIMEOUT, || peers(door)).await;
+                    }
                     write(stream, &Response::from(door.failover.admin(action).await)).await?;
                     continue;
                 }
                 Ok(ClientRequest::Node(request)) => Ok(request),
                 Err(error) => Err(error),
             };
+            if let Ok(Request::Fence { node, confirmed: true, .. }) = &request {
+                departures::wait(Some(node), DEPARTURE_TIMEOUT, || peers(door)).await;
+            }
             match request {
                 Err(error) => write(stream, &Response::<()>::Error(error)).await?,
                 Ok(Request::Events { follow: true, .. } | Request::Snapshot { follow: true })
@@ -397,6 +413,10 @@ async fn ask(door: &Door, request: Request) -> Reply {
         Ok(Ok(reply)) => reply,
         _ => Reply::Error(ErrorReply::new(code::INTERNAL, "the daemon's main loop does not respond")),
     }
+}
+
+async fn peers(door: &Door) -> Vec<PeerReport> {
+    if let Reply::Peers(peers) = ask(door, Request::Peers).await { peers } else { Vec::new() }
 }
 
 async fn reload(door: &Door, dry_run: bool) -> Result<ReloadReport, ErrorReply> {

@@ -13,6 +13,7 @@ mod connections;
 pub mod control;
 pub mod corosync;
 mod corosync_conf;
+mod departures;
 mod discovery;
 pub mod electorate;
 pub mod exit;

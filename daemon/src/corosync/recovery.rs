@@ -11,6 +11,7 @@ use crate::control::ControlHandle;
 
 /// For a change of the membership to end.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(
@@ -22,6 +23,7 @@ pub(super) async fn run(
         let text = "this node has not joined a cluster yet; `ringbeat status` names the nodes or the step that it waits for";
         return Err((CommandError::Refused, text.to_owned()));
     }
+    crate::departures::wait(None, DEPARTURE_TIMEOUT, || control.peers()).await;
     let by = Requester { author: "corosync client".to_owned(), reason: reason.to_owned() };
     let (mut id, deadline) = (None, Instant::now() + SETTLE_TIMEOUT);
     loop {

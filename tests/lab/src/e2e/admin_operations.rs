@@ -21,6 +21,7 @@ pub(super) const TESTS: &[Test] = &[
     Test { name: "operations/interrupted_restart", needs: NEEDS, timeout: LONG, run: interrupted_restart },
     Test { name: "operations/abandoned_stop", needs: NEEDS, timeout: LONG, run: abandoned_stop },
     Test { name: "operations/refused_recovery", needs: NEEDS, timeout: LONG, run: refused_recovery },
+    Test { name: "operations/off_after_shutdown", needs: NEEDS, timeout: LONG, run: off_after_shutdown },
     Test { name: "operations/one_of_two_replaced", needs: NEEDS, timeout: LONG, run: one_of_two_replaced },
 ];
 
@@ -136,6 +137,18 @@ fn refused_recovery(ctx: &mut Ctx) -> Result<()> {
     wait("the majority is lost", || Ok(client(&n1)?.state(None)?.standing == "short of votes"))?;
     wait("only n3 is heard", || Ok(ringbeat(&n1, "cluster recover --yes", 1)?.contains(": n3 is not off")))?;
     ensure!(client(&n1)?.failover()?.fencings.is_empty(), "the refused command has declared a node off");
+    lab.down()
+}
+
+/// Each command comes within the heartbeat timeout of the shutdown before it.
+fn off_after_shutdown(ctx: &mut Ctx) -> Result<()> {
+    let lab = start(ctx, 3)?;
+    let n1 = lab.node("n1")?;
+    lab.node("n3")?.stop(PATIENCE)?;
+    ringbeat(&n1, "fence n3 --confirm --yes --reason off", 0)?;
+    lab.node("n2")?.stop(PATIENCE)?;
+    ringbeat(&n1, "cluster recover --yes", 0)?;
+    wait("the service runs", || Ok(runs_on(&n1, "app")? == ["n1"]))?;
     lab.down()
 }
 
