@@ -6,7 +6,7 @@ use ringbeat_core::failover::Act;
 use ringbeat_core::policy::desired::{Fence, Kind, PlacementStrategy};
 use ringbeat_core::policy::plan::Task;
 
-use super::single_active::NOTICE_NS;
+use super::single_active::{NOTICE_NS, is_availability_first};
 use crate::exemptions::Exemption;
 use crate::invariants::Broken;
 use crate::world::World;
@@ -83,8 +83,9 @@ pub(crate) fn stop(world: &World, slot: u8, act: &Act) -> Option<Broken> {
     // As in Pacemaker, a lost node's resources are placed before clones, and can take an instance's capacity.
     let may_be_displaced = desired.cluster.placement_strategy != PlacementStrategy::Default
         && desired.clones.iter().any(|it| it.of == name);
-    let has_lost_gateways =
-        !desired.cluster.gateways.is_empty() && world.upper.machines[usize::from(slot)].host.outages > 0;
+    let has_lost_gateways = is_availability_first(world)
+        && !desired.cluster.gateways.is_empty()
+        && world.upper.machines[usize::from(slot)].host.outages > 0;
     let is_needed = episode.has_change
         || absent >> slot & 1 == 1
         || episode.doubled.contains(name)
