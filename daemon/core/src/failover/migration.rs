@@ -45,7 +45,7 @@ pub(super) fn remind_targets(member: &mut Member) {
 /// possible source has been probed or fenced, which ends that action. So only a probe from then on is reliable.
 pub(super) fn possible_arrivals(member: &Member, order: &Order, catalogue: &Catalogue) -> Vec<(u8, Key)> {
     let mut found = Vec::new();
-    if !member.quorate || !matches!(order.task, Task::Start | Task::Release) {
+    if order.task != Task::Release && !(order.task == Task::Start && member.quorate) {
         return found;
     }
     for (slot, node) in member.book.nodes.iter().filter(|(slot, _)| member.view.has(**slot)) {

@@ -5,7 +5,7 @@
 //! succeeded, and nobody has to be asked. Deliberately not here: time limits; whoever carries actions out ends what
 //! takes too long, and says so.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringbeat_common::view::View;
@@ -57,6 +57,8 @@ pub(super) struct Own {
     /// Looks that a clean-up has asked for, by the numbers of their actions.
     looks: BTreeMap<u64, Key>,
     reprobes: BTreeMap<Key, reprobe::Reprobe>,
+    /// Running probes that settle [`Record::may_arrive`], by the numbers of their actions.
+    final_probes: BTreeSet<u64>,
     /// What the agent of each was last told beside its parameters, without news of other copies: such a look says the same.
     metas: BTreeMap<Key, BTreeMap<String, String>>,
     /// The ring speaks a version of messages without [`Migration`]: what has left is known to be gone by its monitor alone.
@@ -370,6 +372,7 @@ impl Own {
         }
         self.last += 1;
         self.acts.insert(self.last, (key.clone(), task));
+        self.final_probes.extend((task == Task::Probe && order.is_preferred).then_some(self.last));
         outputs.extend([Output::Act(Act {
             id: self.last,
             view,
@@ -477,11 +480,12 @@ impl Own {
             // Nobody has looked.
             record.definition = 0;
         }
+        let is_final = self.final_probes.remove(&id);
         if task == Task::Probe && ended != Ended::Cancelled {
-            let is_first = !record.may_arrive && self.traits.searched == 0 && !self.has_booted;
-            record.may_arrive = is_first
-                && !matches!(ended, Ended::Well | Ended::Promoted)
+            record.may_arrive |= self.traits.searched == 0
+                && !self.has_booted
                 && catalogue.is_some_and(|it| super::migration::is_migratable(&key, it));
+            record.may_arrive &= !is_final && !matches!(ended, Ended::Well | Ended::Promoted);
         }
         if task == Task::Reload && !is_well {
             // Nobody knows what it runs with: a restart does no harm.

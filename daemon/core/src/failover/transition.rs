@@ -430,7 +430,7 @@ impl Desk {
                 // No step stands for these probes, so their results cause a new plan.
                 for probe in arrivals
                     .into_iter()
-                    .filter_map(|it| orders::extra_probe(&transition, member, it, catalogue))
+                    .filter_map(|it| orders::extra_probe(&transition, member, it, order.task, catalogue))
                 {
                     let is_same = |it: &Order| (it.slot, &it.key) == (probe.slot, &probe.key);
                     if !self.sent.iter().chain(&orders).any(is_same) && load.takes(&probe) {

@@ -105,6 +105,7 @@ pub(super) struct Order {
     /// What its agent is told beside the parameters.
     pub(super) meta: BTreeMap<String, String>,
     /// Of [`Task::Fence`]: the target is given time to be the one that fences.
+    /// Of [`Task::Probe`]: its result settles [`Record::may_arrive`].
     pub(super) is_preferred: bool,
     /// The desired state that it follows from.
     pub(super) version: Version,

@@ -246,7 +246,31 @@ fn the_target_of_a_forgotten_migration_stops_it_before_it_leaves() {
     let mut cluster = forgotten();
     cluster.feed(2, Input::Leaving);
     cluster.turn();
+    assert!(cluster.acts.iter().all(|(slot, _)| *slot == 1), "the source comes first");
     answer_probe(&mut cluster, 1, Ended::Stopped);
+    assert_eq!(cluster.released, []);
+    answer_probe(&mut cluster, 2, Ended::Well);
+    assert!(cluster.tasks().contains(&(2, Task::Stop)));
+    assert_eq!(cluster.released, [2]);
+}
+
+#[test]
+fn a_refresh_does_not_replace_the_probe_for_a_forgotten_migration() {
+    let mut cluster = forgotten();
+    cluster.feed(0, Input::Refresh(crate::failover::Refresh { resources: Vec::new(), slot: Some(2) }));
+    cluster.turn();
+    answer_probe(&mut cluster, 2, Ended::Stopped);
+    answer_probe(&mut cluster, 1, Ended::Stopped);
+    answer_probe(&mut cluster, 2, Ended::Well);
+    assert_eq!(cluster.tasks(), []);
+}
+
+#[test]
+fn the_target_of_a_forgotten_migration_stops_it_without_quorum() {
+    let mut cluster = forgotten();
+    cluster.view(0b100);
+    cluster.feed(2, Input::Leaving);
+    cluster.turn();
     assert_eq!(cluster.released, []);
     answer_probe(&mut cluster, 2, Ended::Well);
     assert!(cluster.tasks().contains(&(2, Task::Stop)));

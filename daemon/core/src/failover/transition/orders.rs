@@ -1,6 +1,6 @@
 //! Builds the orders of a transition.
 
-use super::{Catalogue, Key, Member, Meta, Order, Step, Task, Transition, meta};
+use super::{Catalogue, Key, Member, Meta, Order, Progress, Step, Task, Transition, meta};
 
 /// The order for a step, without meta attributes and dependencies.
 pub(super) fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &Catalogue) -> Order {
@@ -19,14 +19,23 @@ pub(super) fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &C
     }
 }
 
-/// A probe outside the plan. None while another action runs there.
+/// A probe outside the plan, before `next`. None while another action runs there, or a possible source is still to be probed.
 pub(super) fn extra_probe(
     transition: &Transition,
     member: &Member,
     (slot, key): (u8, Key),
+    next: Task,
     catalogue: &Catalogue,
 ) -> Option<Order> {
     member.book.nodes.get(&slot)?.records.get(&key).filter(|it| it.in_flight.is_none())?;
+    // The plan orders a start after all probes, but not a release.
+    let is_early = next == Task::Release
+        && transition.items.iter().zip(&transition.plan.steps).any(|(item, step)| {
+            step.task == Task::Probe && item.key.as_ref() == Some(&key) && item.progress != Progress::Done
+        });
+    if is_early {
+        return None;
+    }
     let step = Step {
         task: Task::Probe,
         resource: Some(key.resource.clone()),
@@ -34,7 +43,7 @@ pub(super) fn extra_probe(
         node: member.config.peers.get(&slot)?.name.clone(),
         after: Vec::new(),
         in_flight: false,
-        is_preferred: false,
+        is_preferred: true,
         reason: "a live migration may have ended since the last probe".to_string(),
     };
     let meta = meta::of_step(catalogue, &transition.plan, &transition.metas, &step);
