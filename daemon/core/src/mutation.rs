@@ -249,6 +249,8 @@ pub enum Mutation {
     ChecksForgotten,
     /// The stored report of absent nodes is ignored.
     AbsenceForgotten,
+    /// A member that has forgotten casts doubt on a view that another one remembers.
+    KnownViewDoubted,
     /// An address in maintenance does not outlast its daemon.
     UnmanagedForgotten,
     /// A node that is heard can be confirmed off.

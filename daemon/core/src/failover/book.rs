@@ -163,6 +163,8 @@ pub(super) struct Book {
     reported_locks: ((View, u8), Vec<Lock>),
     forgotten: Forgotten,
     recalled: Recalled,
+    /// The last view with a majority whose reports were merged.
+    pub(super) majority_view: View,
     mutation: Mutation,
 }
 
@@ -185,6 +187,7 @@ impl Book {
             reported_locks: Default::default(),
             forgotten: Forgotten::default(),
             recalled: Recalled::default(),
+            majority_view: View::NONE,
             mutation,
         }
     }
@@ -267,6 +270,10 @@ impl Book {
 
     fn merge(&mut self) {
         let mut reports = std::mem::take(&mut self.reports);
+        absent::drop_known_view(&mut reports);
+        if self.has_majority() && self.mutation != Mutation::KnownViewDoubted {
+            self.majority_view = self.view;
+        }
         for (slot, node) in &mut self.nodes {
             if self.view.has(*slot) {
                 let own = reports.get_mut(slot).and_then(|report| report.nodes.remove(slot));

@@ -473,7 +473,10 @@ impl Failover {
         self.faults.clear();
         self.member.timers = crate::timers::Timers::new();
         let version = self.member.reported_version();
-        let mut facts = self.member.own.facts(version, company);
+        // Older members would ignore it, and then know less than the others.
+        let is_understood = self.member.protocol() >= crate::protocol::OPERATIONS;
+        let seen = if is_understood { self.member.book.majority_view } else { View::NONE };
+        let mut facts = self.member.own.facts(version, company, seen);
         for fact in facts.iter_mut().filter(|_| self.member.mutation == Mutation::FlightForgotten) {
             if let wire::Fact::Record(_, _, record) = fact {
                 record.in_flight = None;

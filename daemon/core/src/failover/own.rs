@@ -105,10 +105,11 @@ impl Own {
     }
 
     /// What this node says of itself when a view begins. Orders of the view before that it has not begun are void.
-    pub(super) fn facts(&mut self, version: Version, company: u64) -> Vec<Fact> {
+    pub(super) fn facts(&mut self, version: Version, company: u64, seen: View) -> Vec<Fact> {
         self.held.clear();
         self.void();
-        let standing = Standing { version, company, traits: self.traits.clone(), ..Standing::default() };
+        let standing =
+            Standing { seen, version, company, traits: self.traits.clone(), ..Standing::default() };
         let mut facts = vec![Fact::Node(self.slot, Box::new(standing))];
         facts.extend(self.records.iter().map(|(key, it)| Fact::Record(self.slot, key.clone(), it.clone())));
         facts.extend(self.fencing.keys().map(|slot| Fact::Fencing(*slot)));

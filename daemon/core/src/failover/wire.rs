@@ -75,6 +75,7 @@ wire_struct!(Losses { serial, count, last });
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standing {
     /// The last view that it was in, or that fenced it.
+    /// In a member's report of itself, from version 8 on: the last view in which it received the reports of a majority.
     pub(super) seen: View,
     /// Somebody may have forgotten what it did in views up to this one.
     pub(super) doubt: View,

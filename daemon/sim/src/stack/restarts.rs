@@ -69,6 +69,20 @@ fn absent(number: u64) -> Seed {
     seed
 }
 
+/// One of the two that remain crashes before it has stored that the third has shut down.
+fn unrecorded(number: u64) -> Seed {
+    let (mut seed, slot) = (cluster(number, 3), (number % 2) as u8);
+    (seed.story.leaver, seed.story.loses_absent_file) = (Some(2), true);
+    seed.story.deeds.push((1500 * MS, Deed::Leave(2)));
+    if seed.dice.permille(500) {
+        seed.story.deeds.push((4500 * MS, Deed::Restart(slot)));
+    }
+    let fault = if seed.dice.permille(500) { Fault::Kill(slot) } else { Fault::Crash(slot) };
+    seed = seed.with([(7000, 200, fault)]);
+    seed.plan.trouble_ns = 9000 * MS;
+    seed
+}
+
 /// In maintenance mode daemons are stopped and killed. No plan starts anything, so the address has to come back by itself.
 fn maintenance(number: u64) -> Seed {
     let address = "[[resource]]\nname = 'ip'\nkind = 'address'\nparameters = { address = '192.0.2.1/24', interface = 'eth0' }";
@@ -94,6 +108,7 @@ fn a_graceful_restart_causes_no_action() {
 #[test]
 fn a_node_that_left_cleanly_is_not_fenced() {
     holds(200, absent);
+    holds(40, unrecorded);
 }
 
 #[test]
@@ -106,5 +121,6 @@ caught! {
     checks_forgotten: undisturbed by ChecksForgotten in graceful;
     hold_kept: prompt_stop by HoldKept in refused;
     absence_forgotten: left_cleanly by AbsenceForgotten in absent;
+    known_view_doubted: left_cleanly by KnownViewDoubted in unrecorded;
     unmanaged_forgotten: progress by UnmanagedForgotten in maintenance;
 }

@@ -196,7 +196,8 @@ impl World {
                 }
             }
             Output::Absent(report) => {
-                if self.disk_waits(slot, DurableFile::Absent).is_none() {
+                if self.disk_waits(slot, DurableFile::Absent).is_none() && !self.upper.story.loses_absent_file
+                {
                     self.nodes[usize::from(slot)].disk.absent = report;
                 }
             }

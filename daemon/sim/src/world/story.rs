@@ -155,6 +155,8 @@ pub(crate) struct Story {
     pub(crate) steady: Option<(u64, Steady)>,
     /// This node shuts down cleanly, and stays away until the trouble ends.
     pub(crate) leaver: Option<u8>,
+    /// No write of the file `absent` ends before the next crash.
+    pub(crate) loses_absent_file: bool,
     /// Some node has to be fenced before the trouble ends.
     pub(crate) must_fence: bool,
     /// Until the trouble ends, fence devices switch another machine, and report that it is off.

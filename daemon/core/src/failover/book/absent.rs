@@ -6,10 +6,12 @@
 //! cluster configuration, and it gets that only in a view that a majority has stored. So each member reports the last view in
 //! which the node may have rejoined. A member that has forgotten reports the last view in its store.
 
+use std::collections::BTreeMap;
+
 use ringbeat_common::view::View;
 
 use super::bound::BLANK;
-use super::{Book, Node};
+use super::{Book, Node, Report};
 use crate::failover::record::Record;
 use crate::failover::wire::{Fact, Standing};
 use crate::membership::choice::bits;
@@ -30,6 +32,19 @@ impl Node {
     pub(super) fn has_ended(&self) -> bool {
         let Standing { is_fenced, ref traits, rejoined, seen, .. } = self.standing;
         (is_fenced || traits.is_released) && rejoined <= seen
+    }
+}
+
+/// A member that has forgotten names the last view in its store. That is void if another member merged the reports of that view,
+/// because its pages include all that was forgotten.
+/// Only the newest such view counts, so that two members cannot void each other's doubts.
+pub(super) fn drop_known_view(reports: &mut BTreeMap<u8, Report>) {
+    let merged = |by: &u8, report: &Report| report.nodes.get(by).map(|it| it.standing.seen);
+    let newest = reports.iter().filter_map(|(by, report)| merged(by, report)).max();
+    for (_, report) in reports.iter_mut().filter(|(by, report)| merged(by, report) != newest) {
+        for node in report.nodes.values_mut().filter(|it| Some(it.standing.rejoined) == newest) {
+            node.standing.rejoined = View::NONE;
+        }
     }
 }
 

@@ -156,7 +156,7 @@ impl Book {
     }
 
     /// The members of the view have more than half of all votes: only then is there a lease.
-    fn has_majority(&self) -> bool {
+    pub(super) fn has_majority(&self) -> bool {
         let votes = |slots: u64| -> u64 {
             let found = self.votes.iter().filter(|(slot, _)| slots >> **slot & 1 != 0);
             found.map(|(_, votes)| u64::from(*votes)).sum()

@@ -54,6 +54,29 @@ fn a_node_that_has_shut_down_is_not_fenced_after_a_reboot_of_another() {
 }
 
 #[test]
+fn another_member_makes_up_for_a_report_that_was_not_stored() {
+    let text = format!("{DUMMY}{DEVICE}");
+    for (is_written, has_returned) in [(true, false), (false, false), (true, true)] {
+        let mut cluster = Cluster::new(3, &text);
+        let report = cluster.shut_down_last().report.filter(|_| is_written);
+        if has_returned {
+            let cut_off = cluster.machines[1].take();
+            cluster.boot(2, &toml::from_str(&text).expect("a configuration"));
+            cluster.install(0b101);
+            cluster.machines[1] = cut_off;
+        }
+        cluster.view(0b011);
+        let store_view = Some(cluster.daemon(0).member.view);
+        cluster.view(0b010);
+        cluster.restart_with(0, &text, |it| it.recall_absent(StoredAbsence { store_view, report, off: 0 }));
+        cluster.fences.clear();
+        cluster.view(0b011);
+        cluster.run();
+        assert_eq!(!cluster.fences.is_empty(), has_returned, "{is_written}");
+    }
+}
+
+#[test]
 fn a_file_of_release_0_2_0_is_replaced_even_if_no_node_is_absent() {
     for (report, is_written) in [(None, true), (Some(Default::default()), false)] {
         let mut cluster = Cluster::new(2, DUMMY);
