@@ -24,7 +24,8 @@ fn is_condemned(world: &World, slot: u8) -> bool {
 /// A node with a failed disk drops out, and may take the quorum of the others along.
 fn is_starved(world: &World, slot: u8) -> bool {
     let episode = &world.facts.episode;
-    let has_quorum = world.plan.has_quorum(world.slots(|_| true) & !episode.starved & !episode.impaired);
+    let absent = episode.starved | episode.impaired | episode.leaving;
+    let has_quorum = world.plan.has_quorum(world.slots(|_| true) & !absent);
     Exemption::FailedDisk.excuses(episode.starved >> slot & 1 == 1 || episode.starved != 0 && !has_quorum)
 }
 
