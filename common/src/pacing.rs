@@ -1,9 +1,7 @@
-//! When probes are sent. The probe thread, the kernel's pacer and the simulator share these rules.
+//! When probes are sent. The probe thread, the XDP program and the simulator share these rules.
 //!
 //! The lease's proof assumes nothing about them.
 
-use crate::frame::FRAME_BYTES;
-use crate::limits::{NODES_MAX, SLOTS_MAX};
 use crate::maps::Counters;
 
 /// After several losses in a row, a peer is probed on all links for this long. That outlasts the repair of a link whose answers are dropped.
@@ -14,18 +12,8 @@ const HOLD_BEATS: u64 = 32;
 /// Probes that are skipped in a row. The others keep the link's round-trip and loss figures current.
 const SKIPS_MAX: u64 = 15;
 
-/// The cell of the event that the pacer needs the thread. Earlier releases take it for an unknown test cell.
-pub const PACER_CELL: u32 = u32::MAX;
-/// The pacer uses a template for so long. It thus follows routes, neighbours and firewall rules, and stops with the probe thread.
-pub const TEMPLATE_LIFE_NS: u64 = 500_000_000;
-/// When the thread wakes, it renews the templates that are older.
-pub const TEMPLATE_FRESH_NS: u64 = 100_000_000;
-/// The length of a probe with its headers, over IPv4 and over IPv6.
-pub const PACKET_BYTES: [usize; 2] = [14 + 20 + 8 + FRAME_BYTES, 14 + 40 + 8 + FRAME_BYTES];
-
 /// One peer on one link, at the last beat.
 #[derive(Clone, Copy, Debug, Default)]
-#[repr(C)]
 pub struct ProbeHistory {
     answers: u64,
     probes_answered: u64,
@@ -49,12 +37,6 @@ pub struct ProbeTurn {
 }
 
 impl ProbeHistory {
-    /// Whether to suspect the template: a MAC address or a route may have changed. That gets rarer while the losses go on.
-    #[inline(always)]
-    pub const fn needs_template(&self) -> bool {
-        self.losses.is_power_of_two()
-    }
-
     /// Whether the beat sends a probe. Until `hold_until_ns`, the peer is probed on all links.
     #[inline(always)]
     pub fn should_probe(&mut self, turn: ProbeTurn, counters: &Counters, hold_until_ns: &mut u64) -> bool {
@@ -81,7 +63,6 @@ impl ProbeHistory {
 ///
 /// A takeover waits from the failed node's last frame to any survivor. With scattered beats, that frame is later.
 #[derive(Clone, Copy, Debug, Default)]
-#[repr(C)]
 pub struct BeatAlignment {
     /// Beats in a row that were out of step. One late probe moves nothing.
     misses: u64,
@@ -119,51 +100,6 @@ impl BeatAlignment {
         self.misses = if is_in_step { 0 } else { self.misses + 1 };
         if self.misses > 4 { behind_ns.min(interval_ns / 4) } else { 0 }
     }
-}
-
-/// `PACER`. The daemon writes the fields up to `cells`, and the kernel the others.
-#[derive(Clone, Copy, Debug)]
-#[repr(C)]
-pub struct PacerState {
-    /// The first word of the circling frame; 0 while there is none.
-    pub generation: u64,
-    /// Between two beats.
-    pub interval_ns: u64,
-    /// 1 for IPv6.
-    pub family: u64,
-    /// How many of `cells` count.
-    pub count: u64,
-    /// The cells to probe, each with [`Self::OWN_TURN`] or without.
-    pub cells: [u64; SLOTS_MAX],
-    /// The last beat.
-    pub beat_ns: u64,
-    /// How many beats the loop has missed.
-    pub skipped: u64,
-    /// The last beat after which a missed one was reported.
-    pub reported_ns: u64,
-    /// See [`BeatAlignment::shift_ns`]. It is also kept without the pacer.
-    pub leader_ns: u64,
-    /// The pacer's.
-    pub alignment: BeatAlignment,
-    /// By slot.
-    pub hold_until_ns: [u64; NODES_MAX],
-}
-
-impl PacerState {
-    /// See [`ProbeTurn::is_own`].
-    pub const OWN_TURN: u64 = 1 << 32;
-}
-
-/// `TEMPLATES`: for each cell, the thread's last probe as it reached the interface.
-#[derive(Clone, Copy, Debug)]
-#[repr(C)]
-pub struct ProbeTemplate {
-    /// When that was.
-    pub learned_ns: u64,
-    /// With a complete UDP checksum.
-    pub packet: [u16; PACKET_BYTES[1].next_multiple_of(8) / 2],
-    /// The pacer's.
-    pub history: ProbeHistory,
 }
 
 #[cfg(test)]

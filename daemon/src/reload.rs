@@ -156,7 +156,7 @@ impl Reloader {
             dry_run,
             applied: keys(&plan.applied),
             needs_restart: keys(&plan.needs_restart),
-            warnings: Vec::new(),
+            warnings: Vec::from_iter(plan.config.cluster().obsolete_key_warning().map(str::to_owned)),
         }
     }
 

@@ -96,6 +96,10 @@ fn start_daemon(
     // The conversion of a corosync.conf builds on the previous one, which has just been moved.
     let is_converted = !warnings.is_empty() && config.corosync().is_some() && !discovery::is_provisional();
     let (config, files, text) = if is_converted { load(path)? } else { (config, files, text) };
+    // Only logged: the node is healthy, and the warnings of its status would make `doctor` fail after an upgrade.
+    if let Some(warning) = config.cluster().obsolete_key_warning() {
+        tracing::warn!("{}: {warning}", path.display());
+    }
     let running = Arc::new(ArcSwap::from_pointee(config.clone()));
     let successor = SuccessorCheck { path: path.to_owned(), running: Arc::clone(&running), check_start };
     let successor: stop::SuccessorCheck = Arc::new(move || successor.run());
@@ -285,7 +289,7 @@ fn start_daemon(
     })?;
     if let Plane::Kernel(kernel) = &plane {
         let enter = scheduling::enter_probe(&config, &granted, true);
-        probe::start(Arc::clone(&network.set), kernel, &config, Arc::clone(&book), enter)
+        probe::start(Arc::clone(&network.set), kernel, config.own().slot(), Arc::clone(&book), enter)
             .and_then(|()| kernel.start_timer_thread(config.cluster().realtime()))
             .map_err(|error| {
                 Refusal::because(Exit::Failed, format!("cannot start the heartbeat thread: {error}"))

@@ -32,7 +32,6 @@ pub(crate) fn send(ctx: &TcContext) -> Outcome {
     if ctx.load_frame(place.udp + 8, frame).is_none() || frame.kind() != Kind::Probe as u8 {
         return Outcome::Pass;
     }
-    crate::pacer::learn(ctx, cell(frame.link(), frame.target()));
     let on_link = u32::from(place.link);
     let before = if place.ipv6 { sum(frame) } else { 0 };
     if complete(frame).is_none() {

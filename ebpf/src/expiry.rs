@@ -113,7 +113,6 @@ extern "C" fn expire(_map: *mut c_void, _key: *mut u32, alarm: *mut Alarm) -> i3
             (*tick).late_max_ns = late_ns;
         }
         check_lease(now_ns);
-        crate::pacer::report_missed_beat(planned_ns);
         let is_late = survey.earliest_ns <= now_ns;
         let earliest_ns = if is_late { scan(cells, now_ns, credit.ns) } else { survey.earliest_ns };
         let interval_ns = atomic::load(addr_of!((*node).interval_min_ns)).clamp(TICK_MIN_NS, TICK_MAX_NS);

@@ -181,7 +181,7 @@ fn take_in(
         if !answer {
             test_session::overheard(&TestMap, index, now_ns);
             if BeatAlignment::follows(node.slot as u8, node.heard, frame.sender()) {
-                crate::pacer::note_leader(now_ns);
+                maps::note_leader(now_ns);
             }
         }
     } else {

@@ -107,7 +107,7 @@ impl Ingress for XdpContext {
 
 /// A sum as a UDP checksum, in which 0 would mean none.
 #[inline(always)]
-pub(crate) const fn folded(sum: u64) -> u16 {
+const fn folded(sum: u64) -> u16 {
     let sum = (sum & 0xffff) + ((sum >> 16) & 0xffff) + ((sum >> 32) & 0xffff);
     let sum = (sum & 0xffff) + (sum >> 16);
     let checksum = !(((sum & 0xffff) + (sum >> 16)) as u16);

@@ -19,13 +19,12 @@ mod ingress;
 mod maps;
 mod obituary;
 mod ordered;
-mod pacer;
 mod packet;
 mod test_session;
 mod virtual_mac;
 
 use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action};
-use aya_ebpf::helpers::generated::{bpf_redirect, bpf_redirect_peer};
+use aya_ebpf::helpers::generated::bpf_redirect;
 use aya_ebpf::macros::{cgroup_skb, classifier, raw_tracepoint, xdp};
 use aya_ebpf::programs::{RawTracePointContext, SkBuffContext, TcContext, XdpContext};
 use ringbeat_common::drops::Drop;
@@ -93,22 +92,6 @@ pub(crate) fn egress(ctx: TcContext) -> i32 {
             TC_ACT_SHOT
         }
     }
-}
-
-/// The pacer's frame has waited for one interval.
-#[cfg(not(feature = "no-atomics"))]
-#[classifier]
-pub(crate) fn pacer_beat(ctx: TcContext) -> i32 {
-    // SAFETY: the kernel keeps the context for the program's run.
-    pacer::beat(&ctx).map_or(TC_ACT_SHOT, |()| unsafe { bpf_redirect_peer((*ctx.skb.skb).ifindex, 0) as i32 })
-}
-
-/// Puts that frame, and no other, back into its queue.
-#[cfg(not(feature = "no-atomics"))]
-#[classifier]
-pub(crate) fn pacer_queue(ctx: TcContext) -> i32 {
-    // SAFETY: as above.
-    pacer::generation(&ctx).map_or(TC_ACT_SHOT, |_| unsafe { bpf_redirect((*ctx.skb.skb).ifindex, 0) as i32 })
 }
 
 /// The gate of leased addresses, towards the wire.

@@ -89,11 +89,23 @@ pub(crate) static DESIRED_MORE: HashMap<AddressKey, u64, DESIRED_MORE_MAX> = Has
 /// Virtual MAC addresses: see `on_interface`.
 #[btf_map]
 pub(crate) static MACS: HashMap<[u32; 5], AddressKey, { 2 * VIRTUAL_MACS_MAX }> = HashMap::new();
+/// When the last probe arrived from the node whose beat this node follows. Written by the XDP program.
+#[btf_map]
+static LEADER_BEAT: Array<u64, 1, MAPPED> = Array::new();
 /// To the daemon.
 #[btf_map]
 pub(crate) static EVENTS: RingBuf<Event, EVENT_RING_BYTES> = RingBuf::new();
 
 const _: () = assert!(DROPS_MAX.is_power_of_two());
+
+/// A probe of the node that this one follows has arrived.
+#[inline(always)]
+pub(crate) fn note_leader(now_ns: u64) {
+    if let Some(beat_ns) = LEADER_BEAT.get_ptr_mut(0) {
+        // SAFETY: a valid map value.
+        unsafe { atomic::store(beat_ns, now_ns) };
+    }
+}
 
 /// A cell of `WATCHES`.
 #[inline(always)]

@@ -333,9 +333,10 @@ impl Cluster {
         self.clock_drift_percent
     }
 
-    /// Whether the kernel sends the probes; by default it does not.
-    pub const fn kernel_pacing(&self) -> Option<bool> {
+    /// A warning if the file has a key that is still accepted, and no longer has an effect.
+    pub fn obsolete_key_warning(&self) -> Option<&'static str> {
         self.kernel_pacing
+            .and(Some("`kernel_pacing` has no effect, because a thread sends all heartbeats; remove the key"))
     }
 
     /// Whether the probe thread asks for real-time scheduling.

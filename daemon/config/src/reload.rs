@@ -57,6 +57,7 @@ impl Config {
             cluster: Cluster {
                 version: file.cluster.version,
                 daemon_stall_ms: file.cluster.daemon_stall_ms,
+                kernel_pacing: file.cluster.kernel_pacing,
                 ..self.cluster.clone()
             },
             ring: RingConfig {

@@ -65,7 +65,7 @@ impl ProbePolicy {
     }
 
     /// Each node keeps a link, because only its own probes renew its lease with a current timestamp.
-    pub const fn is_own_turn(&self, link: u8, slot: u8) -> bool {
+    const fn is_own_turn(&self, link: u8, slot: u8) -> bool {
         self.links == 0
             || (self.links & ((1 << link) - 1)).count_ones().is_multiple_of(2) == (self.own < slot)
     }

@@ -94,14 +94,12 @@ impl InterfaceProgram {
         }
     }
 
-    /// Attaches it by whatever this kernel has, and leaves no pin. For an interface that is thrown away. A tcx link lasts as long as the result.
-    pub(super) fn try_on(&self, ifindex: u32, hook: Hook) -> Result<Option<OwnedFd>, String> {
+    /// Attaches it by whatever this kernel has, and leaves no pin. For a network namespace that is thrown away.
+    pub(super) fn try_on(&self, ifindex: u32, hook: Hook) -> Result<(), String> {
         if self.needs_filters {
-            return TcFilter { ifindex, hook, handle: 1 }
-                .ensure(self.fd(), self.id, self.name, || {})
-                .map(|()| None);
+            return TcFilter { ifindex, hook, handle: 1 }.ensure(self.fd(), self.id, self.name, || {});
         }
-        bpf::attach(self.fd(), ifindex, hook).map(Some).map_err(|error| error.to_string())
+        bpf::attach(self.fd(), ifindex, hook).map(drop).map_err(|error| error.to_string())
     }
 
     fn replace_pinned(&self, pins: &Pins, pin: &str) -> bool {

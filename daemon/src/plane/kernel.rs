@@ -23,7 +23,6 @@ use super::keys::Step;
 use super::lease::LeaseCells;
 use super::link_table::LinkTable;
 use super::load::{LoadError, Loaded, Tried, chain};
-use super::pacer::PacerMaps;
 use super::pins::Pins;
 use super::relay::FrameRelay;
 use super::stub::XdpStub;
@@ -42,8 +41,7 @@ const UNDER_LOCK: u64 = 4;
 pub struct KernelPlane {
     /// The gates, and the loaded object.
     pub gates: KernelGates,
-    /// The maps of the pacer.
-    pub pacer: Arc<PacerMaps>,
+    pub(super) leader_beat: Arc<Mapped<u64>>,
     pub(super) tests: Arc<TestTable>,
     node: Arc<Mapped<Node>>,
     watches: Arc<Mapped<Watches>>,
@@ -106,10 +104,7 @@ impl KernelPlane {
         let drops = Arc::new(mapped(loaded, "DROPS", LINKS_MAX)?);
         let lower = HashMap::try_from(loaded.take("LOWER")?).map_err(map_error("LOWER"))?;
         let mut plane = Self {
-            pacer: Arc::new(PacerMaps::new(
-                mapped(loaded, "PACER", 1)?,
-                mapped(loaded, "TEMPLATES", SLOTS_MAX)?,
-            )),
+            leader_beat: Arc::new(mapped(loaded, "LEADER_BEAT", 1)?),
             tests: Arc::new(TestTable::Mapped(mapped(loaded, "TESTS", TEST_ROWS)?)),
             node: Arc::new(mapped(loaded, "NODE", 1)?),
             watches: Arc::new(mapped(loaded, "WATCHES", 1)?),

@@ -22,8 +22,6 @@ pub mod logs;
 mod macs;
 mod orderings;
 pub mod others;
-pub mod pacer;
-mod pacer_loop;
 pub mod pins;
 pub mod probe;
 mod programs;

@@ -22,7 +22,6 @@ use ringbeat_common::maps::{
     ABI, ABI_OLDEST, AddressKey, Counters, Drops, GateLog, GatePasses, GatePast, Latch, LeaseTable, Link,
     Node, Tick, Trips, Watches,
 };
-use ringbeat_common::pacing::{PacerState, ProbeTemplate};
 use ringbeat_common::slot::Slot;
 use ringbeat_common::test_session::{TEST_ROWS, TestRow};
 use rustix::fs::{FlockOperation, flock, statfs};
@@ -46,7 +45,7 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 const BPFFS_MAGIC: i64 = 0xcafe_4a11;
 
 /// Name, value size and number of values of every pinned map, as this build has them.
-const LAYOUT: [(&str, usize, usize); 25] = [
+const LAYOUT: [(&str, usize, usize); 24] = [
     ("NODE", size_of::<Node>(), 1),
     ("LATCH", size_of::<Latch>(), 1),
     ("LINKS", size_of::<Link>(), LINKS_MAX),
@@ -68,8 +67,7 @@ const LAYOUT: [(&str, usize, usize); 25] = [
     ("DESIRED_MORE", 8, DESIRED_MORE_MAX),
     ("MACS", size_of::<AddressKey>(), 2 * VIRTUAL_MACS_MAX),
     ("TESTS", size_of::<TestRow>(), TEST_ROWS),
-    ("PACER", size_of::<PacerState>(), 1),
-    ("TEMPLATES", size_of::<ProbeTemplate>(), SLOTS_MAX),
+    ("LEADER_BEAT", size_of::<u64>(), 1),
     ("EVENTS", 0, EVENT_RING_BYTES),
     ("ALARM", 16, 1),
 ];

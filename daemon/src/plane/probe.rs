@@ -13,7 +13,6 @@ use ringbeat_common::histogram::Histogram;
 use ringbeat_common::limits::{LINKS_MAX, NODES_MAX, cell};
 use ringbeat_common::maps::Counters;
 use ringbeat_common::pacing::BeatAlignment;
-use ringbeat_config::Config;
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::choice::bits;
 use ringbeat_core::probing::{HOLD_NS, ProbePolicy};
@@ -21,8 +20,6 @@ use ringbeat_core::probing::{HOLD_NS, ProbePolicy};
 use super::kernel::KernelPlane;
 use super::link::SharedLink;
 use super::link_set::LinkSet;
-use super::pacer::{KernelPacer, PacerMaps};
-use super::pacer_loop::LoopSettings;
 use crate::plane::relay::FrameRelay;
 use crate::sys::clock::boot_ns;
 use crate::sys::mapped::Mapped;
@@ -107,17 +104,6 @@ impl ProbeSchedule {
     fn common_interval_ns(&self) -> Option<u64> {
         let interval_ns = self.links.first()?.1.interval_ns;
         self.links.iter().all(|(_, pace)| pace.interval_ns == interval_ns).then_some(interval_ns)
-    }
-
-    fn loop_settings(&self) -> Option<LoopSettings> {
-        // With a shorter timeout, the thread would stand in too late for a loop that misses a beat.
-        if self.links.iter().any(|(link, pace)| link.plane().deadline_ns < 4 * pace.interval_ns) {
-            return None;
-        }
-        let mut bindings =
-            self.links.iter().map(|(link, _)| link.binding()).filter(|it| it.datapath.has_egress);
-        let is_ipv6 = bindings.find_map(|it| Some(it.path.as_ref()?.own.is_ipv6()))?;
-        Some(LoopSettings { interval_ns: self.common_interval_ns()?, is_ipv6 })
     }
 
     /// The shortest interval, and the probes of one beat on all links.
@@ -218,7 +204,7 @@ impl Book {
 pub fn start(
     links: Arc<LinkSet>,
     plane: &KernelPlane,
-    config: &Config,
+    own: u8,
     book: Arc<Book>,
     enter: impl FnMut(u64, usize) + Send + 'static,
 ) -> io::Result<()> {
@@ -226,28 +212,22 @@ pub fn start(
     let sender = ProbeThread {
         relay: Arc::clone(plane.relay()),
         counters: Arc::clone(&plane.counters),
-        maps: Arc::clone(&plane.pacer),
-        pacer: KernelPacer::new(plane, config.cluster().kernel_pacing()),
+        leader_beat: Arc::clone(&plane.leader_beat),
         schedule: ProbeSchedule::default(),
         policy: ProbeSchedule::default().policy(0),
         alignment: BeatAlignment::default(),
-        is_covered: false,
         book,
     };
-    let own: u8 = config.own().slot();
     thread.spawn(move || sender.run(&links, own, enter)).map(drop)
 }
 
 struct ProbeThread {
     relay: Arc<FrameRelay>,
     counters: Arc<Mapped<Counters>>,
-    maps: Arc<PacerMaps>,
-    pacer: KernelPacer,
+    leader_beat: Arc<Mapped<u64>>,
     schedule: ProbeSchedule,
     policy: ProbePolicy,
     alignment: BeatAlignment,
-    /// The kernel sends all probes.
-    is_covered: bool,
     book: Arc<Book>,
 }
 
@@ -274,47 +254,34 @@ impl ProbeThread {
 
     /// Sends the probes that are due, and sets the next beat.
     fn round(&mut self, is_extra: bool, batch: &mut Batch<FRAME_BYTES>) {
-        let Self { relay, counters, maps, pacer, schedule, policy, alignment, is_covered, book } = self;
-        let (now_ns, beat_ns) = (boot_ns(), schedule.next_ns());
-        let cells = schedule
-            .links
-            .iter()
-            .flat_map(|(link, _)| bits(book.targets(link.id)).map(|slot| (link.id, slot)));
-        let is_paced = pacer.update(
-            schedule.loop_settings(),
-            cells.map(|(link, slot)| (cell(link, slot), policy.is_own_turn(link, slot))),
-            now_ns,
-        );
-        let was_covered = std::mem::replace(is_covered, is_paced);
-        let skipped: u64 = if now_ns >= beat_ns { pacer.take_skipped(now_ns) } else { 0 };
+        let Self { relay, counters, leader_beat, schedule, policy, alignment, book } = self;
+        let now_ns: u64 = boot_ns();
+        let beat_ns: u64 = schedule.next_ns();
         for (link, pace) in &mut schedule.links {
             let targets = book.targets(link.id);
             let mut due = if is_extra { targets } else { 0 };
             if let Some(late_ns) = pace.due(now_ns) {
                 link.next_probe_ns.store(pace.next_ns(), Ordering::Relaxed);
-                book.beat(link.id, late_ns, if was_covered { skipped } else { pace.skipped() });
+                book.beat(link.id, late_ns, pace.skipped());
                 for slot in bits(targets) {
-                    let index = cell(link.id, slot);
-                    let is_due = if is_paced {
-                        !pacer.covers(index, now_ns)
-                    } else {
-                        policy.should_probe(link.id, slot, counters.copy(index), now_ns)
-                    };
-                    due |= u64::from(is_due) << slot;
+                    if policy.should_probe(link.id, slot, counters.copy(cell(link.id, slot)), now_ns) {
+                        due |= 1 << slot;
+                    }
                 }
             }
             if due != 0 {
                 beat(link, due, relay, book, batch);
             }
-            *is_covered = *is_covered && bits(targets).all(|slot| pacer.covers(cell(link.id, slot), now_ns));
         }
-        if let Some(interval_ns) = schedule.common_interval_ns().filter(|_| now_ns >= beat_ns) {
-            let next_ns = if *is_covered {
-                pacer.renewal_ns(interval_ns)
-            } else {
-                schedule.next_ns() - alignment.shift_ns(beat_ns, maps.leader_ns(), interval_ns)
-            };
-            schedule.links.iter_mut().for_each(|(_, pace)| pace.next_ns = next_ns);
+        // An extra round between two beats says nothing about their phase.
+        if now_ns >= beat_ns
+            && let Some(interval_ns) = schedule.common_interval_ns()
+        {
+            let leader_ns: u64 = leader_beat.word(0, 0).load(Ordering::Relaxed);
+            let next_ns: u64 = schedule.next_ns() - alignment.shift_ns(beat_ns, leader_ns, interval_ns);
+            for (_, pace) in &mut schedule.links {
+                pace.next_ns = next_ns;
+            }
         }
     }
 }

@@ -38,14 +38,12 @@ enum Kind {
 /// The verifier reads this one beside the others.
 const LONGEST: &str = "heartbeat";
 /// All programs, each with the feature that it is part of. One that the kernel refuses costs only that feature.
-const PROGRAMS: [(&str, Kind, Feature); 14] = [
+const PROGRAMS: [(&str, Kind, Feature); 12] = [
     (LONGEST, Kind::Xdp, Feature::Xdp),
     ("heartbeat_tc", Kind::Classifier, Feature::Xdp),
     ("egress", Kind::Classifier, Feature::Xdp),
     ("timer_step", Kind::Classifier, Feature::Xdp),
     ("arm", Kind::Xdp, Feature::BpfTimer),
-    ("pacer_beat", Kind::Classifier, Feature::BpfTimer),
-    ("pacer_queue", Kind::Classifier, Feature::BpfTimer),
     (GATE_OUT, Kind::Classifier, Feature::AddressGate),
     (GATE_IN, Kind::Classifier, Feature::AddressGate),
     (GATE_LOCAL, Kind::Classifier, Feature::AddressGate),

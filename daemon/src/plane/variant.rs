@@ -77,10 +77,8 @@ mod tests {
         const NEWEST: i32 = 155;
         for object in [KERNEL_NO_ATOMICS, KERNEL_NO_FRAGS].into_iter().flatten() {
             let object = aya_obj::Object::parse(object).unwrap();
-            // Threads replace the timer and the pacer.
-            for (name, program) in
-                object.programs.iter().filter(|(name, _)| *name != "arm" && *name != "pacer_beat")
-            {
+            // A thread replaces the timer.
+            for (name, program) in object.programs.iter().filter(|(name, _)| *name != "arm") {
                 let instructions = object.functions[&program.function_key()].instructions.iter();
                 let helpers = instructions.filter(|it| it.code == CALL && it.src_reg() == 0);
                 assert!(helpers.map(|it| it.imm).max() <= Some(NEWEST), "{name}");

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use ringbeat_common::event::Event;
 use ringbeat_common::lease::Words;
 use ringbeat_common::limits::{NODES_MAX, SLOTS_MAX, cell};
-use ringbeat_common::pacing::{PACER_CELL, TEMPLATE_FRESH_NS, TEMPLATE_LIFE_NS};
 use ringbeat_common::watch::state;
 use ringbeat_core::detector::LinkTimes;
 use ringbeat_core::membership::choice::bits;
@@ -106,20 +105,8 @@ impl KernelPort {
         self.links.iter().filter(|link| is_heard(link.id)).fold(0, |set, link| set | 1 << link.id)
     }
 
-    /// When the thread or the kernel has last had a beat.
-    pub(super) fn last_beat_ns(&self) -> u64 {
-        let paced_ns = if let Plane::Kernel(plane) = &self.plane { plane.pacer.beat_ns() } else { 0 };
-        let thread_ns: u64 = self.book.last_beat_ns();
-        // Without the thread the templates expire, and the kernel's beats send nothing.
-        paced_ns.clamp(thread_ns, thread_ns + TEMPLATE_LIFE_NS - TEMPLATE_FRESH_NS)
-    }
-
     pub(super) fn next_event(&mut self) -> Option<Event> {
-        let mut event = self.plane.next_event()?;
-        while event.cell == PACER_CELL {
-            self.set.announce();
-            event = self.plane.next_event()?;
-        }
+        let event = self.plane.next_event()?;
         if let Some(known) = self.known.get_mut(event.cell as usize) {
             *known = event.to;
         }

@@ -288,7 +288,7 @@ impl Runtime {
                     corosync.renew(
                         &self.info.config,
                         self.now_ns,
-                        has_peers.then(|| self.kernel.last_beat_ns()),
+                        has_peers.then(|| self.kernel.book.last_beat_ns()),
                     );
                 } else {
                     corosync.clear_deadline();

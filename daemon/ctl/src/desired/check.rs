@@ -54,7 +54,14 @@ pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>) -> Result<(), Fa
         }
         _ => Config::load(path, host.as_deref())?,
     };
-    cluster.output.value(&config, |config, _| render::config(config, path))
+    show_node_config(cluster, &config, path)
+}
+
+fn show_node_config(cluster: &Cluster<'_>, config: &Config, path: &Path) -> Result<(), Failure> {
+    if let Some(warning) = config.cluster().obsolete_key_warning() {
+        cluster.output.warn(&format!("{}: {warning}", source_name(path)));
+    }
+    cluster.output.value(config, |config, _| render::config(config, path))
 }
 
 fn check_corosync(cluster: &Cluster<'_>, conf: &CorosyncConf, path: &Path) -> Result<(), Failure> {
@@ -68,7 +75,7 @@ fn check_corosync(cluster: &Cluster<'_>, conf: &CorosyncConf, path: &Path) -> Re
             format!("{}: ok: the file lists no nodes, so ringbeatd will discover them\n", path.display());
         return cluster.output.value(&checked, |_, _| text.clone());
     }
-    cluster.output.value(&node_config::load_with_text(path)?.0, |config, _| render::config(config, path))
+    show_node_config(cluster, &node_config::load_with_text(path)?.0, path)
 }
 
 /// Whether it is the example of Ringbeat's package, or the corosync.conf of Debian's.

@@ -1,4 +1,4 @@
-//! Who sends the probes and when, and what wakes a daemon at rest.
+//! When probes are sent, and what wakes a daemon at rest.
 
 use std::{
     fs,
@@ -7,35 +7,27 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ringbeat_common::pacing::PacerState;
+use ringbeat_common::frame::Kind;
 
 use super::{
     ALL, Ctx, TIMEOUT, Test,
-    address::{AWAY_MS, holder, patient, whole},
+    address::{AWAY_MS, patient, whole},
     expect::{Ears, PATIENCE, all_up, client, cluster, edge, wait},
+    forge::record,
     state::shell,
     views::configure,
 };
 use crate::{Lab, LabSpec, Node, StartOptions};
 
 pub(super) const TESTS: &[Test] = &[
-    Test { name: "pacing/kernel", needs: ALL, timeout: TIMEOUT, run: kernel },
-    Test { name: "pacing/restart_and_reload", needs: ALL, timeout: TIMEOUT, run: restart_and_reload },
+    Test { name: "pacing/aligned_beats", needs: ALL, timeout: TIMEOUT, run: aligned_beats },
+    Test { name: "pacing/obsolete_key", needs: ALL, timeout: TIMEOUT, run: obsolete_key },
     Test { name: "pacing/ipv6_to_a_socket", needs: ALL, timeout: TIMEOUT, run: ipv6_to_a_socket },
     Test { name: "pacing/routine_messages", needs: ALL, timeout: TIMEOUT, run: routine_messages },
 ];
 
 const INTERVAL_NS: u64 = 5_000_000;
 const WINDOW: Duration = Duration::from_millis(400);
-const LOOP: &str = "$(ls /sys/class/net | grep rbpace)";
-
-fn paced(ctx: &Ctx) -> LabSpec {
-    LabSpec {
-        links: 1,
-        cluster_extra: [("kernel_pacing".to_owned(), "true".to_owned())].into(),
-        ..ctx.spec()
-    }
-}
 
 /// How often a thread of the daemon has gone to sleep.
 fn sleeps(node: &Node<'_>, thread: &str) -> Result<u64> {
@@ -50,96 +42,92 @@ fn sleeps(node: &Node<'_>, thread: &str) -> Result<u64> {
         .parse()?)
 }
 
-/// Waits until n2 answers a probe of n1 in each interval, and n1's thread sleeps or does not.
-fn is_probed(lab: &Lab, by_kernel: bool) -> Result<()> {
+/// Waits until n2 answers a probe of n1 in each interval.
+fn is_probed(lab: &Lab) -> Result<()> {
     let n1 = lab.node("n1")?;
-    let counts = || anyhow::Ok((edge(&n1, 0, "n2")?.answered, sleeps(&n1, "ringbeat-probe")?));
-    wait(if by_kernel { "the kernel probes" } else { "the thread probes" }, || {
-        let (before, began) = (counts()?, Instant::now());
+    wait("n1 probes once an interval", || {
+        let before: u64 = edge(&n1, 0, "n2")?.answered;
+        let began = Instant::now();
         sleep(WINDOW);
-        let (after, beats) = (counts()?, began.elapsed().as_nanos() as u64 / INTERVAL_NS);
-        Ok((after.0 - before.0).abs_diff(beats) < beats / 10
-            && (after.1 - before.1 < beats / 10) == by_kernel)
+        let answered: u64 = edge(&n1, 0, "n2")?.answered - before;
+        let beats: u64 = began.elapsed().as_nanos() as u64 / INTERVAL_NS;
+        Ok(answered.abs_diff(beats) < beats / 10)
     })
 }
 
-fn kernel(ctx: &mut Ctx) -> Result<()> {
-    let lab = cluster(ctx, paced(ctx))?;
-    let n1 = lab.node("n1")?;
-    is_probed(&lab, true)?;
-    let beat_ns = |name: &str| anyhow::Ok(lab.node(name)?.pinned::<PacerState>("PACER")?.copy(0).beat_ns);
-    for name in ["n2", "n3"] {
-        wait("the beats are aligned", || {
-            Ok((beat_ns(name)?.abs_diff(beat_ns("n1")?) + INTERVAL_NS / 10) % INTERVAL_NS < INTERVAL_NS / 5)
-        })?;
-    }
-    ctx.step("the thread stands in for a broken loop");
-    let mut ears = Ears::on(&lab, &["n1", "n2"])?;
-    shell(&n1, &format!("ip link set {LOOP} down"))?;
-    is_probed(&lab, false)?;
-    shell(&n1, &format!("ip link set {LOOP} up"))?;
-    is_probed(&lab, true)?;
-    ears.told_only(&[], &[])?;
-    ensure!(super::expect::link(&n1, 0)?.beats_skipped > 0, "the loop's gap was not counted");
-    ctx.step("a stalled holder is replaced, and a dead one leaves no loop");
-    whole(&lab)?;
-    let held = lab.node(&holder(&lab)?)?;
-    let other = lab.nodes().find(|it| it.name() != held.name()).context("no other node")?;
-    held.pause()?;
-    wait("the address moves", || {
-        Ok(super::expect::status(&other)?.addresses[0].holder.as_ref().is_some_and(|it| it != held.name()))
+/// When the node's probes left it, during a short capture.
+fn departures_ns(node: &Node<'_>) -> Result<Vec<u64>> {
+    let ((), frames) = record(&node.packets("hb0")?, || {
+        sleep(WINDOW / 4);
+        Ok(())
     })?;
-    held.kill()?;
-    wait("the loop is gone", || Ok(shell(&held, &format!("test -z \"{LOOP}\"")).is_ok()))?;
-    lab.down()
+    let mac: [u8; 6] = node.mac(0)?;
+    let probes =
+        frames.iter().filter(|(frame, packet)| frame.kind() == Kind::Probe as u8 && packet[6..12] == mac);
+    Ok(probes.map(|(frame, _)| frame.stamp()).collect())
 }
 
-fn restart_and_reload(ctx: &mut Ctx) -> Result<()> {
-    let mut spec = paced(ctx);
+/// Waits until most probes of each other node leave within a tenth of an interval of n1's beat.
+fn are_aligned(lab: &Lab) -> Result<()> {
+    for node in lab.nodes().skip(1) {
+        wait(&format!("{} follows the beat of n1", node.name()), || {
+            let leader_ns: u64 = *departures_ns(&lab.node("n1")?)?.last().context("n1 sends no probe")?;
+            let is_in_step =
+                |at_ns: &&u64| (**at_ns - leader_ns + INTERVAL_NS / 10) % INTERVAL_NS < INTERVAL_NS / 5;
+            let departures: Vec<u64> = departures_ns(&node)?;
+            Ok(2 * departures.iter().filter(is_in_step).count() > departures.len())
+        })?;
+    }
+    Ok(())
+}
+
+fn aligned_beats(ctx: &mut Ctx) -> Result<()> {
+    let mut spec = LabSpec { links: 1, ..ctx.spec() };
     patient(&mut spec);
     let lab = cluster(ctx, spec)?;
+    are_aligned(&lab)?;
+    ctx.step("the leader's next daemon has another phase");
     let n1 = lab.node("n1")?;
-    is_probed(&lab, true)?;
     let mut ears = Ears::on(&lab, &["n2"])?;
     client(&n1)?.handover(AWAY_MS - 1000)?;
     n1.stop(PATIENCE)?;
     n1.start(&StartOptions::default())?;
     n1.wait_ready(PATIENCE)?;
     ensure!(super::expect::status(&n1)?.adopted.is_some(), "the restart was not graceful");
-    is_probed(&lab, true)?;
-    ctx.step("a count of 3 ends the loop, and a count of 4 brings it back");
-    for (old, new, loops) in [
-        ("profile = \"lan\"", "interval_us = 20000\ncount = 3", 0),
-        ("interval_us = 20000\ncount = 3", "profile = \"lan\"", 1),
-    ] {
-        for node in lab.nodes() {
-            configure(&node, |text| {
-                let lines: Vec<&str> = text.lines().filter(|it| !it.starts_with("version =")).collect();
-                lines
-                    .join("\n")
-                    .replace(old, new)
-                    .replace("[cluster]\n", &format!("[cluster]\nversion = {}\n", 2 + loops))
-            })?;
-            client(&node)?.reload(false)?;
-        }
-        wait("the loop follows", || {
-            Ok(shell(&n1, &format!("set -- $(echo {LOOP}); test $# = {loops}")).is_ok())
-        })?;
-        sleep(WINDOW);
-    }
-    is_probed(&lab, true)?;
-    ensure!(ears.of("n2")?.told()?.iter().all(|it| it.kind != "peer_down"), "n2 has lost a peer");
+    is_probed(&lab)?;
+    are_aligned(&lab)?;
+    ensure!(ears.of("n2")?.told()?.iter().all(|event| event.kind != "peer_down"), "n2 has lost a peer");
     lab.down()
 }
 
-/// Only a socket verifies the UDP checksum and the destination of the copies.
+/// The daemon, `config check` and a reload warn of `kernel_pacing`, and following the advice needs no restart.
+fn obsolete_key(ctx: &mut Ctx) -> Result<()> {
+    const WARNING: &str = "`kernel_pacing` has no effect";
+    let cluster_extra = [("kernel_pacing".to_owned(), "true".to_owned())].into();
+    let lab = cluster(ctx, LabSpec { links: 1, cluster_extra, ..ctx.spec() })?;
+    let n1 = lab.node("n1")?;
+    is_probed(&lab)?;
+    ensure!(fs::read_to_string(n1.log_path())?.contains(WARNING), "the daemon does not warn");
+    let check = n1.output("ringbeat", &["config", "check"])?;
+    ensure!(check.status.success() && String::from_utf8_lossy(&check.stderr).contains(WARNING), "{check:?}");
+    let reload = client(&n1)?.reload(false)?;
+    ensure!(reload.warnings.concat().contains(WARNING), "{reload:?}");
+    ctx.step("the key is removed");
+    configure(&n1, |text| text.replace("kernel_pacing = true\n", ""))?;
+    let reload = client(&n1)?.reload(false)?;
+    ensure!(reload.warnings.is_empty() && reload.needs_restart.is_empty(), "{reload:?}");
+    whole(&lab)?;
+    lab.down()
+}
+
+/// Only a socket verifies the UDP checksum and the destination of a probe.
 fn ipv6_to_a_socket(ctx: &mut Ctx) -> Result<()> {
-    let lab = Lab::up(LabSpec { nodes: 2, ipv6: true, without: "tcx".to_owned(), ..paced(ctx) })?;
+    let lab = Lab::up(LabSpec { nodes: 2, links: 1, ipv6: true, without: "tcx".to_owned(), ..ctx.spec() })?;
     configure(&lab.node("n2")?, |text| text.replace("[cluster]\n", "[cluster]\ndatapath = 'socket'\n"))?;
     lab.start_all()?;
     all_up(&lab)?;
-    is_probed(&lab, true)?;
-    ctx.step("the copies follow a new MAC address within the timeout");
+    is_probed(&lab)?;
+    ctx.step("the probes follow a new MAC address within the timeout");
     let (n1, n2) = (lab.node("n1")?, lab.node("n2")?);
     shell(&n2, "echo 1 >/proc/sys/net/ipv6/conf/hb0/ndisc_notify")?;
     let lost = || edge(&n1, 0, "n2").map(|it| it.sent.saturating_sub(it.answered));

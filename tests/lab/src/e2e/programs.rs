@@ -13,7 +13,7 @@ use super::{
 use crate::{Lab, Node, ProcessState, SkewedClock, StartOptions};
 
 /// What a daemon needs of programs.
-const NEEDED: usize = 14;
+const NEEDED: usize = 12;
 
 pub(super) const TESTS: &[Test] = &[
     Test { name: "pins/programs_kept", needs: ALL, timeout: TIMEOUT, run: kept },

@@ -19,9 +19,8 @@ use super::Node;
 /// Where the pins of the lab's cluster are, inside the node.
 const PINS: &str = "sys/fs/bpf/ringbeat-lab";
 /// What the newest version added.
-const ADDED: [&str; 13] = [
-    "PACER",
-    "TEMPLATES",
+const ADDED: [&str; 12] = [
+    "LEADER_BEAT",
     "OWN_ADDRESSES",
     "LEASE",
     "GATE_LOGS",

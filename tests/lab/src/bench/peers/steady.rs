@@ -33,7 +33,7 @@ const POLL: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct IdleCost {
     /// The machine's busy time less its baseline, in percent of a core, without the warming loops; at least
-    /// `threads_pct`. Plus the softirqs of idle cores, in which the kernel's pacer and timer run.
+    /// `threads_pct`. Plus the softirqs of idle cores, in which the kernel's timer runs.
     pub(super) cpu_pct: f64,
     /// The time of the engine's threads alone, without interrupts and short-lived processes.
     pub(super) threads_pct: f64,
