@@ -1,4 +1,4 @@
-//! The status as 0.1.0 reads it. Never add a field or a word: released commands refuse what they do not know.
+//! The status as 0.2.0 reads it. Never add a field or a word: released commands refuse what they do not know.
 //!
 //! A new fact goes into `StatusDetails`. A new variant gets the nearest existing word here.
 
@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ringbeat_core::policy::desired::{Action, Health, Moment, Role, Value};
-use ringbeat_core::policy::status::{Changed, Failed, Instance, Lock, Migration, NodeState, NodeStatus};
+use ringbeat_core::policy::status::{
+    Changed, Failed, HardError, Instance, Lock, Migration, NodeState, NodeStatus,
+};
 use ringbeat_core::policy::{Score, Status};
 use serde::Serialize;
 
@@ -54,6 +56,11 @@ struct FrozenNode {
     leaving: bool,
     #[serde(skip_serializing_if = "is_default")]
     released: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    left_blocked: bool,
+    unreachable_ms: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    may_rejoin: bool,
     probed: bool,
     #[serde(skip_serializing_if = "is_default")]
     silent: bool,
@@ -75,6 +82,9 @@ impl From<NodeStatus> for FrozenNode {
             outdated: it.outdated,
             leaving: it.leaving,
             released: it.released,
+            left_blocked: it.left_blocked,
+            unreachable_ms: it.unreachable_ms,
+            may_rejoin: it.may_rejoin,
             probed: it.probed,
             silent: it.silent,
             notes: it.notes,
@@ -97,6 +107,7 @@ struct FrozenInstance {
     fail_count: u32,
     #[serde(skip_serializing_if = "is_default")]
     start_failed: bool,
+    hard_error: Option<Word>,
     last_failure: Option<Moment>,
     in_flight: Option<Word>,
     migration: Option<Word>,
@@ -126,6 +137,7 @@ impl From<Instance> for FrozenInstance {
             cleaned: it.cleaned,
             fail_count: it.fail_count,
             start_failed: it.start_failed,
+            hard_error: it.hard_error.map(error_scope),
             last_failure: it.last_failure,
             in_flight: it.in_flight.map(action),
             migration: it.migration.map(migration),
@@ -206,6 +218,13 @@ const fn migration(it: Migration) -> Word {
         Migration::Sent => "sent",
         Migration::Awaited => "awaited",
         Migration::Arrived => "arrived",
+    }
+}
+
+const fn error_scope(error: HardError) -> Word {
+    match error {
+        HardError::Node => "node",
+        HardError::Cluster => "cluster",
     }
 }
 

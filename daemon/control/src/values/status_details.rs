@@ -1,6 +1,7 @@
 //! Facts about nodes and resources that [`FailoverReport::status`](crate::FailoverReport::status) cannot carry.
 //!
-//! Released commands refuse a status with a field that they do not know, so that text keeps the fields of 0.1.0.
+//! Released commands refuse a status with a field that they do not know, so that text keeps the fields of 0.2.0.
+//! The details repeat four of them, which the text of a 0.4.0 daemon lacks.
 
 use serde::{Deserialize, Serialize};
 

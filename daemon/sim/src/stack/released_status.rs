@@ -1,10 +1,12 @@
-//! Under faults, the status on the control socket parses with the types of every release, and loses nothing.
+//! Under faults, the status on the control socket parses with the types of every release from 0.2.0 on, and loses nothing.
+//!
+//! Release 0.1.0 parses it while none of the four fields that 0.2.0 added is set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ringbeat_adapters::released_status;
-use ringbeat_control::DetailedFailoverReport;
+use ringbeat_control::{DetailedFailoverReport, StatusDetails};
 use ringbeat_core::mutation::Mutation;
 use ringbeat_core::policy::Score;
 use ringbeat_core::policy::Status;
@@ -71,14 +73,14 @@ macro_rules! parser {
 
 type StatusParser = fn(&str) -> Result<(), toml::de::Error>;
 
-const RELEASES: [(&str, StatusParser); 3] = [
-    ("0.1.0", parser!(node {} instance {})),
+const FIRST_RELEASE: StatusParser = parser!(node {} instance {});
+const RELEASES: [(&str, StatusParser); 2] = [
     (
         "0.2.0",
         parser!(node { left_blocked: bool, unreachable_ms: u64, may_rejoin: bool } instance { hard_error: HardError }),
     ),
     (
-        "0.3.0",
+        "0.3.0 and 0.4.0",
         parser!(node { left_blocked: bool, unreachable_ms: u64, may_rejoin: bool, rejoin_ms: u64 } instance { hard_error: HardError }),
     ),
 ];
@@ -103,10 +105,18 @@ fn statuses(seed: Seed) -> Vec<Status> {
     all
 }
 
+/// A status with each field that 0.2.0 added, whatever the seeds happen to produce.
+fn with_all_added_fields() -> Status {
+    let text = "node = [{ name = 'n1', left_blocked = true, unreachable_ms = 7, may_rejoin = true }]
+        instance = [{ resource = 'a', node = 'n1', hard_error = 'node' }, { resource = 'b', node = 'n1', hard_error = 'cluster' }]";
+    toml::from_str(text).unwrap()
+}
+
 #[test]
 fn every_release_parses_the_status_under_faults() {
     let mut refusing = BTreeSet::new();
-    for status in seeds(150).map(Seed::new).chain([brief_loss_of_quorum()]).flat_map(statuses) {
+    let simulated = seeds(150).map(Seed::new).chain([brief_loss_of_quorum()]).flat_map(statuses);
+    for status in simulated.chain([with_all_added_fields()]) {
         let mut answer = DetailedFailoverReport::default();
         released_status::write(status.clone(), &mut answer).unwrap();
         let answer: DetailedFailoverReport =
@@ -117,8 +127,18 @@ fn every_release_parses_the_status_under_faults() {
                 .unwrap_or_else(|error| panic!("{release}: {error}"));
             refusing.extend(parse(&internal).is_err().then_some(release));
         }
+        // A reader that does not know `status_details` misses only `rejoin_ms`.
+        let text = answer.report.status.as_ref().unwrap();
+        let mut expected = status.clone();
+        for node in &mut expected.nodes {
+            node.rejoin_ms = None;
+        }
+        assert_eq!(toml::from_str::<Status>(text).unwrap(), expected);
+        if answer.status_details == StatusDetails::default() {
+            FIRST_RELEASE(text).unwrap();
+        }
         assert_eq!(released_status::read(&answer).unwrap(), Some(status));
     }
     // The mutation: the planner's own type on the socket.
-    assert!(refusing.is_superset(&["0.1.0", "0.2.0"].into()), "only {refusing:?} met a newer field");
+    assert!(refusing.contains("0.2.0"), "only {refusing:?} met a newer field");
 }

@@ -323,8 +323,16 @@ fn command(ctx: &mut Ctx, release: &str) -> Result<()> {
     ctx.step("within the grace period of a lost node, whose status has fields that came later");
     cluster.lab.crash("n3")?;
     wait("n3 is lost", || Ok(!client(&n1)?.detailed_failover()?.status_details.nodes.is_empty()))?;
-    for line in ["resource list", "node", "explain web", "resource enable database"] {
-        cluster.ringbeat(&n1, true, line)?;
+    let text: String = client(&n1)?.failover()?.status.context("no status")?;
+    ensure!(text.contains("unreachable_ms"), "the status text hides the grace period: {text}");
+    if release == "0.1.0" {
+        let refusal =
+            cluster.ringbeat(&n1, true, "resource list").err().context("0.1.0 has read a later field")?;
+        ensure!(refusal.to_string().contains("unknown field"), "{refusal}");
+    } else {
+        for line in ["resource list", "node", "explain web", "resource enable database"] {
+            cluster.ringbeat(&n1, true, line)?;
+        }
     }
     cluster.ringbeat(&n1, true, "handover --ms 1000")?;
     cluster.lab.down()
