@@ -4,10 +4,13 @@
 //! such as logs, cannot be treated that way: there the configured secrets are replaced, and whatever looks like a password.
 
 mod answers;
+mod marks;
 
 use std::collections::BTreeSet;
 
 use toml::{Table, Value};
+
+pub use self::marks::hidden_keys;
 
 /// What stands in the place of a secret.
 pub const HIDDEN: &str = "(hidden)";

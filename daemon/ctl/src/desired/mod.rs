@@ -19,7 +19,7 @@ use std::path::Path;
 
 use ringbeat_admin::canonical::{CanonicalConfig, canonicalize};
 use ringbeat_admin::error::InvalidConfig;
-use ringbeat_admin::redact::HIDDEN;
+use ringbeat_admin::redact::hidden_keys;
 use ringbeat_admin::validate;
 use ringbeat_config::{Config, FileKind};
 use ringbeat_control::text::printable;
@@ -64,8 +64,13 @@ fn prepare(cluster: &Cluster<'_>, text: &str, name: &str, manner: &Manner) -> Re
         ),
         _ => invalid(name)(error),
     })?;
-    if has_hidden_value(&text) && !manner.force {
-        return Err(refuse("it has hidden values; start from the output of `ringbeat config show` as root"));
+    if !manner.force
+        && let Some(key) = hidden_keys(&text, || fill_in::stored_text(cluster)).first()
+    {
+        return Err(refuse(&format!(
+            "it has hidden values, such as {key}; start from the output of `ringbeat config show` as root, \
+             or add --force if that is the real value"
+        )));
     }
     validate::check_plannable(&desired, &cluster.nodes()?).map_err(invalid(name))?;
     // A failed `config show >FILE` or a full disk leaves such a file.
@@ -77,11 +82,6 @@ fn prepare(cluster: &Cluster<'_>, text: &str, name: &str, manner: &Manner) -> Re
         ));
     }
     Ok(text.into_owned())
-}
-
-/// The mark may be a whole value, or the password inside one. In a comment it means nothing.
-fn has_hidden_value(text: &str) -> bool {
-    text.contains(HIDDEN) && text.parse::<toml::Table>().is_ok_and(|table| table.to_string().contains(HIDDEN))
 }
 
 /// Makes an older version the desired state again.
