@@ -296,6 +296,9 @@ pub(crate) enum ConfigVerb {
     Check {
         /// A file of either kind, or - for standard input [default: the --config file].
         file: Option<PathBuf>,
+        /// Accept what `config apply --force` accepts: a FILL IN, or one machine's fence device for several nodes.
+        #[arg(long)]
+        force: bool,
     },
     /// Print a commented example of ringbeat.toml.
     Example,

@@ -143,7 +143,9 @@ fn carry_out(arguments: &Arguments, cluster: &Cluster<'_>) -> Result<(), Failure
         Verb::Report(options) => crate::bug_report::run(cluster, options),
         Verb::Stats => output.value(&connect(arguments)?.stats()?, render::stats),
         Verb::Handover { ms } => output.value(&hand_over(&mut connect(arguments)?, *ms)?, render::handover),
-        Verb::Config { verb: ConfigVerb::Check { file } } => desired::check::check(cluster, file.as_deref()),
+        Verb::Config { verb: ConfigVerb::Check { file, force } } => {
+            desired::check::check(cluster, file.as_deref(), *force)
+        }
         Verb::Config { verb: ConfigVerb::Edit(_) | ConfigVerb::Backup(_) | ConfigVerb::Restore(_) } => Ok(()),
         Verb::Config { verb: ConfigVerb::Example } => output.raw(Config::example().as_bytes()),
         Verb::Config { verb: ConfigVerb::Show { .. } | ConfigVerb::History } | Verb::Explain { .. } => Ok(()),

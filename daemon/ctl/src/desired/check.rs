@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ringbeat_admin::canonical::canonicalize;
+use ringbeat_admin::error::InvalidConfig;
 use ringbeat_admin::validate;
 use ringbeat_admin::warnings::warnings;
 use ringbeat_config::{CONFIG_PATH, Config, FileKind};
@@ -29,8 +30,8 @@ struct CheckedConfig {
     node_names_checked: bool,
 }
 
-/// Checks `file`, or this node's configuration.
-pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>) -> Result<(), Failure> {
+/// Checks `file`, or this node's configuration. `force` turns the faults that `config apply --force` accepts into warnings.
+pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>, force: bool) -> Result<(), Failure> {
     let path = file.unwrap_or(cluster.config);
     let host = hostname();
     if let Some(conf) = node_config::corosync_conf(path)? {
@@ -42,11 +43,11 @@ pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>) -> Result<(), Fa
             Some(FileKind::Cluster) => stored_text(cluster),
             _ => std::fs::read_to_string(cluster.config).unwrap_or_default(),
         };
-        refuse_marks(text, &source_name(path), in_use)?;
+        warn_if_forced(cluster, refuse_marks(text, &source_name(path), in_use), force)?;
     }
     let config = match text {
         Some(Ok(text)) if FileKind::of(&text) == Some(FileKind::Cluster) => {
-            return check_cluster(cluster, &text, source_name(path));
+            return check_cluster(cluster, &text, source_name(path), force);
         }
         // A pipe can be read only once, and its text may be meant for another machine: the key file is not checked.
         Some(text) if is_stdin(path) || path.exists() && !path.is_file() && !path.is_dir() => {
@@ -55,6 +56,18 @@ pub(crate) fn check(cluster: &Cluster<'_>, file: Option<&Path>) -> Result<(), Fa
         _ => Config::load(path, host.as_deref())?,
     };
     show_node_config(cluster, &config, path)
+}
+
+fn warn_if_forced(cluster: &Cluster<'_>, verdict: Result<(), Failure>, force: bool) -> Result<(), Failure> {
+    match verdict {
+        Err(Failure::Desired { file, faults }) if force => {
+            for fault in faults {
+                cluster.output.warn(&format!("{file}: warning: {fault}"));
+            }
+            Ok(())
+        }
+        verdict => verdict,
+    }
 }
 
 fn show_node_config(cluster: &Cluster<'_>, config: &Config, path: &Path) -> Result<(), Failure> {
@@ -84,16 +97,21 @@ fn is_sample(config: &Config, path: &Path) -> bool {
         || matches!(config.nodes(), [only] if only.name() == "node1") && config.cluster().name() == "debian"
 }
 
-fn check_cluster(cluster: &Cluster<'_>, text: &str, file: String) -> Result<(), Failure> {
+fn check_cluster(cluster: &Cluster<'_>, text: &str, file: String, force: bool) -> Result<(), Failure> {
     let desired = canonicalize(text).map_err(invalid(&file))?.desired;
     let config = configured(cluster.config).ok().filter(|it| !is_sample(it, cluster.config));
     let nodes: Vec<String> =
         config.iter().flat_map(Config::nodes).map(|node| node.name().to_owned()).collect();
-    validate::check(&desired, &nodes).map_err(|mut error| {
-        let about_nodes = error.faults.iter_mut().filter(|it| it.contains("the nodes are"));
-        about_nodes.for_each(|it| it.push_str(&format!(" (in {})", cluster.config.display())));
+    let explain = |mut error: InvalidConfig| {
+        for fault in error.faults.iter_mut().filter(|fault| fault.contains("the nodes are")) {
+            fault.push_str(&format!(" (in {})", cluster.config.display()));
+        }
         invalid(&file)(error)
-    })?;
+    };
+    if force {
+        validate::check_plannable(&desired, &nodes).map_err(explain)?;
+    }
+    warn_if_forced(cluster, validate::check(&desired, &nodes).map_err(explain), force)?;
     for warning in warnings(&desired) {
         cluster.output.warn(&format!("{file}: warning {}", warning.line()));
     }

@@ -296,3 +296,19 @@ fn a_shown_configuration_applies_again_whatever_its_values_say() {
     node.expect(4, "ringbeat config apply shown.toml", "hidden values, such as node.n1.attributes.note");
     assert!(node.ok("config show").contains("s3cr"));
 }
+
+#[test]
+fn a_forced_check_accepts_what_a_forced_apply_does() {
+    let device =
+        "[[fence_device]]\nname = 'bmc'\nagent = 'fence_ipmilan'\nparameters = { ip = '192.0.2.9' }\n";
+    let order = "[[order]]\nname = 'o'\nfirst = 'db'\nthen = 'missing'\n";
+    for (addition, fault, forced_code) in
+        [("# FILL IN the rack\n", "FILL IN", 0), (device, "the same machine", 0), (order, "missing", 4)]
+    {
+        let node = Node::configured();
+        fs::write(node.path("new.toml"), format!("{STATE}{addition}")).expect("written");
+        node.expect(4, "ringbeat config check new.toml", fault);
+        node.expect(forced_code, "ringbeat config check new.toml --force", fault);
+        node.expect(forced_code, "ringbeat config apply new.toml --force", "");
+    }
+}
