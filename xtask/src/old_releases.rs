@@ -9,7 +9,8 @@ use crate::process::{self, Workspace};
 use crate::setup;
 
 /// Each release with its commit. `tests/lab/src/e2e/releases.rs` names them too.
-const RELEASES: [(&str, &str); 3] = [("0.1.0", "653cc45"), ("0.2.0", "feb794a2"), ("0.3.0", "bc10bcd1")];
+const RELEASES: [(&str, &str); 4] =
+    [("0.1.0", "653cc45"), ("0.2.0", "feb794a2"), ("0.3.0", "bc10bcd1"), ("0.4.0", "25c2e32c")];
 const PROGRAMS: [&str; 2] = ["ringbeatd", "ringbeat"];
 
 /// Builds those that are not there yet.

@@ -14,7 +14,7 @@ use super::{
     services::{LONG, double, is_at_rest, runs_on},
 };
 use crate::{
-    Lab, Node, StartOptions,
+    Lab, LabSpec, Node, StartOptions,
     bench::{failover::services::apply, prober::Prober},
     lab::program,
     web::{self, PROCESS, ask, shop},
@@ -31,10 +31,11 @@ macro_rules! from_each {
             Test { name: concat!("releases/state_of_", $release), needs: NEEDS, timeout: LONG, run: |ctx| state(ctx, $release) },
             Test { name: concat!("releases/command_of_", $release), needs: NEEDS, timeout: LONG, run: |ctx| command(ctx, $release) },
             Test { name: concat!("releases/operations_with_", $release), needs: NEEDS, timeout: LONG, run: |ctx| operations(ctx, $release) },
-        )*]
+        )*
+        Test { name: "releases/kernel_pacing_of_0.4.0", needs: NEEDS, timeout: LONG, run: kernel_pacing }]
     };
 }
-pub(super) const TESTS: &[Test] = from_each!("0.1.0", "0.2.0", "0.3.0");
+pub(super) const TESTS: &[Test] = from_each!("0.1.0", "0.2.0", "0.3.0", "0.4.0");
 
 /// The longest time without an answer during a rolling upgrade: less than a failover takes.
 const SILENCE_MS: u64 = 20;
@@ -68,12 +69,15 @@ struct OldCluster {
 
 impl OldCluster {
     fn start(ctx: &Ctx, release: &str) -> Result<Self> {
+        Self::start_with(ctx.spec(), release)
+    }
+
+    fn start_with(mut spec: LabSpec, release: &str) -> Result<Self> {
         let folder = program("ringbeatd")?.with_file_name("../releases").join(release);
         ensure!(
             folder.exists(),
             Skip(format!("no release {release}; run `cargo xtask build --old-releases`"))
         );
-        let mut spec = ctx.spec();
         patient(&mut spec);
         let cluster = Self { lab: Lab::up(spec)?, folder };
         for node in cluster.lab.nodes() {
@@ -158,7 +162,12 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
         cluster.replace(&node, next)?;
         if next.executable.is_none() {
             ensure!(super::nics::driver_program(&node, "hb0")? == program, "the driver got another program");
-            ensure!(super::expect::detailed_link(&node, 0)?.hook().name() == "tc", "the old program answers");
+            // From 0.4.0 on, the driver has a stub, behind which the program is replaced.
+            let hook: &str = super::expect::detailed_link(&node, 0)?.hook().name();
+            ensure!(
+                hook == if release < "0.4.0" { "tc" } else { "native" },
+                "heartbeats are answered at {hook}"
+            );
         }
         // From 0.3.0 on, the gates log their passes in a further map.
         watch.tenures.refresh(lab)?;
@@ -193,6 +202,40 @@ fn upgrade(ctx: &mut Ctx, release: &str) -> Result<()> {
         })?;
     }
     drop(prober);
+    watch.judge(cluster.lab)
+}
+
+/// Nodes whose kernel paces the heartbeats are upgraded, gracefully and after a crash, and keep nothing of the pacer.
+fn kernel_pacing(ctx: &mut Ctx) -> Result<()> {
+    let cluster_extra = [("kernel_pacing".to_owned(), "true".to_owned())].into();
+    let cluster = OldCluster::start_with(LabSpec { cluster_extra, ..ctx.spec() }, "0.4.0")?;
+    let lab = &cluster.lab;
+    let traces = |node: &Node<'_>| -> Result<[bool; 4]> {
+        let listing = node.output("sh", &["-c", "ls /sys/class/net /sys/fs/bpf/ringbeat-lab/*"])?;
+        ensure!(listing.status.success(), "{listing:?}");
+        let listing = String::from_utf8(listing.stdout)?;
+        Ok(["rbpace", "PACER", "TEMPLATES", "program-pacer_"].map(|name| listing.contains(name)))
+    };
+    let before = (holder(lab)?, cluster.server()?);
+    let watch = Watch::on(lab)?;
+    for node in lab.nodes() {
+        wait("the kernel paces", || Ok(traces(&node)? == [true; 4]))?;
+        quiet();
+        cluster.replace(&node, &StartOptions::default())?;
+        wait("the pacer's interface and pins are gone", || Ok(traces(&node)? == [false; 4]))?;
+        ensure!((holder(lab)?, cluster.server()?) == before, "an address or the web server has moved");
+    }
+    let silent_ms: u64 = watch.prober.longest_unanswered_ns() / 1_000_000;
+    ensure!(silent_ms <= SILENCE_MS, "the address was silent for {silent_ms} ms");
+
+    ctx.step("back to 0.4.0, whose daemon is then killed");
+    let n1 = lab.node("n1")?;
+    cluster.replace(&n1, &cluster.old())?;
+    wait("the kernel paces again", || Ok(traces(&n1)? == [true; 4]))?;
+    n1.kill()?;
+    n1.start(&StartOptions::default())?;
+    cluster.settle()?;
+    wait("the pacer's interface and pins are gone", || Ok(traces(&n1)? == [false; 4]))?;
     watch.judge(cluster.lab)
 }
 
