@@ -66,6 +66,19 @@ impl Stall {
     }
 }
 
+/// The heartbeats that these stalls can have cost: one for each whole interval. Stalls of several cores at once count once.
+pub(crate) fn beats_within(mut stalls: Vec<Stall>, interval_ms: f64) -> u64 {
+    stalls.sort_by_key(Stall::since_ns);
+    let mut periods: Vec<std::ops::Range<u64>> = Vec::new();
+    for stall in stalls {
+        match periods.last_mut() {
+            Some(last) if stall.since_ns() <= last.end => last.end = last.end.max(stall.until_ns),
+            _ => periods.push(stall.since_ns()..stall.until_ns),
+        }
+    }
+    periods.iter().map(|period| (period.end - period.start) / (interval_ms * 1e6) as u64).sum()
+}
+
 /// What is told of the machine beside each result.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct MachineReport {
@@ -347,4 +360,18 @@ pub(super) fn busy_pct(period: Duration) -> Result<f64> {
 pub(super) fn drift(run: usize) {
     // Steps of 137 µs over 4 ms: no multiple of any profile's interval.
     thread::sleep(Duration::from_micros(20_000 + (run as u64 * 137) % 4000));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_costs_one_beat_for_each_interval() {
+        let stall =
+            |until_ms: u64, ms| Stall { until_ns: until_ms * 1_000_000, ms, of: What::Core, core: None };
+        assert_eq!(beats_within(vec![stall(100, 4.0), stall(200, 4.0)], 5.0), 0);
+        assert_eq!(beats_within(vec![stall(200, 12.0), stall(100, 5.0)], 5.0), 3);
+        assert_eq!(beats_within(vec![stall(100, 12.0), stall(101, 12.0)], 5.0), 2);
+    }
 }

@@ -106,7 +106,7 @@ fn survives(ctx: &mut Ctx, scenario: Scenario, skewed: bool) -> Result<()> {
         half_ms <= most_ms,
         "nobody answered for {half_ms} ms in half of the runs, {most_ms} at the most"
     );
-    let silent = seen.unexcused_above(most_ms);
+    let silent = seen.unexcused_above(most_ms, super::expect::LAN_INTERVAL_MS);
     ensure!(
         silent.is_empty(),
         "nobody answered for longer than {most_ms} ms, and the machine ran: {silent:?}"

@@ -30,8 +30,6 @@ pub(super) const TESTS: &[Test] = &[
 ];
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// Comparisons with the lab before a difference counts: a stall of the machine moves either median.
-const ATTEMPTS: usize = 3;
 
 /// Starts `ringbeat` with these words in a node.
 pub(super) fn spawn(node: &Node<'_>, words: &str) -> Result<Child> {
@@ -76,21 +74,15 @@ fn dropped_frames(lab: &Lab) -> Result<Vec<u64>> {
 
 fn agrees_with_the_lab(ctx: &mut Ctx) -> Result<()> {
     let lab = cluster(ctx, ctx.spec())?;
-    let mut seen = String::new();
-    for _ in 0..ATTEMPTS {
-        all_up(&lab)?;
-        // A stall that makes a real link time out ends the benchmark early, with another exit code.
-        let output = spawn(&lab.node("n1")?, "-o json bench --runs 60")?.wait_with_output()?;
-        let report: Value = serde_json::from_slice(&output.stdout)?;
-        let (verdict_ms, event_ms) = detect::medians_of_cuts(&lab, 15)?;
-        let bench = ["verdict_ms", "event_ms"].map(|key| report[key]["p50"].as_f64().unwrap_or(0.0));
-        seen = format!("verdict and event: bench {bench:.2?} ms, lab [{verdict_ms:.2}, {event_ms:.2}] ms");
-        ctx.step(&seen);
-        if bench.iter().zip([verdict_ms, event_ms]).all(|(bench, lab)| (bench - lab).abs() <= 0.1 * lab) {
-            return lab.down();
-        }
+    // Detection times are spread over one interval. With so many samples, a tenth is over three standard errors of the difference.
+    let report: Value = json_of(&lab.node("n1")?, "bench --runs 120", 0)?;
+    let (verdict_ms, event_ms) = detect::medians_of_cuts(&lab, 30)?;
+    for (key, lab_ms) in [("verdict_ms", verdict_ms), ("event_ms", event_ms)] {
+        let bench_ms: f64 = report[key]["p50"].as_f64().context("no median")?;
+        ctx.step(&format!("{key}: bench {bench_ms:.2}, lab {lab_ms:.2}"));
+        ensure!((bench_ms - lab_ms).abs() <= 0.1 * lab_ms, "the medians of {key} differ by more than 10 %");
     }
-    anyhow::bail!("the medians differ by more than 10 %: {seen}")
+    lab.down()
 }
 
 /// Every node tests both others at once. The test links time out after 20 ms, again and again, and the real ones never.

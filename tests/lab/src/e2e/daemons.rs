@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use super::{
     ALL, ALONE, Broken, Ctx, TIMEOUT, Test,
     expect::{
-        Ears, LAN_INTERVAL_MS, PATIENCE, all_up, client, cluster, edge, is_called, is_of_views, lost, name,
+        Ears, PATIENCE, all_up, client, cluster, edge, is_called, is_of_views, lost, name, no_beat_lost,
         quiet, status, wait,
     },
 };
@@ -164,32 +164,25 @@ fn paused_briefly(ctx: &mut Ctx) -> Result<()> {
     const TOO_LONG_NS: u64 = 900_000_000;
     let lab = cluster(ctx, ctx.spec())?;
     let n2 = lab.node("n2")?;
-    loop {
-        let mut ears = Ears::on(&lab, &EVERYONE)?;
-        let begin_ns = n2.pause()?;
-        thread::sleep(PAUSE);
-        n2.resume()?;
-        let took_ns = boottime_ns() - begin_ns;
-        if took_ns > TOO_LONG_NS {
-            ctx.step(&format!("once more: this pause took {} ms", took_ns / 1_000_000));
-            all_up(&lab)?;
-            quiet();
-            continue;
-        }
-        for node in SURVIVORS {
-            let stalled = ears.of(node)?.hears("peer_stalled n2")?;
-            is_evidence(&stalled, begin_ns)?;
-            ensure!(stalled.evidence.daemon_age_us >= 100_000, "stalled by {stalled:?}");
-            let running = ears.of(node)?.hears("peer_running n2")?;
-            ensure!(running.text.is_none(), "{node} says of the daemon that runs again: {:?}", running.text);
-        }
-        quiet();
-        for node in SURVIVORS {
-            ears.of(node)?.told_only(&["peer_stalled n2", "peer_running n2"], &[])?;
-        }
-        ears.of("n2")?.told_only(&[], &[])?;
-        return lab.down();
+    let mut ears = Ears::on(&lab, &EVERYONE)?;
+    let begin_ns = n2.pause()?;
+    thread::sleep(PAUSE);
+    n2.resume()?;
+    let took_ns = boottime_ns() - begin_ns;
+    ensure!(took_ns <= TOO_LONG_NS, "the pause took {} ms", took_ns / 1_000_000);
+    for node in SURVIVORS {
+        let stalled = ears.of(node)?.hears("peer_stalled n2")?;
+        is_evidence(&stalled, begin_ns)?;
+        ensure!(stalled.evidence.daemon_age_us >= 100_000, "stalled by {stalled:?}");
+        let running = ears.of(node)?.hears("peer_running n2")?;
+        ensure!(running.text.is_none(), "{node} says of the daemon that runs again: {:?}", running.text);
     }
+    quiet();
+    for node in SURVIVORS {
+        ears.of(node)?.told_only(&["peer_stalled n2", "peer_running n2"], &[])?;
+    }
+    ears.of("n2")?.told_only(&[], &[])?;
+    lab.down()
 }
 
 fn paused_for_long(ctx: &mut Ctx) -> Result<()> {
@@ -259,11 +252,7 @@ fn planned_restart(ctx: &mut Ctx) -> Result<()> {
             after.incarnation
         );
         ensure!(n2.daemon()? != old, "the daemon is the old one");
-        let lost_after = losses()?;
-        let is_lost = lost_after.iter().zip(&lost_before).any(|(after, before)| after > before);
-        // A machine that stands still loses some by itself.
-        let excused = machine.stalls().iter().any(|stall| stall.ms >= LAN_INTERVAL_MS);
-        ensure!(!is_lost || excused, "beats were lost: {lost_before:?}, then {lost_after:?}");
+        no_beat_lost(&lost_before, &losses()?, &machine)?;
         let told = client(&n2)?.events(None, None)?;
         let accuses = |event: &&EventRecord| {
             !["peer_up", "link_up"].contains(&event.kind.as_str()) && !is_of_views(&event.kind)

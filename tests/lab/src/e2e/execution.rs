@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use super::{Broken, Ctx, E2eArgs, Need, Skip, Test, groups, optimized_daemon};
 use crate::bench::failover::series::DUMMY_AGENT;
 use crate::lab::logs::{self, SavedLogs};
-use crate::lab::{labs, program, remove, root, switch};
+use crate::lab::{labs, program, remove, root, switch, timeouts};
 use crate::sandbox;
 use crate::sys::{clock, process::in_own_session, spaces};
 
@@ -29,6 +29,21 @@ pub(super) enum Verdict {
     Skipped(String),
 }
 
+/// The result of one run.
+pub(super) struct TestOutcome {
+    pub(super) verdict: Verdict,
+    /// The output to show.
+    pub(super) shown: String,
+    /// The shortest timeout of its daemons; none if it started no daemon.
+    pub(super) lab_timeout: Option<Duration>,
+}
+
+impl From<Verdict> for TestOutcome {
+    fn from(verdict: Verdict) -> Self {
+        Self { verdict, shown: String::new(), lab_timeout: None }
+    }
+}
+
 /// The hidden subcommand `e2e-run`. The exit code and the last line are the verdict.
 pub fn run_one(name: &str, lab: &str) -> ExitCode {
     let Some(test) = groups().chain(super::sandbox::FIXTURES).find(|test| test.name == name) else {
@@ -44,10 +59,10 @@ pub fn run_one(name: &str, lab: &str) -> ExitCode {
     }
 }
 
-/// Runs a test whose labs have names that start with `lab`, and removes them. Also returns the output to show.
-pub(super) fn execute(args: &E2eArgs, test: &Test, lab: &str) -> Result<(Verdict, String)> {
+/// Runs a test whose labs have names that start with `lab`, and removes them.
+pub(super) fn execute(args: &E2eArgs, test: &Test, lab: &str) -> Result<TestOutcome> {
     if let Some(reason) = test.needs.iter().find_map(|need| missing(*need)) {
-        return Ok((Verdict::Skipped(reason), String::new()));
+        return Ok(Verdict::Skipped(reason).into());
     }
     // Named as a draft, so that it is swept after an interruption.
     let logs = SavedLogs(root().join(format!(".{lab}.logs.{}", std::process::id())));
@@ -87,6 +102,7 @@ pub(super) fn execute(args: &E2eArgs, test: &Test, lab: &str) -> Result<(Verdict
     }
     let lines = output.lines().filter(|_| has_failed || args.verbose);
     let mut shown: String = lines.flat_map(|line| ["  ", line, "\n"]).collect();
+    let lab_timeout: Option<Duration> = timeouts::shortest(&logs.0);
     if has_failed {
         let kept = root().join(format!("logs-{lab}"));
         shown += &format!("{}  the whole logs are in {}\n", logs.tails(), kept.display());
@@ -95,7 +111,7 @@ pub(super) fn execute(args: &E2eArgs, test: &Test, lab: &str) -> Result<(Verdict
     } else {
         fs::remove_dir_all(&logs.0)?;
     }
-    Ok((verdict, shown))
+    Ok(TestOutcome { verdict, shown, lab_timeout })
 }
 
 /// The child's status, or none if it had to be killed.

@@ -17,7 +17,10 @@ use ringbeat_control::{
 use serde_json::{Value, json};
 
 use super::{Broken, Ctx};
-use crate::{Lab, LabSpec, Node};
+use crate::{
+    Lab, LabSpec, Node,
+    bench::machine::{Machine, beats_within},
+};
 
 /// How long anything that must happen may take.
 pub(super) const PATIENCE: Duration = Duration::from_secs(15);
@@ -129,6 +132,16 @@ pub(super) fn lost(node: &Node<'_>, id: u8, peer: &str) -> Result<u64> {
     let samples =
         (0..SAMPLES).map(|_| edge(node, id, peer).map(|edge| edge.lost)).collect::<Result<Vec<_>>>()?;
     samples.into_iter().min().context("no samples")
+}
+
+/// Fails if a count of [`lost`] probes at `lan` has grown by more than the machine's stalls can have cost.
+pub(super) fn no_beat_lost(before: &[u64], after: &[u64], machine: &Machine) -> Result<()> {
+    let waived: u64 = beats_within(machine.stalls(), LAN_INTERVAL_MS);
+    ensure!(
+        after.iter().zip(before).all(|(after, before)| *after <= before + waived),
+        "beats were lost: {before:?}, then {after:?}; stalls explain {waived} of each"
+    );
+    Ok(())
 }
 
 /// An event in words: what, of whom, and the link where the event is about one.

@@ -9,13 +9,14 @@ use std::{
     process::ExitCode,
     sync::{Mutex, PoisonError},
     thread,
+    time::Duration,
 };
 
 use anyhow::{Result, anyhow, ensure};
 
 use super::{
     Need, Test,
-    execution::{Verdict, execute},
+    execution::{TestOutcome, Verdict, execute},
     groups,
 };
 use crate::{
@@ -25,8 +26,8 @@ use crate::{
     sys::{clock, sched, spaces},
 };
 
-/// The shortest stall that permits a rerun: half the timeout of the profile `lan`, which can end a lease.
-const STALL_MIN_MS: f64 = 10.0;
+/// The shortest stall that permits a rerun, as a part of the lab's timeout. Half a timeout can end a lease.
+const STALL_TIMEOUTS_MIN: f64 = 0.5;
 /// A long test meets short stalls by chance, so the stall must also be this part of its run time.
 const STALL_SHARE_MIN: f64 = 0.002;
 /// How often a repeated test must pass.
@@ -121,12 +122,13 @@ struct TestRun {
     /// The machine's longest stall meanwhile.
     stall_ms: f64,
     took_ms: f64,
+    lab_timeout: Option<Duration>,
 }
 
 impl TestRun {
     fn first(args: &E2eArgs, number: usize, test: &'static Test, machine: Option<&Machine>) -> Result<Self> {
         let (lab, begin_ns) = (format!("{PREFIX}.{}.{number}", std::process::id()), boottime_ns());
-        let (verdict, shown) = execute(args, test, &lab)?;
+        let TestOutcome { verdict, shown, lab_timeout } = execute(args, test, &lab)?;
         let verdict = match verdict {
             Verdict::Skipped(reason) if env::var("CI").is_ok_and(|value| value == "true") => {
                 Verdict::Broken(format!("must not be skipped under CI: {reason}"))
@@ -142,11 +144,11 @@ impl TestRun {
                 println!("{shown}  longest stall of the machine: {stall_ms:.0} ms\nFAILED {name}: {reason}");
             }
         }
-        Ok(Self { test, lab, verdict, stall_ms, took_ms: (end_ns - begin_ns) as f64 / 1e6 })
+        Ok(Self { test, lab, verdict, stall_ms, took_ms: (end_ns - begin_ns) as f64 / 1e6, lab_timeout })
     }
 
     /// Repeats a test that failed during a stall. It has passed if every rerun passes.
-    fn reconsider(&mut self, mut rerun: impl FnMut(&Test, &str) -> Result<(Verdict, String)>) -> Result<()> {
+    fn reconsider(&mut self, mut rerun: impl FnMut(&Test, &str) -> Result<TestOutcome>) -> Result<()> {
         let Self { test, lab, verdict: Verdict::Failed(reason), stall_ms, .. } = &*self else {
             return Ok(());
         };
@@ -154,7 +156,7 @@ impl TestRun {
             return Ok(());
         }
         for number in 1..=RERUNS {
-            let (verdict, shown) = rerun(test, &format!("{lab}.{number}"))?;
+            let TestOutcome { verdict, shown, .. } = rerun(test, &format!("{lab}.{number}"))?;
             if let Verdict::Failed(reason) | Verdict::Broken(reason) | Verdict::Skipped(reason) = verdict {
                 println!("{shown}FAILED {} again: {reason}", test.name);
                 return Ok(());
@@ -169,7 +171,10 @@ impl TestRun {
     }
 
     fn has_stalled(&self) -> bool {
-        self.stall_ms >= STALL_MIN_MS.max(STALL_SHARE_MIN * self.took_ms)
+        let Some(timeout) = self.lab_timeout else { return false };
+        let can_end_a_lease: bool = self.stall_ms >= STALL_TIMEOUTS_MIN * timeout.as_micros() as f64 / 1e3;
+        let is_beyond_chance: bool = self.stall_ms >= STALL_SHARE_MIN * self.took_ms;
+        can_end_a_lease && is_beyond_chance
     }
 
     const fn has_failed(&self) -> bool {
@@ -250,13 +255,24 @@ fn sweep() -> Result<()> {
 mod tests {
     use super::*;
 
+    fn stalled(stall_ms: f64, timeout_ms: Option<u64>) -> TestRun {
+        let lab_timeout = timeout_ms.map(Duration::from_millis);
+        let test = groups().next().unwrap();
+        TestRun { test, lab: String::new(), verdict: Verdict::Passed, stall_ms, took_ms: 1e3, lab_timeout }
+    }
+
+    #[test]
+    fn a_stall_must_be_long_for_the_labs_timeout() {
+        assert!(stalled(250.0, Some(500)).has_stalled() && !stalled(249.0, Some(500)).has_stalled());
+        assert!(!stalled(1e3, None).has_stalled());
+    }
+
     #[test]
     fn only_a_stall_and_two_passes_excuse_a_failure() {
         let is_excused = |verdict, (stall_ms, took_ms), reruns: &[Verdict]| {
-            let mut run =
-                TestRun { test: groups().next().unwrap(), lab: String::new(), verdict, stall_ms, took_ms };
+            let mut run = TestRun { verdict, took_ms, ..stalled(stall_ms, Some(20)) };
             let mut reruns = reruns.iter().cloned();
-            run.reconsider(|_, _| Ok((reruns.next().expect("no further rerun"), String::new()))).unwrap();
+            run.reconsider(|_, _| Ok(reruns.next().expect("no further rerun").into())).unwrap();
             !run.has_failed()
         };
         let failed = || Verdict::Failed("late".into());

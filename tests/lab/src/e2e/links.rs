@@ -11,7 +11,7 @@ use ringbeat_control::{DaemonState, EdgeState, EventRecord, Mode};
 use super::{
     ALL, ALONE, Ctx, GUEST, TIMEOUT, Test,
     expect::{
-        Ears, LAN_INTERVAL_MS, all_up, cluster, edge, is_called, is_of_views, link, lost, name, peer, quiet,
+        Ears, all_up, cluster, edge, is_called, is_of_views, link, lost, name, no_beat_lost, peer, quiet,
         status, wait,
     },
 };
@@ -198,13 +198,7 @@ fn one_of_two_cut(ctx: &mut Ctx) -> Result<()> {
     all_up(&lab)?;
     quiet();
     told(&mut ears, &["link_up"])?;
-    let after = count()?;
-    let is_lost = after.iter().zip(&before).any(|(after, before)| after > before);
-    // A machine that stands still loses some by itself.
-    ensure!(
-        !is_lost || machine.stalls().iter().any(|stall| stall.ms >= LAN_INTERVAL_MS),
-        "beats were lost on the other link: {before:?}, then {after:?}"
-    );
+    no_beat_lost(&before, &count()?, &machine)?;
     lab.down()
 }
 

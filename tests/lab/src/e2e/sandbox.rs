@@ -30,11 +30,14 @@ pub(super) const TESTS: &[Test] = &[
         run: |ctx| leaves_nothing(ctx, Signal::KILL),
     },
     Test { name: "sandbox/panic_fails_a_test", needs: ALL, timeout: TIMEOUT, run: panic_fails_a_test },
+    Test { name: "sandbox/timeout_is_the_labs", needs: ALL, timeout: TIMEOUT, run: timeout_is_the_labs },
 ];
 
 /// Tests that only the tests above run.
-pub(super) const FIXTURES: &[Test] =
-    &[Test { name: "fixture/overlooks_a_panic", needs: ALL, timeout: TIMEOUT, run: overlooks_a_panic }];
+pub(super) const FIXTURES: &[Test] = &[
+    Test { name: "fixture/overlooks_a_panic", needs: ALL, timeout: TIMEOUT, run: overlooks_a_panic },
+    Test { name: "fixture/two_timeouts", needs: ALL, timeout: TIMEOUT, run: two_timeouts },
+];
 
 /// Takes the lab's executable and a name. Prints the sandbox, a stray process and the capabilities.
 const LITTER: &str = r#"
@@ -81,7 +84,7 @@ fn leaves_nothing(ctx: &mut Ctx, signal: Signal) -> Result<()> {
 
 fn panic_fails_a_test(ctx: &mut Ctx) -> Result<()> {
     let name = ctx.name("inner");
-    let (verdict, _) = execute(&E2eArgs::default(), &FIXTURES[0], &name)?;
+    let verdict: Verdict = execute(&E2eArgs::default(), &FIXTURES[0], &name)?.verdict;
     ensure!(matches!(&verdict, Verdict::Broken(why) if why.starts_with("n1.log")), "{verdict:?}");
     fs::remove_dir_all(root().join(format!("logs-{name}"))).context("the logs were not kept")
 }
@@ -93,4 +96,21 @@ fn overlooks_a_panic(ctx: &mut Ctx) -> Result<()> {
     node.start(&StartOptions { prefix, ..StartOptions::default() })?;
     wait("the daemon logs", || Ok(!node.log_tail(1)?.is_empty()))?;
     lab.down()
+}
+
+fn timeout_is_the_labs(ctx: &mut Ctx) -> Result<()> {
+    let outcome = execute(&E2eArgs::default(), &FIXTURES[1], &ctx.name("inner"))?;
+    ensure!(outcome.verdict == Verdict::Passed, "{}", outcome.shown);
+    let timeout_ms: Option<u128> = outcome.lab_timeout.map(|timeout| timeout.as_millis());
+    ensure!(timeout_ms == Some(300), "the runner has found a timeout of {timeout_ms:?} ms");
+    Ok(())
+}
+
+/// Labs with 60 and 100 intervals of 5 ms.
+fn two_timeouts(ctx: &mut Ctx) -> Result<()> {
+    for count in ["60", "100"] {
+        let link_extra = [("count".to_owned(), count.to_owned())].into();
+        ctx.running(LabSpec { nodes: 2, link_extra, ..ctx.spec() })?.down()?;
+    }
+    Ok(())
 }

@@ -13,6 +13,7 @@ mod read_only;
 mod state;
 pub(crate) mod state_disk;
 pub(crate) mod switch;
+pub(crate) mod timeouts;
 pub(crate) mod topology;
 
 use std::{

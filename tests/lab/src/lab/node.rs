@@ -226,6 +226,7 @@ impl Node<'_> {
         let speaks = options.speaks.map(|(oldest, newest)| format!("{oldest}:{newest}"));
         let speaks = speaks.map(|speaks| ("RINGBEAT_LAB_PROTOCOL".to_owned(), speaks));
         let env: Vec<_> = options.env.iter().cloned().chain(clock).chain(speaks).chain(without).collect();
+        super::timeouts::record(self)?;
         let stamp_ns = boottime_ns();
         launch(self, &line, &env, log, |daemon| state::save(&self.home().join("daemon.json"), &daemon))?;
         Ok(stamp_ns)

@@ -91,10 +91,13 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    /// In ms, for how long nobody answered in each run in which that was longer, and the monitor names no stall.
-    pub(crate) fn unexcused_above(&self, most_ms: f64) -> Vec<f64> {
-        let unexcused = self.outliers.iter().filter(|outlier| outlier.stall_ms.is_none());
-        unexcused.map(|outlier| outlier.gaps.unanswered_ms).filter(|ms| *ms > most_ms).collect()
+    /// The outages in ms that exceed `most_ms` by more than a stall explains: its length, and `renewal_ms` to regain the lease.
+    pub(crate) fn unexcused_above(&self, most_ms: f64, renewal_ms: f64) -> Vec<f64> {
+        let is_too_long = |outlier: &&Outlier| {
+            let waived_ms: f64 = outlier.stall_ms.map_or(0.0, |stall_ms| stall_ms + renewal_ms);
+            outlier.gaps.unanswered_ms > most_ms + waived_ms
+        };
+        self.outliers.iter().filter(is_too_long).map(|outlier| outlier.gaps.unanswered_ms).collect()
     }
 }
 
