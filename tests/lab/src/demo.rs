@@ -43,9 +43,12 @@ pub struct DemoArgs {
     /// Name of the lab
     #[arg(long, default_value = "demo")]
     name: String,
-    /// Keep the lab running afterwards, for `lab exec`
+    /// Keep the lab running also if the demo fails
     #[arg(long)]
-    pub keep: bool,
+    keep: bool,
+    /// Remove the lab afterwards
+    #[arg(long, conflicts_with = "keep")]
+    pub remove: bool,
     /// Crash the web server's node this many times, and report the median
     #[arg(long, default_value = "1")]
     crashes: NonZeroUsize,
@@ -59,22 +62,35 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     let lab =
         Lab::up(LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() })?;
     let shown = show(&lab, args.crashes);
-    if cfg!(debug_assertions) {
-        println!("\nthis is a development build; `cargo xtask bench` measures the release build");
-    }
-    if args.keep {
-        println!(
-            "\nthe lab is still running: cargo xtask lab --name {} exec n1 -- ringbeat status",
-            args.name
-        );
+    let stays: bool = args.keep || shown.is_ok() && !args.remove;
+    if stays {
+        print_next_steps(&args.name, shown.as_deref().unwrap_or("n1"));
     } else {
         lab.down()?;
-        println!("\nthe lab has been removed");
+        println!("\nThe lab has been removed.");
     }
-    shown
+    shown.map(drop)
 }
 
-fn show(lab: &Lab, crashes: NonZeroUsize) -> Result<()> {
+/// With the summary, this fits a terminal of 80 by 24. `active` runs the web server.
+fn print_next_steps(lab: &str, active: &str) {
+    let standby: &str = if active == "n1" { "n2" } else { "n1" };
+    println!("\nThe cluster is still running, with the web server on {active}. Try:");
+    for (command, purpose) in [
+        (format!("exec {standby} -- ringbeat mon -1"), "status"),
+        (format!("exec {standby} -- ringbeat top"), "live heartbeats"),
+        (format!("exec {standby} -- ringbeat bench"), "detection time"),
+        (format!("crash {active}"), "power failure"),
+        (format!("exec {standby} -- ringbeat why web"), "why it moved"),
+        (format!("start {active}"), "boot it again"),
+        ("down".to_owned(), "remove the lab"),
+    ] {
+        println!("  cargo xtask lab --name {lab} {command:<28} # {purpose}");
+    }
+}
+
+/// Returns the node that runs the web server at the end.
+fn show(lab: &Lab, crashes: NonZeroUsize) -> Result<String> {
     let mut story = Vec::new();
     println!("Three nodes, two heartbeat links each, profile {}.\n", lab.spec().profile);
     lab.start_all()?;
@@ -113,12 +129,8 @@ fn show(lab: &Lab, crashes: NonZeroUsize) -> Result<()> {
     all_up(lab)?;
     println!("  Links restored; all nodes are up after the flap damping delay.");
 
-    let fault = Fault {
-        title: "n1's daemon is stopped (SIGSTOP)",
-        kind: "peer_stalled",
-        about: "n1",
-        by: &["n2", "n3"],
-    };
+    let fault =
+        Fault { title: "n1's daemon hangs (SIGSTOP)", kind: "peer_stalled", about: "n1", by: &["n2", "n3"] };
     fault.happens(lab, &mut story, || lab.node("n1")?.pause())?;
     lab.node("n1")?.resume()?;
     println!("  Its kernel keeps answering, so n1 is reported as stalled, not as down.");
@@ -144,11 +156,16 @@ fn show(lab: &Lab, crashes: NonZeroUsize) -> Result<()> {
     all_up(lab)?;
     println!("  Rebooted; the floating IP does not move back.");
 
-    shop::show(lab, crashes, &mut story)?;
+    let active: String = shop::show(lab, crashes, &mut story)?;
 
-    println!("\nSummary, measured from each fault:");
-    story.iter().for_each(|line| println!("  {line}"));
-    Ok(())
+    println!("\nSummary at profile {}, measured from each fault:", lab.spec().profile);
+    for line in &story {
+        println!("{line}");
+    }
+    if cfg!(debug_assertions) {
+        println!("This is a development build; `cargo xtask bench` measures the release build.");
+    }
+    Ok(active)
 }
 
 /// The name of the node that serves the address now.
@@ -365,8 +382,7 @@ impl Fault<'_> {
         let ms = |at_ns: u64| (at_ns - fault_ns) as f64 / 1e6;
         lines.sort_by_key(|(at_ns, _)| *at_ns);
         lines.iter().for_each(|(at_ns, text)| println!("  {:>9.3} ms  {text}", ms(*at_ns)));
-        let both = self.by.join(" and ");
-        story.push(format!("{:>7.1} ms  {}: detected by {both}, {}", ms(slowest_ns), self.title, self.kind));
+        story.push(format!("{:>7.1} ms  {}: both peers report {}", ms(slowest_ns), self.title, self.kind));
         Ok(())
     }
 }

@@ -91,7 +91,7 @@ fn run() -> Result<ExitCode> {
     let command = Cli::parse().command;
     let keeps_labs = match &command {
         Command::Lab(args) if args.boots_nodes() => true,
-        Command::Demo(args) => args.keep,
+        Command::Demo(args) => !args.remove,
         Command::E2e(args) => args.keep,
         Command::Bench(_) | Command::Twin(_) => false,
         _ => return dispatch(command),

@@ -26,8 +26,8 @@ const REPLICATION: Duration = Duration::from_millis(400);
 /// An attempt that takes longer has waited for a retransmission.
 const RETRANSMISSION_NS: u64 = 200_000_000;
 
-/// Starts the service, and shows what becomes of it.
-pub(super) fn show(lab: &Lab, crashes: NonZeroUsize, story: &mut Vec<String>) -> Result<()> {
+/// Starts the service, and shows what becomes of it. Returns the node that serves at the end.
+pub(super) fn show(lab: &Lab, crashes: NonZeroUsize, story: &mut Vec<String>) -> Result<String> {
     let desired = shop()?.replacen(r#""svc0""#, r#""svc0", reset_connections = true"#, 1);
     println!("\nThe cluster configuration (ringbeat config apply):\n");
     desired.lines().for_each(|line| println!("  {line}"));
@@ -50,21 +50,22 @@ pub(super) fn show(lab: &Lab, crashes: NonZeroUsize, story: &mut Vec<String>) ->
         all_up(lab)?;
     }
     if crashes.get() > 1 {
+        // One line for all of them keeps the summary on one screen.
+        story.truncate(story.len() - times.len());
         times.sort_by(f64::total_cmp);
-        story
-            .push(format!("{:>7.1} ms  the median of these {crashes} crashes", times[(times.len() - 1) / 2]));
+        story.push(format!(
+            "{:>7.1} ms  the web server's node loses power: median of {crashes} crashes",
+            times[(times.len() - 1) / 2]
+        ));
     }
-    happens(
-        lab,
-        story,
-        "its node is cut off from the other nodes, but not from the client",
-        false,
-        |lab, held| lab.cut(&Cut::node(held)),
-    )?;
+    happens(lab, story, "its node loses its peers, but not its clients", false, |lab, held| {
+        lab.cut(&Cut::node(held))
+    })?;
     lab.heal(None)?;
     all_up(lab)?;
-    println!("  Links restored; the service does not move back: {} answers.", answered(lab)?);
-    Ok(())
+    let active: String = answered(lab)?;
+    println!("  Links restored; the service does not move back: {active} answers.");
+    Ok(active)
 }
 
 /// The node that answers, waited for.

@@ -427,7 +427,19 @@ fn demo(ctx: &mut Ctx) -> Result<()> {
         let count = text.lines().filter(|line| line.contains(&format!(" ms  {moment}  "))).count();
         ensure!(count == 2, "{moment} is shown {count} times");
     }
-    ensure!(!remove(&name)?, "the demo left its lab");
+    let last_screen: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("Summary")).collect();
+    let fits = |line: &&str| line.replace(&name, "demo").chars().count() <= 80;
+    ensure!(last_screen.len() < 24 && last_screen.iter().all(fits), "the end is not one screen");
+    let commands =
+        last_screen.iter().filter_map(|line| line.strip_prefix("  cargo xtask ")?.split('#').next());
+    // `top` needs a terminal, and `bench` takes long. Both have their own tests.
+    for command in commands.filter(|line| !line.contains("ringbeat top") && !line.contains("ringbeat bench"))
+    {
+        ctx.step(command);
+        let said = tool(&command.split_whitespace().map(str::to_owned).collect::<Vec<_>>())?;
+        ensure!(said.status.success(), "{command}: {}{}", text_of(&said.stdout), text_of(&said.stderr));
+    }
+    ensure!(!remove(&name)?, "the last command has not removed the lab");
     Ok(())
 }
 
