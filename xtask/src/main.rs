@@ -166,7 +166,7 @@ fn run(verb: Verb) -> Result<bool> {
         Verb::Build { old_releases: true, .. } => old_releases::build(&workspace).map(|()| true),
         Verb::Build { .. } => {
             bpf::refresh(&workspace)?;
-            process::build(&workspace, Profile::Release).map(|()| true)
+            process::build(&workspace, Profile::Release, &[]).map(|()| true)
         }
         Verb::Bpf => bpf::write(&workspace).map(|()| true),
         Verb::Lab(passed) => lab(&workspace, "lab", &passed.args),
@@ -227,7 +227,13 @@ fn lab(workspace: &Workspace, verb: &str, args: &[OsString]) -> Result<bool> {
     }
     bpf::refresh(workspace)?;
     let profile = if verb == "bench" { Profile::Release } else { Profile::Dev };
-    process::build(workspace, profile)?;
+    let more: &[&str] = match verb {
+        "e2e" | "twin" => process::E2E_PROGRAMS,
+        // A configuration with a watchdog needs the daemon that accepts a stand-in.
+        "lab" if args.iter().any(|arg| arg == "up") => &["ringbeatd-lab"],
+        _ => &[],
+    };
+    process::build(workspace, profile, more)?;
     if verb == "bench" && args.iter().any(|arg| arg == "regression") {
         old_releases::build_previous(workspace)?;
     }

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::process::{self, Workspace};
 use crate::setup;
 
-/// Each release with its commit. `tests/lab/src/e2e/releases.rs` names them too.
+/// Each release with its commit. `tests/e2e/src/releases.rs` names them too.
 const RELEASES: [(&str, &str); 4] =
     [("0.1.0", "653cc45"), ("0.2.0", "feb794a2"), ("0.3.0", "bc10bcd1"), ("0.4.0", "25c2e32c")];
 const PROGRAMS: [&str; 2] = ["ringbeatd", "ringbeat"];

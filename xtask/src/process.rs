@@ -161,17 +161,23 @@ pub(crate) fn is_ci() -> bool {
     env::var("CI").is_ok_and(|ci| ci == "true")
 }
 
-/// Builds the daemon, the command and the lab.
-pub(crate) fn build(workspace: &Workspace, profile: Profile) -> Result<()> {
-    let args = match profile {
-        // There are no examples. Asking for them gives the dependencies the features that they have in tests, so that
-        // nothing is compiled twice.
-        Profile::Dev => {
-            "--examples --bin ringbeatd --bin ringbeat --bin ringbeat-lab --bin ringbeatd-lab --bin ringbeat-vm"
-        }
-        Profile::Release => "--release -p ringbeatd -p ringbeat -p ringbeat-lab",
+/// The executables of the end-to-end tests, beyond those of the lab.
+pub(crate) const E2E_PROGRAMS: &[&str] = &["ringbeatd-lab", "ringbeat-e2e"];
+/// The same with the harness of the guests.
+pub(crate) const GUEST_PROGRAMS: &[&str] = &["ringbeatd-lab", "ringbeat-e2e", "ringbeat-vm"];
+
+/// Builds the daemon, the command, the lab, and the executables in `more`.
+pub(crate) fn build(workspace: &Workspace, profile: Profile, more: &[&str]) -> Result<()> {
+    let mut args: String = match profile {
+        // There are no examples, so this compiles nothing. It gives the dependencies the features that they have in tests,
+        // which then share this build.
+        Profile::Dev => "--examples".to_owned(),
+        Profile::Release => "--release --bin ringbeatd-lab".to_owned(),
     };
-    cargo_build(workspace, args)
+    for name in ["ringbeatd", "ringbeat", "ringbeat-lab"].iter().chain(more) {
+        args += &format!(" --bin {name}");
+    }
+    cargo_build(workspace, &args)
 }
 
 /// Builds the daemon alone as it is shipped, for the tests of its memory and CPU time.

@@ -19,7 +19,7 @@ pub(crate) fn run(workspace: &Workspace, args: &[OsString]) -> Result<bool> {
 pub(crate) fn command(workspace: &Workspace, args: &[OsString]) -> Result<Command> {
     let has = |word: &str| args.iter().any(|arg| arg.to_string_lossy().split('=').next() == Some(word));
     bpf::refresh(workspace)?;
-    process::build(workspace, Profile::Dev)?;
+    process::build(workspace, Profile::Dev, process::GUEST_PROGRAMS)?;
     let mut command = built(workspace, args);
     if !["-h", "--help", "help"].into_iter().any(has) {
         setup::packaging::ensure_guest(workspace)?;

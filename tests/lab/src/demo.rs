@@ -184,7 +184,7 @@ fn holder(lab: &Lab) -> Result<String> {
 }
 
 /// What every move of the address has. Where a daemon is killed, its lease is out before anybody else knows.
-pub(crate) const MOMENTS: [&str; 7] =
+pub const MOMENTS: [&str; 7] =
     ["fault", "detected", "reported", "announced", "lease ended", "gate opened", "first answer"];
 
 /// The address moves because something happens to its holder.

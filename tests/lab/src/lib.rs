@@ -26,17 +26,16 @@
 pub mod bench;
 pub mod control;
 pub mod demo;
-pub mod e2e;
-mod lab;
-mod library_clients;
-mod pacemaker;
+pub mod lab;
+pub mod library_clients;
+pub mod pacemaker;
 pub mod sandbox;
 #[expect(
     unsafe_code,
     reason = "system calls that rustix has no safe form of; each block says why it is sound"
 )]
-mod sys;
-mod violation;
+pub mod sys;
+pub mod violation;
 pub mod web;
 
 pub use lab::{
@@ -48,3 +47,13 @@ pub use sys::{
     packet::PacketSocket,
     process::{ProcessId, ProcessState},
 };
+
+/// The `main` of an executable that builds labs.
+pub fn run_main(run: fn() -> anyhow::Result<std::process::ExitCode>) -> std::process::ExitCode {
+    // Other users of the nodes read the files of a lab.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    run().unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        std::process::ExitCode::FAILURE
+    })
+}

@@ -21,15 +21,18 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A program's name and source.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ClientSource(&'static str, &'static str);
+pub struct ClientSource(&'static str, &'static str);
 
-pub(crate) const MEMBER: ClientSource = ClientSource("member", include_str!("../clients/member.c"));
-pub(crate) const CALLS: ClientSource = ClientSource("calls", include_str!("../clients/calls.c"));
-pub(crate) const FAULTY: ClientSource = ClientSource("faulty", include_str!("../clients/faulty.c"));
+/// A member of a process group.
+pub const MEMBER: ClientSource = ClientSource("member", include_str!("../clients/member.c"));
+/// Checks the libraries' calls.
+pub const CALLS: ClientSource = ClientSource("calls", include_str!("../clients/calls.c"));
+/// A client that misbehaves.
+pub const FAULTY: ClientSource = ClientSource("faulty", include_str!("../clients/faulty.c"));
 pub(crate) const SPEED: ClientSource = ClientSource("speed", include_str!("../clients/speed.c"));
 
 /// Whether this machine has the headers.
-pub(crate) fn can_compile() -> bool {
+pub fn can_compile() -> bool {
     ["cpg", "cmap", "cfg", "quorum", "votequorum", "sam"]
         .iter()
         .all(|name| Path::new(&format!("/usr/include/corosync/{name}.h")).exists())
@@ -37,7 +40,7 @@ pub(crate) fn can_compile() -> bool {
 
 impl ClientSource {
     /// Compiles the program into the lab's folder, and returns its path.
-    pub(crate) fn compile(self, lab: &Lab) -> Result<String> {
+    pub fn compile(self, lab: &Lab) -> Result<String> {
         let (program, source) = (lab.dir().join(self.0), lab.dir().join(format!("{}.c", self.0)));
         fs::write(lab.dir().join("check.h"), HEADER)?;
         fs::write(&source, self.1)?;
@@ -57,16 +60,18 @@ impl ClientSource {
 
 /// A program that runs in a node and is driven by lines. It is killed when dropped.
 #[derive(Debug)]
-pub(crate) struct LineClient {
+pub struct LineClient {
     name: String,
-    pub(crate) child: Child,
+    /// Its process.
+    pub child: Child,
     incoming: Receiver<String>,
     /// All lines that [`Self::expect`] has passed.
-    pub(crate) lines: Vec<String>,
+    pub lines: Vec<String>,
 }
 
 impl LineClient {
-    pub(crate) fn start(node: &Node<'_>, program: &str, args: &[&str]) -> Result<Self> {
+    /// Starts a compiled client in a node.
+    pub fn start(node: &Node<'_>, program: &str, args: &[&str]) -> Result<Self> {
         let mut command = node.command(program)?;
         let mut child = node.spawn(command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()))?;
         let stdout = BufReader::new(child.stdout.take().context("no pipe")?);
@@ -75,12 +80,13 @@ impl LineClient {
         Ok(Self { name: format!("{program} on {}", node.name()), child, incoming, lines: Vec::new() })
     }
 
-    pub(crate) fn send(&mut self, line: &str) -> Result<()> {
+    /// Writes a line to its standard input.
+    pub fn send(&mut self, line: &str) -> Result<()> {
         Ok(writeln!(self.child.stdin.as_ref().context("no pipe")?, "{line}")?)
     }
 
     /// Reads up to the next line that contains `part`, and returns it.
-    pub(crate) fn expect(&mut self, part: &str) -> Result<String> {
+    pub fn expect(&mut self, part: &str) -> Result<String> {
         let end = Instant::now() + TIMEOUT;
         while let Ok(line) = self.incoming.recv_timeout(end.saturating_duration_since(Instant::now())) {
             self.lines.push(line.clone());

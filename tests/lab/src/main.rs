@@ -2,7 +2,7 @@
 
 mod cli;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{os::unix::process::CommandExt as _, path::PathBuf, process::ExitCode};
 
 use anyhow::Result;
 use clap::{Parser, Subcommand, ValueEnum, error::ErrorKind};
@@ -25,9 +25,11 @@ enum Command {
     /// Run benchmarks
     Bench(ringbeat_lab::bench::BenchArgs),
     /// Run the end-to-end tests
-    E2e(ringbeat_lab::e2e::E2eArgs),
+    #[command(disable_help_flag = true)]
+    E2e(TestArgs),
     /// Compare resource management with Pacemaker's
-    Twin(ringbeat_lab::e2e::TwinArgs),
+    #[command(disable_help_flag = true)]
+    Twin(TestArgs),
     /// Runs a command so that it leaves nothing on this machine
     #[command(hide = true)]
     Sandbox(sandbox::SandboxArgs),
@@ -61,9 +63,13 @@ enum Command {
         #[arg(last = true)]
         line: Vec<String>,
     },
-    /// One end-to-end test in a process of its own
-    #[command(hide = true)]
-    E2eRun { test: String, lab: String },
+}
+
+/// Arguments for `ringbeat-e2e`, which is an executable of its own so that the demo need not compile the tests.
+#[derive(Debug, clap::Args)]
+struct TestArgs {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    args: Vec<String>,
 }
 
 /// How results are written.
@@ -76,15 +82,7 @@ enum Output {
 }
 
 fn main() -> ExitCode {
-    // Other users of the nodes read the files of a lab.
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    match run() {
-        Ok(code) => code,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    ringbeat_lab::run_main(run)
 }
 
 fn run() -> Result<ExitCode> {
@@ -92,8 +90,7 @@ fn run() -> Result<ExitCode> {
     let keeps_labs = match &command {
         Command::Lab(args) if args.boots_nodes() => true,
         Command::Demo(args) => !args.remove,
-        Command::E2e(args) => args.keep,
-        Command::Bench(_) | Command::Twin(_) => false,
+        Command::Bench(_) => false,
         _ => return dispatch(command),
     };
     let work = || dispatch(command);
@@ -107,8 +104,10 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Lab(args) => cli::run(args),
         Command::Demo(args) => ringbeat_lab::demo::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Bench(args) => ringbeat_lab::bench::run(&args).map(|()| ExitCode::SUCCESS),
-        Command::E2e(args) => ringbeat_lab::e2e::run(&args),
-        Command::Twin(args) => ringbeat_lab::e2e::run_twin(args).map(|()| ExitCode::SUCCESS),
+        Command::E2e(_) | Command::Twin(_) => {
+            let mut tests = std::process::Command::new(ringbeat_lab::lab::program("ringbeat-e2e")?);
+            Err(tests.args(std::env::args_os().skip(1)).exec().into())
+        }
         Command::NodeInit { name, home } => ringbeat_lab::init_main(&name, &home).map(|()| ExitCode::FAILURE),
         Command::KeepAwake => ringbeat_lab::bench::keep_awake().map(|()| ExitCode::SUCCESS),
         Command::Insist { lab, address, tapes } => {
@@ -118,7 +117,6 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::AnswerTcp { node } => ringbeat_lab::bench::answer_tcp(node).map(|()| ExitCode::SUCCESS),
         Command::NodeStart { line } => ringbeat_lab::start_main(&line).map(|()| ExitCode::SUCCESS),
         Command::Parse { line } => Ok(parse(&line)),
-        Command::E2eRun { test, lab } => Ok(ringbeat_lab::e2e::run_one(&test, &lab)),
     }
 }
 
@@ -160,7 +158,6 @@ mod tests {
                 && good("lab --help")
                 && good("lab -o json exec n1 -- true")
                 && good("lab exec n1 -o json -- ip -o addr")
-                && good("e2e --repeat 20 killed")
         );
         assert!(!good("lab exec n1 true") && !good("lab exec n1 -o json"));
         assert!(!good("lab exce n1 -- ringbeat status") && !good("bench calm --second 600"));

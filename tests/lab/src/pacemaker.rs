@@ -11,17 +11,17 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::{Lab, Node, StartOptions};
 
 /// How long Pacemaker may take for an election or a transition on a loaded machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Each poll starts a program that parses the whole CIB.
 const POLL: Duration = Duration::from_millis(200);
 
 /// Whether this machine has Pacemaker and Corosync.
-pub(crate) fn is_installed() -> bool {
+pub fn is_installed() -> bool {
     ["/usr/sbin/pacemakerd", "/usr/sbin/corosync"].iter().all(|path| Path::new(path).exists())
 }
 
 /// Runs a command line without quoting in a node, and returns its output. Fails unless the exit code is 0.
-pub(crate) fn run(node: &Node<'_>, line: &str) -> Result<String> {
+pub fn run(node: &Node<'_>, line: &str) -> Result<String> {
     let words: Vec<&str> = line.split(' ').collect();
     let output = node.output(words[0], &words[1..])?;
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -30,7 +30,7 @@ pub(crate) fn run(node: &Node<'_>, line: &str) -> Result<String> {
 }
 
 /// Starts the engine and Pacemaker on a node; a crashed node is booted first.
-pub(crate) fn start(node: &Node<'_>) -> Result<()> {
+pub fn start(node: &Node<'_>) -> Result<()> {
     node.start(&StartOptions::default())?;
     node.wait_ready(TIMEOUT)?;
     node.start_pacemaker().map(drop)
@@ -38,29 +38,32 @@ pub(crate) fn start(node: &Node<'_>) -> Result<()> {
 
 /// One node's answer to `crm_mon`.
 #[derive(Debug, Default)]
-pub(crate) struct ClusterStatus {
+pub struct ClusterStatus {
     /// The designated controller, once one is elected.
-    pub(crate) dc: Option<String>,
-    pub(crate) is_quorate: bool,
+    pub dc: Option<String>,
+    /// Whether the partition has quorum.
+    pub is_quorate: bool,
     /// The nodes that have joined, sorted by name.
-    pub(crate) online: Vec<String>,
+    pub online: Vec<String>,
     /// The name and id of each known node, sorted by name.
-    pub(crate) ids: Vec<(String, String)>,
-    pub(crate) active: Vec<ActiveResource>,
+    pub ids: Vec<(String, String)>,
+    /// The resources that run.
+    pub active: Vec<ActiveResource>,
     /// The failed actions.
-    pub(crate) failures: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 /// A primitive or clone instance on one node.
 #[derive(Debug)]
-pub(crate) struct ActiveResource {
+pub struct ActiveResource {
     id: String,
     role: String,
     node: String,
 }
 
 impl ClusterStatus {
-    pub(crate) fn of(node: &Node<'_>) -> Result<Self> {
+    /// Asks this node's Pacemaker.
+    pub fn of(node: &Node<'_>) -> Result<Self> {
         let xml = run(node, "crm_mon --output-as=xml")?;
         let document = roxmltree::Document::parse(&xml).context("crm_mon printed invalid XML")?;
         let mut status = Self::default();
@@ -93,14 +96,14 @@ impl ClusterStatus {
     }
 
     /// The nodes on which a resource has this role.
-    pub(crate) fn nodes_of(&self, id: &str, role: &str) -> Vec<&str> {
+    pub fn nodes_of(&self, id: &str, role: &str) -> Vec<&str> {
         let found = self.active.iter().filter(|resource| resource.id == id && resource.role == role);
         found.map(|resource| resource.node.as_str()).collect()
     }
 }
 
 /// Polls until a node's status passes a test, and returns that status.
-pub(crate) fn wait_status(
+pub fn wait_status(
     node: &Node<'_>,
     what: &str,
     test: impl Fn(&ClusterStatus) -> bool,
@@ -118,7 +121,7 @@ pub(crate) fn wait_status(
 }
 
 /// Waits until exactly these nodes, sorted by name, are online with quorum, their DC is idle and a test passes.
-pub(crate) fn wait_idle(
+pub fn wait_idle(
     lab: &Lab,
     online: &[&str],
     what: &str,

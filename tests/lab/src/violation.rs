@@ -3,7 +3,7 @@
 /// The error of a test that has seen a promise broken that nothing excuses: two holders, a message or a change lost, a
 /// start before its fencing. Any other failure is repeated if the machine stalled during the test.
 #[derive(Debug)]
-pub(crate) struct Broken(pub(crate) String);
+pub struct Broken(pub String);
 
 impl std::fmt::Display for Broken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

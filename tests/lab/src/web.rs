@@ -13,22 +13,23 @@ use anyhow::{Context as _, Result};
 use crate::Lab;
 
 /// What a client asks for to see the process die.
-pub(crate) const DIE: &str = "/die";
+pub const DIE: &str = "/die";
 /// And to hear which process it is.
-pub(crate) const PROCESS: &str = "/process";
+pub const PROCESS: &str = "/process";
 /// And to get no answer, on a connection that stays open.
 pub(crate) const HOLD: &str = "/hold";
 /// A client that says nothing for so long is let go.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The address of the shop, and its port.
-pub(crate) const ADDRESS: &str = "10.78.0.77";
-pub(crate) const PORT: u16 = 8080;
+pub const ADDRESS: &str = "10.78.0.77";
+/// The web server's TCP port.
+pub const PORT: u16 = 8080;
 /// A client waits no longer for an answer.
 const MUTE: Duration = Duration::from_millis(200);
 
 /// A desired state with the address alone.
-pub(crate) fn address() -> String {
+pub fn address() -> String {
     format!(
         r#"[cluster]
 stonith_enabled = false
@@ -42,8 +43,8 @@ parameters = {{ address = "{ADDRESS}/24", interface = "svc0" }}
 }
 
 /// A desired state with this server behind an address of its own.
-pub(crate) fn shop() -> Result<String> {
-    let program = std::env::current_exe().context("this program")?;
+pub fn shop() -> Result<String> {
+    let program = crate::lab::program("ringbeat-lab")?;
     let program = program.to_str().context("a path in UTF-8")?;
     Ok(format!(
         r#"{}
@@ -61,7 +62,7 @@ members = ["address", "web"]
 }
 
 /// What the shop says to a client's request for this path: the name of its node; none if nobody answers.
-pub(crate) fn ask(lab: &Lab, path: &str) -> Result<Option<String>> {
+pub fn ask(lab: &Lab, path: &str) -> Result<Option<String>> {
     lab.client().in_network(|| request(path))?
 }
 

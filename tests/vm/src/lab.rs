@@ -40,7 +40,7 @@ pub(crate) fn run(cache: &CacheDirectory, target: &Path, options: &LabOptions) -
     let guest = SmallGuest {
         kernel: &options.kernel,
         bin_dir: &target.join("debug"),
-        programs: &["ringbeat", "ringbeatd", "ringbeatd-lab", "ringbeat-lab"],
+        programs: &["ringbeat", "ringbeatd", "ringbeatd-lab", "ringbeat-lab", "ringbeat-e2e"],
         has_iproute2: true,
         devices: nics(),
         clock: GuestClock::Virtual,

@@ -38,8 +38,9 @@ impl FullPart {
     pub(super) fn run(self, runner: PhaseRunner<'_>) {
         let PhaseRunner { workspace, report, .. } = runner;
         let on_release_build = |phase, sets| {
-            report.step(budget::BUILD_RELEASE, || process::build(workspace, Profile::Release))
-                && runner.e2e(phase, Profile::Release, sets)
+            report.step(budget::BUILD_RELEASE, || {
+                process::build(workspace, Profile::Release, process::E2E_PROGRAMS)
+            }) && runner.e2e(phase, Profile::Release, sets)
         };
         match self {
             Self::Simulations => simulations(runner),

@@ -40,7 +40,9 @@ fn new_files(workspace: &Workspace) -> Result<BTreeSet<String>> {
     let listing =
         process::output_of(workspace.program("git").args(["ls-tree", "-r", "--name-only", FIRST_RELEASE]));
     let listing = listing.unwrap_or_default();
-    let old: BTreeSet<&str> = listing.lines().collect();
+    // The end-to-end tests were part of the lab then.
+    let old: BTreeSet<String> =
+        listing.lines().map(|path| path.replace("tests/lab/src/e2e/", "tests/e2e/src/")).collect();
     let paths = sources::list(workspace)?.into_iter().map(|source| source.path);
     Ok(paths.filter(|path| path.ends_with(".rs") && !old.contains(path.as_str())).collect())
 }

@@ -92,7 +92,7 @@ pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<bool> {
     let (started, report) = (Instant::now(), Report::default());
     let runner = PhaseRunner { workspace, report: &report, filter: args.filter.as_deref(), is_full: false };
     if report.step(budget::SETUP, || prepare(workspace, args))
-        && report.step(budget::BUILD, || process::build(workspace, Profile::Dev))
+        && report.step(budget::BUILD, || process::build(workspace, Profile::Dev, process::GUEST_PROGRAMS))
     {
         usual_suites(runner, args);
         args.parts().iter().for_each(|part| part.run(PhaseRunner { is_full: true, ..runner }));

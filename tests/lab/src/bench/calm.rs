@@ -110,7 +110,7 @@ pub(super) fn run(args: &BenchArgs, seconds: u64) -> Result<Calm> {
 
 /// The lapses of a lab that runs, in so many seconds with a SCHED_FIFO loop on each core; and those of them without a
 /// named stall of the machine.
-pub(crate) fn lapses_beside_hogs(lab: &Lab, seconds: u64) -> Result<(u64, u64)> {
+pub fn lapses_beside_hogs(lab: &Lab, seconds: u64) -> Result<(u64, u64)> {
     let LabSpec { profile, name, .. } = lab.spec().clone();
     let bench = Bench::Calm { seconds };
     let args = BenchArgs { bench, output: Format::Json, cold: true, load: 0, hogs: cores(), profile, name };
@@ -118,7 +118,7 @@ pub(crate) fn lapses_beside_hogs(lab: &Lab, seconds: u64) -> Result<(u64, u64)> 
 }
 
 /// Does something in a lab that runs, and gives with it the lapses meanwhile for which no stall of the machine is the reason.
-pub(crate) fn lapses_beside<T>(lab: &Lab, work: impl FnOnce() -> Result<T>) -> Result<(T, Vec<String>)> {
+pub fn lapses_beside<T>(lab: &Lab, work: impl FnOnce() -> Result<T>) -> Result<(T, Vec<String>)> {
     let mut machine = Machine::start(false, 0, 0)?;
     machine.watch_softirqs()?;
     let mut lapses = Lapses::of(lab)?;

@@ -93,7 +93,7 @@ fn measure(args: &BenchArgs, lab: &Lab, scenario: Scenario, runs: usize) -> Resu
 }
 
 /// The median verdict and event, in ms, when all links of n2 are cut in a lab that runs.
-pub(crate) fn medians_of_cuts(lab: &Lab, runs: usize) -> Result<(f64, f64)> {
+pub fn medians_of_cuts(lab: &Lab, runs: usize) -> Result<(f64, f64)> {
     let detected = measure_on(lab, &Machine::start(false, 0, 0)?, 0, Scenario::Cut, runs)?;
     Ok((detected.verdict_ms.p50, detected.told_ms.p50))
 }

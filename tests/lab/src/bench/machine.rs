@@ -48,7 +48,7 @@ pub(crate) enum What {
 
 /// A while in which the machine did not do what was due.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub(crate) struct Stall {
+pub struct Stall {
     /// When it ended, by the boot-time clock.
     pub(super) until_ns: u64,
     /// How long it was.
@@ -67,7 +67,7 @@ impl Stall {
 }
 
 /// The heartbeats that these stalls can have cost: one for each whole interval. Stalls of several cores at once count once.
-pub(crate) fn beats_within(mut stalls: Vec<Stall>, interval_ms: f64) -> u64 {
+pub fn beats_within(mut stalls: Vec<Stall>, interval_ms: f64) -> u64 {
     stalls.sort_by_key(Stall::since_ns);
     let mut periods: Vec<std::ops::Range<u64>> = Vec::new();
     for stall in stalls {
@@ -127,7 +127,7 @@ impl MachineReport {
 }
 
 /// Threads that work or watch until this is dropped.
-pub(crate) struct Machine {
+pub struct Machine {
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
     stalls: Arc<Mutex<Vec<Stall>>>,
@@ -140,12 +140,12 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Warms, loads and watches: `load` busy loops a core, `hogs` real-time ones.
-    pub(crate) fn start(warm: bool, load: usize, hogs: usize) -> Result<Self> {
+    pub fn start(warm: bool, load: usize, hogs: usize) -> Result<Self> {
         Self::start_polling(LOOK_NS, warm, load, hogs)
     }
 
     /// Only watches, at a quarter of the cost. A stall may read up to 2 ms too short.
-    pub(crate) fn watch_coarsely() -> Result<Self> {
+    pub fn watch_coarsely() -> Result<Self> {
         Self::start_polling(4 * LOOK_NS, false, 0, 0)
     }
 
@@ -198,13 +198,13 @@ impl Machine {
     }
 
     /// The stalls so far.
-    pub(crate) fn stalls(&self) -> Vec<Stall> {
+    pub fn stalls(&self) -> Vec<Stall> {
         self.look();
         self.stalls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The longest stall that lay, at least in part, between these two, by the boot-time clock; in ms.
-    pub(crate) fn stalled_ms(&self, from_ns: u64, until_ns: u64) -> Option<f64> {
+    pub fn stalled_ms(&self, from_ns: u64, until_ns: u64) -> Option<f64> {
         let overlaps = self.stalls().into_iter().filter(|stall| {
             stall.until_ns > from_ns && stall.until_ns.saturating_sub((stall.ms * 1e6) as u64) <= until_ns
         });

@@ -6,24 +6,24 @@
 pub(crate) mod awake;
 mod bulk;
 mod bystander;
-pub(crate) mod calm;
+pub mod calm;
 mod datapath;
-pub(crate) mod detect;
-pub(crate) mod failover;
+pub mod detect;
+pub mod failover;
 mod floor;
 mod gate;
 mod libcpg;
 mod log_tail;
-pub(crate) mod machine;
+pub mod machine;
 mod pacemaker;
-pub(crate) mod peers;
-pub(crate) mod prober;
+pub mod peers;
+pub mod prober;
 mod relay;
 mod ring;
 mod scale;
-pub(crate) mod soak;
+pub mod soak;
 mod softirqs;
-pub(crate) mod state;
+pub mod state;
 mod subprocess;
 pub(crate) mod watch;
 
@@ -295,8 +295,9 @@ const P99_SAMPLES_MIN: usize = 300;
 
 /// Three quantiles of a set of samples.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub(crate) struct Quantiles {
-    pub(crate) p50: f64,
+pub struct Quantiles {
+    /// The median.
+    pub p50: f64,
     p99: Option<f64>,
     pub(crate) max: f64,
 }

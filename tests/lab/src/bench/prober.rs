@@ -49,13 +49,13 @@ pub(crate) const REQUEST_BYTES: usize = HEADERS + 8 + 8;
 
 /// An answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub struct Answer {
     /// The node's id.
-    pub(crate) node: u8,
+    pub node: u8,
     /// When the request was sent.
-    pub(crate) sent_ns: u64,
+    pub sent_ns: u64,
     /// When the answer was here.
-    pub(crate) received_ns: u64,
+    pub received_ns: u64,
 }
 
 /// What a client has done or seen.
@@ -67,7 +67,7 @@ enum Note {
 }
 
 /// Asks until it is dropped.
-pub(crate) struct Prober {
+pub struct Prober {
     log: Arc<Mutex<Log>>,
     stop: Arc<AtomicBool>,
     since: Instant,
@@ -117,12 +117,12 @@ impl Prober {
     }
 
     /// The same for the whole length of a test. The full rate takes a quarter of a core, so only `--full` has it.
-    pub(crate) fn watch(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
+    pub fn watch(lab: &Lab, address: Ipv4Addr) -> Result<Self> {
         Self::every(lab, address, ringbeat_test_support::usual_or_full(5 * EVERY_NS, EVERY_NS))
     }
 
     /// The same at any interval.
-    pub(crate) fn every(lab: &Lab, address: Ipv4Addr, every_ns: u64) -> Result<Self> {
+    pub fn every(lab: &Lab, address: Ipv4Addr, every_ns: u64) -> Result<Self> {
         let asker = Arc::new(Asker::new(lab, address)?);
         let (mut prober, hearer) = (Self::of(Log::default(), Arc::clone(&asker.stop)), Arc::clone(&asker));
         prober.spawn(move |log| {
@@ -174,7 +174,7 @@ impl Prober {
     }
 
     /// Waits until a request that is sent from now on is answered. Earlier requests then no longer count as lost.
-    pub(crate) fn wait_for_answer(&self, timeout: Duration) -> Result<()> {
+    pub fn wait_for_answer(&self, timeout: Duration) -> Result<()> {
         let (since_ns, started) = (boottime_ns(), Instant::now());
         while self.log().answers.last().is_none_or(|answer| answer.sent_ns < since_ns) {
             anyhow::ensure!(started.elapsed() < timeout, "no node answers within {timeout:?}");
@@ -185,7 +185,7 @@ impl Prober {
     }
 
     /// The answers so far, in the order in which they came.
-    pub(crate) fn answers(&self) -> Vec<Answer> {
+    pub fn answers(&self) -> Vec<Answer> {
         self.log().answers.clone()
     }
 
@@ -193,7 +193,7 @@ impl Prober {
     ///
     /// While the machine stands still nothing is asked, and what is answered late is answered: so this is the address's
     /// own silence. The newest requests, whose answers may be on their way, do not count.
-    pub(crate) fn longest_unanswered_ns(&self) -> u64 {
+    pub fn longest_unanswered_ns(&self) -> u64 {
         let answers = self.answers();
         let Some(newest_ns) = answers.iter().map(|answer| answer.sent_ns).max() else { return u64::MAX };
         let answered: HashSet<u64> = answers.iter().map(|answer| answer.sent_ns).collect();
@@ -202,7 +202,7 @@ impl Prober {
     }
 
     /// How many requests no node has answered, of those before the newest answer.
-    pub(crate) fn unanswered(&self) -> usize {
+    pub fn unanswered(&self) -> usize {
         let answered: HashSet<u64> = self.answers().iter().map(|answer| answer.sent_ns).collect();
         let newest_ns = answered.iter().max().copied().unwrap_or(u64::MAX);
         self.log().asked.iter().filter(|sent_ns| **sent_ns < newest_ns && !answered.contains(sent_ns)).count()
@@ -230,14 +230,14 @@ impl Prober {
     }
 
     /// Forgets the requests and answers so far.
-    pub(crate) fn forget(&self) {
+    pub fn forget(&self) {
         let mut log = self.log();
         log.asked.clear();
         log.answers.clear();
     }
 
     /// The first answer of another node than this to come after `since_ns`.
-    pub(crate) fn first_of_others(&self, than: u8, since_ns: u64) -> Option<Answer> {
+    pub fn first_of_others(&self, than: u8, since_ns: u64) -> Option<Answer> {
         self.log().answers.iter().find(|answer| answer.node != than && answer.received_ns > since_ns).copied()
     }
 }
@@ -340,7 +340,7 @@ fn request(address: Ipv4Addr, node: u8, number: u16, now_ns: u64) -> [u8; REQUES
 }
 
 /// An echo request, from and to these, with this identifier and number.
-pub(crate) fn echo(
+pub fn echo(
     (from_mac, to_mac): ([u8; 6], [u8; 6]),
     (from, to): (Ipv4Addr, Ipv4Addr),
     (identifier, number): (u16, u16),
@@ -388,7 +388,7 @@ fn echo_reply(frame: &[u8], address: Ipv4Addr) -> Option<(u8, u16, u64)> {
 }
 
 /// The internet checksum (RFC 1071).
-pub(crate) fn checksum(bytes: &[u8]) -> u16 {
+pub fn checksum(bytes: &[u8]) -> u16 {
     let mut sum: u32 =
         bytes.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(*pair.get(1).unwrap_or(&0))).sum();
     while sum >> 16 != 0 {
@@ -406,7 +406,7 @@ fn after(at: Timespec, ns: u64) -> Timespec {
 }
 
 /// The address of a lab's first service address, IPv4.
-pub(crate) fn probed(lab: &Lab) -> Result<Ipv4Addr> {
+pub fn probed(lab: &Lab) -> Result<Ipv4Addr> {
     let first = lab.spec().addresses.iter().find_map(|address| address.split('/').next()?.parse().ok());
     first.context("the lab has no IPv4 service address")
 }

@@ -42,20 +42,21 @@ pub(super) struct Soaked {
 
 /// What all programs have found together.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Found {
+pub struct Found {
     /// Programs that have run.
     programs: u64,
     sent: u64,
-    pub(crate) delivered: u64,
+    /// How many messages were delivered.
+    pub delivered: u64,
     bytes: u64,
     /// Changes of members, as they were told.
     configurations: u64,
     /// Sums over the order of messages that were compared.
-    pub(crate) compared: u64,
+    pub compared: u64,
     /// Messages that were lost, came twice, out of order or damaged.
-    pub(crate) violations: u64,
+    pub violations: u64,
     /// The first of them.
-    pub(crate) what: Vec<String>,
+    pub what: Vec<String>,
     /// How often each fault was made.
     faults: BTreeMap<&'static str, u64>,
 }
@@ -89,7 +90,7 @@ pub(super) fn run(args: &BenchArgs, seconds: u64) -> Result<Soaked> {
 }
 
 /// Lets programs on all nodes of a running lab send `rate` messages a second each and check them, under faults.
-pub(crate) fn soak(lab: &Lab, time: Duration, rate: u32) -> Result<Found> {
+pub fn soak(lab: &Lab, time: Duration, rate: u32) -> Result<Found> {
     let mut soak =
         Soak { lab, end: Instant::now() + time, rate, running: BTreeMap::new(), found: Found::default() };
     let names: Vec<String> = lab.nodes().map(|node| node.name().to_owned()).collect();

@@ -180,7 +180,7 @@ fn changes(lab: &Lab, runs: usize, text: fn(usize) -> String, stores: &[&str]) -
 }
 
 /// Comments that have nothing in common with those of another run.
-pub(crate) fn text(run: usize) -> String {
+pub fn text(run: usize) -> String {
     let lines = (0..)
         .map(|line: u64| format!("# {:016x}\n", (line + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ run as u64));
     let mut text = lines.take(STATE_BYTES / 19).collect::<String>();
@@ -190,7 +190,7 @@ pub(crate) fn text(run: usize) -> String {
 
 /// As many bytes of services that are not to run, each with another command than in the run before. Names and commands have noise in
 /// them: with counters alone the text would be packed far better than anybody's.
-pub(crate) fn resources(run: usize) -> String {
+pub fn resources(run: usize) -> String {
     let noise = |of: [usize; 3]| BuildHasherDefault::<DefaultHasher>::default().hash_one(of);
     let one = |number: usize| {
         let (name, word) = (noise([0, number, 0]) >> 16, noise([1, number, run]));

@@ -13,7 +13,7 @@ pub(super) struct Subprocess {
 impl Subprocess {
     /// Starts it with these arguments; when this returns it has come to [`serve`].
     pub(super) fn start(args: &[&str]) -> Result<Self> {
-        let mut command = Command::new(std::env::current_exe().context("this program")?);
+        let mut command = Command::new(crate::lab::program("ringbeat-lab")?);
         let mut subprocess =
             Self { process: command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()? };
         let said = subprocess.process.stdout.as_mut().map(|output| output.read_exact(&mut [0]));

@@ -85,7 +85,8 @@ pub(super) fn group(home: &Path) -> Option<PathBuf> {
     Some(parent.join(home.display().to_string().trim_matches('/').replace('/', "_")))
 }
 
-pub(crate) fn mount() -> Option<PathBuf> {
+/// Where cgroup v2 is mounted.
+pub fn mount() -> Option<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
     mounts.lines().find_map(|line| {
         // proc(5): the fifth field is the place; after a lonely hyphen comes the type.

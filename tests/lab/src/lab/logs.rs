@@ -10,16 +10,17 @@ use anyhow::{Context as _, Result};
 use crate::boottime_ns;
 
 /// Names the directory of the copies.
-pub(crate) const VARIABLE: &str = "RINGBEAT_LAB_LOGS";
+pub const VARIABLE: &str = "RINGBEAT_LAB_LOGS";
 const PANIC: &str = "panicked at";
 /// Lines of each log that are shown for a failed test.
 const TAIL_LINES: usize = 30;
 
 /// A directory with one subdirectory for each lab.
-pub(crate) struct SavedLogs(pub(crate) PathBuf);
+pub struct SavedLogs(pub PathBuf);
 
 impl SavedLogs {
-    pub(crate) fn add(&self, lab: &Path) -> Result<()> {
+    /// Copies the logs of the lab in this directory.
+    pub fn add(&self, lab: &Path) -> Result<()> {
         // A test may build several labs of one name.
         let copies =
             self.0.join(format!("{}-{}", boottime_ns(), lab.file_name().unwrap_or_default().display()));
@@ -32,7 +33,7 @@ impl SavedLogs {
     }
 
     /// The first panic, with its message.
-    pub(crate) fn panic(&self) -> Option<String> {
+    pub fn panic(&self) -> Option<String> {
         self.texts().find_map(|(name, text)| {
             let lines: Vec<&str> = text.lines().skip_while(|line| !line.contains(PANIC)).take(2).collect();
             (!lines.is_empty()).then(|| format!("{name}: {}", lines.join(" ")))
@@ -40,7 +41,7 @@ impl SavedLogs {
     }
 
     /// The end of each log, indented.
-    pub(crate) fn tails(&self) -> String {
+    pub fn tails(&self) -> String {
         let mut shown = String::new();
         for (name, text) in self.texts().filter(|(_, text)| !text.is_empty()) {
             _ = writeln!(shown, "  {name}:");

@@ -1,20 +1,20 @@
 //! A lab as a whole: built, found again, shown and ended.
 
-pub(crate) mod cgroups;
+pub mod cgroups;
 mod config;
 mod corosync;
 mod faults;
 mod init;
 mod launch;
-pub(crate) mod logs;
+pub mod logs;
 mod node;
 mod pins;
 mod read_only;
 mod state;
-pub(crate) mod state_disk;
-pub(crate) mod switch;
-pub(crate) mod timeouts;
-pub(crate) mod topology;
+pub mod state_disk;
+pub mod switch;
+pub mod timeouts;
+pub mod topology;
 
 use std::{
     collections::BTreeMap,
@@ -28,8 +28,8 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::state::{program, root};
-pub(crate) use self::topology::{CLIENT_SLOT, SERVICE, mac};
+pub use self::state::{program, root};
+pub use self::topology::{CLIENT_SLOT, SERVICE, mac};
 pub use self::{
     corosync::{COROSYNC_CONF, CorosyncSpec, Engine, PACEMAKER_LOG, cib},
     faults::{Cut, CutInForce, Direction, Links},

@@ -40,12 +40,12 @@ fn is_of_stub(pin: &str) -> bool {
 
 impl Node<'_> {
     /// The pins of this build's daemon, as seen from outside.
-    pub(crate) fn pins(&self) -> Result<PathBuf> {
+    pub fn pins(&self) -> Result<PathBuf> {
         Ok(self.root()?.join(format!("{PINS}/abi{ABI}")))
     }
 
     /// A pinned map of one value. It stands in the kernel, also when its programs have no daemon.
-    pub(crate) fn pinned<T: Copy>(&self, name: &str) -> Result<Mapped<T>> {
+    pub fn pinned<T: Copy>(&self, name: &str) -> Result<Mapped<T>> {
         Ok(self.pinned_array(name, 1)?.1)
     }
 
@@ -61,7 +61,7 @@ impl Node<'_> {
     }
 
     /// Makes them those of the version before: without what came with this one, in a folder of that name. Gives the folder.
-    pub(crate) fn age_pins(&self) -> Result<PathBuf> {
+    pub fn age_pins(&self) -> Result<PathBuf> {
         let folder = self.pins()?;
         let older = folder.with_file_name(format!("abi{ABI_OLDEST}"));
         fs::rename(&folder, &older).context("no pins to age")?;
@@ -76,7 +76,7 @@ impl Node<'_> {
     }
 
     /// Pins a map that is not the daemon's at this path of the cluster's folder. Gives the whole path.
-    pub(crate) fn pin_stranger(&self, at: &str) -> Result<PathBuf> {
+    pub fn pin_stranger(&self, at: &str) -> Result<PathBuf> {
         let object = ringbeat_ebpf_object::LAB_SWITCH.context("no kernel programs in this build")?;
         let path = self.root()?.join(PINS).join(at);
         fs::create_dir_all(path.parent().context("a folder")?)?;
@@ -98,7 +98,7 @@ impl Node<'_> {
     }
 
     /// The programs on the pinned links, by the links' names: their numbers in the kernel.
-    pub(crate) fn attached(&self) -> Result<BTreeMap<String, u32>> {
+    pub fn attached(&self) -> Result<BTreeMap<String, u32>> {
         let links = self.pins_of(&["xdp-", "tcx-", "gate_in-", "gate_out-", "gate_local-", "obituary"])?;
         let program = |name: String| {
             let link = FdLink::from(PinnedLink::from_pin(self.pins()?.join(&name))?);
@@ -115,7 +115,7 @@ impl Node<'_> {
     }
 
     /// Fails unless the pins are those of a clean shutdown: nothing but XDP stubs with empty slots.
-    pub(crate) fn has_only_idle_pins(&self) -> Result<()> {
+    pub fn has_only_idle_pins(&self) -> Result<()> {
         let names = if self.pins()?.exists() { self.pins_of(&[""])? } else { Vec::new() };
         for name in names.into_iter().filter(|name| !is_of_stub(name)) {
             let prefix = name.strip_suffix("native").with_context(|| format!("the pin {name} is left"))?;
@@ -125,7 +125,7 @@ impl Node<'_> {
     }
 
     /// The programs that are kept for the next daemon, by their pins' names: their numbers in the kernel.
-    pub(crate) fn kept(&self) -> Result<BTreeMap<String, u32>> {
+    pub fn kept(&self) -> Result<BTreeMap<String, u32>> {
         let program = |name: String| {
             let info = ProgramInfo::from_pin(self.pins()?.join(&name))?;
             Ok((name, info.id()))
@@ -134,7 +134,7 @@ impl Node<'_> {
     }
 
     /// Puts another program in the place of one that is kept.
-    pub(crate) fn replace_kept(&self, name: &str) -> Result<()> {
+    pub fn replace_kept(&self, name: &str) -> Result<()> {
         let object = ringbeat_ebpf_object::LAB_SWITCH.context("no kernel programs in this build")?;
         let mut ebpf = EbpfLoader::new().load(object)?;
         let program: &mut Xdp = ebpf.program_mut("pass").context("no program `pass`")?.try_into()?;
@@ -146,7 +146,7 @@ impl Node<'_> {
     }
 
     /// Removes all that is kept for the next daemon.
-    pub(crate) fn forget_kept(&self) -> Result<()> {
+    pub fn forget_kept(&self) -> Result<()> {
         for name in self.pins_of(&["program-"])? {
             fs::remove_file(self.pins()?.join(name))?;
         }

@@ -13,7 +13,7 @@ const MARK: &str = "read-only";
 
 impl Node<'_> {
     /// Sets or clears the immutable flag on all of the state directory.
-    pub(crate) fn set_read_only(&self, is_read_only: bool) -> Result<()> {
+    pub fn set_read_only(&self, is_read_only: bool) -> Result<()> {
         fs::write(self.home().with_file_name(MARK), "")?;
         // A temporary file of the daemon may vanish meanwhile, so only the result counts.
         let done = Command::new("chattr")

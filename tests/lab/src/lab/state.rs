@@ -77,7 +77,7 @@ pub(crate) fn sweep_drafts() -> Result<()> {
 }
 
 /// The folder of all labs: in the target folder that this program was built in, else in `/tmp`.
-pub(crate) fn root() -> PathBuf {
+pub fn root() -> PathBuf {
     let target = bin_dir().ok().and_then(|bin| bin.parent().map(Path::to_path_buf));
     match target {
         Some(target) if target.join("CACHEDIR.TAG").exists() => target.join("ringbeat-lab"),
@@ -120,7 +120,7 @@ pub(crate) fn bin_dir() -> Result<PathBuf> {
 }
 
 /// A program of the workspace, by name.
-pub(crate) fn program(name: &str) -> Result<PathBuf> {
+pub fn program(name: &str) -> Result<PathBuf> {
     let path = bin_dir()?.join(name);
     if !path.exists() {
         bail!("{} is not built: start the lab with `cargo xtask`", path.display());

@@ -19,15 +19,18 @@ const FILL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The file system of a state disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FileSystem {
+pub enum FileSystem {
+    /// In memory.
     Tmpfs,
+    /// ext4 on a loop device.
     Ext4,
+    /// XFS on a loop device.
     Xfs,
 }
 
 impl Lab {
     /// Boots every node with such a disk, which outlives later boots. No daemon may run yet.
-    pub(crate) fn mount_state_disks(&self, kind: FileSystem) -> Result<()> {
+    pub fn mount_state_disks(&self, kind: FileSystem) -> Result<()> {
         let mount = match kind {
             FileSystem::Tmpfs => "mount -t tmpfs -o size=64m,nr_inodes=256 state var",
             // No blocks are kept for root, which the daemon is.
@@ -50,7 +53,7 @@ pub(super) fn remove(home: &Path) {
 }
 
 /// A log writer that takes every block and inode that becomes free. Dropping it frees them.
-pub(crate) struct DiskFiller {
+pub struct DiskFiller {
     folder: PathBuf,
     is_over: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -58,7 +61,7 @@ pub(crate) struct DiskFiller {
 
 impl DiskFiller {
     /// The disk is full when this returns.
-    pub(crate) fn start(node: &Node<'_>) -> Result<Self> {
+    pub fn start(node: &Node<'_>) -> Result<Self> {
         let is_mounted = fs::metadata(node.var())?.dev() != fs::metadata(node.home())?.dev();
         ensure!(is_mounted, "{} has no state disk of its own", node.name());
         let (folder, is_over) = (node.var().join("logs"), Arc::new(AtomicBool::new(false)));

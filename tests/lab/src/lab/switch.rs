@@ -52,7 +52,7 @@ pub(super) fn index(link: u8, slot: u8) -> usize {
 }
 
 /// Whether this build has the switch's program.
-pub(crate) fn is_built() -> bool {
+pub fn is_built() -> bool {
     ringbeat_ebpf_object::LAB_SWITCH.is_some()
 }
 

@@ -37,7 +37,7 @@ pub(super) fn record(node: &Node<'_>) -> Result<()> {
 }
 
 /// The shortest timeout that was recorded in this directory of logs.
-pub(crate) fn shortest(directory: &Path) -> Option<Duration> {
+pub fn shortest(directory: &Path) -> Option<Duration> {
     let text: String = fs::read_to_string(directory.join(RECORD)).ok()?;
     text.lines().filter_map(|line| line.parse().ok()).min().map(Duration::from_micros)
 }

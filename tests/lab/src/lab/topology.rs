@@ -22,13 +22,13 @@ pub(crate) const NODES_MAX: u8 = 64;
 /// The most heartbeat links.
 pub(crate) const LINKS_MAX: u8 = 8;
 /// The service network's place after the links.
-pub(crate) const SERVICE: u8 = LINKS_MAX;
+pub const SERVICE: u8 = LINKS_MAX;
 /// The name of the namespace that holds the bridges.
 pub(crate) const SWITCH: &str = "switch";
 /// The name of the one outside of the cluster, on the service network.
 pub(crate) const CLIENT: &str = "client";
 /// The client's place in the map of cuts. As a sender it shares its bit with n64.
-pub(crate) const CLIENT_SLOT: u8 = 65;
+pub const CLIENT_SLOT: u8 = 65;
 /// What a bridge says of a port that frames pass.
 pub(crate) const FORWARDING: &str = "3";
 /// The client's number in addresses.
@@ -75,7 +75,7 @@ pub(crate) fn networks(link: u8) -> (String, String) {
 }
 
 /// The MAC address of a node on a link.
-pub(crate) fn mac(link: u8, slot: u8) -> [u8; 6] {
+pub fn mac(link: u8, slot: u8) -> [u8; 6] {
     [0x02, 0x72, 0x62, if link == SERVICE { 0x80 } else { link }, 0, host(slot)]
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn power(spec: &LabSpec, slot: u8, up: bool) -> String {
 }
 
 /// Feeds lines to one `ip -batch` in the calling thread's network namespace.
-pub(crate) fn ip_batch(lines: &str) -> Result<()> {
+pub fn ip_batch(lines: &str) -> Result<()> {
     ip(&["-batch", "-"], lines)
 }
 

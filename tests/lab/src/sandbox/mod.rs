@@ -44,7 +44,7 @@ pub struct SandboxArgs {
 }
 
 /// The name of this process's sandbox.
-pub(crate) fn current() -> Option<String> {
+pub fn current() -> Option<String> {
     env::var(VARIABLE).ok()
 }
 
@@ -84,7 +84,7 @@ pub fn run(args: &SandboxArgs) -> Result<ExitCode> {
     remove_abandoned();
     // A service manager that stops the run signals the cleaner too.
     let mut cleaner = Command::new("sh");
-    cleaner.args(["-c", r#"trap '' HUP INT TERM; exec "$0" "$@""#]).arg(env::current_exe()?);
+    cleaner.args(["-c", r#"trap '' HUP INT TERM; exec "$0" "$@""#]).arg(lab::program("ringbeat-lab")?);
     cleaner.args(["sandbox-cleaner", &name]).stdin(Stdio::piped());
     let mut cleaner = in_own_session(&mut cleaner).spawn().context("cannot start the cleaner")?;
     let status = run_inside(&name, args, shell);

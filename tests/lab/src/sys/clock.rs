@@ -11,26 +11,26 @@ pub fn boottime_ns() -> u64 {
 }
 
 /// Whether this machine is a guest of `cargo xtask vm lab`, which is discarded afterwards.
-pub(crate) fn is_guest() -> bool {
+pub fn is_guest() -> bool {
     let options = std::fs::read_to_string("/proc/cmdline").unwrap_or_default();
     options.split_whitespace().any(|option| option == "ringbeat.guest")
 }
 
 /// A guest's wall clock, put back when this is dropped.
-pub(crate) struct WallClock {
+pub struct WallClock {
     /// What it is ahead of the boot-time clock when it is right.
     ahead_ns: i128,
 }
 
 impl WallClock {
     /// As it is now, which is taken for right.
-    pub(crate) fn new() -> anyhow::Result<Self> {
+    pub fn new() -> anyhow::Result<Self> {
         anyhow::ensure!(is_guest(), "the wall clock is set only in a guest; use `cargo xtask vm lab`");
         Ok(Self { ahead_ns: ns(clock_gettime(ClockId::Realtime)) - ns(clock_gettime(ClockId::Boottime)) })
     }
 
     /// Sets it to so much more than what is right.
-    pub(crate) fn set(&self, more_ns: i128) -> rustix::io::Result<()> {
+    pub fn set(&self, more_ns: i128) -> rustix::io::Result<()> {
         let now_ns = ns(clock_gettime(ClockId::Boottime)) + self.ahead_ns + more_ns;
         let (seconds, rest) = (now_ns.div_euclid(1_000_000_000), now_ns.rem_euclid(1_000_000_000));
         let (Ok(tv_sec), Ok(tv_nsec)) = (seconds.try_into(), rest.try_into()) else {

@@ -6,14 +6,14 @@ use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
 /// The 64-bit values of a `BPF_F_MMAPABLE` array map, or of a file that another process has mapped too.
 #[derive(Debug)]
-pub(crate) struct SharedWords {
+pub struct SharedWords {
     words: NonNull<AtomicU64>,
     count: usize,
 }
 
 impl SharedWords {
     /// Maps the first `count` values of the array map behind `map`.
-    pub(crate) fn map(map: BorrowedFd<'_>, count: usize) -> io::Result<Self> {
+    pub fn map(map: BorrowedFd<'_>, count: usize) -> io::Result<Self> {
         let bytes = count * size_of::<AtomicU64>();
         // SAFETY: the kernel chooses the address, so no mapping of ours is replaced; the file is checked by
         // mmap.
@@ -25,7 +25,7 @@ impl SharedWords {
     }
 
     /// All words of the map.
-    pub(crate) fn words(&self) -> &[AtomicU64] {
+    pub fn words(&self) -> &[AtomicU64] {
         // SAFETY: `words` starts a page-aligned mapping of `count` words that lives as long as `self`; the
         // kernel and other processes write it too, which is what atomics are for.
         unsafe { std::slice::from_raw_parts(self.words.as_ptr(), self.count) }

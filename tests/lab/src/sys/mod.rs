@@ -1,10 +1,10 @@
 //! The system calls behind the lab. The only unsafe code of this crate.
 
-pub(crate) mod clock;
-pub(crate) mod memory;
-pub(crate) mod net;
+pub mod clock;
+pub mod memory;
+pub mod net;
 pub(crate) mod packet;
-pub(crate) mod process;
-pub(crate) mod ptrace;
-pub(crate) mod sched;
-pub(crate) mod spaces;
+pub mod process;
+pub mod ptrace;
+pub mod sched;
+pub mod spaces;

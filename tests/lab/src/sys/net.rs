@@ -9,7 +9,7 @@ pub(crate) fn indexes<'a>(names: impl IntoIterator<Item = &'a str>) -> io::Resul
 }
 
 /// The offloads of an interface, as `ETHTOOL_GFEATURES` reports them.
-pub(crate) fn features(name: &str) -> io::Result<[u32; 18]> {
+pub fn features(name: &str) -> io::Result<[u32; 18]> {
     // The command, the number of blocks, and four blocks of four words.
     let mut words = [0; 18];
     (words[0], words[1]) = (0x3a, 4);

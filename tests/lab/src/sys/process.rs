@@ -42,7 +42,7 @@ impl ProcessId {
     }
 
     /// All processes of the PID namespace that this one is in, itself included.
-    pub(crate) fn of_its_namespace(self) -> io::Result<Vec<Self>> {
+    pub fn of_its_namespace(self) -> io::Result<Vec<Self>> {
         let namespace = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/pid"));
         let own = namespace(self.pid)?;
         let mut all = Vec::new();
@@ -122,7 +122,7 @@ impl ProcessId {
     /// started from outside are buried outside, perhaps by a process that takes its time; nothing of ours
     /// needs to wait for it.
     #[must_use]
-    pub(crate) fn wait_left(self, patience: Duration) -> bool {
+    pub fn wait_left(self, patience: Duration) -> bool {
         let end = Instant::now() + patience;
         let network = format!("/proc/{}/ns/net", self.pid);
         while self.is_alive() && fs::read_link(&network).is_ok() {
@@ -201,7 +201,7 @@ fn stat(pid: u32) -> io::Result<(u8, u64)> {
 }
 
 /// Gives the command a session of its own: signals of the caller's terminal do not reach it.
-pub(crate) fn in_own_session(command: &mut Command) -> &mut Command {
+pub fn in_own_session(command: &mut Command) -> &mut Command {
     // SAFETY: between fork and exec only the system call setsid is made, which is safe there.
     unsafe { command.pre_exec(|| rustix::process::setsid().map(drop).map_err(io::Error::from)) }
 }

@@ -3,10 +3,11 @@
 use anyhow::{Result, ensure};
 
 /// Holds one thread of a process until it is dropped. The caller's thread is its tracer.
-pub(crate) struct HeldThread(i32);
+pub struct HeldThread(i32);
 
 impl HeldThread {
-    pub(crate) fn new(tid: i32) -> Result<Self> {
+    /// Stops the thread with this id.
+    pub fn new(tid: i32) -> Result<Self> {
         ensure!(
             trace(libc::PTRACE_SEIZE, tid) && trace(libc::PTRACE_INTERRUPT, tid),
             "cannot stop thread {tid}"

@@ -17,7 +17,7 @@ pub(crate) fn enter_idle() -> io::Result<()> {
 }
 
 /// From now on the calling thread comes before all normal ones, with this priority.
-pub(crate) fn enter_fifo(priority: i32) -> io::Result<()> {
+pub fn enter_fifo(priority: i32) -> io::Result<()> {
     schedule(libc::SCHED_FIFO, priority)
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn fresh_network<T: Send>(work: impl FnOnce() -> T + Send) -> io::Res
 }
 
 /// Whether this process may create namespaces. Root in a container usually may not.
-pub(crate) fn is_permitted() -> bool {
+pub fn is_permitted() -> bool {
     unshared(UnshareFlags::NEWUTS, || ()).is_ok()
 }
 

@@ -4,10 +4,10 @@
 //! Each run is one fault and its mending, and what is judged is the whole of it: a node that comes back too early
 //! would answer then.
 
-pub(crate) mod monitors;
+pub mod monitors;
 mod scenario;
-pub(crate) mod series;
-pub(crate) mod services;
+pub mod series;
+pub mod services;
 mod tenures;
 
 use std::{
@@ -22,8 +22,8 @@ use ringbeat_common::limits::SERVICE_GATE;
 use ringbeat_control::{Client, Stats, Status};
 use serde::Serialize;
 
-pub(crate) use self::scenario::{Expected, Scenario};
-pub(crate) use self::tenures::Tenures;
+pub use self::scenario::{Expected, Scenario};
+pub use self::tenures::Tenures;
 use self::{monitors::Monitored, scenario::Strike, tenures::Verdict};
 use super::{
     BenchArgs, Quantiles,
@@ -49,24 +49,24 @@ const RATES_PPM: [i32; 3] = [-100_000, 0, 100_000];
 
 /// The result.
 #[derive(Debug, Serialize)]
-pub(crate) struct Failover {
+pub struct Failover {
     scenario: Scenario,
     profile: String,
     load: usize,
     runs: usize,
     skewed: bool,
     /// Runs without a required takeover in 3 s.
-    pub(crate) missed: usize,
+    pub missed: usize,
     /// Runs in which another node answered, where none had to.
-    pub(crate) moved: usize,
+    pub moved: usize,
     /// From the fault to the first answer of another node.
     answered_ms: Quantiles,
     /// Tenures of gates of two nodes that overlap, by their own logs, and answers that no tenure of their node covers.
-    pub(crate) double_answers: usize,
+    pub double_answers: usize,
     /// The longest time between two answers in a run; where the address moves, until the fault is mended.
     longest_silence_ms: Quantiles,
     /// The longest time in a run in which no request was answered: the same without what the machine stood still.
-    pub(crate) longest_unanswered_ms: Quantiles,
+    pub longest_unanswered_ms: Quantiles,
     /// The longest time in a run from a request to the next answer: late answers count, too.
     longest_wait_ms: Quantiles,
     /// The longest time in a run in which the client could not send. It runs below the daemons' priority,
@@ -87,12 +87,12 @@ pub(crate) struct Failover {
     /// stall at that time, if there was one.
     outliers: Vec<Outlier>,
     /// What was wrong, in words; empty if all is well.
-    pub(crate) wrong: Vec<String>,
+    pub wrong: Vec<String>,
 }
 
 impl Failover {
     /// The outages in ms that exceed `most_ms` by more than a stall explains: its length, and `renewal_ms` to regain the lease.
-    pub(crate) fn unexcused_above(&self, most_ms: f64, renewal_ms: f64) -> Vec<f64> {
+    pub fn unexcused_above(&self, most_ms: f64, renewal_ms: f64) -> Vec<f64> {
         let is_too_long = |outlier: &&Outlier| {
             let waived_ms: f64 = outlier.stall_ms.map_or(0.0, |stall_ms| stall_ms + renewal_ms);
             outlier.gaps.unanswered_ms > most_ms + waived_ms
@@ -177,12 +177,7 @@ pub(super) fn run_desired(
 }
 
 /// The same in a lab of the caller's, on a machine as it is.
-pub(crate) fn run_desired_in(
-    spec: LabSpec,
-    scenario: Scenario,
-    runs: usize,
-    skewed: bool,
-) -> Result<Failover> {
+pub fn run_desired_in(spec: LabSpec, scenario: Scenario, runs: usize, skewed: bool) -> Result<Failover> {
     let lab = Lab::up(desired_spec(spec))?;
     let machine = Machine::start(false, 0, 0)?;
     let result = desired(&lab, scenario, skewed)?.measure(&machine, 0, runs);
@@ -216,7 +211,7 @@ fn desired(lab: &Lab, scenario: Scenario, skewed: bool) -> Result<Bench<'_>> {
 }
 
 /// The same in a lab of the caller's, on a machine as it is.
-pub(crate) fn run_in(spec: LabSpec, scenario: Scenario, runs: usize, skewed: bool) -> Result<Failover> {
+pub fn run_in(spec: LabSpec, scenario: Scenario, runs: usize, skewed: bool) -> Result<Failover> {
     let lab = Lab::up(spec)?;
     let machine = Machine::start(false, 0, 0)?;
     let result = Bench { lab: &lab, scenario, skewed, address: probed(&lab)?, is_desired: false }

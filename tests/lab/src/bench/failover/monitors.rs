@@ -39,20 +39,20 @@ struct MonitoringLoad {
 }
 
 /// Turns the HTTP endpoint on, from the daemon's next start.
-pub(crate) fn enable_http(node: &Node<'_>) -> Result<()> {
+pub fn enable_http(node: &Node<'_>) -> Result<()> {
     let mut file = OpenOptions::new().append(true).open(node.etc().join("ringbeat.toml"))?;
     Ok(writeln!(file, "\n[http]\nlisten = \"{LISTEN}\"")?)
 }
 
 /// A connection to the node's HTTP endpoint.
-pub(crate) fn connect_http(node: &Node<'_>) -> Result<TcpStream> {
+pub fn connect_http(node: &Node<'_>) -> Result<TcpStream> {
     let stream = node.in_network(|| TcpStream::connect(LISTEN))??;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     Ok(stream)
 }
 
 /// Sends `request`, such as `GET /metrics`. Returns the status and the body.
-pub(crate) fn http(node: &Node<'_>, request: &str) -> Result<(u16, String)> {
+pub fn http(node: &Node<'_>, request: &str) -> Result<(u16, String)> {
     let (mut stream, mut answer) = (connect_http(node)?, String::new());
     stream.write_all(format!("{request} HTTP/1.1\r\nHost: node\r\n\r\n").as_bytes())?;
     stream.read_to_string(&mut answer)?;

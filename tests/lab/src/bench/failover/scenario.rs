@@ -27,7 +27,7 @@ const HOUR_NS: i128 = 3_600_000_000_000;
 /// What happens to the holder, where nothing else is said.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Scenario {
+pub enum Scenario {
     /// Its daemon is killed
     Kill,
     /// It vanishes, the whole host
@@ -76,7 +76,7 @@ pub(crate) enum Scenario {
 
 /// What becomes of the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Expected {
+pub enum Expected {
     /// Another node answers.
     Moves,
     /// No other node ever answers.

@@ -37,7 +37,7 @@ const STABLE: Duration = Duration::from_millis(1100);
 /// Resources that must ride out every blip: an agent's, and a service in its group.
 const WAITING: [&str; 2] = ["database", "worker"];
 /// The agent of the first.
-pub(crate) const DUMMY_AGENT: &str = "/usr/lib/ocf/resource.d/heartbeat/Dummy";
+pub const DUMMY_AGENT: &str = "/usr/lib/ocf/resource.d/heartbeat/Dummy";
 /// More events than one blip causes on a node.
 const EVENTS: u32 = 1000;
 
@@ -62,10 +62,11 @@ const FAULTS: [Scenario; 17] = [
 ];
 
 /// `SplitMix64`: the same seed gives the same series.
-pub(crate) struct Random(pub(crate) u64);
+pub struct Random(pub u64);
 
 impl Random {
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+    /// The next number below `bound`.
+    pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -88,50 +89,52 @@ impl Random {
 
 /// The result of `bench blips`.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct BlipReport {
+pub struct BlipReport {
     seed: u64,
     profile: String,
     /// Blips of one node's ports, and of the whole network.
-    pub(crate) port_blips: usize,
-    pub(crate) network_blips: usize,
+    pub port_blips: usize,
+    /// How many blips hit the whole network.
+    pub network_blips: usize,
     /// Calls of the fence agent to power a node off.
-    pub(crate) fencings: usize,
+    pub fencings: usize,
     /// Blips after which a waiting resource was stopped or started.
     pub(crate) waiting_restarted: usize,
     /// Blips of the whole network after which any resource was.
     pub(crate) network_restarted: usize,
     /// Overlapping tenures of two nodes, and answers outside any tenure.
-    pub(crate) double_answers: usize,
+    pub double_answers: usize,
     /// From the end of a blip of the whole network to the end of the address's last silence.
-    pub(crate) answers_again_ms: Quantiles,
+    pub answers_again_ms: Quantiles,
     /// The address's longest silence in a blip of one node's ports.
     port_silence_ms: Quantiles,
     machine: Option<MachineReport>,
     /// One line for each violation.
-    pub(crate) wrong: Vec<String>,
+    pub wrong: Vec<String>,
 }
 
 /// The result of `bench faults`.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct FaultReport {
+pub struct FaultReport {
     seed: u64,
     profile: String,
     /// How often each scenario ran.
     faults: BTreeMap<String, usize>,
     /// Faults after which no other node answered, though one had to.
-    pub(crate) missed: usize,
+    pub missed: usize,
     /// Overlapping tenures of two nodes, and answers outside any tenure.
-    pub(crate) double_answers: usize,
-    pub(crate) answers: usize,
+    pub double_answers: usize,
+    /// How many answers the client got.
+    pub answers: usize,
     /// From a fault that moves the address to the first answer of another node.
     answered_ms: Quantiles,
     machine: Option<MachineReport>,
     /// One line for each violation.
-    pub(crate) wrong: Vec<String>,
+    pub wrong: Vec<String>,
 }
 
 /// Runs `runs` blips in a new lab.
-pub(crate) fn blips(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) -> Result<BlipReport> {
+pub fn blips(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) -> Result<BlipReport> {
     let lab = Lab::up(desired_spec(spec))?;
     let report = run_blips(&lab, seed, runs);
     end(lab, report.as_ref().is_ok_and(|report| report.wrong.is_empty()))?;
@@ -139,7 +142,7 @@ pub(crate) fn blips(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) ->
 }
 
 /// Runs `runs` faults in a new lab.
-pub(crate) fn faults(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) -> Result<FaultReport> {
+pub fn faults(spec: LabSpec, machine: &Machine, seed: u64, runs: usize) -> Result<FaultReport> {
     let lab = Lab::up(desired_spec(spec))?;
     let report = run_faults(&lab, seed, runs);
     end(lab, report.as_ref().is_ok_and(|report| report.wrong.is_empty()))?;
@@ -272,7 +275,7 @@ fn isolate_all(lab: &Lab, names: &[String]) -> Result<u64> {
 }
 
 /// The resources that any node has seen start, stop or fail since then.
-pub(crate) fn changed_since(lab: &Lab, since_ns: u64) -> Result<Vec<String>> {
+pub fn changed_since(lab: &Lab, since_ns: u64) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for node in lab.nodes() {
         let events = Client::connect(&node.socket()?)?.events(None, Some(EVENTS))?;

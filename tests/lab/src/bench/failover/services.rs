@@ -44,7 +44,7 @@ const NAME: &str = "web";
 /// What the cluster runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Resource {
+pub enum Resource {
     /// A service address of the configuration file
     Address,
     /// An address of the desired state
@@ -57,18 +57,18 @@ pub(crate) enum Resource {
 
 /// The result.
 #[derive(Debug, Serialize)]
-pub(crate) struct Services {
+pub struct Services {
     resource: Resource,
     scenario: Option<Scenario>,
     profile: String,
     runs: usize,
     skewed: bool,
     /// Runs without a recovery in 3 s, or in 6 s with `--default-grace`.
-    pub(crate) missed: usize,
+    pub missed: usize,
     /// From the fault to the first connection that was accepted again; of an agent, to the end of its start.
     pub(crate) back_ms: Quantiles,
     /// Of a service: tenures of two nodes that overlap, and connections that no tenure of their node covers.
-    pub(crate) double_answers: Option<usize>,
+    pub double_answers: Option<usize>,
     /// From the fault to the coordinator's order.
     ordered_ms: Quantiles,
     machine: MachineReport,
@@ -93,7 +93,7 @@ pub(in crate::bench) fn run(
 }
 
 /// The same in a lab of the caller's, on a machine as it is, with wrong clocks.
-pub(crate) fn run_in(spec: LabSpec, resource: Resource, scenario: Scenario, runs: usize) -> Result<Services> {
+pub fn run_in(spec: LabSpec, resource: Resource, scenario: Scenario, runs: usize) -> Result<Services> {
     let lab = Lab::up(spec)?;
     let bench = Bench { lab: &lab, resource, scenario: Some(scenario), skewed: true, default_grace: false };
     let result = bench.measure(&Machine::start(false, 0, 0)?, runs);
@@ -160,7 +160,7 @@ impl Bench<'_> {
         Ok(match self.resource {
             Resource::Address | Resource::Desired => bail!("an address has a bench of its own"),
             Resource::Service => {
-                let program = std::env::current_exe().context("this program")?;
+                let program = crate::lab::program("ringbeat-lab")?;
                 let program = program.to_str().context("a path in UTF-8")?;
                 let command = format!("[{program:?}, \"serve\", \"0.0.0.0:{PORT}\"]");
                 format!(
@@ -283,7 +283,7 @@ pub(crate) fn runs_on(status: &str, resource: &str) -> Result<Option<String>> {
 }
 
 /// Makes this the desired state, and gives its version. The cluster may write something down at the same moment.
-pub(crate) fn apply(node: &Node<'_>, desired: &str) -> Result<String> {
+pub fn apply(node: &Node<'_>, desired: &str) -> Result<String> {
     const ATTEMPTS: usize = 5;
     let mut client = Client::connect(&node.socket()?)?;
     for _ in 1..ATTEMPTS {

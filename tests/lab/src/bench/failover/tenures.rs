@@ -25,7 +25,7 @@ pub(crate) struct Tenure {
 
 /// What is wrong with a set of answers.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub struct Verdict {
     /// Pairs of tenures of two nodes that overlap.
     pub(crate) overlaps: Vec<(Tenure, Tenure)>,
     /// Answers that no tenure of their node covers.
@@ -34,13 +34,13 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     /// The number of moments at which two nodes answered, or one past its gate.
-    pub(crate) const fn double(&self) -> usize {
+    pub const fn double(&self) -> usize {
         self.overlaps.len() + self.outside.len()
     }
 }
 
 /// The gates of one number on all nodes of a lab.
-pub(crate) struct Tenures {
+pub struct Tenures {
     gate: usize,
     skewed: bool,
     /// By the number of their map: a node that boots has another one.
@@ -56,12 +56,12 @@ struct Log {
 
 impl Tenures {
     /// Of the gates of this number.
-    pub(crate) fn watch(gate: usize, skewed: bool) -> Self {
+    pub fn watch(gate: usize, skewed: bool) -> Self {
         Self { gate, skewed, logs: RefCell::default() }
     }
 
     /// Takes up the logs that are pinned now, beside those that are known.
-    pub(crate) fn refresh(&self, lab: &Lab) -> Result<()> {
+    pub fn refresh(&self, lab: &Lab) -> Result<()> {
         for node in lab.nodes() {
             let pinned =
                 (node.pinned_array("GATE_LOGS", GATES_MAX), node.pinned_array("GATE_PASTS", GATES_MAX));
@@ -102,7 +102,7 @@ impl Tenures {
     }
 
     /// Judges all that has happened since the last `forget`.
-    pub(crate) fn judge(&self, answers: &[Answer]) -> Result<Verdict> {
+    pub fn judge(&self, answers: &[Answer]) -> Result<Verdict> {
         Ok(judge(&self.all()?, answers, if self.skewed { ROUNDING_NS } else { 0 }))
     }
 

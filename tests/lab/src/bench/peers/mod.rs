@@ -138,7 +138,7 @@ struct Comparison {
 }
 
 /// Whether this machine has keepalived and BIRD.
-pub(crate) fn is_installed() -> bool {
+pub fn is_installed() -> bool {
     [EngineName::KeepalivedFast, EngineName::BirdFast].iter().all(|name| name.engine().version().is_ok())
 }
 

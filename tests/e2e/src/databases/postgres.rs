@@ -1,0 +1,221 @@
+//! PostgreSQL with the agents pgsql and PAF.
+
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use ringbeat_core::policy::Score;
+
+use super::{
+    Cluster, Installation, NODES, Page, first,
+    writer::{Dialect, Writer, numbers},
+};
+use crate::{
+    Ctx, Skip,
+    support::{
+        expect::{quiet, wait_for},
+        resources::SERVER,
+    },
+};
+
+const PGSQL: Installation = Installation {
+    files: &["/usr/lib/ocf/resource.d/heartbeat/pgsql", "/usr/bin/psql"],
+    directories: &["/var/lib/postgresql"],
+    user: "postgres",
+    runtime: "/run/postgresql",
+};
+const PAF: Installation =
+    Installation { files: &["/usr/lib/ocf/resource.d/heartbeat/pgsqlms", "/usr/bin/psql"], ..PGSQL };
+
+const DIALECT: Dialect = Dialect {
+    client: "psql -XqAt -v ON_ERROR_STOP=1 'host=10.78.0.50 user=postgres password=secret'",
+    write: |number| format!("INSERT INTO written VALUES ({number});\nSELECT {number};\n"),
+    acknowledged: numbers,
+    read: "SELECT number FROM written;",
+};
+
+/// A running database with a writing client.
+struct Postgres {
+    writer: Writer,
+    cluster: Cluster,
+    is_paf: bool,
+}
+
+impl Postgres {
+    fn new(ctx: &Ctx, is_paf: bool) -> Result<Self> {
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let newest =
+            versions.map(|version| version.path()).filter(|path| path.join("bin/initdb").exists()).max();
+        let newest = newest.ok_or_else(|| Skip("PostgreSQL is missing".to_owned()))?;
+        let page = Page::read("postgresql.md")?.replace("/usr/lib/postgresql/15", &newest.to_string_lossy());
+        let cluster = Cluster::new(ctx, if is_paf { &PAF } else { &PGSQL }, page)?;
+        cluster.follow("Prepare the database", NODES)?;
+        if is_paf {
+            cluster.follow("With PAF", NODES)?;
+        }
+        cluster.configure(&["Configure the cluster", if is_paf { "With PAF" } else { "With pgsql" }])?;
+        let [primary, ..] = replicating(&cluster, is_paf)?;
+        let statements = "ALTER ROLE postgres PASSWORD 'secret'; CREATE TABLE written (number bigint)";
+        cluster.shell(primary, false, &format!("psql -c \"{statements}\""))?;
+        Ok(Self { writer: Writer::start(&cluster.lab, DIALECT)?, cluster, is_paf })
+    }
+
+    fn replicating(&self) -> Result<[&'static str; 3]> {
+        replicating(&self.cluster, self.is_paf)
+    }
+
+    /// Rebuilds the former primary, and any node that pgsql has banned.
+    fn rebuild(&self, former: &str) -> Result<()> {
+        let status = self.cluster.status()?;
+        self.cluster.follow("Rebuild a node", first(former))?;
+        for instance in status.instances.iter().filter(|it| it.start_failed && it.node != former) {
+            ensure!(!self.is_paf, "{instance:?}");
+            self.cluster.follow("Rebuild a node", first(&instance.node))?;
+        }
+        Ok(())
+    }
+
+    /// pgsql refuses to start a former primary.
+    fn wait_until_locked_out(&self, former: &str) -> Result<()> {
+        wait_for(SERVER, &format!("{former} is refused"), || {
+            let instances = self.cluster.status()?.instances;
+            Ok(instances.iter().any(|it| it.node == former && it.start_failed && !it.role.is_active()))
+        })
+    }
+
+    fn crash(&self) -> Result<()> {
+        let [primary, ..] = self.replicating()?;
+        self.crash_primary(primary)
+    }
+
+    /// The floating IP leaves while the standbys wait for the answer to a login, as a demoted node does by chance. Only
+    /// the page's keepalives end that wait.
+    fn crash_during_logins(&self) -> Result<()> {
+        let [primary, standbys @ ..] = self.replicating()?;
+        let hang = "kill -STOP $(head -1 ha/data/postmaster.pid); pkill -f '^postgres: walsender'";
+        self.cluster.shell(primary, false, hang)?;
+        for standby in standbys {
+            // The first message of a login has 8 bytes.
+            let unread = format!("ss -Htn state established sport 5432 dst {standby} | grep '^8 '");
+            wait_for(SERVER, "a standby logs in", || {
+                self.cluster.shell(primary, true, &unread).map(|_| true)
+            })?;
+        }
+        // Until it is acknowledged, a retransmission would end the wait.
+        quiet();
+        self.crash_primary(primary)
+    }
+
+    fn crash_primary(&self, primary: &str) -> Result<()> {
+        self.cluster.crash(primary)?;
+        self.cluster
+            .verify(&self.writer, "a crash of the primary")
+            .with_context(|| connections(&self.cluster))?;
+        let [next, ..] = self.cluster.roles(1)?;
+        self.rebuild(primary)?;
+        ensure!(self.replicating()?[0] == next, "the primary has moved again");
+        Ok(())
+    }
+
+    fn switch_over(&self) -> Result<()> {
+        let nodes @ [primary, standby, _] = self.replicating()?;
+        self.cluster.follow("Switch over", nodes)?;
+        self.cluster.verify(&self.writer, "a switch-over")?;
+        if !self.is_paf {
+            self.wait_until_locked_out(primary)?;
+            self.rebuild(primary)?;
+        }
+        ensure!(self.replicating()?[0] == standby, "{standby} is not the primary");
+        Ok(())
+    }
+
+    fn restart(&self) -> Result<()> {
+        let nodes = self.replicating()?;
+        if !self.is_paf {
+            self.cluster.follow("Restart the whole cluster", nodes)?;
+        }
+        self.cluster.follow("With either agent", nodes)?;
+        let [primary, ..] = self.replicating()?;
+        self.cluster.verify(&self.writer, "a restart of the cluster")?;
+        ensure!(primary == nodes[0], "{} is no longer the primary", nodes[0]);
+        Ok(())
+    }
+
+    /// Without the page's `wal_sender_timeout`, pgsql's primary would wait for a minute.
+    fn crash_standby(&self) -> Result<()> {
+        let [_, standby, _] = self.replicating()?;
+        let began = Instant::now();
+        self.cluster.crash(standby)?;
+        self.cluster.verify(&self.writer, "a crash of the synchronous standby")?;
+        ensure!(began.elapsed() < Duration::from_secs(40), "writes stalled for {:?}", began.elapsed());
+        self.cluster.start_daemons(&[standby])
+    }
+
+    fn lose_power(&self) -> Result<()> {
+        let [primary, ..] = self.replicating()?;
+        NODES.iter().try_for_each(|node| self.cluster.lab.crash(node).map(drop))?;
+        NODES.iter().try_for_each(|node| self.cluster.boot(node))?;
+        self.cluster.start_daemons(&NODES)?;
+        self.cluster.verify(&self.writer, "a power failure of all nodes")?;
+        if !self.is_paf {
+            self.wait_until_locked_out(primary)?;
+            self.rebuild(primary)?;
+        }
+        self.replicating().map(drop)
+    }
+
+    fn run(self, events: &[fn(&Self) -> Result<()>]) -> Result<()> {
+        events.iter().try_for_each(|event| event(&self))?;
+        self.cluster.finish(self.writer)
+    }
+}
+
+/// Waits until both standbys stream and one can take over. Returns the primary, that standby, and the other one.
+fn replicating(cluster: &Cluster, is_paf: bool) -> Result<[&'static str; 3]> {
+    let [primary, one, two] = cluster.roles(3)?;
+    let candidates = || -> Result<Vec<String>> {
+        let instances = cluster.status()?.instances.into_iter();
+        let able = instances.filter(|it| it.node != primary && it.promotion_score > Some(Score::ZERO));
+        Ok(able.map(|it| it.node).collect())
+    };
+    let query =
+        "psql -Atc \"SELECT sync_state FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1\"";
+    let (states, count) = if is_paf { ("quorum\nquorum\n", 2) } else { ("async\nsync\n", 1) };
+    wait_for(SERVER, &format!("two standbys follow {primary}"), || {
+        Ok(candidates()?.len() == count && cluster.shell(primary, false, query)? == states)
+    })
+    .with_context(|| connections(cluster))?;
+    let standby = candidates()?.pop().context("no standby can be promoted")?;
+    cluster.step(&format!("{primary} is the primary, and {standby} can take over"));
+    Ok(if standby == one { [primary, one, two] } else { [primary, two, one] })
+}
+
+fn connections(cluster: &Cluster) -> String {
+    let of_node = |node| {
+        cluster.shell(node, true, "hostname; pgrep -af '^postgres: wal' || true; ss -Htnop dport 5432")
+    };
+    NODES.into_iter().flat_map(of_node).collect()
+}
+
+pub(super) fn pgsql(ctx: &mut Ctx) -> Result<()> {
+    Postgres::new(ctx, false)?.run(&[Postgres::crash, Postgres::switch_over, Postgres::restart])
+}
+
+pub(super) fn paf(ctx: &mut Ctx) -> Result<()> {
+    Postgres::new(ctx, true)?.run(&[
+        Postgres::crash,
+        Postgres::crash_during_logins,
+        Postgres::switch_over,
+        Postgres::restart,
+    ])
+}
+
+pub(super) fn outages_of_pgsql(ctx: &mut Ctx) -> Result<()> {
+    Postgres::new(ctx, false)?.run(&[Postgres::crash_standby, Postgres::lose_power])
+}
+
+pub(super) fn outages_of_paf(ctx: &mut Ctx) -> Result<()> {
+    Postgres::new(ctx, true)?.run(&[Postgres::crash_standby, Postgres::lose_power])
+}

@@ -1,0 +1,146 @@
+//! `ringbeat cluster drill`, and what readiness makes of it.
+
+use std::thread;
+
+use anyhow::{Result, anyhow, ensure};
+use ringbeat_lab::{Lab, LabSpec, StartOptions, bench::failover::services::apply, web::ADDRESS};
+
+use crate::{
+    ALL, Ctx, Test,
+    support::{
+        expect::{all_up, client, wait},
+        fence_device::Fence,
+        host_tools::{expect, run},
+        resources::{LONG, runs_on},
+    },
+};
+
+pub(super) const TESTS: &[Test] = &[
+    Test { name: "drills/moves", needs: ALL, timeout: LONG, run: moves },
+    Test { name: "drills/fencing", needs: ALL, timeout: LONG, run: fencing },
+];
+
+/// A sticky group on n2, whose service exits where the file /run/broken exists.
+fn start(ctx: &Ctx) -> Result<(Fence, Lab)> {
+    let lab = ctx.running(LabSpec { profile: "wan".to_owned(), addresses: Vec::new(), ..ctx.spec() })?;
+    let (fence, n1) = (Fence::new(&lab)?, lab.node("n1")?);
+    all_up(&lab)?;
+    wait("the store is settled", || Ok(client(&n1)?.state(None)?.standing == "settled"))?;
+    let text = format!(
+        "defaults = {{ resource_stickiness = 100 }}
+        resource = [
+            {{ name = 'ip', kind = 'address', parameters = {{ address = '{ADDRESS}/24' }} }},
+            {{ name = 'app', kind = 'service', parameters = {{ command = ['/bin/sh', '-c', 'sleep 0.3; [ -e /run/broken ] || exec sleep 999'] }} }},
+            {{ name = 'report', kind = 'service', parameters = {{ command = ['/bin/sleep', '998'] }} }},
+        ]
+        order = [{{ name = 'later', first = 'web', then = 'report' }}]
+        notify = [{{ resource = 'web', on = ['master'], command = ['/bin/sh', '-c', '[ ! -e /run/hook ] || . /run/hook'] }}]
+        group = [{{ name = 'web', members = ['ip', 'app'] }}]
+        location = [{{ name = 'home', resource = 'web', node = 'n2', score = 10 }}, {{ name = 'aside', resource = 'report', node = 'n1', score = 10 }}]
+        fence_device = [{{ name = 'pdu', agent = {:?}, plugs = {{ n2 = 'n2', n3 = 'n2' }} }}]",
+        fence.agent()
+    );
+    apply(&n1, &text)?;
+    is_home(&lab)?;
+    Ok((fence, lab))
+}
+
+fn is_home(lab: &Lab) -> Result<()> {
+    let n1 = lab.node("n1")?;
+    wait("the group is on n2", || {
+        Ok(client(&n1)?.detailed_failover()?.operations.is_empty()
+            && runs_on(&n1, "app")? == ["n2"]
+            && runs_on(&n1, "report")? == ["n1"])
+    })
+}
+
+fn doctor_says(lab: &Lab, words: &str) -> Result<String> {
+    expect(lab, "n1", "ringbeat doctor; :", 0, words)
+}
+
+fn moves(ctx: &mut Ctx) -> Result<()> {
+    let (_fence, lab) = start(ctx)?;
+    let history = run(&lab, "n1", "ringbeat config history")?;
+    doctor_says(&lab, "untested: the start of app, ip\n")?;
+    expect(
+        &lab,
+        "n1",
+        "ringbeat cluster drill",
+        1,
+        "move web to n3: interrupts app, ip twice; restarts report",
+    )?;
+    let report: serde_json::Value =
+        serde_json::from_str(&run(&lab, "n1", "ringbeat -o json cluster drill --yes")?)?;
+    let is_timed = |step: usize| {
+        ["outage_ms", "return_outage_ms"].iter().all(|it| report["steps"][step][it].as_f64() > Some(0.0))
+    };
+    ensure!(is_timed(0) && is_timed(1) && runs_on(&lab.node("n1")?, "app")? == ["n2"], "{report}");
+    let text = doctor_says(&lab, "with this configuration")?;
+    ensure!(
+        !text.contains("untested: the start") && run(&lab, "n1", "ringbeat config history")? == history,
+        "{text}"
+    );
+
+    ctx.step("the command is killed while the group is away");
+    run(
+        &lab,
+        "n3",
+        &format!(
+            "ringbeat cluster drill --to n3 --yes & until ip address | grep -q {ADDRESS}; do sleep 0.02; done; kill -KILL $!"
+        ),
+    )?;
+    is_home(&lab)?;
+
+    ctx.step("the notify script fails on n3, and then hangs");
+    let drill = "ringbeat cluster drill web --to n3 --yes";
+    expect(&lab, "n3", &format!("echo 'sleep 1.5; exit 1' >/run/hook; {drill}"), 5, "the notify script")?;
+    expect(
+        &lab,
+        "n3",
+        &format!("echo sleep 20 >/run/hook; {drill} --timeout 1s"),
+        5,
+        "All resources are where they were",
+    )?;
+    run(&lab, "n3", "rm /run/hook; pkill -xf 'sleep 20'")?;
+    is_home(&lab)?;
+
+    ctx.step("the service exits on n3");
+    ctx.step(&expect(
+        &lab,
+        "n3",
+        "touch /run/broken; ringbeat cluster drill --to n3 --yes",
+        5,
+        "All resources are where they were",
+    )?);
+    doctor_says(&lab, "failed: the move of web to n3")?;
+    run(&lab, "n1", "ringbeat property set batch_limit=9")?;
+    doctor_says(&lab, "the configuration has changed since")?;
+    lab.down()
+}
+
+fn fencing(ctx: &mut Ctx) -> Result<()> {
+    let (fence, lab) = start(ctx)?;
+    expect(&lab, "n1", "ringbeat cluster drill --fence n1 --yes", 1, "another node")?;
+    let text = thread::scope(|scope| {
+        let drill = scope.spawn(|| {
+            expect(&lab, "n1", "ringbeat cluster drill --fence n2 --yes --timeout 30s", 0, "passed")
+        });
+        wait("n2 is off", || {
+            Ok(client(&lab.node("n1")?)?.failover()?.fencings.iter().any(|it| it.outcome == "done"))
+        })?;
+        fence.begin_anew("n2")?;
+        lab.node("n2")?.start(&StartOptions::default())?;
+        drill.join().map_err(|_| anyhow!("the thread has panicked"))?
+    })?;
+    is_home(&lab)?;
+    ctx.step(&format!("{text}the outlet of n3 is that of n2"));
+    ctx.step(&expect(
+        &lab,
+        "n1",
+        "ringbeat cluster drill --fence n3 --yes",
+        5,
+        "n2 went silent; check the outlet of n3",
+    )?);
+    drop(fence);
+    lab.down()
+}

@@ -1,0 +1,226 @@
+//! The steps of a series, when each is possible, and what it may disturb. After every step the cluster must be able to serve.
+
+use std::collections::BTreeSet;
+
+use ringbeat_lab::bench::failover::series::Random;
+
+/// The nodes of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shape {
+    /// With `two_node`.
+    Two,
+    /// Two nodes, and a witness as the third.
+    Witness,
+    Three,
+    Five,
+}
+
+/// A step. Nodes are numbered from 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// A graceful restart.
+    Restart(usize),
+    /// All nodes reload, with a new version if none is down.
+    Reload,
+    /// This node, or none, is in maintenance.
+    Maintenance(Option<usize>),
+    /// A clean shutdown of the daemon.
+    Stop(usize),
+    Start(usize),
+    /// The daemon is killed, and started again.
+    Crash(usize),
+    PowerLoss(usize),
+    /// The node's heartbeat links are cut for so many ms.
+    Blip(usize, u64),
+    ReadOnly(usize),
+    /// The read-only disk works again.
+    Repair,
+    /// The node's disk fills up, and stays full across boots. That excuses nothing.
+    Fill(usize),
+    /// The full disk has room again.
+    Free(usize),
+    /// All other nodes lose power, and this one is recovered.
+    Recover(usize),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Power {
+    Running,
+    /// The machine is on, and its daemon has shut down.
+    Stopped,
+    Off,
+}
+
+/// What a step may do.
+#[derive(Debug, Default)]
+pub(super) struct Allowance {
+    /// The nodes on which a resource may be stopped or demoted.
+    pub(super) disturbed: Vec<usize>,
+    /// The node that may be fenced, beside those that are off.
+    pub(super) fenced: Option<usize>,
+    /// The node with a read-only disk, if it may be left out of the view.
+    pub(super) left_out: Option<usize>,
+}
+
+/// What the cluster should be like.
+#[derive(Clone, Debug)]
+pub(super) struct Model {
+    pub(super) shape: Shape,
+    pub(super) nodes: Vec<Power>,
+    pub(super) maintenance: Option<usize>,
+    pub(super) read_only: Option<usize>,
+    /// The nodes with full disks.
+    full: BTreeSet<usize>,
+    /// The node that was recovered, until a majority is back.
+    survivor: Option<usize>,
+}
+
+impl Model {
+    pub(super) fn new(shape: Shape) -> Self {
+        let count = match shape {
+            Shape::Two => 2,
+            Shape::Witness | Shape::Three => 3,
+            Shape::Five => 5,
+        };
+        Self {
+            shape,
+            nodes: vec![Power::Running; count],
+            maintenance: None,
+            read_only: None,
+            full: BTreeSet::new(),
+            survivor: None,
+        }
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node] == Power::Running)
+    }
+
+    pub(super) fn is_witness(&self, node: usize) -> bool {
+        self.shape == Shape::Witness && node == 2
+    }
+
+    const fn is_majority(&self, count: usize) -> bool {
+        2 * count > self.nodes.len()
+    }
+
+    /// Whether a change of the configuration can be committed.
+    pub(super) fn can_commit(&self) -> bool {
+        let writable = self.running().filter(|node| Some(*node) != self.read_only).count();
+        let is_alone = self.shape == Shape::Two && self.running().count() == 1 || self.survivor.is_some();
+        self.is_majority(writable) || is_alone && self.read_only.is_none()
+    }
+
+    /// The cluster after a step; none if the step is not possible now.
+    pub(super) fn after(&self, step: Step) -> Option<Self> {
+        let mut next = self.clone();
+        let runs = |node: usize| self.nodes[node] == Power::Running;
+        // A daemon cannot start on a read-only disk, and it needs a commit to get the configuration.
+        let may_restart = |node: usize| runs(node) && self.read_only != Some(node) && self.can_commit();
+        let is_possible = match step {
+            Step::Restart(node) | Step::Crash(node) => may_restart(node),
+            Step::Reload => self.read_only.is_none(),
+            Step::Blip(node, _) => runs(node),
+            Step::Maintenance(node) => {
+                next.maintenance = node;
+                let is_worker = node.is_none_or(|node| runs(node) && !self.is_witness(node));
+                self.can_commit() && is_worker && node.is_some() != self.maintenance.is_some()
+            }
+            Step::Stop(node) => {
+                next.nodes[node] = Power::Stopped;
+                may_restart(node) && self.survivor != Some(node)
+            }
+            Step::PowerLoss(node) => {
+                next.nodes[node] = Power::Off;
+                next.read_only.take_if(|it| *it == node);
+                runs(node) && self.maintenance != Some(node) && self.survivor != Some(node)
+            }
+            Step::Start(node) => {
+                next.nodes[node] = Power::Running;
+                next.survivor = self.survivor.filter(|_| !next.is_majority(next.running().count()));
+                !runs(node)
+            }
+            Step::ReadOnly(node) => {
+                next.read_only = Some(node);
+                runs(node) && self.read_only.is_none() && !self.full.contains(&node)
+            }
+            Step::Fill(node) => self.read_only != Some(node) && next.full.insert(node),
+            Step::Free(node) => next.full.remove(&node),
+            Step::Repair => next.read_only.take().is_some(),
+            Step::Recover(node) => {
+                next.nodes.fill(Power::Off);
+                (next.nodes[node], next.survivor) = (Power::Running, Some(node));
+                self.shape != Shape::Two
+                    && may_restart(node)
+                    && self.read_only.is_none()
+                    && self.survivor.is_none()
+            }
+        };
+        let has_worker = next.running().any(|node| !next.is_witness(node) && next.maintenance != Some(node));
+        // Two nodes serve on with one failed disk, though they cannot commit.
+        let serves = next.can_commit() || next.shape == Shape::Two && next.running().count() == 2;
+        let can_spare =
+            || self.may_leave_out(step).is_none_or(|it| next.after(Step::PowerLoss(it)).is_some());
+        (is_possible && has_worker && serves && can_spare()).then_some(next)
+    }
+
+    /// A new daemon uses higher epochs. A node that cannot record them is left out, and then fenced like any lost node.
+    fn may_leave_out(&self, step: Step) -> Option<usize> {
+        self.read_only.filter(|_| matches!(step, Step::Restart(_) | Step::Crash(_) | Step::Start(_)))
+    }
+
+    /// What a step may do to the nodes.
+    pub(super) fn allowance(&self, step: Step) -> Allowance {
+        Allowance {
+            disturbed: self.may_disturb(step),
+            fenced: self.may_fence(step),
+            left_out: self.may_leave_out(step),
+        }
+    }
+
+    fn may_disturb(&self, step: Step) -> Vec<usize> {
+        // Without that daemon the others have no quorum, and stop their resources if its start outlasts the grace period.
+        let is_needed =
+            |node: usize| !self.is_majority(self.running().count() - 1) || self.survivor == Some(node);
+        match step {
+            Step::Stop(node) if self.maintenance != Some(node) => vec![node],
+            Step::Crash(node) if is_needed(node) && self.shape != Shape::Two => self.running().collect(),
+            Step::Recover(node) => vec![node],
+            _ => Vec::new(),
+        }
+    }
+
+    fn may_fence(&self, step: Step) -> Option<usize> {
+        match step {
+            Step::Crash(node) => Some(node),
+            // What it has left running is managed again, and out of reach.
+            Step::Maintenance(None) => self.maintenance.filter(|node| self.nodes[*node] == Power::Stopped),
+            _ => None,
+        }
+    }
+
+    pub(super) fn choose(&self, random: &mut Random) -> Step {
+        loop {
+            let node = random.below(self.nodes.len() as u64) as usize;
+            let step = match random.below(46) {
+                0..9 => Step::Restart(node),
+                9..11 => Step::Reload,
+                11..14 => Step::Maintenance(self.maintenance.is_none().then_some(node)),
+                14..19 => Step::Stop(node),
+                19..26 => Step::Start(node),
+                26..30 => Step::Crash(node),
+                30..32 => Step::PowerLoss(node),
+                32..35 => Step::Blip(node, 10 + random.below(300)),
+                35 => Step::Blip(node, 300 + random.below(1200)),
+                36 => Step::ReadOnly(node),
+                37..39 => Step::Repair,
+                39..42 => Step::Fill(node),
+                42..45 => Step::Free(node),
+                _ => Step::Recover(node),
+            };
+            if self.after(step).is_some() {
+                return step;
+            }
+        }
+    }
+}

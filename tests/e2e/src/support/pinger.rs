@@ -1,0 +1,77 @@
+//! A client that pings one address through its own routes and neighbour cache, and measures the longest silence.
+
+use std::{
+    net::{IpAddr, UdpSocket},
+    sync::mpsc::{self, Receiver},
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use ringbeat_lab::Node;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
+
+use super::expect::PATIENCE;
+
+const INTERVAL: Duration = Duration::from_millis(1);
+/// The longest silence that a loaded machine may cause without a fault.
+const GAP_MAX: Duration = Duration::from_millis(500);
+
+/// It pings until it is dropped.
+pub(crate) struct Pinger {
+    address: IpAddr,
+    replies: Receiver<Instant>,
+    last: Instant,
+    _stop: mpsc::Sender<()>,
+}
+
+impl Pinger {
+    /// Returns after the first reply.
+    pub(crate) fn start(client: &Node<'_>, address: IpAddr) -> Result<Self> {
+        let (family, protocol, echo) = match address {
+            IpAddr::V4(_) => (AddressFamily::INET, ipproto::ICMP, 8),
+            IpAddr::V6(_) => (AddressFamily::INET6, ipproto::ICMPV6, 128),
+        };
+        let socket = client.in_network(|| -> Result<UdpSocket> {
+            std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 0")?;
+            Ok(socket_with(
+                family,
+                SocketType::DGRAM,
+                SocketFlags::NONBLOCK | SocketFlags::CLOEXEC,
+                Some(protocol),
+            )?
+            .into())
+        })??;
+        let ((reply, replies), (stop, stopped)) = (mpsc::channel(), mpsc::channel());
+        thread::spawn(move || {
+            while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+                let _ = socket.send_to(&[echo, 0, 0, 0, 0, 0, 0, 0], (address, 0));
+                while socket.recv(&mut [0; 8]).is_ok() {
+                    let _ = reply.send(Instant::now());
+                }
+            }
+        });
+        let last = replies.recv_timeout(PATIENCE).with_context(|| format!("{address} does not answer"))?;
+        Ok(Self { address, replies, last, _stop: stop })
+    }
+
+    /// Waits for one more reply, and returns the longest time between two since the previous call.
+    pub(crate) fn outage(&mut self) -> Result<Duration> {
+        let (now, mut longest) = (Instant::now(), Duration::ZERO);
+        while self.last < now {
+            let next = self
+                .replies
+                .recv_timeout(PATIENCE)
+                .with_context(|| format!("{} stays silent", self.address))?;
+            (self.last, longest) = (next, longest.max(next - self.last));
+        }
+        Ok(longest)
+    }
+
+    /// Fails if the address has had an outage since the previous call of this or of [`Self::outage`].
+    pub(crate) fn is_undisturbed(&mut self) -> Result<()> {
+        let outage = self.outage()?;
+        ensure!(outage < GAP_MAX, "{} was silent for {outage:?} without a fault", self.address);
+        Ok(())
+    }
+}
