@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use ringbeat_admin::doctor::{self, Finding, Health, NodeCheck};
 use ringbeat_admin::snapshot::SnapshotDetails;
+use ringbeat_admin::stored;
 use ringbeat_config::Config;
 use ringbeat_control::admin::AdminAction;
 use ringbeat_control::{Client, ClientError, KernelFeature};
@@ -50,7 +51,7 @@ pub(crate) fn examine(config: &Path, socket: &Path) -> Vec<Finding> {
 /// The cluster configuration, where the daemon has one that can be read.
 fn desired(socket: &Path) -> Option<Desired> {
     let report = Client::connect(socket).ok()?.state(None).ok()?;
-    toml::from_str(&report.value.unwrap_or_default()).ok()
+    stored::parse(&report.value.unwrap_or_default()).ok()
 }
 
 fn ask_cluster(

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use ringbeat_adapters::legacy;
+use ringbeat_admin::stored;
 use ringbeat_core::failover::Version;
 use ringbeat_core::node::controller::{Controller, ControllerInput, Proposal};
 use ringbeat_core::policy::desired::Notes;
@@ -34,13 +35,13 @@ impl NoteProposer {
         let last_text = last.change.text();
         let (text, notes) = Notes::split(&last_text);
         // The controller has not seen notes that this version cannot read, and would overwrite them.
-        toml::from_str::<Notes>(notes).map_err(|error| error.to_string())?;
+        stored::parse_notes(notes).map_err(|error| error.to_string())?;
         let Proposal { mut notes, author, reason, .. } = proposal.clone();
         let (text, author, reason) = match legacy::remove_stop(&mut notes, text) {
             Some((text, reason)) => (Cow::Owned(text), "cluster start".to_owned(), reason),
             None => (Cow::Borrowed(text), author.unwrap_or_else(|| OWN_AUTHOR.to_owned()), reason),
         };
-        let notes = toml::to_string(&notes).map_err(|error| error.to_string())?;
+        let notes = stored::notes_text(&notes).map_err(|error| error.to_string())?;
         Ok(Change {
             from: last.version,
             author,

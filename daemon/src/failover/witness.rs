@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use ringbeat_admin::stored;
 use ringbeat_core::policy::desired::{Desired, Notes};
 use ringbeat_core::state::Entry;
 
@@ -24,7 +25,7 @@ const SHED_FROM_KIB: u64 = 9 << 10;
 /// What a witness reads of a committed state.
 pub(super) fn read(entry: &Entry) -> Reading {
     let text = entry.change.text();
-    let notes = toml::from_str(Notes::fencings(Notes::split(&text).1)).unwrap_or_default();
+    let notes = stored::parse_notes(Notes::fencings(Notes::split(&text).1)).unwrap_or_default();
     (Arc::new(Desired { notes, ..Desired::default() }), None)
 }
 

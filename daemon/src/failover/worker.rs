@@ -11,6 +11,7 @@ use ringbeat_adapters::report::Reporter;
 use ringbeat_adapters::scripts::notify_notice;
 use ringbeat_adapters::trial::TrialWatch;
 use ringbeat_adapters::{legacy, members, operations, orders, outcomes, requests};
+use ringbeat_admin::stored;
 use ringbeat_agents::{Outcome, Report};
 use ringbeat_control::{DetailedFailoverReport, Event, NodeBuild};
 use ringbeat_core::failover::inspection::{self, is_of_inspection};
@@ -134,7 +135,7 @@ impl Worker {
             let text = entry.change.text();
             if ["routes", "rules", "mac"].iter().any(|it| text.contains(it)) {
                 worker.former_options =
-                    AddressOptions::of(&reading::in_part(Notes::split(&text).0)).after(worker.former_options);
+                    AddressOptions::of(&stored::in_part(Notes::split(&text).0)).after(worker.former_options);
             }
         }
         let found = Inheritance {
@@ -142,7 +143,7 @@ impl Worker {
             stored,
             resources: worker.runner.left(),
             addresses: inherited,
-            history: texts.iter().map(|text| reading::in_part(text)).collect(),
+            history: texts.iter().map(|text| stored::in_part(text)).collect(),
             saved,
         };
         let kept = worker.controller.restore(found, boot_ns());

@@ -12,6 +12,7 @@ use ringbeat_admin::readiness::ReadinessCache;
 use ringbeat_admin::snapshot::{
     self, EventCounter, FullSnapshot, NodeSample, SnapshotDetails, SnapshotInputs,
 };
+use ringbeat_admin::stored;
 use ringbeat_control::{
     ClusterSnapshot, ErrorReply, EventRecord, RESPONSE_BYTES_MAX, Response, code, encode,
 };
@@ -297,7 +298,7 @@ fn read_unconfirmed(
 ) -> Option<Arc<Desired>> {
     let entry = state.history.head()?;
     if cache.as_ref().is_none_or(|(version, _)| *version != entry.version) {
-        let desired = toml::from_str(Notes::split(&entry.change.text()).0).ok();
+        let desired = stored::parse(Notes::split(&entry.change.text()).0).ok();
         *cache = Some((entry.version, desired.map(Arc::new)));
     }
     cache.as_ref()?.1.clone()

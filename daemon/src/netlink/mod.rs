@@ -288,7 +288,17 @@ impl Netlink {
         &mut self,
         message: RouteNetlinkMessage,
         flags: u16,
-        take: impl FnMut(&[u8]) -> Result<(), NetlinkError>,
+        mut take: impl FnMut(&[u8]) -> Result<(), NetlinkError>,
+    ) -> Result<bool, NetlinkError> {
+        self.exchange_with(message, flags, &mut take)
+    }
+
+    /// Not generic, so that it is compiled once and not for each caller.
+    fn exchange_with(
+        &mut self,
+        message: RouteNetlinkMessage,
+        flags: u16,
+        take: &mut dyn FnMut(&[u8]) -> Result<(), NetlinkError>,
     ) -> Result<bool, NetlinkError> {
         let socket = match self.socket.take() {
             Some(socket) => socket,

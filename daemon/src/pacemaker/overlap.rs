@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use ringbeat_admin::stored;
 use ringbeat_agents::describe_ocf_agent;
 use ringbeat_agents::metadata::Parameter;
 use ringbeat_config::Config;
@@ -130,7 +131,7 @@ impl SharedState {
 
     /// A text that this version cannot parse is reported elsewhere.
     fn inventory(&self, text: &str) -> Inventory {
-        let desired = toml::from_str(Notes::split(text).0)
+        let desired = stored::parse(Notes::split(text).0)
             .ok()
             .filter(|it: &Desired| it.migration.is_none())
             .unwrap_or_default();

@@ -17,6 +17,7 @@ use ringbeat_admin::inspection::{self, Remark};
 use ringbeat_admin::outlook::{Outlook, removed_running};
 use ringbeat_admin::replacement;
 use ringbeat_admin::span::Span;
+use ringbeat_admin::stored;
 use ringbeat_admin::warnings::{shared_outlets, warnings};
 use ringbeat_control::admin::OperationReport;
 use ringbeat_control::text::printable;
@@ -263,7 +264,7 @@ impl Change<'_> {
             can_be_watched(&report)?;
         }
         // What was there may be of another build, or have no form at all.
-        let former = toml::from_str(before).unwrap_or_default();
+        let former = stored::parse(before).unwrap_or_default();
         let mut planned = desired.clone();
         let status = if before == after { None } else { self.status_after(&former, &mut planned)? };
         let outlook = status.as_ref().map(|status| Outlook::new(&planned, status));
