@@ -162,6 +162,13 @@ impl Daemon {
         answers.next().unwrap_or_else(|| panic!("the daemon has ended, asked to {what}"))
     }
 
+    /// The second signal ends the wait for a failover thread that is only played here.
+    fn stop(self) {
+        kill_process(Pid::from_child(&self.process), Signal::TERM).expect("it runs");
+        std::thread::sleep(Duration::from_millis(500));
+        self.end(Signal::TERM);
+    }
+
     fn end(mut self, signal: Signal) {
         let pid = Pid::from_child(&self.process);
         kill_process(pid, signal).expect("it runs");
@@ -213,7 +220,7 @@ fn addresses_come_and_go_while_the_daemon_runs() {
     assert!(!ground.has(ADDRESS));
     assert_eq!(daemon.ask(&format!("look {ADDRESS} svc0")), "Ok(Gone)");
     assert_eq!(daemon.ask("release 10.78.0.100/24"), "Ok(Gone)", "once more");
-    daemon.end(Signal::TERM);
+    daemon.stop();
 }
 
 /// Prints how long the first announcement takes; `--nocapture` shows it.
@@ -250,10 +257,8 @@ fn what_a_dead_daemon_held_is_taken_off_by_the_next() {
     assert!(!ground.has(ADDRESS));
     assert_eq!(daemon.ask(&format!("look {ADDRESS} svc0")), "Ok(Gone)");
     assert_eq!(daemon.ask(&format!("hold {ADDRESS} svc0")), "Ok(Here)");
-    // A stop takes it off, too. The second signal ends the wait for a failover thread that is only played here.
-    kill_process(Pid::from_child(&daemon.process), Signal::TERM).expect("it runs");
-    std::thread::sleep(Duration::from_millis(500));
-    daemon.end(Signal::TERM);
+    // A stop takes it off, too.
+    daemon.stop();
     assert!(!ground.has("10.78.0."));
 }
 
