@@ -11,6 +11,7 @@ mod cluster;
 mod exemptions;
 mod invariants;
 mod kernel;
+mod known_seeds;
 mod node_rules;
 mod queue;
 mod runner;

@@ -106,7 +106,7 @@ pub(crate) fn shrink_by<C: Clone>(case: &mut C, simplify: impl Fn(&mut C), fails
 /// A mutation is caught if one of so many histories breaks this promise. Others may be broken too.
 pub(crate) fn assert_caught(promise: &str, bound: u64, history: impl Fn(u64) -> Vec<Broken>) {
     let mut others = std::collections::BTreeSet::new();
-    for seed in 0..bound {
+    for seed in crate::known_seeds::of_this_test().into_iter().chain(0..bound) {
         let broken = history(seed);
         if let Some((_, how)) = broken.iter().find(|(name, _)| *name == promise) {
             return println!("{promise} at seed {seed}: {}", how.lines().next().unwrap_or_default());

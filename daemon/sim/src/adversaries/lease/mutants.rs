@@ -258,6 +258,13 @@ fn objects(name: &str, series: &Series, histories: u64) -> Option<u64> {
 }
 
 fn missed(name: &str, series: &Series) {
+    let is_counting: bool = setting("RINGBEAT_SEEDS").is_some();
+    if !is_counting
+        && let Some(seed) = crate::known_seeds::of_this_test()
+        && let Some((violation, _)) = series.history(seed, false, &mut Tally::new())
+    {
+        return println!("without {name}, seed {seed}: {violation}");
+    }
     assert!(objects(name, series, BOUND).is_some(), "nobody missed {name}");
 }
 

@@ -1,0 +1,46 @@
+//! The seeds at which the rare mutations are caught, so that their tests need not search.
+//!
+//! A change of the code can outdate an entry. The test then searches as usual, which only takes longer, and prints the new
+//! seed under `--nocapture`.
+
+const KNOWN_SEEDS: &[(&str, u64)] = &[
+    ("adversaries::lease::mutants::end_in_generation", 911),
+    ("adversaries::lease::mutants::front_of_any_view", 10343),
+    ("adversaries::lease::mutants::generation_last", 10782),
+    ("adversaries::lease::mutants::keep_leased", 2249),
+    ("adversaries::lease::mutants::latch_first", 1463),
+    ("adversaries::lease::mutants::newest_stamp", 1403),
+    ("adversaries::lease::mutants::old_lives", 4082),
+    ("adversaries::lease::mutants::quiet_forgotten", 5799),
+    ("adversaries::lease::mutants::released_adopted", 3362),
+    ("adversaries::lease::mutants::wait_for_replaced", 425),
+    ("adversaries::state::abreast_early", 6036),
+    ("adversaries::state::loss_ignored", 5159),
+    ("adversaries::state::place_kept", 872),
+    ("adversaries::state::strangers_mixed", 592),
+    ("adversaries::state::vote_at_once", 1105),
+    ("cluster::mutants::ghosts_kept", 25),
+    ("cluster::mutants::ring_block_kept", 51),
+    ("cluster::rings::any_ring", 210),
+    ("cluster::rings::visited_twice", 130),
+    ("stack::mutants::guests_unwatched", 219),
+    ("stack::mutants::opened_early", 10),
+    ("stack::mutants::started_before_watchdog", 90),
+    ("stack::mutants::surprises_ignored", 46),
+    ("stack::operations::phase_needs_commit", 12),
+    ("stack::operations::recovery_by_node", 11),
+    ("stack::operations::reload_queued", 93),
+    ("stack::operations::stop_unawaited", 35),
+    ("stack::outages::full_disk_fences", 8),
+    ("stack::outages::new_daemon_ignores_its_disk", 55),
+    ("stack::survivors::ring_loss_missed", 42),
+    ("stack::takeovers::takeover_unadmitted", 16),
+    ("stack::takeovers::withdrawal_unawaited", 8),
+];
+
+/// The seed that the calling test tries first. `--full` always searches.
+pub(crate) fn of_this_test() -> Option<u64> {
+    let thread = std::thread::current();
+    let (_, seed) = KNOWN_SEEDS.iter().find(|(test, _)| thread.name() == Some(test))?;
+    ringbeat_test_support::usual_or_full(Some(*seed), None)
+}
