@@ -66,7 +66,7 @@ enum Verb {
     /// Measure: `bench peers`, `detect`, `failover`, `ring`, `soak`, `scale`, `calm` or `datapath` (arguments go to the lab)
     #[command(disable_help_flag = true)]
     Bench(Passed),
-    /// Run the tests that need no other server; --all and --full add more
+    /// Run the simulator, the quick tests and the main end-to-end tests; --all and --full add more
     Test(suite::TestArgs),
     /// One phase of `test`, which runs this in a sandbox
     #[command(hide = true)]

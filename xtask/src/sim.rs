@@ -26,6 +26,9 @@ pub(crate) struct SimArgs {
     /// End after so many minutes for each simulator, whatever seeds are left
     #[arg(long)]
     minutes: Option<u64>,
+    /// The same in seconds, for the test suite.
+    #[arg(skip)]
+    seconds: Option<u64>,
     /// So many nodes in each cluster and ring, 2 to 64, instead of what the seed says; for clusters and rings only
     #[arg(long, value_parser = clap::value_parser!(u64).range(2..=64))]
     nodes: Option<u64>,
@@ -89,10 +92,11 @@ fn range(text: &str) -> Result<String> {
 }
 
 impl SimArgs {
-    /// Every simulator for so many minutes, from this seed on.
-    pub(crate) fn sweep(first_seed: u64, minutes: u64) -> Self {
-        let (seeds, minutes) = (Some(format!("{first_seed}..")), Some(minutes));
-        Self { seeds, minutes, nodes: None, seed: None, scale: false, only: None }
+    /// All simulators from this seed on, each for an equal share of so many seconds.
+    pub(crate) fn sweep(first_seed: u64, total_seconds: u64) -> Self {
+        let seeds = Some(format!("{first_seed}.."));
+        let seconds = Some(total_seconds / Simulator::value_variants().len() as u64);
+        Self { seeds, minutes: None, seconds, nodes: None, seed: None, scale: false, only: None }
     }
 
     fn seeds(&self) -> &str {
@@ -114,7 +118,7 @@ impl SimArgs {
 /// A simulator as `cargo xtask test` compiles it: overflows and broken assertions panic.
 fn simulator(workspace: &Workspace) -> Command {
     let mut command = workspace.cargo();
-    command.args(["test", "--locked", "-p", "ringbeat-sim", "--lib", "--"]);
+    command.args(["test", "--locked", "-p", "ringbeat-sim", "--"]);
     command
 }
 
@@ -133,11 +137,23 @@ pub(crate) fn run(workspace: &Workspace, args: &SimArgs) -> Result<bool> {
 /// Runs the histories with this command for the simulator's tests.
 pub(crate) fn run_with(args: &SimArgs, simulator: impl Fn() -> Command) -> Result<bool> {
     let mut all_well = true;
+    for (_, mut command) in commands(args, simulator)? {
+        all_well &= process::shown(&mut command)?;
+    }
+    Ok(all_well)
+}
+
+/// The command of each chosen simulator, with its name for `--only`.
+pub(crate) fn commands(args: &SimArgs, simulator: impl Fn() -> Command) -> Result<Vec<(String, Command)>> {
+    let mut commands = Vec::new();
     for wanted in args.simulators()? {
         let mut command = simulator();
         command.args([wanted.filter(), "--nocapture"]).env("RINGBEAT_SEEDS", args.seeds());
         let knobs = [
-            ("RINGBEAT_MINUTES", args.minutes),
+            (
+                "RINGBEAT_SWEEP_SECONDS",
+                args.seconds.or(args.minutes.map(|minutes| minutes.saturating_mul(60))),
+            ),
             ("RINGBEAT_NODES", args.nodes),
             ("RINGBEAT_SEED", args.seed),
         ];
@@ -146,9 +162,9 @@ pub(crate) fn run_with(args: &SimArgs, simulator: impl Fn() -> Command) -> Resul
                 command.env(name, value.to_string());
             }
         }
-        all_well &= process::shown(&mut command)?;
+        commands.push((format!("{wanted:?}").to_lowercase(), command));
     }
-    Ok(all_well)
+    Ok(commands)
 }
 
 #[cfg(test)]

@@ -19,10 +19,11 @@ pub(crate) fn setting(name: &str) -> Option<u64> {
     text(name)?.parse().ok()
 }
 
-/// `RINGBEAT_SEEDS`: `A..B`, `A..` without an end, or a number of them from 0 on. Without it so many with `--full`, and
-/// else the first fifth.
+/// `RINGBEAT_SEEDS`: `A..B`, `A..` without an end, or a number of them from 0 on. Without it so many with `--full`,
+/// the first twentieth in the first tier, and else the first fifth.
 pub(crate) fn seeds(full: u64) -> Range<u64> {
-    let usual = ringbeat_test_support::usual_or_full(full.div_ceil(5), full);
+    let divisor: u64 = if ringbeat_test_support::is_quick() { 20 } else { 5 };
+    let usual: u64 = ringbeat_test_support::usual_or_full(full.div_ceil(divisor), full);
     let Some(text) = text("RINGBEAT_SEEDS") else { return 0..usual };
     let (from, to) = text.split_once("..").unwrap_or(("0", &text));
     let to = if to.is_empty() { u64::MAX } else { to.parse().unwrap_or(usual) };
@@ -41,13 +42,13 @@ impl Stopwatch {
         self.0.elapsed()
     }
 
-    /// Whether so many minutes are over, if it is about minutes.
-    pub(crate) fn is_over(&self, minutes: Option<u64>) -> bool {
-        minutes.is_some_and(|minutes| self.passed() > Duration::from_secs(60 * minutes))
+    /// Whether so many seconds are over, if there is a limit.
+    pub(crate) fn is_over(&self, seconds: Option<u64>) -> bool {
+        seconds.is_some_and(|seconds| self.passed() > Duration::from_secs(seconds))
     }
 }
 
-/// Runs `RINGBEAT_SEED` with its trace, or else [`seeds`] until `RINGBEAT_MINUTES` are over.
+/// Runs `RINGBEAT_SEED` with its trace, or else [`seeds`] until `RINGBEAT_SWEEP_SECONDS` are over.
 ///
 /// `history` gives what is broken, and the trace. If anything is, `explain` describes the failure.
 pub(crate) fn sweep(
@@ -60,9 +61,9 @@ pub(crate) fn sweep(
         println!("{}", trace.join("\n"));
         return assert_eq!(broken, [], "seed {seed}");
     }
-    let (watch, minutes, mut count) = (Stopwatch::start(), setting("RINGBEAT_MINUTES"), 0);
+    let (watch, seconds, mut count) = (Stopwatch::start(), setting("RINGBEAT_SWEEP_SECONDS"), 0);
     let mut failed = Vec::new();
-    for seed in seeds(usual).take_while(|_| !watch.is_over(minutes)) {
+    for seed in seeds(usual).take_while(|_| !watch.is_over(seconds)) {
         if let Some((promise, how)) = history(seed).0.into_iter().next() {
             println!("seed {seed}: {promise}: {how}");
             failed.push((seed, promise));

@@ -24,6 +24,7 @@ use crate::{
     Need, Test,
     execution::{TestOutcome, Verdict, execute},
     groups,
+    headline::HEADLINE_TESTS,
 };
 
 /// The shortest stall that permits a rerun, as a part of the lab's timeout. Half a timeout can end a lease.
@@ -42,7 +43,7 @@ const PREFIX: &str = "e2e";
 pub(crate) struct E2eArgs {
     /// Only tests whose name contains one of these
     filter: Vec<String>,
-    /// Only these sets, separated by commas [default: basic,packages; with a filter, all]
+    /// Only these sets, separated by commas [default: headline,basic,packages; with a filter, all]
     #[arg(long, value_enum, value_delimiter = ',')]
     set: Vec<TestSet>,
     /// Also the long sweeps and the earlier releases, and more repeats within the tests
@@ -71,7 +72,9 @@ pub(crate) struct E2eArgs {
 /// Each test is in exactly one set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum TestSet {
-    /// Tests that need only Ringbeat
+    /// The main case of each headline promise
+    Headline,
+    /// The other tests that need only Ringbeat
     Basic,
     /// Tests with other servers and Debian's agents
     Packages,
@@ -89,6 +92,9 @@ enum TestSet {
 
 impl TestSet {
     fn of(test: &Test) -> Self {
+        if HEADLINE_TESTS.contains(&test.name) {
+            return Self::Headline;
+        }
         let sets = [
             (Need::Guest, Self::Guest),
             (Need::Nics, Self::Nics),
@@ -106,7 +112,7 @@ impl E2eArgs {
         let is_named = self.filter.iter().any(|part| test.name.contains(part.as_str()));
         let is_in_set = match TestSet::of(test) {
             set if !self.set.is_empty() => self.set.contains(&set),
-            TestSet::Basic | TestSet::Packages => true,
+            TestSet::Headline | TestSet::Basic | TestSet::Packages => true,
             TestSet::Optimized | TestSet::Long | TestSet::Releases => is_named || self.full,
             TestSet::Guest | TestSet::Nics => is_named,
         };

@@ -33,6 +33,7 @@ mod full_disk;
 mod gateways;
 mod grace;
 mod groups;
+mod headline;
 mod heirs;
 mod history;
 mod hostile;

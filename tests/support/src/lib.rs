@@ -17,6 +17,11 @@ const ADVICE: &str = "; `cargo xtask test --all`, as root, runs all tests";
 /// Set by `cargo xtask test --full`.
 pub const FULL: &str = "RINGBEAT_FULL";
 
+/// Whether this is the first tier, `cargo xtask test`, in which a series of histories is shorter.
+pub fn is_quick() -> bool {
+    env::var_os("RINGBEAT_QUICK").is_some()
+}
+
 /// A number of repeats, or a duration: the first in a usual run, the second with `--full`.
 pub fn usual_or_full<T>(usual: T, full: T) -> T {
     if env::var_os(FULL).is_some() { full } else { usual }

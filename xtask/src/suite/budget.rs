@@ -14,13 +14,20 @@ pub(super) struct Phase {
 
 pub(super) const SETUP: Phase = phase("setup", 180);
 pub(super) const BUILD: Phase = phase("build", 250);
+pub(super) const BUILD_QUICK: Phase = phase("build quick", 180);
+pub(super) const QUICK: Phase = phase("quick tests", 40);
+pub(super) const E2E_HEADLINE: Phase = phase("e2e headline", 80);
+pub(super) const MUTATIONS: Phase = phase("simulator", 120);
+
+pub(super) const BUILD_HARNESS: Phase = phase("build harness", 60);
+pub(super) const BUILD_TESTS: Phase = phase("build tests", 300);
+pub(super) const COMMIT_SEEDS: Phase = phase("new seeds", 80);
 pub(super) const E2E: Phase = phase("e2e", 550);
 pub(super) const UNIT: Phase = phase("unit", 100);
 pub(super) const E2E_PACKAGES: Phase = phase("e2e packages", 900);
 pub(super) const UNIT_PACKAGES: Phase = phase("unit packages", 180);
 pub(super) const E2E_OPTIMIZED: Phase = phase("e2e optimized", 60);
 // At idle priority beside those above, so their times include waiting for a processor.
-pub(super) const BUILD_TESTS: Phase = phase("build tests", 500);
 pub(super) const SIMULATIONS: Phase = phase("simulations", 150);
 pub(super) const EXAMPLES: Phase = phase("doc tests", 90);
 pub(super) const ORDERINGS: Phase = phase("orderings", 90);
@@ -37,6 +44,7 @@ pub(super) const E2E_RELEASE: Phase = phase("e2e release", 1500);
 pub(super) const E2E_LONG: Phase = phase("e2e long", 1200);
 pub(super) const RELEASES: Phase = phase("releases", 180);
 pub(super) const SERIES: Phase = phase("long series", 1500);
+pub(super) const QUICK_FULL: Phase = phase("long quick", 600);
 pub(super) const UNIT_FULL: Phase = phase("long unit", 120);
 pub(super) const UNIT_PACKAGES_FULL: Phase = phase("long packages", 600);
 pub(super) const VM_INSTALL: Phase = phase("vm install", 3000);
@@ -48,8 +56,8 @@ pub(super) const VM_TAKEOVER: Phase = phase("vm takeover", 3000);
 pub(super) const VM_SERVICES: Phase = phase("vm services", 3000);
 
 /// A whole run: 15 minutes for the basic tests, 25 for the rest of `--all`, and an hour for each part of `--full`.
-pub(super) fn total(has_basic: bool, has_rest: bool, parts: usize) -> Phase {
-    phase("total", 900 * u64::from(has_basic) + 1500 * u64::from(has_rest) + 3600 * parts as u64)
+pub(super) fn total(has_first: bool, has_rest: bool, parts: usize) -> Phase {
+    phase("total", 900 * u64::from(has_first) + 1500 * u64::from(has_rest) + 3600 * parts as u64)
 }
 
 const fn phase(name: &'static str, budget_s: u64) -> Phase {

@@ -46,7 +46,7 @@ impl FullPart {
             Self::Simulations => simulations(runner),
             Self::Optimized => {
                 report.phase(budget::BPF, || bpf::reproduce(workspace).map(|()| Tally::of_one(true)));
-                on_release_build(budget::E2E_RELEASE, "basic,packages,optimized");
+                on_release_build(budget::E2E_RELEASE, "headline,basic,packages,optimized");
             }
             Self::Long => _ = on_release_build(budget::E2E_LONG, "long"),
             Self::Releases => {
@@ -73,6 +73,7 @@ fn simulations(runner: PhaseRunner<'_>) {
         thread::scope(|scope| {
             scope.spawn(|| runner.worker(budget::SERIES, WorkerTask::Simulations));
             scope.spawn(|| runner.worker(budget::SWEEPS, WorkerTask::Sweeps));
+            runner.worker(budget::QUICK_FULL, WorkerTask::Quick);
             runner.worker(budget::UNIT_FULL, WorkerTask::Unit);
             runner.worker(budget::UNIT_PACKAGES_FULL, WorkerTask::UnitWithPackages);
         });

@@ -4,6 +4,7 @@
 //! timing runs beside them at idle priority. A suite that crashed or counted nothing has failed.
 
 mod budget;
+mod commit_seeds;
 mod full;
 mod lint;
 mod phases;
@@ -12,7 +13,6 @@ mod unit;
 pub(crate) mod worker;
 
 use std::ffi::OsStr;
-use std::sync::LazyLock;
 use std::thread;
 use std::time::Instant;
 
@@ -45,7 +45,7 @@ pub(crate) enum Suite {
 /// Arguments of `test`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct TestArgs {
-    /// Also Pacemaker, databases, other engines, a guest kernel and lint; installs their Debian packages
+    /// Also all other unit and end-to-end tests, Pacemaker, databases, other engines, a guest kernel and lint; installs their Debian packages
     #[arg(long, group = "tier")]
     all: bool,
     /// Only the tests that --all adds
@@ -62,8 +62,8 @@ pub(crate) struct TestArgs {
 }
 
 impl TestArgs {
-    /// Whether the suite's tests that need no other server run.
-    fn has_basic(&self, suite: Suite) -> bool {
+    /// Whether the suite's tests of the first tier run.
+    fn has_first(&self, suite: Suite) -> bool {
         let is_chosen = !self.rest && self.full.as_ref().is_none_or(Vec::is_empty);
         is_chosen && matches!(suite, Suite::Unit | Suite::E2e) && self.only.is_none_or(|only| only == suite)
     }
@@ -92,13 +92,15 @@ pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<bool> {
     let (started, report) = (Instant::now(), Report::default());
     let runner = PhaseRunner { workspace, report: &report, filter: args.filter.as_deref(), is_full: false };
     if report.step(budget::SETUP, || prepare(workspace, args))
-        && report.step(budget::BUILD, || process::build(workspace, Profile::Dev, process::GUEST_PROGRAMS))
+        && report.step(budget::BUILD, || process::build(workspace, Profile::Dev, &[]))
     {
-        usual_suites(runner, args);
+        remove_demo_lab(workspace);
+        first_tier(runner, args);
+        second_tier(runner, args);
         args.parts().iter().for_each(|part| part.run(PhaseRunner { is_full: true, ..runner }));
     }
     let has_any = |has: fn(&TestArgs, Suite) -> bool| Suite::value_variants().iter().any(|it| has(args, *it));
-    let total = budget::total(has_any(TestArgs::has_basic), has_any(TestArgs::has_rest), args.parts().len());
+    let total = budget::total(has_any(TestArgs::has_first), has_any(TestArgs::has_rest), args.parts().len());
     report.elapsed(total, started.elapsed());
     Ok(report.finish(process::is_ci()))
 }
@@ -124,46 +126,84 @@ fn prepare(workspace: &Workspace, args: &TestArgs) -> Result<()> {
     bpf::refresh(workspace)
 }
 
-fn usual_suites(runner: PhaseRunner<'_>, args: &TestArgs) {
-    let is_built = LazyLock::new(|| runner.worker(budget::BUILD_TESTS, WorkerTask::BuildTests));
+/// The real-time threads of its daemons would disturb the timed tests.
+fn remove_demo_lab(workspace: &Workspace) {
+    if workspace.target().join("ringbeat-lab/demo").exists() {
+        match process::output_of(workspace.lab(Profile::Dev).args(["lab", "--name", "demo", "down"])) {
+            Some(_) => println!("removed the demo's lab, which would disturb the timed tests"),
+            None => println!(
+                "the demo's lab may disturb the tests; run `cargo xtask lab --name demo down` as root"
+            ),
+        }
+    }
+}
+
+/// `cargo xtask test`. The tests that fail soonest come first.
+fn first_tier(runner: PhaseRunner<'_>, args: &TestArgs) {
+    let has_unit: bool = args.has_first(Suite::Unit);
+    let has_e2e: bool = args.has_first(Suite::E2e);
+    let is_built: bool = if has_unit {
+        runner.worker(budget::BUILD_QUICK, WorkerTask::BuildQuickTests)
+    } else {
+        has_e2e && runner.build(budget::BUILD_QUICK, process::E2E_PROGRAMS)
+    };
+    if !is_built {
+        return;
+    }
     thread::scope(|scope| {
-        scope.spawn(|| {
-            if args.has_basic(Suite::Unit) && *is_built {
+        if has_unit {
+            scope.spawn(|| runner.worker(budget::MUTATIONS, WorkerTask::Mutations));
+            runner.worker(budget::QUICK, WorkerTask::Quick);
+        }
+        if has_e2e {
+            runner.e2e(budget::E2E_HEADLINE, Profile::Dev, "headline");
+        }
+    });
+}
+
+/// What `--all` adds. The timed tests run on this thread, unit tests first.
+fn second_tier(runner: PhaseRunner<'_>, args: &TestArgs) {
+    let has_e2e: bool = args.has_rest(Suite::E2e);
+    let has_kernel: bool = args.has_rest(Suite::Kernel);
+    if (has_e2e || has_kernel) && !runner.build(budget::BUILD_HARNESS, process::GUEST_PROGRAMS) {
+        return;
+    }
+    thread::scope(|scope| {
+        // The longest job in the background, and it does not take the lock of the development build.
+        let optimized = scope.spawn(|| {
+            has_e2e
+                && runner.filter.is_none_or(|filter| needs_optimized_daemon(runner.workspace, &[filter]))
+                && runner.worker(budget::BUILD_DAEMON, WorkerTask::BuildDaemon)
+        });
+        let has_unit: bool =
+            args.has_rest(Suite::Unit) && runner.worker(budget::BUILD_TESTS, WorkerTask::BuildTests);
+        scope.spawn(move || {
+            if has_unit {
                 runner.worker(budget::SIMULATIONS, WorkerTask::Simulations);
             }
-            if args.has_rest(Suite::Kernel) && runner.small_guest(budget::KERNEL, &["kernel-load"]) {
+            if has_kernel && runner.small_guest(budget::KERNEL, &["kernel-load"]) {
                 runner.small_guest(budget::CLOCK, &["lab", "--", "e2e", "--set", "guest"]);
             }
         });
-        scope.spawn(|| {
-            if args.has_basic(Suite::Unit) && *is_built {
+        scope.spawn(move || {
+            if has_unit {
                 runner.worker(budget::EXAMPLES, WorkerTask::Examples);
                 runner.worker(budget::ORDERINGS, WorkerTask::Orderings);
-            }
-            // Before clippy takes cargo's lock.
-            if args.has_rest(Suite::Unit) {
-                LazyLock::force(&is_built);
             }
             if args.has_rest(Suite::Lint) {
                 runner.worker(budget::LINT, WorkerTask::Lint);
             }
         });
-        let optimized = scope.spawn(|| {
-            args.has_rest(Suite::E2e)
-                && runner.filter.is_none_or(|filter| needs_optimized_daemon(runner.workspace, &[filter]))
-                && runner.worker(budget::BUILD_DAEMON, WorkerTask::BuildDaemon)
-        });
-        if args.has_basic(Suite::E2e) {
-            runner.e2e(budget::E2E, Profile::Dev, "basic");
+        if has_unit {
+            runner.worker(budget::UNIT, WorkerTask::Unit);
+            runner.worker(budget::UNIT_PACKAGES, WorkerTask::UnitWithPackages);
         }
-        if args.has_rest(Suite::E2e) {
+        if has_e2e {
+            runner.e2e(budget::E2E, Profile::Dev, "basic");
             runner.e2e(budget::E2E_PACKAGES, Profile::Dev, "packages");
         }
-        if args.has_basic(Suite::Unit) && *is_built {
-            runner.worker(budget::UNIT, WorkerTask::Unit);
-        }
-        if args.has_rest(Suite::Unit) && *is_built {
-            runner.worker(budget::UNIT_PACKAGES, WorkerTask::UnitWithPackages);
+        if has_unit && runner.filter.is_none() {
+            runner.worker(budget::COMMIT_SEEDS, WorkerTask::CommitSeeds);
         }
         if optimized.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
             runner.e2e(budget::E2E_OPTIMIZED, Profile::Dev, "optimized");
@@ -177,14 +217,14 @@ mod tests {
 
     use super::*;
 
-    /// The suites with basic tests, those with the rest, and the number of parts.
+    /// The suites of the first tier, those with the rest, and the number of parts.
     fn chosen(line: &str) -> (Vec<Suite>, Vec<Suite>, usize) {
         use clap::Parser as _;
         let words = ["xtask", "test"].into_iter().chain(line.split_whitespace());
         let crate::Verb::Test(args) = crate::Arguments::parse_from(words).verb else { panic!("{line}") };
         let all = || Suite::value_variants().iter().copied();
         (
-            all().filter(|it| args.has_basic(*it)).collect(),
+            all().filter(|it| args.has_first(*it)).collect(),
             all().filter(|it| args.has_rest(*it)).collect(),
             args.parts().len(),
         )

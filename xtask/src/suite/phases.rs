@@ -13,6 +13,7 @@ use crate::vm;
 /// Options of the sandbox: for timed tests, for computations, and for builds and downloads.
 const TIMED: &[&str] = &[];
 const IDLE: &[&str] = &["--idle"];
+const ONLINE: &[&str] = &["--online"];
 const IDLE_ONLINE: &[&str] = &["--idle", "--online"];
 
 /// What all phases share. Each method returns whether its phase has passed.
@@ -28,8 +29,12 @@ pub(super) struct PhaseRunner<'a> {
 impl PhaseRunner<'_> {
     pub(super) fn worker(&self, phase: Phase, task: WorkerTask) -> bool {
         let options = match task {
-            WorkerTask::Unit | WorkerTask::UnitWithPackages => TIMED,
-            WorkerTask::Simulations => IDLE,
+            // New seeds run for a fixed time, and would get nowhere at idle priority.
+            WorkerTask::Quick | WorkerTask::Unit | WorkerTask::UnitWithPackages | WorkerTask::CommitSeeds => {
+                TIMED
+            }
+            WorkerTask::Mutations | WorkerTask::Simulations => IDLE,
+            WorkerTask::BuildQuickTests | WorkerTask::BuildTests => ONLINE,
             _ => IDLE_ONLINE,
         };
         let mut xtask = self.workspace.built(Profile::Dev, "xtask");
@@ -37,11 +42,16 @@ impl PhaseRunner<'_> {
         self.report.phase(phase, || self.counted(options, &xtask, true)).failed == 0
     }
 
+    /// Adds these executables to the development build.
+    pub(super) fn build(&self, phase: Phase, programs: &[&str]) -> bool {
+        self.report.step(phase, || process::build(self.workspace, Profile::Dev, programs))
+    }
+
     /// `sets` are those of `cargo xtask e2e --set`.
     pub(super) fn e2e(&self, phase: Phase, profile: Profile, sets: &str) -> bool {
         let mut lab = self.workspace.lab(profile);
         // Tests with other servers need more CPU time.
-        let jobs = if sets == "basic" { "4" } else { "3" };
+        let jobs = if matches!(sets, "headline" | "basic") { "4" } else { "3" };
         lab.args(["e2e", "--jobs", jobs, "--set", sets, "--"]).args(self.filter);
         self.report.phase(phase, || self.counted(TIMED, &lab, false)).failed == 0
     }
@@ -59,7 +69,7 @@ impl PhaseRunner<'_> {
 
     pub(super) fn vm(&self, phase: Phase, args: &[&str]) -> bool {
         let command = || vm::command(self.workspace, &args.iter().map(Into::into).collect::<Vec<_>>());
-        self.report.phase(phase, || self.counted(&["--online"], &command()?, false)).failed == 0
+        self.report.phase(phase, || self.counted(ONLINE, &command()?, false)).failed == 0
     }
 
     /// Runs a program that ends with a count of its own.

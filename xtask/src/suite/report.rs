@@ -91,6 +91,8 @@ struct Results {
     failed: Vec<String>,
     /// Tests that failed during a stall and passed their reruns, each with that stall.
     repeated: Vec<String>,
+    /// Findings that fail nothing.
+    notes: Vec<String>,
     /// How many tests were skipped, by reason.
     skipped: BTreeMap<String, usize>,
 }
@@ -131,7 +133,7 @@ impl Report {
         self.results().failed.push(test.to_owned());
     }
 
-    /// Takes note of `ok NAME (1.2 s)`, and of `FAILED`, `skipped` and `repeated` with `NAME: ...`.
+    /// Takes note of `ok NAME (1.2 s)`, and of `FAILED`, `skipped` and `repeated` with `NAME: ...`, and of `note: ...`.
     pub(super) fn read_line(&self, line: &str) {
         let Some((verdict, rest)) = line.split_once(' ') else { return };
         let name = rest.trim_start().split(' ').next().unwrap_or_default().trim_end_matches(':');
@@ -156,6 +158,7 @@ impl Report {
                 results.failed.retain(|failed| failed != name);
                 results.repeated.push(line.chars().take(LINE_CHARS_MAX).collect());
             }
+            "note:" => self.results().notes.push(line.chars().take(LINE_CHARS_MAX).collect()),
             _ => {}
         }
     }
@@ -180,6 +183,7 @@ impl Results {
         lines.extend(slowest.iter().take(SLOWEST).map(|(seconds, name)| format!("{seconds:>7.1} s  {name}")));
         lines.push("== phases and their budgets (several run at once)".to_owned());
         lines.extend(self.phases.iter().cloned());
+        lines.extend(self.notes.iter().cloned());
         lines.extend(self.failed.iter().map(|name| format!("failed: {name}")));
         lines.extend(self.total.objections(in_ci));
         lines.extend(self.skipped.iter().map(|(reason, count)| format!("skipped {count}: {reason}")));
@@ -224,6 +228,15 @@ mod tests {
         assert_eq!(skipped.objections(true).len(), 1);
         assert_eq!(Tally::default().objections(false).len(), 1);
         assert_eq!(Tally::of_one(false).objections(false).len(), 1);
+    }
+
+    #[test]
+    fn a_note_is_in_the_summary_and_fails_nothing() {
+        let report = Report::default();
+        report.read_line("note: new seed failed");
+        report.phase(crate::suite::budget::E2E, || Ok(Tally::of_one(true)));
+        assert!(report.results().summary(true).contains("\nnote: new seed failed\n"));
+        assert!(report.finish(true));
     }
 
     #[test]

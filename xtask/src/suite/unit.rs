@@ -17,16 +17,23 @@ use crate::process::{self, Workspace};
 const PURE: [&str; 2] = ["daemon/core", "daemon/sim"];
 /// Modules of `daemon/tests` that race two threads, take real-time priority or measure memory.
 const DEMANDING: [&str; 7] = ["hammer", "gates", "programs", "deadline", "realtime", "loans", "witness"];
-/// It waits a minute for a shutdown, so it starts first.
-const SLOWEST: &str = "services::addresses_come_and_go_while_the_daemon_runs";
+/// The test targets of the first tier. They link their crate's library, so they need no second build of it.
+const QUICK_TARGETS: [&str; 4] = ["integration", "client", "disk", "page"];
+const SIMULATOR_TARGET: &str = "simulations";
+/// Shortens the simulator's series; `tests/support` reads it.
+const QUICK: &str = "RINGBEAT_QUICK";
 /// The seed of the property tests, except under `--full`.
 const PROPERTY_SEED: &str = "1";
 /// Only there to end a test that hangs.
 const TIMEOUT: &str = "1h";
 
-/// Each test is in exactly one selection.
+/// Each test is in exactly one selection, except that those of the simulator are in two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Selection {
+    /// The tests of `common` and of [`QUICK_TARGETS`].
+    Quick,
+    /// The simulator's mutations and regressions, and the beginning of each series.
+    Mutations,
     /// The tests that need a processor and no timing.
     Simulations,
     /// The tests that are marked `ignore`, because they need other packages.
@@ -35,11 +42,45 @@ pub(super) enum Selection {
     Others,
 }
 
-/// Compiles the tests, and records their executables. They then run without cargo, whose lock another phase may hold.
+impl Selection {
+    fn contains(self, directory: &str, target: &str, is_ignored: bool) -> bool {
+        if is_ignored {
+            // Those of xtask start the suites themselves.
+            return self == Self::Packages && directory != "xtask";
+        }
+        let is_quick: bool = directory == "common" || QUICK_TARGETS.contains(&target);
+        let is_pure: bool = PURE.contains(&directory);
+        match self {
+            Self::Quick => is_quick,
+            Self::Mutations => target == SIMULATOR_TARGET,
+            Self::Simulations => !is_quick && is_pure,
+            Self::Others => !is_quick && !is_pure,
+            Self::Packages => false,
+        }
+    }
+}
+
+/// Compiles all tests.
 pub(super) fn build(workspace: &Workspace) -> Result<()> {
-    let args = "test --locked --quiet --no-run --message-format json-render-diagnostics";
+    record_builds(workspace, &["test --no-run"])
+}
+
+/// Compiles those of the first tier. The end-to-end tests are in the same build, so that no core waits for them.
+pub(super) fn build_quick(workspace: &Workspace) -> Result<()> {
+    let tests: String = QUICK_TARGETS.join(" --test ");
+    let programs: String = process::E2E_PROGRAMS.join(" --bin ");
+    let build = format!("build --test {SIMULATOR_TARGET} --test {tests} --bin {programs}");
+    record_builds(workspace, &[&build, "test --no-run --package ringbeat-common"])
+}
+
+/// Runs these cargo commands, and records the executables. The tests then run without cargo, whose lock another phase may hold.
+fn record_builds(workspace: &Workspace, commands: &[&str]) -> Result<()> {
     let output = File::create(artifacts(workspace))?;
-    ensure!(process::shown(workspace.cargo().args(args.split(' ')).stdout(output))?, "`cargo {args}` failed");
+    for args in commands {
+        let mut cargo = workspace.cargo();
+        cargo.args(args.split(' ')).args(["--locked", "--message-format", "json-render-diagnostics"]);
+        ensure!(process::shown(cargo.stdout(output.try_clone()?))?, "`cargo {args}` failed");
+    }
     Ok(())
 }
 
@@ -47,11 +88,14 @@ pub(super) fn run(workspace: &Workspace, selection: Selection, filter: Option<&s
     let mut tests = list(workspace, selection)?;
     ensure!(!tests.is_empty(), "the build has no such tests");
     tests.retain(|test| test.title().contains(filter.unwrap_or_default()));
-    tests.sort_by_key(|test| test.name != SLOWEST);
     let (demanding, others): (Vec<_>, Vec<_>) =
         tests.iter().enumerate().partition(|(_, test)| test.is_demanding());
     // Outside the simulations, most tests wait for other processes.
-    let jobs = if selection == Selection::Simulations { thread::available_parallelism()?.get() } else { 3 };
+    let jobs = if matches!(selection, Selection::Mutations | Selection::Simulations) {
+        thread::available_parallelism()?.get()
+    } else {
+        3
+    };
     let queues = [demanding, others].map(|tests| Mutex::new(tests.into_iter()));
     let total = Mutex::new(Tally::default());
     thread::scope(|scope| {
@@ -59,7 +103,7 @@ pub(super) fn run(workspace: &Workspace, selection: Selection, filter: Option<&s
             scope.spawn(|| {
                 let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
                 while let Some((number, test)) = next() {
-                    let tally = test.run(workspace, number).unwrap_or_else(|error| {
+                    let tally = test.run(workspace, number, selection).unwrap_or_else(|error| {
                         println!("FAILED {}: {error:#}", test.title());
                         Tally::of_one(false)
                     });
@@ -113,7 +157,7 @@ impl UnitTest {
             && self.name.split_once("::").is_some_and(|(module, _)| DEMANDING.contains(&module))
     }
 
-    fn run(&self, workspace: &Workspace, number: usize) -> Result<Tally> {
+    fn run(&self, workspace: &Workspace, number: usize, selection: Selection) -> Result<Tally> {
         let file = |kind: &str| {
             env::temp_dir().join(format!("ringbeat-unit.{}.{number}.{kind}", std::process::id()))
         };
@@ -129,6 +173,9 @@ impl UnitTest {
             .env("RINGBEAT_SKIP_LOG", file("skip"));
         if env::var_os(super::FULL).is_none() {
             command.env("PROPTEST_RNG_SEED", PROPERTY_SEED);
+        }
+        if selection == Selection::Mutations {
+            command.env(QUICK, "1");
         }
         let status = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).status()?;
         let [output, skipped] = ["log", "skip"].map(file).map(|path| {
@@ -183,16 +230,10 @@ fn list(workspace: &Workspace, selection: Selection) -> Result<Vec<UnitTest>> {
             let listing = listing.with_context(|| format!("{executable} does not list its tests"))?;
             Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
         };
+        let target: &str = artifact["target"]["name"].as_str().context("a test has no target")?;
         let ignored = names("--ignored")?;
         for name in names("--include-ignored")? {
-            let belongs_to = match (ignored.contains(&name), directory.as_str()) {
-                // These start the suites themselves.
-                (true, "xtask") => continue,
-                (true, _) => Selection::Packages,
-                (false, directory) if PURE.contains(&directory) => Selection::Simulations,
-                (false, _) => Selection::Others,
-            };
-            if belongs_to == selection {
+            if selection.contains(&directory, target, ignored.contains(&name)) {
                 tests.push(UnitTest { directory: directory.clone(), executable: executable.into(), name });
             }
         }
@@ -209,6 +250,24 @@ fn counts_of(line: &str) -> Option<Tally> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_test_is_left_out_of_all_tiers() {
+        use Selection::{Mutations, Others, Packages, Quick, Simulations};
+        for (directory, target, is_ignored, expected) in [
+            ("common", "ringbeat_common", false, &[Quick][..]),
+            ("daemon/core", "integration", false, &[Quick]),
+            ("daemon/core", "integration", true, &[Packages]),
+            ("daemon/core", "ringbeat_core", false, &[Simulations]),
+            ("daemon/sim", "simulations", false, &[Mutations, Simulations]),
+            ("daemon", "system", false, &[Others]),
+            ("a/new/crate", "a_new_target", false, &[Others]),
+        ] {
+            let mut selections = vec![Quick, Mutations, Simulations, Packages, Others];
+            selections.retain(|selection| selection.contains(directory, target, is_ignored));
+            assert_eq!(selections, expected, "{directory} {target}");
+        }
+    }
 
     #[test]
     fn an_exit_code_of_zero_is_not_enough() {

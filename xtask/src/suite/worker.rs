@@ -5,14 +5,14 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 
-use super::lint;
 use super::report::Tally;
 use super::unit::{self, Selection};
+use super::{commit_seeds, lint};
 use crate::process::{self, Workspace};
 use crate::sim;
 
-/// How long `--full` runs each simulator with new seeds.
-const SWEEP_MINUTES: u64 = 3;
+/// How long `--full` runs the simulators with new seeds, in all.
+const SWEEP_SECONDS: u64 = 18 * 60;
 
 /// Arguments of `test-worker`.
 #[derive(Debug, clap::Args)]
@@ -24,9 +24,13 @@ pub(crate) struct WorkerArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "verbatim")]
 pub(super) enum WorkerTask {
+    BuildQuickTests,
     BuildTests,
     BuildDaemon,
+    Quick,
+    Mutations,
     Simulations,
+    CommitSeeds,
     Unit,
     UnitWithPackages,
     Examples,
@@ -39,8 +43,12 @@ pub(super) enum WorkerTask {
 pub(crate) fn run(workspace: &Workspace, args: &WorkerArgs) -> Result<bool> {
     let filter = args.filter.as_deref();
     let tally = match args.task {
+        WorkerTask::BuildQuickTests => unit::build_quick(workspace).map(|()| Tally::default()),
         WorkerTask::BuildTests => unit::build(workspace).map(|()| Tally::default()),
         WorkerTask::BuildDaemon => process::build_optimized_daemon(workspace).map(|()| Tally::default()),
+        WorkerTask::Quick => unit::run(workspace, Selection::Quick, filter),
+        WorkerTask::Mutations => unit::run(workspace, Selection::Mutations, filter),
+        WorkerTask::CommitSeeds => commit_seeds::run(workspace).map(|()| Tally::default()),
         WorkerTask::Simulations => unit::run(workspace, Selection::Simulations, filter),
         WorkerTask::Unit => unit::run(workspace, Selection::Others, filter),
         WorkerTask::UnitWithPackages => unit::run(workspace, Selection::Packages, filter),
@@ -59,6 +67,6 @@ fn sweeps(workspace: &Workspace) -> Result<Tally> {
     println!("seeds from {first_seed}");
     // `cargo test -p` would compile it again, with other features.
     let simulator = unit::simulator(workspace)?;
-    sim::run_with(&sim::SimArgs::sweep(first_seed, SWEEP_MINUTES), || Command::new(&simulator))
+    sim::run_with(&sim::SimArgs::sweep(first_seed, SWEEP_SECONDS), || Command::new(&simulator))
         .map(Tally::of_one)
 }

@@ -124,7 +124,13 @@ fn measure(nodes: u8, scene: Scene, seed: u64) -> Figures {
 fn clusters_of_all_sizes_come_together() {
     let picture = text("RINGBEAT_SCALE");
     let one = setting("RINGBEAT_NODES").map(|nodes| [nodes.clamp(2, 64) as u8]);
-    let sizes: &[u8] = if picture.is_some() { &[3, 8, 16, 32, 64] } else { &[3, 8, 16] };
+    let sizes: &[u8] = if picture.is_some() {
+        &[3, 8, 16, 32, 64]
+    } else if ringbeat_test_support::is_quick() {
+        &[3, 8]
+    } else {
+        &[3, 8, 16]
+    };
     let sizes = one.as_ref().map_or(sizes, |one| one);
     let (mut all, mut excess) = (Vec::new(), Vec::new());
     println!("| nodes | scene | ms | messages of views | frames of the ring |");
