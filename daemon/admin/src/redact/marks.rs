@@ -1,42 +1,39 @@
 //! Finds the values of a configuration that came from a redacted copy. Applying them would replace secrets with the mark.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use toml::{Table, Value};
 
-use super::{HIDDEN, passwords};
+use super::{HIDDEN, SECRET_BYTES_MIN, passwords};
 
 /// The keys in `text` whose values the redaction can have written, such as `resource.db.parameters.password`.
 ///
 /// A value that the `stored` configuration has under the same key is the user's own.
 pub fn hidden_keys(text: &str, stored: impl FnOnce() -> String) -> Vec<String> {
-    let marked: BTreeSet<MarkedValue> = marked_values(text);
-    if marked.is_empty() {
+    if !text.contains(HIDDEN) {
         return Vec::new();
     }
-    marked.difference(&marked_values(&stored())).map(|value| value.key.clone()).collect()
+    let stored: BTreeMap<String, String> = strings_by_key(&stored());
+    let mut values: BTreeMap<String, String> = strings_by_key(text);
+    values.retain(|key, value| match stored.get(key) {
+        Some(before) => value != before && (is_redacted(value) || hides_part_of(value, before)),
+        None => is_redacted(value),
+    });
+    values.into_keys().collect()
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct MarkedValue {
-    key: String,
-    text: String,
-}
-
-fn marked_values(text: &str) -> BTreeSet<MarkedValue> {
-    let mut found = BTreeSet::new();
-    if text.contains(HIDDEN) {
-        for (key, value) in &text.parse::<Table>().unwrap_or_default() {
-            collect(key, value, &mut found);
-        }
+fn strings_by_key(text: &str) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    for (key, value) in &text.parse::<Table>().unwrap_or_default() {
+        collect(key, value, &mut found);
     }
     found
 }
 
-fn collect(key: &str, value: &Value, found: &mut BTreeSet<MarkedValue>) {
+fn collect(key: &str, value: &Value, found: &mut BTreeMap<String, String>) {
     match value {
-        Value::String(text) if is_redacted(text) => {
-            found.insert(MarkedValue { key: key.to_owned(), text: text.clone() });
+        Value::String(text) => {
+            found.insert(key.to_owned(), text.clone());
         }
         Value::Table(table) => {
             for (name, value) in table {
@@ -46,9 +43,11 @@ fn collect(key: &str, value: &Value, found: &mut BTreeSet<MarkedValue>) {
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
                 // By name where there is one, because an edit may reorder the resources.
-                match item.get("name").and_then(Value::as_str) {
-                    Some(name) => collect(&format!("{key}.{name}"), item, found),
-                    None => collect(&format!("{key}[{index}]"), item, found),
+                match item.get("name").and_then(Value::as_str).map(|name| format!("{key}.{name}")) {
+                    Some(named) if !found.contains_key(&format!("{named}.name")) => {
+                        collect(&named, item, found)
+                    }
+                    _ => collect(&format!("{key}[{index}]"), item, found),
                 }
             }
         }
@@ -59,6 +58,15 @@ fn collect(key: &str, value: &Value, found: &mut BTreeSet<MarkedValue>) {
 /// The redaction replaces a whole value, or a password inside one.
 fn is_redacted(text: &str) -> bool {
     text == HIDDEN || passwords(text).into_iter().any(|range| text[range].contains(HIDDEN))
+}
+
+/// A bug report also replaces a password wherever else it occurs, as `postgres` in `/var/lib/postgresql`.
+fn hides_part_of(text: &str, before: &str) -> bool {
+    let (Some((start, _)), Some((_, end))) = (text.split_once(HIDDEN), text.rsplit_once(HIDDEN)) else {
+        return false;
+    };
+    let replaced: Option<&str> = before.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
+    replaced.is_some_and(|replaced| replaced.len() >= SECRET_BYTES_MIN && !replaced.contains(HIDDEN))
 }
 
 #[cfg(test)]
@@ -81,6 +89,15 @@ mod tests {
                 assert_eq!(hidden_keys(&shown, || stored.clone()), ["node.n1.attributes.note"], "{shown}");
             }
         }
+    }
+
+    #[test]
+    fn so_is_a_path_that_a_bug_report_has_garbled() {
+        let stored = "[[resource]]\nname = 'db'\nparameters = { directory = '/var/lib/postgresql', password = 'postgres' }";
+        let mut redactor = Redactor::default();
+        let shown = redactor.configuration(stored);
+        let repaired = redactor.text(&shown).replace("\"(hidden)\"", "'postgres'");
+        assert_eq!(hidden_keys(&repaired, || stored.to_owned()), ["resource.db.parameters.directory"]);
     }
 
     #[test]

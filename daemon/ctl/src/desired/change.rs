@@ -61,7 +61,7 @@ pub(crate) struct Manner {
     /// Dry run: show the change and the actions that it would cause.
     #[arg(long)]
     pub(crate) check: bool,
-    /// Apply even if validation fails on a node, or the file is empty or has a FILL IN.
+    /// Apply even if validation fails on a node, or the file is empty or has a FILL IN or a hidden value.
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask before running resources are removed.
