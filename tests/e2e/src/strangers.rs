@@ -12,7 +12,7 @@ use ringbeat_lab::{Lab, LabSpec, Node, PacketSocket, bench::prober::checksum, la
 use crate::{
     ALL, Ctx, Test,
     support::{
-        expect::{Ear, all_up, quiet, status, wait},
+        expect::{Ear, all_up, status, wait},
         floating_ip::{LONG, holder, runs, whole},
     },
 };
@@ -34,20 +34,18 @@ const ADVERTISEMENT: u8 = 136;
 struct Scene {
     lab: Lab,
     held: String,
-    /// Hears whether the holder's gate has opened anew: a machine that stood still for longer than the lease makes a new
-    /// holder of the old one, who announces again.
-    tenures: Ear,
 }
 
 impl Scene {
     fn set(ctx: &Ctx, address: &str) -> Result<Self> {
-        let lab = ctx.running(LabSpec { addresses: vec![address.to_owned()], ..ctx.spec() })?;
+        // A holder announces again after a lapse of its lease. At 500 ms, a brief stall causes none.
+        let link_extra = [("count".to_owned(), "100".to_owned())].into();
+        let lab = ctx.running(LabSpec { addresses: vec![address.to_owned()], link_extra, ..ctx.spec() })?;
         all_up(&lab)?;
         whole(&lab)?;
         let held = holder(&lab)?;
-        let tenures = Ear::on(&lab.node(&held)?)?;
         thread::sleep(ANNOUNCED);
-        Ok(Self { lab, held, tenures })
+        Ok(Self { lab, held })
     }
 
     fn holder(&self) -> Result<Node<'_>> {
@@ -68,7 +66,7 @@ impl Scene {
 
     /// The holder tells of this stranger, stays, and says nothing that looks like this.
     fn is_told(
-        &mut self,
+        &self,
         ear: &mut Ear,
         (frame, mac): (&[u8], [u8; 6]),
         is_fight: impl Fn(&[u8]) -> bool,
@@ -84,28 +82,13 @@ impl Scene {
         let event = ear.hears(&format!("address_conflict {}", self.held))?;
         ensure!(event.text.as_ref().is_some_and(|text| text.contains(&told)), "told as {event:?}");
         ear.forget()?;
-        let mut end = Instant::now() + WATCH;
+        let end = Instant::now() + WATCH;
         while Instant::now() < end {
             let mut buffer = [0; 256];
             let Ok(heard) = wire.recv(&mut buffer) else { continue };
-            if is_fight(heard) {
-                ensure!(self.holds_anew()?, "the holder fights over the address: {heard:02x?}");
-                thread::sleep(ANNOUNCED);
-                while wire.recv(&mut buffer).is_ok() {}
-                wire.send(frame)?;
-                end = Instant::now() + WATCH;
-            }
+            ensure!(!is_fight(heard), "the holder fights over the address: {heard:02x?}");
         }
         Ok(())
-    }
-
-    /// Whether the holder's gate has opened since this was asked last.
-    fn holds_anew(&mut self) -> Result<bool> {
-        // The announcement leaves before the event does.
-        quiet();
-        let opened = self.tenures.told()?.iter().any(|event| event.kind == "gate_opened");
-        self.tenures.forget()?;
-        Ok(opened)
     }
 }
 
@@ -119,7 +102,7 @@ fn mac(round: usize) -> Result<[u8; 6]> {
 }
 
 fn stranger(ctx: &mut Ctx) -> Result<()> {
-    let mut scene = Scene::set(ctx, "10.78.0.100/24")?;
+    let scene = Scene::set(ctx, "10.78.0.100/24")?;
     let mut ear = Ear::on(&scene.holder()?)?;
     for round in 0..runs() {
         let mac = mac(round)?;
@@ -141,7 +124,7 @@ fn stranger(ctx: &mut Ctx) -> Result<()> {
 /// Both who advertises it and who asks others in its name is told; who only tries whether it is free is not, and neither is
 /// what a router let through.
 fn stranger_ipv6(ctx: &mut Ctx) -> Result<()> {
-    let mut scene = Scene::set(ctx, &format!("{ADDRESS}/64"))?;
+    let scene = Scene::set(ctx, &format!("{ADDRESS}/64"))?;
     let (wire, mut ear) = (scene.wire()?, Ear::on(&scene.holder()?)?);
     let mine = scene.holder()?.mac(SERVICE)?;
     let other: Ipv6Addr = "fd78::7".parse()?;

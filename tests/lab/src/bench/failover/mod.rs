@@ -91,10 +91,14 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// The outages in ms that exceed `most_ms` by more than a stall explains: its length, and `renewal_ms` to regain the lease.
-    pub fn unexcused_above(&self, most_ms: f64, renewal_ms: f64) -> Vec<f64> {
+    /// The outages in ms that exceed `most_ms` by more than a stall during them explains: its length and, if it has cost a
+    /// heartbeat, one interval to regain the lease.
+    pub fn unexcused_above(&self, most_ms: f64, interval_ms: f64) -> Vec<f64> {
         let is_too_long = |outlier: &&Outlier| {
-            let waived_ms: f64 = outlier.stall_ms.map_or(0.0, |stall_ms| stall_ms + renewal_ms);
+            let waived_ms: f64 = match outlier.stall_in_silence_ms {
+                Some(stall_ms) if stall_ms >= interval_ms => stall_ms + interval_ms,
+                stall_ms => stall_ms.unwrap_or(0.0),
+            };
             outlier.gaps.unanswered_ms > most_ms + waived_ms
         };
         self.outliers.iter().filter(is_too_long).map(|outlier| outlier.gaps.unanswered_ms).collect()
