@@ -54,6 +54,9 @@ enum Verb {
         /// Build the earlier releases from git history instead, for the upgrade tests
         #[arg(long)]
         old_releases: bool,
+        /// Also the end-to-end tests, for `target/release/ringbeat-lab e2e`
+        #[arg(long, conflicts_with = "old_releases")]
+        e2e: bool,
     },
     /// Compile the BPF programs into ebpf/object, after a change in ebpf/ or common/
     Bpf,
@@ -161,12 +164,16 @@ fn run(verb: Verb) -> Result<bool> {
     if verb.disturbs_a_cluster() {
         real_cluster::refuse()?;
     }
+    if verb.disturbs_a_cluster() && matches!(verb, Verb::Bench(_) | Verb::E2e(_) | Verb::Twin(_)) {
+        suite::remove_demo_lab(&workspace);
+    }
     match verb {
         Verb::Setup { output } => setup::run(&workspace, output == Output::Json),
         Verb::Build { old_releases: true, .. } => old_releases::build(&workspace).map(|()| true),
-        Verb::Build { .. } => {
+        Verb::Build { e2e, .. } => {
             bpf::refresh(&workspace)?;
-            process::build(&workspace, Profile::Release, &[]).map(|()| true)
+            let more: &[&str] = if e2e { process::E2E_PROGRAMS } else { &[] };
+            process::build(&workspace, Profile::Release, more).map(|()| true)
         }
         Verb::Bpf => bpf::write(&workspace).map(|()| true),
         Verb::Lab(passed) => lab(&workspace, "lab", &passed.args),

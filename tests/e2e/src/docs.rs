@@ -43,7 +43,7 @@ const LEFT: [(&str, &str); 5] = [
     ("systemctl", "a node of a lab has no systemd"),
     ("mkdir", "it is for a machine's own folders"),
     ("install", "it is for a machine's own folders"),
-    ("cargo test", "it compiles for minutes; `cargo xtask test` runs the same"),
+    ("cargo test", "it compiles for minutes; `cargo xtask test --all` runs the same"),
     ("cargo bench", "it compiles and measures for minutes"),
 ];
 /// Words that stand for one of the reader's own.

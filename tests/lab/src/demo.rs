@@ -62,12 +62,13 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     let lab =
         Lab::up(LabSpec { name: args.name.clone(), profile: args.profile.clone(), ..LabSpec::default() })?;
     let shown = show(&lab, args.crashes);
-    let stays: bool = args.keep || shown.is_ok() && !args.remove;
-    if stays {
-        print_next_steps(&args.name, shown.as_deref().unwrap_or("n1"));
-    } else {
-        lab.down()?;
-        println!("\nThe lab has been removed.");
+    match &shown {
+        Ok(active) if !args.remove => print_next_steps(&args.name, active),
+        Err(_) if args.keep => println!("\nThe lab was kept: cargo xtask lab --name {} status", args.name),
+        _ => {
+            lab.down()?;
+            println!("\nThe lab has been removed.");
+        }
     }
     shown.map(drop)
 }

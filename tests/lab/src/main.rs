@@ -105,7 +105,12 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Demo(args) => ringbeat_lab::demo::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Bench(args) => ringbeat_lab::bench::run(&args).map(|()| ExitCode::SUCCESS),
         Command::E2e(_) | Command::Twin(_) => {
-            let mut tests = std::process::Command::new(ringbeat_lab::lab::program("ringbeat-e2e")?);
+            let Ok(program) = ringbeat_lab::lab::program("ringbeat-e2e") else {
+                anyhow::bail!(
+                    "the tests are not built; use `cargo xtask e2e`, or `cargo xtask build --e2e` for the release build"
+                );
+            };
+            let mut tests = std::process::Command::new(program);
             Err(tests.args(std::env::args_os().skip(1)).exec().into())
         }
         Command::NodeInit { name, home } => ringbeat_lab::init_main(&name, &home).map(|()| ExitCode::FAILURE),

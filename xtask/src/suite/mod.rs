@@ -99,6 +99,9 @@ pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<bool> {
         second_tier(runner, args);
         args.parts().iter().for_each(|part| part.run(PhaseRunner { is_full: true, ..runner }));
     }
+    if args.filter.is_some() && !args.all && !args.rest {
+        report.read_line("note: the filter has searched the first tier only; add --all for the other tests");
+    }
     let has_any = |has: fn(&TestArgs, Suite) -> bool| Suite::value_variants().iter().any(|it| has(args, *it));
     let total = budget::total(has_any(TestArgs::has_first), has_any(TestArgs::has_rest), args.parts().len());
     report.elapsed(total, started.elapsed());
@@ -126,13 +129,13 @@ fn prepare(workspace: &Workspace, args: &TestArgs) -> Result<()> {
     bpf::refresh(workspace)
 }
 
-/// The real-time threads of its daemons would disturb the timed tests.
-fn remove_demo_lab(workspace: &Workspace) {
+/// The real-time threads of its daemons would disturb timed tests and benchmarks.
+pub(crate) fn remove_demo_lab(workspace: &Workspace) {
     if workspace.target().join("ringbeat-lab/demo").exists() {
         match process::output_of(workspace.lab(Profile::Dev).args(["lab", "--name", "demo", "down"])) {
-            Some(_) => println!("removed the demo's lab, which would disturb the timed tests"),
-            None => println!(
-                "the demo's lab may disturb the tests; run `cargo xtask lab --name demo down` as root"
+            Some(_) => eprintln!("removed the demo's lab, which would disturb the timing"),
+            None => eprintln!(
+                "the demo's lab may disturb the timing; run `cargo xtask lab --name demo down` as root"
             ),
         }
     }
