@@ -47,10 +47,7 @@ fn compares(ctx: &mut Ctx) -> Result<()> {
             let series = &engine[fault];
             ensure!(series["runs"] == 1 && series["missed"] == 0, "{name}, {fault}: {series}");
             // The benchmark discards an attempt after a false alarm. Only the other engines may need that.
-            ensure!(
-                name != "ringbeat-lan" || series["samples"][0]["repeated"] == 0,
-                "a false alarm: {series}"
-            );
+            ensure!(name != "ringbeat-lan" || series["repeated"] == 0, "a false alarm: {series}");
             ensure!(series["address_ms"].is_null() == (name == "bird-lan"), "{name}, {fault}: {series}");
         }
         for time in ["detection_ms", "address_ms", "tcp_ms"] {
