@@ -22,6 +22,8 @@ use crate::operation::{self, OperationChannel};
 
 /// The main loop publishes an event a moment after the status shows it.
 const EVENT_DELAY: Duration = Duration::from_millis(50);
+/// How long the resources get to come back once the step has no time left.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -91,7 +93,9 @@ impl DrillStep {
                 report = cluster.follow(report, Duration::from_secs(2), |_| ())?;
                 if report.state == OperationState::Waiting {
                     cluster.request(&operation::begin(Operation::AbortDrill, why))?;
-                    cluster.follow(report, Duration::from_secs(5), |_| ())?;
+                    cluster.follow(report, RETURN_TIMEOUT, |_| ())?;
+                    // The step has failed in any case, and the caller names what is not back.
+                    _ = self.await_dependents(&cluster, RETURN_TIMEOUT);
                     return Err(refusal(format!("{why}; the cluster moves the resources back"), ""));
                 }
             } else if report.cause == Some(OperationCause::Fencing)
@@ -114,9 +118,10 @@ impl DrillStep {
             }
         }
         cluster.output.progress("");
-        if !self.restarted.is_empty() {
-            wait(&cluster, None, Span(deadline.saturating_duration_since(Instant::now())))?;
-        }
+        self.await_dependents(
+            &cluster,
+            deadline.saturating_duration_since(Instant::now()).max(RETURN_TIMEOUT),
+        )?;
         std::thread::sleep(EVENT_DELAY);
         let events = cluster.client()?.events(since, None)?;
         let outages = outage::measure(&events, &self.homes, desired);
@@ -128,6 +133,14 @@ impl DrillStep {
             self.reason.get_or_insert(format!("{name} has not started again; see `ringbeat mon`"));
         }
         self.result = if self.reason.is_none() { StepResult::Passed } else { StepResult::Failed };
+        Ok(())
+    }
+
+    /// The operation ends when its own resources are back. Those that are ordered after them start later.
+    fn await_dependents(&self, cluster: &Cluster<'_>, timeout: Duration) -> Result<(), Failure> {
+        if !self.restarted.is_empty() {
+            wait(cluster, None, Span(timeout))?;
+        }
         Ok(())
     }
 
