@@ -18,7 +18,7 @@ const PURE: [&str; 2] = ["daemon/core", "daemon/sim"];
 /// Modules of `daemon/tests` that race two threads, take real-time priority or measure memory.
 const DEMANDING: [&str; 7] = ["hammer", "gates", "programs", "deadline", "realtime", "loans", "witness"];
 /// The test targets of the first tier. They link their crate's library, so they need no second build of it.
-const QUICK_TARGETS: [&str; 4] = ["integration", "client", "disk", "page"];
+const QUICK_TARGETS: [&str; 3] = ["integration", "client", "page"];
 const SIMULATOR_TARGET: &str = "simulations";
 /// Shortens the simulator's series; `tests/support` reads it.
 const QUICK: &str = "RINGBEAT_QUICK";
