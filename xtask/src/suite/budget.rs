@@ -55,9 +55,9 @@ pub(super) const VM_STORAGE: Phase = phase("vm storage", 3000);
 pub(super) const VM_TAKEOVER: Phase = phase("vm takeover", 3000);
 pub(super) const VM_SERVICES: Phase = phase("vm services", 3000);
 
-/// A whole run: 15 minutes for the basic tests, 25 for the rest of `--all`, and an hour for each part of `--full`.
+/// A run after the demo's build: 5 minutes for the first tier, 30 for the rest of `--all`, and an hour for each part of `--full`.
 pub(super) fn total(has_first: bool, has_rest: bool, parts: usize) -> Phase {
-    phase("total", 900 * u64::from(has_first) + 1500 * u64::from(has_rest) + 3600 * parts as u64)
+    phase("after build", 300 * u64::from(has_first) + 1800 * u64::from(has_rest) + 3600 * parts as u64)
 }
 
 const fn phase(name: &'static str, budget_s: u64) -> Phase {

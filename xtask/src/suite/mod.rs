@@ -89,11 +89,13 @@ impl TestArgs {
 
 /// Runs the suites; false if anything failed.
 pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<bool> {
-    let (started, report) = (Instant::now(), Report::default());
+    let report = Report::default();
     let runner = PhaseRunner { workspace, report: &report, filter: args.filter.as_deref(), is_full: false };
-    if report.step(budget::SETUP, || prepare(workspace, args))
-        && report.step(budget::BUILD, || process::build(workspace, Profile::Dev, &[]))
-    {
+    let is_built: bool =
+        report.step(budget::SETUP, || prepare(workspace, args)) && runner.build(budget::BUILD, &[]);
+    // The demo may have paid for that build, so the total leaves it out.
+    let started = Instant::now();
+    if is_built {
         remove_demo_lab(workspace);
         first_tier(runner, args);
         second_tier(runner, args);
