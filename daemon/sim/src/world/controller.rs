@@ -164,6 +164,9 @@ impl World {
         while self.nodes[usize::from(slot)].is_alive
             && let Some(output) = self.daemon(slot).controller.poll_output()
         {
+            if let Some(digest) = &mut self.digest {
+                digest.add(self.now_ns, slot, &output);
+            }
             self.controller_says(slot, output);
         }
         self.nodes[usize::from(slot)].is_alive

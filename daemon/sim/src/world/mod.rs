@@ -7,6 +7,7 @@ pub(crate) mod administrator;
 mod agents;
 mod controller;
 mod deeds;
+mod digest;
 mod facts;
 mod faults;
 mod group_log;
@@ -201,6 +202,7 @@ pub(crate) struct World {
     pub(crate) counts: Counts,
     pub(crate) wrong: Vec<Broken>,
     pub(crate) trace: Vec<String>,
+    digest: Option<digest::HistoryDigest>,
     /// Resources, and what people do to them.
     pub(crate) upper: Upper,
 }
@@ -236,6 +238,7 @@ impl World {
             counts: Counts::default(),
             wrong: Vec::new(),
             trace: Vec::new(),
+            digest: digest::HistoryDigest::if_wanted(),
             upper: Upper::new(story, &plan),
             plan,
         };
@@ -318,6 +321,9 @@ impl World {
 
     /// What is broken in a history that has been run.
     pub(crate) fn verdict(&mut self) -> Vec<Broken> {
+        if let Some(digest) = &self.digest {
+            digest.record().expect("RINGBEAT_DIGESTS is writable");
+        }
         let mut broken = std::mem::take(&mut self.wrong);
         let has_ended = broken.iter().all(|(promise, _)| *promise == "progress");
         let of_views =
