@@ -1,19 +1,16 @@
-//! What people ask for: failures that are to be forgotten, and nodes that are to be fenced.
+//! What people ask for: failures that are to be forgotten, and nodes that are to be fenced. And what agents ask of other nodes.
 //!
 //! Their messages may be lost with the view in which they were sent. One that has not come back is sent again in the next one.
 
 use std::collections::BTreeMap;
 
-use super::member::Member;
-use super::wire::{Message, Order};
-use super::{CLEANUPS_MAX, Refresh, short};
+use super::context::NodeContext;
+use super::message::{CLEANUPS_MAX, Cleanup, Message, Order, Refresh, short};
+use super::output_queue::OutputQueue;
 use crate::policy::plan::Task;
 
 /// Whoever fences a node expects it to begin within so long, in ns: later it would come as a surprise.
 const FENCE_NS: u64 = 5_000_000_000;
-
-/// Of one resource or of all, on one node or on all.
-pub(super) type Cleanup = (Option<String>, Option<u8>);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wishes {
@@ -25,6 +22,8 @@ pub(super) struct Wishes {
     refreshes: Vec<(Refresh, bool)>,
     /// Whose fencing was ordered.
     fencing: BTreeMap<u8, Request>,
+    /// Attributes that agents here have set for other nodes, by slot and name, until all have heard it.
+    attributes: BTreeMap<(u8, String), Option<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,7 +46,7 @@ impl Wishes {
         self.refreshes.push((refresh, false));
     }
 
-    pub(super) fn refreshed(&mut self, refresh: &Refresh) {
+    fn refreshed(&mut self, refresh: &Refresh) {
         self.refreshes.retain(|(it, _)| it != refresh);
     }
 
@@ -55,49 +54,81 @@ impl Wishes {
         !self.refreshes.is_empty()
     }
 
-    pub(super) fn wish_fencing(&mut self, member: &mut Member, slot: u8, reason: String, now_ns: u64) {
+    pub(super) fn wish_fencing(
+        &mut self,
+        context: &NodeContext,
+        outputs: &mut OutputQueue,
+        slot: u8,
+        reason: String,
+        now_ns: u64,
+    ) {
         let reason = short(reason);
         let request =
-            Request { reason: reason.clone(), since_ns: now_ns, was_absent: !member.view.has(slot) };
+            Request { reason: reason.clone(), since_ns: now_ns, was_absent: !context.view.has(slot) };
         self.fencing.insert(slot, request);
-        order_fencing(member, slot, reason);
+        order_fencing(context, outputs, slot, reason);
     }
 
     /// A view has begun: what did not come back in the one before is lost.
-    pub(super) fn wish_again(&mut self, member: &mut Member, now_ns: u64) {
+    pub(super) fn wish_again(&mut self, context: &NodeContext, outputs: &mut OutputQueue, now_ns: u64) {
         let sent = std::mem::take(&mut self.sent);
         self.cleanups.extend(sent);
         self.refreshes.iter_mut().for_each(|(_, is_sent)| *is_sent = false);
-        let view = member.view;
+        let view = context.view;
         self.fencing
             .retain(|slot, it| now_ns < it.since_ns + FENCE_NS && !(it.was_absent && view.has(*slot)));
         for (slot, Request { reason, .. }) in self.fencing.clone() {
-            order_fencing(member, slot, reason);
+            order_fencing(context, outputs, slot, reason);
+        }
+        // What lasts until a node starts anew is gone with it.
+        self.attributes.retain(|(slot, _), _| view.has(*slot));
+        for ((slot, name), value) in self.attributes.clone() {
+            outputs.submit(context, Message::Attribute { slot, name, value });
         }
     }
 
     /// All members have reported.
-    pub(super) fn send_cleanups(&mut self, member: &mut Member) {
+    pub(super) fn send_cleanups(&mut self, context: &NodeContext, outputs: &mut OutputQueue) {
         for (refresh, is_sent) in &mut self.refreshes {
-            if member.protocol >= crate::protocol::OPERATIONS && !std::mem::replace(is_sent, true) {
-                member.submit(&Message::Refresh(refresh.clone()));
+            if context.protocol >= crate::protocol::OPERATIONS && !std::mem::replace(is_sent, true) {
+                outputs.submit(context, Message::Refresh(refresh.clone()));
             }
         }
         for (resource, slot) in std::mem::take(&mut self.cleanups) {
             self.sent.push((resource.clone(), slot));
-            member.submit(&Message::Cleanup { resource, slot });
+            outputs.submit(context, Message::Cleanup { resource, slot });
         }
     }
 
-    /// A clean-up of this node's has come back.
-    pub(super) fn cleaned(&mut self, cleanup: &Cleanup) {
-        self.sent.retain(|sent| sent != cleanup);
+    pub(super) fn wish_attribute(
+        &mut self,
+        context: &NodeContext,
+        outputs: &mut OutputQueue,
+        slot: u8,
+        name: String,
+        value: Option<String>,
+    ) {
+        outputs.submit(context, Message::Attribute { slot, name: name.clone(), value: value.clone() });
+        self.attributes.insert((slot, name), value);
     }
 
-    /// Orders of this node's have come back.
-    pub(super) fn ordered(&mut self, orders: &[Order]) {
-        let fenced = orders.iter().filter(|order| order.task == Task::Fence);
-        fenced.for_each(|order| drop(self.fencing.remove(&order.target)));
+    /// The ring has delivered a message of this node to all members.
+    pub(super) fn acknowledge(&mut self, message: &Message) {
+        match message {
+            Message::Cleanup { resource, slot } => {
+                self.sent.retain(|sent| (&sent.0, &sent.1) != (resource, slot))
+            }
+            Message::Refresh(refresh) => self.refreshed(refresh),
+            Message::Orders(orders) => {
+                for order in orders.iter().filter(|order| order.task == Task::Fence) {
+                    self.fencing.remove(&order.target);
+                }
+            }
+            Message::Attribute { slot, name, value } => {
+                self.attributes.retain(|wish, wanted| (&wish.0, &wish.1) != (slot, name) || wanted != value)
+            }
+            _ => {}
+        }
     }
 
     /// Nothing is on its way.
@@ -107,19 +138,19 @@ impl Wishes {
     }
 }
 
-fn order_fencing(member: &mut Member, slot: u8, reason: String) {
+fn order_fencing(context: &NodeContext, outputs: &mut OutputQueue, slot: u8, reason: String) {
     let order = Order {
-        slot: member.config.own,
+        slot: context.config.own,
         task: Task::Fence,
         key: None,
         target: slot,
         after: Vec::new(),
         meta: BTreeMap::new(),
         is_preferred: false,
-        version: member.catalogue.as_ref().map(|catalogue| catalogue.version).unwrap_or_default(),
+        version: context.catalogue.as_ref().map(|catalogue| catalogue.version).unwrap_or_default(),
         address: None,
         is_unleased: false,
         reason,
     };
-    member.order(vec![order], true);
+    outputs.send(context, Message::Orders(vec![order]), true);
 }

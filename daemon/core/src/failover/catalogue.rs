@@ -4,35 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringbeat_common::view::View;
-
-use super::book::News;
-use super::record::{Key, Record};
-use super::wire::COPIES_SOUGHT;
+use super::message::{COPIES_SOUGHT, Key, Record, Staleness, Version};
+use super::news::News;
 use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
 use crate::policy::status::Failed;
-
-/// The version of the desired state: the view in which it was committed, and its number there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Version {
-    /// The view.
-    pub view: View,
-    /// Rises within the view.
-    pub index: u64,
-}
-super::codec::wire_struct!(Version { view, index });
-
-impl Version {
-    /// Stands for the configuration on a node's own disk, which no majority has confirmed. Every committed version is later.
-    pub const UNCONFIRMED: Self = Self { view: View::NONE, index: u64::MAX };
-
-    /// How a node reports that it has this version only on its disk: below all committed ones, and in the same order.
-    pub(super) fn unconfirmed(self) -> Self {
-        const INDEX_MAX: u64 = 0xffff;
-        let index = self.view.epoch.saturating_mul(INDEX_MAX + 1).saturating_add(self.index.min(INDEX_MAX));
-        Self { view: View::NONE, index }
-    }
-}
 
 /// One desired state.
 #[derive(Clone, Debug)]
@@ -260,6 +235,15 @@ impl Catalogue {
         key.copy.is_some() != self.resources.get(&key.resource).is_some_and(|entry| entry.unique)
     }
 
+    pub(super) fn is_leased_address(&self, name: &str) -> bool {
+        self.resource(name).is_some_and(|it| it.kind == Some(Kind::Address))
+            && self.fence(name) == Some(Fence::Lease)
+    }
+
+    pub(super) fn has_leased_address(&self) -> bool {
+        self.desired.resources.iter().any(|resource| self.is_leased_address(&resource.name))
+    }
+
     /// Copies that are all alike are known by their node alone.
     pub(super) fn key(&self, resource: &str, copy: Option<u32>) -> Key {
         let unique = self.resources.get(resource).is_some_and(|entry| entry.unique);
@@ -346,6 +330,31 @@ impl Digest {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         }
     }
+}
+
+impl Staleness {
+    /// The mark that this configuration gives to a resource on a node.
+    pub(super) fn of(resource: &str, node: &str, catalogue: &Catalogue) -> Option<Self> {
+        if !catalogue.is_foreign(resource) {
+            None
+        } else if catalogue.is_managed_on(resource, node) {
+            catalogue.desired.nodes.iter().any(|it| it.maintenance).then_some(Self::PeerMaintenance)
+        } else {
+            Some(Self::Unmanaged)
+        }
+    }
+}
+
+/// It has `allow_migrate`, or may inherit it.
+pub(super) fn is_migratable(key: &Key, catalogue: &Catalogue) -> bool {
+    let own = catalogue.resource(&key.resource).and_then(|it| it.meta.allow_migrate);
+    own == Some(true) || is_inheritable(&catalogue.desired)
+}
+
+pub(super) fn is_inheritable(desired: &Desired) -> bool {
+    let outer = desired.groups.iter().map(|it| &it.meta).chain(desired.clones.iter().map(|it| &it.meta));
+    let templates = desired.templates.iter().map(|it| &it.meta);
+    outer.chain(templates).chain([&desired.defaults]).any(|meta| meta.allow_migrate == Some(true))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::request::{HistoryScope, MemberQuery, MemberRequest, ResourceReload};
-use super::codec::{Wire, wire_struct};
+use super::message::{Wire, wire_struct};
 use crate::limits::RING_MESSAGE_MAX;
 
 /// The longest that somebody waits for the answers, in ns. Clients of the control socket wait a little longer.

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringbeat_common::view::View;
 
-use super::catalogue::Version;
-use super::record::{Ended, Key};
-use super::takeover::PreparedStart;
+use super::message::{Ended, Key, Refresh, Version};
 use super::told::Told;
 use crate::policy::desired::{Desired, Failures, Fence, Memory, Moment, Resource, Role};
 use crate::policy::plan::Task;
@@ -74,7 +72,7 @@ pub enum Input {
     /// Right before [`Input::Regular`]: whether that view has a lease by a sole survivor, as if it had a majority.
     Survivor(bool),
     /// What this node knows of its right to start resources has changed.
-    Authority(super::Authority),
+    Authority(Authority),
     /// The present view has won or lost its quorum without a change of members.
     Quorum {
         /// It has quorum.
@@ -209,7 +207,7 @@ pub enum Input {
         reason: String,
     },
     /// Somebody wants resources to be probed again.
-    Refresh(super::Refresh),
+    Refresh(Refresh),
     /// Fence devices have changed, so failed fencings are tried again at once.
     RetryFencing,
     /// Somebody wants failures to be forgotten.
@@ -349,4 +347,28 @@ pub enum Output {
     Released,
     /// For the journal.
     Told(Told),
+}
+
+/// A start on this node that begins if a node is lost.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PreparedStart {
+    /// The slot of that node.
+    pub holder: u8,
+    /// The start. Its view is that of the plan until the supervisor begins it.
+    pub act: Act,
+    /// The digest of the resource's definition.
+    pub(super) definition: u64,
+}
+
+/// What this node knows, beside its view, of its right to start resources.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Authority {
+    /// The newest version on its disk when the daemon started.
+    pub stored: Option<Version>,
+    /// An earlier daemon of this boot had a committed configuration and did not shut down, so no node remembers this one as down.
+    pub was_active: bool,
+    /// Availability comes first, and the peer has been silent for long enough to serve by the stored configuration.
+    pub is_presumed: bool,
+    /// The nodes whose daemon a member hears.
+    pub heard: u64,
 }

@@ -5,79 +5,119 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::catalogue::Version;
-use super::member::Member;
-use super::record::{Key, Record};
+use super::context::NodeContext;
+use super::executor::Executor;
+use super::interface::Authority;
+use super::message::{Key, Record};
+use super::status::StatusSource;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Fence, Resource, Role};
 
-impl Member {
+/// Read access to this node's resources and to the cluster status.
+#[derive(Clone, Copy)]
+pub struct Member<'a> {
+    pub(super) context: &'a NodeContext,
+    pub(super) executor: &'a Executor,
+    pub(super) source: StatusSource<'a>,
+}
+
+impl<'a> Member<'a> {
     /// Slots and names of the configured nodes that are no witnesses.
-    pub fn resource_nodes(&self) -> impl Iterator<Item = (u8, &str)> {
-        self.config.peers.iter().filter(|(_, peer)| !peer.is_witness).map(|(slot, peer)| (*slot, &*peer.name))
+    pub fn resource_nodes(self) -> impl Iterator<Item = (u8, &'a str)> {
+        self.context.resource_nodes()
+    }
+
+    /// The slot of the coordinator; none: there is no view, or there are only witnesses in it.
+    pub fn coordinator(self) -> Option<u8> {
+        self.source.coordinator()
+    }
+
+    /// Whether this daemon has had no committed configuration yet.
+    pub fn is_unconfirmed(self) -> bool {
+        self.context.is_unconfirmed()
+    }
+
+    /// Resources that are kept from this node because they ran here, failed, and did not come up again.
+    pub fn crash_loops(self) -> impl Iterator<Item = &'a Key> {
+        self.executor.crash_loops()
+    }
+
+    /// Something may run on this node that fencing keeps single, whether it was started here or not: what migrates comes by the
+    /// action of another node, and a monitor may find what somebody has started by hand. Without a lease the watchdog must starve then.
+    pub fn needs_fencing(self) -> bool {
+        self.context.mutation != Mutation::GuestsUnwatched && self.executor.needs_fencing(self.source.known())
     }
 
     /// The names of the nodes whose watchdogs are armed.
-    pub fn armed_nodes(&self) -> impl Iterator<Item = &str> {
-        let is_armed =
-            |slot: &u8| self.book.nodes.get(slot).is_some_and(|node| node.standing.traits.is_armed);
-        self.resource_nodes().filter(move |(slot, _)| is_armed(slot)).map(|(_, name)| name)
+    pub fn armed_nodes(self) -> impl Iterator<Item = &'a str> {
+        let is_armed = move |slot: &u8| {
+            self.source.book.nodes.get(slot).is_some_and(|node| node.standing.traits.is_armed)
+        };
+        self.context.resource_nodes().filter(move |(slot, _)| is_armed(slot)).map(|(_, name)| name)
     }
 
     /// Somebody works on this node: what runs here is to be left alone, whatever is said of it.
-    pub fn is_maintained(&self) -> bool {
-        let known = self.known();
+    pub fn is_maintained(self) -> bool {
+        let known = self.source.known();
         let mut nodes = known.iter().flat_map(|known| &known.desired.nodes);
-        let own = self.config.peers.get(&self.config.own);
+        let own = self.context.config.peers.get(&self.context.config.own);
         own.is_some_and(|own| nodes.any(|node| node.name == own.name && node.maintenance))
     }
 
     /// Whether the view has quorum.
-    pub const fn is_quorate(&self) -> bool {
-        self.quorate
+    pub const fn is_quorate(self) -> bool {
+        self.context.quorate
     }
 
     /// Whether all members have said what they run.
-    pub fn has_all_reports(&self) -> bool {
-        self.book.is_whole()
+    pub fn has_all_reports(self) -> bool {
+        self.source.book.is_whole()
     }
 
     /// Whether the lease rests on a sole survivor.
-    pub const fn has_survivor(&self) -> bool {
-        self.has_survivor
+    pub const fn has_survivor(self) -> bool {
+        self.context.has_survivor
     }
 
     /// The version of messages that all members speak.
-    pub const fn protocol(&self) -> u8 {
-        self.protocol
+    pub const fn protocol(self) -> u8 {
+        self.context.protocol
     }
 
     /// The votes of a set of nodes.
-    pub fn votes_of(&self, slots: u64) -> u32 {
-        self.config.peers.iter().filter(|(slot, _)| slots >> **slot & 1 == 1).map(|(_, it)| it.votes).sum()
+    pub fn votes_of(self, slots: u64) -> u32 {
+        self.context
+            .config
+            .peers
+            .iter()
+            .filter(|(slot, _)| slots >> **slot & 1 == 1)
+            .map(|(_, it)| it.votes)
+            .sum()
     }
 
     /// Whether this node has quorum, and its gate of services is not shut.
-    pub const fn is_serving(&self) -> bool {
-        self.quorate && !self.own.traits.is_silent
+    pub const fn is_serving(self) -> bool {
+        self.context.quorate && !self.executor.traits().is_silent
     }
 
     /// Whether the gate of services is shut, because other nodes may have gone on without this one.
-    pub const fn is_silent(&self) -> bool {
-        self.own.traits.is_silent
+    pub const fn is_silent(self) -> bool {
+        self.executor.traits().is_silent
     }
 
     /// Whether another member has reported that it runs a resource that must be single.
-    pub fn runs_elsewhere(&self, key: &Key) -> bool {
+    pub fn runs_elsewhere(self, key: &Key) -> bool {
         let is_single =
-            self.catalogue.as_ref().is_some_and(|it| it.lone(&key.resource) == Some(Role::Started));
-        is_single && self.book.is_whole() && self.book.runners(key).any(|(slot, _)| slot != self.config.own)
+            self.context.catalogue.as_ref().is_some_and(|it| it.lone(&key.resource) == Some(Role::Started));
+        is_single
+            && self.source.book.is_whole()
+            && self.source.book.runners(key).any(|(slot, _)| slot != self.context.config.own)
     }
 
     /// The names of the other members' attributes that have this prefix, without it.
-    pub fn others_attributes<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-        let is_other = |slot: u8| slot != self.config.own && self.view.has(slot);
-        let others = self.book.nodes.iter().filter(move |(slot, _)| is_other(**slot));
+    pub fn others_attributes(self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        let is_other = move |slot: u8| slot != self.context.config.own && self.context.view.has(slot);
+        let others = self.source.book.nodes.iter().filter(move |(slot, _)| is_other(**slot));
         others.flat_map(move |(_, node)| {
             let from =
                 node.standing.traits.attributes.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
@@ -86,41 +126,50 @@ impl Member {
     }
 
     /// Whether the other members of a view with quorum have got this attribute of this node.
-    pub fn has_shown_attribute(&self, name: &str) -> bool {
-        let own = self.book.nodes.get(&self.config.own).filter(|_| self.book.is_whole() && !self.is_over);
-        self.quorate
-            && self.view.members.count_ones() > 1
+    pub fn has_shown_attribute(self, name: &str) -> bool {
+        let own = self
+            .source
+            .book
+            .nodes
+            .get(&self.context.config.own)
+            .filter(|_| self.source.book.is_whole() && !self.context.is_over);
+        self.context.quorate
+            && self.context.view.members.count_ones() > 1
             && own.is_some_and(|it| it.standing.traits.attributes.contains_key(name))
     }
 
     /// Whether the members take a resource for running on this node.
-    pub fn is_reported_here(&self, key: &Key) -> bool {
-        self.book.runners(key).any(|(slot, _)| slot == self.config.own)
+    pub fn is_reported_here(self, key: &Key) -> bool {
+        self.source.book.runners(key).any(|(slot, _)| slot == self.context.config.own)
     }
 
     /// Whether all members have reported, and none runs or starts a resource.
-    pub fn runs_nowhere(&self, key: &Key) -> bool {
-        self.book.is_whole() && self.book.runners(key).next().is_none()
+    pub fn runs_nowhere(self, key: &Key) -> bool {
+        self.source.book.is_whole() && self.source.book.runners(key).next().is_none()
     }
 
     /// Whether another member holds an address that this node has reported, under any name.
-    pub fn is_held_elsewhere(&self, key: &Key) -> bool {
+    pub fn is_held_elsewhere(self, key: &Key) -> bool {
         self.runs_elsewhere(key)
-            || self.book.is_whole()
-                && self.own.records.get(key).is_some_and(|it| self.shares_address(key, it))
+            || self.source.book.is_whole()
+                && self.executor.records().get(key).is_some_and(|it| self.shares_address(key, it))
     }
 
     /// Whether another member may hold an address of this record on the same link.
-    pub(super) fn shares_address(&self, key: &Key, record: &Record) -> bool {
+    pub(super) fn shares_address(self, key: &Key, record: &Record) -> bool {
         let configured = |key: &Key, record: &Record| {
-            self.catalogue
+            self.context
+                .catalogue
                 .as_ref()
                 .filter(|it| it.digest(&key.resource) == record.definition)?
                 .resource(&key.resource)
         };
         record.addresses.iter().any(|address| {
-            let mut others =
-                self.book.active_beside(self.config.own).filter(|(_, it)| it.addresses.contains(address));
+            let mut others = self
+                .source
+                .book
+                .active_beside(self.context.config.own)
+                .filter(|(_, it)| it.addresses.contains(address));
             others.any(|(other, theirs)| {
                 configured(key, record)
                     .zip(configured(other, theirs))
@@ -130,149 +179,143 @@ impl Member {
     }
 
     /// Whether something has started on this node that runs on only one.
-    pub fn is_holder(&self) -> bool {
-        let lone =
-            |key: &Key| self.catalogue.as_ref().map_or(Some(Role::Started), |it| it.lone(&key.resource));
-        self.own
-            .records
+    pub fn is_holder(self) -> bool {
+        let lone = |key: &Key| {
+            self.context.catalogue.as_ref().map_or(Some(Role::Started), |it| it.lone(&key.resource))
+        };
+        self.executor
+            .records()
             .iter()
             .any(|(key, record)| self.is_started(key) && lone(key).is_some_and(|it| record.reaches(it)))
     }
 
     /// The attributes that this node has, and tells the others.
-    pub fn attributes(&self) -> &BTreeMap<String, String> {
-        &self.own.traits.attributes
+    pub fn attributes(self) -> &'a BTreeMap<String, String> {
+        &self.executor.traits().attributes
     }
 
     /// A resource of the desired state with what its template says, and what keeps it single.
-    pub fn definition(&self, name: &str) -> Option<(Arc<Resource>, Fence)> {
-        let catalogue = self.known()?;
+    pub fn definition(self, name: &str) -> Option<(Arc<Resource>, Fence)> {
+        let catalogue = self.source.known()?;
         Some((Arc::clone(catalogue.resource(name)?), catalogue.fence(name)?))
     }
 
     /// Something may run on this node.
-    pub fn may_run(&self, key: &Key) -> bool {
-        self.own.records.get(key).is_some_and(Record::is_active)
+    pub fn may_run(self, key: &Key) -> bool {
+        self.executor.records().get(key).is_some_and(Record::is_active)
     }
 
     /// The resource has started on this node, and has not failed.
-    pub fn is_started(&self, key: &Key) -> bool {
-        self.own.records.get(key).is_some_and(|record| record.role.is_active() && record.failed.is_none())
+    pub fn is_started(self, key: &Key) -> bool {
+        self.executor
+            .records()
+            .get(key)
+            .is_some_and(|record| record.role.is_active() && record.failed.is_none())
     }
 
     /// The same for a resource with this address that is not being stopped.
-    pub fn holds(&self, key: &Key, address: IpAddr) -> bool {
+    pub fn holds(self, key: &Key, address: IpAddr) -> bool {
         let has_it = |it: &Record| it.in_flight != Some(Action::Stop) && it.addresses.contains(&address);
-        self.is_started(key) && self.own.records.get(key).is_some_and(has_it)
+        self.is_started(key) && self.executor.records().get(key).is_some_and(has_it)
     }
 
     /// Whether this node may have the address under this name.
-    pub fn may_hold(&self, key: &Key, address: IpAddr) -> bool {
-        self.own.records.get(key).is_some_and(|it| it.addresses.contains(&address))
+    pub fn may_hold(self, key: &Key, address: IpAddr) -> bool {
+        self.executor.records().get(key).is_some_and(|it| it.addresses.contains(&address))
     }
 
     /// Whether this node serves, and knows enough to put back an address of the previous daemon.
-    pub fn may_resume(&self) -> bool {
-        self.is_serving() && self.book.is_whole() && !self.is_frozen()
+    pub fn may_resume(self) -> bool {
+        self.is_serving() && self.source.book.is_whole() && !self.context.is_frozen()
     }
 
     /// Whether the coordinator has let this node shut down, which it does only after all probes.
-    pub const fn is_released(&self) -> bool {
-        self.own.traits.is_released
+    pub const fn is_released(self) -> bool {
+        self.executor.traits().is_released
     }
 
     /// The other members that can run resources: no witnesses, and neither in standby nor in maintenance.
-    pub fn other_nodes(&self) -> impl Iterator<Item = u8> {
-        let nodes = || self.catalogue.iter().flat_map(|known| &known.desired.nodes);
-        self.resource_nodes()
-            .filter(|(slot, _)| *slot != self.config.own && self.view.has(*slot))
+    pub fn other_nodes(self) -> impl Iterator<Item = u8> {
+        let nodes = move || self.context.catalogue.iter().flat_map(|known| &known.desired.nodes);
+        self.context
+            .resource_nodes()
+            .filter(move |(slot, _)| *slot != self.context.config.own && self.context.view.has(*slot))
             .filter(move |(_, name)| !nodes().any(|it| it.name == *name && (it.standby || it.maintenance)))
             .map(|(slot, _)| slot)
     }
 
     /// Whether a member has reported this attribute.
-    pub fn has_attribute_on(&self, slot: u8, name: &str) -> bool {
-        self.book.nodes.get(&slot).is_some_and(|it| it.standing.traits.attributes.contains_key(name))
+    pub fn has_attribute_on(self, slot: u8, name: &str) -> bool {
+        self.source.book.nodes.get(&slot).is_some_and(|it| it.standing.traits.attributes.contains_key(name))
     }
 
     /// Whether a resource is kept from a member because it did not start there.
-    pub fn has_failed_start_on(&self, slot: u8, key: &Key) -> bool {
-        self.book.nodes.get(&slot).and_then(|it| it.records.get(key)).is_some_and(|it| it.start_failed)
+    pub fn has_failed_start_on(self, slot: u8, key: &Key) -> bool {
+        self.source.book.nodes.get(&slot).and_then(|it| it.records.get(key)).is_some_and(|it| it.start_failed)
     }
 
     /// What may run on this node.
-    pub fn running(&self) -> impl Iterator<Item = &Key> {
-        self.own.records.iter().filter(|(_, record)| record.is_active()).map(|(key, _)| key)
+    pub fn running(self) -> impl Iterator<Item = &'a Key> {
+        self.executor.records().iter().filter(|(_, record)| record.is_active()).map(|(key, _)| key)
     }
 
     /// What is kept from this node because it did not start here, in this life or in one before.
-    pub fn failed_starts(&self) -> impl Iterator<Item = &Key> {
-        self.own.records.iter().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
+    pub fn failed_starts(self) -> impl Iterator<Item = &'a Key> {
+        self.executor.records().iter().filter(|(_, record)| record.start_failed).map(|(key, _)| key)
     }
 
     /// What has failed on this node and does not run here, though no start has failed.
-    pub fn failed_runs(&self) -> impl Iterator<Item = &Key> {
+    pub fn failed_runs(self) -> impl Iterator<Item = &'a Key> {
         let has_failed = |it: &Record| it.fail_count > 0 && !it.start_failed && !it.is_active();
-        self.own.records.iter().filter(move |(_, record)| has_failed(record)).map(|(key, _)| key)
+        self.executor.records().iter().filter(move |(_, record)| has_failed(record)).map(|(key, _)| key)
     }
 
     /// All that this node does not know of by itself was looked for here since it started.
-    pub fn is_searched(&self) -> bool {
-        self.known().is_some_and(|catalogue| self.own.traits.searched == catalogue.foreign)
+    pub fn is_searched(self) -> bool {
+        self.source.known().is_some_and(|catalogue| self.executor.traits().searched == catalogue.foreign)
     }
 
     /// Whether every resource with an agent has a result here. The coordinator says so only with its next plan, which may be late.
-    pub fn has_probed_all(&self) -> bool {
+    pub fn has_probed_all(self) -> bool {
         let has_result = |name: &str| {
-            self.own
-                .records
+            self.executor
+                .records()
                 .get(&Key::of(name))
                 .is_some_and(|it| it.definition != 0 && it.in_flight.is_none())
         };
-        self.known()
+        self.source
+            .known()
             .is_some_and(|known| known.fences().all(|(name, _)| !known.is_foreign(name) || has_result(name)))
     }
 
-    /// The slot of the coordinator; none: there is no view, or there are only witnesses in it.
-    pub fn coordinator(&self) -> Option<u8> {
-        let peers = self.config.peers.iter().filter(|(_, peer)| !peer.is_witness);
-        let members = peers.map(|(slot, _)| *slot).filter(|slot| self.view.has(*slot));
-        // Whoever was away would bring back what was wanted before, until it has heard of the rest. Who cannot read that plans only if
-        // nobody can: then all go on by what was wanted before.
-        let version = |slot: &u8| match self.book.nodes.get(slot).map(|node| &node.standing.traits) {
-            Some(traits) if traits.unread != Version::default() => traits.instead,
-            _ => self.book.versions.get(slot).copied().unwrap_or_default(),
-        };
-        members.min_by_key(|slot| (self.cannot_read(*slot), std::cmp::Reverse(version(slot)), *slot))
-    }
-
     /// Two nodes have all votes, in equal parts. Neither keeps its lease without the other, so watchdogs would reset both.
-    pub fn is_even_pair(&self) -> bool {
-        let votes: Vec<u32> = self.config.peers.values().map(|it| it.votes).filter(|it| *it != 0).collect();
+    pub fn is_even_pair(self) -> bool {
+        let votes: Vec<u32> =
+            self.context.config.peers.values().map(|it| it.votes).filter(|it| *it != 0).collect();
         matches!(votes[..], [one, other] if one == other)
     }
 
-    /// Something may run on this node that fencing keeps single, whether it was started here or not: what migrates comes by the
-    /// action of another node, and a monitor may find what somebody has started by hand. Without a lease the watchdog must starve then.
-    pub fn needs_fencing(&self) -> bool {
-        let known = self.known();
-        // This runs after every input, so the common case compares no names.
-        if !known.as_ref().is_some_and(|known| known.has_fenced) && !self.own.may_need_fencing() {
-            return false;
-        }
-        // Both maps are sorted by name, so one pass replaces a lookup for each resource.
-        let mut configured = known.iter().flat_map(|known| known.fences()).peekable();
-        let needs = |(key, record): (&Key, &Record)| {
-            while configured.next_if(|(name, _)| *name < key.resource.as_str()).is_some() {}
-            let fence = configured.peek().filter(|(name, _)| *name == key.resource).map(|(_, fence)| *fence);
-            match fence.or_else(|| self.own.fence(key)) {
-                Some(Fence::Required) => true,
-                // What was started without a lease stays so, whatever is wanted by now.
-                Some(Fence::Lease) => record.is_unleased,
-                Some(Fence::None) | None => false,
+    /// As it was last given.
+    pub const fn authority(self) -> Authority {
+        self.context.authority
+    }
+
+    /// Whether there is a reason to use the stored configuration. A node that has merely booted has none, and its probes could
+    /// fail because its network or storage is not up yet.
+    pub fn needs_configuration(self) -> bool {
+        self.context.authority.was_active || self.executor.has_active() || self.context.authority.is_presumed
+    }
+
+    /// The parameters that running resources can reload, by node and resource.
+    pub fn reloadable(self) -> BTreeMap<String, BTreeMap<String, Vec<String>>> {
+        let mut all: BTreeMap<String, BTreeMap<String, Vec<String>>> = BTreeMap::new();
+        for ((slot, key), terms) in &self.source.book.terms {
+            if let Some(peer) = self.context.config.peers.get(slot) {
+                all.entry(peer.name.clone())
+                    .or_default()
+                    .insert(key.resource.clone(), terms.reloadable.clone());
             }
-        };
-        let mut active = self.own.records.iter().filter(|(_, record)| record.is_active());
-        self.mutation != Mutation::GuestsUnwatched && active.any(needs)
+        }
+        all
     }
 }

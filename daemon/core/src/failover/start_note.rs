@@ -2,7 +2,8 @@
 //!
 //! Deliberately not here: where notes are kept; and addresses, which end with their daemon or are handed over.
 
-use super::{Act, Ended};
+use super::interface::Act;
+use super::message::Ended;
 use crate::policy::desired::Kind;
 use crate::policy::plan::Task;
 

@@ -252,7 +252,7 @@ fn a_wish_for_another_view_is_for_the_view_in_which_it_was_said() {
     let mut cluster = Cluster::new(3, "");
     cluster.feed(1, Input::Renew);
     cluster.turn();
-    let epoch = cluster.coordinator().member.view.epoch;
+    let epoch = cluster.coordinator().context.view.epoch;
     assert_eq!(cluster.renewed, [(0, epoch), (1, epoch), (2, epoch)]);
     cluster.feed(1, Input::Renew);
     // It is on its way when that view ends by itself.
@@ -346,7 +346,7 @@ fn a_failure_is_cleared_away_and_counts_until_it_is_forgotten() {
     let status = cluster.coordinator().status(cluster.now_ns).expect("there is one");
     let counts: Vec<u32> = status.instances.iter().map(|instance| instance.fail_count).collect();
     assert_eq!(counts, [2, 0]);
-    let due_ns = cluster.coordinator().member.timers.due(super::Timer::Recheck);
+    let due_ns = cluster.coordinator().coordinator.recheck_ns();
     assert_eq!(due_ns, Some(cluster.now_ns + 5 * S), "failures are forgotten then");
     cluster.feed(0, Input::Cleanup { resource: Some("web".to_string()), slot: None });
     cluster.turn();
@@ -659,7 +659,7 @@ fn who_has_more_to_lose_gets_time_to_fence() {
 #[test]
 fn orders_are_cut_where_nothing_waits_on_its_node() {
     let key = |name: &str| Key { resource: name.to_string(), copy: None };
-    let order = |name: &str, task, after| super::wire::Order {
+    let order = |name: &str, task, after| super::message::Order {
         slot: 0,
         task,
         key: Some(key(name)),
@@ -676,6 +676,6 @@ fn orders_are_cut_where_nothing_waits_on_its_node() {
         [order(name, Task::Stop, Vec::new()), order(name, Task::Start, vec![(key(name), Task::Stop)])]
     };
     let orders = [restart("a"), restart("b"), restart("c")].concat();
-    assert_eq!(super::member::cut(&orders), Some(4), "not in the middle of b");
-    assert_eq!(super::member::cut(&restart("a")), None, "one cannot go without the other");
+    assert_eq!(super::message::cut(&orders), Some(4), "not in the middle of b");
+    assert_eq!(super::message::cut(&restart("a")), None, "one cannot go without the other");
 }

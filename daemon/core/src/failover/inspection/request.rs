@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::failover::codec::{Wire, wire_struct};
+use crate::failover::message::{Wire, wire_struct};
 
 /// A request that each member answers with findings.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -76,7 +76,7 @@ fn what_the_disk_has_missed_is_made_up_for_and_new_failures_are_counted_on_top()
     let failures = |count| Failures { count, last: Some(Moment(1)), ..Failures::default() };
     let mut cluster = Cluster::new(2, WEB);
     cluster.view(0b10);
-    let config = cluster.coordinator().member.config.clone();
+    let config = cluster.coordinator().context.config.clone();
     cluster.machines[0] = Some(Failover::new(Config { own: 0, ..config }));
     cluster.feed(0, Input::Recalled { failures: [("web".to_string(), failures(5))].into() });
     cluster.view(0b11);

@@ -37,7 +37,7 @@ fn the_one_that_is_left_serves_once_the_other_one_is_off() {
 fn the_fencing_of_a_former_life_does_not_count() {
     let mut cluster = pair(WEB);
     cluster.view(0b10);
-    let began = Some(cluster.coordinator().member.view);
+    let began = Some(cluster.coordinator().context.view);
     cluster.boot(0, &toml::from_str(WEB).expect("a state"));
     cluster.view(0b11);
     cluster.run();

@@ -35,7 +35,7 @@ impl Cluster {
         self.run();
         self.view(0b011);
         let daemon = self.daemon(0);
-        StoredAbsence { store_view: Some(daemon.member.view), report: daemon.changed_absence(), off: 0 }
+        StoredAbsence { store_view: Some(daemon.context.view), report: daemon.changed_absence(), off: 0 }
     }
 }
 
@@ -66,7 +66,7 @@ fn another_member_makes_up_for_a_report_that_was_not_stored() {
             cluster.machines[1] = cut_off;
         }
         cluster.view(0b011);
-        let store_view = Some(cluster.daemon(0).member.view);
+        let store_view = Some(cluster.daemon(0).context.view);
         cluster.view(0b010);
         cluster.restart_with(0, &text, |it| it.recall_absent(StoredAbsence { store_view, report, off: 0 }));
         cluster.fences.clear();
@@ -100,9 +100,9 @@ fn the_stored_report_does_not_count_once_the_store_has_been_in_a_later_view() {
         let cut_off = cluster.machines[1].take();
         cluster.boot(2, &toml::from_str(&text).expect("a configuration"));
         cluster.view(0b101);
-        let store_view = Some(cluster.daemon(0).member.view);
+        let store_view = Some(cluster.daemon(0).context.view);
         cluster.restart_with(0, &text, |daemon| {
-            daemon.member.mutation = mutation;
+            daemon.context.mutation = mutation;
             daemon.recall_absent(StoredAbsence { store_view, ..stored });
         });
         cluster.machines[1] = cut_off;

@@ -32,7 +32,7 @@ fn whoever_was_with_a_lost_node_knows_better() {
         let mut cluster = witnessed((slot, 1), &format!("{DUMMY}{STOPPED}"));
         let witness = cluster.machines[usize::from(slot)].as_ref().expect("it runs");
         assert!(
-            witness.member.book.nodes.values().all(|node| node.records.is_empty())
+            witness.source().book.nodes.values().all(|node| node.records.is_empty())
                 && witness.status(0).is_none()
         );
         cluster.view(0b101);
@@ -55,7 +55,7 @@ fn orders_that_are_under_way_count_against_the_bound() {
     let remembers = |entries_max| {
         let cluster = witnessed((2, entries_max), WEB);
         let witness = cluster.machines[2].as_ref().expect("it runs");
-        witness.member.book.nodes.values().any(|node| !node.records.is_empty())
+        witness.source().book.nodes.values().any(|node| !node.records.is_empty())
     };
     assert_eq!([2, 3].map(remembers), [false, true]);
 }
@@ -82,7 +82,7 @@ fn its_watchdog_ends_it_all_the_same() {
     cluster.now_ns += 6 * S;
     cluster.feed(0, Input::Timeout);
     cluster.turn();
-    assert!(cluster.coordinator().member.book.nodes[&1].standing.is_fenced);
+    assert!(cluster.coordinator().source().book.nodes[&1].standing.is_fenced);
 }
 
 /// Its fencing takes long, and somebody has the lease do instead.
@@ -122,7 +122,7 @@ fn who_has_left_in_order_is_not_taken_for_lost() {
 fn a_node_that_becomes_a_witness_neither_plans_nor_is_planned_for() {
     let mut cluster = Cluster::new(3, &format!("{WEB}{DUMMY}"));
     cluster.run();
-    let mut config = cluster.coordinator().member.config.clone();
+    let mut config = cluster.coordinator().context.config.clone();
     cluster.view(0b110);
     cluster.feed(1, Input::Fenced { slot: 0, began: None, is_dead: true, reason: String::new() });
     cluster.turn();
@@ -149,7 +149,7 @@ fn a_node_that_becomes_a_witness_neither_plans_nor_is_planned_for() {
 #[test]
 fn a_node_that_becomes_a_witness_may_stop_at_once() {
     let mut cluster = Cluster::new(3, "");
-    let config = Config { entries_max: Some(100), ..cluster.coordinator().member.config.clone() };
+    let config = Config { entries_max: Some(100), ..cluster.coordinator().context.config.clone() };
     cluster.machines[0] = Some(Failover::new(config));
     cluster
         .feed(0, Input::Desired { version: Version { view: View::NONE, index: 1 }, value: Arc::default() });

@@ -124,7 +124,7 @@ impl AdminMachine {
     }
 
     /// The attributes that this node has to set or remove.
-    pub(crate) fn changed_attributes(&self, member: &Member) -> Vec<(String, Option<String>)> {
+    pub(crate) fn changed_attributes(&self, member: Member<'_>) -> Vec<(String, Option<String>)> {
         uncommitted::changed_attributes(&self.journal.ahead(), member)
     }
 

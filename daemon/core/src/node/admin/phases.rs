@@ -36,7 +36,7 @@ pub(super) struct TargetResources<'a> {
     node: Option<String>,
     desired: &'a Desired,
     status: &'a Status,
-    member: &'a Member,
+    member: Member<'a>,
 }
 
 fn places<'a>(instances: impl Iterator<Item = &'a Instance>) -> Vec<(String, String)> {
@@ -48,7 +48,7 @@ impl<'a> TargetResources<'a> {
         operation: &StoredOperation,
         desired: &'a Desired,
         status: &'a Status,
-        member: &'a Member,
+        member: Member<'a>,
     ) -> Self {
         let names = match &operation.kind {
             OperationKind::RestartResource(name) => Some(desired.primitives_of(name)),

@@ -17,7 +17,7 @@ const PHASES: [OperationPhase; 8] =
 
 pub(super) fn changed_attributes(
     ahead: &[StoredOperation],
-    member: &Member,
+    member: Member<'_>,
 ) -> Vec<(String, Option<String>)> {
     let name = |it: &StoredOperation| {
         let unstopped = member.resource_nodes().filter(|(_, name)| it.unstopped.contains(*name));
@@ -32,7 +32,7 @@ pub(super) fn changed_attributes(
 }
 
 /// Takes the latest phase that another member has.
-pub(super) fn follow(operation: &mut StoredOperation, member: &Member) {
+pub(super) fn follow(operation: &mut StoredOperation, member: Member<'_>) {
     let prefix = format!("{PREFIX}{}-", operation.id);
     let phases = member.others_attributes(&prefix).filter_map(|rest| {
         let (phase, unstopped) = rest.split_once('-')?;

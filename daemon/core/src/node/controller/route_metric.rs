@@ -16,7 +16,7 @@ pub(super) struct RoutedMoves {
 }
 
 impl RoutedMoves {
-    pub(super) fn note(&mut self, told: &Told, own: u8, member: &Member, now_ns: u64) {
+    pub(super) fn note(&mut self, told: &Told, own: u8, member: Member<'_>, now_ns: u64) {
         let is_routed = |key: &Key| {
             member
                 .definition(&key.resource)

@@ -59,7 +59,7 @@ impl ClaimedAddress {
     }
 
     /// Notes whether this node holds it, and what the others do.
-    pub(super) fn follow(&mut self, key: &Key, member: &Member, now_ns: u64) -> Option<ClaimEvent> {
+    pub(super) fn follow(&mut self, key: &Key, member: Member<'_>, now_ns: u64) -> Option<ClaimEvent> {
         let [claimed, claiming, _] = &self.names;
         let [is_claimed, is_claiming] =
             [claimed, claiming].map(|it| member.others_attributes(it).any(str::is_empty));
@@ -95,7 +95,7 @@ impl ClaimedAddress {
     }
 
     /// Whether its commands may run.
-    pub(super) fn is_managed(&self, key: &Key, member: &Member) -> bool {
+    pub(super) fn is_managed(&self, key: &Key, member: Member<'_>) -> bool {
         member.definition(&key.resource).is_some_and(|(it, _)| {
             self.was_displaced && self.attempts.is_some() || !member.is_maintained() && !is_unmanaged(&it)
         })

@@ -100,7 +100,7 @@ impl ProviderClaims {
     }
 
     /// Ends what this node may no longer do, and notes which addresses it holds.
-    fn follow(&mut self, member: &Member, now_ns: u64, out: &mut VecDeque<Output>) {
+    fn follow(&mut self, member: Member<'_>, now_ns: u64, out: &mut VecDeque<Output>) {
         self.providers.retain(|_, queue| {
             for (key, entry) in &mut queue.addresses {
                 let event = entry.follow(key, member, now_ns);
@@ -119,7 +119,7 @@ impl ProviderClaims {
     }
 
     /// Begins the commands that are due. Returns the addresses that another node is to try.
-    fn poll(&mut self, member: &Member, view: View, now_ns: u64, out: &mut VecDeque<Output>) -> Vec<Key> {
+    fn poll(&mut self, member: Member<'_>, view: View, now_ns: u64, out: &mut VecDeque<Output>) -> Vec<Key> {
         let mut exhausted: Vec<Key> = Vec::new();
         for queue in self.providers.values_mut() {
             let mut due: Vec<ProviderCall> = Vec::new();
@@ -164,7 +164,7 @@ impl ProviderClaims {
         exhausted
     }
 
-    fn changed_attributes(&mut self, member: &Member, now_ns: u64) -> Vec<(String, Option<String>)> {
+    fn changed_attributes(&mut self, member: Member<'_>, now_ns: u64) -> Vec<(String, Option<String>)> {
         let addresses = self.providers.values().flat_map(|it| it.addresses.values());
         let all = addresses.flat_map(|it| it.names.iter().zip(it.attributes(now_ns)));
         let changed =

@@ -78,7 +78,12 @@ impl ProviderQueue {
     }
 
     /// The calls that are wanted, each with its earliest time.
-    pub(super) fn calls(&mut self, member: &Member, members: u64, now_ns: u64) -> Vec<(u64, ProviderCall)> {
+    pub(super) fn calls(
+        &mut self,
+        member: Member<'_>,
+        members: u64,
+        now_ns: u64,
+    ) -> Vec<(u64, ProviderCall)> {
         let mut calls: Vec<ProviderCall> = Vec::from_iter(self.test_call(member, members, now_ns));
         for (key, entry) in self.addresses.iter_mut().filter(|(key, it)| it.is_managed(key, member)) {
             if self.running.as_ref().is_some_and(|(_, call)| call.key == *key) {
@@ -114,7 +119,7 @@ impl ProviderQueue {
         calls.into_iter().map(|call| (time_of(&call), call)).collect()
     }
 
-    fn test_call(&mut self, member: &Member, members: u64, now_ns: u64) -> Option<ProviderCall> {
+    fn test_call(&mut self, member: Member<'_>, members: u64, now_ns: u64) -> Option<ProviderCall> {
         let others =
             self.addresses.iter().filter(|(key, it)| it.attempts.is_none() && it.is_managed(key, member));
         let (key, entry) = others
@@ -191,7 +196,7 @@ impl ProviderQueue {
     pub(super) fn is_exhausted(
         &mut self,
         key: &Key,
-        member: &Member,
+        member: Member<'_>,
         mutation: Mutation,
         now_ns: u64,
     ) -> bool {

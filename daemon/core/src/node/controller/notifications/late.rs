@@ -36,7 +36,7 @@ impl MasterRuns {
     /// The attributes to set or remove. `holds`: this node, and no other member, runs the resource.
     pub(super) fn changes(
         &mut self,
-        member: &Member,
+        member: Member<'_>,
         holds: impl Fn(&str) -> bool,
         now_ns: u64,
     ) -> Vec<(String, Option<String>)> {
@@ -57,11 +57,11 @@ impl MasterRuns {
 }
 
 /// Whether another member has such a run.
-pub(super) fn is_late_elsewhere(member: &Member, resource: &str) -> bool {
+pub(super) fn is_late_elsewhere(member: Member<'_>, resource: &str) -> bool {
     member.others_attributes(PREFIX).any(|name| name == resource)
 }
 
 /// The same for any resource.
-pub(super) fn is_any(member: &Member) -> bool {
+pub(super) fn is_any(member: Member<'_>) -> bool {
     member.others_attributes(PREFIX).next().is_some()
 }

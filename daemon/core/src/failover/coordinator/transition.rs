@@ -1,0 +1,707 @@
+//! The coordinator's work: from a plan to orders, and from what comes of them to the next plan.
+//!
+//! A step is ordered once all that it waits for has been done, if nothing else is under way with its resource there,
+//! and if the node has not enough to do already. What waits only for steps that leave at the same moment for the same
+//! node leaves with them, and waits there. As soon as something is not as planned, nothing more is ordered; once every
+//! order that left has come back over the ring, there is a new plan.
+//!
+//! Copies of a clone with `notify` have to hear of what was done to others, or a database follows a primary that is none any more.
+//! So once something was done they are told, whatever has changed since, before there is another plan. That waits for nobody who is
+//! slow to hear it; and what a coordinator has not come to say, the next one does. Agents change their scores all the time while
+//! they start and are promoted: no plan is thrown away for that before the others have heard of it. Once a
+//! pre-notification is out, only a change of the placement discards the plan: agents set attributes in every such notification.
+//! Deliberately not here: what to do, and why.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::failback::FailbackTimers;
+use super::fencing::{fence_failures, who_fences};
+use super::interface::{CoordinatorOutput, Outbox, Timer};
+use super::limits::limit_plan;
+use super::load::Load;
+use super::meta::{Meta, meta_of_plan, meta_of_step};
+use super::migration::{is_source, is_target, possible_arrivals};
+use super::takeover::Takeovers;
+use crate::failover::catalogue::Catalogue;
+use crate::failover::message::{Key, Message, Order, action_of};
+use crate::failover::news::News;
+use crate::failover::status::{ResourceChange, StatusSource};
+use crate::failover::told::Told;
+use crate::mutation::Mutation;
+use crate::policy::desired::{Action, Desired, Fence, Losses, NoQuorumPolicy, Role};
+use crate::policy::is_wish;
+use crate::policy::plan::{Placement, Plan, Step, Task};
+use crate::policy::status::{NodeState, Status};
+
+mod orders;
+
+/// Orders in one message.
+const ORDERS_MAX: usize = 256;
+/// So many plans in a row may lead to something to do before the next one has to wait.
+const PLANS_FREE: u32 = 16;
+/// How long it waits at first, and at the most, in ns.
+const AGAIN_NS: (u64, u64) = (100_000_000, 10_000_000_000);
+/// Between plans when nothing happens, in s: as often as the rules of the time may change, and without such rules.
+const RECHECK_S: (u64, u64) = (60, 900);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Waits,
+    Ordered,
+    Done,
+}
+
+/// A step, and how far it has come.
+#[derive(Clone, Debug)]
+struct Item {
+    slot: Option<u8>,
+    key: Option<Key>,
+    progress: Progress,
+}
+
+/// A plan that is carried out.
+#[derive(Clone, Debug)]
+struct Transition {
+    plan: Plan,
+    /// By the numbers of the plan's steps.
+    items: Vec<Item>,
+    /// What all steps of a clone's resource tell their agents.
+    metas: BTreeMap<String, Meta>,
+    /// Some node had copies of another shape when it was planned. Else no step has to ask all nodes for them, with each input.
+    has_strays: bool,
+    /// Resources that it takes for running, and that have yet to be probed.
+    unverified: BTreeSet<String>,
+}
+
+impl Transition {
+    /// The steps that this one waits for and that leave for the same node just now; none: it has to wait here.
+    fn before(
+        &self,
+        number: usize,
+        slot: u8,
+        leaving: &BTreeMap<usize, (bool, usize)>,
+    ) -> Option<Vec<usize>> {
+        let steps = &self.plan.steps;
+        let mut open = Vec::new();
+        for first in steps[number].after.iter().map(|first| *first as usize) {
+            let item = self.items.get(first)?;
+            if item.progress == Progress::Done {
+                continue;
+            }
+            let is_near = item.slot == Some(slot) && leaving.contains_key(&first);
+            if !is_near || !is_plain(steps[first].task) || !is_plain(steps[number].task) {
+                return None;
+            }
+            open.push(first);
+        }
+        Some(open)
+    }
+
+    /// What the last of those who have to hear of it is told by one of these steps.
+    fn heard(&self, leaving: impl Iterator<Item = usize>) -> BTreeSet<(String, Action)> {
+        let round = |number: usize| match &self.plan.steps[number] {
+            Step { task: Task::NotifyAfter(action), resource: Some(resource), .. } => {
+                Some((resource.clone(), *action))
+            }
+            _ => None,
+        };
+        let waits = (0..self.items.len()).filter(|number| self.items[*number].progress == Progress::Waits);
+        let open: BTreeSet<_> = waits.filter_map(round).collect();
+        leaving.filter_map(round).filter(|round| !open.contains(round)).collect()
+    }
+
+    fn name(&self, number: usize) -> Option<(Key, Task)> {
+        Some((self.items.get(number)?.key.clone()?, self.plan.steps[number].task))
+    }
+}
+
+/// A node can do one after the other by itself.
+fn is_plain(task: Task) -> bool {
+    matches!(task, Task::Demote | Task::Stop | Task::Start | Task::Promote | Task::Monitor(_))
+}
+
+/// Whether an order has to have reached all members before it begins: from then on something may run that whoever has
+/// not heard of it would start elsewhere.
+fn needs_all(order: &Order, catalogue: &Catalogue) -> bool {
+    let fence = order.key.as_ref().and_then(|key| catalogue.fence(&key.resource));
+    match order.task {
+        Task::Start | Task::Promote => fence != Some(Fence::Lease),
+        Task::Demote | Task::Stop | Task::Monitor(_) | Task::EndMonitor(_) | Task::Probe => false,
+        _ => true,
+    }
+}
+
+/// The coordinator's desk; at others it is empty.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Desk {
+    transition: Option<Transition>,
+    /// Something has changed since the plan was made.
+    pub(super) is_stale: bool,
+    /// Something else may be better by now.
+    is_outdated: bool,
+    /// Orders that have left and have not come back yet.
+    pub(super) sent: Vec<Order>,
+    /// What was said to have been told to all, and has not come back yet.
+    hearing: Vec<(String, Action)>,
+    /// Plans in a row with something to do.
+    rounds: u32,
+    /// Nodes whose fencing was given up after so many failures, and may be tried once more.
+    pub(super) once_more: BTreeMap<u8, u32>,
+    /// What was told to have no place, and why.
+    nowhere: BTreeMap<String, String>,
+    failbacks: FailbackTimers,
+}
+
+impl Desk {
+    /// A view begins. What no node can run was told already, if this node has coordinated until now.
+    pub(super) fn begin(&mut self, has_coordinated: bool) {
+        let Self { nowhere, failbacks, .. } = std::mem::take(self);
+        if has_coordinated {
+            (self.nowhere, self.failbacks) = (nowhere, failbacks);
+        }
+    }
+
+    pub(super) fn plan(&self) -> Option<&Plan> {
+        self.transition.as_ref().map(|transition| &transition.plan)
+    }
+
+    /// Marks a step as done; false: there is none such under way.
+    pub(super) fn finish(&mut self, slot: u8, key: Option<&Key>, task: Task) -> bool {
+        let Some(transition) = &mut self.transition else { return false };
+        let mut steps = transition.items.iter_mut().zip(&transition.plan.steps);
+        let found = steps.find(|(item, step)| {
+            let is_open = item.progress == Progress::Ordered && item.slot == Some(slot);
+            is_open && step.task == task && item.key.as_ref() == key
+        });
+        found.map(|(item, _)| item.progress = Progress::Done).is_some()
+    }
+
+    /// An order has come back over the ring. What needs no answer is done with it.
+    pub(super) fn ordered(&mut self, order: &Order) {
+        self.sent.retain(|sent| sent != order);
+        if matches!(order.task, Task::Monitor(_) | Task::EndMonitor(_) | Task::Release) {
+            self.finish(order.slot, order.key.as_ref(), order.task);
+        }
+    }
+
+    pub(super) fn heard(&mut self, resource: &str, action: Action) {
+        self.hearing.retain(|(of, what)| (of.as_str(), *what) != (resource, action));
+    }
+
+    pub(super) fn hear(&mut self, news: News) {
+        self.is_stale |= news == News::Fact;
+        self.is_outdated |= news == News::Preference;
+    }
+
+    /// News of a resource: as planned, or not.
+    pub(super) fn update(&mut self, update: &ResourceChange) {
+        let from: u8 = update.slot;
+        let planned = match update.ended {
+            // Of an older plan, perhaps: nothing follows from it.
+            Some((task @ (Task::NotifyBefore(_) | Task::NotifyAfter(_)), _)) => {
+                self.finish(from, Some(&update.key), task);
+                true
+            }
+            Some((task, true)) => self.finish(from, Some(&update.key), task),
+            _ => false,
+        };
+        // A probe that finds something has succeeded, and the plan did not know of it; nor that what it took for running may not.
+        let verifies = update.ended == Some((Task::Probe, true))
+            && self.transition.as_ref().is_some_and(|it| it.unverified.contains(&update.key.resource));
+        if verifies {
+            self.progress();
+        }
+        let found = verifies || matches!(update.ended, Some((Task::Probe, _))) && update.is_active;
+        self.is_stale |= !planned || found;
+    }
+
+    /// Something has happened that happens once to a resource on a node: however many plans that takes, they go in no circle.
+    pub(super) const fn progress(&mut self) {
+        self.rounds = 0;
+    }
+
+    pub(super) fn fenced(&mut self, slot: u8, counts: bool) {
+        self.is_stale |= !(counts && self.finish(slot, None, Task::Fence));
+        // A fenced node is not waited for.
+        self.is_stale |= self.plan().is_some_and(|plan| !plan.waits.is_empty());
+        // What it was migrating to a node that shuts down can be stopped there only now.
+        self.is_stale |= self.plan().is_some_and(|plan| plan.steps.iter().any(|it| it.task == Task::Release));
+    }
+
+    /// Copies that are to hear of something that was begun; if `is_done`, those that can be told all of it and have not been.
+    fn is_to_tell(&self, is_done: bool) -> bool {
+        let Some(Transition { plan, items, .. }) = &self.transition else { return false };
+        let begun = |first: &u32| items.get(*first as usize).map_or(Progress::Done, |item| item.progress);
+        plan.steps.iter().zip(items).any(|(step, item)| {
+            let mut firsts = step.after.iter().map(begun);
+            matches!(step.task, Task::NotifyAfter(_))
+                && if is_done {
+                    item.progress == Progress::Waits && firsts.all(|first| first == Progress::Done)
+                } else {
+                    item.progress != Progress::Done && firsts.any(|first| first != Progress::Waits)
+                }
+        })
+    }
+
+    /// A pre-notification has been dispatched.
+    fn has_announced(&self) -> bool {
+        let Some(Transition { plan, items, .. }) = &self.transition else { return false };
+        let mut steps = plan.steps.iter().zip(items);
+        steps.any(|(step, item)| {
+            matches!(step.task, Task::NotifyBefore(_)) && item.progress != Progress::Waits
+        })
+    }
+
+    /// Nothing is to be done, and nothing has changed since that was found.
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_stale && !self.is_outdated && self.sent.is_empty() && self.plan().is_some_and(Plan::is_idle)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        match &self.transition {
+            Some(transition) => {
+                assert_eq!(transition.items.len(), transition.plan.steps.len(), "every step is tracked")
+            }
+            None => assert!(
+                self.sent.is_empty() && self.hearing.is_empty(),
+                "nothing is dispatched without a plan"
+            ),
+        }
+    }
+
+    /// All steps are done.
+    fn is_finished(&self) -> bool {
+        let done = |item: &Item| item.progress == Progress::Done;
+        let transition = self.transition.as_ref();
+        transition.is_some_and(|transition| !transition.items.is_empty() && transition.items.iter().all(done))
+    }
+
+    /// Makes a new plan if the last one is out of date, and orders what can be done.
+    pub(super) fn advance(
+        &mut self,
+        source: StatusSource<'_>,
+        outbox: &mut Outbox,
+        takeovers: &mut Takeovers,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) {
+        self.is_stale |= self.is_finished();
+        if !self.is_stale && self.is_outdated && !self.is_to_tell(false) {
+            self.is_stale = !self.has_announced() || self.has_other_placement(source, catalogue, now_ns);
+            self.is_outdated = false;
+        }
+        if self.is_stale {
+            if self.is_to_tell(true) {
+                self.hand_out(source, outbox, takeovers, catalogue, true);
+            }
+            let is_answered = self.sent.is_empty() && self.hearing.is_empty();
+            if !is_answered || outbox.timers.is_set(Timer::Again) {
+                return;
+            }
+            self.plan_anew(source, outbox, takeovers, catalogue, now_ns);
+        }
+        self.hand_out(source, outbox, takeovers, catalogue, false);
+        takeovers.plan_takeovers(
+            source,
+            outbox,
+            self.is_idle() && !source.context.is_frozen(),
+            catalogue,
+            now_ns,
+        );
+    }
+
+    /// A new plan would not end where the current one does.
+    fn has_other_placement(&self, source: StatusSource<'_>, catalogue: &Catalogue, now_ns: u64) -> bool {
+        let (Some(plan), Some(status)) = (self.plan(), source.status(catalogue, now_ns)) else {
+            return true;
+        };
+        placement_of(plan) != placement_of(&self.failbacks.plan(&catalogue.desired, &status, now_ns))
+    }
+
+    fn plan_anew(
+        &mut self,
+        source: StatusSource<'_>,
+        outbox: &mut Outbox,
+        takeovers: &mut Takeovers,
+        catalogue: &Catalogue,
+        now_ns: u64,
+    ) {
+        let Some(mut status) = source.status(catalogue, now_ns) else { return };
+        let desired = limit_plan(source, &catalogue.desired, &mut status);
+        let plan = self.failbacks.plan(&desired, &status, now_ns);
+        (self.is_stale, self.is_outdated) = (false, false);
+        takeovers.outdate();
+        self.rounds = if plan.is_idle() { 0 } else { self.rounds + 1 };
+        if let Some(late) = self.rounds.checked_sub(PLANS_FREE) {
+            let wait_ns = (AGAIN_NS.0 << late.min(16)).min(AGAIN_NS.1);
+            outbox.timers.set(Timer::Again, now_ns + wait_ns);
+        }
+        outbox.timers.set(
+            Timer::Recheck,
+            now_ns + 1_000_000_000 * next_change_s(&catalogue.desired, &status, &source.book.losses),
+        );
+        let waits =
+            plan.waits.iter().map(|wait| now_ns.saturating_add(wait.remaining_ms.saturating_mul(1_000_000)));
+        match waits.chain(self.failbacks.follow(&plan, now_ns)).min() {
+            Some(at_ns) => outbox.timers.set(Timer::Grace, at_ns),
+            None => outbox.timers.cancel(Timer::Grace),
+        }
+        self.tell_plan(outbox, &plan);
+        note_searched(source, outbox, catalogue, &plan, &status);
+        if status.quorate && plan.locks != source.book.locks.1 {
+            outbox.submit(Message::Locks(plan.locks.clone()));
+        }
+        // Where nobody is left to tell, all have heard.
+        let untold = status.instances.iter().filter_map(|it| Some((it.resource.clone(), it.untold?)));
+        let is_said = |(resource, action): &(String, Action)| {
+            let mut steps = plan.steps.iter();
+            steps.any(|step| {
+                step.task == Task::NotifyAfter(*action) && step.resource.as_ref() == Some(resource)
+            })
+        };
+        self.all_heard(outbox, untold.filter(|round| !is_said(round)).collect());
+        let mut items: Vec<Item> = plan.steps.iter().map(|step| item(source, step, catalogue)).collect();
+        skip_late_notices(&plan, &mut items);
+        let metas = meta_of_plan(catalogue, &plan, &status);
+        let unverified =
+            status.instances.iter().filter(|it| it.unverified).map(|it| it.resource.clone()).collect();
+        let has_strays = source.book.nodes.values().any(|node| node.has_strays(catalogue));
+        self.transition = Some(Transition { plan, items, metas, has_strays, unverified });
+    }
+
+    /// A grace period or a takeover delay is over. The plan for that does not wait for the backoff.
+    pub(super) fn end_wait(&mut self, outbox: &mut Outbox) {
+        self.is_stale = true;
+        self.progress();
+        outbox.timers.cancel(Timer::Again);
+    }
+
+    fn tell_plan(&mut self, outbox: &mut Outbox, plan: &Plan) {
+        if !plan.is_idle() {
+            let told = Told::Planned { steps: plan.steps.len(), remarks: plan.remarks.clone() };
+            outbox.outputs.push_back(CoordinatorOutput::Told(told));
+        }
+        let placed = |name: &str| plan.of(name).any(|placement| placement.node.is_some());
+        let is_fault = |placement: &&Placement| !placed(&placement.resource) && !is_wish(&placement.reason);
+        let nowhere = plan.placements.iter().filter(is_fault);
+        let nowhere: BTreeMap<String, String> =
+            nowhere.map(|placement| (placement.resource.clone(), placement.reason.clone())).collect();
+        for (resource, reason) in &nowhere {
+            if self.nowhere.get(resource) != Some(reason) {
+                let told = Told::Nowhere { resource: resource.clone(), reason: reason.clone() };
+                outbox.outputs.push_back(CoordinatorOutput::Told(told));
+            }
+        }
+        self.nowhere = nowhere;
+    }
+
+    /// Orders all that can be done now, or only tells what was done.
+    fn hand_out(
+        &mut self,
+        source: StatusSource<'_>,
+        outbox: &mut Outbox,
+        takeovers: &Takeovers,
+        catalogue: &Catalogue,
+        only_tells: bool,
+    ) {
+        let Some(mut transition) = self.transition.take() else { return };
+        let cluster = &catalogue.desired.cluster;
+        let mut load = Load::of(
+            source,
+            &self.sent,
+            cluster.batch_limit,
+            cluster.node_action_limit,
+            cluster.migration_limit,
+        );
+        // What leaves at once, and what nobody may begin before all have it.
+        let (mut orders, mut safe_orders) = (Vec::new(), Vec::new());
+        let mut leaving: BTreeMap<usize, (bool, usize)> = BTreeMap::new();
+        for number in 0..transition.items.len() {
+            let step = &transition.plan.steps[number];
+            let item = &transition.items[number];
+            let is_wanted = !only_tells || matches!(step.task, Task::NotifyAfter(_));
+            let Some(slot) = item.slot.filter(|_| item.progress == Progress::Waits && is_wanted) else {
+                continue;
+            };
+            // Most steps of a long plan wait for no other reason, and this is asked with each input.
+            if action_of(step.task).is_some() && load.is_full(slot) {
+                continue;
+            }
+            if transition.plan.is_deferred(step) && source.context.mutation != Mutation::FencedAtOnce {
+                continue;
+            }
+            let Some(firsts) = transition.before(number, slot, &leaving) else { continue };
+            if step.task == Task::Fence && source.book.fencing.contains_key(&slot) {
+                transition.items[number].progress = Progress::Ordered;
+                continue;
+            }
+            let Some(mut order) = self.order_for(source, takeovers, &transition, number, slot, catalogue)
+            else {
+                continue;
+            };
+            let arrivals = possible_arrivals(source, &order, catalogue);
+            if !arrivals.is_empty() {
+                // No step stands for these probes, so their results cause a new plan.
+                for probe in arrivals
+                    .into_iter()
+                    .filter_map(|it| orders::extra_probe(&transition, source, it, order.task, catalogue))
+                {
+                    let is_same = |it: &Order| (it.slot, &it.key) == (probe.slot, &probe.key);
+                    if !self.sent.iter().chain(&orders).any(is_same) && load.takes(&probe) {
+                        orders.push(probe);
+                    }
+                }
+                continue;
+            }
+            order.after = firsts.iter().filter_map(|first| transition.name(*first)).collect();
+            if order.after.iter().any(|(key, _)| catalogue.is_stray(key)) {
+                // There may be a second one, which only the next plan is shown.
+                continue;
+            }
+            // What waits on the node has to come in the same message as what it waits for: else the node could tell that
+            // one thing has ended before it knows of the next, and the others would take the next for ended too.
+            let is_safe = needs_all(&order, catalogue) || firsts.iter().any(|first| leaving[first].0);
+            let part = if is_safe { &safe_orders } else { &orders }.len() / ORDERS_MAX;
+            if firsts.iter().any(|first| leaving[first] != (is_safe, part)) {
+                continue;
+            }
+            if load.takes(&order) {
+                order.meta = meta_of_step(catalogue, &transition.plan, &transition.metas, step);
+                leaving.insert(number, (is_safe, part));
+                if is_safe { &mut safe_orders } else { &mut orders }.push(order);
+                transition.items[number].progress = Progress::Ordered;
+            }
+        }
+        let heard = transition.heard(leaving.keys().copied());
+        self.transition = Some(transition);
+        for (orders, safe) in [(orders, false), (safe_orders, true)] {
+            for part in orders.chunks(ORDERS_MAX) {
+                outbox.order(part.to_vec(), safe);
+            }
+            self.sent.extend(orders);
+        }
+        self.all_heard(outbox, heard);
+    }
+
+    /// Says that all who had to hear of these deeds have been told. It counts once all members have it, and so the orders before it:
+    /// whoever stood still may be the only one who hears himself.
+    fn all_heard(&mut self, outbox: &mut Outbox, rounds: BTreeSet<(String, Action)>) {
+        for (resource, action) in rounds {
+            outbox.submit_safe(Message::Heard { resource: resource.clone(), action });
+            self.hearing.push((resource, action));
+        }
+    }
+
+    /// The order for a step; none: it cannot be done now.
+    fn order_for(
+        &self,
+        source: StatusSource<'_>,
+        takeovers: &Takeovers,
+        transition: &Transition,
+        number: usize,
+        slot: u8,
+        catalogue: &Catalogue,
+    ) -> Option<Order> {
+        let (step, key) = (&transition.plan.steps[number], transition.items[number].key.clone());
+        let mut order = orders::plain_order(step, slot, key, catalogue);
+        if let (Task::Start | Task::MigrateFrom, Some(resource)) = (step.task, &step.resource) {
+            order.is_unleased = catalogue.fence(resource) == Some(Fence::Required);
+        }
+        if let (Task::Start, Some(resource)) = (step.task, &step.resource) {
+            order.address = catalogue.resource(resource).and_then(|resource| resource.address());
+        }
+        if step.task == Task::Fence {
+            // Who never had quorum has nothing to end itself for; else nodes that boot one by one would never come
+            // together.
+            let had_quorum = source.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.had_quorum);
+            if !source.context.quorate && source.context.view.has(slot) && !had_quorum {
+                return None;
+            }
+            let failures = fence_failures(source, slot);
+            let may = failures < catalogue.desired.cluster.stonith_max_attempts.max(1)
+                || self.once_more.get(&slot) == Some(&failures);
+            order.slot = who_fences(source, slot, &transition.plan).filter(|_| may)?;
+            return Some(order);
+        }
+        let is_early = match step.task {
+            Task::Promote => !is_alone(transition, &order, catalogue),
+            Task::Start | Task::Probe => {
+                transition.has_strays && waits_for_strays(source, transition, step, catalogue)
+            }
+            Task::Release => !is_empty(source, transition, slot),
+            _ => false,
+        };
+        let is_notice = matches!(step.task, Task::NotifyBefore(_) | Task::NotifyAfter(_));
+        let is_prepared = takeovers.blocks(source.standby(), &order)
+            && source.context.mutation != Mutation::WithdrawalUnawaited;
+        if is_early || is_prepared || !is_notice && !may_move(source, transition, &order, catalogue) {
+            return None;
+        }
+        if step.task == Task::MigrateTo {
+            let takes = |(item, other): &(&Item, &Step)| {
+                other.task == Task::MigrateFrom && item.key == order.key && other.copy == step.copy
+            };
+            let mut steps = transition.items.iter().zip(&transition.plan.steps);
+            order.target = steps.find(takes).and_then(|(item, _)| item.slot)?;
+        }
+        source.context.view.has(slot).then_some(order)
+    }
+}
+
+/// A step as it is to begin with: what is under way already is waited for.
+fn item(source: StatusSource<'_>, step: &Step, catalogue: &Catalogue) -> Item {
+    let mut peers = source.context.config.peers.iter();
+    let slot = peers.find(|(_, peer)| peer.name == step.node).map(|(slot, _)| *slot);
+    let key = step.resource.as_deref().map(|resource| catalogue.key(resource, step.copy));
+    let node = slot.and_then(|slot| source.book.nodes.get(&slot));
+    let key = node.zip(key).map(|(node, key)| node.own_key(key, catalogue));
+    let record = node.and_then(|node| node.records.get(key.as_ref()?));
+    let is_sought =
+        step.task == Task::Probe && record.is_some_and(|it| it.in_flight == Some(Action::Monitor));
+    let progress = if step.in_flight || is_sought { Progress::Ordered } else { Progress::Waits };
+    Item { slot, key, progress }
+}
+
+/// Where no probe is planned any more, everything is known. Who is to be fenced is not asked.
+fn note_searched(
+    source: StatusSource<'_>,
+    outbox: &mut Outbox,
+    catalogue: &Catalogue,
+    plan: &Plan,
+    status: &Status,
+) {
+    let is_open = |node: &str| {
+        let mut steps = plan.steps.iter().filter(|step| step.node == node);
+        steps.any(|step| matches!(step.task, Task::Probe | Task::Fence))
+    };
+    let done = status
+        .nodes
+        .iter()
+        .filter(|node| node.state == NodeState::Online && !node.probed && !is_open(&node.name));
+    let peers = &source.context.config.peers;
+    let slots = done.filter_map(|node| peers.iter().find(|(_, peer)| peer.name == node.name));
+    let slots = slots.fold(0, |slots, (slot, _)| slots | 1u64 << slot);
+    if slots != 0 {
+        outbox.submit(Message::Searched { slots, foreign: catalogue.foreign });
+    }
+}
+
+/// Copies of another shape have to go first. A look does not wait for those that are left alone: no node could leave until then.
+fn waits_for_strays(
+    source: StatusSource<'_>,
+    transition: &Transition,
+    step: &Step,
+    catalogue: &Catalogue,
+) -> bool {
+    let ends = |other: &Step| {
+        other.task == Task::Fence || other.task == Task::Stop && other.resource == step.resource
+    };
+    source.book.strays(step.resource.as_deref().unwrap_or_default(), catalogue).any(|slot| {
+        let mut steps = transition.items.iter().zip(&transition.plan.steps);
+        // Who has left in maintenance is not fenced.
+        let is_left = source.book.nodes.get(&slot).is_some_and(|node| node.standing.traits.is_released);
+        step.task == Task::Start && (source.context.view.has(slot) || is_left)
+            || steps.any(|(item, other)| item.slot == Some(slot) && ends(other))
+    })
+}
+
+/// Nothing is under way on a node that wants to leave, and everything was looked for there.
+fn is_empty(source: StatusSource<'_>, transition: &Transition, slot: u8) -> bool {
+    let mut steps = transition.items.iter().zip(&transition.plan.steps);
+    let is_sought = steps.any(|(item, step)| {
+        step.task == Task::Probe && item.slot == Some(slot) && item.progress != Progress::Done
+    });
+    let node = source.book.nodes.get(&slot);
+    let is_busy = node.is_some_and(|node| node.records.values().any(|record| record.in_flight.is_some()));
+    !is_sought && !is_busy && !is_target(source, slot) && !is_source(source, slot)
+}
+
+/// Without quorum a resource stays as it is if it would have to start where it was not.
+fn may_move(source: StatusSource<'_>, transition: &Transition, order: &Order, catalogue: &Catalogue) -> bool {
+    let may_act =
+        source.context.quorate || catalogue.desired.cluster.no_quorum_policy == NoQuorumPolicy::Ignore;
+    if may_act && !source.context.is_frozen() {
+        return true;
+    }
+    let Some(key) = &order.key else { return true };
+    let here = source.book.nodes.get(&order.slot);
+    if order.task == Task::Stop && here.is_some_and(|node| node.standing.traits.is_leaving) {
+        return true;
+    }
+    let record = |slot: u8| source.book.nodes.get(&slot)?.records.get(key);
+    if order.task == Task::Demote
+        && catalogue.desired.cluster.no_quorum_policy == NoQuorumPolicy::Demote
+        && !source.context.quorate
+    {
+        return true;
+    }
+    let starts = transition.items.iter().zip(&transition.plan.steps).filter(|(item, step)| {
+        item.key.as_ref() == Some(key) && matches!(step.task, Task::Start | Task::MigrateFrom | Task::Promote)
+    });
+    let mut places = starts.filter_map(|(item, _)| item.slot);
+    places.all(|slot| record(slot).is_some_and(|record| record.is_held))
+}
+
+/// Where a plan ends, without instance numbers: those of anonymous clones differ between plans.
+fn placement_of(plan: &Plan) -> Vec<(&str, Option<&str>, Role)> {
+    let mut all: Vec<_> =
+        plan.placements.iter().map(|it| (it.resource.as_str(), it.node.as_deref(), it.role)).collect();
+    all.sort_unstable();
+    all
+}
+
+/// Nobody is told before something that has begun already.
+fn skip_late_notices(plan: &Plan, items: &mut [Item]) {
+    for number in 0..items.len() {
+        let mut then = plan.steps.iter().zip(&*items).filter(|(step, _)| {
+            step.after.contains(&(number as u32)) && !matches!(step.task, Task::NotifyBefore(_))
+        });
+        let is_late = matches!(plan.steps[number].task, Task::NotifyBefore(_))
+            && then.all(|(_, item)| item.progress != Progress::Waits);
+        if is_late {
+            items[number].progress = Progress::Done;
+        }
+    }
+}
+
+/// Whether no copy can be promoted where nobody has looked yet: on nodes that are asked, or still have to be fenced.
+fn is_alone(transition: &Transition, order: &Order, catalogue: &Catalogue) -> bool {
+    let Some(key) = &order.key else { return true };
+    let needs_fencing = catalogue.fence(&key.resource) != Some(Fence::Lease);
+    let mut open = transition
+        .items
+        .iter()
+        .zip(&transition.plan.steps)
+        .filter(|(item, _)| item.progress != Progress::Done);
+    !open.any(|(item, step)| match step.task {
+        Task::Probe => item.key.as_ref().is_some_and(|other| other.resource == key.resource),
+        Task::Fence => needs_fencing,
+        _ => false,
+    })
+}
+
+/// In how many seconds something may have to be done because time has passed.
+fn next_change_s(desired: &Desired, status: &Status, losses: &BTreeMap<u8, Losses>) -> u64 {
+    let mut timeouts_s: Vec<u64> = desired
+        .metas()
+        .filter_map(|meta| meta.failure_timeout_ms)
+        .map(|timeout_ms| timeout_ms.div_ceil(1000))
+        .collect();
+    timeouts_s.sort_unstable();
+    timeouts_s.dedup();
+    let failures = status.instances.iter().filter_map(|instance| instance.last_failure);
+    let forgotten =
+        failures.flat_map(|last| timeouts_s.iter().map(move |timeout_s| last.0.saturating_add(*timeout_s)));
+    let expires = desired.locations.iter().filter_map(|location| location.expires).map(|moment| moment.0);
+    let steady_s = desired.cluster.node_failure_timeout_ms.div_ceil(1000);
+    let lost = losses.values().filter_map(|losses| losses.last).filter(|_| steady_s != 0);
+    let steady = lost.map(|last| last.0.saturating_add(steady_s));
+    let lock_s = desired.cluster.shutdown_lock_limit_ms.div_ceil(1000);
+    let unlocked =
+        status.locks.iter().filter(|_| lock_s != 0).map(|lock| lock.since.0.saturating_add(lock_s));
+    let rules = desired.locations.iter().any(|location| location.rule.is_some());
+    let usual_s = if rules { RECHECK_S.0 } else { RECHECK_S.1 };
+    let next =
+        forgotten.chain(steady).chain(expires).chain(unlocked).filter(|moment| *moment > status.now.0).min();
+    next.map_or(usual_s, |moment| (moment - status.now.0).min(usual_s))
+}

@@ -1,0 +1,56 @@
+//! Builds the orders of a transition.
+
+use super::{Progress, Transition};
+use crate::failover::catalogue::Catalogue;
+use crate::failover::coordinator::meta::{Meta, meta_of_step};
+use crate::failover::message::{Key, Order};
+use crate::failover::status::StatusSource;
+use crate::policy::plan::{Step, Task};
+
+/// The order for a step, without meta attributes and dependencies.
+pub(super) fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &Catalogue) -> Order {
+    Order {
+        slot,
+        task: step.task,
+        key,
+        target: slot,
+        after: Vec::new(),
+        meta: Meta::new(),
+        is_preferred: step.is_preferred,
+        version: catalogue.version,
+        address: None,
+        is_unleased: false,
+        reason: step.reason.clone(),
+    }
+}
+
+/// A probe outside the plan, before `next`. None while another action runs there, or a possible source is still to be probed.
+pub(super) fn extra_probe(
+    transition: &Transition,
+    source: StatusSource<'_>,
+    (slot, key): (u8, Key),
+    next: Task,
+    catalogue: &Catalogue,
+) -> Option<Order> {
+    source.book.nodes.get(&slot)?.records.get(&key).filter(|it| it.in_flight.is_none())?;
+    // The plan orders a start after all probes, but not a release.
+    let is_early = next == Task::Release
+        && transition.items.iter().zip(&transition.plan.steps).any(|(item, step)| {
+            step.task == Task::Probe && item.key.as_ref() == Some(&key) && item.progress != Progress::Done
+        });
+    if is_early {
+        return None;
+    }
+    let step = Step {
+        task: Task::Probe,
+        resource: Some(key.resource.clone()),
+        copy: key.copy,
+        node: source.context.config.peers.get(&slot)?.name.clone(),
+        after: Vec::new(),
+        in_flight: false,
+        is_preferred: true,
+        reason: "a live migration may have ended since the last probe".to_string(),
+    };
+    let meta = meta_of_step(catalogue, &transition.plan, &transition.metas, &step);
+    Some(Order { meta, ..plain_order(&step, slot, Some(key), catalogue) })
+}

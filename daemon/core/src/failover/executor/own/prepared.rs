@@ -1,0 +1,59 @@
+//! This node's starts in a standby plan.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringbeat_common::view::View;
+
+use super::Own;
+use crate::failover::catalogue::{Catalogue, operation};
+use crate::failover::interface::{Act, PreparedStart};
+use crate::failover::message::{Key, Successor};
+use crate::policy::desired::{Action, Fence, Role};
+use crate::policy::plan::Task;
+
+impl Own {
+    /// The start of an address, with a number of its own. None if this node could not begin it now.
+    pub(in crate::failover::executor) fn prepare(
+        &mut self,
+        successor: &Successor,
+        view: View,
+        catalogue: &Catalogue,
+    ) -> Option<PreparedStart> {
+        let key = Key::of(&successor.resource);
+        let is_busy = self.records.get(&key).is_some_and(|it| it.is_active() || it.in_flight.is_some());
+        let may = !is_busy && !self.traits.is_leaving && catalogue.is_leased_address(&key.resource);
+        let resource = catalogue.resource(&key.resource).filter(|_| may)?;
+        let timeout_ms = operation(resource, Action::Start, 0).and_then(|found| found.timeout_ms);
+        let definition = catalogue.digest(&key.resource);
+        self.last += 1;
+        let act = Act {
+            id: self.last,
+            view,
+            task: Task::Start,
+            key,
+            role: Role::Stopped,
+            resource: Arc::clone(resource),
+            timeout_ms: timeout_ms.unwrap_or(catalogue.desired.cluster.operation_timeout_ms),
+            depth: 0,
+            meta: BTreeMap::new(),
+            fence: Fence::Lease,
+            target: None,
+        };
+        Some(PreparedStart { holder: successor.holder, act, definition })
+    }
+
+    /// Records a start that the supervisor has begun.
+    pub(in crate::failover::executor) fn begin_prepared(&mut self, start: &PreparedStart) {
+        let Act { id, key, resource, .. } = &start.act;
+        self.definitions.insert(key.clone(), Arc::clone(resource));
+        self.looks.retain(|_, of| of != key);
+        self.acts.insert(*id, (key.clone(), Task::Start));
+        let record = self.records.entry(key.clone()).or_default();
+        record.hard_error = record.hard_error.filter(|_| [0, start.definition].contains(&record.definition));
+        (record.definition, record.is_unleased) = (start.definition, false);
+        record.addresses = resource.address().into_iter().collect();
+        record.begin(Task::Start);
+        record.hold(self.quorate && !self.is_frozen);
+    }
+}

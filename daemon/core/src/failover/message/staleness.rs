@@ -1,0 +1,14 @@
+//! The mark of a record that has to be probed again.
+
+/// Why a record is in doubt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Staleness {
+    /// Another node was in maintenance, and the resource may have been moved from there.
+    PeerMaintenance,
+    /// The resource was unmanaged, in maintenance or not configured.
+    Unmanaged,
+    /// One of those, on a node that shuts down and cannot be probed later.
+    Leaving,
+    /// `resource refresh`. What the probe finds running counts as started with the present parameters.
+    Refresh,
+}

@@ -1,0 +1,512 @@
+//! What all members of a view know: each node, what runs there, and what is known of those that are not in the view.
+//!
+//! It changes by messages of the ring alone, so it is the same at all members, witnesses apart, at the same place of their order.
+//! When a view begins each member reports what it runs and what it remembers of absent nodes; once all have, that is merged:
+//!
+//! * Of a member counts what it says itself.
+//! * Of an absent node counts what was known in the last view that it was in. Members of one view may have seen its end
+//!   differently: it may run whatever any of them says.
+//! * Who starts anew has forgotten. He may have been with an absent node in a view that nobody here remembers, so from
+//!   his first view on there is a *doubt* about every absent node. It ends when the node comes back, is fenced, or when
+//!   those who remember are so many that the others cannot have had a quorum. What is in doubt is never taken for
+//!   clean. A witness also forgets what is too much for it: see the file `bound`. The file `absent` says what a
+//!   restart keeps.
+//!
+//! Why that is enough: whatever needs fencing and a node was ordered to start was ordered in a view with quorum, and
+//! the order has reached all members of it before the node began. Any later view with quorum has one of those members:
+//! it remembers, or it has forgotten, and is in doubt. DEVIATION from the configured quorum: only a majority of votes
+//! counts here. Rules that let fewer be a quorum do so once the lives of the others are over, and whose life is over
+//! has forgotten.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringbeat_common::view::View;
+
+use self::absent::Recalled;
+use self::bound::Forgotten;
+use super::calls::Calls;
+use crate::failover::catalogue::is_past;
+use crate::failover::message::{
+    Fact, Key, Order, Record, Standing, Terms, Traits, Update, Version, hear, is_told,
+};
+use crate::failover::news::News;
+use crate::mutation::Mutation;
+use crate::policy::desired::{Action, Losses, Moment, Role};
+use crate::policy::plan::Task;
+use crate::policy::status::Lock;
+
+mod absent;
+mod bound;
+pub(super) mod stale;
+pub(super) mod status;
+mod strays;
+
+/// One node and what is on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Node {
+    pub(crate) standing: Standing,
+    pub(crate) records: BTreeMap<Key, Record>,
+}
+
+impl Node {
+    /// As long as it is not in the view, nothing runs there.
+    pub(super) fn is_clean(&self) -> bool {
+        let standing = &self.standing;
+        let released = standing.traits.is_released && !self.records.values().any(Record::is_active);
+        standing.is_fenced || released
+    }
+
+    /// Somebody may have forgotten something newer.
+    pub(super) fn is_doubtful(&self) -> bool {
+        self.standing.doubt > self.standing.seen && !self.has_ended()
+    }
+
+    /// What two members know of an absent node.
+    fn join(&mut self, other: Self) {
+        let doubt = self.standing.doubt.max(other.standing.doubt);
+        let rejoined = self.standing.rejoined.max(other.standing.rejoined);
+        let (ours, theirs) = (self.standing.seen, other.standing.seen);
+        if theirs > ours || theirs == ours && (self.is_blank() || other.is_clean() && !self.is_clean()) {
+            *self = other;
+        } else if theirs == ours && !self.is_clean() && !other.is_blank() {
+            if self.standing.traits.searched != other.standing.traits.searched {
+                self.standing.traits.searched = 0;
+            }
+            for (key, record) in other.records {
+                let known = self.records.entry(key).or_insert_with(|| record.clone());
+                if record.is_active() && !known.is_active() {
+                    *known = record;
+                }
+            }
+        }
+        (self.standing.doubt, self.standing.rejoined) = (doubt, rejoined);
+    }
+}
+
+/// What one member has said since the view began.
+#[derive(Clone, Debug, Default)]
+struct Report {
+    nodes: BTreeMap<u8, Node>,
+    losses: BTreeMap<u8, Losses>,
+    fencing: BTreeSet<u8>,
+}
+
+/// The book.
+#[derive(Clone, Debug)]
+pub(crate) struct Book {
+    view: View,
+    /// Every configured node.
+    pub(crate) nodes: BTreeMap<u8, Node>,
+    votes: BTreeMap<u8, u32>,
+    /// Resources that wait for a node, and the view in which that was decided.
+    pub(crate) locks: (View, Vec<Lock>),
+    /// How often nodes were lost, where that counts.
+    pub(crate) losses: BTreeMap<u8, Losses>,
+    /// Who is being fenced, and by whom.
+    pub(crate) fencing: BTreeMap<u8, u8>,
+    /// How often fencing has failed in this view.
+    pub(crate) fence_failures: BTreeMap<u8, u32>,
+    /// Which desired state each member knew when the view began.
+    pub(crate) versions: BTreeMap<u8, Version>,
+    /// What members have said can change of what runs there, without a restart.
+    pub(crate) terms: BTreeMap<(u8, Key), Terms>,
+    pub(crate) calls: Calls,
+    /// Whose reports have not come to their end; a bit for each.
+    expected: u64,
+    reports: BTreeMap<u8, Report>,
+    /// The newest locks in them: when they were decided, and who has told.
+    reported_locks: ((View, u8), Vec<Lock>),
+    forgotten: Forgotten,
+    recalled: Recalled,
+    /// The last view with a majority whose reports were merged.
+    pub(super) majority_view: View,
+    mutation: Mutation,
+}
+
+impl Book {
+    /// Of nodes with these votes.
+    pub(super) fn new(votes: BTreeMap<u8, u32>, mutation: Mutation) -> Self {
+        Self {
+            view: View::NONE,
+            nodes: votes.keys().map(|slot| (*slot, Node::default())).collect(),
+            votes,
+            locks: (View::NONE, Vec::new()),
+            losses: BTreeMap::new(),
+            fencing: BTreeMap::new(),
+            fence_failures: BTreeMap::new(),
+            versions: BTreeMap::new(),
+            terms: BTreeMap::new(),
+            calls: Calls::default(),
+            expected: u64::MAX,
+            reports: BTreeMap::new(),
+            reported_locks: Default::default(),
+            forgotten: Forgotten::default(),
+            recalled: Recalled::default(),
+            majority_view: View::NONE,
+            mutation,
+        }
+    }
+
+    /// Others are configured from here on.
+    pub(super) fn enrol(&mut self, votes: BTreeMap<u8, u32>) {
+        self.nodes.retain(|slot, _| votes.contains_key(slot));
+        self.losses.retain(|slot, _| votes.contains_key(slot));
+        for slot in votes.keys() {
+            let standing = Standing { is_fenced: true, ..Standing::default() };
+            self.nodes.entry(*slot).or_insert_with(|| Node { standing, ..Node::default() });
+        }
+        self.votes = votes;
+    }
+
+    /// A view begins. What is known stays as it is until all members have reported.
+    pub(super) fn begin(&mut self, view: View) {
+        if !self.view.is_some() && self.mutation != Mutation::DoubtForgotten {
+            self.doubt_absent(view);
+        }
+        for (_, node) in self.nodes.iter_mut().filter(|(slot, _)| view.has(**slot)) {
+            node.standing.rejoined = view;
+        }
+        self.view = view;
+        self.expected = view.members;
+        self.reports.clear();
+        self.reported_locks = Default::default();
+        self.forgotten.reports = false;
+        self.versions.clear();
+        self.terms.clear();
+        self.calls = Calls::default();
+    }
+
+    /// All members have reported.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.expected == 0
+    }
+
+    pub(super) fn check_invariants(&self, view: View) {
+        assert_eq!(self.view, view, "the status is that of the present view");
+        assert!(!view.is_some() || self.expected & !view.members == 0, "only members are awaited");
+        assert!(self.versions.keys().all(|slot| view.has(*slot)), "only members can be elected");
+        if self.is_whole() {
+            assert!(self.reports.is_empty(), "complete reports are merged");
+        } else {
+            assert!(self.versions.is_empty(), "no report is merged before all are complete");
+        }
+    }
+
+    /// What this node remembers, for the others.
+    pub(super) fn memories(&self) -> Vec<Fact> {
+        let mut facts = vec![Fact::Locks(self.locks.0, self.locks.1.clone())];
+        facts.extend(self.losses.iter().map(|(slot, losses)| Fact::Losses(*slot, *losses)));
+        for (slot, node) in self.nodes.iter().filter(|(slot, _)| !self.view.has(**slot)) {
+            facts.push(Fact::Node(*slot, Box::new(self.recollection(node))));
+            facts.extend(node.records.iter().map(|(key, it)| Fact::Record(*slot, key.clone(), it.clone())));
+        }
+        facts
+    }
+
+    /// A part of a member's report; whether it was the last of all.
+    pub(super) fn report(&mut self, from: u8, is_last: bool, facts: Vec<Fact>) -> bool {
+        if self.expected >> from & 1 == 0 {
+            return false;
+        }
+        let report = self.reports.entry(from).or_default();
+        for fact in facts {
+            match fact {
+                Fact::Node(slot, standing) => report.nodes.entry(slot).or_default().standing = *standing,
+                Fact::Record(slot, key, record) => {
+                    report.nodes.entry(slot).or_default().records.insert(key, record);
+                }
+                Fact::Locks(view, _) if (view, from) < self.reported_locks.0 => {}
+                Fact::Locks(view, locks) => self.reported_locks = ((view, from), locks),
+                Fact::Losses(slot, losses) => drop(report.losses.insert(slot, losses)),
+                Fact::Fencing(slot) => {
+                    report.fencing.insert(slot);
+                }
+                // Clocks differ between members, and the book does not.
+                Fact::Absence(..) | Fact::Watchdog(..) => {}
+            }
+        }
+        if is_last {
+            self.expected &= !(1 << from);
+            if self.expected == 0 {
+                self.merge();
+            }
+        }
+        is_last && self.expected == 0
+    }
+
+    fn merge(&mut self) {
+        let mut reports = std::mem::take(&mut self.reports);
+        absent::drop_known_view(&mut reports);
+        if self.has_majority() && self.mutation != Mutation::KnownViewDoubted {
+            self.majority_view = self.view;
+        }
+        for (slot, node) in &mut self.nodes {
+            if self.view.has(*slot) {
+                let own = reports.get_mut(slot).and_then(|report| report.nodes.remove(slot));
+                *node = own.unwrap_or_default();
+                self.versions.insert(*slot, node.standing.version);
+                (node.standing.seen, node.standing.doubt, node.standing.is_fenced) =
+                    (self.view, View::NONE, false);
+                node.standing.rejoined = View::NONE;
+                continue;
+            }
+            let is_certain = is_certain(&reports, &self.votes, *slot);
+            let mut told = reports.values_mut().map(|report| report.nodes.remove(slot).unwrap_or_default());
+            let mut all = told.next().unwrap_or_default();
+            told.for_each(|other| all.join(other));
+            if is_certain {
+                all.standing.doubt = View::NONE;
+            }
+            if self.mutation != Mutation::OwnMemoryKept {
+                *node = all;
+            }
+        }
+        self.miss_promotions();
+        let ((decided, _), locks) = std::mem::take(&mut self.reported_locks);
+        self.locks = (decided, locks);
+        self.forgotten.pages = std::mem::take(&mut self.forgotten.reports);
+        for (slot, losses) in reports.values().flat_map(|report| &report.losses) {
+            self.hear_losses(*slot, *losses);
+        }
+        self.fencing = reports
+            .iter()
+            .flat_map(|(by, report)| report.fencing.iter().map(move |slot| (*slot, *by)))
+            .collect();
+        self.fence_failures.clear();
+    }
+
+    /// A copy that runs on, and was not with the promoted one, may follow another: all are to hear of the promotion anew.
+    fn miss_promotions(&mut self) {
+        let members = || self.nodes.iter().filter(|(slot, _)| self.view.has(**slot));
+        let has_missed = |by: u8, key: &Key| {
+            members().any(|(slot, node)| {
+                let runs = node.records.iter().any(|(of, record)| {
+                    of.resource == key.resource && record.role.is_active() && record.role != Role::Promoted
+                });
+                let company = self.nodes.get(&by).map_or(0, |node| node.standing.company);
+                runs && *slot != by && company >> slot & 1 == 0
+            })
+        };
+        let mut anew = Vec::new();
+        for (slot, node) in members() {
+            let promoted = node.records.iter().filter(|(_, record)| record.role == Role::Promoted);
+            anew.extend(
+                promoted.map(|(key, _)| (*slot, key.clone())).filter(|(by, key)| has_missed(*by, key)),
+            );
+        }
+        for (slot, key) in anew {
+            let record = self.nodes.get_mut(&slot).and_then(|node| node.records.get_mut(&key));
+            record.into_iter().for_each(|record| record.untold = record.untold.or(Some(Action::Promote)));
+        }
+    }
+
+    /// The page of a member: in its report as long as not all have reported.
+    fn page(&mut self, slot: u8) -> Option<&mut Node> {
+        if self.is_whole() {
+            return self.nodes.get_mut(&slot);
+        }
+        self.reports.get_mut(&slot)?.nodes.get_mut(&slot)
+    }
+
+    /// News of a resource on a member, which had heard of so many orders. Whoever speaks has not been fenced.
+    pub(super) fn update(&mut self, from: u8, heard: u64, update: Update) {
+        let Some(node) = self.page(from) else { return };
+        node.standing.is_fenced = false;
+        let Update { key, mut record, ended, .. } = update;
+        if !ended.is_some_and(|(task, _)| is_told(task)) {
+            // Others may have been told since this was sent.
+            record.untold = node.records.get(&key).and_then(|known| known.untold);
+        }
+        if self.mutation != Mutation::OrdersOvertaken {
+            self.calls.renew(from, heard, &key, &mut record);
+        }
+        self.page(from).and_then(|node| node.records.insert(key, record));
+    }
+
+    /// All copies have been told what was done to some of them.
+    pub(super) fn heard(&mut self, resource: &str, action: Action) {
+        self.nodes.values_mut().for_each(|node| hear(&mut node.records, resource, action));
+    }
+
+    /// News of a member itself. That a gate has opened, or a watchdog is armed, changes no plan.
+    pub(super) fn set_traits(&mut self, from: u8, traits: Traits) -> News {
+        let Some(node) = self.page(from) else { return News::Nothing };
+        // It may not have heard yet that it may go.
+        let is_released = traits.is_released || node.standing.traits.is_released;
+        let before = std::mem::replace(&mut node.standing.traits, Traits { is_released, ..traits });
+        let now = &node.standing.traits;
+        let is_silent = before.is_silent || now.is_silent;
+        let now = Traits { is_silent, is_armed: before.is_armed, ..now.clone() };
+        if before == now {
+            News::Nothing
+        } else if before == (Traits { attributes: before.attributes.clone(), ..now }) {
+            News::Preference
+        } else {
+            News::Fact
+        }
+    }
+
+    /// It has not failed on that node before, or not at a start, as far as that is remembered.
+    pub(super) fn is_first_failure(&self, slot: u8, update: &Update) -> bool {
+        let gravity = |record: &Record| record.failures().map(|failures| failures.start_failed);
+        let before = self.nodes.get(&slot).and_then(|node| node.records.get(&update.key));
+        gravity(&update.record) > before.and_then(gravity)
+    }
+
+    /// A member's agent wants more or less to be promoted, and nothing else is new.
+    pub(super) fn is_score(&mut self, from: u8, update: &Update) -> bool {
+        let known = self.page(from).and_then(|node| node.records.get(&update.key));
+        update.ended.is_none() && known.is_some_and(|known| known.differs_by_score(&update.record))
+    }
+
+    /// Somebody has set an attribute of a member.
+    pub(super) fn set_attribute(&mut self, slot: u8, name: &str, value: Option<&String>) -> News {
+        let Some(node) = self.page(slot) else { return News::Nothing };
+        let attributes = &mut node.standing.traits.attributes;
+        let is_new = attributes.get(name) != value;
+        match value {
+            Some(value) => drop(attributes.insert(name.to_string(), value.clone())),
+            None => drop(attributes.remove(name)),
+        }
+        if is_new { News::Preference } else { News::Nothing }
+    }
+
+    /// Members on which something runs, or is being started.
+    pub(crate) fn runners<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = (u8, &'a Record)> {
+        let members = self.nodes.iter().filter(|(slot, _)| self.view.has(**slot));
+        members
+            .filter_map(|(slot, node)| Some((*slot, node.records.get(key)?)))
+            .filter(|(_, it)| it.is_active())
+    }
+
+    /// What the other members than this one may run.
+    pub(crate) fn active_beside(&self, own: u8) -> impl Iterator<Item = (&Key, &Record)> {
+        let others = self.nodes.iter().filter(move |(slot, _)| **slot != own && self.view.has(**slot));
+        others.flat_map(|(_, node)| &node.records).filter(|(_, record)| record.is_active())
+    }
+
+    /// An order stands: it may be under way from now on.
+    pub(super) fn order(&mut self, order: &Order) {
+        self.calls.add(order);
+        match (&order.key, order.task) {
+            (None, Task::Fence) => {
+                self.fencing.insert(order.target, order.slot);
+            }
+            (None, Task::Release) => {
+                if let Some(node) = self.nodes.get_mut(&order.slot) {
+                    node.standing.traits.is_released = true;
+                }
+            }
+            (Some(key), task) => {
+                if let Some(node) = self.nodes.get_mut(&order.slot) {
+                    let record = node.records.entry(key.clone()).or_default();
+                    record.claim(order);
+                    record.begin(task);
+                }
+                if task == Task::MigrateTo
+                    && let Some(node) = self.nodes.get_mut(&order.target)
+                {
+                    node.records.entry(key.clone()).or_default().expect();
+                }
+            }
+            (None, _) => {}
+        }
+    }
+
+    /// A node was fenced by another, or could not be; the fencing began in this view. Whether it counts: who has been
+    /// in a later view came back, and it may be another life that runs now.
+    ///
+    /// `may_run_on`: the fencing may have cut off only its storage, so its daemon can join later views.
+    pub(super) fn fenced(&mut self, by: u8, slot: u8, began: View, is_dead: bool, may_run_on: bool) -> bool {
+        self.fencing.remove(&slot);
+        let rejoined = if may_run_on { View { epoch: began.epoch + 1, ..View::NONE } } else { View::NONE };
+        let standing = Standing { seen: began, rejoined, is_fenced: true, ..Standing::default() };
+        let dead = Node { standing, records: BTreeMap::new() };
+        let is_back = self.view.has(slot) && began < self.view;
+        if let Some(report) = self.reports.get_mut(&by).filter(|_| self.expected != 0) {
+            // He had said that he was at it.
+            report.fencing.remove(&slot);
+            if is_dead && !is_back {
+                report.nodes.entry(slot).or_default().join(dead.clone());
+            }
+        }
+        let Some(node) = self.nodes.get_mut(&slot) else { return false };
+        if !is_dead {
+            *self.fence_failures.entry(slot).or_default() += 1;
+        } else if !is_back && node.standing.seen <= began {
+            self.fence_failures.remove(&slot);
+            let (doubt, rejoined) = (node.standing.doubt, node.standing.rejoined.max(rejoined));
+            *node = dead;
+            (node.standing.doubt, node.standing.rejoined) = (doubt, rejoined);
+            return true;
+        }
+        false
+    }
+
+    /// What somebody knows of how often a node was lost.
+    pub(super) fn hear_losses(&mut self, slot: u8, losses: Losses) {
+        if self.votes.contains_key(&slot) {
+            let known = self.losses.entry(slot).or_default();
+            *known = losses.max(*known);
+        }
+    }
+
+    /// Nodes of the view before are not in the new one, and had not said that they leave.
+    pub(super) fn lose(&mut self, slots: u64, now: Moment, timeout_ms: u64) {
+        for (slot, node) in self.nodes.iter().filter(|(slot, _)| slots >> **slot & 1 != 0) {
+            if !node.standing.traits.is_leaving && !node.standing.traits.is_released {
+                let known = self.losses.entry(*slot).or_default();
+                let count = if is_past(known.last, timeout_ms, now) { 0 } else { known.count };
+                *known = Losses { serial: known.serial + 1, count: count.saturating_add(1), last: Some(now) };
+            }
+        }
+    }
+
+    /// Everything was looked for there.
+    pub(super) fn searched(&mut self, slots: u64, foreign: u64) {
+        for (slot, node) in &mut self.nodes {
+            if slots >> slot & 1 != 0 {
+                node.standing.traits.searched = foreign;
+            }
+        }
+    }
+
+    /// One resource, or all, need not wait for this node any more.
+    pub(super) fn unlock(&mut self, resource: Option<&str>, node: &str) {
+        self.locks.0 = self.view;
+        self.locks.1.retain(|lock| lock.node != node || resource.is_some_and(|name| name != lock.resource));
+    }
+
+    /// Failures are forgotten.
+    pub(super) fn clean(&mut self, resource: Option<&str>, slot: Option<u8>) {
+        self.fence_failures.clear();
+        for (of, node) in self.nodes.iter_mut().filter(|(of, _)| slot.is_none_or(|slot| slot == **of)) {
+            clean(&mut node.records, resource, self.view.has(*of));
+        }
+        let losses = self
+            .losses
+            .iter_mut()
+            .filter(|(of, it)| resource.is_none() && slot.is_none_or(|slot| slot == **of) && it.count != 0);
+        losses.for_each(|(_, it)| *it = Losses { serial: it.serial + 1, ..Losses::default() });
+    }
+}
+
+/// Whether those who remember an absent node are so many that it was in no view with quorum without any of them.
+fn is_certain(reports: &BTreeMap<u8, Report>, votes: &BTreeMap<u8, u32>, slot: u8) -> bool {
+    let standings = reports.iter().filter_map(|(by, report)| Some((by, &report.nodes.get(&slot)?.standing)));
+    let seen = standings.clone().map(|(_, standing)| standing.seen).max().unwrap_or_default();
+    let remember = standings.filter(|(_, standing)| standing.doubt <= seen);
+    let sure: u64 = remember.filter_map(|(by, _)| votes.get(by)).map(|votes| u64::from(*votes)).sum();
+    let all: u64 = votes.values().map(|votes| u64::from(*votes)).sum();
+    2 * (all - sure) <= all
+}
+
+/// Forgets failures on one node. Whether something that was broken is well by now is for that node to say.
+fn clean(records: &mut BTreeMap<Key, Record>, resource: Option<&str>, is_member: bool) {
+    for (_, record) in records.iter_mut().filter(|(key, _)| resource.is_none_or(|name| name == key.resource))
+    {
+        let failed = record.failed.filter(|_| is_member && record.is_broken());
+        record.clean();
+        record.failed = record.failed.or(failed);
+    }
+}

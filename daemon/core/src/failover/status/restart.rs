@@ -1,0 +1,81 @@
+//! What the next daemon gets of the cluster status.
+
+use ringbeat_common::view::View;
+
+use super::ClusterStatus;
+use crate::failover::context::NodeContext;
+use crate::failover::message::{Fact, StoredReport};
+use crate::mutation::Mutation;
+
+/// What the state directory says of absent nodes.
+#[derive(Clone, Debug, Default)]
+pub struct StoredAbsence {
+    /// The last view in the store; none if the store has no vote.
+    pub store_view: Option<View>,
+    /// The last [`Failover::changed_absence`](crate::failover::Failover::changed_absence) that was written.
+    /// None if the file has something else, which has to be replaced.
+    pub report: Option<StoredReport>,
+    /// The slots that a sole survivor of release 0.2.0 knew to be off.
+    pub off: u64,
+}
+
+/// Tracks whether the report of absent nodes has to be written anew.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AbsenceReport {
+    pub(super) is_outdated: bool,
+    last: Option<StoredReport>,
+}
+
+/// What a graceful restart keeps of the cluster status.
+pub(crate) struct SavedStatus {
+    /// Absent nodes, locks and counts of losses.
+    pub(crate) absent: Vec<Fact>,
+    pub(crate) members: Vec<Fact>,
+    pub(crate) quorum_lost_ns: Option<u64>,
+}
+
+impl ClusterStatus {
+    /// Takes what the state directory says of absent nodes.
+    pub(crate) fn recall_absent(&mut self, context: &NodeContext, stored: StoredAbsence) {
+        if let Some(store_view) = stored.store_view {
+            // In a later view this node may have seen them come back.
+            let is_current =
+                |view: &View| store_view <= *view || context.mutation == Mutation::AbsenceTrusted;
+            let facts = stored
+                .report
+                .as_ref()
+                .and_then(StoredReport::read)
+                .filter(|(view, _)| is_current(view))
+                .unwrap_or_default()
+                .1;
+            self.book.recall_stored(store_view, facts, stored.off);
+        }
+        self.absent.is_outdated |= stored.report.is_none();
+        self.absent.last = stored.report;
+    }
+
+    /// The absent nodes that have shut down or were fenced, once after each change. Nothing waits for the write.
+    pub(crate) fn changed_absence(&mut self, context: &NodeContext) -> Option<StoredReport> {
+        if !self.book.is_whole() || !std::mem::take(&mut self.absent.is_outdated) {
+            return None;
+        }
+        let facts = self.book.ended_pages();
+        let report =
+            if facts.is_empty() { StoredReport::default() } else { StoredReport::new(context.view, facts) };
+        (self.absent.last.replace(report.clone()).as_ref() != Some(&report)).then_some(report)
+    }
+
+    pub(crate) fn save(&self, own: u8) -> SavedStatus {
+        SavedStatus {
+            absent: self.book.saved_facts(),
+            members: self.book.member_pages(own),
+            quorum_lost_ns: self.absences.quorum_lost_ns(),
+        }
+    }
+
+    pub(crate) fn restore(&mut self, saved: SavedStatus) {
+        let SavedStatus { absent, members, quorum_lost_ns } = saved;
+        self.absences.restore(quorum_lost_ns);
+        self.book.recall_exact([members, absent].concat());
+    }
+}
