@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::message::{COPIES_SOUGHT, Key, Record, Staleness, Version};
+use super::message::{COPIES_SOUGHT, Definition, Key, Record, Staleness, Version};
 use super::news::News;
 use crate::policy::desired::{Action, Desired, Fence, Kind, Meta, Moment, OnFail, Operation, Resource, Role};
 use crate::policy::status::Failed;
@@ -45,7 +45,7 @@ impl<'c> Shelf<'c> {
 #[derive(Clone, Debug)]
 struct Entry {
     resource: Arc<Resource>,
-    digest: u64,
+    digest: Definition,
     promotable: bool,
     /// Copies hear of one another.
     notifies: bool,
@@ -142,14 +142,16 @@ impl Catalogue {
         self.resources.get(name).map(|entry| &entry.resource)
     }
 
-    /// The digest of its definition; 0 if there is none.
-    pub(super) fn digest(&self, name: &str) -> u64 {
-        self.resources.get(name).map_or(0, |entry| entry.digest)
+    /// The digest of its definition.
+    pub(super) fn digest(&self, name: &str) -> Definition {
+        self.resources.get(name).map_or(Definition::Missing, |entry| entry.digest)
     }
 
     /// The same without some of its parameters.
-    pub(super) fn digest_without(&self, name: &str, parameters: &[String]) -> u64 {
-        self.resources.get(name).map_or(0, |entry| digest_of(&entry.resource, entry.fence, parameters))
+    pub(super) fn digest_without(&self, name: &str, parameters: &[String]) -> Definition {
+        self.resources
+            .get(name)
+            .map_or(Definition::Missing, |entry| digest_of(&entry.resource, entry.fence, parameters))
     }
 
     /// What keeps it single; none: it is not configured.
@@ -288,7 +290,7 @@ pub fn on_death(resource: &Resource) -> Option<&Operation> {
 
 /// What an agent is told. Operations and meta attributes can change without a restart, but for the way behind the gate of the
 /// lease, or out of it.
-pub(super) fn digest_of(resource: &Resource, fence: Fence, without: &[String]) -> u64 {
+pub(super) fn digest_of(resource: &Resource, fence: Fence, without: &[String]) -> Definition {
     let mut digest = Digest::default();
     digest.add(&[resource.kind.map_or(0, |kind| 1 + kind as u8)]);
     digest.add(resource.agent.as_deref().unwrap_or_default().as_bytes());
@@ -310,8 +312,7 @@ pub(super) fn digest_of(resource: &Resource, fence: Fence, without: &[String]) -
     if fence != Fence::Lease && resource.kind.map(Kind::fence) == Some(Fence::Lease) {
         digest.add(b"unleased");
     }
-    // 0 and 1 are none.
-    digest.0.max(2)
+    Definition::from_hash(digest.0)
 }
 
 /// FNV-1a with 64 bits (Fowler, Noll, Vo): it tells changes apart, and keeps nobody from forging one.

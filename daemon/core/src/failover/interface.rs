@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringbeat_common::view::View;
 
-use super::message::{Ended, Key, Refresh, Version};
+use super::message::{Definition, Ended, Key, Refresh, Version};
 use super::told::Told;
 use crate::policy::desired::{Desired, Failures, Fence, Memory, Moment, Resource, Role};
 use crate::policy::plan::Task;
@@ -357,7 +357,7 @@ pub struct PreparedStart {
     /// The start. Its view is that of the plan until the supervisor begins it.
     pub act: Act,
     /// The digest of the resource's definition.
-    pub(super) definition: u64,
+    pub(super) definition: Definition,
 }
 
 /// What this node knows, beside its view, of its right to start resources.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::context::NodeContext;
 use super::executor::Executor;
 use super::interface::Authority;
-use super::message::{Key, Record};
+use super::message::{Definition, Key, Record};
 use super::status::StatusSource;
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Fence, Resource, Role};
@@ -281,7 +281,7 @@ impl<'a> Member<'a> {
             self.executor
                 .records()
                 .get(&Key::of(name))
-                .is_some_and(|it| it.definition != 0 && it.in_flight.is_none())
+                .is_some_and(|it| it.definition != Definition::Missing && it.in_flight.is_none())
         };
         self.source
             .known()

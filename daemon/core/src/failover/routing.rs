@@ -97,7 +97,7 @@ impl Failover {
     }
 
     fn deliver(&mut self, from: u8, bytes: Bytes) {
-        let Some((view, message)) = Message::from_bytes(self.context.protocol, bytes) else { return };
+        let Some((view, message)) = Message::from_member(from, self.context.protocol, bytes) else { return };
         if view != self.context.view && self.context.mutation != Mutation::OldOrdersObeyed {
             return;
         }

@@ -26,14 +26,9 @@ impl Executor {
     /// What this node says of itself when a view begins. `company` are the members of the view before.
     pub(crate) fn report(&self, context: &NodeContext, company: u64, merged_view: View) -> Vec<Fact> {
         let version: Version = context.reported_version(self.has_active());
-        let standing = Standing {
-            seen: merged_view,
-            version,
-            company,
-            traits: self.own.traits.clone(),
-            ..Standing::default()
-        };
-        let mut facts: Vec<Fact> = vec![Fact::Node(self.own.slot, Box::new(standing))];
+        let standing = Standing { version, company, traits: self.own.traits.clone(), ..Standing::default() };
+        let mut facts: Vec<Fact> =
+            vec![Fact::Sender { slot: self.own.slot, standing: Box::new(standing), merged_view }];
         for (key, record) in &self.own.records {
             let mut record: Record = record.clone();
             if context.mutation == Mutation::FlightForgotten {

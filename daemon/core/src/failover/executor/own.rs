@@ -13,7 +13,9 @@ use ringbeat_common::view::View;
 use super::interface::ExecutorOutput;
 use crate::failover::catalogue::{Catalogue, Shelf, is_migratable, on_fail, operation};
 use crate::failover::interface::Act;
-use crate::failover::message::{ByResource, Ended, Key, Order, Record, Traits, Update, action_of, hear};
+use crate::failover::message::{
+    ByResource, Definition, Ended, Key, Order, Record, Traits, Update, action_of, hear,
+};
 use crate::policy::desired::{Action, Fence, Kind, Meta, Moment, OnFail, Resource, Role};
 use crate::policy::plan::Task;
 use crate::policy::status::{Failed, Migration};
@@ -35,9 +37,6 @@ const PROMOTION: [&str; 2] = ["master-", "promotion-"];
 
 /// An attribute by which an agent says that a resource must not run on its node, as `crm_resource --ban` writes it.
 const BAN: &str = "ban-";
-
-/// A definition that is none: whatever is wanted is another one.
-const UNKNOWN: u64 = 1;
 
 /// This node.
 #[derive(Clone, Debug, Default)]
@@ -269,7 +268,7 @@ impl Own {
         if !is_whole && task == Task::Probe && !is_known {
             // As with an agent that is not installed: what nobody here can run does not run.
             let record = self.records.entry(key.clone()).or_default();
-            (record.definition, record.stale) = (UNKNOWN, None);
+            (record.definition, record.stale) = (Definition::Unknown, None);
             self.ended.insert((key.clone(), task), true);
             let reason = "this node's build does not know it".to_string();
             return Some(Update { key, record: record.clone(), ended: Some((task, true)), reason });
@@ -333,14 +332,14 @@ impl Own {
         if brings {
             self.definitions.insert(key.clone(), resource.clone());
             // What has to start anew has to, whatever a probe finds; and what was left is unverified until that has ended.
-            let is_left = record.definition == UNKNOWN || self.unverified.contains_key(&key);
+            let is_left = record.definition == Definition::Unknown || self.unverified.contains_key(&key);
             let is_kept = task == Task::Probe && record.is_active() && is_left;
             if !is_lookout && !is_kept {
                 let digest = catalogue.digest(&key.resource);
                 if record.is_corrected(digest) {
                     record.clean();
                 }
-                record.hard_error = record.hard_error.filter(|_| [0, digest].contains(&record.definition));
+                record.hard_error = record.hard_error.filter(|_| record.definition.may_be(digest));
                 record.definition = digest;
             }
             let lasting = order.meta.iter().filter(|(name, _)| !name.starts_with("notify_"));
@@ -371,7 +370,9 @@ impl Own {
         }
         self.last += 1;
         self.acts.insert(self.last, (key.clone(), task));
-        self.final_probes.extend((task == Task::Probe && order.is_preferred).then_some(self.last));
+        if order.is_final_probe {
+            self.final_probes.insert(self.last);
+        }
         outputs.extend([ExecutorOutput::Act(Act {
             id: self.last,
             view,
@@ -477,7 +478,7 @@ impl Own {
         }
         if task == Task::Probe && ended == Ended::Cancelled && !record.is_active() {
             // Nobody has looked.
-            record.definition = 0;
+            record.definition = Definition::Missing;
         }
         let is_final = self.final_probes.remove(&id);
         if task == Task::Probe && ended != Ended::Cancelled {
@@ -488,7 +489,7 @@ impl Own {
         }
         if task == Task::Reload && !is_well {
             // Nobody knows what it runs with: a restart does no harm.
-            record.definition = UNKNOWN;
+            record.definition = Definition::Unknown;
         }
         if catalogue.is_some_and(|catalogue| cleanup::is_gone(&key, record, catalogue)) {
             record.clean();

@@ -1,6 +1,7 @@
 //! The messages that members exchange over the ring, and their encoding. All three roles build on this module, and it knows none of them.
 
 mod codec;
+mod definition;
 mod key;
 mod node;
 mod order;
@@ -12,6 +13,7 @@ mod version;
 mod wire;
 
 pub(crate) use self::codec::{Wire, wire_struct};
+pub(super) use self::definition::Definition;
 pub use self::key::Key;
 pub(super) use self::node::{Reading, Standing, Traits};
 pub(super) use self::order::{Order, cut};

@@ -48,7 +48,6 @@ wire_struct!(Traits {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
     /// The last view that it was in, or that fenced it.
-    /// In a member's report of itself, from version 8 on: the last view in which it received the reports of a majority.
     pub(crate) seen: View,
     /// Somebody may have forgotten what it did in views up to this one.
     pub(crate) doubt: View,

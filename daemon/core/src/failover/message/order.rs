@@ -3,7 +3,9 @@
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 
-use super::codec::wire_struct;
+use bytes::{Bytes, BytesMut};
+
+use super::codec::Wire;
 use super::key::Key;
 use super::version::Version;
 use crate::policy::plan::Task;
@@ -23,8 +25,9 @@ pub(crate) struct Order {
     /// What its agent is told beside the parameters.
     pub(crate) meta: BTreeMap<String, String>,
     /// Of [`Task::Fence`]: the target is given time to be the one that fences.
-    /// Of [`Task::Probe`]: its result settles [`Record::may_arrive`].
     pub(crate) is_preferred: bool,
+    /// Of [`Task::Probe`]: its result settles whether a live migration may still arrive.
+    pub(crate) is_final_probe: bool,
     /// The desired state that it follows from.
     pub(crate) version: Version,
     /// Of the start of an address: which one, by that desired state.
@@ -34,19 +37,43 @@ pub(crate) struct Order {
     pub(crate) reason: String,
 }
 
-wire_struct!(Order {
-    slot,
-    task,
-    key,
-    target,
-    after,
-    meta,
-    is_preferred,
-    version,
-    address,
-    is_unleased,
-    reason
-});
+impl Wire for Order {
+    fn put(&self, bytes: &mut BytesMut) {
+        self.slot.put(bytes);
+        self.task.put(bytes);
+        self.key.put(bytes);
+        self.target.put(bytes);
+        self.after.put(bytes);
+        self.meta.put(bytes);
+        // No task has both flags, and they share one byte.
+        (self.is_preferred || self.is_final_probe).put(bytes);
+        self.version.put(bytes);
+        self.address.put(bytes);
+        self.is_unleased.put(bytes);
+        self.reason.put(bytes);
+    }
+
+    fn take(bytes: &mut Bytes) -> Option<Self> {
+        let mut order = Self {
+            slot: Wire::take(bytes)?,
+            task: Wire::take(bytes)?,
+            key: Wire::take(bytes)?,
+            target: Wire::take(bytes)?,
+            after: Wire::take(bytes)?,
+            meta: Wire::take(bytes)?,
+            is_preferred: Wire::take(bytes)?,
+            is_final_probe: false,
+            version: Wire::take(bytes)?,
+            address: Wire::take(bytes)?,
+            is_unleased: Wire::take(bytes)?,
+            reason: Wire::take(bytes)?,
+        };
+        if order.task == Task::Probe {
+            order.is_final_probe = std::mem::take(&mut order.is_preferred);
+        }
+        Some(order)
+    }
+}
 
 /// Where orders can be cut in two messages, near the middle: what waits on its node has to come with what it waits for.
 pub(crate) fn cut(orders: &[Order]) -> Option<usize> {

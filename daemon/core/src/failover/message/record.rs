@@ -7,6 +7,7 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use super::codec::wire_struct;
+use super::definition::Definition;
 use super::key::Key;
 use super::order::Order;
 use super::staleness::Staleness;
@@ -47,8 +48,8 @@ pub(crate) struct Record {
     pub(crate) in_flight: Option<Action>,
     pub(crate) promotion: Option<Score>,
     pub(crate) monitors: Vec<u64>,
-    /// The digest of the definition that it was started with; 0: nobody knows.
-    pub(crate) definition: u64,
+    /// The digest of the definition that it was started with.
+    pub(crate) definition: Definition,
     /// It has run there since the node last had quorum, or did then.
     pub(crate) is_held: bool,
     /// Of an address: which it may hold there. More than one while it changes.
@@ -130,14 +131,17 @@ impl Record {
     /// A daemon before the present one has left it, and nobody has looked at it since.
     pub(crate) fn is_unverified(&self) -> bool {
         self.role.is_active()
-            && self.definition == 0
+            && self.definition == Definition::Missing
             && matches!(self.in_flight, None | Some(Action::Monitor))
             && self.failed.is_none()
     }
 
     /// It has failed with another definition than this, and has stopped since.
-    pub(crate) fn is_corrected(&self, digest: u64) -> bool {
-        self.last_failure.is_some() && !self.role.is_active() && ![0, 1, digest].contains(&self.definition)
+    pub(crate) fn is_corrected(&self, digest: Definition) -> bool {
+        self.last_failure.is_some()
+            && !self.role.is_active()
+            && self.definition.is_known()
+            && self.definition != digest
     }
 
     /// It may be in this role there, or in a higher one.

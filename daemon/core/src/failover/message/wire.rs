@@ -13,6 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use ringbeat_common::view::View;
 
 use super::codec::{Wire, wire_struct};
+use super::definition::Definition;
 use super::key::Key;
 use super::node::{Reading, Standing, Traits};
 use super::order::Order;
@@ -50,7 +51,10 @@ pub fn is_of_failover(bytes: &[u8]) -> bool {
 /// One thing that a node knows when a view begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fact {
-    /// A node: the sender itself, or one that is not in the view.
+    /// The sender. From version 8 on, `merged_view` is the last view in which it received the reports of a majority.
+    /// It is encoded as a [`Fact::Node`], with that view in the place of `seen`.
+    Sender { slot: u8, standing: Box<Standing>, merged_view: View },
+    /// A node that is not in the view.
     Node(u8, Box<Standing>),
     /// A resource on it.
     Record(u8, Key, Record),
@@ -82,9 +86,9 @@ wire_struct!(Update { key, record, ended, reason });
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
     /// The digest of the definition that it runs with.
-    pub(crate) definition: u64,
+    pub(crate) definition: Definition,
     /// The same without the parameters that its agent can take over.
-    pub(crate) fixed: u64,
+    pub(crate) fixed: Definition,
     /// These.
     pub(crate) reloadable: Vec<String>,
 }
@@ -132,6 +136,10 @@ pub(crate) enum Message {
 impl Wire for Fact {
     fn put(&self, bytes: &mut BytesMut) {
         match self {
+            Self::Sender { slot, standing, merged_view } => {
+                bytes.put_slice(&[0, *slot]);
+                Standing { seen: *merged_view, ..Standing::clone(standing) }.put(bytes);
+            }
             Self::Node(slot, standing) => {
                 bytes.put_slice(&[0, *slot]);
                 standing.put(bytes);
@@ -216,7 +224,9 @@ impl Message {
                 for fact in facts {
                     match fact {
                         Fact::Record(_, _, record) => put_additions(record, protocol, &mut bytes),
-                        Fact::Node(_, standing) if protocol >= REJOINS => standing.rejoined.put(&mut bytes),
+                        Fact::Sender { standing, .. } | Fact::Node(_, standing) if protocol >= REJOINS => {
+                            standing.rejoined.put(&mut bytes)
+                        }
                         _ => {}
                     }
                 }
@@ -286,6 +296,22 @@ impl Message {
             }
         }
         bytes.freeze()
+    }
+
+    /// [`Self::from_bytes`] for a message that the ring has delivered.
+    pub(crate) fn from_member(sender: u8, protocol: u8, bytes: Bytes) -> Option<(View, Self)> {
+        let (view, mut message) = Self::from_bytes(protocol, bytes)?;
+        if let Self::Report { facts, .. } = &mut message {
+            for fact in facts {
+                if let Fact::Node(slot, standing) = fact
+                    && *slot == sender
+                {
+                    let merged_view: View = std::mem::take(&mut standing.seen);
+                    *fact = Fact::Sender { slot: sender, standing: std::mem::take(standing), merged_view };
+                }
+            }
+        }
+        Some((view, message))
     }
 
     /// The message, and the view that it is meant for; none if the bytes are not exactly a message of that version.
@@ -400,7 +426,7 @@ mod tests {
             in_flight: Some(Action::Demote),
             promotion: Some(Score::MINUS_INFINITY),
             monitors: vec![10_000, 30_000],
-            definition: 9,
+            definition: Definition::Digest(9),
             is_held: true,
             addresses: vec![IpAddr::from([10, 0, 0, 7])],
             is_refused: true,
@@ -443,7 +469,8 @@ mod tests {
             target: 2,
             after: vec![(key.clone(), Task::Stop)],
             meta: [("clone".to_string(), "3".to_string())].into(),
-            is_preferred: true,
+            is_preferred: task == Task::Fence,
+            is_final_probe: task == Task::Probe,
             version: Version { view, index: 4 },
             address: Some(IpAddr::from([7; 16])),
             is_unleased: true,
@@ -470,7 +497,11 @@ mod tests {
             Message::Orders(tasks.into_iter().map(order).collect()),
             Message::Terms(
                 key.clone(),
-                Terms { definition: 5, fixed: 6, reloadable: vec!["fake".to_string()] },
+                Terms {
+                    definition: Definition::Digest(5),
+                    fixed: Definition::Digest(6),
+                    reloadable: vec!["fake".to_string()],
+                },
             ),
             Message::Update(
                 5,
@@ -512,6 +543,17 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn the_sender_has_the_bytes_of_a_node() {
+        let view = View::new(8, 0, 0b11, 5000, 1);
+        let report = |fact| Message::Report { is_last: true, facts: vec![fact] };
+        let sender = report(Fact::Sender { slot: 1, standing: Box::default(), merged_view: view });
+        let node = report(Fact::Node(1, Box::new(Standing { seen: view, ..Standing::default() })));
+        let bytes = sender.to_bytes(8, view);
+        assert_eq!(Message::from_member(1, 8, bytes.clone()), Some((view, sender)));
+        assert_eq!(Message::from_member(0, 8, bytes), Some((view, node)));
     }
 
     proptest! {

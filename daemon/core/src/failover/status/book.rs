@@ -86,6 +86,8 @@ impl Node {
 /// What one member has said since the view began.
 #[derive(Clone, Debug, Default)]
 struct Report {
+    /// See [`Fact::Sender`].
+    merged_view: Option<View>,
     nodes: BTreeMap<u8, Node>,
     losses: BTreeMap<u8, Losses>,
     fencing: BTreeSet<u8>,
@@ -211,6 +213,10 @@ impl Book {
         let report = self.reports.entry(from).or_default();
         for fact in facts {
             match fact {
+                Fact::Sender { slot, standing, merged_view } => {
+                    report.merged_view = Some(merged_view);
+                    report.nodes.entry(slot).or_default().standing = *standing;
+                }
                 Fact::Node(slot, standing) => report.nodes.entry(slot).or_default().standing = *standing,
                 Fact::Record(slot, key, record) => {
                     report.nodes.entry(slot).or_default().records.insert(key, record);

@@ -8,7 +8,7 @@ use super::standby::PlanState;
 use super::ungated::block_ungated;
 use crate::failover::catalogue::{Catalogue, Shelf};
 use crate::failover::context::NodeContext;
-use crate::failover::message::{Key, STARVING, Version};
+use crate::failover::message::{Definition, Key, STARVING, Version};
 use crate::policy::desired::{Fencing, Memory, Moment};
 use crate::policy::status::{Instance, NodeState, Status};
 
@@ -165,5 +165,5 @@ fn is_forgiven(context: &NodeContext, book: &Book, slot: u8, instance: &Instance
     let key = Key { resource: instance.resource.clone(), copy: instance.copy };
     let record = book.nodes.get(&slot).and_then(|node| node.records.get(&key));
     let written = context.written_on(slot).and_then(|written| written.get(&key.name())?.lasting);
-    record.is_some_and(|it| it.definition == 0 && !it.is_active()) && written.is_none()
+    record.is_some_and(|it| it.definition == Definition::Missing && !it.is_active()) && written.is_none()
 }

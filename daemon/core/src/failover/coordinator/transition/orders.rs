@@ -17,6 +17,7 @@ pub(super) fn plain_order(step: &Step, slot: u8, key: Option<Key>, catalogue: &C
         after: Vec::new(),
         meta: Meta::new(),
         is_preferred: step.is_preferred,
+        is_final_probe: false,
         version: catalogue.version,
         address: None,
         is_unleased: false,
@@ -48,9 +49,9 @@ pub(super) fn extra_probe(
         node: source.context.config.peers.get(&slot)?.name.clone(),
         after: Vec::new(),
         in_flight: false,
-        is_preferred: true,
+        is_preferred: false,
         reason: "a live migration may have ended since the last probe".to_string(),
     };
     let meta = meta_of_step(catalogue, &transition.plan, &transition.metas, &step);
-    Some(Order { meta, ..plain_order(&step, slot, Some(key), catalogue) })
+    Some(Order { meta, is_final_probe: true, ..plain_order(&step, slot, Some(key), catalogue) })
 }

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use super::{Own, UNKNOWN, can_be_leased};
+use super::{Own, can_be_leased};
 use crate::failover::catalogue::{Catalogue, digest_of};
-use crate::failover::message::{Ended, Key, Update};
+use crate::failover::message::{Definition, Ended, Key, Update};
 use crate::policy::desired::{Fence, Resource, Role};
 use crate::policy::plan::Task;
 
@@ -35,7 +35,7 @@ impl Own {
         }
         if is_unfinished {
             // It starts anew: no probe would find half of it.
-            record.definition = UNKNOWN;
+            record.definition = Definition::Unknown;
         }
         self.definitions.insert(key, definition);
     }
@@ -63,9 +63,10 @@ impl Own {
                 let is_leased = catalogue.fence(&key.resource) == Some(Fence::Lease);
                 // On the wrong side of the gate it was started by another definition.
                 let is_other = can_be_leased(resource) && is_leased == record.is_unleased;
-                record.definition = if is_other { UNKNOWN } else { catalogue.digest(&key.resource) };
+                record.definition =
+                    if is_other { Definition::Unknown } else { catalogue.digest(&key.resource) };
             } else if let Some(former) =
-                self.unverified.get(key).filter(|_| !is_sought && record.definition == 0)
+                self.unverified.get(key).filter(|_| !is_sought && record.definition == Definition::Missing)
             {
                 record.definition = digest(former);
             } else {
@@ -95,7 +96,7 @@ impl Own {
             _ if task != Task::Probe => ended,
             Ended::Well | Ended::Promoted => ended,
             _ if digest(&former) != record.definition => {
-                record.definition = UNKNOWN;
+                record.definition = Definition::Unknown;
                 self.definitions.insert(key.clone(), former);
                 // Its role is unknown too.
                 record.is_held &= plain != Role::Unpromoted;
@@ -109,6 +110,6 @@ impl Own {
 }
 
 /// Of an agent's resource, which is never behind the gate.
-fn digest(resource: &Resource) -> u64 {
+fn digest(resource: &Resource) -> Definition {
     digest_of(resource, Fence::Required, &[])
 }

@@ -3,7 +3,7 @@
 //! The digest of a definition covers all parameters, in every release. A node announces the parameters that it can reload, so a
 //! node of an older release, which announces none for a service, restarts it as before, and an upgrade changes no digest.
 
-use super::{Own, UNKNOWN};
+use super::Own;
 use crate::failover::catalogue::digest_of;
 use crate::failover::message::{Key, Message, Terms};
 use crate::policy::desired::{Fence, Kind};
@@ -16,7 +16,7 @@ impl Own {
     /// What can change of a resource while it runs here; none: nothing.
     pub(in crate::failover::executor) fn terms(&self, key: &Key) -> Option<Message> {
         let record =
-            self.records.get(key).filter(|record| record.role.is_active() && record.definition > UNKNOWN)?;
+            self.records.get(key).filter(|record| record.role.is_active() && record.definition.is_known())?;
         let definition = self.definitions.get(key)?;
         let reloadable = match definition.kind? {
             Kind::Ocf => {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Own, UNKNOWN, end_monitors};
+use super::{Own, end_monitors};
 use crate::failover::catalogue::Catalogue;
 use crate::failover::executor::interface::ExecutorOutput;
-use crate::failover::message::{Ended, Key, Record, Refresh, Staleness, Update, is_missed};
+use crate::failover::message::{Definition, Ended, Key, Record, Refresh, Staleness, Update, is_missed};
 use crate::policy::desired::Role;
 use crate::policy::plan::Task;
 
@@ -13,7 +13,7 @@ use crate::policy::plan::Task;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reprobe {
     role: Role,
-    definition: u64,
+    definition: Definition,
     was_missed: bool,
     /// The mark that it has got since.
     again: Option<Staleness>,
@@ -56,7 +56,9 @@ impl Own {
     /// Whether a probe uses the parameters of the last start, so that a change of them still causes a restart.
     pub(super) fn probes_as_started(&self, key: &Key) -> bool {
         self.records.get(key).is_some_and(|it| {
-            it.stale.is_some_and(|it| it != Staleness::Refresh) && it.role.is_active() && it.definition != 0
+            it.stale.is_some_and(|it| it != Staleness::Refresh)
+                && it.role.is_active()
+                && it.definition != Definition::Missing
         })
     }
 
@@ -65,7 +67,7 @@ impl Own {
         let is_refresh = record.stale == Some(Staleness::Refresh);
         // A node that has missed the end of a maintenance would otherwise be probed without end.
         let again = Staleness::of(&key.resource, &self.name, catalogue)
-            .filter(|it| Some(*it) < record.stale || record.definition == 0);
+            .filter(|it| Some(*it) < record.stale || record.definition == Definition::Missing);
         let probe = Reprobe {
             role: record.role,
             definition: record.definition,
@@ -76,7 +78,7 @@ impl Own {
         if let Some(former) = self
             .definitions
             .get(key)
-            .filter(|_| is_refresh && record.role.is_active() && record.definition != UNKNOWN)
+            .filter(|_| is_refresh && record.role.is_active() && record.definition != Definition::Unknown)
         {
             self.unverified.entry(key.clone()).or_insert_with(|| Arc::clone(former));
         }
@@ -122,6 +124,6 @@ impl Own {
 /// A later resource of this name may be another service, which this node has never been probed for.
 fn forget_removed(key: &Key, record: &mut Record, catalogue: &Catalogue) {
     if !record.is_active() && record.in_flight.is_none() && catalogue.resource(&key.resource).is_none() {
-        record.definition = 0;
+        record.definition = Definition::Missing;
     }
 }

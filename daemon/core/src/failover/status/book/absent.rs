@@ -38,9 +38,8 @@ impl Node {
 /// because its pages include all that was forgotten.
 /// Only the newest such view counts, so that two members cannot void each other's doubts.
 pub(super) fn drop_known_view(reports: &mut BTreeMap<u8, Report>) {
-    let merged = |by: &u8, report: &Report| report.nodes.get(by).map(|it| it.standing.seen);
-    let newest = reports.iter().filter_map(|(by, report)| merged(by, report)).max();
-    for (_, report) in reports.iter_mut().filter(|(by, report)| merged(by, report) != newest) {
+    let newest = reports.values().filter_map(|report| report.merged_view).max();
+    for report in reports.values_mut().filter(|report| report.merged_view != newest) {
         for node in report.nodes.values_mut().filter(|it| Some(it.standing.rejoined) == newest) {
             node.standing.rejoined = View::NONE;
         }
@@ -93,7 +92,7 @@ impl Book {
                 }
                 Fact::Locks(view, locks) => self.locks = (view, locks),
                 Fact::Losses(slot, losses) => self.hear_losses(slot, losses),
-                Fact::Fencing(_) | Fact::Absence(..) | Fact::Watchdog(..) => {}
+                Fact::Sender { .. } | Fact::Fencing(_) | Fact::Absence(..) | Fact::Watchdog(..) => {}
             }
         }
         slots

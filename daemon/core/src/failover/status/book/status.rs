@@ -6,7 +6,7 @@ use super::stale::needs_probe;
 use super::{Book, Node};
 use crate::failover::catalogue::{Catalogue, is_past};
 use crate::failover::interface::Peer;
-use crate::failover::message::{Key, Record, Version, is_missed};
+use crate::failover::message::{Definition, Key, Record, Version, is_missed};
 use crate::mutation::Mutation;
 use crate::policy::desired::{Action, Failures, Fence, Health, Moment, Role, Value};
 use crate::policy::status::{Changed, Instance, NodeState, NodeStatus, Status};
@@ -107,7 +107,9 @@ impl Book {
                 };
                 // What is just being looked for is not known, nor what this life has only heard of from those before it.
                 let is_sought = |key: &Key, it: &Record| {
-                    let is_new = it.definition == 0 && !is_searched && catalogue.is_foreign(&key.resource);
+                    let is_new = it.definition == Definition::Missing
+                        && !is_searched
+                        && catalogue.is_foreign(&key.resource);
                     (it.in_flight == Some(Action::Monitor) || is_new && !it.is_active())
                         && !is_unverified(key, it)
                 };
@@ -200,8 +202,10 @@ fn health(attributes: &BTreeMap<String, String>) -> BTreeMap<String, Health> {
 
 fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> Instance {
     let digest = catalogue.digest(&key.resource);
-    let changed =
-        record.role.is_active() && record.definition != 0 && digest != 0 && record.definition != digest;
+    let changed = record.role.is_active()
+        && record.definition != Definition::Missing
+        && digest != Definition::Missing
+        && record.definition != digest;
     // Its node is about to say so too. Until all have, the first one would get the resource.
     let corrected = (catalogue.clears_corrected && record.is_corrected(digest)).then(|| {
         let mut record = record.clone();
@@ -221,7 +225,7 @@ fn instance(catalogue: &Catalogue, node: &str, key: &Key, record: &Record) -> In
         fail_count: record.fail_count,
         start_failed: record.start_failed,
         // Other parameters deserve another attempt.
-        hard_error: record.hard_error.filter(|_| [0, digest].contains(&record.definition)),
+        hard_error: record.hard_error.filter(|_| record.definition.may_be(digest)),
         last_failure: record.last_failure,
         in_flight: record.in_flight,
         promotion_score: record.promotion,
