@@ -27,6 +27,7 @@ mod decide;
 pub mod electorate;
 pub mod envelope;
 mod exchange;
+mod invariants;
 pub mod joint;
 mod lost;
 pub mod message;
@@ -539,6 +540,7 @@ impl Membership {
         self.decide(now_ns);
         self.tell_quorum();
         self.send(now_ns);
+        self.check_invariants();
     }
 
     /// The next output, until there is none.

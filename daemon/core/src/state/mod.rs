@@ -375,6 +375,20 @@ impl Replica {
                 }
             }
         }
+        if cfg!(debug_assertions) && self.mutation == Mutation::None {
+            self.check_invariants();
+        }
+    }
+
+    fn check_invariants(&self) {
+        assert!(!self.is_dirty || self.writing.is_some(), "a change waits only for a running write");
+        assert!(self.proposals.len() <= STATE_PROPOSALS_MAX, "the proposals are bounded");
+        if let Some(committed) = &self.committed {
+            assert!(
+                committed.version <= self.record.history.version(),
+                "the history reaches the committed version"
+            );
+        }
     }
 
     /// Proposes a change: [`Output::Answer`] says what has become of it, with the number that this gives. While there
